@@ -1,10 +1,11 @@
 //! Reads and writes a second of one server, over HTTP and over HTTPS: the server on one core, 64 kept-alive connections
 //! on another. `cargo bench --bench https`.
+#![allow(clippy::disallowed_methods, reason = "the client of a real process lives on the real clock")]
 
 use rustix::thread::{CpuSet, sched_setaffinity};
 use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -71,7 +72,7 @@ impl Drop for Agent {
     }
 }
 
-async fn measure(folder: &PathBuf) {
+async fn measure(folder: &Path) {
     let write = format!("{WRITE}{}", "x".repeat(100));
     while !written(&write).await {
         tokio::time::sleep(Duration::from_millis(50)).await;
