@@ -1,9 +1,10 @@
 //! Muster: service discovery, health checking, configuration and coordination in one binary.
 //!
-//! The floors, from the bottom (`ARCHITECTURE.md` tells why): [`model`] and [`config`]; the machines [`gossip`],
+//! The floors, from the bottom (`ARCHITECTURE.md` tells why): [`model`], [`config`], [`acl`]; the machines [`gossip`],
 //! [`health`], [`state`] and [`watch`], and [`filter`]; [`api`]; [`logic`] and [`dns`]; [`runtime`], [`rpc`] and
 //! [`raft`]; [`agent`]; [`cli`]. A floor imports only lower ones.
 
+pub mod acl;
 pub mod agent;
 pub mod api;
 pub mod cli;

@@ -6,7 +6,7 @@ use super::gossip::GossipPool;
 use super::requests::{AttemptEnd, Repeat, RouteTarget, Router};
 use super::wire::{AgentRequest, AgentResponse, Operation, Refusal};
 use crate::gossip::MemberStatus;
-use crate::model::NodeName;
+use crate::model::{NodeName, Requester};
 use crate::runtime::{Runtime, sleep};
 use crate::state::Command;
 use crate::state::coordinates::Located;
@@ -53,8 +53,8 @@ impl GatheredCoordinates {
 
 impl<R: Runtime> Router<R> {
     /// Has the leader note where a node lies, with its next batch.
-    pub(super) async fn locate(&self, located: Located) -> Result<(), Refusal> {
-        self.operate(Operation::Locate(located), None).await.map(drop)
+    pub(super) async fn locate(&self, requester: &Requester, located: Located) -> Result<(), Refusal> {
+        self.operate(requester, Operation::Locate(located), None).await.map(drop)
     }
 }
 
@@ -68,7 +68,7 @@ pub(super) async fn send_coordinates<R: Runtime>(lan: GossipPool<R>, router: Arc
         let coordinates = lan.coordinates().await;
         let node = router.config().node_name.clone();
         let Some(coordinate) = coordinates.get(&node).copied() else { continue };
-        if let Err(error) = router.locate(Located { node, coordinate }).await {
+        if let Err(error) = router.locate(&router.access().itself(), Located { node, coordinate }).await {
             tracing::debug!(%error, "where this agent lies was not told");
         }
     }

@@ -102,6 +102,11 @@ impl Directory {
         staying.map(|server| server.format).min().unwrap_or(FormatLevel::FIRST)
     }
 
+    /// The format level that the server at `addr` has announced.
+    pub fn format_at(&self, addr: SocketAddr) -> Option<FormatLevel> {
+        self.servers.load().iter().filter(|server| server.addr == addr).max_by_key(|server| server.is_alive()).map(|server| server.format)
+    }
+
     /// The server a client agent keeps its views with: a living one, else one that failed as far as gossip knows, for
     /// gossip may be late.
     pub fn preferred(&self) -> Option<ServerEntry> {

@@ -195,7 +195,7 @@ impl<R: Runtime> Agent<R> {
         tag("vsn_min", "2".to_owned());
         tag("vsn_max", "3".to_owned());
         tag("segment", String::new());
-        tag("acls", "0".to_owned());
+        tag("acls", u8::from(config.acl.enabled).to_string());
         if config.advertise_addr_wan != config.advertise_addr {
             tag(WAN_ADDR_TAG, config.advertise_addr_wan.to_string());
         }

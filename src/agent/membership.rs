@@ -132,7 +132,11 @@ impl<R: Runtime> Agent<R> {
         {
             tracing::warn!(error = %e, "leadership was not handed over");
         }
-        match self.router().operate(Operation::RemoveServer(PeerSelector::Id(self.node_id().to_string())), None).await {
+        match self
+            .router()
+            .operate(&self.router().access().itself(), Operation::RemoveServer(PeerSelector::Id(self.node_id().to_string())), None)
+            .await
+        {
             Ok(_) => tracing::info!("taken out of the configuration"),
             Err(refusal) => tracing::warn!(%refusal, "not taken out of the configuration"),
         }

@@ -1,5 +1,6 @@
 //! Floor 5: the running agent and its sockets.
 
+mod access;
 mod archives;
 mod backend;
 mod bootstrap;

@@ -1,7 +1,10 @@
 //! Answers what other agents ask of this one.
 
 use super::Agent;
+use super::access::CallAccess;
 use super::wire::{self, AgentRequest, AgentResponse, Refusal};
+use crate::logic::query::ReadOptions;
+use crate::model::Requester;
 use crate::raft::method;
 use crate::rpc::{Caller, Handler, Method, PeerRole};
 use crate::runtime::Runtime;
@@ -13,9 +16,13 @@ const SERVERS_ONLY: &str = "only servers take part in Raft";
 impl<R: Runtime> Handler for Agent<R> {
     async fn handle(&self, caller: Caller, asked: Method, body: Bytes) -> Result<Bytes, String> {
         match asked {
-            wire::AGENT => {
-                let request = wire::decode_request(&body).map_err(|e| e.to_string())?;
-                if matches!(request, AgentRequest::ClaimStands { .. } | AgentRequest::Claim { .. }) && caller.role != PeerRole::Server {
+            wire::AGENT | wire::AGENT_WITH_TOKEN => {
+                let decoded = match asked {
+                    wire::AGENT => wire::decode_request(&body).map(|request| (Requester::Anonymous, request)),
+                    _ => wire::decode_with_token(&body),
+                };
+                let (requester, request) = decoded.map_err(|e| e.to_string())?;
+                if (request.access() == CallAccess::Servers || requester == Requester::Server) && caller.role != PeerRole::Server {
                     return Err(SERVERS_ONLY.to_owned());
                 }
                 let changes = matches!(request, AgentRequest::Write { .. } | AgentRequest::Renew { .. } | AgentRequest::Operate { .. });
@@ -24,7 +31,7 @@ impl<R: Runtime> Handler for Agent<R> {
                 if changes && self.0.lifecycle.is_draining() {
                     return Ok(wire::encode_response(&AgentResponse::Refused(Refusal::NotLeader(None))));
                 }
-                Ok(wire::encode_response(&self.respond(request).await))
+                Ok(wire::encode_response(&self.respond(requester, request).await.unwrap_or_else(AgentResponse::Refused)))
             }
             method::APPEND | method::VOTE | method::PRE_VOTE | method::SNAPSHOT | method::TRANSFER if caller.role != PeerRole::Server => {
                 Err(SERVERS_ONLY.to_owned())
@@ -39,16 +46,22 @@ impl<R: Runtime> Handler for Agent<R> {
 }
 
 impl<R: Runtime> Agent<R> {
-    async fn respond(&self, request: AgentRequest) -> AgentResponse {
+    async fn respond(&self, requester: Requester, request: AgentRequest) -> Result<AgentResponse, Refusal> {
         let router = self.router();
-        let outcome = match request {
-            AgentRequest::Read { query, options, relay } => router.read(&query, &options, Some(relay)).await.map(AgentResponse::Answered),
+        if let CallAccess::Needs(permission, name) = request.access() {
+            self.subscriptions().rights(&requester).await?.require(permission, name)?;
+        }
+        match request {
+            AgentRequest::Read { query, options, relay } => {
+                let answered = router.read(&query, &ReadOptions { requester, ..options }, Some(relay)).await?;
+                Ok(if answered.answer.filtered { AgentResponse::Filtered(answered) } else { AgentResponse::Answered(answered) })
+            }
             AgentRequest::Write { command, relay } => {
-                let written = router.write(command, Some(relay)).await;
+                let written = router.write(&requester, command, Some(relay)).await;
                 written.map(|(index, reply)| AgentResponse::Written { index, reply })
             }
-            AgentRequest::Renew { timer, relay } => router.renew(&timer, Some(relay)).await.map(AgentResponse::Renewed),
-            AgentRequest::Operate { operation, relay } => router.operate(operation, Some(relay)).await,
+            AgentRequest::Renew { timer, relay } => router.renew(&requester, &timer, Some(relay)).await.map(AgentResponse::Renewed),
+            AgentRequest::Operate { operation, relay } => router.operate(&requester, operation, Some(relay)).await,
             AgentRequest::Subscribe(ask) => Ok(AgentResponse::Subscription(self.subscriptions().publish(ask).await)),
             AgentRequest::ChangeSubscription(ask) => Ok(self.subscriptions().change_subscription(ask).await),
             AgentRequest::WanCoordinates => Ok(AgentResponse::WanCoordinates(self.servers_in_wan_here().await)),
@@ -57,7 +70,6 @@ impl<R: Runtime> Agent<R> {
             AgentRequest::Peers => Ok(AgentResponse::Peers(router.peers_here())),
             AgentRequest::ClaimStands { servers } => Ok(AgentResponse::Claimed(self.0.bootstrap.claim_stands(&servers).await)),
             AgentRequest::Claim { by, servers } => Ok(AgentResponse::Claimed(self.0.bootstrap.grant_claim(by, &servers).await)),
-        };
-        outcome.unwrap_or_else(AgentResponse::Refused)
+        }
     }
 }

@@ -4,7 +4,7 @@ use super::leader_wait::LeaderWait;
 use super::requests::{AttemptEnd, Repeat, RouteTarget, Router, strange};
 use super::wire::{AgentRequest, AgentResponse, Operation, RaftPeers, Refusal, Relay};
 use crate::api::operator::{PeerSelector, RaftConfiguration, RaftServer};
-use crate::model::{NodeId, Suffrage};
+use crate::model::{NodeId, Requester, Suffrage};
 use crate::raft::{ChangeError, Raft, TransferError};
 use crate::runtime::{Runtime, sleep, timeout};
 use std::time::Duration;
@@ -17,15 +17,20 @@ const ASK: Duration = Duration::from_secs(2);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 impl<R: Runtime> Router<R> {
-    /// Has the leader carry `operation` out.
-    pub(super) async fn operate(&self, operation: Operation, relay: Option<Relay>) -> Result<AgentResponse, Refusal> {
+    /// Has the leader carry `operation` out. Each agent on its way has authorized it when it came in.
+    pub(super) async fn operate(
+        &self,
+        requester: &Requester,
+        operation: Operation,
+        relay: Option<Relay>,
+    ) -> Result<AgentResponse, Refusal> {
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         loop {
             let step = match self.route_to_leader(relay)? {
                 RouteTarget::Here(raft) => self.operate_here(raft, &operation).await,
                 RouteTarget::There { addr, relay } => {
                     let request = AgentRequest::Operate { operation: operation.clone(), relay };
-                    self.ask(addr, &request, Repeat::OnlyIfNotSent, self.config().rpc_hold_timeout * 2).await
+                    self.ask_as(requester, addr, &request, Repeat::OnlyIfNotSent, self.config().rpc_hold_timeout * 2).await
                 }
                 RouteTarget::Nobody => AttemptEnd::Again,
             };

@@ -1,5 +1,6 @@
 //! Starting an agent: identity, sockets, log, then the tasks that keep it in the cluster.
 
+use super::access::AccessControl;
 use super::archives::{SnapshotArchives, TemporaryFiles};
 use super::bootstrap::{Bootstrap, CLAIM_NAME, check_claim};
 use super::certificates::load_certificates;
@@ -75,7 +76,8 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
         Err(e) => return Err(give_up(raft, e).await),
     };
     let (config, lifecycle, leader) = (Arc::new(config), Lifecycle::new(), Arc::new(LeaderState::default()));
-    let router = Arc::new(Router::new(config.clone(), raft, (calls, directory), leader.clone(), lifecycle.clone()));
+    let access = AccessControl::open(config.clone(), disk.clone());
+    let router = Arc::new(Router::new(config.clone(), raft, (calls, directory), access, leader.clone(), lifecycle.clone()));
     let subscriptions = Arc::new(Subscriptions::new(router.clone()));
     let events = Arc::new(events);
     let watches = ConfiguredWatches::new(subscriptions.clone(), events.clone(), lan.clone(), hooks.docker.clone(), hooks.shell.clone());
@@ -104,6 +106,7 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
         tasks: Mutex::default(),
     }));
     agent.watch_expiry();
+    agent.start_access_control();
     agent.open_to_clients(settings, listeners, hello);
     if let Err(e) = agent.enter_cluster(leader).await {
         agent.shutdown(ShutdownMode::Vanish).await;
@@ -159,6 +162,7 @@ impl<R: Runtime> Agent<R> {
             router: self.0.router.clone(),
             lan: self.lan().clone(),
             lifecycle: self.0.lifecycle.clone(),
+            tokens: Mutex::default(),
         };
         self.keep(async move { registrations.look_after_registrations().await });
         if self.config().docker.enabled {

@@ -1,6 +1,7 @@
-//! What agents ask of servers, beside Raft: one method, one enum of requests, one of responses.
+//! What agents ask of servers, beside Raft: one enum of requests, one of responses.
 
 use super::archives::ArchiveOffer;
+use crate::acl::Denial;
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::config::LONGEST_VALUE;
@@ -8,7 +9,7 @@ use crate::logic::expiry::RenewalResult;
 use crate::logic::query::{Answer, Query};
 use crate::logic::subscriptions::{self, SubscriptionReply, SubscriptionRequest};
 use crate::model::codec::{self, CodecError};
-use crate::model::{FormatLevel, Index, NodeId, octets};
+use crate::model::{FormatLevel, Index, NodeId, Requester, octets};
 use crate::raft::{LeaderHint, Server};
 use crate::rpc::{FRAME_BYTES, Method};
 use crate::state::coordinates::Located;
@@ -18,8 +19,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The method of all [`AgentRequest`]s.
+/// The method of [`AgentRequest`]s without a token.
 pub(super) const AGENT: Method = Method(100);
+/// The method of those that begin with their [`Requester`].
+pub(super) const AGENT_WITH_TOKEN: Method = Method(101);
 /// The newest version of requests: [`AgentRequest::needs`] tells which one each is written in.
 const REQUEST_VERSION: u8 = FormatLevel::NEWEST.version();
 /// The newest version of responses. They are as new as what they answer: only a new request may have a new kind of
@@ -141,7 +144,10 @@ pub(super) enum Operation {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum AgentResponse {
     Answered(Answered),
-    Written { index: Index, reply: Reply },
+    Written {
+        index: Index,
+        reply: Reply,
+    },
     Operated,
     Renewed(RenewalResult),
     Health(ServersHealth),
@@ -154,6 +160,8 @@ pub(super) enum AgentResponse {
     WanCoordinates(Vec<(String, Located)>),
     Snapshot(ArchiveOffer),
     SnapshotPart(#[serde(with = "octets")] Bytes),
+    /// An answer without the rows that the request's token may not see.
+    Filtered(Answered),
 }
 
 /// An answer and what the answering server knew of its own currency.
@@ -203,6 +211,27 @@ pub enum Refusal {
     /// Refused for good.
     #[error("{0}")]
     Refused(String),
+}
+
+impl Refusal {
+    /// Whether the request's token is unknown or lacks a permission.
+    pub(super) fn is_denial(&self) -> bool {
+        matches!(self, Refusal::Refused(text) if Denial::is_text_of(text))
+    }
+}
+
+impl From<Denial> for Refusal {
+    fn from(denial: Denial) -> Refusal {
+        Refusal::Refused(denial.to_string())
+    }
+}
+
+pub(super) fn encode_with_token(requester: &Requester, request: &AgentRequest) -> Bytes {
+    codec::encode(request.needs().max(FormatLevel::ACL).version(), &(requester, request)).into()
+}
+
+pub(super) fn decode_with_token(body: &[u8]) -> Result<(Requester, AgentRequest), CodecError> {
+    codec::decode("request with a token", REQUEST_VERSION, body)
 }
 
 pub(super) fn encode_request(request: &AgentRequest) -> Bytes {
@@ -348,6 +377,7 @@ mod tests {
     #[test]
     fn every_value_that_is_written_reads_back() {
         crate::model::codec::samples::every_value_comes_back::<AgentRequest>("agent request");
+        crate::model::codec::samples::every_value_comes_back::<(crate::model::Requester, AgentRequest)>("request with a token");
         crate::model::codec::samples::every_value_comes_back::<AgentResponse>("agent response");
     }
 }

@@ -1,5 +1,6 @@
 //! A refused request.
 
+use crate::acl::Denial;
 use std::borrow::Cow;
 
 /// A status and the text that tells why, as clients of Consul match it.
@@ -12,7 +13,23 @@ pub struct ApiError {
     pub text: Cow<'static, str>,
 }
 
+impl From<Denial> for ApiError {
+    fn from(denial: Denial) -> ApiError {
+        ApiError::new(403, denial.to_string())
+    }
+}
+
 impl ApiError {
+    /// What a server refused with this text: 500, unless it is about access.
+    pub fn of_refusal(text: String) -> ApiError {
+        let status = match text.as_str() {
+            super::acl::DISABLED => 401,
+            text if Denial::is_text_of(text) => 403,
+            _ => 500,
+        };
+        ApiError::new(status, text)
+    }
+
     /// A refusal with any status.
     pub fn new(status: u16, text: impl Into<Cow<'static, str>>) -> ApiError {
         ApiError { status, text: text.into() }

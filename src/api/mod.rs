@@ -1,5 +1,6 @@
 //! Floor 2: Consul's HTTP surface as pure functions: JSON shapes, query parameters, status codes and error texts.
 
+pub mod acl;
 pub mod agent;
 mod base64;
 pub mod catalog;

@@ -7,7 +7,7 @@ use crate::model::{Index, duration};
 use crate::state::queries::{QuerySpec, ServiceQuery, TemplateSpec};
 
 /// Stands for a token that is not shown; nobody means to keep it.
-const HIDDEN: &str = "<hidden>";
+const HIDDEN: &str = crate::model::Secret::HIDDEN;
 
 const OTHERS: &[FieldSpec] = &[field("CreateIndex", ""), field("ModifyIndex", ""), field("Namespace", ""), field("Partition", "")];
 

@@ -2,8 +2,7 @@
 
 use super::params::Params;
 use super::{ApiError, number};
-use crate::model::Index;
-use crate::model::duration;
+use crate::model::{Index, Requester, duration};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -35,6 +34,9 @@ pub struct ReadOptions {
     pub dc: Option<String>,
     /// Whether the agent may answer from its cache (`cached`), and how old an answer may be then.
     pub cached: Option<CacheControl>,
+    /// Who reads. Between agents the call says so, because older releases read this struct.
+    #[serde(skip)]
+    pub requester: Requester,
 }
 
 /// How old a cached answer may be: the `Cache-Control` header of a request with `cached`.
@@ -84,7 +86,7 @@ impl ReadOptions {
             Some(index) => index.map_err(|_| ApiError::bad_request("Invalid index"))?,
         };
         let cached = params.has("cached").then(CacheControl::default);
-        Ok(ReadOptions { mode: mode(params)?, min_index, wait, dc: datacenter(params), cached })
+        Ok(ReadOptions { requester: Requester::Anonymous, mode: mode(params)?, min_index, wait, dc: datacenter(params), cached })
     }
 }
 

@@ -192,9 +192,8 @@ fn token(args: &Args, surroundings: &dyn CommandEnvironment) -> Result<Option<St
         (Some(token), _) => Ok(Some(token).filter(|token| !token.is_empty())),
         (None, Some(file)) => read_token(&file).map(Some),
         (None, None) => match (surroundings.env("CONSUL_HTTP_TOKEN"), surroundings.env("CONSUL_HTTP_TOKEN_FILE")) {
-            (Some(token), _) => Ok(Some(token)),
-            (None, Some(file)) => read_token(&file).map(Some),
-            (None, None) => Ok(None),
+            (_, Some(file)) => read_token(&file).map(Some),
+            (token, None) => Ok(token),
         },
     }
 }

@@ -10,6 +10,13 @@ use super::{
 
 /// Groups of commands, for their help.
 pub(super) const GROUPS: &[(&str, &str)] = &[
+    ("acl", "Says who may do what."),
+    ("acl auth-method", "Answers as a cluster without auth methods."),
+    ("acl binding-rule", "Answers as a cluster without binding rules."),
+    ("acl policy", "Looks after policies: named sets of rules."),
+    ("acl role", "Looks after roles: named sets of policies."),
+    ("acl templated-policy", "Shows the built-in policies for common jobs."),
+    ("acl token", "Looks after tokens."),
     ("catalog", "Lists what the servers know."),
     ("docker", "Runs agents in Docker, and serves its containers."),
     ("kv", "Reads and writes the key-value store."),
@@ -24,7 +31,11 @@ pub(super) const GROUPS: &[(&str, &str)] = &[
 ];
 
 /// All commands, in alphabetical order.
-pub(super) const COMMANDS: &[CliCommand] = &[
+pub(super) fn commands() -> impl Iterator<Item = &'static CliCommand> + Clone {
+    super::acl::COMMANDS.iter().chain(COMMANDS)
+}
+
+const COMMANDS: &[CliCommand] = &[
     CliCommand { name: "agent", arguments: "", about: "Runs an agent.", flags: agent::flags, action: Action::Serve },
     CliCommand {
         name: "catalog datacenters",

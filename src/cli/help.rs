@@ -2,7 +2,7 @@
 
 use super::args::FlagSpec;
 use super::call::CliCommand;
-use super::command::{COMMANDS, GROUPS};
+use super::command::{GROUPS, commands};
 use super::report::{Report, UNKNOWN_COMMAND};
 use crate::config::nearest;
 
@@ -19,7 +19,7 @@ pub(super) fn find(args: &[String]) -> HelpTopic {
     let words: Vec<&str> = args.iter().map(String::as_str).take_while(|word| !word.starts_with('-')).collect();
     for taken in (1..=words.len()).rev() {
         let name = words[..taken].join(" ");
-        if let Some(command) = COMMANDS.iter().find(|command| command.name == name) {
+        if let Some(command) = commands().find(|command| command.name == name) {
             return HelpTopic::Command(command, taken);
         }
     }
@@ -31,7 +31,7 @@ pub(super) fn find(args: &[String]) -> HelpTopic {
 fn explain(words: &[&str], asked: bool) -> Report {
     for taken in (1..=words.len()).rev() {
         let name = words[..taken].join(" ");
-        if let Some(command) = COMMANDS.iter().find(|command| command.name == name) {
+        if let Some(command) = commands().find(|command| command.name == name) {
             return Report::text(of_command(command));
         }
         if let Some((_, about)) = GROUPS.iter().find(|(group, _)| *group == name) {
@@ -55,7 +55,7 @@ fn explain(words: &[&str], asked: bool) -> Report {
 
 fn unknown(words: &[&str]) -> Report {
     let name = words.iter().take(3).copied().collect::<Vec<_>>().join(" ");
-    let names = || COMMANDS.iter().map(|command| command.name).chain(GROUPS.iter().map(|(group, _)| *group));
+    let names = || commands().map(|command| command.name).chain(GROUPS.iter().map(|(group, _)| *group));
     let shorter = (1..=words.len().min(3)).rev().map(|taken| words[..taken].join(" "));
     let hint = shorter.filter_map(|shorter| nearest(&shorter, names())).next();
     let hint = hint.map(|known| format!("; did you mean {known}?")).unwrap_or_default();
@@ -79,7 +79,7 @@ fn of_group(group: &str, about: &str) -> String {
     let prefix = if group.is_empty() { String::new() } else { format!("{group} ") };
     let gap = if group.is_empty() { "" } else { " " };
     let mut text = format!("Usage: muster{gap}{group} COMMAND [flags] [arguments]\n\n  {about}\n\nCommands:\n");
-    let inside: Vec<_> = COMMANDS.iter().filter_map(|c| c.name.strip_prefix(&prefix).map(|rest| (rest, c.about))).collect();
+    let inside: Vec<_> = commands().filter_map(|c| c.name.strip_prefix(&prefix).map(|rest| (rest, c.about))).collect();
     let width = inside.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     for (name, about) in inside {
         text.push_str(&format!("  {name:<width$}  {about}\n"));

@@ -1,5 +1,6 @@
 //! Floor 6: the command line. Finds the command, carries it out, prints its report, says the exit code.
 
+mod acl;
 mod agent;
 mod args;
 mod call;

@@ -2,20 +2,14 @@
 
 use super::addresses::{self, Addresses, AgentRole};
 use super::changed_keys::MergedSettings;
-use super::cluster;
 use super::definition::meta::{MetaOwner, broken_rules};
-use super::dns;
-use super::docker;
 use super::error::{ConfigError, Problem};
-use super::gossip;
 use super::host::Host;
 use super::load::DefaultsProfile;
 use super::reader::SettingsReader;
 use super::registration::{self, Definitions};
 use super::settings::Settings;
-use super::tls;
-use super::tuning;
-use super::{Config, Listen, TelemetryTuning, TlsSettings, nearest};
+use super::{Config, Listen, TelemetryTuning, TlsSettings, cluster, dns, docker, gossip, nearest, tls, tuning};
 use crate::model::{Datacenter, NodeId, NodeName};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -38,14 +32,14 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
     let server = reader.switch("server", false);
     let role = if server { AgentRole::Server } else { AgentRole::Client };
     let (datacenter, node_name) = (datacenter(reader), node_name(reader));
-    let node_id = node_id(reader);
-    let data_dir = data_dir(reader, profile);
+
+    let (node_id, data_dir) = (node_id(reader), data_dir(reader, profile));
     let bootstrap_expect = cluster::bootstrap_expect(reader, role, profile);
     let Addresses { mut listen, advertise, advertise_wan } = addresses::read(reader, role);
     let tls = tls(reader, server, datacenter.as_ref(), &mut listen);
     let read_replica = read_replica(reader, role);
     refuse_reserved_alt_domain(reader, datacenter.as_ref());
-    refuse_other_primary(reader, datacenter.as_ref());
+    ["primary_datacenter", "acl_datacenter"].into_iter().for_each(|key| refuse_other_primary(reader, key, datacenter.as_ref()));
     let max_query_time = reader.span("max_query_time", Duration::from_secs(600), Duration::from_secs(1));
     let default_query_time = reader.span("default_query_time", Duration::from_secs(300), Duration::from_millis(1));
     let Definitions { services, checks, places } = registration::definitions(reader);
@@ -61,6 +55,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         read_replica,
         listen,
         tls,
+        acl: super::acl::acl(reader),
         advertise_addr: advertise,
         advertise_addr_wan: advertise_wan,
         retry_join: cluster::join_addresses(reader, "retry_join"),
@@ -211,13 +206,13 @@ fn refuse_reserved_alt_domain(reader: &mut SettingsReader<'_>, datacenter: Optio
     }
 }
 
-fn refuse_other_primary(reader: &mut SettingsReader<'_>, datacenter: Option<&Datacenter>) {
-    let primary = reader.settings.text("primary_datacenter").map(str::to_ascii_lowercase).filter(|name| !name.is_empty());
+fn refuse_other_primary(reader: &mut SettingsReader<'_>, key: &str, datacenter: Option<&Datacenter>) {
+    let primary = reader.settings.text(key).map(str::to_ascii_lowercase).filter(|name| !name.is_empty());
     if let (Some(primary), Some(own)) = (primary, datacenter)
         && primary != own.as_str()
     {
         let rule = format!("must be our own datacenter {:?}: this version does not federate datacenters", own.as_str());
-        reader.problems.push(Problem::value("primary_datacenter", format!("{primary:?}"), rule));
+        reader.problems.push(Problem::value(key, format!("{primary:?}"), rule));
     }
 }
 

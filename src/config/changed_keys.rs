@@ -63,6 +63,8 @@ mod tests {
         let is_of_tls = |key: &&str| ["ca_", "cert_", "key_", "tls", "verify_"].iter().any(|start| key.starts_with(start));
         let (tls, others): (Vec<&str>, Vec<&str>) = others.into_iter().partition(is_of_tls);
         assert!(tls.contains(&"verify_incoming") && tls.contains(&"tls.https.cert_file"));
+        let (acl, others): (Vec<&str>, Vec<&str>) = others.into_iter().partition(|key| key.starts_with("acl"));
+        assert!(acl.contains(&"acl.enabled") && acl.contains(&"acl_token"));
         assert_eq!(
             others,
             [

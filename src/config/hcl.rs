@@ -21,6 +21,28 @@ pub(super) fn parse(text: &str) -> Result<Object, String> {
     }
 }
 
+/// Parses HCL, which takes JSON, too.
+pub(crate) fn parse_hcl_or_json(text: &str) -> Result<Object, String> {
+    if text.trim_start_matches('\u{feff}').trim_start().starts_with('{') { parse_json(text) } else { parse(text) }
+}
+
+/// Line and column of the last of `words`, for an error about a text that parses. The words are a path in its tree,
+/// such as `key`, `app`, `policy`; each is looked for behind the one before.
+pub(crate) fn place_of_words(text: &str, words: &[&str]) -> String {
+    // With `=` for `:`, JSON has the tokens of HCL in the same places.
+    let text = text.replace(':', "=");
+    let mut lexer = Lexer::new(&text);
+    let mut place = lexer.place();
+    let mut tokens = std::iter::from_fn(|| lexer.next().ok().filter(|(token, _)| *token != Token::End));
+    for wanted in words.iter().map(|word| word.replace(':', "=")) {
+        match tokens.find(|(token, _)| matches!(token, Token::Word(word) | Token::Text(word) if *word == wanted)) {
+            Some((_, found)) => place = found,
+            None => break,
+        }
+    }
+    place
+}
+
 struct HclParser<'a> {
     lexer: Lexer<'a>,
     token: Token,

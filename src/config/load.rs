@@ -64,9 +64,7 @@ impl ConfigSource {
     fn settings(&self) -> Result<Settings, ConfigError> {
         let tree = match self.format {
             SourceFormat::Json => ConfigTree::from_json(&self.text),
-            // HCL takes JSON, too.
-            SourceFormat::Hcl if self.text.trim_start_matches('\u{feff}').trim_start().starts_with('{') => hcl::parse_json(&self.text),
-            SourceFormat::Hcl => hcl::parse(&self.text),
+            SourceFormat::Hcl => hcl::parse_hcl_or_json(&self.text),
         };
         let refused = |error| ConfigError { source: Some(self.name.clone()), problems: vec![Problem::Syntax(error)] };
         Settings::read(&self.name, &tree.map_err(refused)?)

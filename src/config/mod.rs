@@ -1,6 +1,7 @@
 //! Floor 0: what the operator asked for, parsed once. Raw JSON, HCL and flags become a [`Config`]; nothing above sees
 //! the raw shapes.
 
+mod acl;
 mod addresses;
 mod assemble;
 mod changed_keys;
@@ -34,11 +35,13 @@ mod tests;
 #[cfg(test)]
 mod tls_tests;
 
+pub use acl::{AclSettings, AgentTokenKind, DefaultPolicy, DownPolicy};
 pub use changed_keys::{ChangedKeys, MergedSettings};
 pub use docker::{ContainerRules, DeregisterMode, DockerTuning};
 pub use error::{ConfigError, Problem};
 pub use flags::Flag;
 pub use gossip::{GossipEncryption, GossipTuning};
+pub(crate) use hcl::{parse_hcl_or_json, place_of_words};
 pub use host::{Host, HostAddress};
 pub use load::{ConfigSource, DefaultsProfile, SourceFormat, Sources, load};
 pub use nearest::nearest;
@@ -46,6 +49,7 @@ pub use registration::{CheckTuning, ScriptChecks, runs_programs};
 pub use source_location::{SourceLocation, SourceLocations};
 pub use tls::{TlsFiles, TlsSettings};
 pub use tls_names::{CipherSuites, TlsVersion};
+pub(crate) use tree::ConfigTree;
 pub use tuning::{LONGEST_SESSION_TTL, LONGEST_VALUE};
 pub use watch::{HandlerInput, HandlerProgram, WatchConfig, WatchHandler, WatchTarget};
 
@@ -103,6 +107,8 @@ pub struct Config {
     pub encryption: GossipEncryption,
     /// `ca_file`, `tls` and what belongs to them.
     pub tls: TlsSettings,
+    /// `acl`: as it was when this was read. A running agent has those of its last reload.
+    pub acl: AclSettings,
     /// `gossip_lan`.
     pub gossip_lan: GossipTuning,
     /// `gossip_wan`.

@@ -220,11 +220,7 @@ fn a_missing_data_dir_is_told() {
 
 #[test]
 fn keys_that_ask_for_protection_there_is_none_of_refuse_the_start() {
-    for (key, text) in [
-        ("acl.enabled", "acl { enabled = true default_policy = \"deny\" }"),
-        ("acl_datacenter", "acl_datacenter = \"dc1\""),
-        ("serf_lan_allowed_cidrs", "serf_lan_allowed_cidrs = [\"10.0.0.0/8\"]"),
-    ] {
+    for (key, text) in [("serf_lan_allowed_cidrs", "serf_lan_allowed_cidrs = [\"10.0.0.0/8\"]")] {
         let refusal = parse(text).unwrap_err();
         assert!(refusal.starts_with(&format!("{key} asks for ")) && refusal.contains("refusing to start"), "{refusal}");
     }
@@ -323,4 +319,17 @@ proptest! {
             let _ = load(&Sources { profile, files: vec![json(&text)], ..Sources::default() }, &host());
         }
     }
+}
+
+#[test]
+fn the_old_acl_keys_mean_what_the_block_means() {
+    let acl = |text| parse(text).unwrap().acl;
+    let block = acl(r#"acl { enabled = true default_policy = "deny" down_policy = "async-cache" token_ttl = "5s"
+        tokens { initial_management = "m" agent = "a" agent_recovery = "r" default = "d" } }"#);
+    let old = acl(r#"acl_datacenter = "dc1" acl_default_policy = "deny" acl_down_policy = "async-cache" acl_ttl = "5s"
+        acl_master_token = "m" acl_agent_token = "a" acl_agent_master_token = "r" acl_token = "d""#);
+    assert!(block == old && block.enabled && block.tokens.len() == 3 && block.initial_management.is_some());
+    assert!(!acl(r#"acl_default_policy = "deny""#).enabled);
+    let refused = parse(r#"acl { default_policy = "Deny" }"#).unwrap_err();
+    assert_eq!(refused, "acl.default_policy \"Deny\" must be one of allow, deny");
 }

@@ -3,7 +3,7 @@
 
 use super::definition::{DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape, field};
 use super::tree::ConfigTree;
-use crate::model::{CertificateTrust, HttpProbe, Redirects, TlsProbe};
+use crate::model::{CertificateTrust, HttpProbe, Redirects, Secret, TlsProbe};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -143,6 +143,8 @@ pub struct WatchConfig {
     pub stale: bool,
     /// Whether the handler is told what there is when the agent starts (ours: `initial`).
     pub initial: bool,
+    /// The token that it reads with; the agent's default token if it has none.
+    pub token: Option<Secret>,
 }
 
 static WATCH: ObjectShape = ObjectShape { name: "Watch", fields: &[TARGET_FIELDS, HANDLER_FIELDS] };
@@ -197,7 +199,7 @@ pub(super) fn watch_from_file(block: &ConfigTree) -> Result<WatchConfig, Definit
     let target = target.map_err(|text| fields.broken("Type", text))?;
     let (stale, initial) = (fields.switch("Stale")?.unwrap_or(false), fields.switch("Initial")?.unwrap_or(true));
     let handler = handler(&fields, &target)?;
-    Ok(WatchConfig { target, handler, stale, initial })
+    Ok(WatchConfig { target, handler, stale, initial, token: Secret::given(&fields.text("Token")?) })
 }
 
 fn handler(fields: &Fields<'_>, target: &WatchTarget) -> Result<WatchHandler, DefinitionError> {

@@ -77,6 +77,8 @@ pub fn found_nothing(rows: &Rows) -> bool {
         | Rows::WholeNode(_)
         | Rows::WholeNodes(_)
         | Rows::Absent
+        | Rows::Acl(_)
+        | Rows::Grant(_)
         | Rows::Autopilot(_)
         | Rows::Sessions(_)
         | Rows::Located(_)

@@ -12,16 +12,19 @@ use std::fmt;
 /// | level | since | what is new |
 /// |---|---|---|
 /// | 1 | 0.2.0 | the command that raises the level and its section of a snapshot; questions for names below another |
+/// | 2 | 0.2.0 | ACLs: their commands, questions and sections, and calls that bring a token |
 ///
-/// A release that brings something new raises [`FormatLevel::NEWEST`] by one, once, whatever else it brings.
+/// Once a build has announced a level, nothing is added to that level: what is new gets the next one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct FormatLevel(u8);
 
 impl FormatLevel {
     /// What every release reads.
     pub const FIRST: FormatLevel = FormatLevel(0);
+    /// What ACLs need.
+    pub const ACL: FormatLevel = FormatLevel(2);
     /// The newest level that this release reads.
-    pub const NEWEST: FormatLevel = FormatLevel(1);
+    pub const NEWEST: FormatLevel = FormatLevel::ACL;
     /// The gossip tag in which a server tells the newest level that it reads. Who has none reads the first alone.
     pub const TAG: &str = "format";
 

@@ -155,6 +155,11 @@ uuid_type!(
     SessionId, "session id"
 );
 
+uuid_type!(
+    /// The ID of a policy or role, or the accessor of a token.
+    AclId, "ID"
+);
+
 impl NodeId {
     /// All ids whose hyphenated form begins with `text`, which has two characters or more; `None` if none can.
     pub fn beginning(text: &str) -> Option<RangeInclusive<NodeId>> {

@@ -65,6 +65,19 @@ impl Sub<Duration> for Instant {
 pub struct Timestamp(u64);
 
 impl Timestamp {
+    /// Reads a time as RFC 3339 writes it. Times before 1970 become the epoch, those after 2262 the last there is.
+    pub fn parse_rfc3339(text: &str) -> Option<Timestamp> {
+        let time = chrono::DateTime::parse_from_rfc3339(text).ok()?;
+        Some(Timestamp(if time.timestamp() < 0 { 0 } else { time.timestamp_nanos_opt().unwrap_or(i64::MAX).unsigned_abs() }))
+    }
+
+    /// The time as Go writes it in JSON: `2026-12-18T02:06:08.24759Z`.
+    pub fn rfc3339(self) -> String {
+        let time = chrono::DateTime::from_timestamp_nanos(i64::try_from(self.0).unwrap_or(i64::MAX));
+        let whole = time.to_rfc3339_opts(chrono::SecondsFormat::Nanos, true);
+        format!("{}Z", whole.trim_end_matches(['Z', '0']).trim_end_matches('.'))
+    }
+
     /// The time `nanos` nanoseconds after the epoch.
     pub const fn from_unix_nanos(nanos: u64) -> Timestamp {
         Timestamp(nanos)

@@ -1,6 +1,6 @@
 //! What a reader can wait for, and what a change touched: the words that `state` and `watch` share.
 
-use super::Key;
+use super::{AclId, Key};
 use std::sync::Arc;
 
 /// One thing to wait for.
@@ -20,6 +20,15 @@ pub enum Topic {
     ServiceHealth(Arc<str>),
     /// Anything in a table.
     Table(Table),
+    /// The ACL token with this accessor.
+    Token(AclId),
+}
+
+impl Topic {
+    /// What changes when the rights of a token do.
+    pub const fn of_rights(accessor: AclId) -> [Topic; 3] {
+        [Topic::Token(accessor), Topic::Table(Table::AclPolicies), Topic::Table(Table::AclRoles)]
+    }
 }
 
 /// The replicated tables that can be waited for as a whole; for the KV store that is the empty [`Topic::KeyPrefix`].
@@ -43,6 +52,12 @@ pub enum Table {
     Coordinates,
     /// Prepared queries.
     Queries,
+    /// ACL tokens.
+    AclTokens,
+    /// ACL policies.
+    AclPolicies,
+    /// ACL roles.
+    AclRoles,
 }
 
 /// What commands changed, in the order they changed it.

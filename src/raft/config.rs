@@ -44,6 +44,9 @@ pub struct Controls {
     /// wakes answers from before. It is the simulated [`Runtime::boot_time`](crate::runtime::Runtime::boot_time) that
     /// asks for this.
     pub boot_clock: SafetyMeasure,
+    /// Whether a server has the leader confirm its state before it honours a token. Without it one that is cut off
+    /// honours revoked tokens, whatever its down policy says.
+    pub token_confirmation: SafetyMeasure,
 }
 
 /// Whether a safety measure is in force.
@@ -71,6 +74,7 @@ impl Controls {
         log_length: SafetyMeasure::On,
         log_replaced: SafetyMeasure::On,
         boot_clock: SafetyMeasure::On,
+        token_confirmation: SafetyMeasure::On,
     };
 }
 

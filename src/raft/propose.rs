@@ -7,6 +7,7 @@ use super::setup::PROPOSALS;
 use super::types::{ProposalResponder, Types};
 use crate::model::{FormatLevel, Index};
 use crate::runtime::{Elapsed, Runtime, timeout};
+use crate::state::acl::AclCommand;
 use crate::state::{Command, KvCommand, Reply, Stamped, TxnOp};
 use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::raft::ClientWriteResult;
@@ -87,7 +88,7 @@ fn value_bytes(change: &KvCommand) -> u64 {
 }
 
 fn only_deletes(command: &Command) -> bool {
-    matches!(command, Command::Kv(KvCommand::Delete { .. } | KvCommand::DeleteTree { .. }))
+    matches!(command, Command::Kv(KvCommand::Delete { .. } | KvCommand::DeleteTree { .. }) | Command::Acl(AclCommand::DeleteToken(_)))
 }
 
 fn settle<R: Runtime>(outcome: ClientWriteResult<Types<R>>) -> Result<(Index, Reply), ProposeError> {

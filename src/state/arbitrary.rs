@@ -1,12 +1,13 @@
 //! Random commands for the tests of whatever stands on the state: few names, so that they meet.
 
+use super::acl::{AclCommand, AclLinks, AclWrite, PolicySpec, RoleSpec, TokenIds, TokenSpec};
 use super::autopilot::AutopilotSettings;
 use super::checks::{CheckSpec, SERF_HEALTH};
 use super::coordinates::Located;
 use super::nodes::NodeSpec;
 use super::queries::{NAME_PREFIX_MATCH, QuerySpec, ServiceQuery, TemplateSpec};
 use super::{CatalogCommand, Command, Condition, KvCommand, NodeUpdate, QueryCommand, WriteOrder};
-use crate::model::{CatalogStatus, CheckStatus, Coordinate, Key, NodeId, NodeName, ServiceAddress, ServiceSpec, Weights};
+use crate::model::{AclId, CatalogStatus, CheckStatus, Coordinate, Key, NodeId, NodeName, Secret, ServiceAddress, ServiceSpec, Weights};
 use proptest::collection::vec;
 use proptest::option::of;
 use proptest::prelude::{Just, Strategy, any, prop_oneof};
@@ -96,6 +97,26 @@ fn a_query_command() -> impl Strategy<Value = QueryCommand> {
     ]
 }
 
+fn an_acl_command() -> impl Strategy<Value = AclCommand> {
+    (0..9, 1u128..5, 1u128..5, "[pPq]", any::<bool>()).prop_map(|(kind, id, other, name, is_new)| {
+        let (id, other) = (AclId::from_u128(id), AclId::from_u128(other));
+        let (ids, links) =
+            (TokenIds { accessor: id, secret: Secret::new(&name) }, AclLinks { policies: vec![other.into()], ..AclLinks::default() });
+        let write = if is_new { AclWrite::Create(id) } else { AclWrite::Update(id) };
+        match kind {
+            0 => AclCommand::Bootstrap { ids, reset: None },
+            1 => AclCommand::CreateToken { ids, spec: TokenSpec::default(), ttl: is_new.then_some(std::time::Duration::from_secs(60)) },
+            2 => AclCommand::UpdateToken { accessor: id, secret: None, spec: TokenSpec { links, ..TokenSpec::default() } },
+            3 => AclCommand::DeleteToken(id),
+            4 => AclCommand::DeleteExpired,
+            5 => AclCommand::SetPolicy(write, PolicySpec { name, ..PolicySpec::default() }),
+            6 => AclCommand::DeletePolicy(id),
+            7 => AclCommand::SetRole(write, RoleSpec { name, links, ..RoleSpec::default() }),
+            _ => AclCommand::DeleteRole(id),
+        }
+    })
+}
+
 fn an_order() -> impl Strategy<Value = WriteOrder> {
     (an_id(), 1u64..3, 1u64..9, vec(1u64..9, 0..3)).prop_map(|(node, life, number, open)| WriteOrder { node, life, number, open })
 }
@@ -117,5 +138,6 @@ pub(crate) fn a_command() -> impl Strategy<Value = Command> {
         4 => (an_order(), a_catalog_command()).prop_map(|(order, command)| Command::Ordered { order, command }),
         1 => settings.prop_map(move |settings| Command::Autopilot { settings, condition }),
         1 => a_query_command().prop_map(Command::Query),
+        3 => an_acl_command().prop_map(Command::Acl),
     ]
 }

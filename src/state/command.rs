@@ -1,5 +1,6 @@
 //! What can be done to the replicated state. These shapes are written to the log and travel between agents.
 
+use super::acl::{AclCommand, AclRow};
 use super::autopilot::AutopilotSettings;
 use super::checks::CheckSpec;
 use super::coordinates::Located;
@@ -68,6 +69,8 @@ pub enum Command {
     },
     /// Puts a format level in force: the leader's own, once every server reads it. Answered [`Reply::Done`].
     RaiseFormat(FormatLevel),
+    /// Changes tokens, policies or roles.
+    Acl(AclCommand),
 }
 
 /// The place of a write among all that one agent ever sends.
@@ -259,6 +262,8 @@ pub enum Reply {
         /// No write of this life, or of one before, is taken for certain.
         life: u64,
     },
+    /// The token, policy or role as it was written.
+    Acl(AclRow),
 }
 
 impl Reply {
@@ -268,7 +273,7 @@ impl Reply {
     /// The state's text, if it refused.
     pub fn settled(self) -> Result<bool, String> {
         match self {
-            Reply::Done | Reply::Locked(_) => Ok(true),
+            Reply::Done | Reply::Locked(_) | Reply::Acl(_) => Ok(true),
             Reply::Took(took) => Ok(took),
             Reply::Refused(text) | Reply::LockLost(text) => Err(text),
             Reply::Superseded { life } => Err(format!("the write was superseded: life {life} of its agent is over")),

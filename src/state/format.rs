@@ -1,5 +1,6 @@
 //! The format level in force, and which one a command needs.
 
+use super::acl::AclCommand;
 use super::restore::RestoreCommand;
 use super::timers::{Expiry, Timer};
 use super::txn::{CatalogOp, TxnRead};
@@ -30,6 +31,19 @@ impl Command {
                 RestoreCommand::Begin { .. } | RestoreCommand::Piece { .. } | RestoreCommand::Commit { .. } | RestoreCommand::Forget { .. },
             ) => FIRST,
             Command::Query(QueryCommand::Create { .. } | QueryCommand::Update { .. } | QueryCommand::Delete { .. }) => FIRST,
+            Command::Acl(
+                AclCommand::Initialize(_)
+                | AclCommand::Bootstrap { .. }
+                | AclCommand::CreateToken { .. }
+                | AclCommand::UpdateToken { .. }
+                | AclCommand::CloneToken { .. }
+                | AclCommand::DeleteToken(_)
+                | AclCommand::DeleteExpired
+                | AclCommand::SetPolicy(..)
+                | AclCommand::DeletePolicy(_)
+                | AclCommand::SetRole(..)
+                | AclCommand::DeleteRole(_),
+            ) => FormatLevel::ACL,
             // Whoever does not read the level must not take part any more.
             Command::RaiseFormat(level) => *level,
         }

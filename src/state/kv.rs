@@ -108,7 +108,12 @@ impl Kv {
     /// How current an answer about all keys with `prefix` is, given the latest `modify_index` among them (0 if there
     /// are none).
     pub fn marks_below(&self, prefix: &Key, latest: Index) -> IndexMarks {
-        let buried = self.tombstones.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(prefix));
+        self.marks_among(prefix, latest, |_| true)
+    }
+
+    /// The same, where only some of the deleted keys count.
+    pub fn marks_among(&self, prefix: &Key, latest: Index, counts: impl Fn(&Key) -> bool) -> IndexMarks {
+        let buried = self.tombstones.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(prefix)).filter(|(key, _)| counts(key));
         let changed = buried.map(|(_, index)| *index).fold(latest.max(self.reaped), Index::max);
         match changed {
             0 => IndexMarks { index: self.index, changed },

@@ -4,6 +4,7 @@
 //! One file a table. A new table adds a field to [`State`], a [`Command`], its [`crate::model::Topic`]s and a kind of
 //! section in `snapshot`.
 
+pub mod acl;
 mod addresses;
 #[cfg(test)]
 pub(crate) mod arbitrary;
@@ -57,6 +58,8 @@ pub struct State {
     timers: timers::Timers,
     coordinates: coordinates::Coordinates,
     queries: queries::Queries,
+    /// Behind one pointer: the state is cloned for every batch, and these seldom change.
+    acl: Arc<acl::AclTables>,
     lineage: restore::Lineage,
     format: FormatLevel,
     /// Apart, since it is there only while one is under way.
@@ -124,6 +127,7 @@ impl State {
             }
             Command::Restore(command) => self.restore(log, stamped.at, command, &mut touched),
             Command::Query(command) => queries::apply(self, index, command, &mut touched),
+            Command::Acl(command) => Arc::make_mut(&mut self.acl).apply(at, command, &mut touched),
             Command::RaiseFormat(level) => {
                 self.format = self.format.max(*level);
                 Reply::Done
@@ -173,9 +177,15 @@ impl State {
             .max(catalog)
             .max(self.autopilot.index())
             .max(self.queries.index())
+            .max(self.acl.index())
             .max(self.sessions.index)
             .max(self.coordinates.index)
             .max(self.restored_at())
+    }
+
+    /// Tokens, policies and roles.
+    pub fn acl(&self) -> &acl::AclTables {
+        &self.acl
     }
 
     /// Prepared queries.

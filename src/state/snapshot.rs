@@ -12,6 +12,7 @@ pub(super) mod tally;
 pub(super) use loader::{Loader, SnapshotOrigin};
 
 use super::State;
+use super::acl::AclSection;
 use super::autopilot::AutopilotRow;
 use super::coordinates::Located;
 use super::kv::{Entry, TombstoneBatch};
@@ -60,6 +61,7 @@ enum SnapshotSection {
     Queries(QuerySection),
     /// The format level in force; comes first. Without it that is the first level.
     Format(FormatLevel),
+    Acl(AclSection),
 }
 
 impl SnapshotSection {
@@ -81,6 +83,7 @@ impl SnapshotSection {
             | SnapshotSection::Piece(_)
             | SnapshotSection::Queries(_) => FormatLevel::FIRST,
             SnapshotSection::Format(level) => *level,
+            SnapshotSection::Acl(_) => FormatLevel::ACL,
         }
     }
 }
@@ -120,7 +123,8 @@ impl State {
         let marks = SnapshotSection::Marks { kv: self.kv.index, kv_reaped: self.kv.reaped };
         let sessions = sessions::sections(self).map(SnapshotSection::Sessions);
         let queries = queries::sections(&self.queries).map(SnapshotSection::Queries);
-        entries.chain(burials).chain(autopilot).chain(catalog).chain(sessions).chain(queries).chain(coordinates).chain([marks])
+        let acl = self.acl.sections().map(SnapshotSection::Acl);
+        entries.chain(burials).chain(autopilot).chain(catalog).chain(sessions).chain(queries).chain(acl).chain(coordinates).chain([marks])
     }
 
     /// Reads what [`State::encode`] wrote.
@@ -146,6 +150,7 @@ impl State {
             SnapshotSection::Catalog(section) => in_order(catalog::add(self, section)),
             SnapshotSection::Sessions(section) => in_order(sessions::add(self, section)),
             SnapshotSection::Queries(section) => in_order(queries::add(&mut self.queries, section)),
+            SnapshotSection::Acl(section) => in_order(Arc::make_mut(&mut self.acl).add(section)),
             SnapshotSection::Marks { kv, kv_reaped } => {
                 (self.kv.index, self.kv.reaped) = (kv, kv_reaped);
                 Ok(())
@@ -183,7 +188,7 @@ impl State {
 
     /// Whether nothing is missing that rows refer to.
     fn is_whole(&self) -> bool {
-        catalog::is_whole(self) && sessions::is_whole(self) && queries::is_whole(self)
+        catalog::is_whole(self) && sessions::is_whole(self) && queries::is_whole(self) && self.acl.is_whole()
     }
 
     fn add_burial(&mut self, index: Index, at: Timestamp, keys: Vec<Key>) -> Result<(), CodecError> {

@@ -6,7 +6,7 @@
 
 mod keys;
 
-use crate::model::{Table, Topic, Touched};
+use crate::model::{AclId, Table, Topic, Touched};
 use keys::Prefixes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -115,6 +115,7 @@ struct TopicIndex {
     services: BTreeMap<Arc<str>, Tickets>,
     service_health: BTreeMap<Arc<str>, Tickets>,
     tables: BTreeMap<Table, Tickets>,
+    tokens: BTreeMap<AclId, Tickets>,
 }
 
 impl TopicIndex {
@@ -127,6 +128,7 @@ impl TopicIndex {
             Topic::Service(name) => self.services.entry(name.clone()).or_default().add(ticket),
             Topic::ServiceHealth(name) => self.service_health.entry(name.clone()).or_default().add(ticket),
             Topic::Table(table) => self.tables.entry(*table).or_default().add(ticket),
+            Topic::Token(accessor) => self.tokens.entry(*accessor).or_default().add(ticket),
         }
     }
 
@@ -139,6 +141,7 @@ impl TopicIndex {
             Topic::Service(name) => remove_from(&mut self.services, name, ticket),
             Topic::ServiceHealth(name) => remove_from(&mut self.service_health, name, ticket),
             Topic::Table(table) => remove_from(&mut self.tables, table, ticket),
+            Topic::Token(accessor) => remove_from(&mut self.tokens, accessor, ticket),
         }
     }
 
@@ -159,6 +162,7 @@ impl TopicIndex {
             Topic::Service(name) => extend_from(&self.services, name, found),
             Topic::ServiceHealth(name) => extend_from(&self.service_health, name, found),
             Topic::Table(table) => extend_from(&self.tables, table, found),
+            Topic::Token(accessor) => extend_from(&self.tokens, accessor, found),
         }
     }
 }

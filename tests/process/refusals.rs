@@ -27,7 +27,6 @@ fn an_unknown_flag_or_key_is_named_with_the_nearest() {
 fn protection_that_cannot_be_had_refuses_the_start_by_name() {
     let site = Site::new("protection");
     for (key, json) in [
-        ("acl.enabled", r#"{"acl": {"enabled": true}}"#),
         ("encrypt has invalid key: key size must be 16, 24 or 32 bytes", r#"{"encrypt": "c2hvcnQ="}"#),
         ("VerifyIncoming set but no CA certificates were provided", r#"{"verify_incoming": true}"#),
         ("open /none/ca.pem: no such file or directory", r#"{"ca_file": "/none/ca.pem"}"#),

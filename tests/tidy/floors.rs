@@ -13,9 +13,10 @@ pub struct Place {
     pub step: u8,
 }
 
-const PLACES: [(&str, u8, u8); 18] = [
+const PLACES: [(&str, u8, u8); 19] = [
     ("model", 0, 0),
     ("config", 0, 1),
+    ("acl", 0, 2),
     ("filter", 1, 0),
     ("gossip", 1, 0),
     ("health", 1, 0),

@@ -96,7 +96,7 @@ fn asked(command: &Command) -> impl Iterator<Item = (&Key, Change)> {
         Command::Kv(KvCommand::Lock { .. } | KvCommand::Unlock { .. }) => None,
         Command::Nothing | Command::Catalog(_) | Command::Ordered { .. } | Command::Autopilot { .. } | Command::Locate(_) => None,
         Command::Session(_) | Command::Expire(_) | Command::Txn(_) | Command::Fenced { .. } => None,
-        Command::Restore(_) | Command::Query(_) | Command::RaiseFormat(_) => None,
+        Command::Restore(_) | Command::Query(_) | Command::RaiseFormat(_) | Command::Acl(_) => None,
     };
     asked.into_iter()
 }
@@ -108,7 +108,12 @@ fn is_judged(command: &Command) -> bool {
         Command::Txn(_) | Command::Restore(_) => true,
         Command::Kv(KvCommand::Lock { .. } | KvCommand::Unlock { .. } | KvCommand::ReapTombstones) => false,
         Command::Nothing | Command::Catalog(_) | Command::Ordered { .. } | Command::Autopilot { .. } | Command::Locate(_) => false,
-        Command::Session(_) | Command::Expire(_) | Command::Fenced { .. } | Command::Query(_) | Command::RaiseFormat(_) => false,
+        Command::Session(_)
+        | Command::Expire(_)
+        | Command::Fenced { .. }
+        | Command::Query(_)
+        | Command::RaiseFormat(_)
+        | Command::Acl(_) => false,
     }
 }
 

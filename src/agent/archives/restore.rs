@@ -3,7 +3,7 @@
 use super::SnapshotArchives;
 use super::temporary_files::{FileCursor, TemporaryFile};
 use crate::agent::wire::Refusal;
-use crate::model::Index;
+use crate::model::{Index, Requester};
 use crate::runtime::Runtime;
 use crate::state::archive::{ArchiveError, ArchiveReader, Meta};
 use crate::state::{Command, RestoreCommand};
@@ -25,7 +25,11 @@ type RestoreReader<R> = ArchiveReader<BufReader<FileCursor<<R as Runtime>::Disk>
 
 impl<R: Runtime> SnapshotArchives<R> {
     /// Puts the state of an archive in the place of the cluster's, at once on all servers, or changes nothing.
-    pub(in crate::agent) async fn restore_snapshot(&self, body: impl Stream<Item = Result<Bytes, String>> + Send) -> Result<(), Refusal> {
+    pub(in crate::agent) async fn restore_snapshot(
+        &self,
+        requester: &Requester,
+        body: impl Stream<Item = Result<Bytes, String>> + Send,
+    ) -> Result<(), Refusal> {
         let scratch = self.scratches.create::<R>().map_err(|e| Refusal::Full(format!("cannot restore a snapshot: {e}")))?;
         take_in(&scratch, body).await?;
         let meta = check::<R>(scratch.clone()).await?;
@@ -38,21 +42,27 @@ impl<R: Runtime> SnapshotArchives<R> {
         }
         let restore = u128::from(R::random()) << 64 | u128::from(R::random() | 1);
         tracing::info!(id = meta.id, bytes = meta.size, "restoring a snapshot");
-        match self.send_state(scratch, restore, meta.size).await {
+        match self.send_state(requester, scratch, restore, meta.size).await {
             Ok(index) => {
                 tracing::info!(id = meta.id, index, "the snapshot is restored");
                 Ok(())
             }
             Err(refusal) => {
                 // Should this not come through either, the leader forgets it after a while.
-                let _ = self.router.write(Command::Restore(RestoreCommand::Forget { restore }), None).await;
+                let _ = self.router.write(requester, Command::Restore(RestoreCommand::Forget { restore }), None).await;
                 Err(refusal)
             }
         }
     }
 
-    async fn send_state(&self, scratch: Arc<TemporaryFile<R::Disk>>, restore: u128, bytes: u64) -> Result<Index, Refusal> {
-        self.restore_step(RestoreCommand::Begin { restore, bytes }).await?;
+    async fn send_state(
+        &self,
+        requester: &Requester,
+        scratch: Arc<TemporaryFile<R::Disk>>,
+        restore: u128,
+        bytes: u64,
+    ) -> Result<Index, Refusal> {
+        self.restore_step(requester, RestoreCommand::Begin { restore, bytes }).await?;
         let mut reader = begin::<R>(scratch).await?;
         let mut offset = 0;
         loop {
@@ -60,16 +70,16 @@ impl<R: Runtime> SnapshotArchives<R> {
             reader = next;
             let Some(piece) = piece else { break };
             let length = piece.len() as u64;
-            self.restore_step(RestoreCommand::Piece { restore, offset, bytes: piece.into() }).await?;
+            self.restore_step(requester, RestoreCommand::Piece { restore, offset, bytes: piece.into() }).await?;
             offset += length;
         }
-        self.restore_step(RestoreCommand::Commit { restore }).await
+        self.restore_step(requester, RestoreCommand::Commit { restore }).await
     }
 
-    async fn restore_step(&self, step: RestoreCommand) -> Result<Index, Refusal> {
+    async fn restore_step(&self, requester: &Requester, step: RestoreCommand) -> Result<Index, Refusal> {
         let mut attempts = 1;
         loop {
-            match self.router.write(Command::Restore(step.clone()), None).await {
+            match self.router.write(requester, Command::Restore(step.clone()), None).await {
                 Ok((index, reply)) => {
                     let settled = reply.settled().map_err(|why| Refusal::Refused(format!("failed to restore snapshot: {why}")));
                     return settled.map(|_| index);

@@ -6,6 +6,7 @@ use crate::agent::requests::{AttemptEnd, Repeat, RouteTarget, Router, strange};
 use crate::agent::wire::{AgentRequest, AgentResponse, Refusal};
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::logic::query::Query;
+use crate::model::Requester;
 use crate::raft::View;
 use crate::runtime::{Runtime, timeout};
 use crate::state::archive::{self, Meta};
@@ -28,18 +29,18 @@ struct SavedArchive<R: Runtime> {
 
 impl<R: Runtime> SnapshotArchives<R> {
     /// The archive of everything acknowledged before, or with [`ReadMode::Stale`] of what a server happens to have.
-    pub(in crate::agent) async fn save_snapshot(&self, mode: ReadMode) -> Result<SavedSnapshot, Refusal> {
+    pub(in crate::agent) async fn save_snapshot(&self, requester: Requester, mode: ReadMode) -> Result<SavedSnapshot, Refusal> {
         match self.router.route_to_any()? {
             RouteTarget::Here(_) => {
                 let SavedArchive { scratch, offer } = self.make_archive(mode).await?;
                 Ok(saved(offer, Box::pin(from_file(scratch))))
             }
             RouteTarget::There { addr, .. } => {
-                let offer = match self.router.ask(addr, &AgentRequest::SaveSnapshot { mode }, Repeat::Always, MAKING).await {
+                let offer = match self.router.ask_as(&requester, addr, &AgentRequest::SaveSnapshot { mode }, Repeat::Always, MAKING).await {
                     AttemptEnd::Done(Ok(AgentResponse::Snapshot(offer))) => offer,
                     other => return unexpected(other),
                 };
-                Ok(saved(offer, Box::pin(parts_from(self.router.clone(), addr, offer))))
+                Ok(saved(offer, Box::pin(parts_from(self.router.clone(), requester, addr, offer))))
             }
             RouteTarget::Nobody => Err(Refusal::NoServers),
         }
@@ -96,13 +97,18 @@ impl<R: Runtime> SnapshotArchives<R> {
 }
 
 /// The parts of an archive that a server has ready.
-fn parts_from<R: Runtime>(router: Arc<Router<R>>, addr: SocketAddr, offer: ArchiveOffer) -> impl futures_util::Stream<Item = Bytes> + Send {
-    stream::unfold((router, 0), move |(router, offset)| async move {
+fn parts_from<R: Runtime>(
+    router: Arc<Router<R>>,
+    requester: Requester,
+    addr: SocketAddr,
+    offer: ArchiveOffer,
+) -> impl futures_util::Stream<Item = Bytes> + Send {
+    stream::unfold((router, requester, 0), move |(router, requester, offset)| async move {
         let request = AgentRequest::SnapshotPart { id: offer.id, offset };
-        match router.ask(addr, &request, Repeat::Always, PART_PATIENCE).await {
+        match router.ask_as(&requester, addr, &request, Repeat::Always, PART_PATIENCE).await {
             AttemptEnd::Done(Ok(AgentResponse::SnapshotPart(part))) if !part.is_empty() => {
                 let next = offset + part.len() as u64;
-                Some((part, (router, next)))
+                Some((part, (router, requester, next)))
             }
             AttemptEnd::Done(Ok(AgentResponse::SnapshotPart(_))) => None,
             AttemptEnd::Done(Ok(_) | Err(_)) | AttemptEnd::Again => {

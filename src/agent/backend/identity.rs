@@ -94,12 +94,13 @@ impl<R: Runtime> Agent<R> {
     }
 
     fn consul_stats(&self) -> StatNumbers {
+        let acl = if self.router().access().is_enabled() { "enabled" } else { "disabled" };
         let Some(raft) = self.raft() else {
             let known = self.router().directory().all().iter().filter(|server| server.is_alive()).count();
-            return numbers([("known_servers", known)]).into_iter().chain(text([("server", "false"), ("acl", "disabled")])).collect();
+            return numbers([("known_servers", known)]).into_iter().chain(text([("server", "false"), ("acl", acl)])).collect();
         };
         let leadership = raft.leadership();
-        let mut stats = text([("acl", "disabled"), ("known_datacenters", "1"), ("server", "true")]);
+        let mut stats = text([("acl", acl), ("known_datacenters", "1"), ("server", "true")]);
         stats.insert("bootstrap".to_owned(), (self.config().bootstrap_expect == 1).to_string());
         stats.insert("leader".to_owned(), leadership.is_us().to_string());
         stats.insert("leader_addr".to_owned(), self.router().known_leader(raft).map(|leader| leader.addr.to_string()).unwrap_or_default());

@@ -7,6 +7,7 @@ use super::Agent;
 use super::events::ask_everybody;
 use super::keyring::ask_ring;
 use super::wire::{AgentResponse, Operation, RaftPeers, Refusal};
+use crate::acl::Rights;
 use crate::agent::archives::SavedSnapshot;
 use crate::agent::http::{AnswerSource, Backend, LeaveTrace, PoolKind, QueryAnswer, RequestError};
 use crate::agent::log_stream::LogLines;
@@ -18,12 +19,13 @@ use crate::api::metrics::Metric;
 use crate::api::monitor::Monitor;
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, RaftServer, ServersHealth};
 use crate::api::read::{ReadMode, ReadOptions};
+use crate::config::{AclSettings, AgentTokenKind};
 use crate::gossip::{QuestionSpec, UserEvent};
 use crate::logic::events::EventRing;
 use crate::logic::expiry::RenewalResult;
 use crate::logic::local::{LocalChange, LocalError, LocalView};
 use crate::logic::query::Query;
-use crate::model::{Datacenter, Index, NodeName};
+use crate::model::{Datacenter, Index, NodeName, Requester, Secret};
 use crate::runtime::{Runtime, watch};
 use crate::state::coordinates::Located;
 use crate::state::timers::Timer;
@@ -38,20 +40,41 @@ use std::sync::Arc;
 const BUILD_DATE: &str = "1970-01-01T00:00:01Z";
 
 impl<R: Runtime> Backend for Agent<R> {
+    fn acl(&self) -> Arc<AclSettings> {
+        Arc::clone(&self.router().access().settings())
+    }
+
+    async fn rights(&self, requester: &Requester) -> Result<Rights, RequestError> {
+        Ok(self.subscriptions().rights(requester).await?)
+    }
+
+    async fn set_agent_token(&self, kind: AgentTokenKind, secret: Option<Secret>) -> Result<(), RequestError> {
+        let agent = self.clone();
+        // In a task of its own: the file and the agent must agree, also if the client goes away.
+        let set = R::spawn(async move { agent.router().access().set_token(kind, secret).await.map(|()| Agent::local(&agent).sync_soon()) });
+        set.await
+            .unwrap_or_else(|error| Err(std::io::Error::other(error.to_string())))
+            .map_err(|error| RequestError::Refused(format!("failed to persist the token: {error}")))
+    }
+
     async fn read(&self, query: Query, options: ReadOptions) -> Result<QueryAnswer, RequestError> {
         Ok(self.subscriptions().read_for_client(query, options).await?)
     }
 
-    async fn write(&self, command: Command, dc: Option<String>) -> Result<(Index, Reply), RequestError> {
+    async fn write(&self, requester: &Requester, command: Command, dc: Option<String>) -> Result<(Index, Reply), RequestError> {
         self.router().check_datacenter(dc.as_deref())?;
-        let (index, reply) = self.router().write(command, None).await?;
+        let changes_acls = matches!(command, Command::Acl(_));
+        let (index, reply) = self.router().write(requester, command, None).await?;
+        if changes_acls {
+            self.router().access().confirmation.note_write(R::boot_time());
+        }
         self.subscriptions().saw(index);
         Ok((index, reply))
     }
 
-    async fn renew(&self, timer: Timer, dc: Option<String>) -> Result<RenewalResult, RequestError> {
+    async fn renew(&self, requester: &Requester, timer: Timer, dc: Option<String>) -> Result<RenewalResult, RequestError> {
         self.router().check_datacenter(dc.as_deref())?;
-        Ok(self.router().renew(&timer, None).await?)
+        Ok(self.router().renew(requester, &timer, None).await?)
     }
 
     async fn leader(&self, dc: Option<String>) -> Result<Option<SocketAddr>, RequestError> {
@@ -66,7 +89,12 @@ impl<R: Runtime> Backend for Agent<R> {
         Ok(peers.voters.into_iter().chain(peers.non_voters).filter(|_| known).map(|(_, server)| server.addr).collect())
     }
 
-    async fn raft_configuration(&self, source: AnswerSource, dc: Option<String>) -> Result<RaftConfiguration, RequestError> {
+    async fn raft_configuration(
+        &self,
+        requester: &Requester,
+        source: AnswerSource,
+        dc: Option<String>,
+    ) -> Result<RaftConfiguration, RequestError> {
         self.router().check_datacenter(dc.as_deref())?;
         if let (AnswerSource::Any, Some(raft)) = (source, self.raft()) {
             return Ok(self.router().raft_configuration_here(raft));
@@ -74,50 +102,51 @@ impl<R: Runtime> Backend for Agent<R> {
         if source == AnswerSource::Any {
             return Ok(shown_configuration(self.router().peers_anywhere().await?));
         }
-        match self.router().operate(Operation::Configuration, None).await? {
+        match self.router().operate(requester, Operation::Configuration, None).await? {
             AgentResponse::Configuration(configuration) => Ok(configuration),
             other => Err(unlike(&other)),
         }
     }
 
-    async fn remove_peer(&self, peer: PeerSelector, dc: Option<String>) -> Result<(), RequestError> {
+    async fn remove_peer(&self, requester: &Requester, peer: PeerSelector, dc: Option<String>) -> Result<(), RequestError> {
         self.router().check_datacenter(dc.as_deref())?;
-        Ok(self.router().operate(Operation::RemoveServer(peer), None).await.map(drop)?)
+        Ok(self.router().operate(requester, Operation::RemoveServer(peer), None).await.map(drop)?)
     }
 
-    async fn transfer_leader(&self, to: Option<String>, dc: Option<String>) -> Result<(), RequestError> {
+    async fn transfer_leader(&self, requester: &Requester, to: Option<String>, dc: Option<String>) -> Result<(), RequestError> {
         self.router().check_datacenter(dc.as_deref())?;
-        Ok(self.router().operate(Operation::TransferLeader(to), None).await.map(drop)?)
+        Ok(self.router().operate(requester, Operation::TransferLeader(to), None).await.map(drop)?)
     }
 
-    async fn autopilot_health(&self, dc: Option<String>) -> Result<ServersHealth, RequestError> {
+    async fn autopilot_health(&self, requester: &Requester, dc: Option<String>) -> Result<ServersHealth, RequestError> {
         self.router().check_datacenter(dc.as_deref())?;
-        match self.router().operate(Operation::Health, None).await? {
+        match self.router().operate(requester, Operation::Health, None).await? {
             AgentResponse::Health(health) => Ok(health),
             other => Err(unlike(&other)),
         }
     }
 
-    async fn autopilot_state(&self, dc: Option<String>) -> Result<AutopilotState, RequestError> {
+    async fn autopilot_state(&self, requester: &Requester, dc: Option<String>) -> Result<AutopilotState, RequestError> {
         self.router().check_datacenter(dc.as_deref())?;
-        match self.router().operate(Operation::State, None).await? {
+        match self.router().operate(requester, Operation::State, None).await? {
             AgentResponse::State(state) => Ok(state),
             other => Err(unlike(&other)),
         }
     }
 
-    async fn save_snapshot(&self, mode: ReadMode, dc: Option<String>) -> Result<SavedSnapshot, RequestError> {
+    async fn save_snapshot(&self, requester: &Requester, mode: ReadMode, dc: Option<String>) -> Result<SavedSnapshot, RequestError> {
         self.router().check_datacenter(dc.as_deref())?;
-        Ok(self.0.archives.save_snapshot(mode).await?)
+        Ok(self.0.archives.save_snapshot(requester.clone(), mode).await?)
     }
 
     async fn restore_snapshot(
         &self,
+        requester: &Requester,
         body: impl Stream<Item = Result<Bytes, String>> + Send,
         dc: Option<String>,
     ) -> Result<(), RequestError> {
         self.router().check_datacenter(dc.as_deref())?;
-        Ok(self.0.archives.restore_snapshot(body).await?)
+        Ok(self.0.archives.restore_snapshot(requester, body).await?)
     }
 
     async fn datacenters(&self) -> Result<Vec<String>, RequestError> {
@@ -177,9 +206,9 @@ impl<R: Runtime> Backend for Agent<R> {
         Ok(rings)
     }
 
-    async fn locate(&self, located: Located, dc: Option<String>) -> Result<(), RequestError> {
+    async fn locate(&self, requester: &Requester, located: Located, dc: Option<String>) -> Result<(), RequestError> {
         self.router().check_datacenter(dc.as_deref())?;
-        Ok(self.router().locate(located).await?)
+        Ok(self.router().locate(requester, located).await?)
     }
 
     async fn servers_in_wan(&self) -> Result<Vec<DatacenterMap>, RequestError> {

@@ -1,6 +1,8 @@
 //! The last known answers of a client agent to questions of which it has no subscribed copy (nodes, addresses, prepared
 //! queries): given when no server can be asked.
 
+use crate::acl::Rights;
+use crate::agent::wire::Refusal;
 use crate::logic::query::{Answer, Query};
 use crate::model::Instant;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,9 +34,29 @@ pub(super) struct LastAnswer {
     missed: Option<Instant>,
     answers: BTreeMap<Query, (Instant, Arc<Answer>)>,
     by_age: BTreeSet<(Instant, Query)>,
+    /// The rights that the answers were filtered by.
+    rights: Option<Rights>,
+    /// Whether the log says that the token is refused.
+    told_of_token: bool,
 }
 
 impl LastAnswer {
+    /// Questions have these rights. What was learned with others is forgotten.
+    pub(super) fn serve(&mut self, rights: &Rights) {
+        self.told_of_token = false;
+        // Rights without a token are those of the down policy: the answers are needed most then.
+        if rights.grant().is_some() && self.rights.as_ref().is_none_or(|before| !before.is_same_as(rights)) {
+            *self = LastAnswer { rights: Some(rights.clone()), missed: self.missed, ..LastAnswer::default() };
+        }
+    }
+
+    /// Logs once that the token is refused: those who ask only see SERVFAIL.
+    pub(super) fn token_refused(&mut self, refusal: &Refusal) {
+        if refusal.is_denial() && !std::mem::replace(&mut self.told_of_token, true) {
+            tracing::warn!(%refusal, "dns: questions fail because of the agent's dns or default token");
+        }
+    }
+
     /// No server answered.
     pub(super) fn miss(&mut self, now: Instant) {
         self.missed = Some(now);
@@ -86,7 +108,7 @@ mod tests {
     }
 
     fn answer(index: u64) -> Arc<Answer> {
-        Arc::new(Answer { marks: IndexMarks::at(index), rows: Rows::NodeServices(None) })
+        Arc::new(Answer::new(IndexMarks::at(index), Rows::NodeServices(None)))
     }
 
     #[test]

@@ -4,7 +4,9 @@ use super::Dns;
 use super::last_known::HeldAction;
 use super::settings::Freshness;
 use crate::agent::subscriptions::LocalAnswer;
-use crate::logic::query::{Answer, Execution, Query};
+use crate::config::AgentTokenKind;
+use crate::logic::query::{Answer, Execution, Query, ReadOptions};
+use crate::model::Requester;
 use crate::runtime::{Runtime, timeout};
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,15 +45,25 @@ fn whoever_asks(query: &Query) -> Query {
 }
 
 impl<R: Runtime> Dns<R> {
+    /// Whose rights all questions have. They are asked as queries, and need what those need over HTTP.
+    fn requester(&self) -> Requester {
+        let access = self.subscriptions.router().access();
+        access.or_default(access.token(AgentTokenKind::Dns))
+    }
+
     /// What is at hand and fresh enough.
     pub(super) fn look_now(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
-        let LocalAnswer { answer, behind, age } = self.subscriptions.at_hand(query)?;
+        let LocalAnswer { answer, behind, age } = self.subscriptions.at_hand(query, &self.requester())?;
         freshness.allows(behind, age).then_some(CatalogAnswer { answer, age, origin: AnswerOrigin::Learned })
     }
 
     /// What can be learned. `None` if nobody can tell.
     pub(super) async fn look(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
-        if let Some(LocalAnswer { answer, behind, age }) = self.subscriptions.at_hand_soon(query).await
+        let requester = self.requester();
+        let rights = timeout::<R, _>(LONGEST, self.subscriptions.rights(&requester)).await.ok()?;
+        let rights = rights.inspect_err(|refusal| self.shared.held().token_refused(refusal)).ok()?;
+        self.shared.held().serve(&rights);
+        if let Some(LocalAnswer { answer, behind, age }) = self.subscriptions.at_hand_soon(query, &rights).await
             && freshness.allows(behind, age)
         {
             return Some(CatalogAnswer { answer, age, origin: AnswerOrigin::Learned });
@@ -79,7 +91,7 @@ impl<R: Runtime> Dns<R> {
 
     /// Asks the servers, for as long as requests are held.
     async fn ask(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
-        match self.subscriptions.read_for_client(query.clone(), freshness.options()).await {
+        match self.subscriptions.read_for_client(query.clone(), ReadOptions { requester: self.requester(), ..freshness.options() }).await {
             Ok(answered) => {
                 let answer = Arc::new(answered.answer);
                 let age = if answered.known_leader { Duration::ZERO } else { answered.last_contact };

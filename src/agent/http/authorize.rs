@@ -1,75 +1,60 @@
-//! The one step at which a request's token is held against what it wants. Until there are rules it lets everything
-//! pass.
+//! A request's token, and the permission that its route needs.
 
+use super::backend::Backend;
+use super::endpoints::RequestContext;
+use super::routes::ROUTES;
+use crate::acl::Permission;
 use crate::api::ApiError;
 use crate::api::params::Params;
 use hyper::HeaderMap;
 use hyper::header::AUTHORIZATION;
 
-/// What is protected.
+/// Which permission a route needs, and where that is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Resource {
-    /// Nothing: open to all.
-    Nothing,
-    /// An agent.
-    Agent,
-    /// A node of the catalog.
-    Node,
-    /// A service.
-    Service,
-    /// A key.
-    Key,
-    /// A user event, by its name.
-    Event,
-    /// The sessions of a node.
-    Session,
-    /// The cluster itself.
-    Operator,
-    /// The gossip keys.
-    Keyring,
-    /// The rules about all of these, and with them everything.
-    Acl,
+pub(super) enum Guard {
+    /// None.
+    Open,
+    /// This one on the agent's own node, or on a resource without names. Checked before the endpoint runs.
+    First(Permission),
+    /// This one on the name in the path. Checked before the endpoint runs.
+    OnPath(Permission),
+    /// This one on each row that is read or written. Checked by whoever has the rows, with [`crate::logic::access`]: a
+    /// server, or the endpoint for what belongs to this agent.
+    PerRow(Permission),
 }
 
-/// What is done to it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Access {
-    /// The client sees it.
-    Read,
-    /// The client changes it.
-    Write,
-}
-
-/// The permission a route needs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct RequiredPermission {
-    /// The part of the agent or the state that is accessed.
-    pub(super) resource: Resource,
-    /// Whether it is read or changed.
-    pub(super) access: Access,
+/// Method and path of all that is served, each with the permission that it needs.
+pub fn route_permissions() -> impl Iterator<Item = (&'static str, &'static str, Option<Permission>)> {
+    let needed = |guard| match guard {
+        Guard::Open => None,
+        Guard::First(permission) | Guard::OnPath(permission) | Guard::PerRow(permission) => Some(permission),
+    };
+    ROUTES.iter().flat_map(move |route| route.verbs.iter().map(move |(verb, guard)| (verb.as_str(), route.path, needed(*guard))))
 }
 
 /// The token a request carries: the parameter goes before Consul's header, that before the standard one.
 pub(super) fn token<'a>(params: &'a Params<'_>, headers: &'a HeaderMap) -> Option<&'a str> {
-    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).filter(|value| !value.is_empty());
-    let bearer = || text(AUTHORIZATION.as_str())?.strip_prefix("Bearer ").map(str::trim);
-    params.value("token").or_else(|| text("x-consul-token")).or_else(bearer)
+    params.value("token").or_else(|| header_token(headers))
 }
 
-/// Refuses what `token` may not do to the part of a resource called `segment`.
-pub(super) fn authorize(_token: Option<&str>, need: RequiredPermission, _segment: &[u8]) -> Result<(), ApiError> {
-    match need.resource {
-        Resource::Nothing
-        | Resource::Agent
-        | Resource::Node
-        | Resource::Service
-        | Resource::Key
-        | Resource::Event
-        | Resource::Session
-        | Resource::Operator
-        | Resource::Keyring
-        | Resource::Acl => Ok(()),
-    }
+/// The same from the headers alone.
+pub(super) fn header_token(headers: &HeaderMap) -> Option<&str> {
+    // What is no text is an unknown token, not a missing one.
+    let text = |name: &str| {
+        headers.get(name).map(|value| str::from_utf8(value.as_bytes()).unwrap_or("\u{fffd}")).filter(|value| !value.is_empty())
+    };
+    let bearer = || text(AUTHORIZATION.as_str())?.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+    text("x-consul-token").or_else(|| Some(bearer()?.1.trim()))
+}
+
+/// Refuses a request whose token lacks what `guard` asks for before the endpoint runs.
+pub(super) async fn authorize<B: Backend>(call: &RequestContext<'_, B>, guard: Guard) -> Result<(), ApiError> {
+    let (permission, name) = match guard {
+        Guard::Open | Guard::PerRow(_) => return Ok(()),
+        Guard::First(permission) => (permission, call.backend.node_name().as_str().as_bytes()),
+        Guard::OnPath(permission) => (permission, call.segment),
+    };
+    Ok(call.rights().await?.require(permission, name)?)
 }
 
 #[cfg(test)]

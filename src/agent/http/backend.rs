@@ -1,5 +1,6 @@
 //! What the HTTP server asks of the agent behind it.
 
+use crate::acl::Rights;
 use crate::agent::archives::SavedSnapshot;
 use crate::agent::log_stream::LogLines;
 use crate::api::ApiError;
@@ -10,12 +11,13 @@ use crate::api::keyring::{KeyringCall, RingReport};
 use crate::api::metrics::Metric;
 use crate::api::monitor::Monitor;
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
+use crate::config::{AclSettings, AgentTokenKind};
 use crate::gossip::{QuestionSpec, UserEvent};
 use crate::logic::events::EventRing;
 use crate::logic::expiry::RenewalResult;
 use crate::logic::local::{LocalChange, LocalError, LocalView};
 use crate::logic::query::{Answer, Query, ReadMode, ReadOptions};
-use crate::model::{Datacenter, Index, NodeName};
+use crate::model::{Datacenter, Index, NodeName, Requester, Secret};
 use crate::runtime::watch;
 use crate::state::coordinates::Located;
 use crate::state::timers::Timer;
@@ -31,16 +33,35 @@ use std::time::Duration;
 ///
 /// A call is cancelled by dropping its future: the client went away.
 pub trait Backend: Clone + Send + Sync + 'static {
+    /// The ACL settings in force.
+    fn acl(&self) -> Arc<AclSettings>;
+
+    /// What `requester` may do with what this agent answers alone.
+    fn rights(&self, requester: &Requester) -> impl Future<Output = Result<Rights, RequestError>> + Send;
+
+    /// Sets or clears one of the agent's own tokens.
+    fn set_agent_token(&self, kind: AgentTokenKind, secret: Option<Secret>) -> impl Future<Output = Result<(), RequestError>> + Send;
+
     /// Answers a query. With `min_index` it waits for news, but no longer than the options and the server's bounds
     /// allow.
     fn read(&self, query: Query, options: ReadOptions) -> impl Future<Output = Result<QueryAnswer, RequestError>> + Send;
 
     /// Has a command committed and applied. A future that was dropped or failed with [`RequestError::Unknown`] may
     /// still have its effect.
-    fn write(&self, command: Command, dc: Option<String>) -> impl Future<Output = Result<(Index, Reply), RequestError>> + Send;
+    fn write(
+        &self,
+        requester: &Requester,
+        command: Command,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<(Index, Reply), RequestError>> + Send;
 
     /// Has a session, or a key with a TTL, live anew from now on, without a write to the log.
-    fn renew(&self, timer: Timer, dc: Option<String>) -> impl Future<Output = Result<RenewalResult, RequestError>> + Send;
+    fn renew(
+        &self,
+        requester: &Requester,
+        timer: Timer,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<RenewalResult, RequestError>> + Send;
 
     /// The RPC address of the leader, if there is one.
     fn leader(&self, dc: Option<String>) -> impl Future<Output = Result<Option<SocketAddr>, RequestError>> + Send;
@@ -51,28 +72,53 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// Raft's configuration, from the leader or from any server.
     fn raft_configuration(
         &self,
+        requester: &Requester,
         source: AnswerSource,
         dc: Option<String>,
     ) -> impl Future<Output = Result<RaftConfiguration, RequestError>> + Send;
 
     /// Removes a server from Raft's configuration; [`PeerSelector::not_found`] is the refusal when it is not in there.
-    fn remove_peer(&self, peer: PeerSelector, dc: Option<String>) -> impl Future<Output = Result<(), RequestError>> + Send;
+    fn remove_peer(
+        &self,
+        requester: &Requester,
+        peer: PeerSelector,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<(), RequestError>> + Send;
 
     /// Hands leadership to the server with this id, or to the one that is furthest.
-    fn transfer_leader(&self, to: Option<String>, dc: Option<String>) -> impl Future<Output = Result<(), RequestError>> + Send;
+    fn transfer_leader(
+        &self,
+        requester: &Requester,
+        to: Option<String>,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<(), RequestError>> + Send;
 
     /// How autopilot finds the servers.
-    fn autopilot_health(&self, dc: Option<String>) -> impl Future<Output = Result<ServersHealth, RequestError>> + Send;
+    fn autopilot_health(
+        &self,
+        requester: &Requester,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<ServersHealth, RequestError>> + Send;
 
     /// The same in more detail.
-    fn autopilot_state(&self, dc: Option<String>) -> impl Future<Output = Result<AutopilotState, RequestError>> + Send;
+    fn autopilot_state(
+        &self,
+        requester: &Requester,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<AutopilotState, RequestError>> + Send;
 
     /// An archive of everything acknowledged before, or of what a server happens to have.
-    fn save_snapshot(&self, mode: ReadMode, dc: Option<String>) -> impl Future<Output = Result<SavedSnapshot, RequestError>> + Send;
+    fn save_snapshot(
+        &self,
+        requester: &Requester,
+        mode: ReadMode,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<SavedSnapshot, RequestError>> + Send;
 
     /// Puts the state of the archive that `body` brings in the place of the cluster's.
     fn restore_snapshot(
         &self,
+        requester: &Requester,
         body: impl Stream<Item = Result<Bytes, String>> + Send,
         dc: Option<String>,
     ) -> impl Future<Output = Result<(), RequestError>> + Send;
@@ -115,7 +161,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn keyring(&self, call: KeyringCall, dc: Option<String>) -> impl Future<Output = Result<Vec<RingReport>, RequestError>> + Send;
 
     /// Has it noted where a node lies, with the leader's next batch.
-    fn locate(&self, located: Located, dc: Option<String>) -> impl Future<Output = Result<(), RequestError>> + Send;
+    fn locate(&self, requester: &Requester, located: Located, dc: Option<String>) -> impl Future<Output = Result<(), RequestError>> + Send;
 
     /// Where the servers of all datacenters lie in the WAN.
     fn servers_in_wan(&self) -> impl Future<Output = Result<Vec<DatacenterMap>, RequestError>> + Send;
@@ -234,7 +280,7 @@ pub enum RequestError {
     /// `rpc error making call: `.
     #[error("{0}")]
     Unknown(String),
-    /// Refused with this text and status 500; `rpc error making call: ` stands before what another agent said.
+    /// Refused with this text, which also tells the status ([`ApiError::of_refusal`]).
     #[error("{0}")]
     Refused(String),
     /// Refused with a status of its own.
@@ -251,7 +297,7 @@ impl From<RequestError> for ApiError {
             | RequestError::NoPathToDatacenter
             | RequestError::NotReady
             | RequestError::Unknown(_)
-            | RequestError::Refused(_)) => ApiError::internal(error.to_string()),
+            | RequestError::Refused(_)) => ApiError::of_refusal(error.to_string()),
         }
     }
 }

@@ -4,6 +4,7 @@ use super::answer::AnswerBody;
 use super::reply::HttpReply;
 use super::settings::HttpSettings;
 use crate::api::date::http_date;
+use crate::config::DefaultPolicy;
 use crate::model::Timestamp;
 use crate::runtime::Runtime;
 use arc_swap::ArcSwap;
@@ -49,11 +50,11 @@ impl DateHeader {
 }
 
 /// Adds the headers every answer has.
-pub(super) fn add_headers(reply: &mut HttpReply, settings: &HttpSettings, date: HeaderValue) {
+pub(super) fn add_headers(reply: &mut HttpReply, settings: &HttpSettings, policy: DefaultPolicy, date: HeaderValue) {
     let headers = reply.headers_mut();
     headers.insert(DATE, date);
     headers.insert(VARY, HeaderValue::from_static("Accept-Encoding"));
-    headers.insert(DEFAULT_ACL_POLICY, HeaderValue::from_static("allow"));
+    headers.insert(DEFAULT_ACL_POLICY, HeaderValue::from_static(policy.as_str()));
     for (name, value) in &settings.response_headers {
         headers.insert(name.clone(), value.clone());
     }

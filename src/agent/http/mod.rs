@@ -19,6 +19,7 @@ mod stream;
 mod telemetry;
 mod turn_away;
 
+pub use authorize::route_permissions;
 pub use backend::{AnswerSource, Backend, CacheStatus, LeaveTrace, PoolKind, QueryAnswer, QueryBackend, RequestError};
 pub use settings::{HeaderRefused, HttpSettings};
 

@@ -22,6 +22,7 @@ const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader")
 const LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");
 const QUERY_BACKEND: HeaderName = HeaderName::from_static("x-consul-query-backend");
 const EFFECTIVE_CONSISTENCY: HeaderName = HeaderName::from_static("x-consul-effective-consistency");
+const FILTERED: HeaderName = HeaderName::from_static("x-consul-results-filtered-by-acls");
 const CACHE: HeaderName = HeaderName::from_static("x-cache");
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -122,6 +123,14 @@ fn insert_contact(headers: &mut HeaderMap, answered: &QueryAnswer) {
     headers.insert(KNOWN_LEADER, HeaderValue::from_static(if answered.known_leader { "true" } else { "false" }));
     let millis = u64::try_from(answered.last_contact.as_millis()).unwrap_or(u64::MAX);
     headers.insert(LAST_CONTACT, HeaderValue::from(millis));
+    mark_filtered(headers, answered.answer.filtered);
+}
+
+/// Says that rows were left out which the token may not see, if they were.
+pub(super) fn mark_filtered(headers: &mut HeaderMap, filtered: bool) {
+    if filtered {
+        headers.insert(FILTERED, HeaderValue::from_static("true"));
+    }
 }
 
 /// Says whether the agent had the answer already, and how old it was then.

@@ -1,19 +1,19 @@
 //! A request's way from its head to the endpoint that answers it.
 
-use super::SharedHttp;
 use super::answer::AnswerBody;
-use super::authorize::{authorize, token};
+use super::authorize::{authorize, header_token, token};
 use super::backend::Backend;
 use super::endpoints::{self, RequestContext};
-use super::finish;
 use super::parking::may_wait;
 use super::reply::{self, HttpReply};
-use super::routes::{ROUTES, Route, RoutePattern, Verb, find};
+use super::routes::{Endpoint, ROUTES, Route, RoutePattern, Verb, find};
+use super::{SharedHttp, finish};
 use crate::agent::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
-use crate::api::ApiError;
 use crate::api::json::Layout;
 use crate::api::params::Params;
-use crate::api::path;
+use crate::api::{ApiError, path};
+use crate::config::{AgentTokenKind, DefaultPolicy};
+use crate::model::{Requester, Secret};
 use crate::runtime::Runtime;
 use hyper::body::{Body, Incoming};
 use hyper::header::{ALLOW, CONNECTION, HeaderValue, LOCATION};
@@ -54,7 +54,9 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
         reply = finish::compress::<R>(reply).await;
     }
     let ended = R::now();
-    finish::add_headers(&mut reply, &shared.settings, shared.date.at(R::wall()));
+    let acl = shared.backend.acl();
+    let policy = if acl.enabled { acl.default_policy } else { DefaultPolicy::Allow };
+    finish::add_headers(&mut reply, &shared.settings, policy, shared.date.at(R::wall()));
     if activity.order() >= ConnectionSignal::Finish {
         reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
@@ -149,7 +151,12 @@ async fn serve<R: Runtime, B: Backend>(
     let params = head.uri.query().map(Params::parse).unwrap_or_default();
     let layout = if params.has("pretty") { Layout::Pretty } else { shared.settings.layout };
     let segment = &path[route.path.len()..];
+    // The parameter `token` of this one route is a lock's.
+    let given = if route.endpoint == Endpoint::LockVerify { header_token(&head.headers) } else { token(&params, &head.headers) };
+    let default = || shared.backend.acl().tokens.get(&AgentTokenKind::Default).cloned();
+    let requester = Requester::from(given.and_then(Secret::given).or_else(default));
     let call = RequestContext {
+        requester: &requester,
         backend: &shared.backend,
         settings: &shared.settings,
         telemetry: &shared.telemetry,
@@ -162,8 +169,10 @@ async fn serve<R: Runtime, B: Backend>(
         layout,
         peer: client,
     };
-    let admitted = permit(&call, client).and_then(|()| authorize(token(&params, &head.headers), need, segment));
-    match admitted {
+    if let Err(error) = permit(&call, client) {
+        return reply::refusal(error);
+    }
+    match authorize(&call, need).await {
         Ok(()) => endpoints::answer::<R, B>(route.endpoint, &call, body).await.unwrap_or_else(reply::refusal),
         Err(error) => reply::refusal(error),
     }

@@ -1,6 +1,7 @@
 //! The one table of what is served: path, methods, the permission needed, and who answers.
 
-use super::authorize::{Access, RequiredPermission, Resource};
+use super::authorize::Guard;
+use crate::acl::Resource;
 
 /// A request's method, of those anything is served for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,8 +71,7 @@ pub(super) enum Endpoint {
     EventFire,
     EventList,
     EventQuery,
-    /// Anything about ACLs.
-    Acl,
+    Acl(AclRoute),
     /// Anything that takes a service mesh.
     Mesh,
     ConfigEntries,
@@ -85,6 +85,29 @@ pub(super) enum Endpoint {
     Snapshot,
     Queries,
     Query,
+}
+
+/// Who answers about ACLs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum AclRoute {
+    Bootstrap,
+    Token,
+    Tokens,
+    Policy,
+    Policies,
+    Role,
+    Roles,
+    Template,
+    Templates,
+    Why,
+    Authorize,
+    AgentToken,
+    Replication,
+    /// An auth method or a binding rule.
+    AuthMethod,
+    AuthMethods,
+    Login,
+    Logout,
 }
 
 /// Who answers below `/v1/catalog/`.
@@ -147,7 +170,7 @@ pub(super) struct Route {
     /// The path. One that ends in `/` serves everything below it too.
     pub(super) path: &'static str,
     /// What it can be asked, and the permission each needs.
-    pub(super) verbs: &'static [(Verb, RequiredPermission)],
+    pub(super) verbs: &'static [(Verb, Guard)],
     /// What answers requests to this path.
     pub(super) endpoint: Endpoint,
 }
@@ -162,7 +185,7 @@ impl Route {
     }
 
     /// The permission `verb` needs; `None` if the route does not serve it.
-    pub(super) fn need(&self, verb: Verb) -> Option<RequiredPermission> {
+    pub(super) fn need(&self, verb: Verb) -> Option<Guard> {
         self.verbs.iter().find(|(served, _)| *served == verb).map(|(_, need)| *need)
     }
 
@@ -176,58 +199,64 @@ impl Route {
     }
 }
 
-const OPEN: RequiredPermission = RequiredPermission { resource: Resource::Nothing, access: Access::Read };
-const AGENT_READ: RequiredPermission = RequiredPermission { resource: Resource::Agent, access: Access::Read };
-const AGENT_WRITE: RequiredPermission = RequiredPermission { resource: Resource::Agent, access: Access::Write };
-const NODE_READ: RequiredPermission = RequiredPermission { resource: Resource::Node, access: Access::Read };
-const SERVICE_READ: RequiredPermission = RequiredPermission { resource: Resource::Service, access: Access::Read };
-const SERVICE_WRITE: RequiredPermission = RequiredPermission { resource: Resource::Service, access: Access::Write };
-const NODE_WRITE: RequiredPermission = RequiredPermission { resource: Resource::Node, access: Access::Write };
-const KEY_READ: RequiredPermission = RequiredPermission { resource: Resource::Key, access: Access::Read };
-const KEY_WRITE: RequiredPermission = RequiredPermission { resource: Resource::Key, access: Access::Write };
-const EVENT_READ: RequiredPermission = RequiredPermission { resource: Resource::Event, access: Access::Read };
-const EVENT_WRITE: RequiredPermission = RequiredPermission { resource: Resource::Event, access: Access::Write };
-const SESSION_READ: RequiredPermission = RequiredPermission { resource: Resource::Session, access: Access::Read };
-const SESSION_WRITE: RequiredPermission = RequiredPermission { resource: Resource::Session, access: Access::Write };
-const KEYRING_READ: RequiredPermission = RequiredPermission { resource: Resource::Keyring, access: Access::Read };
-const KEYRING_WRITE: RequiredPermission = RequiredPermission { resource: Resource::Keyring, access: Access::Write };
-const OPERATOR_READ: RequiredPermission = RequiredPermission { resource: Resource::Operator, access: Access::Read };
-/// All there is, or whatever is put in its place.
-const MANAGEMENT: RequiredPermission = RequiredPermission { resource: Resource::Acl, access: Access::Write };
-const OPERATOR_WRITE: RequiredPermission = RequiredPermission { resource: Resource::Operator, access: Access::Write };
+const AGENT_READ: Guard = Guard::First(Resource::Agent.read());
+const AGENT_WRITE: Guard = Guard::First(Resource::Agent.write());
+const KEYRING_READ: Guard = Guard::First(Resource::Keyring.read());
+const KEYRING_WRITE: Guard = Guard::First(Resource::Keyring.write());
+const OPERATOR_READ: Guard = Guard::First(Resource::Operator.read());
+const OPERATOR_WRITE: Guard = Guard::First(Resource::Operator.write());
+const MANAGEMENT: Guard = Guard::First(Resource::Acl.write());
+const EVENT_WRITE: Guard = Guard::OnPath(Resource::Event.write());
+const OPEN: Guard = Guard::Open;
+const ACL_READ: Guard = Guard::PerRow(Resource::Acl.read());
+const ACL_WRITE: Guard = Guard::PerRow(Resource::Acl.write());
+const EVENT_READ: Guard = Guard::PerRow(Resource::Event.read());
+const KEY_READ: Guard = Guard::PerRow(Resource::Key.read());
+const KEY_WRITE: Guard = Guard::PerRow(Resource::Key.write());
+const NODE_READ: Guard = Guard::PerRow(Resource::Node.read());
+const NODE_WRITE: Guard = Guard::PerRow(Resource::Node.write());
+const QUERY_READ: Guard = Guard::PerRow(Resource::Query.read());
+const QUERY_WRITE: Guard = Guard::PerRow(Resource::Query.write());
+const SERVICE_READ: Guard = Guard::PerRow(Resource::Service.read());
+const SERVICE_WRITE: Guard = Guard::PerRow(Resource::Service.write());
+const SESSION_READ: Guard = Guard::PerRow(Resource::Session.read());
+const SESSION_WRITE: Guard = Guard::PerRow(Resource::Session.write());
 
-const fn route(path: &'static str, endpoint: Endpoint, verbs: &'static [(Verb, RequiredPermission)]) -> Route {
+const fn route(path: &'static str, endpoint: Endpoint, verbs: &'static [(Verb, Guard)]) -> Route {
     Route { path, verbs, endpoint }
 }
 
-/// What most things with an id can be asked.
-const GET_PUT_DELETE: &[(Verb, RequiredPermission)] = &[(Verb::Get, OPEN), (Verb::Put, OPEN), (Verb::Delete, OPEN)];
+/// What a token, policy or role can be asked.
+const ACL_ROW: &[(Verb, Guard)] = &[(Verb::Get, ACL_READ), (Verb::Put, ACL_WRITE), (Verb::Delete, ACL_WRITE)];
+/// The same for auth methods and binding rules, of which there are none.
+const NO_ACL_ROW: &[(Verb, Guard)] = &[(Verb::Get, ACL_READ), (Verb::Put, MANAGEMENT), (Verb::Delete, MANAGEMENT)];
 
 /// The table, sorted by path.
 pub(super) static ROUTES: &[Route] = &[
     route("/", Endpoint::Root, &[(Verb::Get, OPEN)]),
-    route("/v1/acl/auth-method", Endpoint::Acl, &[(Verb::Put, OPEN)]),
-    route("/v1/acl/auth-method/", Endpoint::Acl, GET_PUT_DELETE),
-    route("/v1/acl/auth-methods", Endpoint::Acl, &[(Verb::Get, OPEN)]),
-    route("/v1/acl/binding-rule", Endpoint::Acl, &[(Verb::Put, OPEN)]),
-    route("/v1/acl/binding-rule/", Endpoint::Acl, GET_PUT_DELETE),
-    route("/v1/acl/binding-rules", Endpoint::Acl, &[(Verb::Get, OPEN)]),
-    route("/v1/acl/bootstrap", Endpoint::Acl, &[(Verb::Put, OPEN)]),
-    route("/v1/acl/login", Endpoint::Acl, &[(Verb::Post, OPEN)]),
-    route("/v1/acl/logout", Endpoint::Acl, &[(Verb::Post, OPEN)]),
-    route("/v1/acl/policies", Endpoint::Acl, &[(Verb::Get, OPEN)]),
-    route("/v1/acl/policy", Endpoint::Acl, &[(Verb::Put, OPEN)]),
-    route("/v1/acl/policy/", Endpoint::Acl, GET_PUT_DELETE),
-    route("/v1/acl/replication", Endpoint::Acl, &[(Verb::Get, OPEN)]),
-    route("/v1/acl/role", Endpoint::Acl, &[(Verb::Put, OPEN)]),
-    route("/v1/acl/role/", Endpoint::Acl, GET_PUT_DELETE),
-    route("/v1/acl/roles", Endpoint::Acl, &[(Verb::Get, OPEN)]),
-    route("/v1/acl/templated-policies", Endpoint::Acl, &[(Verb::Get, OPEN)]),
-    route("/v1/acl/templated-policy/name/", Endpoint::Acl, &[(Verb::Get, OPEN)]),
-    route("/v1/acl/templated-policy/preview/", Endpoint::Acl, &[(Verb::Post, OPEN)]),
-    route("/v1/acl/token", Endpoint::Acl, &[(Verb::Put, OPEN)]),
-    route("/v1/acl/token/", Endpoint::Acl, GET_PUT_DELETE),
-    route("/v1/acl/tokens", Endpoint::Acl, &[(Verb::Get, OPEN)]),
+    route("/v1/acl/auth-method", Endpoint::Acl(AclRoute::AuthMethod), &[(Verb::Put, MANAGEMENT)]),
+    route("/v1/acl/auth-method/", Endpoint::Acl(AclRoute::AuthMethod), NO_ACL_ROW),
+    route("/v1/acl/auth-methods", Endpoint::Acl(AclRoute::AuthMethods), &[(Verb::Get, ACL_READ)]),
+    route("/v1/acl/binding-rule", Endpoint::Acl(AclRoute::AuthMethod), &[(Verb::Put, MANAGEMENT)]),
+    route("/v1/acl/binding-rule/", Endpoint::Acl(AclRoute::AuthMethod), NO_ACL_ROW),
+    route("/v1/acl/binding-rules", Endpoint::Acl(AclRoute::AuthMethods), &[(Verb::Get, ACL_READ)]),
+    route("/v1/acl/bootstrap", Endpoint::Acl(AclRoute::Bootstrap), &[(Verb::Put, OPEN)]),
+    route("/v1/acl/login", Endpoint::Acl(AclRoute::Login), &[(Verb::Post, OPEN)]),
+    route("/v1/acl/logout", Endpoint::Acl(AclRoute::Logout), &[(Verb::Post, OPEN)]),
+    route("/v1/acl/policies", Endpoint::Acl(AclRoute::Policies), &[(Verb::Get, ACL_READ)]),
+    route("/v1/acl/policy", Endpoint::Acl(AclRoute::Policy), &[(Verb::Put, ACL_WRITE)]),
+    route("/v1/acl/policy/", Endpoint::Acl(AclRoute::Policy), ACL_ROW),
+    route("/v1/acl/replication", Endpoint::Acl(AclRoute::Replication), &[(Verb::Get, OPEN)]),
+    route("/v1/acl/role", Endpoint::Acl(AclRoute::Role), &[(Verb::Put, ACL_WRITE)]),
+    route("/v1/acl/role/", Endpoint::Acl(AclRoute::Role), ACL_ROW),
+    route("/v1/acl/roles", Endpoint::Acl(AclRoute::Roles), &[(Verb::Get, ACL_READ)]),
+    route("/v1/acl/templated-policies", Endpoint::Acl(AclRoute::Templates), &[(Verb::Get, Guard::First(Resource::Acl.read()))]),
+    route("/v1/acl/templated-policy/name/", Endpoint::Acl(AclRoute::Template), &[(Verb::Get, Guard::First(Resource::Acl.read()))]),
+    route("/v1/acl/templated-policy/preview/", Endpoint::Acl(AclRoute::Template), &[(Verb::Post, Guard::First(Resource::Acl.read()))]),
+    route("/v1/acl/token", Endpoint::Acl(AclRoute::Token), &[(Verb::Put, ACL_WRITE)]),
+    route("/v1/acl/token/", Endpoint::Acl(AclRoute::Token), ACL_ROW),
+    route("/v1/acl/tokens", Endpoint::Acl(AclRoute::Tokens), &[(Verb::Get, ACL_READ)]),
+    route("/v1/acl/why", Endpoint::Acl(AclRoute::Why), &[(Verb::Get, ACL_READ)]),
     route("/v1/agent/check/deregister/", Endpoint::AgentCheckDeregister, &[(Verb::Put, SERVICE_WRITE)]),
     route("/v1/agent/check/fail/", Endpoint::AgentCheckFail, &[(Verb::Put, SERVICE_WRITE)]),
     route("/v1/agent/check/pass/", Endpoint::AgentCheckPass, &[(Verb::Put, SERVICE_WRITE)]),
@@ -235,12 +264,12 @@ pub(super) static ROUTES: &[Route] = &[
     route("/v1/agent/check/update/", Endpoint::AgentCheckUpdate, &[(Verb::Put, SERVICE_WRITE)]),
     route("/v1/agent/check/warn/", Endpoint::AgentCheckWarn, &[(Verb::Put, SERVICE_WRITE)]),
     route("/v1/agent/checks", Endpoint::AgentChecks, &[(Verb::Get, NODE_READ)]),
-    route("/v1/agent/connect/authorize", Endpoint::Mesh, &[(Verb::Post, SERVICE_READ)]),
-    route("/v1/agent/connect/ca/leaf/", Endpoint::Mesh, &[(Verb::Get, SERVICE_WRITE)]),
+    route("/v1/agent/connect/authorize", Endpoint::Mesh, &[(Verb::Post, OPEN)]),
+    route("/v1/agent/connect/ca/leaf/", Endpoint::Mesh, &[(Verb::Get, OPEN)]),
     route("/v1/agent/connect/ca/roots", Endpoint::Mesh, &[(Verb::Get, OPEN)]),
     route("/v1/agent/force-leave/", Endpoint::AgentForceLeave, &[(Verb::Put, OPERATOR_WRITE)]),
     route("/v1/agent/health/service/id/", Endpoint::AgentHealthById, &[(Verb::Get, SERVICE_READ)]),
-    route("/v1/agent/health/service/name/", Endpoint::AgentHealthByName, &[(Verb::Get, SERVICE_READ)]),
+    route("/v1/agent/health/service/name/", Endpoint::AgentHealthByName, &[(Verb::Get, Guard::OnPath(Resource::Service.read()))]),
     route("/v1/agent/host", Endpoint::AgentHost, &[(Verb::Get, OPERATOR_READ)]),
     route("/v1/agent/join/", Endpoint::AgentJoin, &[(Verb::Put, AGENT_WRITE)]),
     route("/v1/agent/leave", Endpoint::AgentLeave, &[(Verb::Put, AGENT_WRITE)]),
@@ -255,8 +284,8 @@ pub(super) static ROUTES: &[Route] = &[
     route("/v1/agent/service/maintenance/", Endpoint::AgentServiceMaintenance, &[(Verb::Put, SERVICE_WRITE)]),
     route("/v1/agent/service/register", Endpoint::AgentServiceRegister, &[(Verb::Put, SERVICE_WRITE)]),
     route("/v1/agent/services", Endpoint::AgentServices, &[(Verb::Get, SERVICE_READ)]),
-    route("/v1/agent/token/", Endpoint::Acl, &[(Verb::Put, AGENT_WRITE)]),
-    route("/v1/agent/version", Endpoint::AgentVersion, &[(Verb::Get, AGENT_READ)]),
+    route("/v1/agent/token/", Endpoint::Acl(AclRoute::AgentToken), &[(Verb::Put, AGENT_WRITE)]),
+    route("/v1/agent/version", Endpoint::AgentVersion, &[(Verb::Get, OPEN)]),
     route("/v1/catalog/connect/", Endpoint::Catalog(Catalog::Connect), &[(Verb::Get, SERVICE_READ)]),
     route("/v1/catalog/datacenters", Endpoint::Catalog(Catalog::Datacenters), &[(Verb::Get, OPEN)]),
     route("/v1/catalog/deregister", Endpoint::Catalog(Catalog::Deregister), &[(Verb::Put, NODE_WRITE)]),
@@ -268,20 +297,16 @@ pub(super) static ROUTES: &[Route] = &[
     route("/v1/catalog/service/", Endpoint::Catalog(Catalog::Service), &[(Verb::Get, SERVICE_READ)]),
     route("/v1/catalog/services", Endpoint::Catalog(Catalog::Services), &[(Verb::Get, SERVICE_READ)]),
     route("/v1/config", Endpoint::ConfigEntries, &[(Verb::Put, OPERATOR_WRITE)]),
-    route("/v1/config/", Endpoint::ConfigEntries, &[(Verb::Get, SERVICE_READ), (Verb::Delete, OPERATOR_WRITE)]),
+    route("/v1/config/", Endpoint::ConfigEntries, &[(Verb::Get, OPEN), (Verb::Delete, OPERATOR_WRITE)]),
     route("/v1/connect/ca/configuration", Endpoint::Mesh, &[(Verb::Get, OPERATOR_READ), (Verb::Put, OPERATOR_WRITE)]),
     route("/v1/connect/ca/roots", Endpoint::Mesh, &[(Verb::Get, OPEN)]),
-    route("/v1/connect/intentions", Endpoint::Mesh, &[(Verb::Get, SERVICE_READ), (Verb::Post, SERVICE_WRITE)]),
-    route(
-        "/v1/connect/intentions/",
-        Endpoint::Mesh,
-        &[(Verb::Get, SERVICE_READ), (Verb::Put, SERVICE_WRITE), (Verb::Delete, SERVICE_WRITE)],
-    ),
+    route("/v1/connect/intentions", Endpoint::Mesh, &[(Verb::Get, OPEN), (Verb::Post, OPEN)]),
+    route("/v1/connect/intentions/", Endpoint::Mesh, &[(Verb::Get, OPEN), (Verb::Put, OPEN), (Verb::Delete, OPEN)]),
     route("/v1/coordinate/datacenters", Endpoint::Coordinate(CoordinateRoute::Datacenters), &[(Verb::Get, OPEN)]),
-    route("/v1/coordinate/node/", Endpoint::Coordinate(CoordinateRoute::Node), &[(Verb::Get, NODE_READ)]),
+    route("/v1/coordinate/node/", Endpoint::Coordinate(CoordinateRoute::Node), &[(Verb::Get, Guard::OnPath(Resource::Node.read()))]),
     route("/v1/coordinate/nodes", Endpoint::Coordinate(CoordinateRoute::Nodes), &[(Verb::Get, NODE_READ)]),
     route("/v1/coordinate/update", Endpoint::Coordinate(CoordinateRoute::Update), &[(Verb::Put, NODE_WRITE)]),
-    route("/v1/discovery-chain/", Endpoint::Mesh, &[(Verb::Get, SERVICE_READ), (Verb::Post, SERVICE_READ)]),
+    route("/v1/discovery-chain/", Endpoint::Mesh, &[(Verb::Get, OPEN), (Verb::Post, OPEN)]),
     route("/v1/event/fire/", Endpoint::EventFire, &[(Verb::Put, EVENT_WRITE)]),
     route("/v1/event/list", Endpoint::EventList, &[(Verb::Get, EVENT_READ)]),
     route("/v1/event/query/", Endpoint::EventQuery, &[(Verb::Put, EVENT_WRITE)]),
@@ -291,7 +316,7 @@ pub(super) static ROUTES: &[Route] = &[
     route("/v1/health/node/", Endpoint::Health(HealthRoute::Node), &[(Verb::Get, NODE_READ)]),
     route("/v1/health/service/", Endpoint::Health(HealthRoute::Service), &[(Verb::Get, SERVICE_READ)]),
     route("/v1/health/state/", Endpoint::Health(HealthRoute::State), &[(Verb::Get, NODE_READ)]),
-    route("/v1/internal/acl/authorize", Endpoint::Acl, &[(Verb::Post, OPEN)]),
+    route("/v1/internal/acl/authorize", Endpoint::Acl(AclRoute::Authorize), &[(Verb::Post, OPEN)]),
     route("/v1/internal/ui/node/", Endpoint::Ui(Ui::Node), &[(Verb::Get, NODE_READ)]),
     route("/v1/internal/ui/nodes", Endpoint::Ui(Ui::Nodes), &[(Verb::Get, NODE_READ)]),
     route("/v1/internal/ui/services", Endpoint::Ui(Ui::Services), &[(Verb::Get, SERVICE_READ)]),
@@ -312,8 +337,8 @@ pub(super) static ROUTES: &[Route] = &[
     route("/v1/operator/raft/configuration", Endpoint::RaftConfiguration, &[(Verb::Get, OPERATOR_READ)]),
     route("/v1/operator/raft/peer", Endpoint::RaftPeer, &[(Verb::Delete, OPERATOR_WRITE)]),
     route("/v1/operator/raft/transfer-leader", Endpoint::RaftTransferLeader, &[(Verb::Post, OPERATOR_WRITE)]),
-    route("/v1/query", Endpoint::Queries, &[(Verb::Get, OPEN), (Verb::Post, OPEN)]),
-    route("/v1/query/", Endpoint::Query, GET_PUT_DELETE),
+    route("/v1/query", Endpoint::Queries, &[(Verb::Get, QUERY_READ), (Verb::Post, QUERY_WRITE)]),
+    route("/v1/query/", Endpoint::Query, &[(Verb::Get, QUERY_READ), (Verb::Put, QUERY_WRITE), (Verb::Delete, QUERY_WRITE)]),
     route("/v1/session/create", Endpoint::Session(SessionRoute::Create), &[(Verb::Put, SESSION_WRITE)]),
     route("/v1/session/destroy/", Endpoint::Session(SessionRoute::Destroy), &[(Verb::Put, SESSION_WRITE)]),
     route("/v1/session/info/", Endpoint::Session(SessionRoute::Info), &[(Verb::Get, SESSION_READ)]),
@@ -323,7 +348,7 @@ pub(super) static ROUTES: &[Route] = &[
     route("/v1/snapshot", Endpoint::Snapshot, &[(Verb::Get, MANAGEMENT), (Verb::Put, MANAGEMENT)]),
     route("/v1/status/leader", Endpoint::StatusLeader, &[(Verb::Get, OPEN)]),
     route("/v1/status/peers", Endpoint::StatusPeers, &[(Verb::Get, OPEN)]),
-    route("/v1/txn", Endpoint::Txn, &[(Verb::Put, OPEN)]),
+    route("/v1/txn", Endpoint::Txn, &[(Verb::Put, KEY_WRITE)]),
 ];
 
 /// Where a path leads, as in Go's `ServeMux`.

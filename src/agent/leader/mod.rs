@@ -8,6 +8,8 @@ mod expiry;
 mod formats;
 mod term;
 
+pub(super) use term::{LeaderTerm, LeaderTerms};
+
 use super::coordinates::GatheredCoordinates;
 use super::gossip::GossipPool;
 use super::requests::HeldForLocks;

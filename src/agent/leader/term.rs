@@ -17,7 +17,7 @@ use std::time::Duration;
 const AGAIN: Duration = Duration::from_millis(100);
 
 /// The terms of one server, one after the other.
-pub(super) struct LeaderTerms<R: Runtime> {
+pub(in crate::agent) struct LeaderTerms<R: Runtime> {
     raft: Raft<R>,
     leadership: watch::Receiver<Leadership>,
     /// There is no news of leaders any more.
@@ -25,7 +25,7 @@ pub(super) struct LeaderTerms<R: Runtime> {
 }
 
 /// One of them.
-pub(super) struct LeaderTerm<'a, R: Runtime> {
+pub(in crate::agent) struct LeaderTerm<'a, R: Runtime> {
     pub number: u64,
     terms: &'a mut LeaderTerms<R>,
 }

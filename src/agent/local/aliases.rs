@@ -1,10 +1,10 @@
-//! Alias checks of services on other nodes: one blocking query a node, however many checks follow it.
+//! Alias checks of services on other nodes: one blocking query a node and token, however many checks follow it.
 
 use super::{LocalAgent, RegistrationDriver};
 use crate::health::{CheckId, CheckResult};
 use crate::logic::local::{AliasTarget, LocalView, alias_target, verdict_of_rows};
 use crate::logic::query::{Answer, Query, ReadMode, ReadOptions, Rows};
-use crate::model::{CheckStatus, NodeName};
+use crate::model::{CheckStatus, NodeName, Secret};
 use crate::runtime::{Runtime, sleep};
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -22,11 +22,13 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 type Followers = BTreeSet<(CheckId, String)>;
 
 /// The other nodes that are followed, by name in lower case.
-fn followed(view: &LocalView, own: &NodeName) -> BTreeMap<String, Followers> {
-    let mut nodes: BTreeMap<String, Followers> = BTreeMap::new();
+fn followed(view: &LocalView, own: &NodeName) -> BTreeMap<(String, Option<Secret>), Followers> {
+    let mut nodes: BTreeMap<(String, Option<Secret>), Followers> = BTreeMap::new();
     for (id, check) in &view.checks {
         if let Some(AliasTarget::Elsewhere { node, service }) = alias_target(&check.definition.probe, own) {
-            nodes.entry(node.to_lowercase()).or_default().insert((id.clone(), service));
+            let of_service = || Secret::given(&view.services.get(check.definition.service_id.as_str())?.token);
+            let token = Secret::given(&check.definition.token).or_else(of_service);
+            nodes.entry((node.to_lowercase(), token)).or_default().insert((id.clone(), service));
         }
     }
     nodes
@@ -37,7 +39,7 @@ impl<R: Runtime> RegistrationDriver<R> {
     pub(super) async fn follow_aliases(&self) {
         loop {
             let nodes = followed(&self.local.view(), &self.router.config().node_name);
-            let following = nodes.iter().map(|(node, followers)| self.follow(node, followers).boxed());
+            let following = nodes.iter().map(|((node, token), followers)| self.follow(node, token.as_ref(), followers).boxed());
             let mut following: FuturesUnordered<BoxFuture<'_, ()>> = following.collect();
             // Most changes are of no concern here.
             let changed = async {
@@ -56,12 +58,13 @@ impl<R: Runtime> RegistrationDriver<R> {
         }
     }
 
-    async fn follow(&self, node: &str, followers: &Followers) {
+    async fn follow(&self, node: &str, token: Option<&Secret>, followers: &Followers) {
         let mut seen = 0;
         let mut pause = FIRST_PAUSE;
         loop {
             let mode = ReadMode::Stale { max_age: None };
-            let options = ReadOptions { mode, min_index: seen, wait: Some(PATIENCE), ..ReadOptions::default() };
+            let requester = self.router.access().or_default(token.cloned());
+            let options = ReadOptions { mode, requester, min_index: seen, wait: Some(PATIENCE), ..ReadOptions::default() };
             match self.router.read(&Query::WholeNode { node: node.to_owned() }, &options, None).await {
                 Ok(answered) => {
                     // An index that goes back is another cluster's, or a server's that lost its log.
@@ -70,6 +73,14 @@ impl<R: Runtime> RegistrationDriver<R> {
                     self.local.settle_aliases(node, followers, &answered.answer);
                 }
                 Err(refusal) => {
+                    if refusal.is_denial() {
+                        // Unlike an outage this does not pass by itself, so the last verdict must not stand.
+                        seen = 0;
+                        for (check, _) in followers {
+                            let verdict = CheckResult { status: CheckStatus::Critical, output: refusal.to_string() };
+                            self.local.step(|core, now| core.targeted(now, check.clone(), verdict, &self.local));
+                        }
+                    }
                     tracing::debug!(node, %refusal, "the target of an alias check cannot be asked for");
                     let chance = R::random() % u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX).max(1);
                     sleep::<R>(pause + Duration::from_nanos(chance)).await;

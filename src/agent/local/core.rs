@@ -3,11 +3,12 @@
 
 use super::records::file_of;
 use super::runs::{MOST_CONNECTIONS, MOST_PROGRAMS, RunStart, RunningChecks};
+use crate::acl::Denial;
 use crate::config::CheckTuning;
 use crate::health::{self, CheckId, CheckResult, Checks, RunNumber};
 use crate::logic::antientropy::{self, AntiEntropy};
 use crate::logic::local::{Effects, FileChange, Local, LocalChange, LocalError, LocalView, RecordFile, RecordFolder, TouchedRegistration};
-use crate::model::{CheckStatus, Instant, Machine, Timestamp};
+use crate::model::{CheckStatus, Instant, Machine, Secret, Timestamp};
 use crate::runtime::OpenFiles;
 use crate::state::{CatalogCommand, WriteOrder};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -47,8 +48,8 @@ pub(super) struct LocalCore<T> {
 pub(super) enum CatalogRequest {
     /// To know everything about the node.
     Fetch(antientropy::FetchId),
-    /// To have this written.
-    Write(antientropy::WriteId, WriteOrder, Box<CatalogCommand>),
+    /// To have this written, with the token of its registration if that has one.
+    Write(antientropy::WriteId, WriteOrder, Box<CatalogCommand>, Option<Secret>),
 }
 
 /// How the machines make runs begin and end.
@@ -208,13 +209,15 @@ impl<T> LocalCore<T> {
         while let Some(output) = self.sync.poll_output() {
             match output {
                 antientropy::SyncOutput::Fetch(fetch) => self.requests.push(CatalogRequest::Fetch(fetch)),
-                // Permissions are not told apart yet, so neither are tokens.
-                antientropy::SyncOutput::Write { write, order, command, token: _ } => {
-                    self.requests.push(CatalogRequest::Write(write, order, Box::new(command)));
+                antientropy::SyncOutput::Write { write, order, command, token } => {
+                    self.requests.push(CatalogRequest::Write(write, order, Box::new(command), Secret::given(&token)));
                 }
                 antientropy::SyncOutput::TakeTags { service, tags } => {
                     self.local.take_tags(&service, tags);
                     retagged = true;
+                }
+                antientropy::SyncOutput::Refused { subject, reason } if Denial::is_text_of(&reason) => {
+                    tracing::warn!(%subject, reason, "registration blocked by ACLs: give it or this agent a token with that permission");
                 }
                 antientropy::SyncOutput::Refused { subject, reason } => {
                     tracing::warn!(%subject, reason, "the catalog refuses what is registered here");

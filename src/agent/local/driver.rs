@@ -1,24 +1,26 @@
 //! What goes on by itself: checks fall due, the catalog is told, states are written down.
 
 use super::core::CatalogRequest;
+use super::tokens::RegisteredTokens;
 use super::write_failures::row_of;
 use super::{LocalAgent, records};
 use crate::agent::gossip::{GossipPool, PoolNotice};
 use crate::agent::lifecycle::Lifecycle;
 use crate::agent::requests::Router;
+use crate::agent::wire::Refusal;
 use crate::gossip::MemberStatus;
 use crate::logic::antientropy::{self, WriteOutcome};
 use crate::logic::local::{FileChange, LocalChange};
 use crate::logic::query::{Query, ReadOptions, Rows, WholeNode};
-use crate::model::Instant;
+use crate::model::{Index, Instant, Secret};
 use crate::runtime::{Runtime, sleep};
-use crate::state::{Command, Reply};
+use crate::state::{CatalogCommand, Command, Reply, WriteOrder};
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::FuturesUnordered;
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Between two rounds of writing check states at most: what changes more often is written once.
@@ -123,6 +125,7 @@ pub(in crate::agent) struct RegistrationDriver<R: Runtime> {
     /// Tells how many agents there are, and of new servers.
     pub lan: GossipPool<R>,
     pub lifecycle: Lifecycle,
+    pub tokens: Mutex<RegisteredTokens>,
 }
 
 impl<R: Runtime> RegistrationDriver<R> {
@@ -161,10 +164,11 @@ impl<R: Runtime> RegistrationDriver<R> {
                 Some(found) => antientropy::SyncInput::Fetched { fetch, found },
                 None => antientropy::SyncInput::FetchFailed(fetch),
             },
-            CatalogRequest::Write(write, order, command) => {
+            CatalogRequest::Write(write, order, command, token) => {
                 self.local.keep_life(order.life).await;
                 let row = row_of(&command);
-                let outcome = match self.router.write(Command::Ordered { order, command: *command }, None).await {
+                let outcome = match self.write(&order, &command, token).await {
+                    Err(denial) if denial.is_denial() => WriteOutcome::Denied(denial.to_string()),
                     Ok((_, Reply::Superseded { life })) => WriteOutcome::Superseded { life },
                     Ok((_, reply)) => {
                         self.local.write_failures().succeeded(&row);
@@ -185,13 +189,31 @@ impl<R: Runtime> RegistrationDriver<R> {
         self.local.tell(input);
     }
 
+    /// A write that was denied had no effect, so the next token may try it under the same number.
+    async fn write(&self, order: &WriteOrder, command: &CatalogCommand, token: Option<Secret>) -> Result<(Index, Reply), Refusal> {
+        let mut denials = Vec::new();
+        for writer in self.writers(command, token) {
+            match self.router.write(&writer, Command::Ordered { order: order.clone(), command: command.clone() }, None).await {
+                Err(denial) if denial.is_denial() => denials.push(denial.to_string()),
+                done => return done,
+            }
+        }
+        Err(Refusal::Refused(denials.join("; ")))
+    }
+
     /// What the catalog has of this node; `None` if that cannot be known.
     async fn fetch_own_node(&self) -> Option<Option<WholeNode>> {
         let query = Query::WholeNode { node: self.router.config().node_name.to_string() };
-        let answered = self.router.read(&query, &ReadOptions::default(), None).await;
+        let options = ReadOptions { requester: self.router.access().itself(), ..ReadOptions::default() };
+        let answered = self.router.read(&query, &options, None).await;
+        if answered.as_ref().err().is_none_or(Refusal::is_denial) {
+            self.tokens.lock().expect("no panic while held").begin_round(&self.local.view());
+        }
         match answered.map(|answered| answered.answer.rows) {
             Ok(Rows::WholeNode(found)) => Some(found),
             Ok(_) => None,
+            // Like a token that sees nothing: all is written again, and the log says what is denied.
+            Err(denial) if denial.is_denial() => Some(None),
             Err(refusal) => {
                 tracing::debug!(%refusal, "the catalog could not be compared with the registrations");
                 None

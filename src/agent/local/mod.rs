@@ -15,6 +15,7 @@ mod driver;
 mod life;
 mod records;
 mod runs;
+mod tokens;
 mod write_failures;
 
 pub(super) use driver::RegistrationDriver;
@@ -144,6 +145,11 @@ impl<R: Runtime> LocalAgent<R> {
     /// The registrations whenever a service of them changes.
     pub fn watch(&self) -> watch::Receiver<Arc<LocalView>> {
         self.0.services.subscribe()
+    }
+
+    /// Compares the catalog with the registrations soon: a new token may be allowed what the old one was not.
+    pub fn sync_soon(&self) {
+        self.tell(crate::logic::antientropy::SyncInput::ServerFound);
     }
 
     /// Runs of checks under way, and those that wait for room.

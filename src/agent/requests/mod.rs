@@ -1,6 +1,6 @@
 //! A request's way: answered here if this server may, else passed on once to a server that may.
 //!
-//! [`Router`] needs Raft (on a server), the directory of servers and the calls to them, and nothing else of the agent.
+//! [`Router`] needs Raft (on a server), the directory of servers, the calls to them and access control.
 
 mod lock_delay;
 mod read;
@@ -13,9 +13,11 @@ mod write;
 pub(super) use lock_delay::HeldForLocks;
 pub(super) use route::RouteTarget;
 
+use super::access::AccessControl;
 use super::wire::{self, AgentRequest, AgentResponse, Refusal};
 use super::{directory::Directory, leader::LeaderState, leader_wait::LeaderWait, lifecycle::Lifecycle};
 use crate::config::Config;
+use crate::model::Requester;
 use crate::raft::Raft;
 use crate::rpc::{CallError, Cause, RpcPool};
 use crate::runtime::{Runtime, sleep};
@@ -66,6 +68,7 @@ pub(super) struct Router<R: Runtime> {
     leader: Arc<LeaderState>,
     lifecycle: Lifecycle,
     refusing: RefusingServers,
+    access: AccessControl<R>,
 }
 
 impl<R: Runtime> Router<R> {
@@ -74,10 +77,15 @@ impl<R: Runtime> Router<R> {
         config: Arc<Config>,
         raft: Option<Raft<R>>,
         (rpc_pool, directory): (RpcPool<R>, Arc<Directory>),
+        access: AccessControl<R>,
         leader: Arc<LeaderState>,
         lifecycle: Lifecycle,
     ) -> Router<R> {
-        Router { config, raft, rpc_pool, directory, leader, lifecycle, refusing: RefusingServers::default() }
+        Router { config, raft, rpc_pool, directory, leader, lifecycle, refusing: RefusingServers::default(), access }
+    }
+
+    pub fn access(&self) -> &AccessControl<R> {
+        &self.access
     }
 
     pub fn config(&self) -> &Config {
@@ -129,7 +137,7 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// Sends `request` to `to` and sorts what came of it.
+    /// The same as [`Router::ask_as`], without a token.
     pub(super) async fn ask(
         &self,
         to: SocketAddr,
@@ -137,11 +145,23 @@ impl<R: Runtime> Router<R> {
         repeat: Repeat,
         patience: Duration,
     ) -> AttemptEnd<AgentResponse> {
-        if let Err(refusal) = self.is_read_by_servers(request) {
-            return AttemptEnd::refused(refusal);
-        }
-        let body = wire::encode_request(request);
-        match self.rpc_pool.call(to, wire::AGENT, body, patience).await {
+        self.ask_as(&Requester::Anonymous, to, request, repeat, patience).await
+    }
+
+    /// Sends `request` to `to` and sorts what came of it.
+    pub(super) async fn ask_as(
+        &self,
+        requester: &Requester,
+        to: SocketAddr,
+        request: &AgentRequest,
+        repeat: Repeat,
+        patience: Duration,
+    ) -> AttemptEnd<AgentResponse> {
+        let (method, body) = match self.call_for(to, requester, request) {
+            Ok(call) => call,
+            Err(refusal) => return AttemptEnd::refused(refusal),
+        };
+        match self.rpc_pool.call(to, method, body, patience).await {
             Ok(body) => match wire::decode_response(&body) {
                 Ok(AgentResponse::Refused(Refusal::NotLeader(None))) => {
                     // It stops, or knows no leader: others may.
@@ -176,6 +196,7 @@ impl<R: Runtime> Router<R> {
     /// its silence is noticed.
     pub(super) async fn ask_leader(
         &self,
+        requester: &Requester,
         to: SocketAddr,
         request: &AgentRequest,
         repeat: Repeat,
@@ -188,7 +209,7 @@ impl<R: Runtime> Router<R> {
         };
         tokio::select! {
             biased;
-            step = self.ask(to, request, repeat, patience) => step,
+            step = self.ask_as(requester, to, request, repeat, patience) => step,
             () = replaced => match repeat {
                 Repeat::Always => AttemptEnd::Again,
                 Repeat::OnlyIfNotSent => {

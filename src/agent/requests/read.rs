@@ -5,8 +5,8 @@ use super::{AttemptEnd, Repeat, RouteTarget, Router, strange};
 use crate::agent::leader_wait::LeaderWait;
 use crate::agent::wire::{AgentRequest, AgentResponse, Answered, Refusal, Relay};
 use crate::api::read::{ReadMode, ReadOptions};
-use crate::logic::query::{Answer, BlockingDecision, Query, ReadSource, ReaderRole, Wait, patience};
-use crate::model::Instant;
+use crate::logic::query::{Answer, BlockingDecision, Query, ReadSource, ReaderRole, Wait, patience, topics_of_holder};
+use crate::model::{Instant, Requester};
 use crate::raft::{Consistency, Raft, ReadError, Retry, View};
 use crate::runtime::{Elapsed, Runtime, timeout};
 use std::net::SocketAddr;
@@ -33,6 +33,9 @@ impl<R: Runtime> Router<R> {
     /// of a read that is answered here and now stands in a box.
     pub(in crate::agent) async fn read(&self, query: &Query, options: &ReadOptions, relay: Option<Relay>) -> Result<Answered, Refusal> {
         self.check_datacenter(options.dc.as_deref())?;
+        if let Some(raft) = self.raft().filter(|raft| self.awaits_first_token(raft, &options.requester)) {
+            Box::pin(self.acls_ready(raft)).await?;
+        }
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         loop {
             // Decided anew for each attempt: an election may have made this server the leader, or another.
@@ -83,9 +86,9 @@ impl<R: Runtime> Router<R> {
         let request = AgentRequest::Read { query: query.clone(), options: options.clone(), relay };
         let patience = self.patience(relay, hold) + self.longest_wait(options);
         let asked = match (relay, options.min_index) {
-            (Relay::Server, 0) => self.ask_leader(addr, &request, Repeat::Always, patience).await,
+            (Relay::Server, 0) => self.ask_leader(&options.requester, addr, &request, Repeat::Always, patience).await,
             // A wait goes on at a server that no longer leads: it hears of changes as well.
-            (Relay::Server | Relay::Client, _) => self.ask(addr, &request, Repeat::Always, patience).await,
+            (Relay::Server | Relay::Client, _) => self.ask_as(&options.requester, addr, &request, Repeat::Always, patience).await,
         };
         answered(asked)
     }
@@ -118,6 +121,15 @@ impl<R: Runtime> Router<R> {
 
     /// Answers from this server's own view, which was `last_contact` old before any wait.
     async fn read_stale(&self, raft: &Raft<R>, query: &Query, options: &ReadOptions, last_contact: Duration) -> AttemptEnd<Answered> {
+        // Data may be old here, a token may not. Later looks need no such check: new data comes through the log,
+        // behind any revocation that was made before it.
+        let rights = match self.rights_at_hand(raft, &options.requester) {
+            Some(rights) => rights,
+            None => Box::pin(self.rights(raft, &options.requester)).await,
+        };
+        if let Err(refusal) = rights {
+            return AttemptEnd::refused(refusal);
+        }
         let answer = match self.answer_or_wait(raft, raft.view(), ViewProof::None, query, options).await {
             Ok(answer) => answer,
             Err(refusal) => return AttemptEnd::refused(refusal),
@@ -139,7 +151,7 @@ impl<R: Runtime> Router<R> {
         options: &ReadOptions,
     ) -> Result<Answer, Refusal> {
         let mut wait = Wait::new(options.min_index);
-        let answer = query.answer(&view.state);
+        let answer = self.answer_as(&options.requester, query, &view.state)?;
         match wait.look(view.index, &answer) {
             BlockingDecision::Send => Ok(answer),
             BlockingDecision::Wait if is_beyond(options.min_index, &view) => match proof {
@@ -148,7 +160,7 @@ impl<R: Runtime> Router<R> {
             },
             BlockingDecision::Wait => {
                 let until = R::now() + self.wait_of(options);
-                Box::pin(self.wait_for_news(raft, view, query, wait, until)).await
+                Box::pin(self.wait_for_news(raft, view, query, &options.requester, wait, until)).await
             }
         }
     }
@@ -163,10 +175,10 @@ impl<R: Runtime> Router<R> {
         until: Instant,
     ) -> Result<Answer, Refusal> {
         let mut wait = Wait::new(options.min_index);
-        let answer = query.answer(&view.state);
+        let answer = self.answer_as(&options.requester, query, &view.state)?;
         match wait.look(view.index, &answer) {
             BlockingDecision::Send => Ok(answer),
-            BlockingDecision::Wait => self.wait_for_news(raft, view, query, wait, until).await,
+            BlockingDecision::Wait => self.wait_for_news(raft, view, query, &options.requester, wait, until).await,
         }
     }
 
@@ -175,12 +187,17 @@ impl<R: Runtime> Router<R> {
         raft: &Raft<R>,
         mut view: Arc<View>,
         query: &Query,
+        requester: &Requester,
         mut wait: Wait,
         until: Instant,
     ) -> Result<Answer, Refusal> {
         let restored_before = view.state.restored_at();
         loop {
-            let changed = raft.changed(query.topics(&view.state), view.index);
+            let mut topics = query.topics(&view.state);
+            if let Err(secret) = self.access().fixed_rights(requester) {
+                topics.extend(topics_of_holder(secret, &view.state));
+            }
+            let changed = raft.changed(topics, view.index);
             let woken = tokio::select! {
                 biased;
                 woken = timeout::<R, _>(until.since(R::now()), changed) => match woken {
@@ -191,7 +208,7 @@ impl<R: Runtime> Router<R> {
                 () = self.stopping() => false,
             };
             view = raft.view();
-            let answer = query.answer(&view.state);
+            let answer = self.answer_as(requester, query, &view.state)?;
             // Rows of another past are not told by their indexes.
             let restored = view.state.restored_at() != restored_before;
             if !woken || restored || wait.look(view.index, &answer) == BlockingDecision::Send {
@@ -232,6 +249,9 @@ impl<R: Runtime> Router<R> {
 fn answered(asked: AttemptEnd<AgentResponse>) -> AttemptEnd<Answered> {
     match asked {
         AttemptEnd::Done(Ok(AgentResponse::Answered(answered))) => AttemptEnd::Done(Ok(answered)),
+        AttemptEnd::Done(Ok(AgentResponse::Filtered(answered))) => {
+            AttemptEnd::Done(Ok(Answered { answer: Answer { filtered: true, ..answered.answer }, ..answered }))
+        }
         AttemptEnd::Done(Ok(other)) => strange(&other),
         AttemptEnd::Done(Err(refusal)) => AttemptEnd::Done(Err(refusal)),
         AttemptEnd::Again => AttemptEnd::Again,

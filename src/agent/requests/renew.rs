@@ -3,7 +3,9 @@
 use super::{AttemptEnd, Repeat, RouteTarget, Router, strange};
 use crate::agent::leader_wait::LeaderWait;
 use crate::agent::wire::{AgentRequest, AgentResponse, Refusal, Relay};
+use crate::logic::access::authorize_renewal;
 use crate::logic::expiry::{Renewal, RenewalResult};
+use crate::model::Requester;
 use crate::raft::{Consistency, Raft, Retry, View};
 use crate::runtime::{Runtime, timeout};
 use crate::state::timers::Timer;
@@ -13,12 +15,17 @@ impl<R: Runtime> Router<R> {
     /// Has a session, or a key with a TTL, live anew from now on. An error says nothing of whether it does.
     ///
     /// Whoever leads next gives it its whole time again, so what is answered here holds beyond this leader.
-    pub(in crate::agent) async fn renew(&self, timer: &Timer, relay: Option<Relay>) -> Result<RenewalResult, Refusal> {
+    pub(in crate::agent) async fn renew(
+        &self,
+        requester: &Requester,
+        timer: &Timer,
+        relay: Option<Relay>,
+    ) -> Result<RenewalResult, Refusal> {
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         loop {
             let step = match self.route_to_leader(relay)? {
-                RouteTarget::Here(raft) => self.renew_here(raft, timer).await,
-                RouteTarget::There { addr, relay } => Box::pin(self.renew_there(addr, relay, timer, &hold)).await,
+                RouteTarget::Here(raft) => self.renew_here(requester, raft, timer).await,
+                RouteTarget::There { addr, relay } => Box::pin(self.renew_there(requester, addr, relay, timer, &hold)).await,
                 RouteTarget::Nobody => AttemptEnd::Again,
             };
             match step {
@@ -28,12 +35,19 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    async fn renew_there(&self, addr: SocketAddr, relay: Relay, timer: &Timer, hold: &LeaderWait) -> AttemptEnd<RenewalResult> {
+    async fn renew_there(
+        &self,
+        requester: &Requester,
+        addr: SocketAddr,
+        relay: Relay,
+        timer: &Timer,
+        hold: &LeaderWait,
+    ) -> AttemptEnd<RenewalResult> {
         let request = AgentRequest::Renew { timer: timer.clone(), relay };
         let patience = self.patience(relay, hold);
         let asked = match relay {
-            Relay::Client => self.ask(addr, &request, Repeat::Always, patience).await,
-            Relay::Server => self.ask_leader(addr, &request, Repeat::Always, patience).await,
+            Relay::Client => self.ask_as(requester, addr, &request, Repeat::Always, patience).await,
+            Relay::Server => self.ask_leader(requester, addr, &request, Repeat::Always, patience).await,
         };
         match asked {
             AttemptEnd::Done(Ok(AgentResponse::Renewed(renewed))) => AttemptEnd::Done(Ok(renewed)),
@@ -43,10 +57,15 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    async fn renew_here(&self, raft: &Raft<R>, timer: &Timer) -> AttemptEnd<RenewalResult> {
+    async fn renew_here(&self, requester: &Requester, raft: &Raft<R>, timer: &Timer) -> AttemptEnd<RenewalResult> {
         let term = raft.leadership().term;
         match timeout::<R, _>(self.config().rpc_hold_timeout, raft.read_view(Consistency::Default)).await {
-            Ok(Ok(view)) => self.renew_in(term, &view, timer),
+            Ok(Ok(view)) => {
+                match self.access().rights_in(&view.state, requester).and_then(|rights| authorize_renewal(timer, &view.state, &rights)) {
+                    Ok(()) => self.renew_in(term, &view, timer),
+                    Err(denial) => AttemptEnd::refused(denial.into()),
+                }
+            }
             Ok(Err(e)) => match e.retry() {
                 Retry::At(_) | Retry::Soon => AttemptEnd::Again,
                 Retry::Never => AttemptEnd::refused(Refusal::Refused(e.to_string())),

@@ -2,33 +2,39 @@
 
 use super::lock_delay::asks_for_lock;
 use super::{AttemptEnd, Repeat, RouteTarget, Router, strange};
+use crate::acl::Rights;
 use crate::agent::leader_wait::LeaderWait;
 use crate::agent::wire::{AgentRequest, AgentResponse, Refusal, Relay};
 use crate::api::session;
-use crate::model::Index;
-use crate::raft::{ProposeError, Raft, Retry};
+use crate::logic::access::{WriteDenial, authorize_write, filter_txn};
+use crate::model::{Index, Requester};
+use crate::raft::{Consistency, ProposeError, Raft, Retry};
 use crate::runtime::{Runtime, timeout};
-use crate::state::{Command, Reply, SessionCommand};
+use crate::state::acl::AclCommand;
+use crate::state::{Command, Reply, SessionCommand, TxnReply};
 use std::net::SocketAddr;
 
 impl<R: Runtime> Router<R> {
     /// Carries `command` out through the leader. An error other than [`Refusal::Unknown`] means that it certainly was
     /// not.
-    pub(in crate::agent) async fn write(&self, command: Command, relay: Option<Relay>) -> Result<(Index, Reply), Refusal> {
+    pub(in crate::agent) async fn write(
+        &self,
+        requester: &Requester,
+        command: Command,
+        relay: Option<Relay>,
+    ) -> Result<(Index, Reply), Refusal> {
+        let is_of_acls = matches!(command, Command::Acl(_)) && self.access().is_enabled();
+        if let Some(raft) = self.raft().filter(|raft| is_of_acls || self.awaits_first_token(raft, requester)) {
+            Box::pin(self.acls_ready(raft)).await?;
+        }
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         loop {
             let step = match self.route_to_leader(relay)? {
-                RouteTarget::Here(raft) => {
-                    self.admit(&command)?;
-                    if let Some(refused) = self.directory.refuse_taken_name(&command) {
-                        return Ok((raft.view().index, refused));
-                    }
-                    if asks_for_lock(&command) {
-                        Box::pin(self.wait_for_lock_delays(raft, &command, &hold)).await;
-                    }
-                    Box::pin(self.propose(raft, command.clone(), &hold)).await
+                RouteTarget::Here(raft) if self.access().is_enabled() => {
+                    Box::pin(self.write_if_allowed(raft, requester, command.clone(), &hold)).await
                 }
-                RouteTarget::There { addr, relay } => Box::pin(self.write_there(addr, relay, command.clone(), &hold)).await,
+                RouteTarget::Here(raft) => Box::pin(self.write_here(raft, &Rights::UNRESTRICTED, command.clone(), &hold)).await,
+                RouteTarget::There { addr, relay } => Box::pin(self.write_there(requester, addr, relay, command.clone(), &hold)).await,
                 RouteTarget::Nobody => AttemptEnd::Again,
             };
             match step {
@@ -38,19 +44,70 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// Refuses what the state would take, but this server's operator does not: as with Consul, the leader's
-    /// configuration counts, not that of the agent that was asked.
-    fn admit(&self, command: &Command) -> Result<(), Refusal> {
-        let Command::Session(SessionCommand::Create { spec, .. }) = command else { return Ok(()) };
-        session::check_ttl(spec.ttl.as_ref(), self.config().sessions.ttl_min).map_err(Refusal::Refused)
+    async fn write_if_allowed(
+        &self,
+        raft: &Raft<R>,
+        requester: &Requester,
+        command: Command,
+        hold: &LeaderWait,
+    ) -> AttemptEnd<(Index, Reply)> {
+        // Without the proof, a new leader that has yet to apply a revocation would let the token write behind it.
+        let Ok(Ok(view)) = timeout::<R, _>(self.config().rpc_hold_timeout, raft.read_view(Consistency::Default)).await else {
+            return AttemptEnd::Again;
+        };
+        let rights = self.access().rights_in(&view.state, requester).map_err(WriteDenial::Whole);
+        let (index, allowed) = (view.index, rights.and_then(|rights| authorize_write(&command, &view.state, &rights).map(|()| rights)));
+        drop(view);
+        match allowed {
+            Ok(rights) => self.write_here(raft, &rights, command, hold).await,
+            Err(WriteDenial::Whole(denial)) => AttemptEnd::refused(denial.into()),
+            Err(WriteDenial::Operations(errors)) => AttemptEnd::Done(Ok((index, Reply::Txn(TxnReply::Failed(errors))))),
+        }
     }
 
-    async fn write_there(&self, addr: SocketAddr, relay: Relay, command: Command, hold: &LeaderWait) -> AttemptEnd<(Index, Reply)> {
+    async fn write_here(&self, raft: &Raft<R>, rights: &Rights, mut command: Command, hold: &LeaderWait) -> AttemptEnd<(Index, Reply)> {
+        if let Err(why) = self.admit(&mut command, rights) {
+            return AttemptEnd::refused(Refusal::Refused(why));
+        }
+        if let Some(refused) = self.directory.refuse_taken_name(&command) {
+            return AttemptEnd::Done(Ok((raft.view().index, refused)));
+        }
+        if asks_for_lock(&command) {
+            Box::pin(self.wait_for_lock_delays(raft, &command, hold)).await;
+        }
+        let uses_reset_file = matches!(command, Command::Acl(AclCommand::Bootstrap { reset: Some(_), .. }));
+        let mut end = self.propose(raft, command, hold).await;
+        match &mut end {
+            AttemptEnd::Done(Ok((_, Reply::Txn(reply)))) => _ = filter_txn(reply, rights),
+            AttemptEnd::Done(Ok((_, Reply::Acl(_)))) if uses_reset_file => self.remove_reset_file(),
+            AttemptEnd::Done(_) | AttemptEnd::Again => {}
+        }
+        end
+    }
+
+    /// Refuses what the state would take, but this server's operator does not: as with Consul, the leader's
+    /// configuration counts, not that of the agent that was asked.
+    fn admit(&self, command: &mut Command, rights: &Rights) -> Result<(), String> {
+        match command {
+            Command::Session(SessionCommand::Create { spec, .. }) => session::check_ttl(spec.ttl.as_ref(), self.config().sessions.ttl_min),
+            Command::Acl(command) => self.prepare_acl_command(command, rights),
+            _ => Ok(()),
+        }
+    }
+
+    async fn write_there(
+        &self,
+        requester: &Requester,
+        addr: SocketAddr,
+        relay: Relay,
+        command: Command,
+        hold: &LeaderWait,
+    ) -> AttemptEnd<(Index, Reply)> {
         let request = AgentRequest::Write { command, relay };
         let patience = self.patience(relay, hold);
         let asked = match relay {
-            Relay::Client => self.ask(addr, &request, Repeat::OnlyIfNotSent, patience).await,
-            Relay::Server => self.ask_leader(addr, &request, Repeat::OnlyIfNotSent, patience).await,
+            Relay::Client => self.ask_as(requester, addr, &request, Repeat::OnlyIfNotSent, patience).await,
+            Relay::Server => self.ask_leader(requester, addr, &request, Repeat::OnlyIfNotSent, patience).await,
         };
         match asked {
             AttemptEnd::Done(Ok(AgentResponse::Written { index, reply })) => AttemptEnd::Done(Ok((index, reply))),

@@ -2,7 +2,10 @@
 
 use super::Subscriptions;
 use super::subscription_cache::{CachedView, CopyTime};
+use crate::acl::Rights;
+use crate::logic::access::answer_for;
 use crate::logic::query::{Answer, Query};
+use crate::model::Requester;
 use crate::raft::Raft;
 use crate::runtime::{Runtime, timeout};
 use std::sync::Arc;
@@ -24,36 +27,39 @@ pub(in crate::agent) struct LocalAnswer {
 
 impl<R: Runtime> Subscriptions<R> {
     /// A server's published view, or a client agent's copy, which is asked for if there is none yet. `None` if neither
-    /// is there, or a server has not applied yet what clients of it were shown.
-    pub(in crate::agent) fn at_hand(&self, query: &Query) -> Option<LocalAnswer> {
+    /// is there, or a server has not applied yet what clients of it were shown, or the token is not known to be good.
+    pub(in crate::agent) fn at_hand(&self, query: &Query, requester: &Requester) -> Option<LocalAnswer> {
+        let rights = &self.rights_at_hand(requester)?.ok()?;
         match self.router.raft() {
             Some(raft) => {
                 let view = raft.view();
                 // Without a leader nothing newer will be applied, so there is no point in waiting for it.
                 let shown = view.index >= self.cache.seen() || self.router.known_leader(raft).is_none();
-                if shown { self.viewed(raft, query) } else { None }
+                if shown { self.viewed(raft, query, rights) } else { None }
             }
-            None => self.copied(query),
+            None => self.copied(query, requester),
         }
     }
 
     /// Like [`Subscriptions::at_hand`] on a server, after what was shown to clients is applied, or could not be soon.
-    pub(in crate::agent) async fn at_hand_soon(&self, query: &Query) -> Option<LocalAnswer> {
+    pub(in crate::agent) async fn at_hand_soon(&self, query: &Query, rights: &Rights) -> Option<LocalAnswer> {
         let raft = self.router.raft()?;
         // Whether it came or not: older data is an answer, too.
         drop(timeout::<R, _>(CATCH_UP, raft.reached(self.cache.seen())).await);
-        self.viewed(raft, query)
+        self.viewed(raft, query, rights)
     }
 
     /// What a server has; `None` before it heard of a leader, for until then it knows nothing of what was decided.
-    fn viewed(&self, raft: &Raft<R>, query: &Query) -> Option<LocalAnswer> {
+    fn viewed(&self, raft: &Raft<R>, query: &Query, rights: &Rights) -> Option<LocalAnswer> {
         let behind = raft.last_contact()?;
         let age = if self.router.known_leader(raft).is_some() { Duration::ZERO } else { behind };
-        Some(LocalAnswer { answer: Arc::new(query.answer(&raft.view().state)), behind, age })
+        Some(LocalAnswer { answer: Arc::new(answer_for(query, &raft.view().state, rights, self.router.access()).ok()?), behind, age })
     }
 
-    fn copied(&self, query: &Query) -> Option<LocalAnswer> {
+    fn copied(&self, query: &Query, requester: &Requester) -> Option<LocalAnswer> {
         let view = query.view()?;
+        let is_whole_view = view == *query;
+        let view = self.view_for(view, requester);
         let time = CopyTime::read::<R>();
         let held = match &*self.cache.want(time.now, &view).borrow() {
             CachedView::Held(answer) => answer.clone(),
@@ -62,7 +68,7 @@ impl<R: Runtime> Subscriptions<R> {
         let currency = self.cache.currency(time);
         let unvouched = if currency.contact.known_leader { Duration::ZERO } else { currency.contact.last_contact };
         Some(LocalAnswer {
-            answer: if view == *query { held } else { Arc::new(query.narrow(&held)) },
+            answer: if is_whole_view { held } else { Arc::new(query.narrow(&held)) },
             behind: currency.contact.last_contact + time.now.since(currency.contact.at),
             age: currency.age + unvouched,
         })

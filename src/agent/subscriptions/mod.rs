@@ -7,6 +7,7 @@ mod publish;
 mod read;
 mod served;
 mod subscription_cache;
+mod tokens;
 
 pub(super) use local_answer::LocalAnswer;
 
@@ -28,6 +29,8 @@ pub(super) struct Subscriptions<R: Runtime> {
     recent_views: Mutex<RecentViews>,
     /// The subscriptions of client agents that this server keeps.
     served: ServedSubscriptions,
+    /// The tokens that a client agent has resolved.
+    tokens: Mutex<tokens::KnownTokens>,
 }
 
 impl<R: Runtime> Subscriptions<R> {
@@ -36,7 +39,7 @@ impl<R: Runtime> Subscriptions<R> {
         // Only client agents draw: servers hold no copies.
         let seed = if router.config().server { 0 } else { R::random() };
         let cache = SubscriptionCache::new(CopyTime::read::<R>(), &router.config().cache, seed);
-        Subscriptions { router, cache, recent_views: Mutex::default(), served: ServedSubscriptions::default() }
+        Subscriptions { router, cache, recent_views: Mutex::default(), served: ServedSubscriptions::default(), tokens: Mutex::default() }
     }
 
     /// Where to ask for what is not held here.

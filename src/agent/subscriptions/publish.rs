@@ -49,8 +49,10 @@ impl<R: Runtime> Subscriptions<R> {
         // they are. All others wait for news.
         let timing =
             if ask.subscription.is_none() || history == HistoryMatch::Anew { BatchTiming::Now } else { BatchTiming::WhenThereIsNews };
-        let Some(found) = self.await_news(raft, served, &poll, timing).await else { return SubscriptionReply::Full };
+        let Some((found, unconfirmed)) = self.await_news(raft, served, &poll, timing).await else { return SubscriptionReply::Full };
         let Some(last_contact) = raft.last_contact() else { return SubscriptionReply::Behind };
+        // This is how a client agent learns that its tokens are no longer vouched for.
+        let last_contact = last_contact.max(unconfirmed.unwrap_or_default());
         poll.answer(R::now());
         let known_leader = self.router.known_leader(raft).is_some();
         SubscriptionReply::Batch(UpdateBatch {
@@ -90,24 +92,34 @@ impl<R: Runtime> Subscriptions<R> {
         }
     }
 
-    /// `None` if there is no room to wait.
+    /// The news, and for how long the leader has not confirmed them if that is too long. `None` if there is no room to
+    /// wait.
     async fn await_news(
         &self,
         raft: &Raft<R>,
         served: &ServedSubscriptions,
         poll: &WaitingPoll<'_>,
-        timing: BatchTiming,
-    ) -> Option<PublishedChange> {
+        mut timing: BatchTiming,
+    ) -> Option<(PublishedChange, Option<Duration>)> {
         let until = R::now() + HEARTBEAT;
+        let mut access_news = self.router.access().news();
         loop {
+            // Before the view is taken, which is then at least as new.
+            let unconfirmed = self.router.unconfirmed_for();
             let view = raft.view();
-            let found = served.look(&poll.subscription, view.index, &view.state);
-            if !found.news.is_empty() || timing == BatchTiming::Now {
-                return Some(found);
+            let found = served.look(&poll.subscription, view.index, &view.state, self.router.access());
+            if poll.subscription.note_unconfirmed(unconfirmed.is_some()) || !found.news.is_empty() || timing == BatchTiming::Now {
+                return Some((found, unconfirmed));
             }
-            match self.await_change(raft, poll, &view, until).await {
+            let reason = tokio::select! {
+                biased;
+                _ = access_news.changed() => WakeReason::ByChange,
+                reason = self.await_change(raft, poll, &view, until) => reason,
+            };
+            match reason {
                 WakeReason::ByChange => {}
-                WakeReason::ByTime => return Some(found),
+                WakeReason::ByTime if self.router.access().is_enabled() => timing = BatchTiming::Now,
+                WakeReason::ByTime => return Some((found, None)),
                 WakeReason::Full => return None,
             }
         }

@@ -12,6 +12,7 @@
 
 use super::Subscriptions;
 use super::subscription_cache::{CacheFreshness, CachedView, CopyTime, SubscriptionCache};
+use crate::model::{FormatLevel, Index, Requester};
 
 use crate::agent::http::{CacheStatus, QueryAnswer, QueryBackend};
 use crate::agent::wire::{self, Refusal};
@@ -20,7 +21,6 @@ use crate::logic::query::{
     RefreshAttempt, RefreshFailure, Wait,
 };
 use crate::logic::subscriptions::ViewUse;
-use crate::model::Index;
 use crate::raft::Raft;
 use crate::runtime::{Runtime, timeout, watch};
 use std::ops::ControlFlow;
@@ -142,7 +142,8 @@ impl<R: Runtime> Subscriptions<R> {
     /// Answers from this client agent's copy; `None` if it can have none.
     async fn read_copy(&self, query: &Query, options: &ReadOptions, policy: &CachePolicy) -> Result<Option<QueryAnswer>, Refusal> {
         let copies = &self.cache;
-        let mut watched = copies.want(R::boot_time(), &policy.view);
+        self.rights(&options.requester).await?;
+        let mut watched = copies.want(R::boot_time(), &self.view_for(policy.view.clone(), &options.requester));
         let awaited = matches!(*watched.borrow(), CachedView::Awaited);
         // Nobody can fill it: the servers' refusal is there at once, the end of this wait is not.
         if awaited && self.router.directory().to_ask().is_none() {
@@ -156,6 +157,13 @@ impl<R: Runtime> Subscriptions<R> {
         }
         let Some(answer) = self.news_of_copy(query, options, answer, &mut watched).await else { return Ok(None) };
         Ok(Some(self.answer_from_copy(copies, query, options, &answer, awaited)))
+    }
+
+    /// The view that shows `requester` what it may see. Servers without ACLs know one view for all.
+    pub(super) fn view_for(&self, view: Query, requester: &Requester) -> Query {
+        let has_own =
+            *requester != Requester::Anonymous && (self.router.access().is_enabled() || self.router.format_in_force() >= FormatLevel::ACL);
+        if has_own { view.seen_by(requester) } else { view }
     }
 
     /// Whether this agent's cluster ever came to `index`, which a client names.

@@ -1,9 +1,11 @@
 //! The subscriptions a server keeps.
 
+use crate::logic::access::AccessContext;
 use crate::logic::subscriptions::{AnswerCache, PublishedChange, Publisher, SUBSCRIPTION_LIFE, SubscriptionChanges};
 use crate::model::{Index, Instant, Topic};
 use crate::state::State;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -26,6 +28,8 @@ pub(super) struct Subscription {
     /// It wants something else.
     changed: Notify,
     last_heard: Mutex<LastHeard>,
+    /// Whether its agent was told that the leader does not confirm this server's state.
+    told_unconfirmed: AtomicBool,
 }
 
 /// When a subscription was last heard of.
@@ -95,9 +99,9 @@ impl ServedSubscriptions {
     }
 
     /// What `subscription` does not have of `state`, which has applied `index`.
-    pub(super) fn look(&self, subscription: &Subscription, index: Index, state: &State) -> PublishedChange {
+    pub(super) fn look(&self, subscription: &Subscription, index: Index, state: &State, access: &dyn AccessContext) -> PublishedChange {
         let mut publisher = subscription.publisher();
-        publisher.look(&mut self.answers(), index, state)
+        publisher.look(&mut self.answers(), index, state, access)
     }
 
     fn kept(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Subscription>>> {
@@ -125,6 +129,11 @@ impl Subscription {
 
     pub(super) fn topics(&self, state: &State) -> Vec<Topic> {
         self.publisher().topics(state)
+    }
+
+    /// Notes whether this server's state is unconfirmed; whether that is news to the subscription's agent.
+    pub(super) fn note_unconfirmed(&self, unconfirmed: bool) -> bool {
+        self.told_unconfirmed.swap(unconfirmed, Ordering::Relaxed) != unconfirmed
     }
 
     /// When its last batch was sent.
@@ -192,7 +201,7 @@ mod tests {
         let poll = WaitingPoll::take(served, id, subscription).unwrap();
         let query = Query::HealthService { service: "web".to_owned(), choice: RowFilter::default() };
         poll.subscription.change(SubscriptionChanges { add: vec![WantedView { number: 1, query, holding: None }], remove: vec![] });
-        assert_eq!(served.look(&poll.subscription, 1, &State::default()).news.len(), 1);
+        assert_eq!(served.look(&poll.subscription, 1, &State::default(), &crate::logic::access::Unprotected).news.len(), 1);
         poll.answer(start());
     }
 

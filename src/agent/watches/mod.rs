@@ -6,11 +6,13 @@ mod handler;
 use super::events::UserEventStore;
 use super::gossip::GossipPool;
 use super::subscriptions::Subscriptions;
+use crate::acl::Resource;
 use crate::agent::http::RequestError;
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::config::{Config, WatchConfig, WatchTarget};
 use crate::gossip::UserEvent;
 use crate::logic::watches::{document, query};
+use crate::model::{Requester, Secret};
 use crate::runtime::{Runtime, sleep};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -67,7 +69,7 @@ impl<R: Runtime> ConfiguredWatches<R> {
         for watch in watches {
             match watch.target {
                 WatchTarget::Query(_) => answerers.push(watch.clone()),
-                _ => drop(wanted.insert(format!("{watch:?}"), watch)),
+                _ => drop(wanted.insert(format!("{watch:?} {:?}", watch.token.as_ref().map(Secret::digest)), watch)),
             }
         }
         *self.answerers.lock().expect("no panic while held") = answerers;
@@ -84,6 +86,27 @@ impl<R: Runtime> ConfiguredWatches<R> {
         self.subscriptions.router().config()
     }
 
+    fn requester(&self, watch: &WatchConfig) -> Requester {
+        self.subscriptions.router().access().or_default(watch.token.clone())
+    }
+
+    /// Those of `events` that the watch's token may see. It waits while nobody can tell, so that none is lost.
+    async fn visible(&self, watch: &WatchConfig, mut events: Vec<Arc<UserEvent>>) -> Vec<Arc<UserEvent>> {
+        loop {
+            match self.subscriptions.rights(&self.requester(watch)).await {
+                Ok(rights) => {
+                    events.retain(|event| rights.allows(Resource::Event.read(), &event.name));
+                    return events;
+                }
+                Err(error) if error.is_denial() => {
+                    tracing::warn!(watch = watch.target.label(), %error, "watch failed");
+                    return Vec::new();
+                }
+                Err(_) => sleep::<R>(PAUSE).await,
+            }
+        }
+    }
+
     async fn watch(&self, watch: WatchConfig) {
         match query(&watch.target) {
             Some(_) => self.watch_state(&watch).await,
@@ -96,7 +119,7 @@ impl<R: Runtime> ConfiguredWatches<R> {
         let mode = if watch.stale { ReadMode::Stale { max_age: None } } else { ReadMode::Default };
         let (mut index, mut last_text, mut failures) = (0, None, 0u32);
         loop {
-            let options = ReadOptions { mode, min_index: index, ..ReadOptions::default() };
+            let options = ReadOptions { mode, min_index: index, requester: self.requester(watch), ..ReadOptions::default() };
             let found = match self.subscriptions.read_for_client(query.clone(), options).await.map_err(RequestError::from) {
                 Ok(answered) => document(&watch.target, &answered.answer.rows, &self.config().datacenter)
                     .map(|text| (answered.answer.marks.index, text)),
@@ -130,7 +153,8 @@ impl<R: Runtime> ConfiguredWatches<R> {
             let fresh: Vec<Arc<UserEvent>> = ring.after(last, name.as_deref()).cloned().collect();
             if let Some(newest) = fresh.last() {
                 last = Some(newest.id);
-                if watch.initial || !first {
+                let fresh = self.visible(watch, fresh).await;
+                if !fresh.is_empty() && (watch.initial || !first) {
                     self.hand_over_events(watch, &fresh).await;
                 }
             }

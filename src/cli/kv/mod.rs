@@ -56,7 +56,7 @@ fn pairs(client: &Client<'_>, key: &str, query: QueryParams) -> Result<Vec<KvPai
 }
 
 /// What a value argument means: `@file`, `-` for standard input, or itself.
-fn content(call: &Invocation<'_>, argument: &str) -> Result<Vec<u8>, String> {
+pub(super) fn content(call: &Invocation<'_>, argument: &str) -> Result<Vec<u8>, String> {
     match (argument, argument.strip_prefix('@')) {
         ("-", _) => call.surroundings.stdin().map_err(|e| format!("Error! Failed to read stdin: {e}")),
         (_, Some(file)) => std::fs::read(file).map_err(|e| format!("Error! Failed to read file {file:?}: {e}")),

@@ -2,7 +2,7 @@
 //! Consul's own tests set.
 
 use super::ValueType::{Bool, Float, Int, Open, Span, Text, Texts};
-use super::{ACL, ConfigKey, guard, later, used};
+use super::{ConfigKey, later, used};
 
 pub(super) const KEYS: &[ConfigKey] = &[
     later("telemetry.circonus_api_app", Text),
@@ -51,20 +51,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
     later("segments", Open),
     later("snapshot_agent", Open),
     later("xds", Open),
-    later("acl_agent_master_token", Text),
-    later("acl_agent_token", Text),
-    guard("acl_datacenter", Text, ACL),
-    later("acl_default_policy", Text),
     later("acl_disabled_ttl", Span),
-    later("acl_down_policy", Text),
-    later("acl_enable_key_list_policy", Bool),
     later("acl_enforce_version_8", Bool),
-    later("acl_master_token", Text),
     later("acl_policy_ttl", Span),
-    later("acl_replication_token", Text),
     later("acl_role_ttl", Span),
-    later("acl_token", Text),
-    later("acl_ttl", Span),
     later("enable_acl_replication", Bool),
     later("ae_interval", Span),
     later("check_deregister_interval_min", Span),

@@ -74,7 +74,6 @@ const fn guard(path: &'static str, kind: ValueType, what: &'static str) -> Confi
     ConfigKey { path, kind, effect: KeyEffect::Unprotected(what) }
 }
 
-const ACL: &str = "access control lists";
 const CIDRS: &str = "limiting which networks may join";
 
 /// What a look-up of a dotted name found.

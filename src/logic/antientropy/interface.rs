@@ -73,6 +73,8 @@ pub enum WriteOutcome {
     Done,
     /// It was understood and not wanted; trying again at once is no use.
     Refused(String),
+    /// Its token lacks a permission. That may change soon: operators start agents first and give them tokens then.
+    Denied(String),
     /// It was not done: no write of this life is taken any more ([`crate::state::Reply::Superseded`]). What was wanted
     /// is written again.
     Superseded {

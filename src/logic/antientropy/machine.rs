@@ -52,6 +52,8 @@ pub struct AntiEntropy {
     pub(super) due: DueWrites,
     /// What could not be written and waits for the next full sync.
     pub(super) held: DueWrites,
+    /// Whether the node's row gets writes of its own, instead of going along with services and checks.
+    pub(super) node_apart: bool,
     /// Services whose tags the catalog decides about and that have changed here: it is asked before they are written.
     unsure: BTreeSet<Arc<str>>,
     pub(super) under_way: BTreeMap<WriteId, Vec<WritePart>>,
@@ -108,6 +110,7 @@ impl AntiEntropy {
             beliefs: Beliefs::default(),
             due: DueWrites::default(),
             held: DueWrites::default(),
+            node_apart: false,
             unsure: BTreeSet::new(),
             under_way: BTreeMap::new(),
             busy: BTreeSet::new(),

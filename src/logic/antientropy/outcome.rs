@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | done | what was sent | whatever was held back is due again: servers can be reached |
 //! | refused | unknown | tried again at the next full sync; logged once for each reason |
+//! | denied | unknown | like refused, but the next full sync comes sooner; the node is written apart from now on |
 //! | superseded | unknown: the node was removed, or the agent began anew | written at once, then all is compared |
 //! | unknown | either: no answer came | held until a write succeeds, or the next full sync |
 
@@ -20,7 +21,7 @@ impl AntiEntropy {
     pub(super) fn written(&mut self, now: Instant, write: WriteId, outcome: WriteOutcome) {
         let Some(sent) = self.under_way.remove(&write) else { return };
         match &outcome {
-            WriteOutcome::Done | WriteOutcome::Refused(_) => self.numbers.arrived(write),
+            WriteOutcome::Done | WriteOutcome::Refused(_) | WriteOutcome::Denied(_) => self.numbers.arrived(write),
             WriteOutcome::Superseded { life } => self.numbers.outlive(*life),
             WriteOutcome::Unknown => self.numbers.given_up(),
         }
@@ -28,7 +29,9 @@ impl AntiEntropy {
         if let Some(fetch) = self.numbers.take_barrier(write) {
             match outcome {
                 WriteOutcome::Unknown => self.fetch_failed(now, fetch),
-                WriteOutcome::Done | WriteOutcome::Refused(_) | WriteOutcome::Superseded { .. } => self.begin_fetch(fetch),
+                WriteOutcome::Done | WriteOutcome::Refused(_) | WriteOutcome::Denied(_) | WriteOutcome::Superseded { .. } => {
+                    self.begin_fetch(fetch)
+                }
             }
             return;
         }
@@ -42,8 +45,23 @@ impl AntiEntropy {
             WriteOutcome::Done => self.done(now, sent),
             WriteOutcome::Refused(reason) => self.refused(now, sent, reason),
             WriteOutcome::Superseded { .. } => self.superseded(now, sent),
+            WriteOutcome::Denied(reason) => self.denied(now, sent, reason),
             WriteOutcome::Unknown => self.lost(now, sent),
         }
+    }
+
+    fn denied(&mut self, now: Instant, sent: Vec<WritePart>, reason: String) {
+        // A write has one token. That of a service seldom may write the node, and the agent's seldom the service.
+        self.node_apart = true;
+        let has_node = sent.iter().any(|sent| matches!(sent, WritePart::Node(_)));
+        if has_node && sent.len() > 1 {
+            let again = self.again(sent);
+            return self.due.merge(again);
+        }
+        if !has_node {
+            self.pace.back_off(now, &mut self.rng);
+        }
+        self.refused(now, sent, reason);
     }
 
     fn done(&mut self, now: Instant, sent: Vec<WritePart>) {
@@ -78,7 +96,7 @@ impl AntiEntropy {
     fn refused(&mut self, now: Instant, sent: Vec<WritePart>, reason: String) {
         if sent.iter().any(|sent| matches!(sent, WritePart::Node(_))) {
             // The name may be a dead node's, whose place we take: the leader is about to free it.
-            self.pace.name_refused(now, &mut self.rng);
+            self.pace.back_off(now, &mut self.rng);
         }
         // One write may carry a node, a service and its checks. The operator is told of the service, which is what was
         // registered.

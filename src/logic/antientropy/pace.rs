@@ -97,8 +97,8 @@ impl SyncPace {
         self.by(now + RETRY_INTERVAL + part(RETRY_INTERVAL, rng));
     }
 
-    /// The catalog has another node of this name.
-    pub fn name_refused(&mut self, now: Instant, rng: &mut ChaCha8Rng) {
+    /// A write was refused for a reason that may pass: another node has this name, or a token lacks a permission.
+    pub fn back_off(&mut self, now: Instant, rng: &mut ChaCha8Rng) {
         // 1 s, 2 s, 4 s, up to 60 s: a name is free soon after its holder died, and may never be while the holder
         // lives.
         let pause = (NAME_AGAIN * 2u32.pow(self.refusals.min(6))).min(FULL_INTERVAL);

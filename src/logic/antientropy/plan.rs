@@ -175,8 +175,8 @@ impl AntiEntropy {
     /// A registration of these, and of the node unless the catalog has it already.
     fn registration(&self, token: String, service: Option<WritePart>, checks: Vec<WritePart>) -> ReadyWrite {
         // Sending the node along costs nothing, and the write succeeds even if the node was removed a moment ago.
-        let known = self.beliefs.node.is(&self.node);
-        let with_node = !known && !self.is_busy(&WriteSubject::Node);
+        let skips_node = self.beliefs.node.is(&self.node) || self.node_apart && (service.is_some() || !checks.is_empty());
+        let with_node = !skips_node && !self.is_busy(&WriteSubject::Node);
         let mut sent: Vec<WritePart> = with_node.then(|| WritePart::Node(self.node.clone())).into_iter().chain(service).collect();
         sent.extend(checks);
         let spec_of_check = |sent: &WritePart| match sent {
@@ -189,7 +189,7 @@ impl AntiEntropy {
         };
         let command = CatalogCommand::Register {
             node: self.node.clone(),
-            update: if known { NodeUpdate::Skip } else { NodeUpdate::Apply },
+            update: if skips_node { NodeUpdate::Skip } else { NodeUpdate::Apply },
             service: sent.iter().find_map(spec_of_service),
             checks: sent.iter().filter_map(spec_of_check).collect(),
         };

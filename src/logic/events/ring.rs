@@ -25,6 +25,12 @@ impl EventRing {
         self.events.push_back(event);
     }
 
+    /// The events whose names are visible.
+    #[must_use]
+    pub fn visible(&self, is_visible: impl Fn(&str) -> bool) -> EventRing {
+        EventRing { events: self.events.iter().filter(|event| is_visible(&event.name)).cloned().collect() }
+    }
+
     /// Those of this name, or all; oldest first.
     pub fn of<'a>(&'a self, name: Option<&'a str>) -> impl Iterator<Item = &'a Arc<UserEvent>> {
         self.events.iter().filter(move |event| name.is_none_or(|name| event.name == name))

@@ -2,7 +2,9 @@
 
 use super::prepared::{self, NotExecuted, PreparedResult, ResolvedQuery};
 use super::{Query, catalog, health, kv, near, past};
+use crate::acl::Grant;
 use crate::model::{Index, Key};
+use crate::state::acl::AclRow;
 use crate::state::autopilot::AutopilotRow;
 use crate::state::checks::Check;
 use crate::state::coordinates::Located;
@@ -22,6 +24,17 @@ pub struct Answer {
     pub marks: IndexMarks,
     /// What was found.
     pub rows: Rows,
+    /// Whether rows were left out that the token may not see. Between agents the kind of the message says so, because
+    /// older releases read this struct.
+    #[serde(skip)]
+    pub filtered: bool,
+}
+
+impl Answer {
+    /// One from which nothing was left out.
+    pub const fn new(marks: IndexMarks, rows: Rows) -> Answer {
+        Answer { marks, rows, filtered: false }
+    }
 }
 
 /// What was found. Rows are shared with the state, not copied.
@@ -74,6 +87,10 @@ pub enum Rows {
     Executed(Result<Box<PreparedResult>, NotExecuted>),
     /// What a prepared query says.
     Explained(Result<Box<ResolvedQuery>, NotExecuted>),
+    /// Tokens, policies or roles.
+    Acl(Vec<AclRow>),
+    /// What a token is given, or the denial that its holder gets.
+    Grant(Result<Arc<Grant>, String>),
 }
 
 /// An instance with its node and, where they were asked for, its checks: those of the node first.
@@ -111,15 +128,15 @@ impl Query {
     /// Answers from a view. After a restore everything counts as changed then, so that indexes go on rising and whoever
     /// waits hears of it.
     pub fn answer(&self, state: &State) -> Answer {
-        let Answer { marks, rows } = self.found(state);
-        Answer { marks: marks.at_least(state.restored_at()), rows }
+        let Answer { marks, rows, .. } = self.found(state);
+        Answer::new(marks.at_least(state.restored_at()), rows)
     }
 
     fn found(&self, state: &State) -> Answer {
         match self {
             Query::KvGet { key } => kv::entry(state.kv(), key),
-            Query::KvList { prefix } => kv::list(state.kv(), prefix),
-            Query::KvKeys { prefix, separator } => kv::keys(state.kv(), prefix, separator),
+            Query::KvList { prefix } => kv::list(state.kv(), prefix, |_| true),
+            Query::KvKeys { prefix, separator } => kv::keys(state.kv(), prefix, separator, |_| true),
             Query::CatalogNodes { choice } => catalog::nodes(state, choice),
             Query::CatalogServices { choice } => catalog::services(state, choice),
             Query::CatalogService { service, choice } => catalog::service(state, service, choice),
@@ -132,12 +149,12 @@ impl Query {
             Query::HealthState { state: word, choice } => health::state(state, word, choice),
             Query::HealthNode { node, choice } => health::node(state, node, choice),
             Query::AutopilotConfiguration => {
-                Answer { marks: IndexMarks::at(state.autopilot().index()), rows: Rows::Autopilot(state.autopilot().row().cloned()) }
+                Answer::new(IndexMarks::at(state.autopilot().index()), Rows::Autopilot(state.autopilot().row().cloned()))
             }
             Query::Session { id } => sessions(state, state.sessions().get(*id)),
             Query::Sessions => sessions(state, state.sessions().iter()),
             Query::SessionsOfNode { node } => sessions(state, state.sessions().of_node(node)),
-            Query::Txn { reads } => Answer { marks: IndexMarks::at(state.last_change()), rows: Rows::Txn(txn::read(state, reads)) },
+            Query::Txn { reads } => Answer::new(IndexMarks::at(state.last_change()), Rows::Txn(txn::read(state, reads))),
             Query::Coordinates { nodes } => near::coordinates(state, nodes.as_deref()),
             Query::KvAt { key, at } => past::entry(state, key, *at),
             Query::KvListAt { prefix, at } => past::list(state, prefix, *at),
@@ -149,11 +166,13 @@ impl Query {
             Query::NodeBelow { name } => catalog::node_below(state, name),
             Query::PreparedBelow { name } => prepared::below(state, name),
             Query::ExplainPrepared { name, segment } => prepared::explain(state, name, segment),
-            Query::LastChange => Answer { marks: IndexMarks::at(state.last_change()), rows: Rows::Absent },
+            Query::Acl(query) => query.answer(state),
+            Query::ViewOf { view, .. } => view.query().found(state),
+            Query::LastChange => Answer::new(IndexMarks::at(state.last_change()), Rows::Absent),
         }
     }
 }
 
 fn sessions<'a>(state: &State, rows: impl IntoIterator<Item = &'a Arc<Session>>) -> Answer {
-    Answer { marks: state.sessions().marks(), rows: Rows::Sessions(rows.into_iter().cloned().collect()) }
+    Answer::new(state.sessions().marks(), Rows::Sessions(rows.into_iter().cloned().collect()))
 }

@@ -13,14 +13,14 @@ use std::sync::Arc;
 pub(super) fn nodes(state: &State, choice: &RowFilter) -> Answer {
     let chooser = choice.ready(RowShape::Nodes);
     let nodes = state.nodes().iter().filter(|node| chooser.takes_node(node)).cloned().collect();
-    Answer { marks: IndexMarks::at(state.nodes().index()), rows: Rows::Nodes(nodes) }
+    Answer::new(IndexMarks::at(state.nodes().index()), Rows::Nodes(nodes))
 }
 
 /// The names of services. Only a choice makes it look at instances.
 pub(super) fn services(state: &State, choice: &RowFilter) -> Answer {
     if choice.takes_all() {
         let names = state.services_listed().collect();
-        return Answer { marks: state.services().marks_of_list(), rows: Rows::ServiceNames(names) };
+        return Answer::new(state.services().marks_of_list(), Rows::ServiceNames(names));
     }
     let chooser = choice.ready(RowShape::CatalogServices);
     let mut names = BTreeMap::new();
@@ -32,14 +32,14 @@ pub(super) fn services(state: &State, choice: &RowFilter) -> Answer {
         }
     }
     let names = names.into_iter().map(|(name, tags)| (name, tags.into_iter().collect())).collect();
-    Answer { marks: IndexMarks::at(state.services().index().max(state.nodes().index())), rows: Rows::ServiceNames(names) }
+    Answer::new(IndexMarks::at(state.services().index().max(state.nodes().index())), Rows::ServiceNames(names))
 }
 
 /// The instances of a service without their checks.
 pub(super) fn service(state: &State, name: &str, choice: &RowFilter) -> Answer {
     let chooser = choice.ready(RowShape::CatalogServices);
     let instances = bare_instances(state, name).filter(|instance| chooser.takes_instance(instance)).collect();
-    Answer { marks: state.services().marks_of_rows(name), rows: Rows::Instances(instances) }
+    Answer::new(state.services().marks_of_rows(name), Rows::Instances(instances))
 }
 
 fn bare_instances<'a>(state: &'a State, name: &'a str) -> impl Iterator<Item = Instance> + 'a {
@@ -78,39 +78,39 @@ pub(super) fn node(state: &State, text: &str, choice: &RowFilter) -> Answer {
         let services = state.services().on(&folded).filter(|service| chooser.takes_service(service)).cloned().collect();
         NodeServices { node: node.clone(), services }
     });
-    Answer { marks: state.nodes().marks_of_found(text), rows: Rows::NodeServices(rows) }
+    Answer::new(state.nodes().marks_of_found(text), Rows::NodeServices(rows))
 }
 
 /// The first node at an address; if there is none, the first instance with that address of its own.
 pub(super) fn at_address(state: &State, address: IpAddr) -> Answer {
     let marks = IndexMarks::at(state.nodes().index().max(state.services().index()));
     if let Some(node) = state.nodes().at_address(address) {
-        return Answer { marks, rows: Rows::Nodes(vec![node.clone()]) };
+        return Answer::new(marks, Rows::Nodes(vec![node.clone()]));
     }
     let instance = state.services().at_address(address).and_then(|service| {
         let node = state.nodes().at(service.folded_node())?.clone();
         Some(Instance { node, service: service.clone(), checks: Vec::new() })
     });
-    Answer { marks, rows: Rows::Instances(instance.into_iter().collect()) }
+    Answer::new(marks, Rows::Instances(instance.into_iter().collect()))
 }
 
 /// One of the nodes whose names end with a dot and `name`.
 pub(super) fn node_below(state: &State, name: &str) -> Answer {
     let nodes = state.nodes();
-    Answer { marks: IndexMarks::at(nodes.index()), rows: Rows::Nodes(nodes.below(name).cloned().into_iter().collect()) }
+    Answer::new(IndexMarks::at(nodes.index()), Rows::Nodes(nodes.below(name).cloned().into_iter().collect()))
 }
 
 /// All there is of a node.
 pub(super) fn whole_node(state: &State, name: &str) -> Answer {
     let folded = fold(name);
     let rows = state.nodes().at(&folded).map(|node| whole_of(state, node));
-    Answer { marks: state.nodes().marks_of_whole(&folded), rows: Rows::WholeNode(rows) }
+    Answer::new(state.nodes().marks_of_whole(&folded), Rows::WholeNode(rows))
 }
 
 /// All there is of every node.
 pub(super) fn whole(state: &State) -> Answer {
     let index = state.nodes().index().max(state.services().index()).max(state.checks().index());
-    Answer { marks: IndexMarks::at(index), rows: Rows::WholeNodes(state.nodes().iter().map(|node| whole_of(state, node)).collect()) }
+    Answer::new(IndexMarks::at(index), Rows::WholeNodes(state.nodes().iter().map(|node| whole_of(state, node)).collect()))
 }
 
 fn whole_of(state: &State, node: &Arc<Node>) -> WholeNode {

@@ -55,18 +55,21 @@ impl DoubleHash {
 }
 
 impl Fingerprint {
-    /// Of rows of the catalog and of sessions. `None` for the others: a change of the KV store is news whatever it
-    /// leads to, as in Consul.
+    /// Of rows of the catalog, sessions, coordinates and prepared queries. `None` for the others: a change of the KV
+    /// store is news whatever it leads to, as in Consul.
     pub(super) fn of(rows: &Rows) -> Option<Fingerprint> {
         let mut digest = DoubleHash::new();
         match rows {
-            Rows::Entry(_) | Rows::Entries(_) | Rows::Keys(_) | Rows::Autopilot(_) | Rows::Absent | Rows::Txn(_) | Rows::Located(_) => {
+            Rows::Entry(_) | Rows::Entries(_) | Rows::Keys(_) | Rows::Autopilot(_) | Rows::Absent | Rows::Txn(_) | Rows::Acl(_) => {
                 return None;
             }
             Rows::Sessions(sessions) => sessions.iter().for_each(|session| digest.add((session.id, session.modify_index))),
-            Rows::Changes { .. } | Rows::OutsideWindow(_) | Rows::PreparedQueries(_) | Rows::Executed(_) | Rows::Explained(_) => {
+            Rows::Changes { .. } | Rows::OutsideWindow(_) | Rows::Grant(_) | Rows::Executed(_) | Rows::Explained(_) => {
                 return None;
             }
+            Rows::PreparedQueries(queries) => queries.iter().for_each(|query| digest.add((&query.id, query.modify_index))),
+            // These rows have no index of their own.
+            Rows::Located(located) => digest.add(crate::model::codec::encode(1, located)),
             Rows::Nodes(nodes) => nodes.iter().for_each(|node| digest.node(node)),
             Rows::Checks(checks) => checks.iter().for_each(|check| digest.check(check)),
             Rows::ServiceNames(names) => names.iter().for_each(|(name, tags)| digest.add((name, tags))),

@@ -9,6 +9,7 @@ impl Query {
     pub fn needs(&self) -> FormatLevel {
         match self {
             Query::NodeBelow { .. } | Query::PreparedBelow { .. } => FormatLevel::new(1),
+            Query::Acl(_) | Query::ViewOf { .. } => FormatLevel::ACL,
             Query::Txn { reads } => reads.iter().map(TxnRead::needs).max().unwrap_or(FormatLevel::FIRST),
             Query::KvGet { .. }
             | Query::KvList { .. }

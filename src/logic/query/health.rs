@@ -20,7 +20,7 @@ pub(super) fn service(state: &State, name: &str, choice: &RowFilter) -> Answer {
         checks: [seat.above, seat.own].concat(),
     });
     let instances = instances.filter(|instance| chooser.takes_instance(instance)).collect();
-    Answer { marks: state.services().marks_of_health(name), rows: Rows::Instances(instances) }
+    Answer::new(state.services().marks_of_health(name), Rows::Instances(instances))
 }
 
 /// The checks of a service's instances, without those of their nodes.
@@ -36,7 +36,7 @@ pub(super) fn checks(state: &State, name: &str, choice: &RowFilter) -> Answer {
         true => (state.checks().index(), marks.changed),
         false => (state.checks().index().max(state.nodes().index()), marks.changed.max(state.services().marks_of_rows(name).changed)),
     };
-    Answer { marks: IndexMarks { index: table.max(changed), changed }, rows: Rows::Checks(checks) }
+    Answer::new(IndexMarks { index: table.max(changed), changed }, Rows::Checks(checks))
 }
 
 /// The checks that stand so.
@@ -52,7 +52,7 @@ pub(super) fn state(state: &State, word: &str, choice: &RowFilter) -> Answer {
         word => state.checks().standing(&CatalogStatus::parse(word)).filter(takes).cloned().collect(),
     };
     let nodes = if by_node { state.nodes().index() } else { 0 };
-    Answer { marks: IndexMarks::at(state.checks().index().max(nodes)), rows: Rows::Checks(checks) }
+    Answer::new(IndexMarks::at(state.checks().index().max(nodes)), Rows::Checks(checks))
 }
 
 /// The checks of a node and of its instances.
@@ -63,5 +63,5 @@ pub(super) fn node(state: &State, name: &str, choice: &RowFilter) -> Answer {
     let checks = state.checks().on(&folded).filter(|check| chooser.takes_check(None, check)).cloned().collect();
     let marks = state.nodes().marks_of_checks(&folded);
     let index = if there { marks.index } else { marks.index.max(state.checks().index()) };
-    Answer { marks: IndexMarks { index, ..marks }, rows: Rows::Checks(checks) }
+    Answer::new(IndexMarks { index, ..marks }, Rows::Checks(checks))
 }

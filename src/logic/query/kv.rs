@@ -7,21 +7,22 @@ use std::sync::Arc;
 
 /// One entry, if it is there.
 pub(super) fn entry(kv: &Kv, key: &Key) -> Answer {
-    Answer { marks: kv.marks_of_key(key), rows: Rows::Entry(kv.get(key).cloned()) }
+    Answer::new(kv.marks_of_key(key), Rows::Entry(kv.get(key).cloned()))
 }
 
-/// Every entry below a prefix.
-pub(super) fn list(kv: &Kv, prefix: &Key) -> Answer {
-    let entries: Vec<Arc<Entry>> = kv.below(prefix).cloned().collect();
+/// Every visible entry below a prefix.
+pub(in crate::logic) fn list(kv: &Kv, prefix: &Key, is_visible: impl Fn(&Key) -> bool) -> Answer {
+    let mut filtered = false;
+    let entries: Vec<Arc<Entry>> = visible(kv, prefix, &is_visible, &mut filtered).cloned().collect();
     let latest = entries.iter().map(|entry| entry.modify_index).max().unwrap_or(0);
-    Answer { marks: kv.marks_below(prefix, latest), rows: Rows::Entries(entries) }
+    Answer { marks: kv.marks_among(prefix, latest, is_visible), rows: Rows::Entries(entries), filtered }
 }
 
-/// The names below a prefix.
-pub(super) fn keys(kv: &Kv, prefix: &Key, separator: &Key) -> Answer {
-    let mut latest = 0;
+/// The visible names below a prefix. A folder is listed if a key in it is visible.
+pub(in crate::logic) fn keys(kv: &Kv, prefix: &Key, separator: &Key, is_visible: impl Fn(&Key) -> bool) -> Answer {
+    let (mut latest, mut filtered) = (0, false);
     let mut keys: Vec<Key> = Vec::new();
-    for entry in kv.below(prefix) {
+    for entry in visible(kv, prefix, &is_visible, &mut filtered) {
         latest = latest.max(entry.modify_index);
         match folded_length(&entry.key, prefix.len(), separator) {
             None => keys.push(entry.key.clone()),
@@ -29,7 +30,21 @@ pub(super) fn keys(kv: &Kv, prefix: &Key, separator: &Key) -> Answer {
             Some(length) => keys.push(Key::new(&entry.key[..length])),
         }
     }
-    Answer { marks: kv.marks_below(prefix, latest), rows: Rows::Keys(keys) }
+    Answer { marks: kv.marks_among(prefix, latest, is_visible), rows: Rows::Keys(keys), filtered }
+}
+
+/// Sets `filtered` when it passes over an entry.
+fn visible<'a>(
+    kv: &'a Kv,
+    prefix: &'a Key,
+    is_visible: impl Fn(&Key) -> bool,
+    filtered: &mut bool,
+) -> impl Iterator<Item = &'a Arc<Entry>> {
+    kv.below(prefix).filter(move |entry| {
+        let shown = is_visible(&entry.key);
+        *filtered |= !shown;
+        shown
+    })
 }
 
 /// Where a key is cut: after the first `separator` behind the prefix. `None` if there is none.

@@ -1,5 +1,6 @@
 //! A read: the question, what it waits for, and its answer from a view. Questions and answers travel between agents.
 
+mod acl;
 mod answer;
 mod blocking;
 mod catalog;
@@ -8,7 +9,7 @@ mod fields;
 mod fingerprint;
 mod format;
 mod health;
-mod kv;
+pub(super) mod kv;
 mod near;
 mod past;
 mod prepared;
@@ -16,6 +17,7 @@ mod records;
 mod source;
 
 pub use crate::api::read::{CacheControl, ReadMode, ReadOptions};
+pub use acl::{AclQuery, topics_of_holder};
 pub use answer::{Answer, Instance, NodeServices, Rows, WholeNode};
 pub use blocking::{BlockingDecision, Wait, judge, patience};
 pub use choice::{HealthFilter, PreparedFilter, RowFilter, RowShape};
@@ -24,7 +26,7 @@ pub use prepared::{Execution, NotExecuted, PreparedResult, ResolvedQuery};
 pub use records::CheckRecord;
 pub use source::{CacheDecision, CachePolicy, ClientIndex, HeldFreshness, ReadSource, ReaderRole, RefreshAttempt, RefreshFailure};
 
-use crate::model::{Index, Key, SessionId, Table, Topic};
+use crate::model::{Index, Key, Secret, SessionId, Table, Topic};
 use crate::state::nodes::fold;
 use crate::state::queries::ServiceQuery;
 use crate::state::{State, TxnRead};
@@ -203,6 +205,37 @@ pub enum Query {
         /// The end of their names, compared without case.
         name: String,
     },
+    /// Tokens, policies or roles.
+    Acl(AclQuery),
+    /// A view of a subscription, as the holder of a token sees it.
+    ViewOf {
+        /// The token's secret.
+        token: Secret,
+        /// What it shows.
+        view: Box<ServiceView>,
+    },
+}
+
+/// What a subscription can show of services. It is no [`Query`], so that queries cannot nest without end.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ServiceView {
+    /// The instances of this service with their health.
+    Health(String),
+    /// The instances of this service.
+    Instances(String),
+    /// The names of services.
+    Names(RowFilter),
+}
+
+impl ServiceView {
+    /// The query that has the same answer.
+    pub fn query(&self) -> Query {
+        match self.clone() {
+            ServiceView::Health(service) => Query::HealthService { service, choice: RowFilter::default() },
+            ServiceView::Instances(service) => Query::CatalogService { service, choice: RowFilter::default() },
+            ServiceView::Names(choice) => Query::CatalogServices { choice },
+        }
+    }
 }
 
 impl Query {
@@ -235,6 +268,8 @@ impl Query {
             Query::PreparedQueries { .. } | Query::PreparedBelow { .. } => vec![Topic::Table(Table::Queries)],
             Query::ExecutePrepared { .. } | Query::ExecuteForOther { .. } | Query::ExplainPrepared { .. } => Vec::new(),
             Query::LastChange | Query::Txn { .. } => Vec::new(),
+            Query::Acl(query) => query.topics(state),
+            Query::ViewOf { token, view } => view.query().topics(state).into_iter().chain(topics_of_holder(token, state)).collect(),
         }
     }
 }

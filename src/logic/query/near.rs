@@ -17,7 +17,7 @@ pub(super) fn coordinates(state: &State, nodes: Option<&[String]>) -> Answer {
             found.into_values().collect()
         }
     };
-    Answer { marks: table.marks(), rows: Rows::Located(rows) }
+    Answer::new(table.marks(), Rows::Located(rows))
 }
 
 /// Sorts rows by the round trip from node `from` to theirs, its own first, then the nearest; those of which nobody

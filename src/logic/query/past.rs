@@ -16,7 +16,7 @@ fn window(state: &State) -> HistoryWindow {
 fn as_of(state: &State, index: Index, rows: impl FnOnce(&History) -> Rows) -> Answer {
     let window = window(state);
     let rows = if (window.oldest..=window.newest).contains(&index) { rows(state.kv().history()) } else { Rows::OutsideWindow(window) };
-    Answer { marks: IndexMarks::at(window.newest), rows }
+    Answer::new(IndexMarks::at(window.newest), rows)
 }
 
 /// What a key was.
@@ -33,17 +33,17 @@ pub(super) fn list(state: &State, prefix: &Key, index: Index) -> Answer {
 pub(super) fn of_key(state: &State, key: &Key) -> Answer {
     let window = window(state);
     let changes = state.kv().history().of_key(key).cloned().collect();
-    Answer { marks: IndexMarks::at(window.newest), rows: Rows::Changes { window, changes, through: window.newest } }
+    Answer::new(IndexMarks::at(window.newest), Rows::Changes { window, changes, through: window.newest })
 }
 
 /// What changed below a prefix after an index.
 pub(super) fn changes(state: &State, prefix: &Key, after: Index) -> Answer {
     let window = window(state);
     if after < window.oldest {
-        return Answer { marks: IndexMarks::at(window.newest), rows: Rows::OutsideWindow(window) };
+        return Answer::new(IndexMarks::at(window.newest), Rows::OutsideWindow(window));
     }
     let (changes, all) = state.kv().history().after(prefix, after, MOST_CHANGES);
     let last = changes.last().map_or(0, |change| change.index);
     let through = if all { window.newest } else { last };
-    Answer { marks: IndexMarks { index: window.newest, changed: last }, rows: Rows::Changes { window, changes, through } }
+    Answer::new(IndexMarks { index: window.newest, changed: last }, Rows::Changes { window, changes, through })
 }

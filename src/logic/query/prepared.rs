@@ -73,18 +73,18 @@ pub(super) fn list(state: &State, id: Option<&str>) -> Answer {
         Some(id) => queries.get(id).cloned().into_iter().collect(),
         None => queries.iter().cloned().collect(),
     };
-    Answer { marks: IndexMarks::at(queries.index()), rows: Rows::PreparedQueries(rows) }
+    Answer::new(IndexMarks::at(queries.index()), Rows::PreparedQueries(rows))
 }
 
 /// One of the queries whose names end with a dot and `name`.
 pub(super) fn below(state: &State, name: &str) -> Answer {
     let queries = state.queries();
-    Answer { marks: IndexMarks::at(queries.index()), rows: Rows::PreparedQueries(queries.below(name).cloned().into_iter().collect()) }
+    Answer::new(IndexMarks::at(queries.index()), Rows::PreparedQueries(queries.below(name).cloned().into_iter().collect()))
 }
 
 /// What the query with this id or name says.
 pub(super) fn explain(state: &State, name: &str, segment: &str) -> Answer {
-    Answer { marks: IndexMarks::at(1), rows: Rows::Explained(resolve(state, name, segment).map(Box::new)) }
+    Answer::new(IndexMarks::at(1), Rows::Explained(resolve(state, name, segment).map(Box::new)))
 }
 
 /// The instances that the query with this id or name asks for.
@@ -93,12 +93,12 @@ pub(super) fn execute(state: &State, name: &str, execution: &Execution) -> Answe
         let QuerySpec { service, dns_ttl, .. } = spec;
         Box::new(run(state, service, dns_ttl, execution))
     });
-    Answer { marks: IndexMarks::at(1), rows: Rows::Executed(executed) }
+    Answer::new(IndexMarks::at(1), Rows::Executed(executed))
 }
 
 /// The instances that a query of another datacenter asks for.
 pub(super) fn execute_for_other(state: &State, query: &ServiceQuery, execution: &Execution) -> Answer {
-    Answer { marks: IndexMarks::at(1), rows: Rows::Executed(Ok(Box::new(run(state, query.clone(), String::new(), execution)))) }
+    Answer::new(IndexMarks::at(1), Rows::Executed(Ok(Box::new(run(state, query.clone(), String::new(), execution)))))
 }
 
 fn resolve(state: &State, name: &str, segment: &str) -> Result<ResolvedQuery, NotExecuted> {

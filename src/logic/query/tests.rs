@@ -77,12 +77,12 @@ fn a_nodes_health_is_found_without_regard_to_case_and_has_the_nodes_index() {
     assert_eq!(answer.marks, IndexMarks::at(7));
     assert!(matches!(answer.rows, Rows::Checks(checks) if checks.len() == 1));
     let unknown = Query::HealthNode { node: "n".to_owned(), choice: RowFilter::default() }.answer(&state);
-    assert_eq!(unknown, Answer { marks: IndexMarks { index: 7, changed: 0 }, rows: Rows::Checks(vec![]) });
+    assert_eq!(unknown, Answer::new(IndexMarks { index: 7, changed: 0 }, Rows::Checks(vec![])));
 }
 
 #[test]
 fn an_answer_waits_until_something_asked_for_changed() {
-    let answer = |changed| Answer { marks: IndexMarks { index: 9, changed }, rows: Rows::Entry(None) };
+    let answer = |changed| Answer::new(IndexMarks { index: 9, changed }, Rows::Entry(None));
     assert_eq!(judge(0, &answer(0)), BlockingDecision::Send);
     assert_eq!(judge(5, &answer(5)), BlockingDecision::Wait);
     assert_eq!(judge(5, &answer(6)), BlockingDecision::Send);
@@ -140,13 +140,12 @@ fn a_query() -> impl Strategy<Value = Query> {
     ]
 }
 
-fn is_of_catalog(query: &Query) -> bool {
+fn sleeps_through_equal_rows(query: &Query) -> bool {
     match query {
         Query::KvGet { .. }
         | Query::KvList { .. }
         | Query::KvKeys { .. }
         | Query::AutopilotConfiguration
-        | Query::Coordinates { .. }
         | Query::Session { .. }
         | Query::Sessions
         | Query::SessionsOfNode { .. }
@@ -155,11 +154,11 @@ fn is_of_catalog(query: &Query) -> bool {
         | Query::KvListAt { .. }
         | Query::KvHistory { .. }
         | Query::KvChanges { .. }
+        | Query::Acl(_)
+        | Query::ViewOf { .. }
         | Query::LastChange
-        | Query::PreparedQueries { .. }
         | Query::ExecutePrepared { .. }
         | Query::ExecuteForOther { .. }
-        | Query::PreparedBelow { .. }
         | Query::ExplainPrepared { .. } => false,
         Query::CatalogNodes { .. }
         | Query::CatalogServices { .. }
@@ -172,6 +171,9 @@ fn is_of_catalog(query: &Query) -> bool {
         | Query::AtAddress { .. }
         | Query::NodeBelow { .. }
         | Query::WholeCatalog
+        | Query::Coordinates { .. }
+        | Query::PreparedQueries { .. }
+        | Query::PreparedBelow { .. }
         | Query::WholeNode { .. } => true,
     }
 }
@@ -232,7 +234,7 @@ proptest! {
             let differs = after.rows != client.rows;
             if woken {
                 let sent = client.look(index, &state);
-                assert_eq!(sent, differs || !is_of_catalog(&query));
+                assert_eq!(sent, differs || !sleeps_through_equal_rows(&query));
             } else {
                 assert!(!differs, "{touched:?}");
                 assert_eq!(after.marks.changed, before.marks.changed);
@@ -296,7 +298,7 @@ fn instances(indexes: &[Index]) -> Rows {
 
 #[test]
 fn a_wait_goes_on_while_the_chosen_rows_are_the_same() {
-    let answer = |changed, rows: &[Index]| Answer { marks: IndexMarks::at(changed), rows: instances(rows) };
+    let answer = |changed, rows: &[Index]| Answer::new(IndexMarks::at(changed), instances(rows));
     let mut wait = Wait::new(5);
     assert_eq!(wait.look(5, &answer(5, &[3])), BlockingDecision::Wait);
     assert_eq!(wait.look(6, &answer(6, &[3])), BlockingDecision::Wait, "what changed was not chosen");
@@ -307,7 +309,7 @@ fn a_wait_goes_on_while_the_chosen_rows_are_the_same() {
 
 #[test]
 fn rows_of_a_server_that_lags_are_not_taken_for_what_the_client_has_seen() {
-    let answer = |changed, rows: &[Index]| Answer { marks: IndexMarks::at(changed), rows: instances(rows) };
+    let answer = |changed, rows: &[Index]| Answer::new(IndexMarks::at(changed), instances(rows));
     // The client saw [] at 9; this server has only heard of 7, and shows what was chosen then.
     let mut wait = Wait::new(9);
     assert_eq!(wait.look(7, &answer(7, &[3])), BlockingDecision::Wait);

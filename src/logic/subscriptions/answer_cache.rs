@@ -1,6 +1,8 @@
 //! The newest answer of every view that anybody subscribes to.
 
 use super::delta::Delta;
+use crate::acl::Rights;
+use crate::logic::access::{AccessContext, answer_for};
 use crate::logic::query::{Answer, Query};
 use crate::model::Index;
 use crate::state::State;
@@ -21,6 +23,8 @@ struct CacheEntry {
     version: Arc<AnswerVersion>,
     /// The state up to which the version is known to be the newest.
     checked: Index,
+    /// The rights that it was filtered by.
+    rights: Rights,
 }
 
 /// One answer of a view.
@@ -53,35 +57,45 @@ impl AnswerCache {
     }
 
     /// The answer of a view in `state`, which has applied `index`, or in a later state that somebody else has shown
-    /// meanwhile; and the index of the state it is known to be right for.
-    pub(super) fn version(&mut self, view: &Query, index: Index, state: &State) -> (Arc<AnswerVersion>, Index) {
+    /// meanwhile; and the index of the state it is known to be right for. `None` if the view's token is refused.
+    pub(super) fn version(
+        &mut self,
+        view: &Query,
+        index: Index,
+        state: &State,
+        access: &dyn AccessContext,
+    ) -> Option<(Arc<AnswerVersion>, Index)> {
+        let rights = access.rights_of(state, view.viewer()).ok()?;
         let Some(entry) = self.entries.get_mut(view) else {
             self.serial += 1;
-            let version = Arc::new(AnswerVersion { serial: self.serial, answer: view.answer(state), step: None, whole: OnceLock::new() });
-            self.entries.insert(view.clone(), CacheEntry { version: version.clone(), checked: index });
-            return (version, index);
+            let answer = answer_for(view, state, &rights, access).ok()?;
+            let version = Arc::new(AnswerVersion { serial: self.serial, answer, step: None, whole: OnceLock::new() });
+            self.entries.insert(view.clone(), CacheEntry { version: version.clone(), checked: index, rights });
+            return Some((version, index));
         };
+        // A reload changes rights without a change of the state.
+        let same_rights = entry.rights.is_same_as(&rights);
         // Another subscription has looked at a later state already. A newer answer than asked for is as good.
-        if entry.checked >= index {
-            return (entry.version.clone(), entry.checked);
+        if entry.checked > index || entry.checked == index && same_rights {
+            return Some((entry.version.clone(), entry.checked));
         }
-        entry.checked = index;
+        (entry.checked, entry.rights) = (index, rights.clone());
         // What has not changed has the same index of its last change, as long as the history is the same; it is within
         // a server's life.
         let old = &entry.version;
-        let answer = match view.marks(state) {
-            Some(marks) if marks == old.answer.marks => return (old.clone(), index),
+        let answer = match view.marks(state).filter(|_| same_rights).map(|marks| marks.at_least(rights.changed_at())) {
+            Some(marks) if marks == old.answer.marks => return Some((old.clone(), index)),
             // Other rows of the table changed: clients are told a higher index, but the rows need not be read again.
-            Some(marks) if marks.changed == old.answer.marks.changed => Answer { marks, rows: old.answer.rows.clone() },
-            Some(_) | None => view.answer(state),
+            Some(marks) if marks.changed == old.answer.marks.changed => Answer { marks, ..old.answer.clone() },
+            Some(_) | None => answer_for(view, state, &rights, access).ok()?,
         };
         let delta = Delta::between(&old.answer, &answer);
-        if delta.as_ref().is_none_or(|delta| !delta.is_idle(&old.answer)) {
+        if answer.filtered != old.answer.filtered || delta.as_ref().is_none_or(|delta| !delta.is_idle(&old.answer)) {
             self.serial += 1;
             let step = delta.map(|delta| (old.serial, delta.encode()));
             entry.version = Arc::new(AnswerVersion { serial: self.serial, answer, step, whole: OnceLock::new() });
         }
-        (entry.version.clone(), index)
+        Some((entry.version.clone(), index))
     }
 
     /// Takes down what nobody holds any more.

@@ -2,6 +2,7 @@
 
 use super::edit::{self, Edit, EditScript, ServiceName};
 use super::{MalformedUpdate, VERSION};
+use crate::acl::Grant;
 use crate::logic::query::{Answer, Instance, Rows};
 use crate::model::codec::{self, CodecError};
 use crate::state::IndexMarks;
@@ -9,6 +10,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
+use std::sync::Arc;
 
 /// What makes one answer of a view into a later one, or out of nothing.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -33,6 +35,8 @@ enum Base {
 enum Edits {
     Instances(Vec<Edit<Instance>>),
     Names(Vec<Edit<ServiceName>>),
+    /// A token's policies always come whole.
+    Grant(Arc<Grant>),
 }
 
 /// The rows a subscriber holds of a view, told by digests: what it needs to go on elsewhere with what it has.
@@ -52,6 +56,7 @@ pub struct HeldRows {
 enum ViewRows<'a> {
     Instances(&'a [Instance]),
     Names(&'a [ServiceName]),
+    Grant(&'a Arc<Grant>),
 }
 
 impl ViewRows<'_> {
@@ -59,7 +64,10 @@ impl ViewRows<'_> {
         match rows {
             Rows::Instances(rows) => Some(ViewRows::Instances(rows)),
             Rows::ServiceNames(rows) => Some(ViewRows::Names(rows)),
-            Rows::Entry(_)
+            Rows::Grant(Ok(grant)) => Some(ViewRows::Grant(grant)),
+            Rows::Grant(Err(_))
+            | Rows::Acl(_)
+            | Rows::Entry(_)
             | Rows::Entries(_)
             | Rows::Keys(_)
             | Rows::Nodes(_)
@@ -84,6 +92,7 @@ impl ViewRows<'_> {
         match self {
             ViewRows::Instances(rows) => rows.len(),
             ViewRows::Names(rows) => rows.len(),
+            ViewRows::Grant(_) => 0,
         }
     }
 }
@@ -94,7 +103,7 @@ impl HeldRows {
         let rows = match ViewRows::of(&answer.rows) {
             Some(ViewRows::Instances(rows)) => digests(salt, rows),
             Some(ViewRows::Names(rows)) => digests(salt, rows),
-            None => Vec::new(),
+            Some(ViewRows::Grant(_)) | None => Vec::new(),
         };
         HeldRows { salt, rows }
     }
@@ -111,6 +120,7 @@ impl Delta {
         let edits = match ViewRows::of(&answer.rows)? {
             ViewRows::Instances(rows) => Edits::Instances(edit::between(&[], rows)),
             ViewRows::Names(rows) => Edits::Names(edit::between(&[], rows)),
+            ViewRows::Grant(grant) => Edits::Grant(grant.clone()),
         };
         Some(Delta { marks: answer.marks, base: Base::Nothing, edits })
     }
@@ -120,7 +130,8 @@ impl Delta {
         let edits = match (ViewRows::of(&old.rows)?, ViewRows::of(&new.rows)?) {
             (ViewRows::Instances(old), ViewRows::Instances(new)) => Edits::Instances(edit::between(old, new)),
             (ViewRows::Names(old), ViewRows::Names(new)) => Edits::Names(edit::between(old, new)),
-            (ViewRows::Instances(_), ViewRows::Names(_)) | (ViewRows::Names(_), ViewRows::Instances(_)) => return None,
+            (ViewRows::Grant(_), ViewRows::Grant(new)) => Edits::Grant(new.clone()),
+            (ViewRows::Instances(_) | ViewRows::Names(_) | ViewRows::Grant(_), _) => return None,
         };
         Some(Delta { marks: new.marks, base: Base::Held, edits })
     }
@@ -130,6 +141,7 @@ impl Delta {
         let edits = match ViewRows::of(&new.rows)? {
             ViewRows::Instances(rows) => Edits::Instances(found(holding, rows)),
             ViewRows::Names(rows) => Edits::Names(found(holding, rows)),
+            ViewRows::Grant(grant) => Edits::Grant(grant.clone()),
         };
         Some(Delta { marks: new.marks, base: Base::Held, edits })
     }
@@ -139,7 +151,8 @@ impl Delta {
         let rows = match (&self.edits, ViewRows::of(&old.rows)) {
             (Edits::Instances(edits), Some(ViewRows::Instances(rows))) => edit::is_idle(edits, rows.len()),
             (Edits::Names(edits), Some(ViewRows::Names(rows))) => edit::is_idle(edits, rows.len()),
-            (Edits::Instances(_), Some(ViewRows::Names(_)) | None) | (Edits::Names(_), Some(ViewRows::Instances(_)) | None) => false,
+            (Edits::Grant(new), Some(ViewRows::Grant(old))) => new == old,
+            (Edits::Instances(_) | Edits::Names(_) | Edits::Grant(_), _) => false,
         };
         rows && self.base == Base::Held && self.marks == old.marks
     }
@@ -160,11 +173,12 @@ impl Delta {
             (Edits::Names(edits), None) => Rows::ServiceNames(edit::apply(&[], edits)?),
             (Edits::Instances(edits), Some(ViewRows::Instances(rows))) => Rows::Instances(edit::apply(rows, edits)?),
             (Edits::Names(edits), Some(ViewRows::Names(rows))) => Rows::ServiceNames(edit::apply(rows, edits)?),
-            (Edits::Instances(_), Some(ViewRows::Names(_))) | (Edits::Names(_), Some(ViewRows::Instances(_))) => {
+            (Edits::Grant(grant), None | Some(ViewRows::Grant(_))) => Rows::Grant(Ok(grant)),
+            (Edits::Instances(_) | Edits::Names(_) | Edits::Grant(_), Some(_)) => {
                 return Err(MalformedUpdate("it is about rows of another kind"));
             }
         };
-        Ok(Answer { marks: self.marks, rows })
+        Ok(Answer::new(self.marks, rows))
     }
 
     pub(super) fn encode(&self) -> Bytes {

@@ -4,6 +4,8 @@ use super::answer_cache::{AnswerCache, AnswerVersion};
 use super::delta::{Delta, HeldRows};
 use super::wire::{SubscriptionChanges, ViewState, ViewUpdate, WantedView};
 use super::{BATCH_BYTES, MOST_VIEWS};
+use crate::acl::ANONYMOUS_TOKEN;
+use crate::logic::access::AccessContext;
 use crate::logic::query::Query;
 use crate::model::{Index, Topic};
 use crate::state::State;
@@ -75,12 +77,12 @@ impl Publisher {
 
     /// What changes when something is to be sent beyond `state`.
     pub fn topics(&self, state: &State) -> Vec<Topic> {
-        self.views.values().flat_map(|shown| shown.query.topics(state)).collect()
+        self.views.values().flat_map(|shown| shown.query.topics(state)).chain(Topic::of_rights(ANONYMOUS_TOKEN)).collect()
     }
 
     /// What the subscriber does not have yet of `state`, which has applied `index`; it counts as sent. A batch that is
     /// lost ends the subscription.
-    pub fn look(&mut self, answers: &mut AnswerCache, index: Index, state: &State) -> PublishedChange {
+    pub fn look(&mut self, answers: &mut AnswerCache, index: Index, state: &State, access: &dyn AccessContext) -> PublishedChange {
         let refused = std::mem::take(&mut self.refused).into_iter();
         let mut found =
             PublishedChange { news: refused.map(|number| ViewUpdate { number, verdict: ViewState::Refused }).collect(), index, all: true };
@@ -94,21 +96,29 @@ impl Publisher {
                     (found.all, self.next) = (false, *number);
                     break 'turns;
                 }
-                let (version, shows) = answers.version(&shown.query, index, state);
+                let Some((version, shows)) = answers.version(&shown.query, index, state, access) else {
+                    gone.push(*number);
+                    continue;
+                };
+                let verdict = if version.answer.filtered { ViewState::Filtered } else { ViewState::Changed };
                 found.index = found.index.max(shows);
                 match shown.step_to(version) {
                     PublishStep::None => {}
                     PublishStep::Delta(delta) => {
                         bytes += delta.len();
-                        found.news.push(ViewUpdate { number: *number, verdict: ViewState::Changed(delta) });
+                        found.news.push(ViewUpdate { number: *number, verdict: verdict(delta) });
                     }
                     PublishStep::Impossible => gone.push(*number),
                 }
             }
         }
-        for number in gone {
-            self.views.remove(&number);
-            found.news.push(ViewUpdate { number, verdict: ViewState::Refused });
+        for number in &gone {
+            self.views.remove(number);
+            found.news.push(ViewUpdate { number: *number, verdict: ViewState::Refused });
+        }
+        if !gone.is_empty() {
+            // Tokens come and go while a subscription stays.
+            answers.tidy();
         }
         found
     }

@@ -1,6 +1,7 @@
 //! Which queries views answer, and how.
 
-use crate::logic::query::{Answer, Query, RowFilter, RowShape, Rows};
+use crate::logic::query::{AclQuery, Answer, Query, RowFilter, RowShape, Rows, ServiceView};
+use crate::model::{Requester, Secret};
 use crate::state::{IndexMarks, State};
 
 /// How long a view of instances and their health is kept after its last use, as in Consul's streaming.
@@ -47,6 +48,8 @@ impl Query {
             | Query::KvHistory { .. }
             | Query::KvChanges { .. }
             | Query::LastChange
+            | Query::Acl(_)
+            | Query::ViewOf { .. }
             | Query::Session { .. }
             | Query::Sessions
             | Query::SessionsOfNode { .. }
@@ -71,14 +74,38 @@ impl Query {
         })
     }
 
+    /// This view as `requester` sees it. Servers filter it, so each token has a copy of its own.
+    #[must_use]
+    pub fn seen_by(self, requester: &Requester) -> Query {
+        let (Requester::Token(token), Some(shown)) = (requester, self.shown()) else { return self };
+        let view = match shown {
+            ViewScope::Health { service, .. } => ServiceView::Health(service.to_owned()),
+            ViewScope::Rows { service, .. } => ServiceView::Instances(service.to_owned()),
+            ViewScope::Names { choice } => ServiceView::Names(choice.clone()),
+        };
+        Query::ViewOf { token: token.clone(), view: Box::new(view) }
+    }
+
+    /// The token whose rights decide what this view shows.
+    pub(super) fn viewer(&self) -> &Secret {
+        match self {
+            Query::ViewOf { token, .. } | Query::Acl(AclQuery::GrantOf(token, _)) => token,
+            _ => Secret::anonymous(),
+        }
+    }
+
     /// Whether it is one that a view shows as it is.
     pub(super) fn is_view(&self) -> bool {
-        self.view().as_ref() == Some(self)
+        matches!(self, Query::ViewOf { .. } | Query::Acl(AclQuery::GrantOf(..))) || self.view().as_ref() == Some(self)
     }
 
     /// How long its view is kept after its last use.
     pub(super) fn view_life(&self) -> std::time::Duration {
-        if self.is_streamed() { STREAMED } else { CACHED }
+        match self {
+            Query::ViewOf { view, .. } => view.query().view_life(),
+            _ if self.is_streamed() => STREAMED,
+            _ => CACHED,
+        }
     }
 
     /// Whether Consul answers it from a stream, too.
@@ -88,7 +115,10 @@ impl Query {
 
     /// How current its view's answer is, if that can be told without the answer.
     pub(super) fn marks(&self, state: &State) -> Option<IndexMarks> {
-        self.marks_of_rows(state).map(|marks| marks.at_least(state.restored_at()))
+        match self {
+            Query::ViewOf { view, .. } => view.query().marks(state),
+            _ => self.marks_of_rows(state).map(|marks| marks.at_least(state.restored_at())),
+        }
     }
 
     fn marks_of_rows(&self, state: &State) -> Option<IndexMarks> {
@@ -112,6 +142,6 @@ impl Query {
         }
         let chooser = choice.ready(subject);
         let rows = instances.iter().filter(|instance| chooser.takes_instance(instance)).cloned().collect();
-        Answer { marks: wide.marks, rows: Rows::Instances(rows) }
+        Answer { rows: Rows::Instances(rows), ..*wide }
     }
 }

@@ -281,12 +281,13 @@ impl SubscribedViews {
             // One that was dropped meanwhile is none of ours.
             let Some(query) = self.queries.get(&number) else { continue };
             let view = self.views.get_mut(query).expect("a number belongs to a view");
+            let filtered = matches!(verdict, ViewState::Filtered(_));
             match verdict {
-                ViewState::Changed(delta) => {
+                ViewState::Changed(delta) | ViewState::Filtered(delta) => {
                     // A batch that fails half way leaves some views newer than others. That is no harm: the next
                     // subscription names for each what is held of it.
                     let delta = Delta::decode(&delta).map_err(|e| e.to_string())?;
-                    let answer = Arc::new(delta.apply(view.answer.as_deref()).map_err(|e| e.to_string())?);
+                    let answer = Arc::new(Answer { filtered, ..delta.apply(view.answer.as_deref()).map_err(|e| e.to_string())? });
                     view.answer = Some(answer.clone());
                     self.outputs.push_back(SubscriberOutput::Fill(query.clone(), answer));
                 }

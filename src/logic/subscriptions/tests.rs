@@ -3,6 +3,7 @@
 
 mod world;
 
+use crate::logic::access::Unprotected;
 use crate::logic::query::{HealthFilter, Query, RowFilter, Rows};
 use crate::logic::subscriptions::delta::{Delta, HeldRows};
 use crate::logic::subscriptions::{
@@ -16,7 +17,7 @@ use world::{Change, Happening, World, health, state_of};
 
 fn delta_bytes(found: &crate::logic::subscriptions::PublishedChange, number: u64) -> Option<usize> {
     found.news.iter().find(|news| news.number == number).map(|news| match &news.verdict {
-        ViewState::Changed(delta) => delta.len(),
+        ViewState::Changed(delta) | ViewState::Filtered(delta) => delta.len(),
         ViewState::Refused => panic!("view {number} was refused"),
     })
 }
@@ -30,14 +31,14 @@ fn one_check_of_many_instances_costs_as_much_as_one_check() {
     let (mut state, mut index) = state_of(40, "a");
     let (mut answers, mut publisher) = (AnswerCache::default(), Publisher::default());
     publisher.change(SubscriptionChanges { add: vec![wanted(1, health("a"))], remove: vec![] });
-    let whole = delta_bytes(&publisher.look(&mut answers, index, &state), 1).unwrap();
+    let whole = delta_bytes(&publisher.look(&mut answers, index, &state, &Unprotected), 1).unwrap();
     index += 1;
     Change::Check { node: 17, service: 0, status: CheckStatus::Critical }.apply(&mut state, index);
-    let step = delta_bytes(&publisher.look(&mut answers, index, &state), 1).unwrap();
+    let step = delta_bytes(&publisher.look(&mut answers, index, &state, &Unprotected), 1).unwrap();
     assert!(whole > 3_000 && step < 100, "{whole} bytes for all, {step} for a change");
     index += 1;
     Change::Key.apply(&mut state, index);
-    assert!(publisher.look(&mut answers, index, &state).news.is_empty(), "what it does not show is no news");
+    assert!(publisher.look(&mut answers, index, &state, &Unprotected).news.is_empty(), "what it does not show is no news");
 }
 
 #[test]
@@ -49,7 +50,7 @@ fn everyone_who_has_the_same_is_sent_the_same_bytes() {
         publisher.change(SubscriptionChanges { add: vec![wanted(1, health("a"))], remove: vec![] });
     }
     for _ in 0..2 {
-        let sent: Vec<_> = publishers.iter_mut().map(|publisher| publisher.look(&mut answers, index, &state).news).collect();
+        let sent: Vec<_> = publishers.iter_mut().map(|publisher| publisher.look(&mut answers, index, &state, &Unprotected).news).collect();
         let [ViewState::Changed(one), ViewState::Changed(other)] = [&sent[0][0].verdict, &sent[1][0].verdict] else { panic!("{sent:?}") };
         assert_eq!(one.as_ptr(), other.as_ptr(), "encoded once");
         index += 1;
@@ -81,7 +82,7 @@ fn who_comes_from_elsewhere_is_sent_what_differs_and_nothing_else() {
         let base = if at_most == 100 { &now } else { &held };
         assert_eq!(delta.apply(Some(base)).unwrap(), now);
     }
-    let nothing = crate::logic::query::Answer { marks: held.marks, rows: Rows::Instances(vec![]) };
+    let nothing = crate::logic::query::Answer::new(held.marks, Rows::Instances(vec![]));
     assert_eq!(Delta::resumed(&HeldRows::of(3, &nothing), &now).unwrap().apply(Some(&nothing)).unwrap(), now);
 }
 
@@ -119,7 +120,7 @@ fn a_batch_that_is_full_leaves_the_rest_to_the_next_which_begins_there() {
     publisher.change(SubscriptionChanges { add, remove: vec![] });
     let mut order = Vec::new();
     loop {
-        let found = publisher.look(&mut answers, index, &state);
+        let found = publisher.look(&mut answers, index, &state, &Unprotected);
         order.extend(found.news.iter().map(|news| news.number));
         // The first view changes all the time: the others come all the same.
         index += 1;

@@ -100,4 +100,6 @@ pub enum ViewState {
     Changed(#[serde(with = "octets")] Bytes),
     /// It is not served, here or not to this agent: too many, or of a kind that no view is.
     Refused,
+    /// Like `Changed`, and rows are left out that the view's token may not see.
+    Filtered(#[serde(with = "octets")] Bytes),
 }

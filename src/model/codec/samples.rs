@@ -139,7 +139,8 @@ impl Maker {
         let wanted = match self.filling {
             Filling::Empty => false,
             Filling::Full => true,
-            Filling::Mixed => (self.options + self.values).is_multiple_of(2),
+            // Not simply every other value: variants take turns too, and some would then never meet a full list.
+            Filling::Mixed => (self.options + self.values.count_ones() as usize).is_multiple_of(2),
         };
         refused || wanted && self.depth < DEEP
     }

@@ -40,7 +40,7 @@ pub enum QueryCommand {
 }
 
 /// A prepared query that is kept.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct PreparedQuery {
     /// Its id, a UUID in lower case.
     pub id: String,

@@ -1,5 +1,6 @@
 //! What a prepared query says.
 
+use crate::model::Secret;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -24,6 +25,18 @@ pub struct QuerySpec {
 }
 
 impl QuerySpec {
+    /// Whether it is found by a name, which `query` rules then protect. A template's name may be empty.
+    pub fn is_named(&self) -> bool {
+        !self.name.is_empty() || self.is_template()
+    }
+
+    /// Replaces its token, if it has one, for a client that may not see secrets.
+    pub fn hide_token(&mut self) {
+        if !self.token.is_empty() {
+            Secret::HIDDEN.clone_into(&mut self.token);
+        }
+    }
+
     /// Whether its fields are filled in from the name it is asked by.
     pub fn is_template(&self) -> bool {
         !self.template.kind.is_empty()

@@ -210,7 +210,8 @@ impl Naive {
             | Command::Restore(_)
             | Command::Query(_)
             | Command::Ordered { .. }
-            | Command::RaiseFormat(_) => unreachable!("not among the commands"),
+            | Command::RaiseFormat(_)
+            | Command::Acl(_) => unreachable!("not among the commands"),
         }
     }
 
@@ -253,7 +254,7 @@ fn known(reply: Reply) -> Reply {
             Reply::Txn(TxnReply::Failed(errors.into_iter().map(|error| TxnError { what: String::new(), ..error }).collect()))
         }
         Reply::LockLost(_) => Reply::LockLost(String::new()),
-        Reply::Done | Reply::Took(_) | Reply::Refused(_) | Reply::Locked(_) | Reply::Superseded { .. } => reply,
+        Reply::Done | Reply::Took(_) | Reply::Refused(_) | Reply::Locked(_) | Reply::Superseded { .. } | Reply::Acl(_) => reply,
     }
 }
 

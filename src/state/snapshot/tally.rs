@@ -49,6 +49,7 @@ impl Tally {
                 SnapshotSection::Catalog(section) => of_catalog(section),
                 SnapshotSection::Sessions(section) => of_sessions(section),
                 SnapshotSection::Queries(section) => ("PreparedQuery", section.len()),
+                SnapshotSection::Acl(section) => section.tally(),
                 SnapshotSection::Coordinates(rows) => ("Coordinate", rows.len()),
                 SnapshotSection::Marks { .. }
                 | SnapshotSection::CoordinateMark(_)

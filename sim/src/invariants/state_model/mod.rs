@@ -114,7 +114,7 @@ fn is_known(command: &Command) -> bool {
     match command {
         Command::Kv(_) | Command::Fenced { .. } | Command::Restore(_) => true,
         Command::Nothing | Command::Catalog(_) | Command::Ordered { .. } | Command::Autopilot { .. } | Command::Locate(_) => false,
-        Command::Session(_) | Command::Expire(_) | Command::Txn(_) | Command::Query(_) | Command::RaiseFormat(_) => false,
+        Command::Session(_) | Command::Expire(_) | Command::Txn(_) | Command::Query(_) | Command::RaiseFormat(_) | Command::Acl(_) => false,
     }
 }
 
@@ -209,7 +209,12 @@ impl Board {
                 None
             }
             Command::Restore(command) => Some(self.restore(log, command)),
-            Command::Nothing | Command::Autopilot { .. } | Command::Locate(_) | Command::Query(_) | Command::RaiseFormat(_) => None,
+            Command::Nothing
+            | Command::Autopilot { .. }
+            | Command::Locate(_)
+            | Command::Query(_)
+            | Command::RaiseFormat(_)
+            | Command::Acl(_) => None,
         }
     }
 

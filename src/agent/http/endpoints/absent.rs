@@ -1,4 +1,4 @@
-//! What answers as Consul does with ACLs and the service mesh off.
+//! What answers as Consul does with the service mesh off.
 
 use super::RequestContext;
 use crate::agent::http::backend::Backend;
@@ -20,10 +20,6 @@ const KINDS: [&str; 9] = [
     "service-splitter",
     "terminating-gateway",
 ];
-
-pub(super) fn acl() -> Result<HttpReply, ApiError> {
-    Err(ApiError::new(401, "ACL support disabled"))
-}
 
 pub(super) fn mesh() -> Result<HttpReply, ApiError> {
     Err(ApiError::internal("Connect must be enabled in order to use this endpoint"))

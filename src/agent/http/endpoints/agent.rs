@@ -1,12 +1,18 @@
 //! `/v1/agent/`.
 
-use super::RequestContext;
+use super::{RequestContext, partly};
+use crate::acl::Resource;
 use crate::agent::http::answer::Stream;
 use crate::agent::http::backend::{Backend, LeaveTrace, PoolKind};
 use crate::agent::http::reply::{self, HttpReply};
 use crate::api::ApiError;
-use crate::runtime::Runtime;
+use crate::runtime::{Runtime, sleep};
+use futures_util::StreamExt;
 use hyper::StatusCode;
+use std::time::Duration;
+
+/// How often the token of somebody who follows the log is checked again.
+const RECHECK: Duration = Duration::from_millis(500);
 
 pub(super) async fn itself<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     Ok(reply::json(call.layout, &call.backend.agent_self().await?))
@@ -25,13 +31,22 @@ pub(super) async fn members<B: Backend>(call: &RequestContext<'_, B>) -> Result<
         }
         (PoolKind::Lan | PoolKind::Wan, _) => {}
     }
-    Ok(reply::json(call.layout, &call.backend.members(pool).await?))
+    let (rights, members) = (call.rights().await?, call.backend.members(pool).await?);
+    let Some(members) = members else { return Ok(reply::json(call.layout, &())) };
+    let visible: Vec<_> = members.iter().filter(|member| rights.allows(Resource::Node.read(), &member.name)).collect();
+    Ok(partly(reply::json(call.layout, &visible), &rights, visible.len(), members.len()))
 }
 
-/// The log as it is written, until the client goes.
+/// The log as it is written, until the client goes or its token loses the right.
 pub(super) fn monitor<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let mut lines = call.backend.monitor(crate::api::monitor::monitor(call.params)?)?;
-    Ok(reply::stream(Stream::new(futures_util::stream::poll_fn(move |cx| lines.poll_next(cx)), call.activity, R::now)))
+    let (backend, requester) = (call.backend.clone(), call.requester.clone());
+    let revoked = async move {
+        while backend.rights(&requester).await.is_ok_and(|rights| rights.allows(Resource::Agent.read(), backend.node_name().as_str())) {
+            sleep::<R>(RECHECK).await;
+        }
+    };
+    Ok(reply::stream(Stream::new(futures_util::stream::poll_fn(move |cx| lines.poll_next(cx)).take_until(revoked), call.activity, R::now)))
 }
 
 pub(super) async fn join<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {

@@ -53,7 +53,7 @@ async fn deregister<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: 
 /// The datacenter in the body goes before the parameter.
 async fn change<B: Backend>(call: &RequestContext<'_, B>, asked: CatalogWrite) -> Result<HttpReply, ApiError> {
     let datacenter = asked.datacenter.or_else(|| call.dc());
-    let (_, outcome) = call.backend.write(Command::Catalog(asked.command), datacenter).await?;
+    let (_, outcome) = call.backend.write(call.requester, Command::Catalog(asked.command), datacenter).await?;
     outcome.settled().map_err(ApiError::internal)?;
     Ok(reply::json(call.layout, &true))
 }

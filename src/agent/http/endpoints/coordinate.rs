@@ -2,6 +2,7 @@
 
 use super::RequestContext;
 use super::rows::strange;
+use crate::acl::Resource;
 use crate::agent::http::backend::Backend;
 use crate::agent::http::reply::{self, ConsistencyHeader, HttpReply};
 use crate::agent::http::routes::CoordinateRoute;
@@ -27,7 +28,9 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
         CoordinateRoute::Node => located(call, Some(vec![call.needed("Missing node name")?])).await,
         CoordinateRoute::Update => {
             let body = call.body::<R>(body, coordinate::LONGEST).await?;
-            call.backend.locate(coordinate::parse_update(&body)?, call.dc()).await?;
+            let located = coordinate::parse_update(&body)?;
+            call.rights().await?.require(Resource::Node.write(), located.node.as_str())?;
+            call.backend.locate(call.requester, located, call.dc()).await?;
             Ok(reply::empty(StatusCode::OK))
         }
     }

@@ -1,6 +1,7 @@
 //! `/v1/event/`.
 
-use super::RequestContext;
+use super::{RequestContext, partly};
+use crate::acl::Resource;
 use crate::agent::connections::ConnectionSignal;
 use crate::agent::http::backend::Backend;
 use crate::agent::http::reply::{self, HttpReply};
@@ -14,7 +15,7 @@ use crate::runtime::{Runtime, sleep};
 use hyper::body::Incoming;
 use hyper::header::HeaderValue;
 use std::pin::pin;
-use std::sync::Arc;
+
 use std::time::Duration;
 
 /// How long a wait lasts that says nothing, and the most it may last.
@@ -45,24 +46,24 @@ pub(super) async fn list<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -
     let name = call.params.value("name").filter(|name| !name.is_empty());
     let mut rings = call.backend.events();
     let mut over = pin!(sleep::<R>(patience(options.wait, DEFAULT_WAIT, LONGEST_WAIT, R::random())));
+    let mut ended = false;
     loop {
-        let ring = rings.borrow_and_update().clone();
-        if options.min_index == 0 || ring.index(name) != options.min_index {
-            return Ok(listed(call, &ring, name));
+        let all = rings.borrow_and_update().clone();
+        let rights = call.rights().await?;
+        let ring = all.visible(|name| rights.allows(Resource::Event.read(), name));
+        if ended || options.min_index == 0 || ring.index(name) != options.min_index {
+            return Ok(partly(listed(call, &ring, name), &rights, ring.of(name).count(), all.of(name).count()));
         }
-        let ended = tokio::select! {
+        ended = tokio::select! {
             biased;
             changed = rings.changed() => changed.is_err(),
             () = over.as_mut() => true,
             () = call.activity.ordered(ConnectionSignal::Finish) => true,
         };
-        if ended {
-            return Ok(listed(call, &ring, name));
-        }
     }
 }
 
-fn listed<B: Backend>(call: &RequestContext<'_, B>, ring: &Arc<EventRing>, name: Option<&str>) -> HttpReply {
+fn listed<B: Backend>(call: &RequestContext<'_, B>, ring: &EventRing, name: Option<&str>) -> HttpReply {
     let shapes: Vec<EventShape<'_>> = ring.of(name).map(|event| EventShape::from(&**event)).collect();
     let mut reply = reply::json(call.layout, &shapes);
     reply.headers_mut().insert(reply::INDEX, HeaderValue::from(ring.index(name)));

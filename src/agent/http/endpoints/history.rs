@@ -3,6 +3,7 @@
 use super::RequestContext;
 use super::kv::{list, one};
 use super::rows::strange;
+use crate::acl::Denial;
 use crate::agent::http::answer::Stream;
 use crate::agent::http::backend::Backend;
 use crate::agent::http::reply::{self, ConsistencyHeader, HttpReply};
@@ -87,6 +88,10 @@ async fn follow<R: Runtime, B: Backend>(
 ) -> Result<HttpReply, ApiError> {
     // Should nobody be able to answer, that is better said now.
     let mut answered = call.read(Query::LastChange, options.clone()).await?;
+    if call.backend.acl().key_list_policy {
+        // A token that may not list is refused now, too.
+        call.read(Query::KvChanges { prefix: Key::new(call.segment), after: Index::MAX }, options.clone()).await?;
+    }
     let newest = answered.answer.marks.index;
     if let Some(after) = after.filter(|after| *after > newest)
         && let Some(newest) = never_reached(call.backend, after).await
@@ -95,7 +100,7 @@ async fn follow<R: Runtime, B: Backend>(
     }
     let cursor = after.unwrap_or(newest);
     answered.answer.marks.index = cursor;
-    let options = ReadOptions { wait: Some(ALIVE), cached: None, ..options };
+    let options = ReadOptions { wait: Some(ALIVE), cached: None, requester: call.requester.clone(), ..options };
     let follower = ChangeFollower { backend: call.backend.clone(), prefix: Key::new(call.segment), cursor, options, ended: false };
     let parts = stream::unfold(follower, |follower| async move { follower.next::<R>().await });
     let mut reply = reply::stream(Stream::new(parts, call.activity, R::now));
@@ -128,6 +133,8 @@ impl<B: Backend> ChangeFollower<B> {
                 sleep::<R>(AGAIN).await;
                 history::waiting("a server that lags behind")
             }
+            // The client learns why when it connects again.
+            Err(e) if Denial::is_text_of(&e.to_string()) => return None,
             Err(e) => {
                 sleep::<R>(AGAIN).await;
                 history::waiting(&e.to_string())

@@ -127,7 +127,7 @@ async fn put<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incomin
 }
 
 async fn refresh<B: Backend>(call: &RequestContext<'_, B>, key: Key) -> Result<HttpReply, ApiError> {
-    match call.backend.renew(Timer::Key(key), call.dc()).await? {
+    match call.backend.renew(call.requester, Timer::Key(key), call.dc()).await? {
         RenewalResult::Gone => Ok(reply::json(call.layout, &false)),
         RenewalResult::Key | RenewalResult::Session(_) => Ok(reply::json(call.layout, &true)),
     }
@@ -148,7 +148,7 @@ async fn write_back<B: Backend>(call: &RequestContext<'_, B>, command: KvCommand
         None => Command::Kv(command),
         Some(token) => Command::Fenced { token, then: command },
     };
-    match call.backend.write(command, call.dc()).await? {
+    match call.backend.write(call.requester, command, call.dc()).await? {
         (_, Outcome::LockLost(text)) => Err(ApiError::new(409, text)),
         (_, Outcome::Locked(token)) => Ok(with_token(reply::json(call.layout, &true), &token)),
         // What a session is refused, Consul's log says before.

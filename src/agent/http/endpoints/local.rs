@@ -1,8 +1,9 @@
 //! What an agent tells of its own services and checks: reads below `/v1/agent/`.
 
-use super::RequestContext;
 use super::health::CHECK;
 use super::rows::RowContext;
+use super::{RequestContext, partly};
+use crate::acl::{Resource, Rights};
 use crate::agent::connections::ConnectionSignal;
 use crate::agent::http::backend::Backend;
 use crate::agent::http::reply::{self, HttpReply};
@@ -12,6 +13,7 @@ use crate::api::health::write_check;
 use crate::api::json::to_vec;
 use crate::api::local::{HealthCheckShape, ServiceHealthShape, ServiceShape};
 use crate::api::read::ReadOptions;
+use crate::logic::access::sees_local_check;
 use crate::logic::local::{LocalCheck, LocalService, LocalView, ServiceStanding, check_row, content_hash, service_row};
 use crate::logic::query::{RowFilter, RowShape, patience};
 use crate::runtime::{Runtime, sleep, watch};
@@ -30,26 +32,28 @@ const REASON: HeaderName = HeaderName::from_static("x-consul-reason");
 const DEFAULT_WAIT: Duration = Duration::from_secs(300);
 const LONGEST_WAIT: Duration = Duration::from_secs(600);
 
-pub(super) fn services<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+pub(super) fn services<B: Backend>(call: &RequestContext<'_, B>, rights: &Rights) -> Result<HttpReply, ApiError> {
     let choice = choice(call, RowShape::Services, "Failed to create boolean expression evaluator: ")?;
     let chooser = choice.ready(RowShape::Services);
     let (view, datacenter) = (call.backend.local(), call.backend.datacenter());
-    let wanted = view.services.values().filter(|service| chooser.takes_service(&service_row(call.backend.node_name(), service)));
+    let visible: Vec<_> = view.services.values().filter(|service| rights.allows(Resource::Service.read(), &service.spec.name)).collect();
+    let wanted = visible.iter().filter(|service| chooser.takes_service(&service_row(call.backend.node_name(), service)));
     let shapes: BTreeMap<&str, ServiceShape<'_>> =
         wanted.map(|service| (service.spec.id.as_str(), ServiceShape::new(&service.spec, datacenter))).collect();
-    Ok(reply::json(call.layout, &shapes))
+    Ok(partly(reply::json(call.layout, &shapes), rights, visible.len(), view.services.len()))
 }
 
-pub(super) fn checks<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+pub(super) fn checks<B: Backend>(call: &RequestContext<'_, B>, rights: &Rights) -> Result<HttpReply, ApiError> {
     let choice = choice(call, RowShape::Checks, "")?;
     let chooser = choice.ready(RowShape::Checks);
     let view = call.backend.local();
-    let rows: Vec<Check> = view.checks.values().map(|check| check_row(call.backend.node_name(), &view, check)).collect();
+    let visible = view.checks.values().filter(|check| sees_local_check(check, &view, call.backend.node_name(), rights));
+    let rows: Vec<Check> = visible.map(|check| check_row(call.backend.node_name(), &view, check)).collect();
     let wanted = rows.iter().filter(|row| chooser.takes_check(None, row));
     let document = RowContext::of(call).document(rows.len() * CHECK, |to| {
         to.object(wanted.map(|row| (row.id(), row)), |to, row| write_check(to, row, EmptyList::List));
     });
-    Ok(reply::document(StatusCode::OK, document))
+    Ok(partly(reply::document(StatusCode::OK, document), rights, rows.len(), view.checks.len()))
 }
 
 /// The rows a client wants. Consul says which step failed for services, and not for checks.
@@ -70,6 +74,7 @@ pub(super) async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>
     loop {
         let view = views.borrow_and_update().clone();
         let found = view.services.get(&*id).ok_or_else(|| ApiError::new(404, format!("unknown service ID: {id}")))?;
+        call.rights().await?.require(Resource::Service.read(), &found.spec.name)?;
         let hash = content_hash(&found.spec);
         if hash != known || !changed(call, &mut views, over.as_mut()).await {
             let shape = ServiceShape::new(&found.spec, call.backend.datacenter()).with_hash(&hash);
@@ -95,7 +100,7 @@ async fn changed<B: Backend>(
 }
 
 /// `/v1/agent/health/service/id/:id`.
-pub(super) fn health_by_id<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+pub(super) fn health_by_id<B: Backend>(call: &RequestContext<'_, B>, rights: &Rights) -> Result<HttpReply, ApiError> {
     let (view, id) = (call.backend.local(), call.needed("Missing service ID")?);
     let Some(service) = view.services.get(&*id) else {
         let reason = format!("ServiceId {id} not found");
@@ -104,6 +109,7 @@ pub(super) fn health_by_id<B: Backend>(call: &RequestContext<'_, B>) -> Result<H
         let body = if wants_text(call) { to_vec(call.layout, &reason) } else { to_vec(call.layout, &unknown) };
         return Ok(with_reason(reply::document(StatusCode::NOT_FOUND, body), &reason));
     };
+    rights.require(Resource::Service.read(), &service.spec.name)?;
     let (standing, rows) = health(call, &view, service);
     if wants_text(call) {
         return Ok(as_text(standing));

@@ -1,6 +1,7 @@
 //! Who answers what.
 
 mod absent;
+mod acl;
 mod agent;
 mod catalog;
 mod coordinate;
@@ -28,6 +29,7 @@ use super::routes::{Endpoint, Verb};
 use super::settings::HttpSettings;
 use super::telemetry::Telemetry;
 use super::{Connections, body};
+use crate::acl::Rights;
 use crate::agent::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use crate::api::ApiError;
 use crate::api::json::Layout;
@@ -35,7 +37,7 @@ use crate::api::limit::BodyLimit;
 use crate::api::params::Params;
 use crate::api::read::{CacheControl, check_namespace};
 use crate::logic::query::{Query, ReadOptions};
-use crate::model::CheckStatus;
+use crate::model::{CheckStatus, Requester};
 use crate::runtime::Runtime;
 use hyper::body::Incoming;
 use hyper::header::CACHE_CONTROL;
@@ -55,6 +57,8 @@ pub(super) struct RequestContext<'a, B> {
     pub(super) connections: &'a Connections,
     pub(super) activity: &'a Arc<ConnectionActivity>,
     pub(super) verb: Verb,
+    /// The request's token, or else the agent's default token.
+    pub(super) requester: &'a Requester,
     pub(super) headers: &'a HeaderMap,
     pub(super) params: &'a Params<'a>,
     /// What follows the route's path, unescaped.
@@ -104,20 +108,20 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::AgentLeave => agent::leave(call).await,
         Endpoint::AgentForceLeave => agent::force_leave(call).await,
         Endpoint::AgentReload => agent::reload(call).await,
-        Endpoint::AgentServices => local::services(call),
+        Endpoint::AgentServices => local::services(call, &call.rights().await?),
         Endpoint::AgentService => local::service::<R, B>(call).await,
         Endpoint::AgentServiceRegister => registration::register_service::<R, B>(call, body).await,
         Endpoint::AgentServiceDeregister => registration::deregister_service(call).await,
         Endpoint::AgentServiceMaintenance => registration::service_maintenance(call).await,
         Endpoint::AgentMaintenance => registration::node_maintenance(call).await,
-        Endpoint::AgentChecks => local::checks(call),
+        Endpoint::AgentChecks => local::checks(call, &call.rights().await?),
         Endpoint::AgentCheckRegister => registration::register_check::<R, B>(call, body).await,
         Endpoint::AgentCheckDeregister => registration::deregister_check(call).await,
         Endpoint::AgentCheckPass => registration::told(call, CheckStatus::Passing).await,
         Endpoint::AgentCheckWarn => registration::told(call, CheckStatus::Warning).await,
         Endpoint::AgentCheckFail => registration::told(call, CheckStatus::Critical).await,
         Endpoint::AgentCheckUpdate => registration::update::<R, B>(call, body).await,
-        Endpoint::AgentHealthById => local::health_by_id(call),
+        Endpoint::AgentHealthById => local::health_by_id(call, &call.rights().await?),
         Endpoint::AgentHealthByName => local::health_by_name(call),
         Endpoint::Catalog(one) => Box::pin(catalog::answer::<R, B>(one, call, body)).await,
         Endpoint::Health(one) => Box::pin(health::answer::<R, B>(one, call)).await,
@@ -129,7 +133,7 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::Queries => Box::pin(query::all::<R, B>(call, body)).await,
         Endpoint::Query => Box::pin(query::one::<R, B>(call, body)).await,
         Endpoint::Snapshot => snapshot::answer::<R, B>(call, body).await,
-        Endpoint::Acl => absent::acl(),
+        Endpoint::Acl(one) => Box::pin(acl::answer::<R, B>(one, call, body)).await,
         Endpoint::Mesh => absent::mesh(),
         Endpoint::ConfigEntries => absent::config_entries(call),
         Endpoint::RaftConfiguration => operator::raft_configuration(call).await,
@@ -145,7 +149,18 @@ async fn answer_other<R: Runtime, B: Backend>(
     }
 }
 
+/// A list of this agent's own, of which `shown` out of `all` rows are visible to `rights`.
+fn partly(mut reply: HttpReply, rights: &Rights, shown: usize, all: usize) -> HttpReply {
+    reply::mark_filtered(reply.headers_mut(), shown < all && !rights.is_anonymous());
+    reply
+}
+
 impl<B: Backend> RequestContext<'_, B> {
+    /// What the request may do now. One that waits asks again afterwards.
+    pub(super) async fn rights(&self) -> Result<Rights, ApiError> {
+        Ok(self.backend.rights(self.requester).await?)
+    }
+
     /// The options of a read.
     fn read_options(&self) -> Result<ReadOptions, ApiError> {
         self.check_namespace()?;
@@ -180,7 +195,8 @@ impl<B: Backend> RequestContext<'_, B> {
     }
 
     /// Asks the backend. A query that waits ends with what there is when the server is told to finish.
-    async fn read(&self, query: Query, options: ReadOptions) -> Result<QueryAnswer, RequestError> {
+    async fn read(&self, query: Query, mut options: ReadOptions) -> Result<QueryAnswer, RequestError> {
+        options.requester = self.requester.clone();
         if options.min_index == 0 {
             return self.backend.read(query, options).await;
         }

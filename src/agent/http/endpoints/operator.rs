@@ -15,17 +15,17 @@ use hyper::body::Incoming;
 
 pub(super) async fn raft_configuration<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let source = if call.params.has("stale") { AnswerSource::Any } else { AnswerSource::Leader };
-    let configuration = call.backend.raft_configuration(source, call.dc()).await?;
+    let configuration = call.backend.raft_configuration(call.requester, source, call.dc()).await?;
     Ok(reply::json(call.layout, &RaftConfigurationShape::from(&configuration)))
 }
 
 pub(super) async fn remove_peer<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    call.backend.remove_peer(PeerSelector::parse(call.params)?, call.dc()).await?;
+    call.backend.remove_peer(call.requester, PeerSelector::parse(call.params)?, call.dc()).await?;
     Ok(reply::empty(StatusCode::OK))
 }
 
 pub(super) async fn transfer_leader<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    call.backend.transfer_leader(call.params.value("id").map(str::to_owned), call.dc()).await?;
+    call.backend.transfer_leader(call.requester, call.params.value("id").map(str::to_owned), call.dc()).await?;
     Ok(reply::json(call.layout, &TransferLeader { success: true }))
 }
 
@@ -48,16 +48,16 @@ pub(super) async fn set_autopilot<R: Runtime, B: Backend>(call: &RequestContext<
         Some(Err(why)) => return Err(ApiError::bad_request(format!("Bad request: Error parsing cas value: {why}"))),
     };
     let settings = parse_autopilot(&call.body::<R>(body, MOST_JSON).await?)?;
-    let (_, outcome) = call.backend.write(Command::Autopilot { settings, condition }, call.dc()).await?;
+    let (_, outcome) = call.backend.write(call.requester, Command::Autopilot { settings, condition }, call.dc()).await?;
     Ok(reply::json(call.layout, &outcome.settled().map_err(ApiError::internal)?))
 }
 
 pub(super) async fn autopilot_health<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    let health = call.backend.autopilot_health(call.dc()).await?;
+    let health = call.backend.autopilot_health(call.requester, call.dc()).await?;
     let status = if health.healthy { StatusCode::OK } else { StatusCode::TOO_MANY_REQUESTS };
     Ok(reply::document(status, to_vec(call.layout, &health)))
 }
 
 pub(super) async fn autopilot_state<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    Ok(reply::json(call.layout, &call.backend.autopilot_state(call.dc()).await?))
+    Ok(reply::json(call.layout, &call.backend.autopilot_state(call.requester, call.dc()).await?))
 }

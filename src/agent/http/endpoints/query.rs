@@ -100,7 +100,7 @@ async fn update<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, id: &str, 
 }
 
 async fn change<B: Backend>(call: &RequestContext<'_, B>, command: QueryCommand) -> Result<(), ApiError> {
-    let (_, outcome) = call.backend.write(Command::Query(command), call.dc()).await?;
+    let (_, outcome) = call.backend.write(call.requester, Command::Query(command), call.dc()).await?;
     outcome.settled().map(drop).map_err(ApiError::internal)
 }
 

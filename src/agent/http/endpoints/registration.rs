@@ -9,6 +9,7 @@ use crate::api::definition::{check_from_json, service_from_json};
 use crate::api::limit::BodyLimit;
 use crate::api::local::{HeartbeatBody, parse_heartbeat};
 use crate::config::definition::names_ports;
+use crate::logic::access::{authorize_local, unknown_target};
 use crate::logic::local::{LocalChange, LocalError, Maintenance, OtherChecks};
 use crate::model::{CheckStatus, quote};
 use crate::runtime::Runtime;
@@ -70,7 +71,7 @@ pub(super) async fn service_maintenance<B: Backend>(call: &RequestContext<'_, B>
     }
     let maintenance = maintenance(call)?;
     let id = call.name().into_owned();
-    match call.backend.change_local(LocalChange::ServiceMaintenance { id, maintenance }).await {
+    match if_allowed(call, LocalChange::ServiceMaintenance { id, maintenance }).await? {
         Err(LocalError::UnknownService(id)) => Err(ApiError::new(404, format!("No service registered with ID {}", quote(&id)))),
         done => finish(done),
     }
@@ -104,13 +105,25 @@ pub(super) async fn update<R: Runtime, B: Backend>(call: &RequestContext<'_, B>,
     change(call, LocalChange::Heartbeat { id: call.name().into_owned(), status, output }).await
 }
 
+/// What came of `change`. The outer error says that the request's token may not make it.
+async fn if_allowed<B: Backend>(call: &RequestContext<'_, B>, change: LocalChange) -> Result<Result<(), LocalError>, ApiError> {
+    let rights = call.rights().await?;
+    let view = call.backend.local();
+    authorize_local(&change, &view, call.backend.node_name(), &rights)?;
+    // What is not there needed no permission. It may be registered before this change has its turn, so that ends here.
+    if let Some(unknown) = unknown_target(&change, &view).filter(|_| !rights.is_unrestricted()) {
+        return Ok(Err(unknown));
+    }
+    Ok(call.backend.change_local(change).await)
+}
+
 async fn change<B: Backend>(call: &RequestContext<'_, B>, change: LocalChange) -> Result<HttpReply, ApiError> {
-    finish(call.backend.change_local(change).await)
+    finish(if_allowed(call, change).await?)
 }
 
 /// Whoever wants something gone has it if it was never there.
 async fn unless_gone<B: Backend>(call: &RequestContext<'_, B>, change: LocalChange) -> Result<HttpReply, ApiError> {
-    match call.backend.change_local(change).await {
+    match if_allowed(call, change).await? {
         Err(LocalError::UnknownService(_) | LocalError::UnknownCheck(_)) => finish(Ok(())),
         done => finish(done),
     }

@@ -118,7 +118,7 @@ impl<B: Backend> RequestContext<'_, B> {
         let names: BTreeSet<&str> = rows.iter().map(|row| node(row).as_str()).chain([from]).collect();
         let nodes = Some(names.into_iter().map(str::to_owned).collect());
         let options = ReadOptions { mode: ReadMode::Stale { max_age: None }, dc: self.dc(), ..ReadOptions::default() };
-        let answered = self.backend.read(Query::Coordinates { nodes }, options).await?;
+        let answered = Box::pin(self.read(Query::Coordinates { nodes }, options)).await?;
         let Rows::Located(located) = &answered.answer.rows else { return Err(strange()) };
         sort_by_distance(rows, from, located, |row| node(row).as_str());
         Ok(())

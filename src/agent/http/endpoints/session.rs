@@ -43,7 +43,7 @@ async fn create<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Inco
     let mut bytes = [0; 16];
     bytes.chunks_mut(8).for_each(|half| half.copy_from_slice(&R::random().to_le_bytes()));
     let id = SessionId::from_random(bytes);
-    let (_, outcome) = call.backend.write(Command::Session(SessionCommand::Create { id, spec }), call.dc()).await?;
+    let (_, outcome) = call.backend.write(call.requester, Command::Session(SessionCommand::Create { id, spec }), call.dc()).await?;
     outcome.settled().map_err(|why| ApiError::internal(format!("apply failed: {why}")))?;
     Ok(reply::json(call.layout, &CreatedSession { id: id.to_string() }))
 }
@@ -51,14 +51,14 @@ async fn create<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Inco
 async fn destroy<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let id = id(call)?;
-    let (_, outcome) = call.backend.write(Command::Session(SessionCommand::Destroy { id }), call.dc()).await?;
+    let (_, outcome) = call.backend.write(call.requester, Command::Session(SessionCommand::Destroy { id }), call.dc()).await?;
     Ok(reply::json(call.layout, &outcome.settled().map_err(ApiError::internal)?))
 }
 
 async fn renew<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let id = id(call)?;
-    match call.backend.renew(Timer::Session(id), call.dc()).await? {
+    match call.backend.renew(call.requester, Timer::Session(id), call.dc()).await? {
         RenewalResult::Session(session) => Ok(reply::json(call.layout, &[SessionShape::from(&*session)])),
         RenewalResult::Gone => Err(ApiError::new(404, format!("Session id '{}' not found", call.needed("Missing session")?))),
         RenewalResult::Key => Err(strange()),

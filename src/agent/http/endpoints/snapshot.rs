@@ -26,8 +26,8 @@ pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>,
 async fn save<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let options = call.read_options()?;
     let mode = options.mode;
-    let saved = call.backend.save_snapshot(mode, options.dc).await?;
-    let (answer, bytes) = (Answer { marks: IndexMarks::at(saved.index), rows: Rows::Absent }, saved.bytes);
+    let saved = call.backend.save_snapshot(call.requester, mode, options.dc).await?;
+    let (answer, bytes) = (Answer::new(IndexMarks::at(saved.index), Rows::Absent), saved.bytes);
     let (known_leader, last_contact) = (saved.known_leader, saved.last_contact);
     let answered =
         QueryAnswer { answer, mode, known_leader, last_contact, origin: CacheStatus::Servers, query_backend: QueryBackend::BlockingQuery };
@@ -50,7 +50,7 @@ async fn restore<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Inc
         activity.enter(ConnectionPhase::Answering, R::now());
         std::task::Poll::Ready(None)
     });
-    let restored = call.backend.restore_snapshot(parts.chain(arrived), call.dc()).await;
+    let restored = call.backend.restore_snapshot(call.requester, parts.chain(arrived), call.dc()).await;
     call.activity.enter(ConnectionPhase::Answering, R::now());
     restored?;
     Ok(reply::empty(StatusCode::OK))

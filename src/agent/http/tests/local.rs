@@ -1,5 +1,6 @@
 //! A backend without Raft: a state behind a lock, with watches as the running agent has them.
 
+use crate::acl::Rights;
 use crate::agent::archives::SavedSnapshot;
 use crate::agent::http::{AnswerSource, Backend, CacheStatus, LeaveTrace, PoolKind, QueryAnswer, QueryBackend, RequestError};
 use crate::agent::log_stream::{LogLines, LogStream};
@@ -10,12 +11,13 @@ use crate::api::keyring::{KeyringCall, RingReport};
 use crate::api::metrics::{Metric, Reading};
 use crate::api::monitor::Monitor;
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
+use crate::config::{AclSettings, AgentTokenKind};
 use crate::gossip::{QuestionSpec, UserEvent};
 use crate::logic::events::EventRing;
 use crate::logic::expiry::RenewalResult;
 use crate::logic::local::{LocalChange, LocalError, LocalView};
 use crate::logic::query::{Answer, BlockingDecision, Query, ReadMode, ReadOptions, judge, patience};
-use crate::model::{Datacenter, Index, NodeName, Timestamp};
+use crate::model::{Datacenter, Index, NodeName, Requester, Secret, Timestamp};
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{timeout, watch};
 use crate::state::coordinates::Located;
@@ -185,6 +187,18 @@ impl Local {
 }
 
 impl Backend for Local {
+    fn acl(&self) -> Arc<AclSettings> {
+        Arc::default()
+    }
+
+    async fn rights(&self, _: &Requester) -> Result<Rights, RequestError> {
+        Ok(Rights::UNRESTRICTED)
+    }
+
+    async fn set_agent_token(&self, _: AgentTokenKind, _: Option<Secret>) -> Result<(), RequestError> {
+        unreachable!("ACLs are off")
+    }
+
     async fn read(&self, query: Query, options: ReadOptions) -> Result<QueryAnswer, RequestError> {
         self.check(options.dc.as_deref())?;
         let waiting = async {
@@ -217,13 +231,13 @@ impl Backend for Local {
         })
     }
 
-    async fn write(&self, command: Command, dc: Option<String>) -> Result<(Index, Reply), RequestError> {
+    async fn write(&self, _: &Requester, command: Command, dc: Option<String>) -> Result<(Index, Reply), RequestError> {
         self.check(dc.as_deref())?;
         Ok(self.apply(command))
     }
 
     /// Without a clock: whatever is there lives anew.
-    async fn renew(&self, timer: Timer, dc: Option<String>) -> Result<RenewalResult, RequestError> {
+    async fn renew(&self, _: &Requester, timer: Timer, dc: Option<String>) -> Result<RenewalResult, RequestError> {
         self.check(dc.as_deref())?;
         let state = &self.store().state;
         Ok(match &timer {
@@ -245,26 +259,26 @@ impl Backend for Local {
         Ok(self.leader(dc).await?.into_iter().collect())
     }
 
-    async fn raft_configuration(&self, source: AnswerSource, dc: Option<String>) -> Result<RaftConfiguration, RequestError> {
+    async fn raft_configuration(&self, _: &Requester, source: AnswerSource, dc: Option<String>) -> Result<RaftConfiguration, RequestError> {
         self.note(format!("configuration from {source:?}"));
         self.check(dc.as_deref())?;
         Ok(RaftConfiguration { servers: vec![], index: 3 })
     }
 
-    async fn remove_peer(&self, peer: PeerSelector, _dc: Option<String>) -> Result<(), RequestError> {
+    async fn remove_peer(&self, _: &Requester, peer: PeerSelector, _dc: Option<String>) -> Result<(), RequestError> {
         Err(RequestError::Refused(peer.not_found()))
     }
 
-    async fn transfer_leader(&self, to: Option<String>, _dc: Option<String>) -> Result<(), RequestError> {
+    async fn transfer_leader(&self, _: &Requester, to: Option<String>, _dc: Option<String>) -> Result<(), RequestError> {
         self.note(format!("transfer to {to:?}"));
         Ok(())
     }
 
-    async fn autopilot_health(&self, _dc: Option<String>) -> Result<ServersHealth, RequestError> {
+    async fn autopilot_health(&self, _: &Requester, _dc: Option<String>) -> Result<ServersHealth, RequestError> {
         Ok(ServersHealth { healthy: self.store().healthy, failure_tolerance: 0, servers: vec![] })
     }
 
-    async fn autopilot_state(&self, _dc: Option<String>) -> Result<AutopilotState, RequestError> {
+    async fn autopilot_state(&self, _: &Requester, _dc: Option<String>) -> Result<AutopilotState, RequestError> {
         Ok(AutopilotState {
             healthy: true,
             failure_tolerance: 0,
@@ -275,7 +289,7 @@ impl Backend for Local {
         })
     }
 
-    async fn save_snapshot(&self, mode: ReadMode, _dc: Option<String>) -> Result<SavedSnapshot, RequestError> {
+    async fn save_snapshot(&self, _: &Requester, mode: ReadMode, _dc: Option<String>) -> Result<SavedSnapshot, RequestError> {
         self.note(format!("save {mode:?}"));
         let parts = Box::pin(futures_util::stream::iter([Bytes::from_static(b"arch"), Bytes::from_static(b"ive")]));
         Ok(SavedSnapshot { bytes: 7, index: 5, known_leader: true, last_contact: Duration::ZERO, parts })
@@ -283,6 +297,7 @@ impl Backend for Local {
 
     async fn restore_snapshot(
         &self,
+        _: &Requester,
         body: impl Stream<Item = Result<Bytes, String>> + Send,
         _dc: Option<String>,
     ) -> Result<(), RequestError> {
@@ -345,7 +360,7 @@ impl Backend for Local {
         Ok(GossipAnswers { members: 1, silent: vec![self.0.node.clone()], ..GossipAnswers::default() })
     }
 
-    async fn locate(&self, located: Located, dc: Option<String>) -> Result<(), RequestError> {
+    async fn locate(&self, _: &Requester, located: Located, dc: Option<String>) -> Result<(), RequestError> {
         self.check(dc.as_deref())?;
         self.apply(Command::Locate(vec![located]));
         Ok(())

@@ -87,7 +87,7 @@ impl World {
             for request in requests {
                 let input = match request {
                     CatalogRequest::Fetch(fetch) => antientropy::SyncInput::Fetched { fetch, found: None },
-                    CatalogRequest::Write(write, _, command) => {
+                    CatalogRequest::Write(write, _, command, _) => {
                         self.told.push(*command);
                         antientropy::SyncInput::Written { write, outcome: WriteOutcome::Done }
                     }

@@ -1,5 +1,6 @@
 //! One agent, three servers of one cluster, and whatever happens to them.
 
+use crate::logic::access::Unprotected;
 use crate::logic::query::{Answer, Query, RowFilter};
 use crate::logic::subscriptions::{
     AnswerCache, HistoryMatch, Publisher, SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionChanges, SubscriptionReply,
@@ -299,7 +300,7 @@ impl World {
         // The question may have to wait: its changes are taken, and not taken again.
         self.question =
             Some(SubscriptionRequest { subscription: ask.subscription, seen: ask.seen, changes: SubscriptionChanges::default() });
-        let found = publisher.look(&mut server.answers, server.index, &server.state);
+        let found = publisher.look(&mut server.answers, server.index, &server.state, &Unprotected);
         if found.news.is_empty() && ask.subscription.is_some() && history == HistoryMatch::Same {
             return;
         }

@@ -1,0 +1,108 @@
+//! Rules merged into tables that answer a question with two binary searches.
+
+use super::permission::{Access, Permission, Resource};
+use super::rules::{Disposition, Rule, RuleScope};
+use crate::config::DefaultPolicy;
+use std::collections::BTreeMap;
+
+/// Decides by a set of rules. An exact rule beats a prefix, and a longer prefix beats a shorter one.
+#[derive(Debug)]
+pub struct Authorizer {
+    tables: [RuleTable; Resource::ALL.len()],
+    default: DefaultPolicy,
+}
+
+/// The rules of one resource, sorted by name.
+#[derive(Debug, Default)]
+struct RuleTable {
+    exact: Vec<(Box<[u8]>, Disposition)>,
+    prefixes: Vec<PrefixRule>,
+    has_denials: bool,
+}
+
+#[derive(Debug)]
+struct PrefixRule {
+    prefix: Box<[u8]>,
+    disposition: Disposition,
+    /// The place of the longest other prefix that this one begins with.
+    parent: Option<usize>,
+}
+
+/// Adds the rules that follow from others: `operator` stands in for `mesh` and `peering`, and whoever sees a service
+/// sees its intentions, unless a rule says otherwise.
+pub(super) fn implied<'a>(rules: impl Iterator<Item = &'a Rule>) -> impl Fn(&Rule) -> Vec<Rule> {
+    let stated: std::collections::BTreeSet<_> = rules.map(|rule| (rule.resource, rule.scope, rule.name.as_str())).collect();
+    move |rule| {
+        let follow: &[(Resource, Disposition)] = match (rule.resource, rule.disposition) {
+            (Resource::Operator, same) => &[(Resource::Mesh, same), (Resource::Peering, same)],
+            (Resource::Service, Disposition::Deny) => &[(Resource::Intention, Disposition::Deny)],
+            (Resource::Service, Disposition::Allow(_)) => &[(Resource::Intention, Disposition::Allow(Access::Read))],
+            _ => &[],
+        };
+        let unstated = follow.iter().filter(|(resource, _)| !stated.contains(&(*resource, rule.scope, rule.name.as_str())));
+        unstated.map(|&(resource, disposition)| Rule { resource, disposition, ..rule.clone() }).chain([rule.clone()]).collect()
+    }
+}
+
+impl Authorizer {
+    /// Merges `rules`. Where none matches, `default` decides.
+    pub fn new(rules: &[Rule], default: DefaultPolicy) -> Authorizer {
+        let mut merged = BTreeMap::new();
+        for rule in rules.iter().flat_map(implied(rules.iter())) {
+            let strongest = merged.entry((rule.resource, rule.scope, rule.name)).or_insert(rule.disposition);
+            *strongest = rule.disposition.max(*strongest);
+        }
+        let mut tables: [RuleTable; Resource::ALL.len()] = Default::default();
+        for ((resource, scope, name), disposition) in merged {
+            let (table, name) = (&mut tables[resource as usize], name.into_bytes().into_boxed_slice());
+            table.has_denials |= disposition == Disposition::Deny;
+            match scope {
+                RuleScope::Exact => table.exact.push((name, disposition)),
+                RuleScope::Prefix => table.prefixes.push(PrefixRule { parent: table.longest_prefix(&name), prefix: name, disposition }),
+            }
+        }
+        Authorizer { tables, default }
+    }
+
+    /// Whether `permission` is given on `name`.
+    pub fn allows(&self, permission: Permission, name: &[u8]) -> bool {
+        let exact = &self.tables[permission.resource as usize].exact;
+        match exact.binary_search_by(|(ruled, _)| (**ruled).cmp(name)) {
+            Ok(at) => exact[at].1.allows(permission.access),
+            Err(_) => self.allows_by_prefix(permission, name),
+        }
+    }
+
+    /// Whether every name of `resource` may be read, so that a list of them needs no filter.
+    pub fn reads_all(&self, resource: Resource) -> bool {
+        !self.tables[resource as usize].has_denials && self.allows_by_prefix(resource.read(), b"")
+    }
+
+    /// A key or prefix at or below `prefix` that may not be written; `None` if the whole tree may.
+    pub fn unwritable_below<'a>(&'a self, prefix: &'a [u8]) -> Option<&'a [u8]> {
+        if !self.allows_by_prefix(Resource::Key.write(), prefix) {
+            return Some(prefix);
+        }
+        let table = &self.tables[Resource::Key as usize];
+        let exact = table.exact.iter().map(|(name, disposition)| (&**name, *disposition));
+        let mut rules = exact.chain(table.prefixes.iter().map(|rule| (&*rule.prefix, rule.disposition)));
+        rules.find(|(name, disposition)| name.starts_with(prefix) && !disposition.allows(Access::Write)).map(|(name, _)| name)
+    }
+
+    fn allows_by_prefix(&self, permission: Permission, name: &[u8]) -> bool {
+        let table = &self.tables[permission.resource as usize];
+        match table.longest_prefix(name) {
+            Some(at) => table.prefixes[at].disposition.allows(permission.access),
+            None => self.default == DefaultPolicy::Allow && permission.resource != Resource::Acl,
+        }
+    }
+}
+
+impl RuleTable {
+    fn longest_prefix(&self, name: &[u8]) -> Option<usize> {
+        // Whatever sorts between a prefix of the name and the name begins with that prefix, too. Example: among `a`,
+        // `ab` and `abd`, the last one before `abx` is `abd`. It does not match, but its parent `ab` does.
+        let before = self.prefixes.partition_point(|rule| *rule.prefix <= *name).checked_sub(1);
+        std::iter::successors(before, |at| self.prefixes[*at].parent).find(|at| name.starts_with(&self.prefixes[*at].prefix))
+    }
+}

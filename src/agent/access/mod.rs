@@ -1,0 +1,166 @@
+//! Access control in a running agent: the settings in force, the agent's own tokens, and how current its knowledge of
+//! tokens is. What a request needs is decided in [`crate::logic::access`].
+//!
+//! Servers do not trust client agents: each call brings its token, and the server that carries it out authorizes it.
+//! An agent resolves a token itself only for what it answers alone: `/v1/agent/`, events, DNS and its copies.
+
+mod calls;
+mod confirmation;
+mod leader;
+mod own_tokens;
+mod server;
+
+pub(super) use calls::CallAccess;
+pub(super) use confirmation::{CONFIRMED_FOR, LEADER_PATIENCE};
+
+use super::Agent;
+use super::wire::Refusal;
+use crate::acl::{Denial, Rights};
+use crate::config::{AclSettings, AgentTokenKind, Config};
+use crate::logic::access::{AccessContext, RightsCache, rights_in_outage};
+use crate::logic::query::ReaderRole;
+use crate::model::{Requester, Secret};
+use crate::runtime::{Runtime, watch};
+use crate::state::State;
+use arc_swap::{ArcSwap, Guard};
+use confirmation::LeaderConfirmation;
+use own_tokens::TokenSources;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// What an agent knows about access.
+pub(super) struct AccessControl<R: Runtime> {
+    config: Arc<Config>,
+    disk: R::Disk,
+    /// Those of the last reload, with the tokens that were set over HTTP.
+    settings: ArcSwap<AclSettings>,
+    /// What `settings` are made of. Held while they change.
+    sources: tokio::sync::Mutex<TokenSources>,
+    /// On a server.
+    cache: Mutex<RightsCache>,
+    recovery: Rights,
+    pub confirmation: LeaderConfirmation,
+    /// The settings changed, or the leader went away or came back.
+    news: watch::Sender<()>,
+    has_tasks: AtomicBool,
+}
+
+impl<R: Runtime> AccessControl<R> {
+    /// With the settings of `config`, and the tokens that are stored on `disk`.
+    pub fn open(config: Arc<Config>, disk: R::Disk) -> AccessControl<R> {
+        let sources = TokenSources::load(&config.acl, &disk);
+        AccessControl {
+            settings: ArcSwap::from_pointee(sources.merged()),
+            sources: tokio::sync::Mutex::new(sources),
+            cache: Mutex::new(RightsCache::new(config.datacenter.clone(), config.acl.default_policy)),
+            recovery: Rights::of_recovery_token(&config.node_name),
+            confirmation: LeaderConfirmation::default(),
+            news: watch::channel(()).0,
+            has_tasks: AtomicBool::new(false),
+            config,
+            disk,
+        }
+    }
+
+    /// The settings in force.
+    pub fn settings(&self) -> Guard<Arc<AclSettings>> {
+        self.settings.load()
+    }
+
+    pub fn is_enabled(&self) -> bool {
+        self.settings().enabled
+    }
+
+    /// Tells from now on when the settings change, and when the leader goes away or comes back.
+    pub fn news(&self) -> watch::Receiver<()> {
+        self.news.subscribe()
+    }
+
+    /// The rights of `requester` if they do not depend on the state; else the secret to resolve.
+    pub fn fixed_rights<'a>(&self, requester: &'a Requester) -> Result<Rights, &'a Secret> {
+        requester.secret().map_or(Ok(Rights::UNRESTRICTED), |secret| self.fixed_rights_of(secret).ok_or(secret))
+    }
+
+    fn fixed_rights_of(&self, secret: &Secret) -> Option<Rights> {
+        let settings = self.settings();
+        if !settings.enabled {
+            return Some(Rights::UNRESTRICTED);
+        }
+        (settings.tokens.get(&AgentTokenKind::Recovery) == Some(secret)).then(|| self.recovery.clone())
+    }
+
+    /// What `requester` may do by `state`, however old that is.
+    pub fn rights_in(&self, state: &State, requester: &Requester) -> Result<Rights, Denial> {
+        requester.secret().map_or(Ok(Rights::UNRESTRICTED), |secret| self.rights_of(state, secret))
+    }
+
+    /// What the down policy says; `None` if the token is not known well enough for it.
+    pub fn in_outage(&self, secret: &Secret, known: Option<(Rights, Duration)>) -> Option<Result<Rights, Refusal>> {
+        let role = if self.config.server { ReaderRole::Server } else { ReaderRole::Client };
+        let rights = rights_in_outage(&self.settings(), role, secret, known)?;
+        Some(rights.and_then(|rights| rights.unexpired(R::wall)).map_err(Refusal::from))
+    }
+
+    fn replace(&self, settings: AclSettings) {
+        if **self.settings() == settings {
+            return;
+        }
+        *self.cache.lock().expect("no panic while held") = RightsCache::new(self.config.datacenter.clone(), settings.default_policy);
+        self.settings.store(Arc::new(settings));
+        self.news.send(());
+    }
+}
+
+impl<R: Runtime> AccessContext for AccessControl<R> {
+    fn rights_of(&self, state: &State, secret: &Secret) -> Result<Rights, Denial> {
+        if let Some(rights) = self.fixed_rights_of(secret) {
+            return Ok(rights);
+        }
+        let rights = self.cache.lock().expect("no panic while held").resolve(state, secret)?;
+        rights.unexpired(R::wall)
+    }
+
+    fn key_list_policy(&self) -> bool {
+        self.settings().key_list_policy
+    }
+}
+
+/// The refusal of a token that could not be resolved, because of `why`.
+pub(super) fn unresolved(why: &Refusal) -> Refusal {
+    Refusal::Refused(format!("cannot check the ACL token: {why}"))
+}
+
+impl<R: Runtime> Agent<R> {
+    /// Starts the tasks of access control when ACLs are on for the first time.
+    pub(super) fn start_access_control(&self) {
+        let access = self.router().access();
+        if !access.is_enabled() {
+            if self.raft().is_some_and(|raft| raft.view().state.acl().is_bootstrapped()) {
+                tracing::warn!("this cluster has ACL tokens, but acl.enabled is not set here: this server allows everything");
+            }
+        } else if !access.has_tasks.swap(true, Ordering::Relaxed) {
+            let (confirming, leading) = (self.0.router.clone(), self.0.router.clone());
+            self.keep(async move { confirming.keep_confirmed().await });
+            self.keep(async move { leading.look_after_tokens().await });
+        }
+    }
+
+    /// Takes over the ACL settings of a configuration that was read again.
+    pub(super) async fn reload_access_control(&self, new: &AclSettings) {
+        let access = self.router().access();
+        let old = Arc::clone(&access.settings());
+        access.configure(new).await;
+        self.start_access_control();
+        if **access.settings() != *old {
+            tracing::info!(enabled = new.enabled, default_policy = new.default_policy.as_str(), "the ACL settings changed");
+            self.local().sync_soon();
+        }
+        if old.enabled != new.enabled {
+            let tags = Agent::<R>::tags(&Config { acl: new.clone(), ..self.config().clone() }, self.node_id());
+            for pool in [self.lan()].into_iter().chain(self.wan()) {
+                pool.set_tags(tags.clone()).await;
+            }
+        }
+    }
+}

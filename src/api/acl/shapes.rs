@@ -1,0 +1,219 @@
+//! The JSON of answers, in Consul's order of fields. Empty lists are left out.
+
+use crate::acl::{Grant, Permission, PolicyTemplate, Rights, RulesError};
+use crate::config::DefaultPolicy;
+use crate::model::Timestamp;
+use crate::state::acl::{AclLink, AclLinks, AclRow, TemplatedPolicy};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Serialize, Serializer};
+use serde_json::json;
+use std::sync::Arc;
+
+/// A token, policy or role.
+#[derive(Debug, Clone, Copy)]
+pub enum AclShape<'a> {
+    /// As it is read or written.
+    Whole(&'a AclRow),
+    /// In a list, where a policy has no rules.
+    Listed(&'a AclRow),
+    /// The first management token, whose secret old clients look for in `ID`.
+    Bootstrap(&'a AclRow),
+}
+
+impl Serialize for AclShape<'_> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let (AclShape::Whole(row) | AclShape::Listed(row) | AclShape::Bootstrap(row)) = self;
+        let mut map = to.serialize_map(None)?;
+        let version = match row {
+            AclRow::Token(token) => {
+                if let AclShape::Bootstrap(_) = self {
+                    map.serialize_entry("ID", &token.secret)?;
+                }
+                map.serialize_entry("AccessorID", &token.accessor.to_string())?;
+                map.serialize_entry("SecretID", &token.secret)?;
+                map.serialize_entry("Description", &token.spec.description)?;
+                links(&mut map, &token.spec.links)?;
+                map.serialize_entry("Local", &token.spec.local)?;
+                if let Some(at) = token.spec.expires {
+                    map.serialize_entry("ExpirationTime", &at.rfc3339())?;
+                }
+                map.serialize_entry("CreateTime", &token.created.rfc3339())?;
+                token.version
+            }
+            AclRow::Policy(policy) => {
+                map.serialize_entry("ID", &policy.id.to_string())?;
+                map.serialize_entry("Name", &policy.spec.name)?;
+                map.serialize_entry("Description", &policy.spec.description)?;
+                if let AclShape::Whole(_) = self {
+                    map.serialize_entry("Rules", &policy.spec.rules)?;
+                }
+                list(&mut map, "Datacenters", &policy.spec.datacenters)?;
+                policy.version
+            }
+            AclRow::Role(role) => {
+                map.serialize_entry("ID", &role.id.to_string())?;
+                map.serialize_entry("Name", &role.spec.name)?;
+                map.serialize_entry("Description", &role.spec.description)?;
+                links(&mut map, &role.spec.links)?;
+                role.version
+            }
+        };
+        map.serialize_entry("Hash", &BASE64_STANDARD.encode(version.hash))?;
+        map.serialize_entry("CreateIndex", &version.create_index)?;
+        map.serialize_entry("ModifyIndex", &version.modify_index)?;
+        map.end()
+    }
+}
+
+fn list<M: SerializeMap, T: Serialize>(map: &mut M, name: &str, items: impl IntoIterator<Item = T>) -> Result<(), M::Error> {
+    let items: Vec<T> = items.into_iter().collect();
+    if items.is_empty() { Ok(()) } else { map.serialize_entry(name, &items) }
+}
+
+fn links<M: SerializeMap>(map: &mut M, links: &AclLinks) -> Result<(), M::Error> {
+    let link = |link: &AclLink| json!({"ID": link.id.map(|id| id.to_string()), "Name": link.name});
+    let identities = |template| links.identities.iter().filter(move |one| one.template == template);
+    list(map, "Policies", links.policies.iter().map(link))?;
+    list(map, "Roles", links.roles.iter().map(link))?;
+    list(map, "ServiceIdentities", identities(PolicyTemplate::Service).map(IdentityShape::Service))?;
+    list(map, "NodeIdentities", identities(PolicyTemplate::Node).map(IdentityShape::Node))?;
+    list(map, "TemplatedPolicies", links.templated.iter().map(IdentityShape::Templated))
+}
+
+enum IdentityShape<'a> {
+    Service(&'a TemplatedPolicy),
+    Node(&'a TemplatedPolicy),
+    Templated(&'a TemplatedPolicy),
+}
+
+impl Serialize for IdentityShape<'_> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let mut map = to.serialize_map(None)?;
+        match self {
+            IdentityShape::Service(one) => {
+                map.serialize_entry("ServiceName", &one.name)?;
+                list(&mut map, "Datacenters", &one.datacenters)?;
+            }
+            IdentityShape::Node(one) => {
+                map.serialize_entry("NodeName", &one.name)?;
+                map.serialize_entry("Datacenter", &one.datacenters.first())?;
+            }
+            IdentityShape::Templated(one) => {
+                map.serialize_entry("TemplateName", one.template.name())?;
+                if one.template.takes_name() {
+                    map.serialize_entry("TemplateVariables", &json!({"Name": one.name}))?;
+                }
+                list(&mut map, "Datacenters", &one.datacenters)?;
+            }
+        }
+        map.end()
+    }
+}
+
+/// A template of policies.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct TemplateShape {
+    template_name: &'static str,
+    schema: &'static str,
+    template: String,
+    description: &'static str,
+}
+
+impl From<PolicyTemplate> for TemplateShape {
+    fn from(template: PolicyTemplate) -> TemplateShape {
+        let with_name = r#"{"type":"object","properties":{"name":{"type":"string","minLength":1}},"required":["name"]}"#;
+        let schema = if template.takes_name() { with_name } else { "" };
+        TemplateShape { template_name: template.name(), schema, template: template.text(), description: template.description() }
+    }
+}
+
+/// `/v1/acl/replication`.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ReplicationShape {
+    enabled: bool,
+    running: bool,
+    source_datacenter: String,
+    replication_type: String,
+    replicated_index: u64,
+    replicated_role_index: u64,
+    replicated_token_index: u64,
+    last_success: &'static str,
+    last_error: &'static str,
+}
+
+impl ReplicationShape {
+    /// That of a datacenter which copies from no other.
+    pub fn of_primary() -> ReplicationShape {
+        let never = "0001-01-01T00:00:00Z";
+        ReplicationShape { last_success: never, last_error: never, ..ReplicationShape::default() }
+    }
+}
+
+/// `/v1/acl/why`: whether a token has a permission, and which rule says so.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Explanation {
+    /// The token.
+    #[serde(rename = "AccessorID")]
+    pub accessor: String,
+    /// What was asked, such as `key:write`.
+    pub permission: String,
+    /// On which name.
+    pub name: String,
+    /// The verdict.
+    pub allowed: bool,
+    /// What decided, in a sentence.
+    pub reason: String,
+    /// The token's policies in this datacenter.
+    pub policies: Vec<ExplainedPolicy>,
+    /// The rules that are about the name. The first one decides.
+    pub rules: Vec<ExplainedPolicy>,
+}
+
+/// A policy of an [`Explanation`], or one rule of it.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ExplainedPolicy {
+    /// The policy's name.
+    pub policy: String,
+    /// The role that brings it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub role: Option<String>,
+    /// The rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rule: Option<String>,
+}
+
+impl Explanation {
+    /// Asks the same authorizer as a request does.
+    pub fn of(
+        grant: &Arc<Grant>,
+        default: DefaultPolicy,
+        now: Timestamp,
+        permission: Permission,
+        name: &str,
+    ) -> Result<Explanation, RulesError> {
+        let matches = grant.matches(permission.resource, name)?;
+        let rights = Rights::of(grant.clone(), default).unexpired(|| now);
+        let allowed = rights.as_ref().is_ok_and(|rights| rights.allows(permission, name));
+        let reason = match (&rights, matches.first()) {
+            (Err(expired), _) => expired.to_string(),
+            (Ok(_), Some(first)) => format!("policy \"{}\" says {}", first.policy.name, first.rule),
+            (Ok(_), None) if !allowed && default == DefaultPolicy::Allow => "no rule matches, and no default policy allows this".to_owned(),
+            (Ok(_), None) => format!("no rule matches, and the default policy is \"{}\"", default.as_str()),
+        };
+        let explained = |of: &crate::acl::GrantedPolicy, rule| ExplainedPolicy { policy: of.name.clone(), role: of.role.clone(), rule };
+        Ok(Explanation {
+            accessor: grant.accessor.to_string(),
+            permission: permission.to_string(),
+            name: name.to_owned(),
+            allowed,
+            reason,
+            policies: grant.policies.iter().map(|policy| explained(policy, None)).collect(),
+            rules: matches.iter().map(|found| explained(found.policy, Some(found.rule.to_string()))).collect(),
+        })
+    }
+}

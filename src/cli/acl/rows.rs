@@ -1,0 +1,137 @@
+//! Creates, reads, changes, deletes and lists tokens, policies and roles. The messages are Consul's.
+
+use super::api::{AclApi, AclKind, content};
+use super::{grants, print};
+use crate::cli::call::Invocation;
+use crate::cli::report::{CommandResult, Report};
+use serde_json::{Value, json};
+
+/// None of these commands takes arguments, and flags behind one would be overlooked.
+fn connect<'a>(call: &'a Invocation<'_>) -> Result<AclApi<'a>, String> {
+    call.args.no_words().and_then(|()| AclApi::of(call))
+}
+
+pub(super) fn create(call: &Invocation<'_>, kind: AclKind) -> CommandResult {
+    let api = connect(call)?;
+    if kind != AclKind::Token && api.flag("name").is_none() {
+        return Err(format!("Missing require '-name' flag\n'muster acl {kind} create -help' tells its flags"));
+    }
+    let row = with_flags(call, &api, kind, json!({}))?;
+    if kind != AclKind::Policy && grants::is_empty(&row) {
+        let roles = if kind == AclKind::Token { "-role-name, -role-id, " } else { "" };
+        return Err(format!(
+            "Cannot create a {kind} without specifying -policy-name, -policy-id, {roles}-service-identity, or -node-identity at least once"
+        ));
+    }
+    let created = api.send("PUT", &kind.to_string(), &row).map_err(|why| format!("Failed to create new {kind}: {why}"))?;
+    Ok(print::one(&api, kind, created))
+}
+
+pub(super) fn read(call: &Invocation<'_>, kind: AclKind) -> CommandResult {
+    let api = connect(call)?;
+    let row = match (kind, api.flag("id"), api.flag("name")) {
+        _ if call.args.is_on("self") => api.get("token/self").map_err(|why| format!("Error reading token: {why}"))?,
+        (AclKind::Role, None, Some(name)) => {
+            let found = api.get(&format!("role/name/{name}")).map_err(|why| format!("Error reading role {name:?}: {why}"))?;
+            Some(found).filter(|row| !row.is_null()).ok_or_else(|| format!("Role not found with name {name:?}"))?
+        }
+        _ => fetch(&api, kind, &selected(&api, kind)?.ok_or_else(|| nothing_selected(kind))?)?,
+    };
+    Ok(print::one(&api, kind, row))
+}
+
+pub(super) fn update(call: &Invocation<'_>, kind: AclKind) -> CommandResult {
+    let api = connect(call)?;
+    let id = match kind {
+        AclKind::Policy => selected(&api, kind)?.ok_or_else(|| nothing_selected(kind))?,
+        AclKind::Token | AclKind::Role => id_to_update(&api, kind)?,
+    };
+    let before = fetch(&api, kind, &id)?;
+    if call.args.is_on("upgrade-legacy") {
+        return Err("Can't use -upgrade-legacy on a non-legacy token".to_owned());
+    }
+    let kept = match (call.args.is_on("no-merge"), kind) {
+        (false, _) => before.clone(),
+        (true, AclKind::Token) => json!({"Local": before["Local"]}),
+        (true, AclKind::Policy | AclKind::Role) => json!({}),
+    };
+    let row = with_flags(call, &api, kind, kept)?;
+    let after = api.send("PUT", &format!("{kind}/{id}"), &row).map_err(|why| format!("Error updating {kind} {id:?}: {why}"))?;
+    let lost = grants::lost(&before, &after).join(", ");
+    let mut report = print::one(&api, kind, after);
+    if kind == AclKind::Token && !lost.is_empty() && !call.args.is_on("no-merge") {
+        report.err = format!("Warning: the token no longer has {lost}. The -merge-* and -append-* flags add to what a token has.\n");
+    }
+    Ok(report)
+}
+
+pub(super) fn delete(call: &Invocation<'_>, kind: AclKind) -> CommandResult {
+    let api = connect(call)?;
+    let missing = if kind == AclKind::Role { "Must specify the -id or -name parameters" } else { nothing_selected(kind) };
+    let id = selected(&api, kind)?.ok_or(missing)?;
+    api.send("DELETE", &format!("{kind}/{id}"), &Value::Null).map_err(|why| format!("Error deleting {kind} {id:?}: {why}"))?;
+    Ok(Report::line(format!("{} {id:?} deleted successfully", kind.words()[2])))
+}
+
+pub(super) fn list(call: &Invocation<'_>, kind: AclKind) -> CommandResult {
+    let api = connect(call)?;
+    let rows = api.get(kind.words()[1]).map_err(|why| format!("Failed to retrieve the {kind} list: {why}"))?;
+    Ok(print::list(&api, kind, &rows))
+}
+
+pub(super) fn clone_token(call: &Invocation<'_>) -> CommandResult {
+    let api = connect(call)?;
+    let path = format!("token/{}/clone", id_to_update(&api, AclKind::Token)?);
+    let clone =
+        api.send("PUT", &path, &json!({"Description": api.flag("description")})).map_err(|why| format!("Error cloning token: {why}"))?;
+    Ok(print::one(&api, AclKind::Token, clone))
+}
+
+fn by_id(api: &AclApi<'_>, kind: AclKind) -> Option<Result<String, String>> {
+    api.flag("id").or(api.flag("accessor-id")).map(|id| api.whole_id(kind, id))
+}
+
+/// The ID of the row that `-id` or else `-name` means.
+fn selected(api: &AclApi<'_>, kind: AclKind) -> Result<Option<String>, String> {
+    by_id(api, kind).or_else(|| api.flag("name").map(|name| api.id_of(kind, name))).transpose()
+}
+
+fn id_to_update(api: &AclApi<'_>, kind: AclKind) -> Result<String, String> {
+    by_id(api, kind).ok_or_else(|| format!("Cannot update a {kind} without specifying the -id parameter"))?
+}
+
+fn nothing_selected(kind: AclKind) -> &'static str {
+    if kind == AclKind::Token { "Must specify the -id parameter" } else { "Must specify either the -id or -name parameters" }
+}
+
+fn fetch(api: &AclApi<'_>, kind: AclKind, id: &str) -> Result<Value, String> {
+    let row = api.get(&format!("{kind}/{id}")).map_err(|why| format!("Error reading {kind} {id:?}: {why}"))?;
+    Some(row).filter(Value::is_object).ok_or_else(|| format!("{} not found with ID {id:?}", kind.words()[2]))
+}
+
+/// `row` with all that the flags say.
+fn with_flags(call: &Invocation<'_>, api: &AclApi<'_>, kind: AclKind, mut row: Value) -> Result<Value, String> {
+    let texts = [
+        ("name", "Name"),
+        ("description", "Description"),
+        ("accessor", "AccessorID"),
+        ("secret", "SecretID"),
+        ("expires-ttl", "ExpirationTTL"),
+    ];
+    for (flag, field) in texts {
+        if let Some(value) = call.args.value(flag) {
+            row[field] = value.into();
+        }
+    }
+    if let Some(rules) = call.args.value("rules") {
+        row["Rules"] = content(call, rules).map_err(|why| format!("Error loading rules: {why}"))?.into();
+    }
+    if call.args.value("valid-datacenter").is_some() {
+        row["Datacenters"] = call.args.values("valid-datacenter").filter(|name| !name.is_empty()).collect();
+    }
+    if call.args.is_on("local") {
+        row["Local"] = true.into();
+    }
+    grants::apply(api, kind, &mut row)?;
+    Ok(row)
+}

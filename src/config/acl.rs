@@ -1,0 +1,166 @@
+//! The block `acl`, and the older keys `acl_*`. Where both say something, the block counts.
+
+use super::error::Problem;
+use super::reader::SettingsReader;
+use crate::model::Secret;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const TOKEN_TTL: Duration = Duration::from_secs(30);
+
+/// Whether and how requests are authorized.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AclSettings {
+    /// `acl.enabled`. Without it this agent allows everything.
+    pub enabled: bool,
+    /// `acl.default_policy`.
+    pub default_policy: DefaultPolicy,
+    /// `acl.down_policy`.
+    pub down_policy: DownPolicy,
+    /// `acl.token_ttl`: how long a known token works without the leader before the down policy decides.
+    pub token_ttl: Duration,
+    /// `acl.enable_key_list_policy`: listing keys needs `key:list` on the prefix.
+    pub key_list_policy: bool,
+    /// `acl.enable_token_persistence`: agent tokens that are set over HTTP outlive a restart.
+    pub persist_tokens: bool,
+    /// `acl.lenient_rules`: a policy may contain unknown words, which grant nothing.
+    pub lenient_rules: bool,
+    /// `acl.tokens.initial_management`: the leader makes a management token with this secret.
+    pub initial_management: Option<Secret>,
+    /// The other `acl.tokens`.
+    pub tokens: BTreeMap<AgentTokenKind, Secret>,
+}
+
+/// What holds where no rule matches.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum DefaultPolicy {
+    /// Everything is allowed, except to see or change ACLs.
+    #[default]
+    Allow,
+    /// Nothing is allowed.
+    Deny,
+}
+
+impl DefaultPolicy {
+    /// Its word in files and headers.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            DefaultPolicy::Allow => "allow",
+            DefaultPolicy::Deny => "deny",
+        }
+    }
+}
+
+/// What holds for a token that the leader cannot confirm.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum DownPolicy {
+    /// Everything is allowed, except to see or change ACLs.
+    Allow,
+    /// Nothing is allowed.
+    Deny,
+    /// It keeps the rights that it had.
+    #[default]
+    ExtendCache,
+    /// The same, and a request does not wait to find out whether the leader answers.
+    AsyncCache,
+}
+
+/// What an agent uses one of its own tokens for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AgentTokenKind {
+    /// Requests that bring no token.
+    Default,
+    /// Its node in the catalog.
+    Agent,
+    /// Opens this agent's own endpoints, also when no server answers.
+    Recovery,
+    /// Replication from another datacenter.
+    Replication,
+    /// Services and checks of configuration files that have no token.
+    FileRegistration,
+    /// DNS questions.
+    Dns,
+}
+
+/// Each kind with its keys, the newest first. The last part of a key is also its name in `/v1/agent/token/`.
+const TOKEN_KEYS: [(AgentTokenKind, &[&str]); 6] = [
+    (AgentTokenKind::Default, &["acl.tokens.default", "acl_token"]),
+    (AgentTokenKind::Agent, &["acl.tokens.agent", "acl_agent_token"]),
+    (AgentTokenKind::Recovery, &["acl.tokens.agent_recovery", "acl.tokens.agent_master", "acl_agent_master_token"]),
+    (AgentTokenKind::Replication, &["acl.tokens.replication", "acl_replication_token"]),
+    (AgentTokenKind::FileRegistration, &["acl.tokens.config_file_service_registration"]),
+    (AgentTokenKind::Dns, &["acl.tokens.dns"]),
+];
+
+impl AgentTokenKind {
+    /// The kind with this name, new or old.
+    pub fn parse(name: &str) -> Option<AgentTokenKind> {
+        let is_named = |keys: &[&str]| keys.iter().any(|key| key.rsplit('.').next() == Some(name));
+        TOKEN_KEYS.iter().find(|(_, keys)| is_named(keys)).map(|(kind, _)| *kind)
+    }
+
+    /// Its name in `acl-tokens.json`.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            AgentTokenKind::Default => "default",
+            AgentTokenKind::Agent => "agent",
+            AgentTokenKind::Recovery => "agent_master",
+            AgentTokenKind::Replication => "replication",
+            AgentTokenKind::FileRegistration => "config_file_service_registration",
+            AgentTokenKind::Dns => "dns",
+        }
+    }
+}
+
+pub(super) fn acl(reader: &mut SettingsReader<'_>) -> AclSettings {
+    let old_form = first_text(reader, &["acl_datacenter"]).is_some();
+    if old_form {
+        reader.warnings.push("The 'acl_datacenter' field is deprecated. Use 'primary_datacenter' and 'acl.enabled' instead.".to_owned());
+    }
+    let enabled = reader.switch("acl.enabled", old_form);
+    let default_policies = [("allow", DefaultPolicy::Allow), ("deny", DefaultPolicy::Deny)];
+    let default_policy = choice(reader, &["acl.default_policy", "acl_default_policy"], &default_policies);
+    if !enabled && default_policy == DefaultPolicy::Deny {
+        reader.warnings.push("the default ACL policy is \"deny\", but everything is allowed until acl.enabled is true".to_owned());
+    }
+    let down_policies = [
+        ("allow", DownPolicy::Allow),
+        ("deny", DownPolicy::Deny),
+        ("extend-cache", DownPolicy::ExtendCache),
+        ("async-cache", DownPolicy::AsyncCache),
+    ];
+    let initial_management = secret(reader, &["acl.tokens.initial_management", "acl.tokens.master", "acl_master_token"]);
+    let tokens: BTreeMap<_, _> = TOKEN_KEYS.iter().filter_map(|(kind, keys)| Some((*kind, secret(reader, keys)?))).collect();
+    if [initial_management.as_ref(), tokens.get(&AgentTokenKind::Recovery)].contains(&Some(Secret::anonymous())) {
+        reader.broken("a management or recovery token cannot have the secret \"anonymous\", which everybody has: use a UUID");
+    }
+    AclSettings {
+        enabled,
+        default_policy,
+        down_policy: choice(reader, &["acl.down_policy", "acl_down_policy"], &down_policies),
+        token_ttl: reader.settings.span("acl.token_ttl").or(reader.settings.span("acl_ttl")).unwrap_or(TOKEN_TTL),
+        key_list_policy: reader.switch("acl.enable_key_list_policy", reader.switch("acl_enable_key_list_policy", false)),
+        persist_tokens: reader.switch("acl.enable_token_persistence", false),
+        lenient_rules: reader.switch("acl.lenient_rules", false),
+        initial_management,
+        tokens,
+    }
+}
+
+/// The first of `keys` that has a text, and that text.
+fn first_text<'a>(reader: &SettingsReader<'a>, keys: &[&'static str]) -> Option<(&'static str, &'a str)> {
+    keys.iter().find_map(|key| Some((*key, reader.settings.text(key).filter(|text| !text.is_empty())?)))
+}
+
+fn secret(reader: &SettingsReader<'_>, keys: &[&'static str]) -> Option<Secret> {
+    first_text(reader, keys).map(|(_, text)| Secret::new(text))
+}
+
+fn choice<T: Copy + Default>(reader: &mut SettingsReader<'_>, keys: &[&'static str], choices: &[(&str, T)]) -> T {
+    let Some((key, given)) = first_text(reader, keys) else { return T::default() };
+    let chosen = choices.iter().find(|(word, _)| *word == given).map(|(_, choice)| *choice).ok_or_else(|| {
+        let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
+        Problem::value(key, format!("{given:?}"), format!("must be one of {}", words.join(", ")))
+    });
+    reader.or(chosen, T::default())
+}

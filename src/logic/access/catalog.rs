@@ -1,0 +1,111 @@
+//! What changes of the catalog need: the right on what is written, and on what it replaces.
+
+use crate::acl::{Denial, Resource, Rights};
+use crate::model::{NodeName, ServiceSpec};
+use crate::state::checks::CheckSpec;
+use crate::state::nodes::{NodeSpec, fold};
+use crate::state::{CatalogCommand, CatalogOp, NodeUpdate, State, WriteOrder};
+
+/// Judges one command, or the operations of one transaction in their order.
+pub(super) struct CatalogAccess<'a> {
+    state: &'a State,
+    rights: &'a Rights,
+    /// The instances that were allowed so far, by node and ID. They may get checks although the state lacks them.
+    written: Vec<(&'a NodeName, &'a str)>,
+}
+
+impl<'a> CatalogAccess<'a> {
+    pub fn new(state: &'a State, rights: &'a Rights) -> CatalogAccess<'a> {
+        CatalogAccess { state, rights, written: Vec::new() }
+    }
+
+    pub fn command(&mut self, command: &'a CatalogCommand) -> Result<(), Denial> {
+        match command {
+            CatalogCommand::Register { node, update, service, checks } => {
+                let stored = self.state.nodes().get(node.name.as_str()).map(|row| &row.spec);
+                let stays =
+                    stored.is_some_and(|old| *update == NodeUpdate::Skip || *old == NodeSpec { id: node.id.or(old.id), ..node.clone() });
+                if !stays || service.is_none() && checks.is_empty() {
+                    self.put_node(node)?;
+                }
+                service.iter().try_for_each(|service| self.put_service(&node.name, service))?;
+                checks.iter().try_for_each(|check| self.put_check(&node.name, check))
+            }
+            CatalogCommand::DeregisterNode { node, .. } => self.node(node.as_str()),
+            CatalogCommand::DeregisterService { node, service } => self.remove(node, service),
+            CatalogCommand::DeregisterCheck { node, check } => self.remove(node, self.owner_of(node, check).unwrap_or_default()),
+        }
+    }
+
+    /// An ordered write also supersedes older ones of its agent, so it must be about that agent's node.
+    pub fn ordered(&mut self, order: &WriteOrder, command: &'a CatalogCommand) -> Result<(), Denial> {
+        let (CatalogCommand::Register { node: NodeSpec { name: node, .. }, .. }
+        | CatalogCommand::DeregisterNode { node, .. }
+        | CatalogCommand::DeregisterService { node, .. }
+        | CatalogCommand::DeregisterCheck { node, .. }) = command;
+        let other = self.state.nodes().with_id(order.node).filter(|agent| agent.spec.name != *node);
+        other.map_or(Ok(()), |agent| self.node(agent.spec.name.as_str()))?;
+        self.command(command)
+    }
+
+    pub fn operation(&mut self, op: &'a CatalogOp) -> Result<(), Denial> {
+        match op {
+            CatalogOp::PutNode { node, .. } => self.put_node(node),
+            CatalogOp::DeleteNode { node, .. } => {
+                let by_id = node.id.and_then(|id| self.state.nodes().with_id(id));
+                self.node(by_id.map_or(&node.name, |row| row.spec.name.as_str()))
+            }
+            CatalogOp::PutService { node, service, .. } => self.put_service(node, service),
+            CatalogOp::DeleteService { node, service, .. } => self.remove(node, service),
+            CatalogOp::PutCheck { node, check, .. } => self.put_check(node, check),
+            CatalogOp::DeleteCheck { node, check, .. } => self.remove(node, self.owner_of(node, check).unwrap_or_default()),
+        }
+    }
+
+    /// Rules tell `db` from `DB`, the catalog does not: the stored name counts.
+    fn node(&self, name: &str) -> Result<(), Denial> {
+        self.rights.require(Resource::Node.write(), self.state.nodes().get(name).map_or(name, |row| row.spec.name.as_str()))
+    }
+
+    fn put_node(&self, node: &NodeSpec) -> Result<(), Denial> {
+        self.rights.require(Resource::Node.write(), node.name.as_str())?;
+        self.node(node.name.as_str())?;
+        // A known ID under a new name renames that node.
+        node.id.and_then(|id| self.state.nodes().with_id(id)).map_or(Ok(()), |renamed| self.node(renamed.spec.name.as_str()))
+    }
+
+    fn put_service(&mut self, node: &'a NodeName, service: &'a ServiceSpec) -> Result<(), Denial> {
+        let mut names = [service.name.as_str()].into_iter().chain(self.name_of(node, &service.id));
+        names.try_for_each(|name| self.rights.require(Resource::Service.write(), name))?;
+        self.written.push((node, &service.id));
+        Ok(())
+    }
+
+    fn put_check(&self, node: &NodeName, check: &CheckSpec) -> Result<(), Denial> {
+        [check.service_id.as_str()].into_iter().chain(self.owner_of(node, &check.id)).try_for_each(|owner| self.owner(node, owner))
+    }
+
+    /// Whoever may write a node may remove all that is on it.
+    fn remove(&self, node: &NodeName, owner: &str) -> Result<(), Denial> {
+        self.node(node.as_str()).or_else(|_| self.owner(node, owner))
+    }
+
+    /// The right to write the instance `service_id`; that on the node if the ID is empty or unknown.
+    fn owner(&self, node: &NodeName, service_id: &str) -> Result<(), Denial> {
+        match self.name_of(node, service_id) {
+            _ if service_id.is_empty() => self.node(node.as_str()),
+            _ if self.written.contains(&(node, service_id)) => Ok(()),
+            Some(name) => self.rights.require(Resource::Service.write(), name),
+            None => self.node(node.as_str()),
+        }
+    }
+
+    fn name_of(&self, node: &NodeName, service_id: &str) -> Option<&'a str> {
+        self.state.services().at(&fold(node.as_str()), service_id).map(|row| &**row.name())
+    }
+
+    /// The ID of the instance that a stored check belongs to; empty for a check of the node.
+    fn owner_of(&self, node: &NodeName, check: &str) -> Option<&'a str> {
+        self.state.checks().get(node.as_str(), check).map(|row| row.service_id())
+    }
+}

@@ -1,0 +1,126 @@
+//! The one place where rows are taken out of answers.
+
+use crate::acl::{Resource, Rights};
+use crate::logic::query::{Instance, Rows, WholeNode};
+use crate::model::Secret;
+use crate::state::TxnReply;
+use crate::state::acl::AclRow;
+use crate::state::checks::Check;
+use crate::state::nodes::Node;
+use crate::state::services::Service;
+use crate::state::txn::TxnRow;
+use std::sync::Arc;
+
+/// Takes out the rows and secrets that `rights` may not see; whether a row was taken out.
+pub fn filter_rows(rows: &mut Rows, rights: &Rights) -> bool {
+    let sees = Visibility::of(rights);
+    let manages = || rights.allows(Resource::Acl.write(), "");
+    match rows {
+        Rows::Entry(entry) => entry.take_if(|entry| !sees.key(&entry.key)).is_some(),
+        Rows::Entries(entries) => keep(entries, |entry| sees.key(&entry.key)),
+        Rows::Keys(keys) => keep(keys, |key| sees.key(key)),
+        Rows::Changes { changes, .. } => keep(changes, |change| sees.key(&change.key)),
+        Rows::Nodes(nodes) => keep(nodes, |node| sees.node(node)),
+        Rows::Checks(checks) => keep(checks, |check| sees.check(check)),
+        Rows::ServiceNames(names) => keep(names, |(name, _)| sees.service_name(name)),
+        Rows::Instances(instances) => keep(instances, |instance| sees.instance(instance)),
+        Rows::Executed(Ok(found)) => keep(&mut found.instances, |instance| sees.instance(instance)),
+        Rows::NodeServices(found) => {
+            found.take_if(|found| !sees.node(&found.node)).is_some()
+                || found.as_mut().is_some_and(|found| keep(&mut found.services, |service| sees.service(service)))
+        }
+        Rows::WholeNode(found) => {
+            found.take_if(|found| !sees.node(&found.node)).is_some() || found.as_mut().is_some_and(|found| sees.trim(found))
+        }
+        Rows::WholeNodes(nodes) => {
+            let lost_nodes = keep(nodes, |found| sees.node(&found.node));
+            nodes.iter_mut().fold(lost_nodes, |lost, found| sees.trim(found) | lost)
+        }
+        Rows::Sessions(sessions) => keep(sessions, |session| rights.allows(Resource::Session.read(), session.spec.node.as_str())),
+        Rows::Located(located) => keep(located, |row| sees.node_name(row.node.as_str())),
+        Rows::Txn(reply) => filter_txn(reply, rights),
+        Rows::PreparedQueries(_) | Rows::Acl(_) if manages() => false,
+        Rows::PreparedQueries(queries) => {
+            queries.retain(|query| query.spec.is_named());
+            let lost = keep(queries, |query| rights.allows(Resource::Query.read(), &query.spec.name));
+            queries.iter_mut().for_each(|query| Arc::make_mut(query).spec.hide_token());
+            lost
+        }
+        Rows::Acl(rows) => {
+            let hidden = Secret::new(Secret::HIDDEN);
+            for row in rows {
+                if let AclRow::Token(token) = row {
+                    Arc::make_mut(token).secret = hidden.clone();
+                }
+            }
+            false
+        }
+        // These are allowed or refused as a whole.
+        Rows::Absent | Rows::Autopilot(_) | Rows::OutsideWindow(_) | Rows::Executed(Err(_)) | Rows::Explained(_) | Rows::Grant(_) => false,
+    }
+}
+
+/// The same for the rows of a transaction.
+pub fn filter_txn(reply: &mut TxnReply, rights: &Rights) -> bool {
+    let (TxnReply::Done(rows), sees) = (reply, Visibility::of(rights)) else { return false };
+    // As in Consul, a service needs no right on its node here: whoever may write it gets its row back.
+    keep(rows, |row| match row {
+        TxnRow::Entry(entry) => sees.key(&entry.key),
+        TxnRow::Node(node) => sees.node(node),
+        TxnRow::Service(service) => sees.service(service),
+        TxnRow::Check(check) if check.service_id().is_empty() => sees.check(check),
+        TxnRow::Check(check) => sees.service_name(check.service_name()),
+    })
+}
+
+/// Keeps the visible rows; whether there were others.
+fn keep<T>(rows: &mut Vec<T>, is_visible: impl FnMut(&T) -> bool) -> bool {
+    let before = rows.len();
+    rows.retain(is_visible);
+    rows.len() < before
+}
+
+/// Which rows a token sees. Most tokens see all nodes, and then no row's node is looked at.
+struct Visibility<'a> {
+    rights: &'a Rights,
+    all_nodes: bool,
+    all_services: bool,
+}
+
+impl Visibility<'_> {
+    fn of(rights: &Rights) -> Visibility<'_> {
+        Visibility { rights, all_nodes: rights.reads_all(Resource::Node), all_services: rights.reads_all(Resource::Service) }
+    }
+
+    fn key(&self, key: &[u8]) -> bool {
+        self.rights.allows(Resource::Key.read(), key)
+    }
+
+    fn node_name(&self, name: &str) -> bool {
+        self.all_nodes || self.rights.allows(Resource::Node.read(), name)
+    }
+
+    fn service_name(&self, name: &str) -> bool {
+        self.all_services || self.rights.allows(Resource::Service.read(), name)
+    }
+
+    fn node(&self, node: &Node) -> bool {
+        self.node_name(node.spec.name.as_str())
+    }
+
+    fn service(&self, service: &Service) -> bool {
+        self.service_name(service.name())
+    }
+
+    fn check(&self, check: &Check) -> bool {
+        self.node_name(check.node().as_str()) && (check.service_id().is_empty() || self.service_name(check.service_name()))
+    }
+
+    fn instance(&self, instance: &Instance) -> bool {
+        self.node(&instance.node) && self.service(&instance.service)
+    }
+
+    fn trim(&self, node: &mut WholeNode) -> bool {
+        keep(&mut node.services, |service| self.service(service)) | keep(&mut node.checks, |check| self.check(check))
+    }
+}

@@ -1,0 +1,20 @@
+//! Which permissions each query, command and registration needs, and which rows a token sees.
+//!
+//! The matches here name every variant, so a new query or command does not compile until it says what it needs.
+
+mod catalog;
+mod filter;
+mod local;
+mod outage;
+mod read;
+mod resolver;
+#[cfg(test)]
+mod tests;
+mod write;
+
+pub use filter::{filter_rows, filter_txn};
+pub use local::{authorize_local, sees_local_check, unknown_target};
+pub use outage::rights_in_outage;
+pub use read::{AccessContext, Unprotected, answer_for};
+pub use resolver::RightsCache;
+pub use write::{WriteDenial, authorize_renewal, authorize_write};

@@ -1,0 +1,198 @@
+//! A query answered for a token: refused, or answered with the rows that the token may see.
+
+use super::filter::filter_rows;
+use super::write::{authorize_txn_read, txn_errors};
+use crate::acl::{Access, Denial, Permission, Resource, Rights};
+use crate::logic::query::{AclQuery, Answer, Execution, Query, RowFilter, Rows, kv};
+use crate::model::{Key, Secret};
+use crate::state::queries::{PreparedQuery, QuerySpec, Resolved};
+use crate::state::{IndexMarks, State, TxnReply};
+use std::sync::Arc;
+
+/// What a server knows about access beside the state.
+pub trait AccessContext {
+    /// What the holder of `secret` may do now.
+    fn rights_of(&self, state: &State, secret: &Secret) -> Result<Rights, Denial>;
+
+    /// Whether listing keys needs `key:list` on the prefix.
+    fn key_list_policy(&self) -> bool;
+}
+
+/// A server with ACLs off.
+#[derive(Debug, Clone, Copy)]
+pub struct Unprotected;
+
+impl AccessContext for Unprotected {
+    fn rights_of(&self, _: &State, _: &Secret) -> Result<Rights, Denial> {
+        Ok(Rights::UNRESTRICTED)
+    }
+
+    fn key_list_policy(&self) -> bool {
+        false
+    }
+}
+
+/// Answers `query` as far as `rights` allow.
+pub fn answer_for(query: &Query, state: &State, rights: &Rights, context: &dyn AccessContext) -> Result<Answer, Denial> {
+    if rights.is_unrestricted() {
+        return Ok(query.answer(state));
+    }
+    let mut answer = RestrictedRead { state, rights, context }.answer(query)?;
+    answer.marks = answer.marks.at_least(state.restored_at());
+    // Somebody without a token does not even learn that there is more.
+    answer.filtered &= !rights.is_anonymous();
+    Ok(answer)
+}
+
+struct RestrictedRead<'a> {
+    state: &'a State,
+    rights: &'a Rights,
+    context: &'a dyn AccessContext,
+}
+
+impl RestrictedRead<'_> {
+    fn answer(&self, query: &Query) -> Result<Answer, Denial> {
+        let RestrictedRead { state, rights, .. } = *self;
+        let sees_key = |key: &Key| rights.allows(Resource::Key.read(), &**key);
+        Ok(match query {
+            Query::LastChange | Query::Acl(AclQuery::TokenOf(_) | AclQuery::GrantOf(..)) => query.answer(state),
+            Query::KvGet { key } | Query::KvAt { key, .. } | Query::KvHistory { key } => {
+                rights.require(Resource::Key.read(), &**key)?;
+                query.answer(state)
+            }
+            // The index of a list of keys counts the visible ones alone, so that hidden changes wake nobody.
+            Query::KvList { prefix } => self.may_list(prefix).map(|()| self.dated(kv::list(state.kv(), prefix, sees_key)))?,
+            Query::KvKeys { prefix, separator } => {
+                self.may_list(prefix).map(|()| self.dated(kv::keys(state.kv(), prefix, separator, sees_key)))?
+            }
+            Query::KvListAt { prefix, .. } => self.may_list(prefix).map(|()| self.filtered(query))?,
+            Query::KvChanges { prefix, .. } => self.may_list(prefix).map(|()| self.changes(query))?,
+            Query::CatalogNodes { .. }
+            | Query::CatalogServices { .. }
+            | Query::CatalogService { .. }
+            | Query::CatalogNode { .. }
+            | Query::HealthService { .. }
+            | Query::HealthChecks { .. }
+            | Query::HealthState { .. }
+            | Query::HealthNode { .. }
+            | Query::WholeNode { .. }
+            | Query::AtAddress { .. }
+            | Query::WholeCatalog
+            | Query::NodeBelow { .. }
+            | Query::Coordinates { .. }
+            | Query::Session { .. }
+            | Query::Sessions
+            | Query::SessionsOfNode { .. }
+            | Query::PreparedQueries { id: None } => self.dated(self.filtered(query)),
+            Query::ViewOf { view, .. } => self.answer(&view.query())?,
+            Query::AutopilotConfiguration => rights.require(Resource::Operator.read(), "").map(|()| query.answer(state))?,
+            Query::PreparedQueries { id: Some(_) } | Query::ExplainPrepared { .. } => self.definition(query)?,
+            Query::PreparedBelow { .. } => {
+                // Anybody may execute a query, so DNS may know that there is one. What it says stays hidden.
+                let mut answer = query.answer(state);
+                if let Rows::PreparedQueries(found) = &mut answer.rows {
+                    found.fill(Arc::new(PreparedQuery::default()));
+                }
+                answer
+            }
+            Query::ExecutePrepared { name, execution } => self.executed(name, execution)?,
+            Query::ExecuteForOther { .. } => Answer { filtered: false, ..self.filtered(query) },
+            Query::Txn { reads } => match txn_errors(reads, |read| authorize_txn_read(read, rights)) {
+                Some(errors) => Answer::new(IndexMarks::at(state.last_change()), Rows::Txn(TxnReply::Failed(errors))),
+                None => self.filtered(query),
+            },
+            Query::Acl(
+                AclQuery::Token(_)
+                | AclQuery::Tokens
+                | AclQuery::Policy(_)
+                | AclQuery::Policies
+                | AclQuery::Role(_)
+                | AclQuery::Roles
+                | AclQuery::Grant(..),
+            ) => rights.require(Resource::Acl.read(), "").map(|()| self.filtered(query))?,
+        })
+    }
+
+    fn may_list(&self, prefix: &Key) -> Result<(), Denial> {
+        let list = Permission { resource: Resource::Key, access: Access::List };
+        if self.context.key_list_policy() { self.rights.require(list, &**prefix) } else { Ok(()) }
+    }
+
+    fn filtered(&self, query: &Query) -> Answer {
+        let mut answer = query.answer(self.state);
+        answer.filtered = filter_rows(&mut answer.rows, self.rights);
+        // Whether rows were hidden must not depend on `filter=`, or hidden rows could be read by guessing, one
+        // expression after the other.
+        let sees_catalog = self.rights.reads_all(Resource::Node) && self.rights.reads_all(Resource::Service);
+        if let Some(all) = (!answer.filtered && !sees_catalog).then(|| without_guesses(query)).flatten() {
+            answer.filtered = filter_rows(&mut all.answer(self.state).rows, self.rights);
+        }
+        answer
+    }
+
+    /// A list also changes when the token's rights do.
+    fn dated(&self, answer: Answer) -> Answer {
+        Answer { marks: answer.marks.at_least(self.rights.changed_at()), ..answer }
+    }
+
+    fn changes(&self, query: &Query) -> Answer {
+        let mut answer = self.filtered(query);
+        // A full page is sent even if all of it is hidden: the client must get past it to see what follows.
+        if let Rows::Changes { window, changes, through } = &answer.rows
+            && *through == window.newest
+        {
+            answer.marks.changed = changes.last().map_or(0, |change| change.index);
+        }
+        answer
+    }
+
+    /// One prepared query as it is stored. To know the ID of one without a name is enough.
+    fn definition(&self, query: &Query) -> Result<Answer, Denial> {
+        let mut answer = query.answer(self.state);
+        let spec: Option<&mut QuerySpec> = match &mut answer.rows {
+            Rows::PreparedQueries(found) => found.first_mut().map(|row| &mut Arc::make_mut(row).spec),
+            Rows::Explained(found) => found.as_mut().ok().map(|row| &mut row.spec),
+            _ => None,
+        };
+        if let Some(spec) = spec.filter(|_| !self.rights.allows(Resource::Acl.write(), "")) {
+            if spec.is_named() {
+                self.rights.require(Resource::Query.read(), &spec.name)?;
+            }
+            spec.hide_token();
+        }
+        Ok(answer)
+    }
+
+    /// A query with a token of its own finds what that token sees. The limit counts visible instances.
+    fn executed(&self, name: &str, execution: &Execution) -> Result<Answer, Denial> {
+        let stored = match self.state.queries().resolve(name) {
+            Resolved::Query(query) => Secret::given(&query.spec.token),
+            Resolved::TemplateById | Resolved::Nothing => None,
+        };
+        let rights = stored.map_or_else(|| Ok(self.rights.clone()), |secret| self.context.rights_of(self.state, &secret))?;
+        let unlimited = Query::ExecutePrepared { name: name.to_owned(), execution: Execution { limit: 0, ..execution.clone() } };
+        let mut answer = RestrictedRead { rights: &rights, ..*self }.filtered(&unlimited);
+        if let (Rows::Executed(Ok(found)), Ok(limit @ 1..)) = (&mut answer.rows, usize::try_from(execution.limit)) {
+            found.instances.truncate(limit);
+        }
+        Ok(answer)
+    }
+}
+
+/// The same query without `filter=`, tags and node meta; `None` if it has none of them.
+fn without_guesses(query: &Query) -> Option<Query> {
+    let mut wider = query.clone();
+    let (Query::CatalogNodes { choice }
+    | Query::CatalogServices { choice }
+    | Query::CatalogService { choice, .. }
+    | Query::CatalogNode { choice, .. }
+    | Query::HealthService { choice, .. }
+    | Query::HealthChecks { choice, .. }
+    | Query::HealthState { choice, .. }
+    | Query::HealthNode { choice, .. }) = &mut wider
+    else {
+        return None;
+    };
+    let asked = std::mem::replace(choice, RowFilter { health: choice.health, ..RowFilter::default() });
+    (!asked.filter.is_empty() || !asked.tags.is_empty() || !asked.node_meta.is_empty()).then_some(wider)
+}

@@ -1,0 +1,162 @@
+use super::{Unprotected, answer_for, authorize_write, rights_in_outage};
+use crate::acl::{Grant, GrantedPolicy, Resource, Rights};
+use crate::api::{registration, txn};
+use crate::config::{AclSettings, DefaultPolicy, DownPolicy};
+use crate::logic::query::{Answer, BlockingDecision, Execution, Query, ReaderRole, RowFilter, Rows, Wait};
+use crate::model::{AclId, Key, Secret, Timestamp};
+use crate::state::acl::AclCommand;
+use crate::state::arbitrary::a_command;
+use crate::state::queries::{QuerySpec, ServiceQuery};
+use crate::state::{Command, Condition, KvCommand, QueryCommand, Stamped, State};
+use proptest::{collection::vec, proptest};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Rights from a short form: `service:web:write node_prefix::read`.
+fn rights(rules: &str) -> Rights {
+    let words = rules.split_whitespace().map(|rule| rule.split(':').collect::<Vec<_>>());
+    let rules: String = words.map(|rule| format!("{} {:?} {{ policy = {:?} }}\n", rule[0], rule[1], rule[2])).collect();
+    let policies = vec![GrantedPolicy { name: "p".to_owned(), role: None, rules: rules.into() }];
+    Rights::of(Arc::new(Grant { policies, ..Grant::empty(AclId::from_u128(999)) }), DefaultPolicy::Deny)
+}
+
+fn apply(state: &mut State, command: Command) {
+    state.apply(state.last_change() + 1, &Stamped { at: Timestamp::default(), command }).0.settled().unwrap();
+}
+
+fn register(node: &str, rest: &str) -> Command {
+    Command::Catalog(
+        registration::parse_registration(format!(r#"{{"Node":"{node}","Address":"10.0.0.1",{rest}}}"#).as_bytes()).unwrap().command,
+    )
+}
+
+fn transaction(ops: &str) -> Command {
+    let txn::Txn::Changes(ops) = txn::parse(ops.as_bytes(), txn::TxnLimits { ops: 64, value: 64 }).unwrap() else { panic!("it writes") };
+    Command::Txn(ops)
+}
+
+fn put(key: &str) -> Command {
+    Command::Kv(KvCommand::Put { key: key.into(), value: "1".into(), flags: 0, condition: Condition::Always })
+}
+
+fn read(query: &Query, state: &State, rights: &Rights) -> Answer {
+    answer_for(query, state, rights, &Unprotected).unwrap()
+}
+
+#[test]
+fn a_write_to_the_catalog_needs_the_right_on_all_that_it_replaces() {
+    let (mut state, id) = (State::default(), r#""ID":"11111111-2222-3333-4444-555555555555""#);
+    apply(
+        &mut state,
+        register("n", &format!(r#"{id},"Service":{{"Service":"db"}},"Checks":[{{"Name":"own"}},{{"Name":"c","ServiceID":"db"}}]"#)),
+    );
+    let web = r#""Service":{"Service":"web"}"#;
+    let with_check = |name: &str| register("n", &format!(r#"{web},"Check":{{"Name":"{name}","ServiceID":"web"}}"#));
+    let check = r#"{"Check":{"Verb":"set","Check":{"Node":"n","CheckID":"x","Name":"x","ServiceID":"web"}}}"#;
+    for (command, needed) in [
+        (with_check("new"), "service:web"),
+        (with_check("c"), "service:web service:db"),
+        (with_check("own"), "service:web node:n"),
+        (register("new", &format!(r#"{web},"SkipNodeUpdate":true"#)), "service:web node:new"),
+        (register("n", &format!(r#"{web},"NodeMeta":{{"a":"b"}}"#)), "service:web node:n"),
+        (register("n", r#""Service":{"ID":"db","Service":"web"}"#), "service:web service:db"),
+        (register("renamed", id), "node:renamed node:n"),
+        (register("N", r#""NodeMeta":{}"#), "node:N node:n"),
+        (transaction(&format!(r#"[{{"Node":{{"Verb":"delete","Node":{{"Node":"mine",{id}}}}}}}]"#)), "node:n"),
+        (transaction(&format!(r#"[{{"Service":{{"Verb":"set","Node":"n",{web}}}}},{check}]"#)), "service:web"),
+    ] {
+        for lacking in needed.split(' ').chain([""]) {
+            let rules: String = needed.split(' ').map(|one| format!("{one}:{} ", if one == lacking { "read" } else { "write" })).collect();
+            assert_eq!(authorize_write(&command, &state, &rights(&rules)).is_ok(), lacking.is_empty(), "{rules}: {command:?}");
+        }
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_token_that_only_reads_changes_nothing(commands in vec(a_command(), 1..40)) {
+        let mut state = State::default();
+        let reader = rights("key_prefix::read node_prefix::read service_prefix::read session_prefix::read query_prefix::read");
+        for (index, command) in (1..).zip(commands) {
+            let is_bootstrap = matches!(command, Command::Acl(AclCommand::Bootstrap { .. }));
+            let (allowed, before) = (authorize_write(&command, &state, &reader).is_ok(), state.clone());
+            state.apply(index, &Stamped { at: Timestamp::default(), command });
+            assert!(!allowed || is_bootstrap || state == before);
+        }
+    }
+}
+
+#[test]
+fn a_blocking_query_sleeps_through_what_its_token_may_not_see() {
+    let rights = rights("key_prefix:open:read node_prefix:open:read service:web:read");
+    let instance = |node: &str| register(node, r#""Service":{"Service":"web"}"#);
+    let cases: [(Query, fn(&str) -> Command); 4] = [
+        (Query::KvList { prefix: Key::default() }, put),
+        (Query::KvKeys { prefix: Key::default(), separator: "/".into() }, put),
+        (Query::KvChanges { prefix: Key::default(), after: 1 }, put),
+        (Query::HealthService { service: "web".to_owned(), choice: RowFilter::default() }, instance),
+    ];
+    for (query, write) in cases {
+        let (mut state, mut wait) = (State::default(), Wait::new(1));
+        let changes = [write("open1"), write("hidden"), Command::Kv(KvCommand::DeleteTree { prefix: "hidden".into() }), write("open2")];
+        let sent = changes.map(|change| {
+            apply(&mut state, change);
+            wait.look(state.last_change(), &read(&query, &state, &rights)) == BlockingDecision::Send
+        });
+        assert_eq!(sent, [false, false, false, true], "{query:?}");
+    }
+}
+
+#[test]
+fn a_filter_expression_learns_nothing_about_hidden_rows() {
+    let mut state = State::default();
+    apply(&mut state, register("hidden", r#""NodeMeta":{"pin":"7"}"#));
+    let guess = |pin| Query::CatalogNodes { choice: RowFilter { filter: format!("Meta.pin == \"{pin}\""), ..RowFilter::default() } };
+    let [right, wrong] = [7, 8].map(|pin| read(&guess(pin), &state, &rights("")));
+    assert!(right == wrong && right.filtered && right.rows == Rows::Nodes(Vec::new()));
+}
+
+#[test]
+fn a_prepared_query_uses_its_token_without_showing_it_and_its_limit_counts_visible_instances() {
+    let (mut state, rights) = (State::default(), rights("node:n7:read service:web:read query_prefix::read"));
+    (0..20).for_each(|n| apply(&mut state, register(&format!("n{n}"), r#""Service":{"Service":"web"}"#)));
+    for (name, token, instances) in [("plain", "", 1), ("mighty", "s3cret", 2)] {
+        let service = ServiceQuery { service: "web".to_owned(), ..ServiceQuery::default() };
+        let (id, name) = (AclId::from_u128(instances as u128).to_string(), format!("{name}.q"));
+        let query = QuerySpec { name: name.clone(), token: token.to_owned(), service, ..QuerySpec::default() };
+        apply(&mut state, Command::Query(QueryCommand::Create { id: id.clone(), query }));
+        let execute = Query::ExecutePrepared { name: name.clone(), execution: Execution { limit: 2, ..Execution::default() } };
+        assert!(matches!(read(&execute, &state, &rights).rows, Rows::Executed(Ok(found)) if found.instances.len() == instances));
+        for query in [
+            Query::PreparedQueries { id: None },
+            Query::PreparedQueries { id: Some(id) },
+            Query::ExplainPrepared { name, segment: String::new() },
+            Query::PreparedBelow { name: "q".to_owned() },
+        ] {
+            assert!(!format!("{:?}", read(&query, &state, &rights)).contains("s3cret"), "{query:?}");
+        }
+    }
+}
+
+#[test]
+fn the_down_policy_decides_once_the_ttl_is_over() {
+    // For a token within its TTL, one beyond it, and an unknown one.
+    for (down_policy, role, expected) in [
+        (DownPolicy::ExtendCache, ReaderRole::Client, ["own", "own", "500"]),
+        (DownPolicy::AsyncCache, ReaderRole::Client, ["own", "own", "500"]),
+        (DownPolicy::Deny, ReaderRole::Client, ["own", "403", "500"]),
+        (DownPolicy::Allow, ReaderRole::Client, ["own", "all", "all"]),
+        (DownPolicy::Allow, ReaderRole::Server, ["own", "own", "500"]),
+    ] {
+        let settings = AclSettings { down_policy, token_ttl: Duration::from_secs(30), ..AclSettings::default() };
+        let known = [Some(30), Some(31), None].map(|age| age.map(|age| (rights(""), Duration::from_secs(age))));
+        let verdicts = known.map(|known| match rights_in_outage(&settings, role, &Secret::new("t"), known) {
+            Some(Ok(rights)) if rights.allows(Resource::Acl.read(), "") => "management",
+            Some(Ok(rights)) if rights.allows(Resource::Key.write(), "k") => "all",
+            Some(Ok(_)) => "own",
+            Some(Err(_)) => "403",
+            None => "500",
+        });
+        assert_eq!(verdicts, expected, "{down_policy:?} on a {role:?}");
+    }
+}

@@ -1,0 +1,134 @@
+//! What each command needs. The leader asks before it proposes.
+
+use super::catalog::CatalogAccess;
+use crate::acl::{Denial, Resource, Rights};
+use crate::model::SessionId;
+use crate::state::acl::AclCommand;
+use crate::state::queries::QuerySpec;
+use crate::state::timers::Timer;
+use crate::state::txn::TxnError;
+use crate::state::{Command, KvCommand, QueryCommand, SessionCommand, State, TxnOp, TxnRead};
+
+/// Why a command is not proposed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WriteDenial {
+    /// It is not allowed.
+    Whole(Denial),
+    /// These operations of a transaction are not allowed.
+    Operations(Vec<TxnError>),
+}
+
+/// Refuses `command` unless `rights` allow all that it would change in `state`.
+pub fn authorize_write(command: &Command, state: &State, rights: &Rights) -> Result<(), WriteDenial> {
+    let mut catalog = CatalogAccess::new(state, rights);
+    let allowed = match command {
+        Command::Kv(command) => key(command, rights),
+        Command::Fenced { token, then } => key(then, rights).and_then(|()| rights.require(Resource::Key.read(), &*token.key)),
+        Command::Catalog(command) => catalog.command(command),
+        Command::Ordered { order, command } => catalog.ordered(order, command),
+        Command::Autopilot { .. } => rights.require(Resource::Operator.write(), ""),
+        Command::Session(SessionCommand::Create { spec, .. }) => {
+            let node = state.nodes().get(spec.node.as_str()).map_or(&spec.node, |node| &node.spec.name);
+            rights.require(Resource::Session.write(), node.as_str())
+        }
+        Command::Session(SessionCommand::Destroy { id }) => session(*id, state, rights),
+        Command::Txn(ops) => {
+            let errors = txn_errors(ops, |op| match op {
+                TxnOp::Read(read) => authorize_txn_read(read, rights),
+                TxnOp::Kv(command) => key(command, rights),
+                TxnOp::Catalog(op) => catalog.operation(op),
+                TxnOp::DestroySession { id } => session(*id, state, rights),
+                TxnOp::Refused { .. } => Ok(()),
+            });
+            return errors.map_or(Ok(()), |errors| Err(WriteDenial::Operations(errors)));
+        }
+        Command::Query(command) => {
+            let (id, new) = match command {
+                QueryCommand::Create { id, query } | QueryCommand::Update { id, query } => (id, Some(query)),
+                QueryCommand::Delete { id } => (id, None),
+            };
+            let old = state.queries().get(id).map(|old| &old.spec);
+            new.into_iter().chain(old).try_for_each(|spec| prepared_query(spec, state, rights))
+        }
+        // The state allows it once.
+        Command::Acl(AclCommand::Bootstrap { .. }) => Ok(()),
+        Command::Acl(
+            AclCommand::CreateToken { .. }
+            | AclCommand::UpdateToken { .. }
+            | AclCommand::CloneToken { .. }
+            | AclCommand::DeleteToken(_)
+            | AclCommand::SetPolicy(..)
+            | AclCommand::DeletePolicy(_)
+            | AclCommand::SetRole(..)
+            | AclCommand::DeleteRole(_),
+        )
+        | Command::Restore(_) => rights.require(Resource::Acl.write(), ""),
+        Command::Nothing
+        | Command::Expire(_)
+        | Command::Locate(_)
+        | Command::RaiseFormat(_)
+        | Command::Acl(AclCommand::Initialize(_) | AclCommand::DeleteExpired) => servers_only(rights),
+    };
+    allowed.map_err(WriteDenial::Whole)
+}
+
+/// Refuses to renew what `rights` may not write.
+pub fn authorize_renewal(timer: &Timer, state: &State, rights: &Rights) -> Result<(), Denial> {
+    match timer {
+        Timer::Session(id) => session(*id, state, rights),
+        Timer::Key(key) => rights.require(Resource::Key.write(), &**key),
+        Timer::LockDelay(_) => servers_only(rights),
+    }
+}
+
+/// Conditions are refused. Reads are carried out, and their rows are filtered afterwards.
+pub(super) fn authorize_txn_read(read: &TxnRead, rights: &Rights) -> Result<(), Denial> {
+    match read {
+        TxnRead::CheckIndex { key, .. } | TxnRead::CheckSession { key, .. } => rights.require(Resource::Key.read(), &**key),
+        TxnRead::CheckToken { token } => rights.require(Resource::Key.read(), &*token.key),
+        TxnRead::CheckNotExists { key } => rights.require(Resource::Key.write(), &**key),
+        TxnRead::Get { .. }
+        | TxnRead::GetOrEmpty { .. }
+        | TxnRead::GetTree { .. }
+        | TxnRead::Node { .. }
+        | TxnRead::Service { .. }
+        | TxnRead::Check { .. }
+        | TxnRead::Refused { .. } => Ok(()),
+    }
+}
+
+/// The operations that are refused; `None` if all are allowed.
+pub(super) fn txn_errors<'a, T>(ops: &'a [T], mut authorize: impl FnMut(&'a T) -> Result<(), Denial>) -> Option<Vec<TxnError>> {
+    let errors: Vec<TxnError> =
+        (0..).zip(ops).filter_map(|(op, one)| Some(TxnError { op, what: authorize(one).err()?.to_string() })).collect();
+    (!errors.is_empty()).then_some(errors)
+}
+
+fn key(command: &KvCommand, rights: &Rights) -> Result<(), Denial> {
+    match command {
+        KvCommand::Put { key, .. }
+        | KvCommand::Delete { key, .. }
+        | KvCommand::PutFor { key, .. }
+        | KvCommand::Lock { key, .. }
+        | KvCommand::Unlock { key, .. } => rights.require(Resource::Key.write(), &**key),
+        KvCommand::DeleteTree { prefix } => rights.require_tree(prefix),
+        KvCommand::ReapTombstones => servers_only(rights),
+    }
+}
+
+/// A session that is not there needs no permission: nothing happens to it.
+fn session(id: SessionId, state: &State, rights: &Rights) -> Result<(), Denial> {
+    state.sessions().get(id).map_or(Ok(()), |session| rights.require(Resource::Session.write(), session.spec.node.as_str()))
+}
+
+/// A query without a name belongs to its session, so it needs what the session needs.
+fn prepared_query(spec: &QuerySpec, state: &State, rights: &Rights) -> Result<(), Denial> {
+    match SessionId::parse(&spec.session).ok().filter(|id| !spec.is_named() && state.sessions().get(*id).is_some()) {
+        Some(id) => session(id, state, rights),
+        None => rights.require(Resource::Query.write(), &spec.name),
+    }
+}
+
+fn servers_only(rights: &Rights) -> Result<(), Denial> {
+    if rights.is_unrestricted() { Ok(()) } else { Err(Denial::Forbidden("only a server may do this".to_owned())) }
+}

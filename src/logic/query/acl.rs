@@ -1,0 +1,95 @@
+//! Questions about tokens, policies and roles.
+
+use super::{Answer, Rows};
+use crate::acl::{Denial, Grant};
+use crate::model::{AclId, Datacenter, Index, Secret, Table, Topic};
+use crate::state::acl::{AclLink, AclRole, AclRow, AclTables, AclToken, RoleSpec, TokenSpec};
+use crate::state::{IndexMarks, State};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// One question. Those for one row are answered with a list of at most one.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum AclQuery {
+    /// The token with this accessor.
+    Token(AclId),
+    /// The token with this secret.
+    TokenOf(Secret),
+    /// All tokens.
+    Tokens,
+    /// One policy.
+    Policy(AclLink),
+    /// All policies.
+    Policies,
+    /// One role.
+    Role(AclLink),
+    /// All roles.
+    Roles,
+    /// What the token with this accessor is given.
+    Grant(AclId, Datacenter),
+    /// What the holder of this secret is given: how a client agent resolves a token.
+    GrantOf(Secret, Datacenter),
+}
+
+impl AclQuery {
+    pub(super) fn answer(&self, state: &State) -> Answer {
+        let acl = state.acl();
+        let (tokens, policies, roles) = (acl.tokens_index(), acl.policies().index(), acl.roles().index());
+        let one_token = |found: Option<&Arc<AclToken>>| one(tokens, found.map(|row| (row.version.modify_index, token(acl, row))));
+        match self {
+            AclQuery::Token(accessor) => one_token(acl.token(*accessor)),
+            AclQuery::TokenOf(secret) => one_token(acl.token_of(secret)),
+            AclQuery::Tokens => all(tokens, acl.tokens().map(|row| token(acl, row))),
+            AclQuery::Policy(link) => {
+                one(policies, acl.policies().find(link).map(|row| (row.version.modify_index, AclRow::Policy(row.clone()))))
+            }
+            AclQuery::Policies => all(policies, acl.policies().iter().cloned().map(AclRow::Policy)),
+            AclQuery::Role(link) => one(roles, acl.roles().find(link).map(|row| (row.version.modify_index, role(acl, row)))),
+            AclQuery::Roles => all(roles, acl.roles().iter().map(|row| role(acl, row))),
+            AclQuery::Grant(accessor, datacenter) => {
+                granted(acl, acl.token(*accessor).map(|row| acl.grant(row, datacenter)).ok_or(Denial::NotFound))
+            }
+            AclQuery::GrantOf(secret, datacenter) => granted(acl, acl.resolve(secret, datacenter)),
+        }
+    }
+
+    pub(super) fn topics(&self, state: &State) -> Vec<Topic> {
+        match self {
+            AclQuery::Token(accessor) => vec![Topic::Token(*accessor)],
+            AclQuery::Tokens => vec![Topic::Table(Table::AclTokens)],
+            AclQuery::Policy(_) | AclQuery::Policies => vec![Topic::Table(Table::AclPolicies)],
+            AclQuery::Role(_) | AclQuery::Roles => vec![Topic::Table(Table::AclRoles)],
+            AclQuery::Grant(accessor, _) => Topic::of_rights(*accessor).into(),
+            AclQuery::TokenOf(secret) | AclQuery::GrantOf(secret, _) => topics_of_holder(secret, state).into(),
+        }
+    }
+}
+
+/// What changes when the rights of the holder of `secret` do.
+pub fn topics_of_holder(secret: &Secret, state: &State) -> [Topic; 3] {
+    Topic::of_rights(state.acl().token_of(secret).map_or(crate::acl::ANONYMOUS_TOKEN, |token| token.accessor))
+}
+
+fn token(acl: &AclTables, row: &AclToken) -> AclRow {
+    AclRow::Token(Arc::new(AclToken { spec: TokenSpec { links: acl.current(&row.spec.links), ..row.spec.clone() }, ..row.clone() }))
+}
+
+fn role(acl: &AclTables, row: &AclRole) -> AclRow {
+    AclRow::Role(Arc::new(AclRole { spec: RoleSpec { links: acl.current(&row.spec.links), ..row.spec.clone() }, ..*row }))
+}
+
+/// A wait for one row ends when that row changes or goes, not when its neighbours do.
+fn one(table: Index, found: Option<(Index, AclRow)>) -> Answer {
+    let (changed, row) = found.unzip();
+    Answer::new(IndexMarks { index: table, changed: changed.unwrap_or(table) }, Rows::Acl(row.into_iter().collect()))
+}
+
+fn all(table: Index, rows: impl Iterator<Item = AclRow>) -> Answer {
+    Answer::new(IndexMarks::at(table), Rows::Acl(rows.collect()))
+}
+
+fn granted(acl: &AclTables, grant: Result<Grant, Denial>) -> Answer {
+    let created = |grant: &Grant| acl.token(grant.accessor).map_or(0, |token| token.version.create_index);
+    let index = grant.as_ref().map_or(acl.index(), |grant| grant.changed.max(created(grant)));
+    Answer::new(IndexMarks::at(index), Rows::Grant(grant.map(Arc::new).map_err(|denial| denial.to_string())))
+}

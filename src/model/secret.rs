@@ -1,0 +1,115 @@
+//! The secret of an ACL token, and who makes a request.
+
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::cmp::Ordering;
+use std::fmt;
+use std::sync::{Arc, LazyLock};
+
+/// The SHA-256 of a secret.
+pub type SecretDigest = [u8; 32];
+
+static ANONYMOUS: LazyLock<Secret> = LazyLock::new(|| Secret::new("anonymous"));
+
+/// The secret of a token. It never shows itself in logs. Secrets are compared by their digests, so the time that a
+/// comparison takes tells nothing about their text.
+#[derive(Clone)]
+pub struct Secret(Arc<(SecretDigest, Box<str>)>);
+
+impl Secret {
+    /// What the API shows instead of a secret that the client may not see.
+    pub const HIDDEN: &str = "<hidden>";
+
+    /// The secret with this text.
+    pub fn new(text: &str) -> Secret {
+        let digest = digest(&SHA256, text.as_bytes()).as_ref().try_into().expect("SHA-256 has 32 bytes");
+        Secret(Arc::new((digest, text.into())))
+    }
+
+    /// The same; `None` for an empty text, which means "no token" everywhere.
+    pub fn given(text: &str) -> Option<Secret> {
+        (!text.is_empty()).then(|| Secret::new(text))
+    }
+
+    /// The secret of the token that stands for requests without one.
+    pub fn anonymous() -> &'static Secret {
+        &ANONYMOUS
+    }
+
+    /// What tokens are looked up by.
+    pub fn digest(&self) -> &SecretDigest {
+        &self.0.0
+    }
+
+    /// The text: for its file, and for clients that may see it.
+    pub fn reveal(&self) -> &str {
+        &self.0.1
+    }
+}
+
+impl PartialEq for Secret {
+    fn eq(&self, other: &Secret) -> bool {
+        self.digest() == other.digest()
+    }
+}
+
+impl Eq for Secret {}
+
+impl PartialOrd for Secret {
+    fn partial_cmp(&self, other: &Secret) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for Secret {
+    fn cmp(&self, other: &Secret) -> Ordering {
+        self.digest().cmp(other.digest())
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret(hidden)")
+    }
+}
+
+impl Serialize for Secret {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_str(self.reveal())
+    }
+}
+
+impl<'de> Deserialize<'de> for Secret {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Secret, D::Error> {
+        String::deserialize(from).map(|text| Secret::new(&text))
+    }
+}
+
+/// Who makes a request.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Requester {
+    /// Somebody without a token.
+    #[default]
+    Anonymous,
+    /// The holder of this secret.
+    Token(Secret),
+    /// A server, for its own work. It has the whole state, so no rule could keep anything from it.
+    Server,
+}
+
+impl Requester {
+    /// The secret of the token whose rights count; `None` for a server.
+    pub fn secret(&self) -> Option<&Secret> {
+        match self {
+            Requester::Anonymous => Some(Secret::anonymous()),
+            Requester::Token(secret) => Some(secret),
+            Requester::Server => None,
+        }
+    }
+}
+
+impl From<Option<Secret>> for Requester {
+    fn from(secret: Option<Secret>) -> Requester {
+        secret.map_or(Requester::Anonymous, Requester::Token)
+    }
+}

@@ -1,0 +1,338 @@
+//! Changes of tokens, policies and roles. Refusals have Consul's words, which clients look for.
+
+use super::AclTables;
+use super::rows::{AclLinks, AclPolicy, AclRole, AclRow, AclToken, AclVersion, PolicySpec, RoleSpec, TokenSpec};
+use crate::acl::{ANONYMOUS_TOKEN, Denial, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, PolicyTemplate};
+use crate::model::{AclId, Index, Secret, Table, Timestamp, Topic, Touched, duration, quote};
+use crate::state::{AppliedAt, Reply};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+
+const SHORTEST_LIFE: Duration = Duration::from_secs(60);
+const LONGEST_LIFE: Duration = Duration::from_secs(24 * 60 * 60);
+/// Tokens that one command deletes, and expired ones that are remembered.
+pub(super) const MOST_EXPIRED: usize = 1_024;
+
+/// The two IDs of a new token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenIds {
+    /// The public one.
+    pub accessor: AclId,
+    /// The secret one.
+    pub secret: Secret,
+}
+
+/// Which policy or role is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AclWrite {
+    /// A new one with this ID.
+    Create(AclId),
+    /// The one with this ID, which is replaced.
+    Update(AclId),
+}
+
+/// A change. One that writes a row for a client is answered [`Reply::Acl`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AclCommand {
+    /// The leader's own: makes the built-in rows and the management token of its configuration, if they are missing.
+    Initialize(Option<TokenIds>),
+    /// Makes the first management token.
+    Bootstrap {
+        /// Its IDs.
+        ids: TokenIds,
+        /// The number in the leader's reset file, which allows one more bootstrap.
+        reset: Option<Index>,
+    },
+    /// Makes a token.
+    CreateToken {
+        /// Its IDs.
+        ids: TokenIds,
+        /// What it says.
+        spec: TokenSpec,
+        /// How long it lives, counted from the command's stamp.
+        ttl: Option<Duration>,
+    },
+    /// Replaces a token's description and links.
+    UpdateToken {
+        /// The token.
+        accessor: AclId,
+        /// Must be the token's, if it is given.
+        secret: Option<Secret>,
+        /// What it says from now on.
+        spec: TokenSpec,
+    },
+    /// Makes a token with the rights and the end of another.
+    CloneToken {
+        /// The accessor of the other.
+        original: AclId,
+        /// The new one's IDs.
+        ids: TokenIds,
+        /// The new one's description; that of the other if empty.
+        description: String,
+    },
+    /// Deletes the token with this accessor.
+    DeleteToken(AclId),
+    /// The leader's own: deletes the tokens that have expired by the command's stamp.
+    DeleteExpired,
+    /// Writes a policy. The leader has checked its rules.
+    SetPolicy(AclWrite, PolicySpec),
+    /// Deletes a policy.
+    DeletePolicy(AclId),
+    /// Writes a role.
+    SetRole(AclWrite, RoleSpec),
+    /// Deletes a role.
+    DeleteRole(AclId),
+}
+
+impl AclTables {
+    pub(in crate::state) fn apply(&mut self, at: AppliedAt, command: &AclCommand, touched: &mut Touched) -> Reply {
+        let mut edit = AclEdit { tables: self, index: at.index, now: at.at, touched };
+        edit.add_built_ins();
+        let outcome = match command {
+            AclCommand::Initialize(Some(ids)) if edit.tables.token_of(&ids.secret).is_none() => {
+                edit.create_management(ids, "Initial Management Token")
+            }
+            AclCommand::Initialize(_) => Ok(Reply::Done),
+            AclCommand::Bootstrap { ids, reset } => edit.bootstrap(ids, *reset),
+            AclCommand::CreateToken { ids, spec, ttl } => {
+                edit.end_of(spec, *ttl).and_then(|expires| edit.create_token(ids, TokenSpec { expires, ..spec.clone() }))
+            }
+            AclCommand::UpdateToken { accessor, secret, spec } => edit.update_token(*accessor, secret.as_ref(), spec),
+            AclCommand::CloneToken { original, ids, description } => edit.clone_token(*original, ids, description),
+            AclCommand::DeleteToken(ANONYMOUS_TOKEN) => Err("Delete operation not permitted on the anonymous token".to_owned()),
+            AclCommand::DeleteToken(accessor) => {
+                edit.delete_token(*accessor);
+                Ok(Reply::Done)
+            }
+            AclCommand::DeleteExpired => Ok(edit.delete_expired()),
+            AclCommand::SetPolicy(write, spec) => edit.set_policy(*write, spec),
+            AclCommand::DeletePolicy(id) => edit.delete_policy(*id),
+            AclCommand::SetRole(write, spec) => edit.set_role(*write, spec),
+            AclCommand::DeleteRole(id) => Ok(edit.delete_role(*id)),
+        };
+        outcome.unwrap_or_else(Reply::Refused)
+    }
+}
+
+/// One command at work.
+struct AclEdit<'a> {
+    tables: &'a mut AclTables,
+    index: Index,
+    now: Timestamp,
+    touched: &'a mut Touched,
+}
+
+impl AclEdit<'_> {
+    fn add_built_ins(&mut self) {
+        if self.tables.is_initialized() {
+            return;
+        }
+        for (id, name, description, access) in [
+            (GLOBAL_MANAGEMENT, "global-management", "Builtin Policy that grants unlimited access", "write"),
+            (GLOBAL_READ_ONLY, "builtin/global-read-only", "Builtin Policy that grants unlimited read-only access", "read"),
+        ] {
+            let (name, description) = (name.to_owned(), description.to_owned());
+            self.put_policy(id, PolicySpec { name, description, rules: rules_for_everything(access).into(), datacenters: Vec::new() });
+        }
+        let ids = TokenIds { accessor: ANONYMOUS_TOKEN, secret: Secret::anonymous().clone() };
+        self.put_token(&ids, TokenSpec { description: "Anonymous Token".to_owned(), ..TokenSpec::default() });
+    }
+
+    fn bootstrap(&mut self, ids: &TokenIds, reset: Option<Index>) -> Result<Reply, String> {
+        match (self.tables.marks.bootstrap, reset) {
+            (done @ 1.., None) => Err(Denial::Forbidden(format!("ACL bootstrap no longer allowed (reset index: {done})")).to_string()),
+            (done @ 1.., Some(reset)) if reset != done => {
+                Err(format!("Invalid bootstrap reset index (specified {reset}, reset index: {done})"))
+            }
+            _ => self.create_management(ids, "Bootstrap Token (Global Management)"),
+        }
+    }
+
+    fn create_management(&mut self, ids: &TokenIds, description: &str) -> Result<Reply, String> {
+        let links = AclLinks { policies: vec![GLOBAL_MANAGEMENT.into()], ..AclLinks::default() };
+        let reply = self.create_token(ids, TokenSpec { description: description.to_owned(), links, ..TokenSpec::default() })?;
+        self.tables.marks.bootstrap = self.index;
+        Ok(reply)
+    }
+
+    fn end_of(&self, spec: &TokenSpec, ttl: Option<Duration>) -> Result<Option<Timestamp>, String> {
+        let life = match (spec.expires, ttl) {
+            (None, None) => return Ok(None),
+            (Some(_), Some(_)) => return Err("Token Expiration TTL and Expiration Time cannot both be set".to_owned()),
+            (Some(at), None) if at < self.now => return Err("ExpirationTime cannot be before CreateTime".to_owned()),
+            (Some(at), None) => at.since(self.now),
+            (None, Some(ttl)) => ttl,
+        };
+        let bound = life.clamp(SHORTEST_LIFE, LONGEST_LIFE);
+        if bound != life {
+            let (side, [bound, life]) = (if life < bound { "less" } else { "more" }, [bound, life].map(duration::format));
+            return Err(format!("ExpirationTime cannot be {side} than {bound} in the future (was {life})"));
+        }
+        Ok(Some(Timestamp::from_unix_nanos(self.now.as_unix_nanos().saturating_add(life.as_nanos() as u64))))
+    }
+
+    fn create_token(&mut self, ids: &TokenIds, spec: TokenSpec) -> Result<Reply, String> {
+        // Accessors are public, so none may be a secret as well.
+        let accessor_as_secret = Secret::new(&ids.accessor.to_string());
+        if self.tables.token(ids.accessor).is_some() || self.tables.token_of(&accessor_as_secret).is_some() {
+            return Err("Invalid Token: AccessorID is already in use".to_owned());
+        }
+        let is_accessor = AclId::parse(ids.secret.reveal()).is_ok_and(|id| id == ids.accessor || self.tables.token(id).is_some());
+        if is_accessor || self.tables.token_of(&ids.secret).is_some() {
+            return Err("Invalid Token: SecretID is already in use".to_owned());
+        }
+        self.write_token(ids, spec)
+    }
+
+    fn update_token(&mut self, accessor: AclId, secret: Option<&Secret>, spec: &TokenSpec) -> Result<Reply, String> {
+        let old = self.living_token(accessor).ok_or_else(|| format!("Cannot find token \"{accessor}\""))?;
+        if secret.is_some_and(|secret| *secret != old.secret) {
+            return Err("Changing a tokens SecretID is not permitted".to_owned());
+        }
+        if spec.local != old.spec.local {
+            return Err(format!("cannot toggle local mode of {accessor}"));
+        }
+        if spec.expires.is_some() && spec.expires != old.spec.expires {
+            return Err(format!("Cannot change expiration time of {accessor}"));
+        }
+        self.write_token(&TokenIds { accessor, secret: old.secret.clone() }, TokenSpec { expires: old.spec.expires, ..spec.clone() })
+    }
+
+    fn clone_token(&mut self, original: AclId, ids: &TokenIds, description: &str) -> Result<Reply, String> {
+        let original = self.living_token(original).ok_or_else(|| Denial::NotFound.to_string())?;
+        let description = if description.is_empty() { &original.spec.description } else { description }.to_owned();
+        self.create_token(ids, TokenSpec { description, links: self.tables.current(&original.spec.links), ..original.spec })
+    }
+
+    fn living_token(&self, accessor: AclId) -> Option<Arc<AclToken>> {
+        self.tables.token(accessor).filter(|token| token.spec.expires.is_none_or(|at| at > self.now)).cloned()
+    }
+
+    fn write_token(&mut self, ids: &TokenIds, spec: TokenSpec) -> Result<Reply, String> {
+        let links = self.tables.checked(&spec.links, "token")?;
+        let limited = links.identities.iter().find(|one| one.template == PolicyTemplate::Service && !one.datacenters.is_empty());
+        if let Some(one) = limited.filter(|_| spec.local) {
+            return Err(format!("Service identity {} cannot specify a list of datacenters on a local token", quote(&one.name)));
+        }
+        Ok(self.put_token(ids, TokenSpec { links, ..spec }))
+    }
+
+    fn put_token(&mut self, ids: &TokenIds, spec: TokenSpec) -> Reply {
+        let old = self.tables.token(ids.accessor);
+        let content = [spec.description.as_str(), if spec.local { "local" } else { "global" }, &spec.links.content()].concat();
+        let version = AclVersion::after(old.map(|old| old.version), self.index, &content);
+        let created = old.map_or(self.now, |old| old.created);
+        let token = Arc::new(AclToken { accessor: ids.accessor, secret: ids.secret.clone(), spec, created, version });
+        self.tables.put_token(token.clone());
+        self.note_token(ids.accessor);
+        Reply::Acl(AclRow::Token(token))
+    }
+
+    fn delete_token(&mut self, accessor: AclId) -> Option<Arc<AclToken>> {
+        self.tables.take_token(accessor).inspect(|_| self.note_token(accessor))
+    }
+
+    fn note_token(&mut self, accessor: AclId) {
+        self.tables.marks.tokens = self.index;
+        self.touched.add(Topic::Token(accessor));
+        self.touched.add(Topic::Table(Table::AclTokens));
+    }
+
+    fn delete_expired(&mut self) -> Reply {
+        let due: Vec<_> = self.tables.expiring.iter().take_while(|(at, _)| *at <= self.now).take(MOST_EXPIRED).copied().collect();
+        for (at, accessor) in due {
+            if let Some(token) = self.delete_token(accessor) {
+                self.tables.expired.insert(*token.secret.digest(), (at, accessor));
+            }
+        }
+        let mut oldest_first: Vec<_> = self.tables.expired.iter().map(|(digest, end)| (*end, *digest)).collect();
+        oldest_first.sort_unstable();
+        for (_, digest) in oldest_first.iter().rev().skip(MOST_EXPIRED) {
+            self.tables.expired.remove(digest);
+        }
+        Reply::Done
+    }
+
+    fn set_policy(&mut self, write: AclWrite, spec: &PolicySpec) -> Result<Reply, String> {
+        let id = write.id("policy", |id| self.tables.policies.find(&id.into()).is_some())?;
+        self.tables.policies.check_name(id, &spec.name)?;
+        if let (Some(name), Some(old)) = (built_in_name(id), self.tables.policies.find(&id.into())) {
+            for (field, changes) in [("Rules", spec.rules != old.spec.rules), ("Datacenters", !spec.datacenters.is_empty())] {
+                if changes {
+                    return Err(format!("Changing the {field} for the builtin {name} policy is not permitted"));
+                }
+            }
+        }
+        Ok(self.put_policy(id, spec.clone()))
+    }
+
+    fn put_policy(&mut self, id: AclId, spec: PolicySpec) -> Reply {
+        let content = [spec.name.as_str(), &spec.description, &*spec.rules, &spec.datacenters.concat()].concat();
+        let version = AclVersion::after(self.tables.policies.find(&id.into()).map(|old| old.version), self.index, &content);
+        let policy = Arc::new(AclPolicy { id, spec, version });
+        self.tables.policies.put(policy.clone());
+        self.tables.policies.index = self.index;
+        self.touched.add(Topic::Table(Table::AclPolicies));
+        Reply::Acl(AclRow::Policy(policy))
+    }
+
+    fn delete_policy(&mut self, id: AclId) -> Result<Reply, String> {
+        if let Some(name) = built_in_name(id) {
+            return Err(format!("Delete operation not permitted on the builtin {name} policy"));
+        }
+        if self.tables.policies.take(id) {
+            (self.tables.policies.index, self.tables.marks.unlinked) = (self.index, self.index);
+            self.touched.add(Topic::Table(Table::AclPolicies));
+        }
+        Ok(Reply::Done)
+    }
+
+    fn set_role(&mut self, write: AclWrite, spec: &RoleSpec) -> Result<Reply, String> {
+        let id = write.id("role", |id| self.tables.roles.find(&id.into()).is_some())?;
+        self.tables.roles.check_name(id, &spec.name)?;
+        let spec = RoleSpec { links: self.tables.checked(&spec.links, "role")?, ..spec.clone() };
+        let content = [spec.name.as_str(), &spec.description, &spec.links.content()].concat();
+        let version = AclVersion::after(self.tables.roles.find(&id.into()).map(|old| old.version), self.index, &content);
+        let role = Arc::new(AclRole { id, spec, version });
+        self.tables.roles.put(role.clone());
+        self.tables.roles.index = self.index;
+        self.touched.add(Topic::Table(Table::AclRoles));
+        Ok(Reply::Acl(AclRow::Role(role)))
+    }
+
+    fn delete_role(&mut self, id: AclId) -> Reply {
+        if self.tables.roles.take(id) {
+            (self.tables.roles.index, self.tables.marks.unlinked) = (self.index, self.index);
+            self.touched.add(Topic::Table(Table::AclRoles));
+        }
+        Reply::Done
+    }
+}
+
+impl AclWrite {
+    /// The ID to write, if its row is there or absent as it must be.
+    fn id(self, kind: &str, exists: impl Fn(AclId) -> bool) -> Result<AclId, String> {
+        match self {
+            AclWrite::Create(id) if exists(id) => Err(format!("{kind} {id} exists already")),
+            AclWrite::Update(id) if !exists(id) => Err(format!("cannot find {kind} {id}")),
+            AclWrite::Create(id) | AclWrite::Update(id) => Ok(id),
+        }
+    }
+}
+
+fn built_in_name(id: AclId) -> Option<&'static str> {
+    match id {
+        GLOBAL_MANAGEMENT => Some("global-management"),
+        GLOBAL_READ_ONLY => Some("global-read-only"),
+        _ => None,
+    }
+}
+
+/// Servers of all releases must make the same text of one command, so a new resource needs a new command to get here.
+fn rules_for_everything(access: &str) -> String {
+    let single = ["acl", "keyring", "mesh", "operator", "peering"].map(|word| format!("{word} = \"{access}\"\n"));
+    let named =
+        ["agent", "event", "key", "node", "query", "session"].map(|word| format!("{word}_prefix \"\" {{\n\tpolicy = \"{access}\"\n}}\n"));
+    format!("{}{}service_prefix \"\" {{\n\tpolicy = \"{access}\"\n\tintentions = \"{access}\"\n}}\n", single.concat(), named.concat())
+}

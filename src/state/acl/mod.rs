@@ -1,0 +1,131 @@
+//! Tokens, policies and roles.
+
+mod command;
+mod links;
+mod named;
+mod rows;
+mod section;
+#[cfg(test)]
+mod tests;
+
+pub use command::{AclCommand, AclWrite, TokenIds};
+pub use named::{NamedRow, NamedTable};
+pub use rows::{AclLink, AclLinks, AclPolicy, AclRole, AclRow, AclToken, AclVersion, PolicySpec, RoleSpec, TemplatedPolicy, TokenSpec};
+pub(super) use section::AclSection;
+
+use crate::acl::{ANONYMOUS_TOKEN, Denial, Grant};
+use crate::model::{AclId, Datacenter, Index, Secret, SecretDigest, Timestamp};
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The tables of access control.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct AclTables {
+    tokens: OrdMap<AclId, Arc<AclToken>>,
+    secrets: OrdMap<SecretDigest, AclId>,
+    /// The tokens that expire, the next one first.
+    expiring: OrdSet<(Timestamp, AclId)>,
+    /// The tokens that expired last, so that their holders can be told why they are refused.
+    expired: OrdMap<SecretDigest, (Timestamp, AclId)>,
+    policies: NamedTable<AclPolicy>,
+    roles: NamedTable<AclRole>,
+    marks: AclMarks,
+}
+
+/// The indexes at which things last happened; 0 if never.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct AclMarks {
+    tokens: Index,
+    /// A policy or role was deleted. Links to it stay in their rows, and count no more.
+    unlinked: Index,
+    /// The first management token was made. This is the number that resets the bootstrap.
+    bootstrap: Index,
+}
+
+impl AclTables {
+    /// Whether a leader has made the built-in rows.
+    pub fn is_initialized(&self) -> bool {
+        self.marks.tokens > 0
+    }
+
+    /// Whether a management token was ever made.
+    pub fn is_bootstrapped(&self) -> bool {
+        self.marks.bootstrap > 0
+    }
+
+    /// The index of the last change of any of the tables.
+    pub fn index(&self) -> Index {
+        self.marks.tokens.max(self.policies.index).max(self.roles.index)
+    }
+
+    /// The index of the last change of a token.
+    pub fn tokens_index(&self) -> Index {
+        self.marks.tokens
+    }
+
+    /// All tokens, by accessor.
+    pub fn tokens(&self) -> impl Iterator<Item = &Arc<AclToken>> {
+        self.tokens.values()
+    }
+
+    /// The token with this accessor.
+    pub fn token(&self, accessor: AclId) -> Option<&Arc<AclToken>> {
+        self.tokens.get(&accessor)
+    }
+
+    /// The token with this secret.
+    pub fn token_of(&self, secret: &Secret) -> Option<&Arc<AclToken>> {
+        self.tokens.get(self.secrets.get(secret.digest())?)
+    }
+
+    /// The policies.
+    pub fn policies(&self) -> &NamedTable<AclPolicy> {
+        &self.policies
+    }
+
+    /// The roles.
+    pub fn roles(&self) -> &NamedTable<AclRole> {
+        &self.roles
+    }
+
+    /// When the next token expires.
+    pub fn next_expiry(&self) -> Option<Timestamp> {
+        self.expiring.get_min().map(|(at, _)| *at)
+    }
+
+    /// What the holder of `secret` is given in `datacenter`.
+    pub fn resolve(&self, secret: &Secret, datacenter: &Datacenter) -> Result<Grant, Denial> {
+        match self.token_of(secret) {
+            Some(token) => Ok(self.grant(token, datacenter)),
+            None if secret == Secret::anonymous() => Ok(Grant::empty(ANONYMOUS_TOKEN)),
+            None => Err(self.expired.get(secret.digest()).map_or(Denial::NotFound, |&(at, accessor)| Denial::Expired { accessor, at })),
+        }
+    }
+
+    /// Adds or replaces a token; whether both its accessor and its secret were new.
+    fn put_token(&mut self, token: Arc<AclToken>) -> bool {
+        self.expired.remove(token.secret.digest());
+        self.expiring.extend(token.spec.expires.map(|at| (at, token.accessor)));
+        let secret_is_new = self.secrets.insert(*token.secret.digest(), token.accessor).is_none();
+        self.tokens.insert(token.accessor, token).is_none() && secret_is_new
+    }
+
+    fn take_token(&mut self, accessor: AclId) -> Option<Arc<AclToken>> {
+        let token = self.tokens.remove(&accessor)?;
+        self.secrets.remove(token.secret.digest());
+        if let Some(at) = token.spec.expires {
+            self.expiring.remove(&(at, accessor));
+        }
+        Some(token)
+    }
+
+    pub(super) fn check_invariants(&self) {
+        self.policies.check_invariants();
+        self.roles.check_invariants();
+        assert_eq!(self.tokens.len(), self.secrets.len(), "each token has a secret of its own");
+        assert!(self.tokens().all(|token| self.secrets.get(token.secret.digest()) == Some(&token.accessor)));
+        let expiring: OrdSet<_> = self.tokens().filter_map(|token| Some((token.spec.expires?, token.accessor))).collect();
+        assert_eq!(self.expiring, expiring, "exactly the tokens with an end wait for it");
+    }
+}

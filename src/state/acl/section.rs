@@ -1,0 +1,65 @@
+//! The ACL tables in a snapshot. A state that never had ACLs has no such section, so older releases read it.
+
+use super::rows::{AclPolicy, AclRole, AclToken};
+use super::{AclMarks, AclTables};
+use crate::model::{AclId, Index, SecretDigest, Timestamp};
+use crate::state::snapshot::batches;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// A run of rows.
+#[derive(Serialize, Deserialize)]
+pub(in crate::state) enum AclSection {
+    Policies(Vec<Arc<AclPolicy>>),
+    Roles(Vec<Arc<AclRole>>),
+    Tokens(Vec<Arc<AclToken>>),
+    Expired(Vec<(SecretDigest, (Timestamp, AclId))>),
+    Marks { marks: AclMarks, policies: Index, roles: Index },
+}
+
+impl AclSection {
+    /// What `snapshot inspect` calls its rows, and how many there are.
+    pub(in crate::state) fn tally(&self) -> (&'static str, usize) {
+        match self {
+            AclSection::Policies(rows) => ("ACLPolicy", rows.len()),
+            AclSection::Roles(rows) => ("ACLRole", rows.len()),
+            AclSection::Tokens(rows) => ("ACLToken", rows.len()),
+            AclSection::Expired(rows) => ("ACLExpiredToken", rows.len()),
+            AclSection::Marks { .. } => ("Index", 1),
+        }
+    }
+}
+
+impl AclTables {
+    pub(in crate::state) fn sections(&self) -> impl Iterator<Item = AclSection> + '_ {
+        let policies = batches(self.policies.iter().cloned(), size).map(AclSection::Policies);
+        let roles = batches(self.roles.iter().cloned(), size).map(AclSection::Roles);
+        let tokens = batches(self.tokens().cloned(), size).map(AclSection::Tokens);
+        let expired = batches(self.expired.iter().map(|(digest, end)| (*digest, *end)), size).map(AclSection::Expired);
+        let marks = AclSection::Marks { marks: self.marks, policies: self.policies.index, roles: self.roles.index };
+        policies.chain(roles).chain(tokens).chain(expired).chain((self.index() > 0).then_some(marks))
+    }
+
+    /// Takes a section in; `false` if one of its rows was there already.
+    pub(in crate::state) fn add(&mut self, section: AclSection) -> bool {
+        match section {
+            AclSection::Policies(rows) => rows.into_iter().all(|row| self.policies.put(row)),
+            AclSection::Roles(rows) => rows.into_iter().all(|row| self.roles.put(row)),
+            AclSection::Tokens(rows) => rows.into_iter().all(|row| self.put_token(row)),
+            AclSection::Expired(rows) => rows.into_iter().all(|(digest, end)| self.expired.insert(digest, end).is_none()),
+            AclSection::Marks { marks, policies, roles } => {
+                (self.marks, self.policies.index, self.roles.index) = (marks, policies, roles);
+                true
+            }
+        }
+    }
+
+    /// Whether there are rows only together with their indexes.
+    pub(in crate::state) fn is_whole(&self) -> bool {
+        self.is_initialized() || *self == AclTables::default()
+    }
+}
+
+fn size<T: Serialize>(row: &T) -> usize {
+    bincode::serialized_size(row).map_or(0, |bytes| bytes as usize)
+}
