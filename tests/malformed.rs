@@ -22,6 +22,7 @@ struct Target {
 }
 
 const TARGETS: &[Target] = &[
+    Target { name: "acl_rules", run: targets::acl_rules::run, seeds: targets::acl_rules::seeds, rounds: 4000 },
     Target { name: "catalog_body", run: targets::catalog_body::run, seeds: targets::catalog_body::seeds, rounds: 6000 },
     Target { name: "filter_expression", run: targets::filter_expression::run, seeds: targets::filter_expression::seeds, rounds: 3000 },
     Target { name: "definition", run: targets::definition::run, seeds: targets::definition::seeds, rounds: 6000 },
@@ -167,6 +168,11 @@ fn kv_request_lines_of_any_bytes_are_understood_or_refused() {
 #[test]
 fn keyring_files_of_any_bytes_are_read_or_refused() {
     target("keyring_file").replay();
+}
+
+#[test]
+fn rules_of_any_bytes_are_compiled_or_refused() {
+    target("acl_rules").replay();
 }
 
 #[test]

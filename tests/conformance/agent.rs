@@ -223,5 +223,6 @@ impl Agent {
 impl Drop for Agent {
     fn drop(&mut self) {
         self.end(Signal::KILL);
+        super::http::secrets::search_log(&self.log());
     }
 }

@@ -1,5 +1,6 @@
 //! Agents of one test live in a loopback network of their own, so that all keep the default ports.
 
+mod acl;
 mod certificates;
 mod cluster;
 mod containers;
@@ -209,6 +210,7 @@ impl Agent {
 impl Drop for Agent {
     fn drop(&mut self) {
         self.kill();
+        http::secrets::search_log(&self.log);
     }
 }
 

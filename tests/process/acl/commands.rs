@@ -1,0 +1,64 @@
+//! `muster acl`, against a real server.
+
+use super::{ROOT, Site, column, secrets, server};
+
+#[test]
+fn policies_roles_and_tokens_are_printed_in_consuls_columns() {
+    let site = Site::new("acl-commands");
+    let server = server(&site, &[]);
+    let acl = |line: &str| server.prints(ROOT, &format!("acl {line}"), &[]);
+    let rules = r#"key_prefix "app/" { policy = "write" } key "app/x" { policy = "read" }"#;
+    let made = server.prints(ROOT, "acl policy create -name=p1 -valid-datacenter=dc1 -valid-datacenter=dc2 -rules", &[rules]);
+    let policy = column(&made, "ID:");
+    assert_eq!(made, format!("ID:           {policy}\nName:         p1\nDescription:  \nDatacenters:  dc1, dc2\nRules:\n{rules}\n"));
+    assert_eq!(acl("policy update -name=p1 -description=d"), made.replace("Description:  ", "Description:  d"));
+    let role = column(&acl(&format!("role create -name=r1 -policy-id={}", &policy[..8])), "ID:");
+    acl(&format!("role update -id={role} -service-identity=db:dc1,dc2"));
+    let grants = format!("   Policies:\n      {policy} - p1\n   Service Identities:\n      db (Datacenters: dc1, dc2)\n");
+    assert_eq!(acl("role list"), format!("r1:\n   ID:           {role}\n   Description:  \n{grants}\n"));
+    let made = acl("token create -role-name=r1 -node-identity=n9:dc1 -expires-ttl=1h -local");
+    assert!(made.ends_with(&format!(" +0000 UTC\nRoles:\n   {role} - r1\nNode Identities:\n   n9 (Datacenter: dc1)\n\n")), "{made}");
+    let (accessor, secret) = (column(&made, "AccessorID:       "), column(&made, "SecretID:"));
+    assert_eq!(server.prints(&secret, "acl token read -self", &[]), made);
+    assert!(acl(&format!("token clone -id={accessor} -format=json")).starts_with("{\n    \"CreateIndex\": "));
+
+    let denial = format!("token with AccessorID '{accessor}' lacks permission 'key:write' on \"app/x\"");
+    assert!(server.run(&secret, "kv put app/x 1", &[]).1.contains(&denial));
+    let why = acl(&format!("why -accessor={accessor} key:write app/x"));
+    assert!(why.starts_with(&format!("Denied: {denial}\nBecause: policy \"p1\" says key \"app/x\" {{ policy = \"read\" }}\n")), "{why}");
+    assert!(why.ends_with("   p1 (by role r1): key_prefix \"app/\" { policy = \"write\" }\n"), "{why}");
+    assert!(server.prints(&secret, "acl why key:write app/y", &[]).starts_with("Allowed"));
+
+    // Nothing is lost without a word.
+    assert_eq!(acl(&format!("token update -id={accessor} -description=d")), made.replace("Description:      ", "Description:      d"));
+    assert!(acl(&format!("token update -id={accessor} -node-identity=n8:dc1")).contains("Warning: the token no longer has n9."));
+    assert_eq!(server.run(ROOT, "acl policy create -name=p2 -format=xml", &[]).0, 1);
+    assert_eq!(server.run(ROOT, "acl policy read -name=p2", &[]).1, "Error determining policy ID: No such policy with name p2\n");
+
+    let listed = server.prints(&server.token("acl = \"read\"").secret, "acl token list", &[]);
+    assert_eq!(listed.matches("SecretID:         <hidden>").count(), listed.matches("AccessorID:").count());
+    assert_eq!(acl(&format!("token delete -id={accessor}")), format!("Token \"{accessor}\" deleted successfully\n"));
+}
+
+#[test]
+fn an_archive_brings_tokens_back_and_a_reset_file_allows_one_more_bootstrap() {
+    let site = Site::new("acl-recovery");
+    let (server, archive) = (server(&site, &[]), site.folder.join("archive").display().to_string());
+    let old = server.token("");
+    server.prints(ROOT, "snapshot save", &[&archive]);
+    let inspected = server.prints("", "snapshot inspect", &[&archive]);
+    assert!(inspected.contains("ACLToken"), "{inspected}");
+    secrets::assert_absent("snapshot inspect", inspected.as_bytes());
+    server.prints(ROOT, "acl token delete -id", &[&old.accessor]);
+    let new = server.token("");
+    let statuses = || [&old, &new].map(|token| server.ask(&token.secret, "GET /v1/agent/services", "").status);
+    assert_eq!(statuses(), [403, 200]);
+    server.prints(ROOT, "snapshot restore", &[&archive]);
+    assert_eq!(statuses(), [200, 403]);
+
+    let (refusal, file) = (server.run("", "acl bootstrap", &[]).1, site.folder.join("n1/acl-bootstrap-reset"));
+    std::fs::write(&file, refusal.split("reset index:").nth(1).expect(&refusal).replace(')', "")).unwrap();
+    let secret = column(&server.prints("", "acl bootstrap", &[]), "SecretID:");
+    server.prints(&secret, "acl token list", &[]);
+    assert!(!file.exists() && server.run("", "acl bootstrap", &[]).0 == 1);
+}
