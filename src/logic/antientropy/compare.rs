@@ -64,8 +64,12 @@ impl AntiEntropy {
 
     fn compare_services(&mut self) {
         for (id, service) in self.view.services.clone() {
+            if let Some(row) = self.beliefs.service(&id).row() {
+                self.own_tags.stored(row);
+            }
             let wanted = self.wanted_service(&service);
             if service.spec.tag_authority == TagAuthority::Catalog && wanted.tags != service.spec.tags {
+                self.own_tags.overridden(&service.spec);
                 self.outputs.push_back(SyncOutput::TakeTags { service: id.clone(), tags: wanted.tags.clone() });
             }
             if !self.beliefs.service(&id).is(&wanted) {

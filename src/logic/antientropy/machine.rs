@@ -24,6 +24,7 @@ use super::deferred::DeferredWrites;
 use super::due::DueWrites;
 use super::interface::{FetchId, SyncInput, SyncOutput, SyncSetup, WriteId, WriteSubject};
 use super::order::WriteNumbers;
+use super::own_tags::OwnTags;
 use super::pace::{SyncPace, part};
 use super::plan::{MAX_UNDER_WAY, WritePart};
 use crate::logic::local::{LocalView, TouchedRegistration};
@@ -56,6 +57,7 @@ pub struct AntiEntropy {
     pub(super) node_apart: bool,
     /// Services whose tags the catalog decides about and that have changed here: it is asked before they are written.
     unsure: BTreeSet<Arc<str>>,
+    pub(super) own_tags: OwnTags,
     pub(super) under_way: BTreeMap<WriteId, Vec<WritePart>>,
     pub(super) busy: BTreeSet<WriteSubject>,
     /// What was written while the catalog was being read.
@@ -112,6 +114,7 @@ impl AntiEntropy {
             held: DueWrites::default(),
             node_apart: false,
             unsure: BTreeSet::new(),
+            own_tags: OwnTags::default(),
             under_way: BTreeMap::new(),
             busy: BTreeSet::new(),
             tainted: BTreeSet::new(),
@@ -163,7 +166,10 @@ impl AntiEntropy {
         let before = std::mem::replace(&mut self.view, view);
         for touched in touched {
             match touched {
-                TouchedRegistration::Service(id) => self.service_touched(now, id),
+                TouchedRegistration::Service(id) => {
+                    self.own_tags.registered(&id, &before, &self.view);
+                    self.service_touched(now, id);
+                }
                 TouchedRegistration::Check(id) => self.check_touched(now, &before, id),
                 // The first output tells why the check stands as it does.
                 TouchedRegistration::Output(id) if self.check_update_interval.is_zero() || !self.has_output(&id) => {
@@ -189,7 +195,7 @@ impl AntiEntropy {
         let fresh = matches!(belief, Belief::Is { since, .. } if now.since(*since) < CONFIRMED);
         match self.view.services.get(&id) {
             // Registered again without a change, as many clients do every few seconds: that must cost no write.
-            Some(service) if fresh && belief.is(&service.spec) => return,
+            Some(service) if fresh && belief.is(&service.spec) => return self.own_tags.stored(&service.spec),
             Some(service) if service.spec.tag_authority == TagAuthority::Catalog => {
                 self.unsure.insert(id);
                 self.pace.by(now);

@@ -17,6 +17,7 @@ mod machine;
 mod node;
 mod order;
 mod outcome;
+mod own_tags;
 mod pace;
 mod plan;
 #[cfg(test)]

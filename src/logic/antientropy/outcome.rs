@@ -77,7 +77,9 @@ impl AntiEntropy {
                     }
                 }
                 WritePart::Service(id, row) => {
-                    if row.is_none() {
+                    if let Some(row) = &row {
+                        self.own_tags.stored(row);
+                    } else {
                         // Its checks went with it. Registered again, they have no output there yet.
                         let with_it = |belief: &&mut Belief<CheckSpec>| belief.row().is_some_and(|row| *row.service_id == *id);
                         self.beliefs.checks.values_mut().filter(with_it).for_each(|belief| *belief = Belief::Absent);

@@ -200,8 +200,8 @@ impl AntiEntropy {
     pub(super) fn wanted_service(&self, service: &LocalService) -> ServiceSpec {
         let mut wanted = service.spec.clone();
         match (service.spec.tag_authority, self.beliefs.service(&service.spec.id).row()) {
-            (TagAuthority::Catalog, Some(row)) => wanted.tags.clone_from(&row.tags),
-            (TagAuthority::Catalog, None) | (TagAuthority::Agent, _) => {}
+            (TagAuthority::Catalog, Some(row)) if !self.own_tags.are_new(&service.spec.id) => wanted.tags.clone_from(&row.tags),
+            (TagAuthority::Catalog | TagAuthority::Agent, _) => {}
         }
         wanted
     }

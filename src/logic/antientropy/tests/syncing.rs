@@ -109,6 +109,21 @@ fn a_change_of_a_service_keeps_the_tags_that_the_catalog_decided() {
 }
 
 #[test]
+fn a_service_that_registers_with_new_tags_gets_them_once_although_the_catalog_decides() {
+    let mut world = World::settled();
+    for role in ["replica", "primary"] {
+        world.register(tagged("db", &[role], TagAuthority::Catalog));
+        world.run_for(secs(0));
+        assert_eq!(world.catalog.services["db"].tags, [role]);
+    }
+    world.catalog.services.get_mut("db").unwrap().tags = vec!["drained".to_owned()];
+    world.run_for(FULL_INTERVAL * 2);
+    world.register(tagged("db", &["primary"], TagAuthority::Catalog));
+    world.run_for(FULL_INTERVAL * 2);
+    assert_eq!(world.catalog.services["db"].tags, ["drained"]);
+}
+
+#[test]
 fn nothing_is_removed_from_a_node_of_another_identity() {
     let mut world = World::new();
     let foreign = crate::state::nodes::NodeSpec { id: Some(NodeId::from_u128(99)), ..node() };
