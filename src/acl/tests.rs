@@ -86,6 +86,7 @@ fn every_way_to_write_a_rule_means_the_same() {
         Rule { resource: Resource::Key, scope: RuleScope::Prefix, name: "${x}".to_owned(), disposition: Disposition::Allow(Access::List) };
     for text in [
         "# why\r\nkey_prefix \"${x}\" {\r\n  policy = \"list\"\r\n}\r\n",
+        "# why\rkey_prefix \"${x}\" {\r  policy = \"list\"\r}\r",
         r#""key_prefix" "${x}" { "policy" = "list", }"#,
         r#"key_prefix = { "${x}" = { Policy = "LIST" } } operator = """#,
         r#"{"key_prefix": {"${x}": {"policy": "list"}}}"#,

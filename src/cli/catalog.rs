@@ -71,7 +71,9 @@ pub(super) fn nodes(call: &Invocation<'_>) -> CommandResult {
     found.retain(|node| seen.insert(node.node.clone()));
     match OutputFormat::of(args)? {
         OutputFormat::Json => Ok(Report::json(&found)),
-        OutputFormat::Pretty if found.is_empty() => Ok(Report::nothing("No nodes match: see what there is without flags")),
+        OutputFormat::Pretty if found.is_empty() => {
+            Ok(Report::nothing("No nodes match the given query - try expanding your search. With ACLs, check the token."))
+        }
         OutputFormat::Pretty => Ok(Report::text(if args.is_on("detailed") { detailed(&found) } else { standard(&found) })),
     }
 }
@@ -131,7 +133,9 @@ pub(super) fn services(call: &Invocation<'_>) -> CommandResult {
     };
     match OutputFormat::of(args)? {
         OutputFormat::Json => Ok(Report::json(&found)),
-        OutputFormat::Pretty if found.is_empty() => Ok(Report::nothing("No services match: see what there is without flags")),
+        OutputFormat::Pretty if found.is_empty() => {
+            Ok(Report::nothing("No services match the given query - try expanding your search. With ACLs, check the token."))
+        }
         OutputFormat::Pretty if args.is_on("tags") => {
             let row = |(name, tags): (&String, &BTreeSet<String>)| [name.clone(), tags.iter().cloned().collect::<Vec<_>>().join(",")];
             Ok(Report::text(table(&found.iter().map(row).collect::<Vec<_>>())))

@@ -198,6 +198,8 @@ const COMMANDS: &[CliCommand] = &[
         flags: || [supervise::guard::FLAGS].concat(),
         action: Action::Report(supervise::guard::run),
     },
+    super::acl::LOGIN,
+    super::acl::LOGOUT,
     CliCommand {
         name: "maint",
         arguments: "",

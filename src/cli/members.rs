@@ -44,7 +44,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let name_of = |value: &serde_json::Value| value.get("Name").and_then(|n| n.as_str()).unwrap_or("").to_owned();
     raw.sort_by_key(name_of);
     if raw.is_empty() {
-        return Ok(Report { err: "No members match\n".to_owned(), code: 2, ..Report::default() });
+        return Ok(Report { err: "No members match. With ACLs, the token needs node:read.\n".to_owned(), code: 2, ..Report::default() });
     }
     match call.args.value("format").unwrap_or("pretty") {
         "json" => Ok(Report::line(serde_json::to_string_pretty(&raw).expect("JSON of JSON"))),

@@ -101,7 +101,7 @@ impl<'a> Lexer<'a> {
     }
 
     fn skip_line(&mut self) {
-        while self.bump().is_some_and(|c| c != '\n') {}
+        while self.bump().is_some_and(|c| c != '\n' && c != '\r') {}
     }
 
     fn skip_comment(&mut self) -> Result<(), String> {

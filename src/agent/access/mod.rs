@@ -98,8 +98,10 @@ impl<R: Runtime> AccessControl<R> {
     /// What the down policy says; `None` if the token is not known well enough for it.
     pub fn in_outage(&self, secret: &Secret, known: Option<(Rights, Duration)>) -> Option<Result<Rights, Refusal>> {
         let role = if self.config.server { ReaderRole::Server } else { ReaderRole::Client };
-        let rights = rights_in_outage(&self.settings(), role, secret, known)?;
-        Some(rights.and_then(|rights| rights.unexpired(R::wall)).map_err(Refusal::from))
+        if let Some(Err(expired)) = known.as_ref().map(|(rights, _)| rights.clone().unexpired(R::wall)) {
+            return Some(Err(expired.into()));
+        }
+        Some(rights_in_outage(&self.settings(), role, secret, known)?.map_err(Refusal::from))
     }
 
     fn replace(&self, settings: AclSettings) {
@@ -128,7 +130,9 @@ impl<R: Runtime> AccessContext for AccessControl<R> {
 
 /// The refusal of a token that could not be resolved, because of `why`.
 pub(super) fn unresolved(why: &Refusal) -> Refusal {
-    Refusal::Refused(format!("cannot check the ACL token: {why}"))
+    const START: &str = "cannot check the ACL token: ";
+    // A server may have said the same to this client agent.
+    Refusal::Refused(format!("{START}{}", why.to_string().trim_start_matches(START)))
 }
 
 impl<R: Runtime> Agent<R> {

@@ -217,7 +217,7 @@ impl<T> LocalCore<T> {
                     retagged = true;
                 }
                 antientropy::SyncOutput::Refused { subject, reason } if Denial::is_text_of(&reason) => {
-                    tracing::warn!(%subject, reason, "registration blocked by ACLs: give it or this agent a token with that permission");
+                    tracing::warn!(%subject, reason, "registration blocked by ACLs: it needs a token that may write it (docs/acl.md)");
                 }
                 antientropy::SyncOutput::Refused { subject, reason } => {
                     tracing::warn!(%subject, reason, "the catalog refuses what is registered here");

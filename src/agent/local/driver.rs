@@ -12,7 +12,7 @@ use crate::gossip::MemberStatus;
 use crate::logic::antientropy::{self, WriteOutcome};
 use crate::logic::local::{FileChange, LocalChange};
 use crate::logic::query::{Query, ReadOptions, Rows, WholeNode};
-use crate::model::{Index, Instant, Secret};
+use crate::model::{CheckStatus, Index, Instant, Secret};
 use crate::runtime::{Runtime, sleep};
 use crate::state::{CatalogCommand, Command, Reply, WriteOrder};
 use futures_util::StreamExt;
@@ -198,6 +198,16 @@ impl<R: Runtime> RegistrationDriver<R> {
                 done => return done,
             }
         }
+        // An instance whose token is gone would stay passing in the catalog for ever. The agent may not write it, but
+        // it may take it off its node.
+        if let Some(removal) = removal_if_critical(command) {
+            match self.router.write(&self.router.access().itself(), Command::Ordered { order: order.clone(), command: removal }, None).await
+            {
+                Ok((_, Reply::Done)) => denials.push("it is critical, so it was taken out of the catalog".to_owned()),
+                Err(denial) if denial.is_denial() => {}
+                other => return other,
+            }
+        }
         Err(Refusal::Refused(denials.join("; ")))
     }
 
@@ -208,6 +218,9 @@ impl<R: Runtime> RegistrationDriver<R> {
         let answered = self.router.read(&query, &options, None).await;
         if answered.as_ref().err().is_none_or(Refusal::is_denial) {
             self.tokens.lock().expect("no panic while held").begin_round(&self.local.view());
+        }
+        if let Ok(answered) = &answered {
+            self.tokens.lock().expect("no panic while held").note_filtered(answered.answer.filtered);
         }
         match answered.map(|answered| answered.answer.rows) {
             Ok(Rows::WholeNode(found)) => Some(found),
@@ -258,6 +271,13 @@ impl<R: Runtime> RegistrationDriver<R> {
             }
         }
     }
+}
+
+/// The removal of the instance that `command` turns critical, if it does.
+fn removal_if_critical(command: &CatalogCommand) -> Option<CatalogCommand> {
+    let CatalogCommand::Register { node, checks, .. } = command else { return None };
+    let failed = checks.iter().find(|check| check.status == CheckStatus::Critical && !check.service_id.is_empty())?;
+    Some(CatalogCommand::DeregisterService { node: node.name.clone(), service: failed.service_id.clone() })
 }
 
 async fn until<R: Runtime>(alarm: Option<Instant>) {

@@ -97,7 +97,7 @@ fn what_was_registered_and_how_it_stood_is_there_after_a_stop() {
         let agent = place.open_with(&impatient()).await;
         changed(&agent, service("w1", vec![ttl("c1", "w1")])).await;
         changed(&agent, LocalChange::RegisterCheck { definition: Box::new(ttl("node", "")) }).await;
-        changed(&agent, LocalChange::NodeMaintenance(Maintenance::On { reason: "why".to_owned() })).await;
+        changed(&agent, LocalChange::NodeMaintenance(Maintenance::On { reason: "why".to_owned(), token: None })).await;
         changed(&agent, heartbeat("c1", "fine")).await;
         agent.rest().await;
         let again = place.open().await;

@@ -9,7 +9,7 @@
 
 use super::driver::RegistrationDriver;
 use crate::config::AgentTokenKind;
-use crate::logic::local::{LocalView, RegistrationOrigin};
+use crate::logic::local::{LocalView, NODE_MAINTENANCE, RegistrationOrigin};
 use crate::model::{Requester, Secret};
 use crate::runtime::Runtime;
 use crate::state::CatalogCommand;
@@ -22,6 +22,8 @@ pub(in crate::agent) struct RegisteredTokens {
     current: BTreeMap<RegisteredRow, Secret>,
     /// The same of the full sync before, for removals that an outage held up.
     previous: BTreeMap<RegisteredRow, Secret>,
+    /// Whether rows of the node were hidden from the last full sync.
+    was_filtered: bool,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +33,15 @@ enum RegisteredRow {
 }
 
 impl RegisteredTokens {
+    /// Warns once when full syncs begin to miss rows.
+    pub(super) fn note_filtered(&mut self, filtered: bool) {
+        if !std::mem::replace(&mut self.was_filtered, filtered) && filtered {
+            tracing::warn!(
+                "the agent token does not see all services of this node, so stale ones may stay in the catalog: use a node identity"
+            );
+        }
+    }
+
     /// A full sync has reached the servers.
     pub(super) fn begin_round(&mut self, view: &LocalView) {
         let services = view
@@ -64,7 +75,9 @@ impl<R: Runtime> RegistrationDriver<R> {
                 Some(own) => {
                     known.current.extend(service.iter().map(|service| (RegisteredRow::Service(service.id.clone()), own.clone())));
                     known.current.extend(checks.iter().map(|check| (RegisteredRow::Check(check.id.clone()), own.clone())));
-                    vec![Some(Requester::Token(own))]
+                    // Maintenance outlasts the token of the operator who began it.
+                    let is_maintenance = service.is_none() && checks.iter().all(|check| check.id == NODE_MAINTENANCE);
+                    vec![Some(Requester::Token(own)), is_maintenance.then(|| access.itself())]
                 }
                 None => {
                     let service_id = service.as_ref().map_or_else(|| &checks[0].service_id, |service| &service.id);

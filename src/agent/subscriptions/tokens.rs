@@ -2,7 +2,8 @@
 //!
 //! The leader is asked about a secret once. If it is a token's, the token's policies become a view of the subscription,
 //! which brings every change and the token's end. While the subscription is down, the leader is asked again every
-//! second in which the token is used. When that fails too, the down policy decides.
+//! second in which the token is used. When that fails too, the down policy decides. About a secret that is new
+//! to the agent then, any server is asked, and goes by its own down policy.
 
 use super::Subscriptions;
 use super::subscription_cache::{CachedView, CopyTime};
@@ -10,7 +11,7 @@ use crate::acl::{Grant, Rights};
 use crate::agent::access::{CONFIRMED_FOR, LEADER_PATIENCE, unresolved};
 use crate::agent::wire::Refusal;
 use crate::config::{DefaultPolicy, DownPolicy};
-use crate::logic::query::{AclQuery, Query, ReadOptions, Rows};
+use crate::logic::query::{AclQuery, Query, ReadMode, ReadOptions, Rows};
 use crate::logic::subscriptions::MOST_VIEWS;
 use crate::model::{Index, Instant, Requester, Secret, SecretDigest};
 use crate::runtime::{Runtime, timeout, watch};
@@ -26,8 +27,8 @@ const STILL_USED: Duration = Duration::from_secs(60);
 pub(super) type KnownTokens = BTreeMap<SecretDigest, KnownToken>;
 
 pub(super) struct KnownToken {
-    /// The policies as the leader told them, the index of their last change, and when it was asked.
-    told: (Arc<Grant>, Index, Instant),
+    /// The policies as a server told them, the index of their last change, and when it was asked if it was the leader.
+    told: (Arc<Grant>, Index, Option<Instant>),
     view: watch::Receiver<CachedView>,
     wanted: Instant,
     compiled: Option<(Arc<Grant>, DefaultPolicy, Rights)>,
@@ -88,26 +89,31 @@ impl<R: Runtime> Subscriptions<R> {
             TokenKnowledge::Nothing => None,
         };
         let access = self.router.access();
-        // An unknown token waits through an election, like any request.
-        let is_brief = known().is_some() || access.confirmation.is_away() && access.in_outage(secret, None).is_some();
-        let asking = self.ask_leader_about(secret);
-        let asked = if is_brief { timeout::<R, _>(LEADER_PATIENCE, asking).await.unwrap_or(Err(Refusal::NoLeader)) } else { asking.await };
+        let briefly = async |mode| timeout::<R, _>(LEADER_PATIENCE, self.ask_about(secret, mode)).await.unwrap_or(Err(Refusal::NoLeader));
+        let mut asked = if access.confirmation.is_away() { Err(Refusal::NoLeader) } else { briefly(ReadMode::Default).await };
+        if asked.as_ref().is_err_and(|why| !why.is_denial()) {
+            self.router.set_leader_away(true);
+            let any = ReadMode::Stale { max_age: None };
+            asked = match (known(), access.in_outage(secret, None)) {
+                (Some(_), _) => asked,
+                (None, Some(_)) if secret == Secret::anonymous() => briefly(any).await,
+                // A server that does not know it either waits through an election, like any request.
+                (None, _) => self.ask_about(secret, any).await,
+            };
+        }
         match asked {
             Ok(rights) => Ok(rights.unexpired(R::wall)?),
             Err(denial) if denial.is_denial() => {
                 self.known_tokens().remove(secret.digest());
                 Err(denial)
             }
-            Err(why) => {
-                self.router.set_leader_away(true);
-                access.in_outage(secret, known()).unwrap_or_else(|| Err(unresolved(&why)))
-            }
+            Err(why) => access.in_outage(secret, known()).unwrap_or_else(|| Err(unresolved(&why))),
         }
     }
 
-    async fn ask_leader_about(&self, secret: &Secret) -> Result<Rights, Refusal> {
+    async fn ask_about(&self, secret: &Secret, mode: ReadMode) -> Result<Rights, Refusal> {
         let (query, asked) = (self.view_of(secret), R::boot_time());
-        let options = ReadOptions { requester: Requester::Token(secret.clone()), ..ReadOptions::default() };
+        let options = ReadOptions { mode, requester: Requester::Token(secret.clone()), ..ReadOptions::default() };
         let answer = self.router.read(&query, &options, None).await?.answer;
         let Rows::Grant(grant) = answer.rows else { return Err(Refusal::Unknown("answer of another kind".to_owned())) };
         let grant = grant.map_err(Refusal::Refused)?;
@@ -120,7 +126,12 @@ impl<R: Runtime> Subscriptions<R> {
             let oldest = tokens.iter().min_by_key(|(_, token)| token.wanted).map(|(digest, _)| *digest);
             tokens.remove(&oldest.expect("the table is full"));
         }
-        let token = KnownToken { told: (grant.clone(), answer.marks.index, asked), view, wanted: asked, compiled };
+        let token = KnownToken {
+            told: (grant.clone(), answer.marks.index, (mode == ReadMode::Default).then_some(asked)),
+            view,
+            wanted: asked,
+            compiled,
+        };
         Ok(tokens.entry(*secret.digest()).or_insert(token).rights(grant, self.router.access().settings().default_policy))
     }
 
@@ -146,10 +157,12 @@ impl<R: Runtime> Subscriptions<R> {
         let is_followed = pushed.is_some() && freshness.age.is_zero() && freshness.contact.last_contact < CONFIRMED_FOR;
         let behind = pushed.as_ref().map_or(Duration::MAX, |_| freshness.contact.last_contact + time.now.since(freshness.contact.at));
         let rights = token.rights(pushed.unwrap_or(told), access.settings().default_policy);
-        if is_followed && !access.confirmation.subscription_may_lag(time.now) || access.confirmation.counts(asked, time.now) {
+        if is_followed && !access.confirmation.subscription_may_lag(time.now)
+            || asked.is_some_and(|at| access.confirmation.counts(at, time.now))
+        {
             return TokenKnowledge::Current(rights);
         }
-        TokenKnowledge::Old(rights, behind.min(time.now.since(asked)))
+        TokenKnowledge::Old(rights, asked.map_or(behind, |at| behind.min(time.now.since(at))))
     }
 
     fn view_of(&self, secret: &Secret) -> Query {

@@ -4,7 +4,7 @@ use crate::acl::{Permission, PolicyTemplate};
 use crate::api::ApiError;
 use crate::config::definition::{self as bodies, DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape, field};
 use crate::model::{AclId, Secret, Timestamp, duration, quote};
-use crate::state::acl::{AclLink, AclLinks, PolicySpec, RoleSpec, TemplatedPolicy, TokenSpec};
+use crate::state::acl::{AclLink, AclLinks, PolicySpec, RoleSpec, TemplatedPolicy, TokenSpec, TokenSpelling};
 use serde::Serialize;
 use std::time::Duration;
 
@@ -127,13 +127,22 @@ pub fn parse_token(body: &[u8]) -> Result<SentToken, ApiError> {
                 return Err(BodyFault::Invalid(rule.to_owned()));
             }
         }
+        let (accessor, expires) = (fields.text("AccessorID")?, expiration_time(&fields)?);
+        // RFC 3339 also allows `t`, `z` and a blank, which Go's clients could not read back.
+        let time = fields.text("ExpirationTime")?.to_ascii_uppercase().replace(' ', "T");
+        let is_plain = time.is_ascii() && !time.contains(":60");
+        let spelling = TokenSpelling {
+            accessor: Some(accessor.clone()).filter(|text| !text.is_empty()),
+            expires: expires.and(is_plain.then_some(time)),
+        };
         let spec = TokenSpec {
             description: fields.text("Description")?,
             links: AclLinks { roles: each(&fields, "Roles", &LINK, |one| link(one, "role"))?, ..links(&fields)? },
             local: fields.switch("Local")? == Some(true),
-            expires: expiration_time(&fields)?,
+            expires,
+            spelling,
         };
-        Ok(SentToken { accessor: fields.text("AccessorID")?, secret: Secret::given(&fields.text("SecretID")?), spec, ttl: ttl(&fields)? })
+        Ok(SentToken { accessor, secret: Secret::given(&fields.text("SecretID")?), spec, ttl: ttl(&fields)? })
     })
 }
 

@@ -30,13 +30,14 @@ impl Serialize for AclShape<'_> {
                 if let AclShape::Bootstrap(_) = self {
                     map.serialize_entry("ID", &token.secret)?;
                 }
-                map.serialize_entry("AccessorID", &token.accessor.to_string())?;
+                let spelling = token.spec.spelling.clone();
+                map.serialize_entry("AccessorID", &spelling.accessor.unwrap_or_else(|| token.accessor.to_string()))?;
                 map.serialize_entry("SecretID", &token.secret)?;
                 map.serialize_entry("Description", &token.spec.description)?;
                 links(&mut map, &token.spec.links)?;
                 map.serialize_entry("Local", &token.spec.local)?;
                 if let Some(at) = token.spec.expires {
-                    map.serialize_entry("ExpirationTime", &at.rfc3339())?;
+                    map.serialize_entry("ExpirationTime", &spelling.expires.unwrap_or_else(|| at.rfc3339()))?;
                 }
                 map.serialize_entry("CreateTime", &token.created.rfc3339())?;
                 token.version
@@ -102,7 +103,7 @@ impl Serialize for IdentityShape<'_> {
             IdentityShape::Templated(one) => {
                 map.serialize_entry("TemplateName", one.template.name())?;
                 if one.template.takes_name() {
-                    map.serialize_entry("TemplateVariables", &json!({"Name": one.name}))?;
+                    map.serialize_entry("TemplateVariables", &json!({"name": one.name}))?;
                 }
                 list(&mut map, "Datacenters", &one.datacenters)?;
             }

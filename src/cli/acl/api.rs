@@ -77,7 +77,11 @@ impl<'a> AclApi<'a> {
             _ if beginning.len() == ID_LENGTH => return Ok(beginning.to_owned()),
             _ => {}
         }
-        self.only(kind, |id, _| id.starts_with(beginning), format!("No such {kind} ID with prefix: {beginning}"))
+        self.only(
+            kind,
+            |id, _| id.to_lowercase().starts_with(&beginning.to_lowercase()),
+            format!("No such {kind} ID with prefix: {beginning}"),
+        )
     }
 
     /// The ID of the row called `name`.

@@ -62,3 +62,6 @@ pub(super) const TOKEN_UPDATE: &[FlagSpec] = &[
 pub(super) const AUTH_METHOD: &[FlagSpec] = &[value("type", "Its kind."), value("config", "Its settings.")];
 pub(super) const BINDING_RULE: &[FlagSpec] =
     &[value("bind-type", "What it binds to."), value("bind-name", "The name of that."), value("selector", "Whom it is for.")];
+
+pub(super) const LOGIN: &[FlagSpec] =
+    &[METHOD, value("token-sink-file", "Where the token would go."), value("bearer-token-file", "What would prove who asks.")];

@@ -123,3 +123,6 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         )
     },
 ];
+
+pub(super) const LOGIN: CliCommand = command("login", "Is refused: there are no auth methods.", || with(&[flags::LOGIN]), others::login);
+pub(super) const LOGOUT: CliCommand = command("logout", "Is refused: no token comes from a login.", || with(&[]), others::logout);

@@ -120,3 +120,18 @@ fn read_absent(call: &Invocation<'_>, kind: &str, flag: &str, not_found: &str) -
         row => Ok(print::json(&row)),
     }
 }
+
+pub(super) fn login(call: &Invocation<'_>) -> CommandResult {
+    let api = AclApi::of(call)?;
+    let [method, sink] = ["method", "token-sink-file"].map(|flag| api.flag(flag).ok_or_else(|| format!("Missing required '-{flag}' flag")));
+    let (method, _) = (method?, sink?);
+    let refusal = api.send("POST", "login", &json!({"AuthMethod": method})).err();
+    Err(format!("Error logging in: {}", refusal.as_deref().unwrap_or("Muster has no auth methods")))
+}
+
+pub(super) fn logout(call: &Invocation<'_>) -> CommandResult {
+    AclApi::of(call)?
+        .send("POST", "logout", &Value::Null)
+        .map(|_| Report::default())
+        .map_err(|why| format!("Error destroying token: {why}"))
+}

@@ -84,7 +84,7 @@ fn grants(row: &Value) -> Vec<String> {
         ("Service Identities", |one| vec![format!("{} (Datacenters: {})", text(&one["ServiceName"]), datacenters(one, "all"))]),
         ("Node Identities", |one| vec![format!("{} (Datacenter: {})", text(&one["NodeName"]), text(&one["Datacenter"]))]),
         ("Templated Policies", |one| {
-            let name = one["TemplateVariables"]["Name"].as_str().map(|name| format!("   Name: {name}"));
+            let name = one["TemplateVariables"]["name"].as_str().map(|name| format!("   Name: {name}"));
             [text(&one["TemplateName"]).to_owned()]
                 .into_iter()
                 .chain(name)

@@ -1,6 +1,6 @@
 //! Creates, reads, changes, deletes and lists tokens, policies and roles. The messages are Consul's.
 
-use super::api::{AclApi, AclKind, content};
+use super::api::{AclApi, AclKind, content, text};
 use super::{grants, print};
 use crate::cli::call::Invocation;
 use crate::cli::report::{CommandResult, Report};
@@ -58,7 +58,11 @@ pub(super) fn update(call: &Invocation<'_>, kind: AclKind) -> CommandResult {
     let row = with_flags(call, &api, kind, kept)?;
     let after = api.send("PUT", &format!("{kind}/{id}"), &row).map_err(|why| format!("Error updating {kind} {id:?}: {why}"))?;
     let lost = grants::lost(&before, &after).join(", ");
+    let lost_rules = !text(&before["Rules"]).trim().is_empty() && text(&after["Rules"]).trim().is_empty();
     let mut report = print::one(&api, kind, after);
+    if lost_rules {
+        report.err = "Warning: the policy has no rules any more.\n".to_owned();
+    }
     if kind == AclKind::Token && !lost.is_empty() && !call.args.is_on("no-merge") {
         report.err = format!("Warning: the token no longer has {lost}. The -merge-* and -append-* flags add to what a token has.\n");
     }

@@ -153,13 +153,16 @@ fn the_catalog_is_listed_for_people_and_programs() {
     );
     assert_eq!(
         fake.run(&["catalog", "nodes", "-node-meta=rack=1", "-near=_agent", "-filter=Node == x", "-stale"]),
-        Report::nothing("No nodes match: see what there is without flags")
+        Report::nothing("No nodes match the given query - try expanding your search. With ACLs, check the token.")
     );
     assert_eq!(out(&fake.line("catalog nodes -service=web")).lines().count(), 3);
     assert_eq!(out(&fake.line("catalog services")), "consul\nweb\n");
     assert_eq!(out(&fake.line("catalog services -tags")), "consul\nweb     a,b\n");
     assert_eq!(out(&fake.line("catalog services -tags -node=n1")), "web  x,y\n");
-    assert_eq!(fake.line("catalog services -node=none"), Report::nothing("No services match: see what there is without flags"));
+    assert_eq!(
+        fake.line("catalog services -node=none"),
+        Report::nothing("No services match the given query - try expanding your search. With ACLs, check the token.")
+    );
     assert!(refusal(&fake.line("catalog services -node-meta=x")).contains("must be key=value"));
     assert!(refusal(&fake.line("catalog nodes -format=xml")).contains("pretty or json"));
 }

@@ -1,7 +1,7 @@
 //! What is asked of the agent's registrations.
 
 use crate::health::TreeFault;
-use crate::model::{CheckDefinition, CheckStatus, ServiceDefinition};
+use crate::model::{CheckDefinition, CheckStatus, Secret, ServiceDefinition};
 
 /// One change to the agent's registrations.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,6 +64,8 @@ pub enum Maintenance {
     On {
         /// The operator's reason, shown as the output of the check.
         reason: String,
+        /// The token of whoever asks: it writes the node's maintenance to the catalog.
+        token: Option<Secret>,
     },
     /// It is in service.
     Off,

@@ -1,7 +1,7 @@
 //! Taking a service or the node out of use: a check that is critical for as long as it is there.
 
 use super::change::Maintenance;
-use crate::model::{CheckDefinition, CheckStatus, Probe, Thresholds};
+use crate::model::{CheckDefinition, CheckStatus, Probe, Secret, Thresholds};
 use std::time::Duration;
 
 /// The id of the check that takes the node out of use.
@@ -40,7 +40,7 @@ impl MaintenanceTarget<'_> {
 
     /// The check that takes it out of use, unless it is to be in use.
     pub fn check(self, maintenance: &Maintenance) -> Option<CheckDefinition> {
-        let Maintenance::On { reason } = maintenance else { return None };
+        let Maintenance::On { reason, token } = maintenance else { return None };
         let (name, what, service_id) = match self {
             MaintenanceTarget::Node => ("Node Maintenance Mode", "node", ""),
             MaintenanceTarget::Service(id) => ("Service Maintenance Mode", "service", id),
@@ -58,7 +58,7 @@ impl MaintenanceTarget<'_> {
             thresholds: Thresholds::default(),
             deregister_after: None,
             output_limit: None,
-            token: String::new(),
+            token: token.as_ref().filter(|_| self == MaintenanceTarget::Node).map_or("", Secret::reveal).to_owned(),
         })
     }
 }

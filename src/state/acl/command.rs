@@ -1,7 +1,7 @@
 //! Changes of tokens, policies and roles. Refusals have Consul's words, which clients look for.
 
 use super::AclTables;
-use super::rows::{AclLinks, AclPolicy, AclRole, AclRow, AclToken, AclVersion, PolicySpec, RoleSpec, TokenSpec};
+use super::rows::{AclLinks, AclPolicy, AclRole, AclRow, AclToken, AclVersion, PolicySpec, RoleSpec, TokenSpec, TokenSpelling};
 use crate::acl::{ANONYMOUS_TOKEN, Denial, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, PolicyTemplate};
 use crate::model::{AclId, Index, Secret, Table, Timestamp, Topic, Touched, duration, quote};
 use crate::state::{AppliedAt, Reply};
@@ -196,13 +196,15 @@ impl AclEdit<'_> {
         if spec.expires.is_some() && spec.expires != old.spec.expires {
             return Err(format!("Cannot change expiration time of {accessor}"));
         }
-        self.write_token(&TokenIds { accessor, secret: old.secret.clone() }, TokenSpec { expires: old.spec.expires, ..spec.clone() })
+        let spec = TokenSpec { expires: old.spec.expires, spelling: old.spec.spelling.clone(), ..spec.clone() };
+        self.write_token(&TokenIds { accessor, secret: old.secret.clone() }, spec)
     }
 
     fn clone_token(&mut self, original: AclId, ids: &TokenIds, description: &str) -> Result<Reply, String> {
         let original = self.living_token(original).ok_or_else(|| Denial::NotFound.to_string())?;
         let description = if description.is_empty() { &original.spec.description } else { description }.to_owned();
-        self.create_token(ids, TokenSpec { description, links: self.tables.current(&original.spec.links), ..original.spec })
+        let spelling = TokenSpelling { accessor: None, ..original.spec.spelling.clone() };
+        self.create_token(ids, TokenSpec { description, spelling, links: self.tables.current(&original.spec.links), ..original.spec })
     }
 
     fn living_token(&self, accessor: AclId) -> Option<Arc<AclToken>> {

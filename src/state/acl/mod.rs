@@ -10,7 +10,9 @@ mod tests;
 
 pub use command::{AclCommand, AclWrite, TokenIds};
 pub use named::{NamedRow, NamedTable};
-pub use rows::{AclLink, AclLinks, AclPolicy, AclRole, AclRow, AclToken, AclVersion, PolicySpec, RoleSpec, TemplatedPolicy, TokenSpec};
+pub use rows::{
+    AclLink, AclLinks, AclPolicy, AclRole, AclRow, AclToken, AclVersion, PolicySpec, RoleSpec, TemplatedPolicy, TokenSpec, TokenSpelling,
+};
 pub(super) use section::AclSection;
 
 use crate::acl::{ANONYMOUS_TOKEN, Denial, Grant};

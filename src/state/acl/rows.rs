@@ -98,6 +98,18 @@ pub struct TokenSpec {
     pub local: bool,
     /// When it ends, if it does.
     pub expires: Option<Timestamp>,
+    /// How its creator wrote it.
+    pub spelling: TokenSpelling,
+}
+
+/// The accessor and the end of a token as they were sent, with their capitals and their time zone. Terraform replaces a
+/// token that reads back otherwise.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenSpelling {
+    /// `AccessorID`.
+    pub accessor: Option<String>,
+    /// `ExpirationTime`.
+    pub expires: Option<String>,
 }
 
 /// A secret, and what its holder may do.

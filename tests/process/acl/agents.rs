@@ -26,14 +26,18 @@ fn a_revocation_ends_what_waits_and_holds_through_an_outage() {
     let index = extending.ask(&revoked.secret, "GET /v1/health/service/none?cached", "").header("X-Consul-Index").unwrap().to_owned();
     thread::scope(|scope| {
         let (agent, secret) = (&extending, &revoked.secret);
-        let lines = [format!("GET /v1/health/service/none?cached&index={index}"), "GET /v1/kv/?recurse&index=1".to_owned()];
+        let lines = [
+            format!("GET /v1/health/service/none?cached&index={index}"),
+            "GET /v1/event/list?index=1".to_owned(),
+            "GET /v1/kv/?recurse&index=1".to_owned(),
+        ];
         let waiting = lines.map(|line| scope.spawn(move || agent.ask(secret, &line, "").status));
         let streams = ["GET /v1/kv/?stream", "GET /v1/agent/monitor"].map(|line| scope.spawn(move || agent.ask(secret, line, "")));
         // One more wait, which ends by itself while the others go on.
         agent.ask(secret, "GET /v1/kv/?recurse&index=1&wait=500ms", "");
         assert!(!waiting.iter().any(|one| one.is_finished()) && !streams.iter().any(|one| one.is_finished()));
         server.must(ROOT, &format!("DELETE /v1/acl/token/{}", revoked.accessor), &Value::Null);
-        assert_eq!(waiting.map(|one| one.join().unwrap()), [403, 403]);
+        assert_eq!(waiting.map(|one| one.join().unwrap()), [403; 3]);
     });
     server.kill();
     denying.until("the down policy denies", || status(&denying, &kept.secret) == 403);
@@ -120,4 +124,36 @@ fn listing_keys_and_unknown_words_follow_the_servers_settings() {
     let statuses = ["a/?keys", "b/?keys", "b/?recurse", "b/?stream", "b/c"]
         .map(|rest| server.ask(&token.secret, &format!("GET /v1/kv/{rest}"), "").status);
     assert_eq!(statuses, [404, 403, 403, 403, 404]);
+}
+
+#[test]
+fn an_instance_that_fails_after_its_token_was_revoked_leaves_the_catalog() {
+    let site = Site::new("acl-orphan");
+    let (server, client) = (server(&site, &[]), client(&site, 2, &[CLOSED]));
+    let web = server.token(r#"service "web" { policy = "write" }"#);
+    client.must(&web.secret, "PUT /v1/agent/service/register", &json!({"Name": "web", "Check": {"TTL": "1h", "Status": "passing"}}));
+    let squatter = r#"{"ID": "_node_maintenance", "Name": "x", "ServiceID": "web", "TTL": "1h"}"#;
+    assert_eq!(client.ask(&web.secret, "PUT /v1/agent/check/register", squatter).status, 403);
+    client.prints(ROOT, "maint -enable", &[]);
+    client.until("both came without a token of the agent", || server.has("/v1/health/service/web", "_node_maintenance"));
+    client.prints(ROOT, "acl set-agent-token agent", &[&server.token(r#"node "n2" { policy = "write" }"#).secret]);
+    client.until("the log says that this token sees too little", || client.said().contains("use a node identity"));
+    server.prints(ROOT, "acl token delete -id", &[&web.accessor]);
+    client.must(ROOT, "PUT /v1/agent/check/fail/service:web", &Value::Null);
+    client.until("web is gone", || !server.has("/v1/catalog/services", "web"));
+}
+
+#[test]
+fn without_a_majority_a_client_agent_learns_tokens_from_the_server_that_is_left() {
+    let site = Site::new("acl-minority");
+    let quick = r#"-hcl=autopilot { server_stabilization_time = "100ms" }"#;
+    let (server, join) = (server(&site, &[quick]), format!("-retry-join={}", site.address(1)));
+    let others = [3, 4].map(|host| site.agent(host, &["-server", &join, CLOSED]).started());
+    server.until("three servers vote", || {
+        text(&server.ask(ROOT, "GET /v1/operator/raft/configuration", "").body).matches("\"Voter\":true").count() == 3
+    });
+    let (client, token) = (client(&site, 2, &[CLOSED]), server.token(READER));
+    drop(others);
+    server.until("nobody leads", || server.leader().is_none());
+    assert_eq!(status(&client, &token.secret), 200);
 }

@@ -1,6 +1,9 @@
 //! `muster acl`, against a real server.
 
 use super::{ROOT, Site, column, secrets, server};
+use muster::model::Timestamp;
+use serde_json::json;
+use std::time::UNIX_EPOCH;
 
 #[test]
 fn policies_roles_and_tokens_are_printed_in_consuls_columns() {
@@ -61,4 +64,17 @@ fn an_archive_brings_tokens_back_and_a_reset_file_allows_one_more_bootstrap() {
     let secret = column(&server.prints("", "acl bootstrap", &[]), "SecretID:");
     server.prints(&secret, "acl token list", &[]);
     assert!(!file.exists() && server.run("", "acl bootstrap", &[]).0 == 1);
+}
+
+#[test]
+fn a_token_reads_back_as_it_was_written() {
+    let site = Site::new("acl-spelling");
+    let server = server(&site, &[]);
+    let in_two_hours = Timestamp::from_unix_nanos(UNIX_EPOCH.elapsed().unwrap().as_nanos() as u64).rfc3339().replace('Z', "-02:00");
+    let templated = json!([{"TemplateName": "builtin/service", "TemplateVariables": {"name": "web"}}]);
+    let sent =
+        json!({"AccessorID": "00000000-DEAD-BEEF-0000-000000000000", "ExpirationTime": in_two_hours, "TemplatedPolicies": templated});
+    let made = server.must(ROOT, "PUT /v1/acl/token", &sent);
+    let updated = server.must(ROOT, "PUT /v1/acl/token/00000000-dead-beef-0000-000000000000", &made);
+    assert!(sent.as_object().unwrap().iter().all(|(field, value)| updated[field] == *value), "{updated}");
 }

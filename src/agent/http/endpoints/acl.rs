@@ -155,7 +155,7 @@ fn token_command<R: Runtime>(name: &str, body: &[u8]) -> Result<AclCommand, ApiE
     if name.is_empty() {
         return Ok(AclCommand::CreateToken { ids: token_ids::<R>(&sent)?, spec: sent.spec, ttl: sent.ttl });
     }
-    if !sent.accessor.is_empty() && sent.accessor != name {
+    if !sent.accessor.is_empty() && !sent.accessor.eq_ignore_ascii_case(name) {
         return Err(bad_request("Token Accessor ID in URL and payload do not match"));
     }
     let accessor = path_id("token", name)?;

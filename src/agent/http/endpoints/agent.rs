@@ -1,6 +1,6 @@
 //! `/v1/agent/`.
 
-use super::{RequestContext, partly};
+use super::{RECHECK, RequestContext, partly};
 use crate::acl::Resource;
 use crate::agent::http::answer::Stream;
 use crate::agent::http::backend::{Backend, LeaveTrace, PoolKind};
@@ -9,10 +9,6 @@ use crate::api::ApiError;
 use crate::runtime::{Runtime, sleep};
 use futures_util::StreamExt;
 use hyper::StatusCode;
-use std::time::Duration;
-
-/// How often the token of somebody who follows the log is checked again.
-const RECHECK: Duration = Duration::from_millis(500);
 
 pub(super) async fn itself<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     Ok(reply::json(call.layout, &call.backend.agent_self().await?))

@@ -1,6 +1,6 @@
 //! `/v1/event/`.
 
-use super::{RequestContext, partly};
+use super::{RequestContext, partly, time_to_recheck};
 use crate::acl::Resource;
 use crate::agent::connections::ConnectionSignal;
 use crate::agent::http::backend::Backend;
@@ -59,6 +59,7 @@ pub(super) async fn list<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -
             changed = rings.changed() => changed.is_err(),
             () = over.as_mut() => true,
             () = call.activity.ordered(ConnectionSignal::Finish) => true,
+            () = time_to_recheck::<R>(&rights) => false,
         };
     }
 }

@@ -2,7 +2,7 @@
 
 use super::health::CHECK;
 use super::rows::RowContext;
-use super::{RequestContext, partly};
+use super::{RequestContext, partly, time_to_recheck};
 use crate::acl::{Resource, Rights};
 use crate::agent::connections::ConnectionSignal;
 use crate::agent::http::backend::Backend;
@@ -74,9 +74,10 @@ pub(super) async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>
     loop {
         let view = views.borrow_and_update().clone();
         let found = view.services.get(&*id).ok_or_else(|| ApiError::new(404, format!("unknown service ID: {id}")))?;
-        call.rights().await?.require(Resource::Service.read(), &found.spec.name)?;
+        let rights = call.rights().await?;
+        rights.require(Resource::Service.read(), &found.spec.name)?;
         let hash = content_hash(&found.spec);
-        if hash != known || !changed(call, &mut views, over.as_mut()).await {
+        if hash != known || !changed::<R, B>(call, &rights, &mut views, over.as_mut()).await {
             let shape = ServiceShape::new(&found.spec, call.backend.datacenter()).with_hash(&hash);
             let mut reply = reply::json(call.layout, &shape);
             reply.headers_mut().insert(CONTENT_HASH, HeaderValue::from_str(&hash).expect("hex digits"));
@@ -85,9 +86,10 @@ pub(super) async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>
     }
 }
 
-/// Waits for another view; `false` if the patience ends before, or the server does.
-async fn changed<B: Backend>(
+/// Waits for another view, or the next look at the token; `false` if the patience ends before, or the server does.
+async fn changed<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
+    rights: &Rights,
     views: &mut watch::Receiver<Arc<LocalView>>,
     over: std::pin::Pin<&mut impl Future<Output = ()>>,
 ) -> bool {
@@ -96,6 +98,7 @@ async fn changed<B: Backend>(
         changed = views.changed() => changed.is_ok(),
         () = over => false,
         () = call.activity.ordered(ConnectionSignal::Finish) => false,
+        () = time_to_recheck::<R>(rights) => true,
     }
 }
 

@@ -38,16 +38,25 @@ use crate::api::params::Params;
 use crate::api::read::{CacheControl, check_namespace};
 use crate::logic::query::{Query, ReadOptions};
 use crate::model::{CheckStatus, Requester};
-use crate::runtime::Runtime;
+use crate::runtime::{Runtime, sleep};
 use hyper::body::Incoming;
 use hyper::header::CACHE_CONTROL;
 use hyper::{HeaderMap, StatusCode};
 use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The longest JSON body of a request. A later route that needs more says so.
 const MOST_JSON: BodyLimit = BodyLimit::fixed(64 * 1_024);
+
+/// How often the token of a request is checked again that waits for something of this agent's own.
+const RECHECK: Duration = Duration::from_millis(500);
+
+/// Completes when `rights` are to be checked again; never while ACLs are off.
+async fn time_to_recheck<R: Runtime>(rights: &Rights) {
+    if rights.is_unrestricted() { std::future::pending().await } else { sleep::<R>(RECHECK).await }
+}
 
 /// One request and what there is to answer it with.
 pub(super) struct RequestContext<'a, B> {

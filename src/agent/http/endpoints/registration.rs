@@ -11,7 +11,7 @@ use crate::api::local::{HeartbeatBody, parse_heartbeat};
 use crate::config::definition::names_ports;
 use crate::logic::access::{authorize_local, unknown_target};
 use crate::logic::local::{LocalChange, LocalError, Maintenance, OtherChecks};
-use crate::model::{CheckStatus, quote};
+use crate::model::{CheckStatus, Secret, quote};
 use crate::runtime::Runtime;
 use hyper::StatusCode;
 use hyper::body::Incoming;
@@ -85,9 +85,10 @@ fn maintenance<B: Backend>(call: &RequestContext<'_, B>) -> Result<Maintenance, 
     let Some(enable) = call.params.given("enable") else { return Err(ApiError::bad_request("Missing value for enable")) };
     match enable {
         // What Go takes for a boolean.
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => {
-            Ok(Maintenance::On { reason: call.params.value("reason").unwrap_or_default().to_owned() })
-        }
+        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(Maintenance::On {
+            reason: call.params.value("reason").unwrap_or_default().to_owned(),
+            token: Secret::given(&own_token(call)),
+        }),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(Maintenance::Off),
         other => Err(ApiError::bad_request(format!("Invalid value for enable: {}", quote(other)))),
     }

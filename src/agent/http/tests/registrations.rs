@@ -173,7 +173,7 @@ fn changes_reach_the_agent_as_they_were_asked_for() {
             r#"DeregisterService { id: "w/1" }"#,
             r#"DeregisterCheck { id: "c" }"#,
             r#"Heartbeat { id: "c", status: Warning, output: "hm" }"#,
-            r#"ServiceMaintenance { id: "w", maintenance: On { reason: "why" } }"#,
+            r#"ServiceMaintenance { id: "w", maintenance: On { reason: "why", token: None } }"#,
             "NodeMaintenance(Off)",
             "reload",
             r#"Heartbeat { id: "c", status: Passing, output: "o" }"#,

@@ -41,7 +41,7 @@ fn only_what_concerns_the_target_is_told() {
     let mut local = following();
     register(&mut local, service("db", &["c3"]), OtherChecks::Keep);
     assert_eq!(target(&settle(&mut local, "c3", Passing, ""), "a"), None);
-    let effects = apply(&mut local, LocalChange::NodeMaintenance(Maintenance::On { reason: "x".to_owned() }));
+    let effects = apply(&mut local, LocalChange::NodeMaintenance(Maintenance::On { reason: "x".to_owned(), token: None }));
     assert_eq!(target(&effects, "a").unwrap().status, Critical, "the node's checks are the target's too");
 }
 

@@ -29,7 +29,7 @@ fn checks() -> impl Strategy<Value = Vec<&'static str>> {
 
 fn change() -> impl Strategy<Value = LocalChange> {
     let services = || select(SERVICES.to_vec());
-    let maintenance = select(vec![Maintenance::Off, Maintenance::On { reason: "r".to_owned() }]);
+    let maintenance = select(vec![Maintenance::Off, Maintenance::On { reason: "r".to_owned(), token: None }]);
     let others = select(vec![OtherChecks::Keep, OtherChecks::Drop]);
     let alias = |(of, check): (&str, &str)| {
         let probe = Probe::Alias { node: String::new(), service: of.to_owned() };

@@ -64,7 +64,7 @@ fn registering_again_keeps_status_and_output_and_writes_only_what_changed() {
 fn other_checks_go_if_they_are_to_but_maintenance_stays() {
     let mut local = empty();
     register(&mut local, service("web", &["c1", "c2"]), OtherChecks::Keep);
-    let on = Maintenance::On { reason: "disk".to_owned() };
+    let on = Maintenance::On { reason: "disk".to_owned(), token: None };
     apply(&mut local, LocalChange::ServiceMaintenance { id: "web".to_owned(), maintenance: on });
     let effects = register(&mut local, service("web", &["c3"]), OtherChecks::Drop);
     let left: Vec<&str> = local.view().checks.keys().map(|id| &**id).collect();
@@ -137,7 +137,7 @@ fn maintenance_is_a_critical_check_with_its_reason_and_is_idempotent() {
     let mut local = empty();
     register(&mut local, service("web", &[]), OtherChecks::Keep);
     let change = |maintenance| LocalChange::ServiceMaintenance { id: "web".to_owned(), maintenance };
-    let on = |reason: &str| Maintenance::On { reason: reason.to_owned() };
+    let on = |reason: &str| Maintenance::On { reason: reason.to_owned(), token: None };
     let effects = apply(&mut local, change(on("broken disk")));
     assert!(effects.health.is_empty(), "nothing is run");
     assert_eq!(records(&effects).len(), 1, "it is kept");
@@ -154,7 +154,7 @@ fn maintenance_is_a_critical_check_with_its_reason_and_is_idempotent() {
 #[test]
 fn the_node_in_maintenance_without_a_reason_says_so() {
     let mut local = empty();
-    apply(&mut local, LocalChange::NodeMaintenance(Maintenance::On { reason: String::new() }));
+    apply(&mut local, LocalChange::NodeMaintenance(Maintenance::On { reason: String::new(), token: None }));
     let check = &local.view().checks[NODE_MAINTENANCE];
     assert_eq!((check.definition.name.as_str(), check.definition.service_id.as_str()), ("Node Maintenance Mode", ""));
     assert!(check.definition.notes.to_lowercase().contains("maintenance mode") && check.definition.notes.contains("no reason"));

@@ -29,7 +29,7 @@ fn registered() -> Vec<StoredRecord> {
 fn services_checks_and_maintenance_come_back() {
     let mut local = empty();
     let mut written = records(&register(&mut local, service("web", &["c"]), OtherChecks::Keep));
-    let on = || Maintenance::On { reason: "why".to_owned() };
+    let on = || Maintenance::On { reason: "why".to_owned(), token: None };
     for change in [
         LocalChange::ServiceMaintenance { id: "web".to_owned(), maintenance: on() },
         LocalChange::NodeMaintenance(on()),
