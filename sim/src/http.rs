@@ -1,11 +1,12 @@
 //! A program's HTTP connection to one agent.
 
 use crate::runtime::{Sim, tcp};
+use crate::whole_agent::user_request;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
+use hyper::Method;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::HeaderMap;
-use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use muster::runtime::{Runtime, timeout};
 use std::net::SocketAddr;
@@ -64,7 +65,7 @@ impl Session {
 
     async fn exchange(&mut self, method: Method, path: &str, body: Bytes) -> Result<Answer, NoAnswer> {
         let http = self.connection().await.ok_or(NoAnswer::NotSent)?;
-        let request = Request::builder().method(method).uri(path).header("host", "agent").body(Full::new(body));
+        let request = user_request().method(method).uri(path).header("host", "agent").body(Full::new(body));
         let request = request.map_err(|_| NoAnswer::NotSent)?;
         let response = http.send_request(request).await.map_err(|_| NoAnswer::Unknown)?;
         let (head, body) = response.into_parts();

@@ -39,6 +39,7 @@ mod rotation;
 pub mod runtime;
 pub mod scenario;
 pub mod storm;
+pub mod tokens;
 pub mod trace;
 pub mod voters;
 pub mod whole_agent;

@@ -22,6 +22,9 @@ pub const ENCRYPTED: &str = "encrypted:";
 /// How it begins if calls between agents were in TLS, too.
 pub const IN_TLS: &str = "encrypted, in TLS:";
 
+/// How it begins if the run had the protection that its seed draws.
+pub const AS_DRAWN: &str = "as drawn:";
+
 /// What the seed once found, if it is listed.
 pub fn found(seed: u64) -> Option<Regression> {
     parse(LIST).ok()?.into_iter().find(|regression| regression.seed == seed)

@@ -15,10 +15,11 @@ use crate::joining::{founding, replaced};
 use crate::locks::{dead_holder, locks};
 use crate::overrides::{Logs, Slant};
 use crate::play::play;
-use crate::regressions::{self, ENCRYPTED, IN_TLS};
+use crate::regressions::{self, AS_DRAWN, ENCRYPTED, IN_TLS};
 use crate::report::Report;
 use crate::rotation::new_keys;
 use crate::runtime::disk::Honesty;
+use crate::tokens;
 use crate::voters::{half_made_change, second_death};
 use crate::whole_agent::WholeAgent;
 use crate::workload::{forgotten_promise, wakened_leader};
@@ -142,6 +143,13 @@ pub const ALL: &[Scenario] = &[
         play: |scenario, seed, text| play_guarded(scenario, seed, text, new_keys),
     },
     Scenario {
+        name: "tokens",
+        about: "ACLs are bootstrapped, tokens made and revoked in a storm: one management token, none honoured past its bound",
+        planted: None,
+        slant: tokens::SLANT,
+        play: |scenario, seed, text| play_guarded(scenario, seed, text, tokens::tokens),
+    },
+    Scenario {
         name: "containers",
         about: "containers come and go at a Docker engine that loses and repeats events and is exchanged: what runs has to be registered",
         planted: None,
@@ -238,16 +246,15 @@ fn play_replaced_log(scenario: &Scenario, seed: u64, text: Option<Box<dyn Write 
     play_guarded(scenario, seed, text, disks::replaced_log)
 }
 
-/// Whether gossip is encrypted in the run of this seed, and whether calls between agents are in TLS: each in half of
-/// the runs. Nonces and handshakes take draws of the agents, so the seeds that found something are played as they were
-/// then.
-fn protection(seed: u64) -> (bool, bool) {
-    match regressions::found(seed) {
+/// Whether the run of this seed has encrypted gossip, calls in TLS, and ACLs: each in half of the runs. All three take
+/// draws of the agents, so the seeds that found something are played as they were then.
+fn protection(seed: u64) -> [bool; 3] {
+    match regressions::found(seed).filter(|regression| !regression.why.starts_with(AS_DRAWN)) {
         Some(regression) => {
             let in_tls = regression.why.starts_with(IN_TLS);
-            (in_tls || regression.why.starts_with(ENCRYPTED), in_tls)
+            [in_tls || regression.why.starts_with(ENCRYPTED), in_tls, false]
         }
-        None => (Draws::new(seed, "gossip key", 0).chance(500_000), Draws::new(seed, "certificates", 0).chance(500_000)),
+        None => ["gossip key", "certificates", "acls"].map(|what| Draws::new(seed, what, 0).chance(500_000)),
     }
 }
 
@@ -257,10 +264,10 @@ where
     F: Future<Output = Findings>,
 {
     let (planted, slant) = (scenario.planted, scenario.slant);
-    let (encrypted, in_tls) = if planted.is_none() { protection(seed) } else { (false, false) };
+    let protection = if planted.is_none() { protection(seed) } else { [false; 3] };
     let played = play(seed, text, move || {
         world::with(|w| {
-            (w.encrypted, w.in_tls) = (encrypted, in_tls);
+            [w.encrypted, w.in_tls, w.with_acls] = protection;
             w.slant = slant;
             w.controls = planted.map_or(w.controls, |planted| planted.controls);
         });

@@ -23,6 +23,15 @@ use std::sync::Arc;
 /// Port of the HTTP interface.
 pub const HTTP: u16 = 8500;
 
+/// The token of agents and users in runs with ACLs.
+const TOKEN: &str = "simulated-token";
+
+/// The beginning of a user's request, with the token if the run has ACLs.
+pub fn user_request() -> hyper::http::request::Builder {
+    let request = hyper::Request::builder();
+    if world::with(|w| w.with_acls) { request.header("x-consul-token", TOKEN) } else { request }
+}
+
 /// [`muster::agent::Agent`] in a run.
 #[derive(Clone)]
 pub struct WholeAgent(pub muster::agent::Agent<Sim>);
@@ -116,6 +125,10 @@ fn configure(member: &Member) -> Result<Config, ConfigError> {
         text["ca_file"] = json!(certificates::AUTHORITY);
         (text["cert_file"], text["key_file"]) = (json!(identity), json!(identity));
         (text["verify_incoming"], text["verify_server_hostname"]) = (json!(true), json!(true));
+    }
+    if world::with(|w| w.with_acls) {
+        let tokens = json!({"initial_management": TOKEN, "agent": TOKEN,  "dns": TOKEN});
+        text["acl"] = json!({"enabled": true, "default_policy": "deny", "tokens": tokens});
     }
     if let Some(settings) = world::with(|w| w.settings.get(&who).cloned()) {
         settings.into_iter().for_each(|(key, value)| text[key] = value);

@@ -168,6 +168,16 @@ pub const ALL: &[Planted] = &[
         at_least: 5,
     },
     Planted {
+        name: "unconfirmed-tokens",
+        about: "a server honours tokens by its own state, however old: one that is cut off goes on honouring those that were revoked",
+        scenario: "tokens",
+        controls: Controls { token_confirmation: SafetyMeasure::Off, ..Controls::SAFE },
+        fsync: Fsync::Honest,
+        caught_by: &["T2-revoked-tokens-end"],
+        seeds: 40,
+        at_least: 2,
+    },
+    Planted {
         name: "free-names",
         about: "the name of a failed member is free at once: one that was only cut off comes back and finds another node in its place",
         scenario: "replaced",

@@ -2,12 +2,13 @@
 
 use crate::runtime::Sim;
 use crate::trace::Entry;
+use crate::whole_agent::user_request;
 use crate::world::{self, Who};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::{HeaderMap, Method, Request};
+use hyper::{HeaderMap, Method};
 use hyper_util::rt::TokioIo;
 use muster::runtime::{Runtime, timeout};
 use std::time::Duration;
@@ -110,7 +111,7 @@ impl Connection {
         let mut connection = Connection::new(to);
         timeout::<Sim, _>(patience, connection.connect()).await.map_err(|_| Silence::NotSent)??;
         world::record(Entry::with("http.request", u64::from(to.0), 0, format!("GET {path} {headers:?}").as_bytes()));
-        let mut request = Request::builder().uri(path).header("host", to.addr(HTTP_PORT).to_string());
+        let mut request = user_request().uri(path).header("host", to.addr(HTTP_PORT).to_string());
         for (name, value) in headers {
             request = request.header(*name, value);
         }
@@ -138,7 +139,7 @@ impl Connection {
         let http = self.open.as_mut()?;
         http.ready().await.ok()?;
         let host = self.to.addr(HTTP_PORT).to_string();
-        let request = Request::builder().method(method).uri(path).header("host", host).body(Full::new(body)).ok()?;
+        let request = user_request().method(method).uri(path).header("host", host).body(Full::new(body)).ok()?;
         let answer = http.send_request(request).await.ok()?;
         let (status, headers) = (answer.status().as_u16(), answer.headers().clone());
         let body = answer.into_body().collect().await.ok()?.to_bytes();

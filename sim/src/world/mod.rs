@@ -56,6 +56,8 @@ pub struct World {
     pub encrypted: bool,
     /// Whether agents have certificates, and take none without.
     pub in_tls: bool,
+    /// Whether ACLs deny by default, and agents and users have a token.
+    pub with_acls: bool,
     /// What is written into the configuration of a host's agent beside the usual.
     pub settings: BTreeMap<Who, serde_json::Map<String, serde_json::Value>>,
     time: TimeHandle,
@@ -92,6 +94,7 @@ pub fn begin(seed: u64, text: Option<Box<dyn Write + Send>>) {
         slant: Slant::NONE,
         archives: Archives::Ignored,
         encrypted: false,
+        with_acls: false,
         in_tls: false,
         settings: BTreeMap::new(),
         time: TimeHandle::current(),
