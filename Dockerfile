@@ -16,4 +16,5 @@ VOLUME /data
 EXPOSE 53 53/udp 8300 8301 8301/udp 8302 8302/udp 8500
 
 ENTRYPOINT ["/bin/muster", "docker", "entrypoint", "--"]
-HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["/bin/muster", "info"]
+# The agent answers this by itself, and without a token.
+HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["/bin/muster", "catalog", "datacenters"]
