@@ -1,6 +1,7 @@
 //! ACLs in a storm: several operators bootstrap at once, the winner makes and revokes tokens, and others try those
 //! tokens, a made-up one and none at every agent.
 
+use crate::catalog::link;
 use crate::cluster::Cluster;
 use crate::draws::Draws;
 use crate::fault::Kind;
@@ -12,7 +13,7 @@ use crate::plan::{Plan, Temper};
 use crate::runtime::KernelWait;
 use crate::whole_agent::WholeAgent;
 use crate::workload::{Connection, Reply};
-use crate::world::{self, Who};
+use crate::world::{self, Weather, Who};
 use hyper::Method;
 use muster::model::AclId;
 use serde_json::{Value, json};
@@ -25,9 +26,11 @@ pub const SLANT: Slant =
     Slant { kinds: &[Kind::Partition, Kind::OneWay, Kind::ProcessCrash, Kind::PowerLoss, Kind::Freeze, Kind::Suspension], ..Slant::NONE };
 
 const SECOND: u64 = 1_000_000_000;
-const STORM: Duration = Duration::from_secs(40);
-/// After the storm: until agents have found each other again, and how long they are watched then.
-const SETTLING: Duration = Duration::from_secs(45);
+const STORM: Duration = Duration::from_secs(25);
+/// How long a server and a client agent are cut off after the storm. Few of its faults outlast the tokens' TTL.
+const CUT_OFF: Duration = Duration::from_secs(12);
+/// After that: until agents have found each other again, and how long they are watched then.
+const SETTLING: Duration = Duration::from_secs(35);
 const CALM: Duration = Duration::from_secs(10);
 /// `acl.token_ttl`, in seconds.
 const TTL: u64 = 3;
@@ -91,6 +94,12 @@ pub async fn tokens() -> Findings {
     let mut tasks: Vec<_> = plan.users.iter().map(|who| cluster.nodes.spawn(*who, user(*who, plan.agents()).operate(*who))).collect();
     tasks.extend(plan.agents().into_iter().map(|agent| cluster.nodes.spawn(plan.users[0], user(agent, vec![agent]).probe())));
     cluster.storm(&plan).await;
+    let mut draws = Draws::new(seed, "cut off", 0);
+    let minority = [*draws.pick(&plan.servers), *draws.pick(&plan.clients)];
+    let others: Vec<Who> = plan.agents().into_iter().filter(|who| !minority.contains(who)).collect();
+    minority.iter().for_each(|who| link(*who, &others, Weather::cut));
+    KernelWait::after(CUT_OFF).await;
+    minority.iter().for_each(|who| link(*who, &others, Weather::mend));
     KernelWait::after(SETTLING).await;
     book.lock().expect("no panic while held").calm_since = Some(now());
     KernelWait::after(CALM).await;
@@ -178,7 +187,7 @@ impl TokenUser {
     }
 
     async fn probe(mut self) {
-        while self.pause(50..400).await {
+        while self.pause(50..700).await {
             let (method, path, by_leader) = self.draws.pick(&PROBES).clone();
             // Mostly the newest token, so that the agent knows it when it is revoked.
             let back = *self.draws.pick(&[1, 1, 1, 2, 2, 3, 4, 5, usize::MAX]);

@@ -174,8 +174,8 @@ pub const ALL: &[Planted] = &[
         controls: Controls { token_confirmation: SafetyMeasure::Off, ..Controls::SAFE },
         fsync: Fsync::Honest,
         caught_by: &["T2-revoked-tokens-end"],
-        seeds: 40,
-        at_least: 2,
+        seeds: 30,
+        at_least: 3,
     },
     Planted {
         name: "free-names",
