@@ -37,7 +37,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
     let bootstrap_expect = cluster::bootstrap_expect(reader, role, profile);
     let Addresses { mut listen, advertise, advertise_wan } = addresses::read(reader, role);
     let tls = tls(reader, server, datacenter.as_ref(), &mut listen);
-    let read_replica = read_replica(reader, role);
+
     refuse_reserved_alt_domain(reader, datacenter.as_ref());
     ["primary_datacenter", "acl_datacenter"].into_iter().for_each(|key| refuse_other_primary(reader, key, datacenter.as_ref()));
     let max_query_time = reader.span("max_query_time", Duration::from_secs(600), Duration::from_secs(1));
@@ -52,7 +52,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         dev,
         server,
         bootstrap_expect,
-        read_replica,
+        read_replica: read_replica(reader, role),
         listen,
         tls,
         acl: super::acl::acl(reader),

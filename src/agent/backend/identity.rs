@@ -59,7 +59,8 @@ impl<R: Runtime> Agent<R> {
         let port = |addr: Option<&SocketAddr>| addr.map_or(-1, |addr| i64::from(addr.port()));
         let tcp = |ip: IpAddr, port: u16| format!("tcp://{}", SocketAddr::new(ip, port));
         let wan_address = config.listen.serf_wan.map_or(String::new(), |wan| tcp(config.advertise_addr_wan, wan.port()));
-        let entries: [(&str, serde_json::Value); 18] = [
+        let entries: [(&str, serde_json::Value); 19] = [
+            ("ACLsEnabled", self.router().access().is_enabled().into()),
             ("AdvertiseAddrLAN", config.advertise_addr.to_string().into()),
             ("AdvertiseAddrWAN", config.advertise_addr_wan.to_string().into()),
             ("BootstrapExpect", config.bootstrap_expect.into()),
@@ -69,7 +70,7 @@ impl<R: Runtime> Agent<R> {
             ("EnableDebug", config.enable_debug.into()),
             ("GRPCPort", (-1).into()),
             ("HTTPPort", port(config.listen.http.first()).into()),
-            ("HTTPSPort", (-1).into()),
+            ("HTTPSPort", port(config.listen.https.first()).into()),
             ("NodeName", config.node_name.as_str().into()),
             ("SerfAdvertiseAddrLAN", tcp(config.advertise_addr, config.listen.serf_lan.port()).into()),
             ("SerfAdvertiseAddrWAN", wan_address.into()),
