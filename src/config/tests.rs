@@ -220,10 +220,8 @@ fn a_missing_data_dir_is_told() {
 
 #[test]
 fn keys_that_ask_for_protection_there_is_none_of_refuse_the_start() {
-    for (key, text) in [("serf_lan_allowed_cidrs", "serf_lan_allowed_cidrs = [\"10.0.0.0/8\"]")] {
-        let refusal = parse(text).unwrap_err();
-        assert!(refusal.starts_with(&format!("{key} asks for ")) && refusal.contains("refusing to start"), "{refusal}");
-    }
+    let refusal = parse("serf_lan_allowed_cidrs = [\"10.0.0.0/8\"]").unwrap_err();
+    assert!(refusal.starts_with("serf_lan_allowed_cidrs asks for ") && refusal.contains("refusing to start"), "{refusal}");
     let open = "acl { enabled = false } encrypt = \"\" verify_incoming = false ca_file = \"\" ports { https = -1 } tls { defaults { ca_file = \"\" } }";
     assert!(parse(open).is_ok());
 }
