@@ -205,6 +205,16 @@ impl ListedContainer {
         let health = if health == "none" { "" } else { health };
         // `health: starting`, but `healthy`.
         let has_health = self.status.trim_start_matches("health: ") == health;
-        self.names.contains(&facts.name) && is_paused == facts.state.paused && (is_paused || has_health)
+        self.names.contains(&facts.name) && is_paused == facts.state.paused && (is_paused || has_health) && self.has_addresses_of(facts)
+    }
+
+    fn has_addresses_of(&self, facts: &Container) -> bool {
+        let published = self.ports.iter().filter(|port| port.public_port != 0);
+        let listed: BTreeSet<_> =
+            published.map(|port| (format!("{}/{}", port.private_port, port.r#type), &port.ip, port.public_port.to_string())).collect();
+        let seen = facts.network_settings.ports.iter().flat_map(|(port, addresses)| {
+            addresses.iter().flatten().map(move |address| (port.clone(), &address.host_ip, address.host_port.clone()))
+        });
+        listed == seen.collect() && self.network_settings.networks == facts.network_settings.networks
     }
 }

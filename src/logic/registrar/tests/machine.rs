@@ -127,7 +127,13 @@ impl Site {
             let health = container.pointer("/State/Health/Status").and_then(Value::as_str).unwrap_or_default();
             let (id, name) = (&container["Id"], &container["Name"]);
             let state = if container["State"]["Paused"] == true { "paused" } else { "running" };
-            let listed = json!({"Id": id, "Names": [name], "State": state, "Status": format!("Up 1 second ({health})")});
+            let network = &container["NetworkSettings"];
+            let ports = network["Ports"]["80/tcp"].as_array().into_iter().flatten().map(|at| {
+                let public = at["HostPort"].as_str().and_then(|port| port.parse::<u16>().ok());
+                json!({"IP": at["HostIp"], "PrivatePort": 80, "PublicPort": public, "Type": "tcp"})
+            });
+            let (ports, status) = (ports.collect::<Value>(), format!("Up 1 second ({health})"));
+            let listed = json!({"Id": id, "Names": [name], "State": state, "Status": status, "Ports": ports, "NetworkSettings": network});
             serde_json::from_value(listed).expect("as an engine lists it")
         });
         listed.collect()
@@ -229,6 +235,23 @@ fn a_service_that_is_back_without_its_check_is_registered_again() {
     site.services.get_mut("hostname:web:80").expect("it is registered").0.checks.clear();
     site.wait(60);
     assert_eq!(site.news(), ["compare", "register hostname:web:80", "report hostname:web:80 passing"]);
+}
+
+#[test]
+fn an_address_that_changes_and_changes_back_without_an_event_is_found() {
+    let port = |port: &str| json!([{"HostIp": "0.0.0.0", "HostPort": port}]);
+    let mut site = Site::new(options());
+    let web = site.put("web", &[]);
+    site.change(&web, "/NetworkSettings/Ports/80~1tcp", port("8000"));
+    site.tell(RegistrarInput::Connected);
+    site.news();
+    site.change(&web, "/NetworkSettings/Ports/80~1tcp", port("8002"));
+    site.tell(RegistrarInput::Changed(web.clone()));
+    site.news();
+    site.change(&web, "/NetworkSettings/Ports/80~1tcp", port("8000"));
+    site.wait(60);
+    site.news();
+    assert_eq!(site.services["hostname:web:80"].0.spec.port, 8000);
 }
 
 #[test]
