@@ -24,7 +24,7 @@ use std::sync::Arc;
 pub const HTTP: u16 = 8500;
 
 /// The token of agents and users in runs with ACLs.
-const TOKEN: &str = "simulated-token";
+pub const TOKEN: &str = "simulated-token";
 
 /// The beginning of a user's request, with the token if the run has ACLs.
 pub fn user_request() -> hyper::http::request::Builder {

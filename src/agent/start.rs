@@ -168,6 +168,10 @@ impl<R: Runtime> Agent<R> {
         if self.config().docker.enabled {
             self.keep(self.container_registrar().run::<R>());
         }
+        let agent = self.clone();
+        self.keep(async move {
+            tokio::join!(agent.subscriptions().watch_for_outages(agent.local()), agent.router().report_majority());
+        });
         let subscriptions = self.0.subscriptions.clone();
         match self.raft() {
             None => self.keep(async move { subscriptions.keep_views_current().await }),

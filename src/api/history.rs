@@ -143,7 +143,8 @@ pub fn waiting(why: &str) -> Vec<u8> {
     format!(": waiting: {line}\n\n").into_bytes()
 }
 
-fn event(out: &mut Vec<u8>, kind: &str, id: Index, document: &[u8]) {
+/// Appends one event.
+pub fn event(out: &mut Vec<u8>, kind: &str, id: Index, document: &[u8]) {
     out.extend(format!("event: {kind}\nid: {id}\ndata: ").into_bytes());
     out.extend_from_slice(document);
     out.extend(b"\n\n");

@@ -88,6 +88,7 @@ pub fn put(key: &[u8], params: &Params<'_>) -> Result<Put, ApiError> {
     refuse_conflict(params, &["cas", "acquire", "release", "ttl-refresh"])?;
     refuse_conflict(params, &["ttl", "acquire", "release", "ttl-refresh"])?;
     refuse_conflict(params, &["fence", "ttl-refresh"])?;
+    refuse_conflict(params, &["sequence", "cas", "release", "ttl-refresh"])?;
     if params.has("ttl-refresh") {
         return Ok(Put::Refresh);
     }

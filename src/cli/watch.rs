@@ -25,7 +25,7 @@ const WAIT: &str = "60s";
 /// Pause after the first failure in a row; it grows with their number, up to the longest. An agent that is back after a
 /// restart has its watchers back soon.
 const PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let args = &call.args;

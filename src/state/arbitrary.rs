@@ -133,6 +133,7 @@ pub(crate) fn a_command() -> impl Strategy<Value = Command> {
         2 => key().prop_map(move |key| Command::Kv(KvCommand::Delete { key, condition })),
         1 => key().prop_map(|prefix| Command::Kv(KvCommand::DeleteTree { prefix })),
         1 => Just(Command::Kv(KvCommand::ReapTombstones)),
+        1 => key().prop_map(move |key| Command::Sequence { fence: None, write: KvCommand::Put { key, value: "".into(), flags: 0, condition } }),
         8 => a_catalog_command().prop_map(Command::Catalog),
         1 => vec((a_name(), 0u8..3), 1..3).prop_map(|said| Command::Locate(said.into_iter().map(|(node, x)| located(node, x)).collect())),
         4 => (an_order(), a_catalog_command()).prop_map(|(order, command)| Command::Ordered { order, command }),

@@ -71,6 +71,13 @@ pub enum Command {
     RaiseFormat(FormatLevel),
     /// Changes tokens, policies or roles.
     Acl(AclCommand),
+    /// Makes the next key of a sequence. Answered [`Reply::Created`], or [`Reply::Locked`] for a lock.
+    Sequence {
+        /// Only while this lock is held.
+        fence: Option<LockToken>,
+        /// The write, whose key is the prefix of the new one.
+        write: KvCommand,
+    },
 }
 
 /// The place of a write among all that one agent ever sends.
@@ -264,6 +271,8 @@ pub enum Reply {
     },
     /// The token, policy or role as it was written.
     Acl(AclRow),
+    /// The new key of a sequence.
+    Created(Key),
 }
 
 impl Reply {
@@ -273,7 +282,7 @@ impl Reply {
     /// The state's text, if it refused.
     pub fn settled(self) -> Result<bool, String> {
         match self {
-            Reply::Done | Reply::Locked(_) | Reply::Acl(_) => Ok(true),
+            Reply::Done | Reply::Locked(_) | Reply::Acl(_) | Reply::Created(_) => Ok(true),
             Reply::Took(took) => Ok(took),
             Reply::Refused(text) | Reply::LockLost(text) => Err(text),
             Reply::Superseded { life } => Err(format!("the write was superseded: life {life} of its agent is over")),

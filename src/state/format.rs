@@ -23,6 +23,7 @@ impl Command {
         match self {
             Command::Nothing | Command::Autopilot { .. } | Command::Locate(_) => FIRST,
             Command::Kv(command) | Command::Fenced { then: command, .. } => command.needs(),
+            Command::Sequence { write, .. } => write.needs().max(FormatLevel::new(2)),
             Command::Catalog(command) | Command::Ordered { command, .. } => command.needs(),
             Command::Session(SessionCommand::Create { .. } | SessionCommand::Destroy { .. }) => FIRST,
             Command::Expire(expired) => expired.iter().map(Expiry::needs).max().unwrap_or(FIRST),

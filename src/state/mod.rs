@@ -25,6 +25,7 @@ mod order;
 pub mod queries;
 mod removed_names;
 mod restore;
+mod sequence;
 pub mod services;
 pub mod sessions;
 mod snapshot;
@@ -115,6 +116,7 @@ impl State {
                 Ok(()) => self.apply_kv(at, then, &mut touched),
                 Err(lost) => Reply::LockLost(lost.to_string()),
             },
+            Command::Sequence { fence, write } => self.apply_in_sequence(at, fence.as_ref(), write, &mut touched),
             Command::Catalog(command) => catalog::apply(self, at, command, &mut touched),
             Command::Ordered { order, command } => catalog::apply_ordered(self, at, order, command, &mut touched),
             Command::Autopilot { settings, condition } => self.autopilot.set(index, settings, *condition, &mut touched),

@@ -32,6 +32,9 @@ fn assert_tells_its_age(survivor: &Agent) {
     assert!(first > 0);
     eventually("it gets older", LONG, || age() > first, || survivor.said());
     assert_eq!(survivor.leader(), None);
+    let refusal = text(&survivor.call("GET", "/v1/kv/x", None, LONG).expect("a refusal").body);
+    assert!(refusal.ends_with("1 of 3 servers answers, 2 are needed; reads with ?stale still work"), "{refusal}");
+    assert_eq!(survivor.said().matches("the majority of servers is gone: 1 of 3").count(), 1, "{}", survivor.said());
 }
 
 /// Which server is left: one of the followers, or the leader.
@@ -48,6 +51,7 @@ fn without_a_majority(test: &str, survives: impl Fn(usize) -> usize) {
     others.iter().for_each(|server| cluster.servers[*server].start());
     eventually("the majority is back", LONG, || cluster.client.put("y", "1"), || cluster.said());
     assert_eq!(cluster.client.value("x").as_deref(), Some("kept"), "nothing that was refused took effect");
+    eventually("the log says so", LONG, || cluster.servers[survivor].said().contains("majority of servers is back"), || cluster.said());
 }
 
 #[test]

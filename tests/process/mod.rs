@@ -18,6 +18,7 @@ mod hosts;
 mod identity;
 mod joining;
 mod lifecycle;
+mod list_streams;
 mod load;
 mod lock_delays;
 mod locks;

@@ -122,7 +122,7 @@ impl Applied {
             Command::Catalog(catalog) | Command::Ordered { command: catalog, .. } => Some(catalog),
             Command::Nothing | Command::Kv(_) | Command::Autopilot { .. } | Command::Locate(_) => None,
             Command::Session(_) | Command::Expire(_) | Command::Txn(_) | Command::Fenced { .. } => None,
-            Command::Restore(_) | Command::Query(_) | Command::RaiseFormat(_) | Command::Acl(_) => None,
+            Command::Restore(_) | Command::Query(_) | Command::RaiseFormat(_) | Command::Acl(_) | Command::Sequence { .. } => None,
         }
     }
 

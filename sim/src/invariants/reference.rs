@@ -96,7 +96,7 @@ fn asked(command: &Command) -> impl Iterator<Item = (&Key, Change)> {
         Command::Kv(KvCommand::Lock { .. } | KvCommand::Unlock { .. }) => None,
         Command::Nothing | Command::Catalog(_) | Command::Ordered { .. } | Command::Autopilot { .. } | Command::Locate(_) => None,
         Command::Session(_) | Command::Expire(_) | Command::Txn(_) | Command::Fenced { .. } => None,
-        Command::Restore(_) | Command::Query(_) | Command::RaiseFormat(_) | Command::Acl(_) => None,
+        Command::Restore(_) | Command::Query(_) | Command::RaiseFormat(_) | Command::Acl(_) | Command::Sequence { .. } => None,
     };
     asked.into_iter()
 }
@@ -113,7 +113,8 @@ fn is_judged(command: &Command) -> bool {
         | Command::Fenced { .. }
         | Command::Query(_)
         | Command::RaiseFormat(_)
-        | Command::Acl(_) => false,
+        | Command::Acl(_)
+        | Command::Sequence { .. } => false,
     }
 }
 

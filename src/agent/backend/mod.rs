@@ -82,6 +82,10 @@ impl<R: Runtime> Backend for Agent<R> {
         Ok(self.router().peers_anywhere().await?.leader.map(|leader| leader.addr))
     }
 
+    async fn explain_no_leader(&self) -> Option<String> {
+        self.router().explain_no_leader().await
+    }
+
     async fn peers(&self, dc: Option<String>) -> Result<Vec<SocketAddr>, RequestError> {
         self.router().check_datacenter(dc.as_deref())?;
         let peers = self.router().peers_anywhere().await?;

@@ -5,6 +5,7 @@ use super::last_known::HeldAction;
 use super::settings::Freshness;
 use crate::agent::subscriptions::LocalAnswer;
 use crate::config::AgentTokenKind;
+use crate::logic::local::OwnVerdicts;
 use crate::logic::query::{Answer, Execution, Query, ReadOptions};
 use crate::model::Requester;
 use crate::runtime::{Runtime, timeout};
@@ -53,12 +54,24 @@ impl<R: Runtime> Dns<R> {
 
     /// What is at hand and fresh enough.
     pub(super) fn look_now(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
+        let Some(verdicts) = self.subscriptions.own_verdicts(query) else { return self.catalog_now(query, freshness) };
+        let wide = self.catalog_now(&OwnVerdicts::widen(query), freshness)?;
+        Some(CatalogAnswer { answer: Arc::new(verdicts.answer(query, &wide.answer)), ..wide })
+    }
+
+    fn catalog_now(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
         let LocalAnswer { answer, behind, age } = self.subscriptions.at_hand(query, &self.requester())?;
         freshness.allows(behind, age).then_some(CatalogAnswer { answer, age, origin: AnswerOrigin::Learned })
     }
 
     /// What can be learned. `None` if nobody can tell.
     pub(super) async fn look(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
+        let Some(verdicts) = self.subscriptions.own_verdicts(query) else { return self.catalog(query, freshness).await };
+        let wide = self.catalog(&OwnVerdicts::widen(query), freshness).await?;
+        Some(CatalogAnswer { answer: Arc::new(verdicts.answer(query, &wide.answer)), ..wide })
+    }
+
+    async fn catalog(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
         let requester = self.requester();
         let rights = timeout::<R, _>(LONGEST, self.subscriptions.rights(&requester)).await.ok()?;
         let rights = rights.inspect_err(|refusal| self.shared.held().token_refused(refusal)).ok()?;

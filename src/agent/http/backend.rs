@@ -66,6 +66,9 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// The RPC address of the leader, if there is one.
     fn leader(&self, dc: Option<String>) -> impl Future<Output = Result<Option<SocketAddr>, RequestError>> + Send;
 
+    /// Why there is no leader, if it is because too few servers answer.
+    fn explain_no_leader(&self) -> impl Future<Output = Option<String>> + Send;
+
     /// The RPC addresses of the servers in Raft's configuration; none without a leader.
     fn peers(&self, dc: Option<String>) -> impl Future<Output = Result<Vec<SocketAddr>, RequestError>> + Send;
 
@@ -209,6 +212,8 @@ pub struct QueryAnswer {
     pub origin: CacheStatus,
     /// How the answer is kept current for those who wait for news.
     pub query_backend: QueryBackend,
+    /// Whether this agent's own checks have changed the answer, in an outage.
+    pub has_own_verdicts: bool,
 }
 
 /// How an answer is kept current (`X-Consul-Query-Backend`).

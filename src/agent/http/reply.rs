@@ -23,6 +23,8 @@ const LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact")
 const QUERY_BACKEND: HeaderName = HeaderName::from_static("x-consul-query-backend");
 const EFFECTIVE_CONSISTENCY: HeaderName = HeaderName::from_static("x-consul-effective-consistency");
 const FILTERED: HeaderName = HeaderName::from_static("x-consul-results-filtered-by-acls");
+const CONSISTENCY: HeaderName = HeaderName::from_static("x-muster-consistency");
+const OWN_CHECKS: HeaderName = HeaderName::from_static("x-muster-own-checks");
 const CACHE: HeaderName = HeaderName::from_static("x-cache");
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -75,15 +77,6 @@ pub(super) fn refusal(error: ApiError) -> HttpReply {
     text(status, error.text.into_owned())
 }
 
-/// Whether an endpoint tells how the consistency asked for was met.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ConsistencyHeader {
-    /// Catalog and health do.
-    Told,
-    /// The KV store does not.
-    Untold,
-}
-
 /// Consul's word for how current an answer is.
 pub(super) fn word_of(mode: ReadMode) -> &'static str {
     match mode {
@@ -94,13 +87,10 @@ pub(super) fn word_of(mode: ReadMode) -> &'static str {
 }
 
 /// Adds what a read tells of its currency.
-pub(super) fn mark(mut reply: HttpReply, answered: &QueryAnswer, effective: ConsistencyHeader) -> HttpReply {
+pub(super) fn mark(mut reply: HttpReply, answered: &QueryAnswer) -> HttpReply {
     let headers = reply.headers_mut();
-    match effective {
-        ConsistencyHeader::Told => {
-            headers.insert(EFFECTIVE_CONSISTENCY, HeaderValue::from_static(word_of(answered.mode)));
-        }
-        ConsistencyHeader::Untold => {}
+    if answered.has_own_verdicts {
+        headers.insert(OWN_CHECKS, HeaderValue::from_static("true"));
     }
     headers.insert(INDEX, HeaderValue::from(answered.answer.marks.index.max(1)));
     insert_contact(headers, answered);
@@ -123,6 +113,10 @@ fn insert_contact(headers: &mut HeaderMap, answered: &QueryAnswer) {
     headers.insert(KNOWN_LEADER, HeaderValue::from_static(if answered.known_leader { "true" } else { "false" }));
     let millis = u64::try_from(answered.last_contact.as_millis()).unwrap_or(u64::MAX);
     headers.insert(LAST_CONTACT, HeaderValue::from(millis));
+    // Consul's header has no word for an agent's own copy.
+    let is_cached = answered.origin != CacheStatus::Servers && matches!(answered.mode, ReadMode::Stale { .. });
+    headers.insert(EFFECTIVE_CONSISTENCY, HeaderValue::from_static(word_of(answered.mode)));
+    headers.insert(CONSISTENCY, HeaderValue::from_static(if is_cached { "cached" } else { word_of(answered.mode) }));
     mark_filtered(headers, answered.answer.filtered);
 }
 

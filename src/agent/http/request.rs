@@ -2,11 +2,11 @@
 
 use super::answer::AnswerBody;
 use super::authorize::{authorize, header_token, token};
-use super::backend::Backend;
+use super::backend::{Backend, RequestError};
 use super::endpoints::{self, RequestContext};
 use super::parking::may_wait;
 use super::reply::{self, HttpReply};
-use super::routes::{Endpoint, ROUTES, Route, RoutePattern, Verb, find};
+use super::routes::{Catalog, Endpoint, HealthRoute, ROUTES, Route, RoutePattern, Verb, find};
 use super::{SharedHttp, finish};
 use crate::agent::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use crate::api::json::Layout;
@@ -169,13 +169,38 @@ async fn serve<R: Runtime, B: Backend>(
         layout,
         peer: client,
     };
-    if let Err(error) = permit(&call, client) {
+    if let Err(error) = permit(&call, client).and_then(|()| check_stream(&call, route)) {
         return reply::refusal(error);
     }
-    match authorize(&call, need).await {
-        Ok(()) => endpoints::answer::<R, B>(route.endpoint, &call, body).await.unwrap_or_else(reply::refusal),
-        Err(error) => reply::refusal(error),
+    let answered = match authorize(&call, need).await {
+        Ok(()) => endpoints::answer::<R, B>(route.endpoint, &call, body).await,
+        Err(error) => Err(error),
+    };
+    match answered {
+        Ok(reply) => reply,
+        Err(error) => reply::refusal(Box::pin(explained(&shared.backend, error)).await),
     }
+}
+
+/// Adds to "No cluster leader" why there is none. Clients look for these words, so they stay.
+async fn explained<B: Backend>(backend: &B, error: ApiError) -> ApiError {
+    if error.status != 500 || !error.text.contains(&RequestError::NoLeader.to_string()) {
+        return error;
+    }
+    match backend.explain_no_leader().await {
+        Some(why) => ApiError::internal(format!("{}: {why}", error.text)),
+        None => error,
+    }
+}
+
+/// Refuses `?stream` where there is none: the client would take one answer for a stream that has ended.
+fn check_stream<B>(call: &RequestContext<'_, B>, route: &Route) -> Result<(), ApiError> {
+    let has_stream = matches!(route.endpoint, Endpoint::Kv | Endpoint::Health(HealthRoute::Service) | Endpoint::Catalog(Catalog::Services));
+    if has_stream && call.verb == Verb::Get || !call.params.has("stream") {
+        return Ok(());
+    }
+    let rule = "?stream is for GET of /v1/kv/, /v1/health/service/ and /v1/catalog/services; elsewhere wait with ?index=";
+    Err(ApiError::bad_request(format!("{} {} has no stream: {rule}", call.verb.as_str(), route.path)))
 }
 
 /// Refuses a write from a network that may not.

@@ -147,6 +147,12 @@ impl<R: Runtime> LocalAgent<R> {
         self.0.services.subscribe()
     }
 
+    /// Whether something is still to be written to the catalog.
+    pub fn has_unwritten_changes(&self) -> bool {
+        let status = self.0.core.lock().expect("no panic while held").sync_status();
+        status.waiting + status.under_way > 0
+    }
+
     /// Compares the catalog with the registrations soon: a new token may be allowed what the old one was not.
     pub fn sync_soon(&self) {
         self.tell(crate::logic::antientropy::SyncInput::ServerFound);

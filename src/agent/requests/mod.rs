@@ -3,6 +3,7 @@
 //! [`Router`] needs Raft (on a server), the directory of servers, the calls to them and access control.
 
 mod lock_delay;
+mod majority;
 mod read;
 mod refusing_servers;
 mod renew;
@@ -68,6 +69,7 @@ pub(super) struct Router<R: Runtime> {
     leader: Arc<LeaderState>,
     lifecycle: Lifecycle,
     refusing: RefusingServers,
+    majority: majority::MajorityWatch,
     access: AccessControl<R>,
 }
 
@@ -81,7 +83,17 @@ impl<R: Runtime> Router<R> {
         leader: Arc<LeaderState>,
         lifecycle: Lifecycle,
     ) -> Router<R> {
-        Router { config, raft, rpc_pool, directory, leader, lifecycle, refusing: RefusingServers::default(), access }
+        Router {
+            config,
+            raft,
+            rpc_pool,
+            directory,
+            leader,
+            lifecycle,
+            refusing: RefusingServers::default(),
+            majority: Default::default(),
+            access,
+        }
     }
 
     pub fn access(&self) -> &AccessControl<R> {

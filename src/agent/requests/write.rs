@@ -7,7 +7,7 @@ use crate::agent::leader_wait::LeaderWait;
 use crate::agent::wire::{AgentRequest, AgentResponse, Refusal, Relay};
 use crate::api::session;
 use crate::logic::access::{WriteDenial, authorize_write, filter_txn};
-use crate::model::{Index, Requester};
+use crate::model::{FormatLevel, Index, Requester};
 use crate::raft::{Consistency, ProposeError, Raft, Retry};
 use crate::runtime::{Runtime, timeout};
 use crate::state::acl::AclCommand;
@@ -30,6 +30,8 @@ impl<R: Runtime> Router<R> {
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         loop {
             let step = match self.route_to_leader(relay)? {
+                // All servers have announced the level, so a new cluster's leader is about to raise it.
+                RouteTarget::Here(_) if self.awaits_format(command.needs(), &hold) => AttemptEnd::Again,
                 RouteTarget::Here(raft) if self.access().is_enabled() => {
                     Box::pin(self.write_if_allowed(raft, requester, command.clone(), &hold)).await
                 }
@@ -42,6 +44,14 @@ impl<R: Runtime> Router<R> {
                 AttemptEnd::Again => self.hold(&mut hold).await?,
             }
         }
+    }
+
+    /// Only for the first half of the wait: the refusal that follows tells more than "No cluster leader".
+    fn awaits_format(&self, needed: FormatLevel, hold: &LeaderWait) -> bool {
+        needed > FormatLevel::FIRST
+            && needed > self.format_in_force()
+            && needed <= self.directory.format()
+            && hold.left::<R>() > self.config().rpc_hold_timeout / 2
     }
 
     async fn write_if_allowed(

@@ -3,6 +3,7 @@
 
 mod driver;
 mod local_answer;
+mod own_verdicts;
 mod publish;
 mod read;
 mod served;
@@ -12,9 +13,10 @@ mod tokens;
 pub(super) use local_answer::LocalAnswer;
 
 use super::requests::Router;
+use crate::logic::local::OwnVerdicts;
 use crate::logic::subscriptions::RecentViews;
 use crate::model::Index;
-use crate::runtime::Runtime;
+use crate::runtime::{Runtime, watch};
 use served::ServedSubscriptions;
 use std::sync::{Arc, Mutex};
 use subscription_cache::{CopyTime, SubscriptionCache};
@@ -31,6 +33,8 @@ pub(super) struct Subscriptions<R: Runtime> {
     served: ServedSubscriptions,
     /// The tokens that a client agent has resolved.
     tokens: Mutex<tokens::KnownTokens>,
+    /// How this agent's checks stand, during an outage.
+    own_verdicts: watch::Sender<Option<Arc<OwnVerdicts>>>,
 }
 
 impl<R: Runtime> Subscriptions<R> {
@@ -39,7 +43,14 @@ impl<R: Runtime> Subscriptions<R> {
         // Only client agents draw: servers hold no copies.
         let seed = if router.config().server { 0 } else { R::random() };
         let cache = SubscriptionCache::new(CopyTime::read::<R>(), &router.config().cache, seed);
-        Subscriptions { router, cache, recent_views: Mutex::default(), served: ServedSubscriptions::default(), tokens: Mutex::default() }
+        Subscriptions {
+            router,
+            cache,
+            recent_views: Mutex::default(),
+            served: ServedSubscriptions::default(),
+            tokens: Mutex::default(),
+            own_verdicts: watch::channel(None).0,
+        }
     }
 
     /// Where to ask for what is not held here.

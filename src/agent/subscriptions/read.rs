@@ -12,6 +12,7 @@
 
 use super::Subscriptions;
 use super::subscription_cache::{CacheFreshness, CachedView, CopyTime, SubscriptionCache};
+use crate::logic::local::OwnVerdicts;
 use crate::model::{FormatLevel, Index, Requester};
 
 use crate::agent::http::{CacheStatus, QueryAnswer, QueryBackend};
@@ -34,22 +35,31 @@ const FILL: Duration = Duration::from_secs(1);
 impl<R: Runtime> Subscriptions<R> {
     /// Answers a client of this agent: from what it holds if the client allows it, else from the servers.
     pub(in crate::agent) async fn read_for_client(&self, query: Query, options: ReadOptions) -> Result<QueryAnswer, Refusal> {
+        let may_be_old = options.cached.is_some() || matches!(options.mode, ReadMode::Stale { .. });
+        if may_be_old && OwnVerdicts::concern(&query) {
+            return Box::pin(self.read_with_verdicts(query, options)).await;
+        }
+        self.read_catalog(&query, &options).await
+    }
+
+    /// The same without this agent's own verdicts.
+    pub(super) async fn read_catalog(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
         self.router.check_datacenter(options.dc.as_deref())?;
-        let Some(policy) = CachePolicy::of(&query, &options, self.router.reader_role(), &self.router.config().cache) else {
-            return match self.read_servers(&query, &options).await {
+        let Some(policy) = CachePolicy::of(query, options, self.router.reader_role(), &self.router.config().cache) else {
+            return match self.read_servers(query, options).await {
                 // Any age will do for a stale read, so a copy that nobody vouches for is better than no answer.
-                Err(Refusal::NoServers) => Box::pin(self.read_alone(&query, &options)).await,
+                Err(Refusal::NoServers) => Box::pin(self.read_alone(query, options)).await,
                 done => done,
             };
         };
         // In boxes: thousands of blocking queries keep this future, and few of them come this way.
         let held = match self.router.raft() {
-            Some(raft) => Box::pin(self.read_own(raft, &query, &options, &policy)).await?,
-            None => Box::pin(self.read_copy(&query, &options, &policy)).await?,
+            Some(raft) => Box::pin(self.read_own(raft, query, options, &policy)).await?,
+            None => Box::pin(self.read_copy(query, options, &policy)).await?,
         };
         let answered = match held {
             Some(answered) => answered,
-            None => QueryAnswer { origin: CacheStatus::Fetched, ..Box::pin(self.read_servers(&query, &options)).await? },
+            None => QueryAnswer { origin: CacheStatus::Fetched, ..Box::pin(self.read_servers(query, options)).await? },
         };
         // Consul tells of its cache only those who ask for it.
         let origin = if options.cached.is_some() { answered.origin } else { CacheStatus::Servers };
@@ -126,12 +136,7 @@ impl<R: Runtime> Subscriptions<R> {
             ReadMode::Default | ReadMode::Consistent => None,
         };
         let stale = ReadOptions { mode: ReadMode::Stale { max_age }, cached: None, ..options.clone() };
-        let mut answered = self.router.read(query, &stale, None).await?;
-        // Whoever allowed a cached answer asked for no stale one, though that is how it is read here.
-        answered.mode = match options.mode {
-            ReadMode::Stale { .. } => answered.mode,
-            ReadMode::Default | ReadMode::Consistent => options.mode,
-        };
+        let answered = self.router.read(query, &stale, None).await?;
         let origin = match first {
             ViewUse::First => CacheStatus::Fetched,
             ViewUse::Again => CacheStatus::Held { age },
@@ -194,7 +199,15 @@ impl<R: Runtime> Subscriptions<R> {
         let last_contact = contact.last_contact + age;
         // Whoever vouched once knows nothing of a leader since.
         let known_leader = contact.known_leader && age.is_zero();
-        QueryAnswer { answer, known_leader, last_contact, mode: options.mode, origin, query_backend: self.query_backend(query, options) }
+        QueryAnswer {
+            has_own_verdicts: false,
+            answer,
+            known_leader,
+            last_contact,
+            mode: ReadMode::Stale { max_age: None },
+            origin,
+            query_backend: self.query_backend(query, options),
+        }
     }
 
     /// Answers a client that takes any age from this client agent's copy, there being no server to ask.
@@ -271,5 +284,5 @@ fn freshness_of(currency: CacheFreshness, time: CopyTime, min_index: Index, fetc
 
 fn shown(answered: wire::Answered, origin: CacheStatus, query_backend: QueryBackend) -> QueryAnswer {
     let wire::Answered { answer, known_leader, last_contact, mode } = answered;
-    QueryAnswer { answer, known_leader, last_contact, mode, origin, query_backend }
+    QueryAnswer { has_own_verdicts: false, answer, known_leader, last_contact, mode, origin, query_backend }
 }

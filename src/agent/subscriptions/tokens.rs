@@ -21,6 +21,8 @@ use std::time::Duration;
 
 /// Of more tokens, the one that was used longest ago is forgotten.
 const MOST_TOKENS: usize = MOST_VIEWS / 2;
+/// How long a server may have been silent when its subscription is found broken.
+const UNNOTICED: Duration = Duration::from_secs(2);
 /// How often the subscription is told that a token is still in use.
 const STILL_USED: Duration = Duration::from_secs(60);
 
@@ -155,7 +157,8 @@ impl<R: Runtime> Subscriptions<R> {
             (token.view, token.wanted) = (self.cache.want(time.now, &self.view_of(secret)), time.now);
         }
         let is_followed = pushed.is_some() && freshness.age.is_zero() && freshness.contact.last_contact < CONFIRMED_FOR;
-        let behind = pushed.as_ref().map_or(Duration::MAX, |_| freshness.contact.last_contact + time.now.since(freshness.contact.at));
+        let silence = if freshness.age.is_zero() { time.now.since(freshness.contact.at) } else { freshness.age + UNNOTICED };
+        let behind = if pushed.is_some() { freshness.contact.last_contact + silence } else { Duration::MAX };
         let rights = token.rights(pushed.unwrap_or(told), access.settings().default_policy);
         if is_followed && !access.confirmation.subscription_may_lag(time.now)
             || asked.is_some_and(|at| access.confirmation.counts(at, time.now))

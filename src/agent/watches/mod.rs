@@ -21,7 +21,11 @@ use std::time::Duration;
 
 /// Pause after the first failure in a row; it grows with the square of their number, up to the longest.
 const PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+
+/// Pause while no server or no leader is there. It does not grow: without a server nothing is sent, and without a
+/// leader each request is held for seconds anyway.
+const OUTAGE_PAUSE: Duration = Duration::from_millis(250);
 
 /// The watches of the configuration, and what they need to look and to run their handlers.
 pub(super) struct ConfiguredWatches<R: Runtime> {
@@ -123,6 +127,13 @@ impl<R: Runtime> ConfiguredWatches<R> {
             let found = match self.subscriptions.read_for_client(query.clone(), options).await.map_err(RequestError::from) {
                 Ok(answered) => document(&watch.target, &answered.answer.rows, &self.config().datacenter)
                     .map(|text| (answered.answer.marks.index, text)),
+                Err(error @ (RequestError::NoServers | RequestError::NoLeader)) => {
+                    if std::mem::replace(&mut failures, 1) == 0 {
+                        tracing::warn!(watch = watch.target.label(), %error, "watch failed: it goes on when a server answers");
+                    }
+                    sleep::<R>(OUTAGE_PAUSE).await;
+                    continue;
+                }
                 Err(error) => {
                     tracing::warn!(watch = watch.target.label(), %error, "watch failed");
                     None

@@ -24,6 +24,11 @@ pub fn authorize_write(command: &Command, state: &State, rights: &Rights) -> Res
     let allowed = match command {
         Command::Kv(command) => key(command, rights),
         Command::Fenced { token, then } => key(then, rights).and_then(|()| rights.require(Resource::Key.read(), &*token.key)),
+        Command::Sequence { fence, write: KvCommand::Put { key, .. } | KvCommand::PutFor { key, .. } | KvCommand::Lock { key, .. } } => {
+            // Its name is not known yet.
+            rights.require_tree(key).and_then(|()| fence.iter().try_for_each(|lock| rights.require(Resource::Key.read(), &*lock.key)))
+        }
+        Command::Sequence { .. } => servers_only(rights),
         Command::Catalog(command) => catalog.command(command),
         Command::Ordered { order, command } => catalog.ordered(order, command),
         Command::Autopilot { .. } => rights.require(Resource::Operator.write(), ""),

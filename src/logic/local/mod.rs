@@ -12,6 +12,7 @@ mod effects;
 mod fingerprint;
 mod lint;
 mod maintenance;
+mod overlay;
 mod record;
 mod registry;
 mod reload;
@@ -30,6 +31,7 @@ pub use effects::{Effects, FileChange, RecordFile, RecordFolder, TouchedRegistra
 pub use fingerprint::{content_hash, definition_hash};
 pub use lint::{Lint, lint, lint_kinds};
 pub use maintenance::{NODE_MAINTENANCE, SERVICE_MAINTENANCE, is_maintenance, maintenance_of};
+pub use overlay::OwnVerdicts;
 pub use record::{CheckState, LifeSign, RecordError, SignOfLife, StoredRecord};
 pub use registry::{Local, LocalSettings, MAX_CHECKS, MAX_SERVICES};
 pub use rows::{check_row, service_row};

@@ -143,9 +143,7 @@ fn origin<'a>(state: &'a State, near: &'a str, execution: &'a Execution) -> Opti
 fn instances(state: &State, query: &ServiceQuery) -> Vec<Instance> {
     let tags = TagFilter::of(query);
     let wanted = seats(state, &query.service).filter(|seat| {
-        let checks = || seat.above.iter().chain(seat.own).filter(|check| !query.ignore_check_ids.iter().any(|id| id == check.id()));
-        let healthy = checks().all(|check| !check.status().is_critical() && (!query.only_passing || check.status().is_passing()));
-        healthy
+        query.accepts(seat.above.iter().chain(seat.own))
             && query.node_meta.iter().all(|(key, value)| seat.node.spec.meta.get(key) == Some(value))
             && query.service_meta.iter().all(|(key, value)| seat.service.meta().get(key) == Some(value.as_str()))
             && tags.take(seat.service.tags().iter().map(|tag| &**tag))

@@ -9,7 +9,7 @@ use std::time::Duration;
 /// server do not come to the others together.
 const FIRST: Duration = Duration::from_millis(50);
 /// The longest pause.
-const LONGEST: Duration = Duration::from_secs(10);
+const LONGEST: Duration = Duration::from_secs(2);
 
 /// The pause after the `failures`-th failure in a row, counted from 1.
 pub(super) fn pause(failures: u32, rng: &mut ChaCha8Rng) -> Duration {
@@ -57,7 +57,7 @@ mod tests {
     #[test]
     fn pauses_double_up_to_the_longest_and_half_of_each_is_drawn() {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        for (failures, whole) in [(1, 50), (2, 100), (5, 800), (9, 10_000), (4_000_000, 10_000)] {
+        for (failures, whole) in [(1, 50), (2, 100), (5, 800), (9, 2000), (4_000_000, 2000)] {
             let whole = Duration::from_millis(whole);
             let drawn = pause(failures, &mut rng);
             assert!(drawn >= whole / 2 && drawn < whole.min(LONGEST), "{failures}: {drawn:?}");

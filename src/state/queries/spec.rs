@@ -1,8 +1,10 @@
 //! What a prepared query says.
 
 use crate::model::Secret;
+use crate::state::checks::Check;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The one type of template there is: it answers every name that begins with its own.
 pub const NAME_PREFIX_MATCH: &str = "name_prefix_match";
@@ -77,4 +79,12 @@ pub struct ServiceQuery {
     pub service_meta: BTreeMap<String, String>,
     /// Kept for clients, without effect here.
     pub connect: bool,
+}
+
+impl ServiceQuery {
+    /// Whether an instance with these checks is healthy enough.
+    pub fn accepts<'a>(&self, checks: impl IntoIterator<Item = &'a Arc<Check>>) -> bool {
+        let mut counted = checks.into_iter().filter(|check| !self.ignore_check_ids.iter().any(|id| id == check.id()));
+        counted.all(|check| !check.status().is_critical() && (!self.only_passing || check.status().is_passing()))
+    }
 }

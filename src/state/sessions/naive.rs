@@ -211,7 +211,8 @@ impl Naive {
             | Command::Query(_)
             | Command::Ordered { .. }
             | Command::RaiseFormat(_)
-            | Command::Acl(_) => unreachable!("not among the commands"),
+            | Command::Acl(_)
+            | Command::Sequence { .. } => unreachable!("not among the commands"),
         }
     }
 
@@ -254,7 +255,13 @@ fn known(reply: Reply) -> Reply {
             Reply::Txn(TxnReply::Failed(errors.into_iter().map(|error| TxnError { what: String::new(), ..error }).collect()))
         }
         Reply::LockLost(_) => Reply::LockLost(String::new()),
-        Reply::Done | Reply::Took(_) | Reply::Refused(_) | Reply::Locked(_) | Reply::Superseded { .. } | Reply::Acl(_) => reply,
+        Reply::Done
+        | Reply::Took(_)
+        | Reply::Refused(_)
+        | Reply::Locked(_)
+        | Reply::Superseded { .. }
+        | Reply::Acl(_)
+        | Reply::Created(_) => reply,
     }
 }
 

@@ -1,5 +1,6 @@
 //! D1: what DNS answers is what the catalog, hence HTTP, has at one index: all instances of a service but the critical
 //! ones. A server answers from an index that it had reached; no agent answers from an index that nobody had.
+//! Around an outage, this holds for all but the instances of the agent that is asked: its own checks decide about them.
 //!
 //! D2: a critical instance is not answered after its bound, see [`super::leaves`].
 
@@ -12,19 +13,29 @@ use crate::invariants::Violation;
 use muster::model::{CheckStatus, Index};
 
 pub(super) fn violations(seen: &Seen, history: &History, excuses: &Excuses<'_>) -> Vec<Violation> {
-    let mut found: Vec<Violation> = seen.namings.iter().filter_map(|naming| disagreement(seen, history, naming)).collect();
+    let mut found: Vec<Violation> = seen.namings.iter().filter_map(|naming| disagreement(seen, history, excuses, naming)).collect();
     for truth in Truth::all(seen) {
         found.extend(named_although_critical(seen, history, excuses, &truth));
     }
     found
 }
 
-fn disagreement(seen: &Seen, history: &History, naming: &Naming) -> Option<Violation> {
+/// How long after a fault, or after the start, an agent may still have changes to write.
+const CATCHING_UP: Nanos = 40_000_000_000;
+
+fn disagreement(seen: &Seen, history: &History, excuses: &Excuses<'_>, naming: &Naming) -> Option<Violation> {
     let from = least_index(seen, history, naming);
     let known = |index: Index| history.first_applied(index).is_some_and(|at| at <= naming.returned);
     // Its state at `from`, and every one it may have come to since.
     let later = history.states().filter(|(index, _)| *index > from && known(*index)).map(|(_, catalog)| catalog);
-    let agrees = std::iter::once(history.at(from)).chain(later).any(|catalog| catalog.named(&naming.service) == naming.lines);
+    let since = naming.invoked.checked_sub(CATCHING_UP);
+    let is_calm = since.is_some_and(|since| {
+        seen.servers.iter().chain([&naming.asked]).all(|who| excuses.none(*who, since, naming.returned, Strictness::Bound))
+    });
+    let own = format!("{}:", naming.asked);
+    let counts = |line: &&String| is_calm || !line.starts_with(&own);
+    let mut catalogs = std::iter::once(history.at(from)).chain(later);
+    let agrees = catalogs.any(|catalog| catalog.named(&naming.service).iter().filter(counts).eq(naming.lines.iter().filter(counts)));
     (!agrees).then(|| Violation {
         id: "D1-names-agree",
         says: format!("{} at {} is {:?}, which it is at no index from {from} on", naming.service, naming.asked, naming.lines),

@@ -114,7 +114,13 @@ fn is_known(command: &Command) -> bool {
     match command {
         Command::Kv(_) | Command::Fenced { .. } | Command::Restore(_) => true,
         Command::Nothing | Command::Catalog(_) | Command::Ordered { .. } | Command::Autopilot { .. } | Command::Locate(_) => false,
-        Command::Session(_) | Command::Expire(_) | Command::Txn(_) | Command::Query(_) | Command::RaiseFormat(_) | Command::Acl(_) => false,
+        Command::Session(_)
+        | Command::Expire(_)
+        | Command::Txn(_)
+        | Command::Query(_)
+        | Command::RaiseFormat(_)
+        | Command::Acl(_)
+        | Command::Sequence { .. } => false,
     }
 }
 
@@ -214,7 +220,8 @@ impl Board {
             | Command::Locate(_)
             | Command::Query(_)
             | Command::RaiseFormat(_)
-            | Command::Acl(_) => None,
+            | Command::Acl(_)
+            | Command::Sequence { .. } => None,
         }
     }
 

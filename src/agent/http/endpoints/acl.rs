@@ -4,7 +4,7 @@ use super::rows::{strange, write};
 use super::{MOST_JSON, RequestContext};
 use crate::acl::{Denial, Permission, PolicyTemplate};
 use crate::agent::http::backend::{Backend, QueryAnswer};
-use crate::agent::http::reply::{self, ConsistencyHeader, HttpReply};
+use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::{AclRoute, Verb};
 use crate::api::ApiError;
 use crate::api::acl::{self, AclShape, DISABLED, Explanation, ReplicationShape, SentToken, TemplateShape};
@@ -75,7 +75,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
             let answered = call.read(Query::Acl(AclQuery::Role(AclLink::default())), call.read_options()?).await?;
             let nothing =
                 if route == AclRoute::AuthMethods { reply::json(call.layout, &[(); 0]) } else { reply::empty(StatusCode::NOT_FOUND) };
-            Ok(reply::mark(nothing, &answered, ConsistencyHeader::Untold))
+            Ok(reply::mark(nothing, &answered))
         }
         (AclRoute::AuthMethods | AclRoute::AuthMethod, Verb::Delete) => Ok(reply::json(call.layout, &true)),
         (AclRoute::AuthMethods | AclRoute::AuthMethod, _) => Err(bad_request(NO_AUTH_METHODS)),
@@ -190,7 +190,7 @@ async fn one<B: Backend>(call: &RequestContext<'_, B>, query: AclQuery) -> Resul
         None if is_role => reply::empty(StatusCode::NOT_FOUND),
         None => reply::refusal(Denial::NotFound.into()),
     };
-    Ok(reply::mark(reply, &answered, ConsistencyHeader::Untold))
+    Ok(reply::mark(reply, &answered))
 }
 
 async fn list<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, query: AclQuery) -> Result<HttpReply, ApiError> {
@@ -210,7 +210,7 @@ async fn list<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, query: AclQu
     });
     let layout = call.layout;
     let document = write::<R>(rows.len(), move || to_vec(layout, &rows.iter().map(AclShape::Listed).collect::<Vec<_>>()));
-    Ok(reply::mark(document.await?, &answered, ConsistencyHeader::Untold))
+    Ok(reply::mark(document.await?, &answered))
 }
 
 /// `GET /v1/acl/why?accessor=&permission=&name=` (ours). Without an accessor it is about the request's own token.

@@ -80,6 +80,9 @@ async fn nodes<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<H
 async fn services<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let options = call.catalog_options()?;
     let choice = call.choice(RowShape::CatalogServices)?;
+    if call.params.has("stream") {
+        return Box::pin(super::list_stream::follow::<R, B>(call, Query::CatalogServices { choice }, options)).await;
+    }
     let (Rows::ServiceNames(services), told) = call.ask(Query::CatalogServices { choice }, options).await? else { return Err(strange()) };
     let sheet = RowContext::of(call);
     let reply = write::<R>(services.len(), move || {

@@ -4,7 +4,7 @@ use super::RequestContext;
 use super::rows::strange;
 use crate::acl::Resource;
 use crate::agent::http::backend::Backend;
-use crate::agent::http::reply::{self, ConsistencyHeader, HttpReply};
+use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::CoordinateRoute;
 use crate::api::ApiError;
 use crate::api::coordinate::{self, LocatedShape};
@@ -44,5 +44,5 @@ async fn located<B: Backend>(call: &RequestContext<'_, B>, nodes: Option<Vec<Str
     let rows = if call.params.value("segment").is_some() { &[] } else { rows.as_slice() };
     let shapes: Vec<LocatedShape> = rows.iter().map(|row| LocatedShape::from(&**row)).collect();
     let reply = if one && shapes.is_empty() { reply::empty(StatusCode::NOT_FOUND) } else { reply::json(call.layout, &shapes) };
-    Ok(reply::mark(reply, &answered, ConsistencyHeader::Untold))
+    Ok(reply::mark(reply, &answered))
 }

@@ -62,6 +62,9 @@ async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result
     let options = call.catalog_options()?;
     let choice = call.healthy_choice()?;
     let service = call.needed("Missing service name")?;
+    if call.params.has("stream") {
+        return Box::pin(super::list_stream::follow::<R, B>(call, Query::HealthService { service, choice }, options)).await;
+    }
     let (Rows::Instances(mut instances), told) = call.ask(Query::HealthService { service, choice }, options).await? else {
         return Err(strange());
     };

@@ -6,7 +6,7 @@ use super::rows::strange;
 use crate::acl::Denial;
 use crate::agent::http::answer::Stream;
 use crate::agent::http::backend::Backend;
-use crate::agent::http::reply::{self, ConsistencyHeader, HttpReply};
+use crate::agent::http::reply::{self, HttpReply};
 use crate::api::ApiError;
 use crate::api::history::{self, HistoryRequest};
 use crate::api::kv::{self, KvRead};
@@ -21,9 +21,9 @@ use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use std::time::Duration;
 
 /// How often a stream shows that it is alive when nothing changes.
-const ALIVE: Duration = Duration::from_secs(15);
+pub(super) const ALIVE: Duration = Duration::from_secs(15);
 /// Pause before what cannot be read is asked for again.
-const AGAIN: Duration = Duration::from_secs(1);
+pub(super) const AGAIN: Duration = Duration::from_secs(1);
 
 pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, asked: HistoryRequest) -> Result<HttpReply, ApiError> {
     // Nothing of the past changes.
@@ -51,7 +51,7 @@ async fn entries<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, at: Index
         KvRead::Entry { form } => one(call.layout, form, &answered),
         KvRead::Entries | KvRead::Keys { .. } => list::<R>(call.layout, &answered).await?,
     };
-    Ok(reply::mark(reply, &answered, ConsistencyHeader::Untold))
+    Ok(reply::mark(reply, &answered))
 }
 
 async fn changes<B: Backend>(call: &RequestContext<'_, B>, options: ReadOptions) -> Result<HttpReply, ApiError> {
@@ -61,12 +61,12 @@ async fn changes<B: Backend>(call: &RequestContext<'_, B>, options: ReadOptions)
     let answered = call.read(Query::KvHistory { key: Key::new(call.segment) }, options).await?;
     let Rows::Changes { window, changes, .. } = &answered.answer.rows else { return Err(strange()) };
     let document = history::document(call.layout, window, changes);
-    Ok(reply::mark(reply::document(StatusCode::OK, document), &answered, ConsistencyHeader::Untold))
+    Ok(reply::mark(reply::document(StatusCode::OK, document), &answered))
 }
 
 /// How far the cluster is, if it never came to `index`; `None` if it did, or if nobody can tell. A server that lags may
 /// know less than a client has seen, so the leader is asked.
-async fn never_reached<B: Backend>(backend: &B, index: Index) -> Option<Index> {
+pub(super) async fn never_reached<B: Backend>(backend: &B, index: Index) -> Option<Index> {
     let answered = backend.read(Query::LastChange, ReadOptions::default()).await.ok()?;
     Some(answered.answer.marks.index).filter(|newest| *newest < index)
 }
@@ -103,10 +103,18 @@ async fn follow<R: Runtime, B: Backend>(
     let options = ReadOptions { wait: Some(ALIVE), cached: None, requester: call.requester.clone(), ..options };
     let follower = ChangeFollower { backend: call.backend.clone(), prefix: Key::new(call.segment), cursor, options, ended: false };
     let parts = stream::unfold(follower, |follower| async move { follower.next::<R>().await });
+    Ok(reply::mark(event_stream::<R, B>(call, parts), &answered))
+}
+
+/// An answer of server-sent events.
+pub(super) fn event_stream<R: Runtime, B>(
+    call: &RequestContext<'_, B>,
+    parts: impl stream::Stream<Item = Bytes> + Send + 'static,
+) -> HttpReply {
     let mut reply = reply::stream(Stream::new(parts, call.activity, R::now));
     reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
     reply.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-    Ok(reply::mark(reply, &answered, ConsistencyHeader::Untold))
+    reply
 }
 
 impl<B: Backend> ChangeFollower<B> {

@@ -3,7 +3,7 @@
 use super::rows::write;
 use super::{RequestContext, history};
 use crate::agent::http::backend::{Backend, QueryAnswer};
-use crate::agent::http::reply::{self, ConsistencyHeader, HttpReply};
+use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
 use crate::api::ApiError;
 use crate::api::history::HistoryRequest;
@@ -41,17 +41,17 @@ async fn lookup<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<
     match kv::lookup(call.segment, call.params)? {
         KvRead::Entry { form } => {
             let answered = read(call, Query::KvGet { key: Key::new(call.segment) }, options).await?;
-            Ok(reply::mark(one(call.layout, form, &answered), &answered, ConsistencyHeader::Untold))
+            Ok(reply::mark(one(call.layout, form, &answered), &answered))
         }
         KvRead::Entries => {
             let answered = read(call, Query::KvList { prefix: Key::new(call.segment) }, options).await?;
             let reply = list::<R>(call.layout, &answered).await?;
-            Ok(reply::mark(reply, &answered, ConsistencyHeader::Untold))
+            Ok(reply::mark(reply, &answered))
         }
         KvRead::Keys { separator } => {
             let answered = read(call, Query::KvKeys { prefix: Key::new(call.segment), separator }, options).await?;
             let reply = keys::<R>(call.layout, call.segment, &answered).await?;
-            Ok(reply::mark(reply, &answered, ConsistencyHeader::Untold))
+            Ok(reply::mark(reply, &answered))
         }
     }
 }
@@ -144,12 +144,16 @@ async fn delete<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, A
 }
 
 async fn write_back<B: Backend>(call: &RequestContext<'_, B>, command: KvCommand) -> Result<HttpReply, ApiError> {
+    let in_sequence = call.verb == Verb::Put && call.params.has("sequence");
     let command = match kv::fence(call.params)? {
+        fence if in_sequence => Command::Sequence { fence, write: command },
         None => Command::Kv(command),
         Some(token) => Command::Fenced { token, then: command },
     };
     match call.backend.write(call.requester, command, call.dc()).await? {
         (_, Outcome::LockLost(text)) => Err(ApiError::new(409, text)),
+        (_, Outcome::Created(key)) => Ok(reply::json(call.layout, &KeyShape(&key))),
+        (_, Outcome::Locked(token)) if in_sequence => Ok(with_token(reply::json(call.layout, &KeyShape(&token.key)), &token)),
         (_, Outcome::Locked(token)) => Ok(with_token(reply::json(call.layout, &true), &token)),
         // What a session is refused, Consul's log says before.
         (_, Outcome::Refused(text)) => Err(ApiError::internal(format!("raft apply failed: {text}"))),

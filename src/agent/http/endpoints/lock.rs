@@ -3,7 +3,7 @@
 use super::RequestContext;
 use super::rows::strange;
 use crate::agent::http::backend::Backend;
-use crate::agent::http::reply::{self, ConsistencyHeader, HttpReply};
+use crate::agent::http::reply::{self, HttpReply};
 use crate::api::ApiError;
 use crate::api::json::to_vec;
 use crate::api::lock::{Verified, parse_token};
@@ -31,5 +31,5 @@ pub(super) async fn verify<B: Backend>(call: &RequestContext<'_, B>) -> Result<H
         session: token.session.to_string(),
         lock_index: token.lock_index,
     };
-    Ok(reply::mark(reply::document(status, to_vec(call.layout, &verified)), &answered, ConsistencyHeader::Untold))
+    Ok(reply::mark(reply::document(status, to_vec(call.layout, &verified)), &answered))
 }

@@ -10,6 +10,7 @@ mod health;
 mod history;
 mod keyring;
 mod kv;
+mod list_stream;
 mod local;
 mod lock;
 mod metrics;

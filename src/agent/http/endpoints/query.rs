@@ -3,7 +3,7 @@
 use super::rows::{RowContext, strange};
 use super::{MOST_JSON, RequestContext};
 use crate::agent::http::backend::{Backend, QueryAnswer};
-use crate::agent::http::reply::{self, ConsistencyHeader, HttpReply};
+use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
 use crate::api::catalog::EmptyList;
 use crate::api::document::Document;
@@ -72,7 +72,7 @@ async fn list<B: Backend>(call: &RequestContext<'_, B>, id: Option<String>) -> R
         write_query(to, &row.id, &row.spec, (row.create_index, row.modify_index));
     };
     let document = RowContext::of(call).list(found, QUERY, write);
-    Ok(reply::mark(reply::document(StatusCode::OK, document), &answered, ConsistencyHeader::Told))
+    Ok(reply::mark(reply::document(StatusCode::OK, document), &answered))
 }
 
 async fn create<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
@@ -121,7 +121,7 @@ async fn explain<B: Backend>(call: &RequestContext<'_, B>, name: &str) -> Result
         write_query(to, &explained.id, &explained.spec, explained.indexes);
         write_meta(to, &answered);
     });
-    Ok(reply::mark(reply::document(StatusCode::OK, document), &answered, ConsistencyHeader::Told))
+    Ok(reply::mark(reply::document(StatusCode::OK, document), &answered))
 }
 
 async fn execute<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, name: &str) -> Result<HttpReply, ApiError> {
@@ -170,7 +170,7 @@ async fn execute<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, name: &st
         to.number(failovers);
         write_meta(to, &answered);
     });
-    Ok(reply::mark(reply::document(StatusCode::OK, document), &answered, ConsistencyHeader::Told))
+    Ok(reply::mark(reply::document(StatusCode::OK, document), &answered))
 }
 
 fn executed(answered: &mut QueryAnswer) -> Result<PreparedResult, ApiError> {

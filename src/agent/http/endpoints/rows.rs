@@ -2,7 +2,7 @@
 
 use super::RequestContext;
 use crate::agent::http::backend::{Backend, QueryAnswer, QueryBackend};
-use crate::agent::http::reply::{self, ConsistencyHeader, HttpReply};
+use crate::agent::http::reply::{self, HttpReply};
 use crate::api::ApiError;
 use crate::api::document::Document;
 use crate::api::json::Layout;
@@ -61,7 +61,7 @@ impl PreparedAnswer {
     }
 
     pub(super) fn mark(&self, reply: HttpReply) -> HttpReply {
-        reply::mark(reply, &self.answered, ConsistencyHeader::Told)
+        reply::mark(reply, &self.answered)
     }
 }
 

@@ -3,7 +3,7 @@
 use super::rows::strange;
 use super::{MOST_JSON, RequestContext};
 use crate::agent::http::backend::Backend;
-use crate::agent::http::reply::{self, ConsistencyHeader, HttpReply};
+use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::SessionRoute as Route;
 use crate::api::ApiError;
 use crate::api::json::to_vec;
@@ -72,5 +72,5 @@ async fn list<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, query: Query
     let document = super::rows::write::<R>(sessions.len(), move || {
         to_vec(layout, &sessions.iter().map(|session| SessionShape::from(&**session)).collect::<Vec<_>>())
     });
-    Ok(reply::mark(document.await?, &answered, ConsistencyHeader::Untold))
+    Ok(reply::mark(document.await?, &answered))
 }

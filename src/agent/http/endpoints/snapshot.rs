@@ -4,7 +4,7 @@ use super::RequestContext;
 use crate::agent::connections::ConnectionPhase;
 use crate::agent::http::answer::Stream;
 use crate::agent::http::backend::{Backend, CacheStatus, QueryAnswer, QueryBackend};
-use crate::agent::http::reply::{self, ConsistencyHeader, HttpReply};
+use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
 use crate::api::ApiError;
 use crate::logic::query::{Answer, Rows};
@@ -29,13 +29,20 @@ async fn save<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
     let saved = call.backend.save_snapshot(call.requester, mode, options.dc).await?;
     let (answer, bytes) = (Answer::new(IndexMarks::at(saved.index), Rows::Absent), saved.bytes);
     let (known_leader, last_contact) = (saved.known_leader, saved.last_contact);
-    let answered =
-        QueryAnswer { answer, mode, known_leader, last_contact, origin: CacheStatus::Servers, query_backend: QueryBackend::BlockingQuery };
+    let answered = QueryAnswer {
+        has_own_verdicts: false,
+        answer,
+        mode,
+        known_leader,
+        last_contact,
+        origin: CacheStatus::Servers,
+        query_backend: QueryBackend::BlockingQuery,
+    };
     let mut reply = reply::stream(Stream::new(saved.parts, call.activity, R::now));
     reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/x-gzip"));
     // If it ends before that, the client knows that it does not have all of it.
     reply.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(bytes));
-    Ok(reply::mark(reply, &answered, ConsistencyHeader::Untold))
+    Ok(reply::mark(reply, &answered))
 }
 
 async fn restore<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {

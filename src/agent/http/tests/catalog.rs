@@ -133,7 +133,7 @@ fn reads_without_a_mode_may_be_older_where_the_operator_says_so() {
         assert_eq!(mode("/v1/catalog/nodes?max_stale=5ms").await.as_deref(), Some("leader"), "too old, so the leader was asked");
         assert_eq!(mode("/v1/catalog/nodes?leader").await.as_deref(), Some("leader"));
         assert_eq!(mode("/v1/catalog/nodes?consistent").await.as_deref(), Some("consistent"));
-        assert_eq!(mode("/v1/kv/a").await, None);
+        assert_eq!(mode("/v1/kv/a").await.as_deref(), Some("leader"), "keys are not discovery");
     });
 }
 

@@ -33,7 +33,7 @@ fn what_was_said_of_a_node_is_shown_by_name_and_in_the_list() {
         }
         let all = served.get("/v1/coordinate/nodes").await;
         assert_eq!(document(&all), json!([place("a", 0.125), place("b", 0.75)]), "by name, which has no case");
-        assert_eq!((all.header("X-Consul-Knownleader"), all.header("X-Consul-Effective-Consistency")), (Some("true"), None));
+        assert_eq!((all.header("X-Consul-Knownleader"), all.header("X-Consul-Effective-Consistency")), (Some("true"), Some("leader")));
         assert_eq!(document(&served.get("/v1/coordinate/node/A").await), json!([place("a", 0.125)]));
         assert_eq!(served.get("/v1/coordinate/nodes?stale").await.status, 200);
     });

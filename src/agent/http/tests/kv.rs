@@ -13,6 +13,7 @@ fn a_written_key_reads_back_with_consuls_headers() {
         let date = read.header("Date").unwrap().to_owned();
         let head = format!(
             "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nX-Consul-Index: 10\r\nX-Consul-Knownleader: true\r\nX-Consul-Lastcontact: 12\r\n\
+             X-Consul-Effective-Consistency: leader\r\nX-Muster-Consistency: leader\r\n\
              X-Consul-Query-Backend: blocking-query\r\nDate: {date}\r\nVary: Accept-Encoding\r\nX-Consul-Default-Acl-Policy: allow\r\n\
              Content-Length: {}",
             read.body.len()

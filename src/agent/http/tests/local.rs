@@ -219,6 +219,7 @@ impl Backend for Local {
             Err(_) => query.answer(&self.store().state),
         };
         Ok(QueryAnswer {
+            has_own_verdicts: false,
             answer,
             known_leader: true,
             last_contact: AGE,
@@ -253,6 +254,10 @@ impl Backend for Local {
             Err(RequestError::NoLeader) => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    async fn explain_no_leader(&self) -> Option<String> {
+        None
     }
 
     async fn peers(&self, dc: Option<String>) -> Result<Vec<SocketAddr>, RequestError> {

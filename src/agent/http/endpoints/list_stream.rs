@@ -1,0 +1,115 @@
+//! `?stream` for the instances of a service, and for the names of services.
+//!
+//! The catalog keeps no past, so each event has the whole list. A client that was away, or is slow, gets the newest
+//! list and none of those in between.
+
+use super::RequestContext;
+use super::history::{AGAIN, ALIVE, event_stream, never_reached};
+use super::rows::{RowContext, WRITE_APART_FROM};
+use crate::acl::Denial;
+use crate::agent::http::backend::{Backend, QueryAnswer};
+use crate::agent::http::reply::{self, HttpReply};
+use crate::api::ApiError;
+use crate::api::catalog::EmptyList;
+use crate::api::health::write_instance;
+use crate::api::history::{self, HistoryRequest};
+use crate::api::json::Layout;
+use crate::logic::query::{Query, ReadOptions, Rows};
+use crate::model::Index;
+use crate::runtime::{Runtime, sleep};
+use crate::state::kv::HistoryWindow;
+use bytes::Bytes;
+use futures_util::stream;
+use std::sync::Arc;
+
+struct ListFollower<B> {
+    backend: B,
+    query: Query,
+    options: ReadOptions,
+    /// The client has the list as of this index; 0 if it has none.
+    cursor: Index,
+    /// That list, once it is known here. The rows are shared with the state.
+    sent: Option<Arc<Rows>>,
+    /// The answer that the stream begins with.
+    first: Option<QueryAnswer>,
+}
+
+pub(super) async fn follow<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    query: Query,
+    options: ReadOptions,
+) -> Result<HttpReply, ApiError> {
+    if call.params.has("near") {
+        return Err(ApiError::bad_request("Conflicting parameters: stream and near"));
+    }
+    let last_event = call.headers.get("last-event-id").and_then(|value| value.to_str().ok());
+    let cursor = match HistoryRequest::parse(call.params, last_event)? {
+        Some(HistoryRequest::Stream(Some(after))) => after,
+        Some(_) | None => 0,
+    };
+    let options = ReadOptions { min_index: 0, wait: Some(ALIVE), requester: call.requester.clone(), ..options };
+    // Should nobody be able to answer, that is better said now.
+    let first = call.read(query.clone(), options.clone()).await?;
+    let follower = ListFollower { backend: call.backend.clone(), query, options, cursor, sent: None, first: Some(first.clone()) };
+    let parts = stream::unfold(follower, |mut follower| async move { Some((Bytes::from(follower.next::<R>().await?), follower)) });
+    Ok(reply::mark(event_stream::<R, B>(call, parts), &first))
+}
+
+impl<B: Backend> ListFollower<B> {
+    /// What is sent next; `None` ends the stream.
+    async fn next<R: Runtime>(&mut self) -> Option<Vec<u8>> {
+        let read = match self.first.take() {
+            Some(first) => Ok(first),
+            None => self.backend.read(self.query.clone(), ReadOptions { min_index: self.cursor, ..self.options.clone() }).await,
+        };
+        let QueryAnswer { answer, has_own_verdicts, .. } = match read.map_err(|error| error.to_string()) {
+            Ok(answered) => answered,
+            Err(denial) if Denial::is_text_of(&denial) => return None,
+            Err(why) => {
+                sleep::<R>(AGAIN).await;
+                return Some(history::waiting(&why));
+            }
+        };
+        let (index, mut part) = (answer.marks.index.max(1), Vec::new());
+        if index < self.cursor {
+            // Either this answer is from a server that lags, or the client's index is from another cluster.
+            let Some(newest) = never_reached(&self.backend, self.cursor).await else { return Some(history::alive(self.cursor)) };
+            part = history::gap(self.cursor, &HistoryWindow { oldest: newest, newest });
+            (self.cursor, self.sent) = (0, None);
+        }
+        let rows = Arc::new(answer.rows);
+        let is_news = match self.sent.replace(rows.clone()) {
+            Some(sent) => sent != rows,
+            None => self.cursor == 0 || answer.marks.changed > self.cursor || has_own_verdicts,
+        };
+        self.cursor = index;
+        if !is_news {
+            return Some(history::alive(index));
+        }
+        let is_long = match &*rows {
+            Rows::Instances(instances) => instances.len() >= WRITE_APART_FROM,
+            Rows::ServiceNames(names) => names.len() >= WRITE_APART_FROM,
+            _ => return None,
+        };
+        let sheet = RowContext { layout: Layout::Compact, datacenter: self.backend.datacenter().clone() };
+        let write = move || document(&sheet, index, &rows);
+        let list = if is_long { R::spawn_blocking(write).await.ok()? } else { write() };
+        history::event(&mut part, "change", index, &list);
+        Some(part)
+    }
+}
+
+fn document(sheet: &RowContext, index: Index, rows: &Rows) -> Vec<u8> {
+    sheet.document(0, |to| {
+        to.raw("{\"Index\":");
+        to.index(index);
+        if let Rows::Instances(instances) = rows {
+            to.raw(",\"Instances\":");
+            to.list(instances, |to, one| write_instance(to, &one.node, &one.service, &one.checks, &sheet.datacenter, EmptyList::List));
+        } else if let Rows::ServiceNames(names) = rows {
+            to.raw(",\"Services\":");
+            to.object(names.iter().map(|(name, tags)| (&**name, tags)), |to, tags| to.texts(tags.iter().map(|tag| &**tag)));
+        }
+        to.raw("}");
+    })
+}

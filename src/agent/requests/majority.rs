@@ -1,0 +1,91 @@
+//! Why there is no leader: counts the voters that answer, for errors and for the log.
+
+use super::Router;
+use crate::agent::wire::{self, AgentRequest};
+use crate::model::{Instant, majority};
+use crate::runtime::{Runtime, sleep, timeout};
+use futures_util::future::join_all;
+use std::fmt;
+use std::time::Duration;
+use tokio::sync::{Mutex, Notify};
+
+/// How long a server may take to count as answering.
+const PATIENCE: Duration = Duration::from_millis(300);
+/// How long a count is used: thousands of requests may fail together.
+const COUNT_LIFE: Duration = Duration::from_secs(1);
+
+/// Too few voters answer to elect a leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::agent) struct LostMajority {
+    answering: usize,
+    voters: usize,
+}
+
+impl fmt::Display for LostMajority {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (verb, needed) = (if self.answering == 1 { "answers" } else { "answer" }, majority(self.voters));
+        let are = if needed == 1 { "is" } else { "are" };
+        write!(f, "{} of {} servers {verb}, {needed} {are} needed", self.answering, self.voters)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct MajorityWatch {
+    last_count: Mutex<Option<(Instant, Option<LostMajority>)>>,
+    leader_missing: Notify,
+}
+
+impl<R: Runtime> Router<R> {
+    /// What to add to "No cluster leader", if that is because too few servers answer.
+    pub(in crate::agent) async fn explain_no_leader(&self) -> Option<String> {
+        let lost = self.lost_majority().await?;
+        // A server that has not heard a leader since it started cannot tell how old its state is.
+        let serves_stale = self.raft().is_none_or(|raft| raft.last_contact().is_some());
+        Some(format!("{lost}; {}", if serves_stale { "reads with ?stale still work" } else { "start the others" }))
+    }
+
+    /// Notes whether a leader is known.
+    pub(in crate::agent) fn notice_leader(&self, is_known: bool) {
+        if !is_known {
+            self.majority.leader_missing.notify_one();
+        }
+    }
+
+    /// On a server: says once when the majority is gone, and once when it is back.
+    pub(in crate::agent) async fn report_majority(&self) {
+        let Some(raft) = self.raft() else { return };
+        loop {
+            self.majority.leader_missing.notified().await;
+            let since = R::now();
+            // Most elections are over by then.
+            sleep::<R>(COUNT_LIFE).await;
+            let Some(lost) = self.lost_majority().await else { continue };
+            tracing::warn!("the majority of servers is gone: {lost}. Writes and default reads fail until it is back");
+            while self.known_leader(raft).is_none() {
+                sleep::<R>(PATIENCE).await;
+            }
+            tracing::warn!(seconds = R::now().since(since).as_secs(), "the majority of servers is back, and has a leader");
+        }
+    }
+
+    async fn lost_majority(&self) -> Option<LostMajority> {
+        let mut last = self.majority.last_count.lock().await;
+        if last.is_none_or(|(at, _)| R::now().since(at) >= COUNT_LIFE) {
+            let count = self.count_voters().await;
+            *last = Some((R::now(), count));
+        }
+        last.and_then(|(_, count)| count)
+    }
+
+    /// They are asked, because gossip takes longer to notice a death than a request is held.
+    async fn count_voters(&self) -> Option<LostMajority> {
+        let peers = timeout::<R, _>(PATIENCE, self.peers_anywhere()).await.ok()?.ok().filter(|peers| peers.leader.is_none())?;
+        let answers = peers.voters.iter().map(|(id, server)| async move {
+            let addr = self.directory.find(*id).map_or(server.addr, |known| known.addr);
+            let call = self.rpc_pool.call(addr, wire::AGENT, wire::encode_request(&AgentRequest::Peers), PATIENCE);
+            self.raft().is_some_and(|raft| raft.id() == *id) || matches!(timeout::<R, _>(PATIENCE, call).await, Ok(Ok(_)))
+        });
+        let (answering, voters) = (join_all(answers).await.into_iter().filter(|answered| *answered).count(), peers.voters.len());
+        (voters > 0 && answering < majority(voters)).then_some(LostMajority { answering, voters })
+    }
+}

@@ -1,0 +1,95 @@
+//! Reads during an outage: the agent's own checks count, although the catalog has not heard of them.
+
+use super::Subscriptions;
+use super::subscription_cache::CopyTime;
+use crate::agent::http::QueryAnswer;
+use crate::agent::local::LocalAgent;
+use crate::agent::wire::Refusal;
+use crate::logic::local::OwnVerdicts;
+use crate::logic::query::{Answer, Query, ReadOptions};
+use crate::runtime::{Runtime, sleep};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Time between two looks. It takes two of a kind to begin or end an outage.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+
+impl<R: Runtime> Subscriptions<R> {
+    /// Keeps the verdicts of `local` at hand for as long as answers may lack them.
+    pub(in crate::agent) async fn watch_for_outages(&self, local: &LocalAgent<R>) {
+        let mut was_behind = false;
+        loop {
+            sleep::<R>(LOOK_INTERVAL).await;
+            let lacks_leader = self.lacks_leader();
+            self.router.notice_leader(!lacks_leader);
+            // When the leader is back, a failed instance must not reappear until the catalog has been told.
+            let is_behind = lacks_leader || local.has_unwritten_changes();
+            self.own_verdicts.send_if_modified(|verdicts| match (is_behind, was_behind, &*verdicts) {
+                (false, false, _) => verdicts.take().is_some(),
+                (_, _, Some(known)) if known.agrees_with(&local.view()) => false,
+                (true, true, _) | (_, _, Some(_)) => {
+                    *verdicts = Some(Arc::new(OwnVerdicts::new(self.router.config().node_name.clone(), local.view())));
+                    true
+                }
+                (_, _, None) => false,
+            });
+            was_behind = is_behind;
+        }
+    }
+
+    fn lacks_leader(&self) -> bool {
+        if let Some(raft) = self.router.raft() {
+            return self.router.known_leader(raft).is_none();
+        }
+        let freshness = self.cache.currency(CopyTime::read::<R>());
+        self.held() > 0 && (!freshness.age.is_zero() || !freshness.contact.known_leader)
+    }
+
+    /// The verdicts to lay over the answer to `query`, if there is an outage.
+    pub(in crate::agent) fn own_verdicts(&self, query: &Query) -> Option<Arc<OwnVerdicts>> {
+        OwnVerdicts::concern(query).then(|| self.own_verdicts.borrow().clone()).flatten()
+    }
+
+    /// A read that may be old. One that waits also ends when a verdict changes its answer, with the same index.
+    pub(super) async fn read_with_verdicts(&self, query: Query, options: ReadOptions) -> Result<QueryAnswer, Refusal> {
+        let mut verdicts = self.own_verdicts.subscribe();
+        let before = verdicts.borrow_and_update().clone();
+        if before.is_some() && options.min_index == 0 {
+            return Ok(Box::pin(self.read_overlaid(&query, &options, None)).await?.0);
+        }
+        let mut reading = pin!(self.read_catalog(&query, &options));
+        loop {
+            tokio::select! {
+                biased;
+                answered = &mut reading => return match answered? {
+                    answered if options.min_index == 0 || self.own_verdicts(&query).is_none() => Ok(answered),
+                    _ => Ok(Box::pin(self.read_overlaid(&query, &options, None)).await?.0),
+                },
+                Ok(()) = verdicts.changed(), if options.min_index > 0 => {}
+            }
+            if let Ok((answered, true)) = Box::pin(self.read_overlaid(&query, &options, before.as_deref())).await {
+                return Ok(QueryAnswer { has_own_verdicts: true, ..answered });
+            }
+        }
+    }
+
+    /// The answer now, and whether it would be another with the verdicts `before`.
+    async fn read_overlaid(
+        &self,
+        query: &Query,
+        options: &ReadOptions,
+        before: Option<&OwnVerdicts>,
+    ) -> Result<(QueryAnswer, bool), Refusal> {
+        // A client agent waits for a service in its copy. That is also what it has when no server answers.
+        let from_copy = options.cached.is_none() && options.min_index > 0 && query.is_streamed() && self.router.raft().is_none();
+        let at_once = ReadOptions { min_index: 0, cached: options.cached.or(from_copy.then(Default::default)), ..options.clone() };
+        let wide = self.read_catalog(&OwnVerdicts::widen(query), &at_once).await?;
+        let with = |verdicts: Option<&OwnVerdicts>| -> Answer {
+            verdicts.map_or_else(|| query.narrow(&wide.answer), |own| own.answer(query, &wide.answer))
+        };
+        let answer = with(self.own_verdicts(query).as_deref());
+        let (has_own_verdicts, is_news) = (answer != with(None), answer != with(before));
+        Ok((QueryAnswer { answer, has_own_verdicts, ..wide }, is_news))
+    }
+}

@@ -1,0 +1,92 @@
+//! The verdicts of an agent's own checks, laid over an answer of the catalog that has not heard of them.
+
+use super::maintenance::is_maintenance;
+use super::rows::check_row;
+use super::view::{LocalCheck, LocalView};
+use crate::logic::antientropy::CONSUL_SERVICE;
+use crate::logic::query::{Answer, Instance, Query, Rows};
+use crate::model::NodeName;
+use crate::state::checks::Check;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// What an agent knows better than the catalog during an outage.
+#[derive(Debug)]
+pub struct OwnVerdicts {
+    node: NodeName,
+    view: Arc<LocalView>,
+    /// The checks that do not pass, by the ID of their service; empty for the node's.
+    failing: BTreeMap<String, Vec<Arc<LocalCheck>>>,
+}
+
+impl OwnVerdicts {
+    /// Those of `view`, which is what is registered on `node`.
+    pub fn new(node: NodeName, view: Arc<LocalView>) -> OwnVerdicts {
+        let mut failing: BTreeMap<String, Vec<_>> = BTreeMap::new();
+        for check in view.checks.values().filter(|check| check.status != crate::model::CheckStatus::Passing) {
+            failing.entry(check.definition.service_id.clone()).or_default().push(check.clone());
+        }
+        OwnVerdicts { node, view, failing }
+    }
+
+    /// Whether `view` says the same, but for the outputs of its checks.
+    pub fn agrees_with(&self, view: &LocalView) -> bool {
+        let [old, new] = [&*self.view, view].map(|view| view.checks.iter().map(|(id, check)| (id, check.status)));
+        old.eq(new) && self.view.services.keys().eq(view.services.keys())
+    }
+
+    /// Whether verdicts can change the answer to `query`.
+    pub fn concern(query: &Query) -> bool {
+        match query {
+            Query::HealthService { .. } | Query::ExecutePrepared { .. } => true,
+            Query::HealthChecks { choice, .. } | Query::HealthNode { choice, .. } => choice.filter.is_empty(),
+            _ => false,
+        }
+    }
+
+    /// What to ask the catalog instead of `query`: the instances that it takes for critical may have recovered.
+    pub fn widen(query: &Query) -> Query {
+        query.view().unwrap_or_else(|| query.clone())
+    }
+
+    /// The answer to `query`, made of the answer to the [wider](OwnVerdicts::widen) one. Its index stays.
+    pub fn answer(&self, query: &Query, wide: &Answer) -> Answer {
+        let mut wide = wide.clone();
+        match &mut wide.rows {
+            Rows::Instances(instances) => instances.retain_mut(|instance| self.correct_instance(instance)),
+            Rows::Checks(checks) => checks.retain_mut(|check| self.correct_check(check)),
+            Rows::Executed(Ok(found)) => found.instances.retain_mut(|one| self.correct_instance(one) && found.query.accepts(&one.checks)),
+            _ => {}
+        }
+        query.narrow(&wide)
+    }
+
+    /// Whether the instance is still there.
+    fn correct_instance(&self, instance: &mut Instance) -> bool {
+        if instance.node.spec.name != self.node {
+            return true;
+        }
+        instance.checks.retain_mut(|check| self.correct_check(check));
+        let id = instance.service.id();
+        // Such as maintenance that began during the outage.
+        for own in ["", id].into_iter().filter_map(|owner| self.failing.get(owner)).flatten() {
+            if instance.checks.iter().all(|check| check.id() != own.definition.id) {
+                instance.checks.push(Arc::new(check_row(&self.node, &self.view, own)));
+            }
+        }
+        id == CONSUL_SERVICE || self.view.services.contains_key(id)
+    }
+
+    /// Whether the check is still there.
+    fn correct_check(&self, check: &mut Arc<Check>) -> bool {
+        if *check.node() != self.node {
+            return true;
+        }
+        let own = self.view.checks.get(check.id()).filter(|own| own.definition.service_id == check.service_id());
+        let Some(own) = own else { return !is_maintenance(check.id()) };
+        if *check.status() != own.status {
+            *check = Arc::new(check_row(&self.node, &self.view, own));
+        }
+        true
+    }
+}

@@ -1,0 +1,32 @@
+//! Keys in order: the name of a new key ends with the index of its command, in 20 digits, so that names sort by age.
+
+use super::{AppliedAt, KvCommand, Reply, State, Touched};
+use crate::model::{Key, LockToken, quote};
+
+impl State {
+    pub(super) fn apply_in_sequence(
+        &mut self,
+        at: AppliedAt,
+        fence: Option<&LockToken>,
+        write: &KvCommand,
+        touched: &mut Touched,
+    ) -> Reply {
+        if let Some(Err(lost)) = fence.map(|token| self.kv.check_token(token)) {
+            return Reply::LockLost(lost.to_string());
+        }
+        let mut write = write.clone();
+        let (KvCommand::Put { key, .. } | KvCommand::PutFor { key, .. } | KvCommand::Lock { key, .. }) = &mut write else {
+            return Reply::Refused("only a write that creates a key can be in a sequence".to_owned());
+        };
+        *key = Key::new(&[&**key, format!("{:020}", at.index).as_bytes()].concat());
+        let key = key.clone();
+        // Somebody made it by hand, or imported it from a cluster with higher indexes.
+        if self.kv.get(&key).is_some() {
+            return Reply::Refused(format!("key {} exists already: repeat the request", quote(&String::from_utf8_lossy(&key))));
+        }
+        match self.apply_kv(at, &write, touched) {
+            Reply::Took(true) => Reply::Created(key),
+            other => other,
+        }
+    }
+}
