@@ -28,6 +28,7 @@ pub mod joining;
 pub mod locks;
 pub mod log;
 pub mod nodes;
+pub mod outage;
 pub mod overrides;
 pub mod parallel;
 pub mod plan;

@@ -150,6 +150,13 @@ pub const ALL: &[Scenario] = &[
         play: |scenario, seed, text| play_guarded(scenario, seed, text, tokens::tokens),
     },
     Scenario {
+        name: "outage",
+        about: "servers die for a minute: an agent's own checks go on counting, and a watch hears at once when they are back",
+        planted: None,
+        slant: Slant::NONE,
+        play: |scenario, seed, text| play_guarded(scenario, seed, text, crate::outage::outage),
+    },
+    Scenario {
         name: "containers",
         about: "containers come and go at a Docker engine that loses and repeats events and is exchanged: what runs has to be registered",
         planted: None,
