@@ -102,8 +102,8 @@ fn every_simulator_command_is_declared() {
 fn the_first_commands_are_smoked() {
     let script = text(".ci/run");
     let lines = commands(&text("README.md"));
-    let first: Vec<&String> = lines.iter().filter(|line| line.starts_with("cargo run") || line.starts_with("curl")).collect();
-    assert!(first.len() >= 5, "{first:?}");
+    let first: Vec<&String> = lines.iter().filter(|line| ["cargo run", "curl", "dig"].iter().any(|word| line.starts_with(word))).collect();
+    assert!(first.len() >= 6, "{first:?}");
     for line in first {
         let typed = line.split(['&', '|', '>']).next().unwrap_or_default().trim();
         let address = typed.split_whitespace().last().unwrap_or_default();
