@@ -28,7 +28,6 @@ pub(super) fn config(settings: &Settings, host: &Host, profile: DefaultsProfile)
 }
 
 fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Config> {
-    let dev = profile == DefaultsProfile::Dev;
     let server = reader.switch("server", false);
     let role = if server { AgentRole::Server } else { AgentRole::Client };
     let (datacenter, node_name) = (datacenter(reader), node_name(reader));
@@ -38,8 +37,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
     let Addresses { mut listen, advertise, advertise_wan } = addresses::read(reader, role);
     let tls = tls(reader, server, datacenter.as_ref(), &mut listen);
 
-    refuse_reserved_alt_domain(reader, datacenter.as_ref());
-    ["primary_datacenter", "acl_datacenter"].into_iter().for_each(|key| refuse_other_primary(reader, key, datacenter.as_ref()));
+    refuse_conflicts_with(reader, datacenter.as_ref());
     let max_query_time = reader.span("max_query_time", Duration::from_secs(600), Duration::from_secs(1));
     let default_query_time = reader.span("default_query_time", Duration::from_secs(300), Duration::from_millis(1));
     let Definitions { services, checks, places } = registration::definitions(reader);
@@ -49,7 +47,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         node_meta: node_meta(reader),
         datacenter: datacenter?,
         data_dir,
-        dev,
+        dev: profile == DefaultsProfile::Dev,
         server,
         bootstrap_expect,
         read_replica: read_replica(reader, role),
@@ -97,6 +95,12 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         ignored_keys: Vec::new(),
         warnings: Vec::new(),
     })
+}
+
+/// Keys whose values do not go with the datacenter's name.
+fn refuse_conflicts_with(reader: &mut SettingsReader<'_>, datacenter: Option<&Datacenter>) {
+    refuse_reserved_alt_domain(reader, datacenter);
+    ["primary_datacenter", "acl_datacenter"].into_iter().for_each(|key| refuse_other_primary(reader, key, datacenter));
 }
 
 /// TLS; without a certificate nothing listens for HTTPS.
