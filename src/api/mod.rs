@@ -4,6 +4,7 @@ pub mod acl;
 pub mod agent;
 mod base64;
 pub mod catalog;
+pub mod check_history;
 pub mod coordinate;
 pub mod date;
 pub mod definition;

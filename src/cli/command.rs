@@ -306,6 +306,13 @@ const COMMANDS: &[CliCommand] = &[
         action: Action::Report(services::deregister::run),
     },
     CliCommand {
+        name: "services history",
+        arguments: "SERVICE",
+        about: "Lists the last changes of a service's checks.",
+        flags: || [&[FORMAT], CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        action: Action::Report(services::history::run),
+    },
+    CliCommand {
         name: "services lint",
         arguments: "[FILE...]",
         about: "Tells which services have checks that prove little.",

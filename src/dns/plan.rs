@@ -79,6 +79,7 @@ pub fn found_nothing(rows: &Rows) -> bool {
         | Rows::Absent
         | Rows::Acl(_)
         | Rows::Grant(_)
+        | Rows::CheckHistories(_)
         | Rows::Autopilot(_)
         | Rows::Sessions(_)
         | Rows::Located(_)

@@ -6,7 +6,7 @@ use super::nodes::{self, NameTaken, NodeChange, NodeSlot};
 use super::services::{CheckOwner, Service};
 use super::sessions;
 use super::{AppliedAt, CatalogCommand, NodeUpdate, Reply, State, WriteOrder};
-use crate::model::{CheckStatus, Index, NodeId, NodeName, ServiceSpec, Table, Topic, Touched};
+use crate::model::{CheckStatus, FormatLevel, Index, NodeId, NodeName, ServiceSpec, Table, Topic, Touched};
 use crate::state::nodes::NodeSpec;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -200,6 +200,7 @@ impl CatalogEdit<'_> {
             // new one.
             self.state.checks.take(row);
             self.state.checks.put(Arc::new(row.moved(home.clone(), self.index)));
+            self.state.histories.move_to(home, row);
         }
         // Once for each instance, however many checks it has.
         let owners: BTreeSet<&str> = checks.iter().map(|row| row.service_id()).collect();
@@ -270,6 +271,10 @@ impl CatalogEdit<'_> {
         let create_index = existing.as_ref().map_or(self.index, |row| row.create_index());
         let service = self.state.services.at(&home.folded, &spec.service_id).cloned().filter(|_| !spec.service_id.is_empty());
         let row = Check::pooled(&mut self.state.pools, home.clone(), spec, service.as_deref(), create_index, self.index);
+        // Older servers keep no history, and the state must be the same on all.
+        if self.state.format >= FormatLevel::ACL {
+            self.state.histories.record(self.at.at, existing.as_deref(), &row);
+        }
         if let Some(old) = existing {
             old.release(&mut self.state.pools);
             self.state.checks.take(&old);
@@ -362,6 +367,7 @@ impl CatalogEdit<'_> {
     fn remove_check(&mut self, row: &Arc<Check>) {
         row.release(&mut self.state.pools);
         self.state.checks.take(row);
+        self.state.histories.forget(row);
         self.note_check(row);
         self.end_sessions_on(row);
     }

@@ -22,6 +22,7 @@ impl State {
         self.nodes.check_invariants(&self.checks);
         self.services.check_invariants(&self.checks);
         self.checks.check_invariants();
+        self.histories.check_invariants(&self.checks);
         self.acl.check_invariants();
         self.check_owners();
         self.check_holders();

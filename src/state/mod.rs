@@ -52,6 +52,7 @@ pub struct State {
     nodes: nodes::Nodes,
     services: services::Services,
     checks: checks::CheckTable,
+    histories: checks::CheckHistories,
     fences: write_order::AcceptedByAgent,
     pools: interner::RowInterner,
     autopilot: autopilot::AutopilotTable,
@@ -218,6 +219,11 @@ impl State {
     /// The catalog's checks.
     pub fn checks(&self) -> &checks::CheckTable {
         &self.checks
+    }
+
+    /// The last changes of the checks.
+    pub fn histories(&self) -> &checks::CheckHistories {
+        &self.histories
     }
 
     /// The sessions.

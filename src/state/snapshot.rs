@@ -14,6 +14,7 @@ pub(super) use loader::{Loader, SnapshotOrigin};
 use super::State;
 use super::acl::AclSection;
 use super::autopilot::AutopilotRow;
+use super::checks::StoredHistory;
 use super::coordinates::Located;
 use super::kv::{Entry, TombstoneBatch};
 use super::nodes::fold;
@@ -62,6 +63,8 @@ enum SnapshotSection {
     /// The format level in force; comes first. Without it that is the first level.
     Format(FormatLevel),
     Acl(AclSection),
+    /// Not in archives, which an older release could otherwise never restore.
+    CheckHistories(Vec<StoredHistory>),
 }
 
 impl SnapshotSection {
@@ -83,7 +86,7 @@ impl SnapshotSection {
             | SnapshotSection::Piece(_)
             | SnapshotSection::Queries(_) => FormatLevel::FIRST,
             SnapshotSection::Format(level) => *level,
-            SnapshotSection::Acl(_) => FormatLevel::ACL,
+            SnapshotSection::Acl(_) | SnapshotSection::CheckHistories(_) => FormatLevel::ACL,
         }
     }
 }
@@ -104,7 +107,8 @@ impl State {
         let begun = self.restoring.iter().map(|on| SnapshotSection::Restoring(on.restore, on.bytes, on.at));
         let pieces = self.restoring.iter().flat_map(|on| on.pieces.iter().cloned().map(SnapshotSection::Piece));
         let format = (self.format > FormatLevel::FIRST).then_some(SnapshotSection::Format(self.format));
-        framed(format.into_iter().chain(self.tables()).chain(lineage).chain(begun).chain(pieces))
+        let histories = self.histories.sections().map(SnapshotSection::CheckHistories);
+        framed(format.into_iter().chain(self.tables()).chain(histories).chain(lineage).chain(begun).chain(pieces))
     }
 
     /// The tables alone, as an archive has them: nothing of what this cluster went through.
@@ -151,6 +155,7 @@ impl State {
             SnapshotSection::Sessions(section) => in_order(sessions::add(self, section)),
             SnapshotSection::Queries(section) => in_order(queries::add(&mut self.queries, section)),
             SnapshotSection::Acl(section) => in_order(Arc::make_mut(&mut self.acl).add(section)),
+            SnapshotSection::CheckHistories(rows) => in_order(rows.into_iter().all(|row| self.histories.add(&self.checks, row))),
             SnapshotSection::Marks { kv, kv_reaped } => {
                 (self.kv.index, self.kv.reaped) = (kv, kv_reaped);
                 Ok(())

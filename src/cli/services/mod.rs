@@ -1,6 +1,7 @@
 //! `services`: what is registered on the agent.
 
 pub(super) mod deregister;
+pub(super) mod history;
 pub(super) mod lint;
 pub(super) mod register;
 

@@ -22,6 +22,7 @@ pub fn filter_rows(rows: &mut Rows, rights: &Rights) -> bool {
         Rows::Changes { changes, .. } => keep(changes, |change| sees.key(&change.key)),
         Rows::Nodes(nodes) => keep(nodes, |node| sees.node(node)),
         Rows::Checks(checks) => keep(checks, |check| sees.check(check)),
+        Rows::CheckHistories(rows) => keep(rows, |row| sees.service_name(&row.service) && sees.check(&row.check)),
         Rows::ServiceNames(names) => keep(names, |(name, _)| sees.service_name(name)),
         Rows::Instances(instances) => keep(instances, |instance| sees.instance(instance)),
         Rows::Executed(Ok(found)) => keep(&mut found.instances, |instance| sees.instance(instance)),

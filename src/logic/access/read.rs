@@ -73,6 +73,7 @@ impl RestrictedRead<'_> {
             | Query::CatalogNode { .. }
             | Query::HealthService { .. }
             | Query::HealthChecks { .. }
+            | Query::HealthHistory { .. }
             | Query::HealthState { .. }
             | Query::HealthNode { .. }
             | Query::WholeNode { .. }

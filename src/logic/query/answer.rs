@@ -6,7 +6,7 @@ use crate::acl::Grant;
 use crate::model::{Index, Key};
 use crate::state::acl::AclRow;
 use crate::state::autopilot::AutopilotRow;
-use crate::state::checks::Check;
+use crate::state::checks::{Check, StatusChange};
 use crate::state::coordinates::Located;
 use crate::state::kv::{Change, Entry, HistoryWindow};
 use crate::state::nodes::Node;
@@ -91,6 +91,8 @@ pub enum Rows {
     Acl(Vec<AclRow>),
     /// What a token is given, or the denial that its holder gets.
     Grant(Result<Arc<Grant>, String>),
+    /// Checks by node and id, each with its last changes.
+    CheckHistories(Vec<CheckHistory>),
 }
 
 /// An instance with its node and, where they were asked for, its checks: those of the node first.
@@ -102,6 +104,17 @@ pub struct Instance {
     pub service: Arc<Service>,
     /// Its checks and its node's.
     pub checks: Vec<Arc<Check>>,
+}
+
+/// A check that counts for a service, with its last changes.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct CheckHistory {
+    /// The service's name. A check of a node does not have it, yet tells where the service runs.
+    pub service: Arc<str>,
+    /// The check as it is now.
+    pub check: Arc<Check>,
+    /// The newest first.
+    pub changes: Vec<StatusChange>,
 }
 
 /// A node with its instances, by id.
@@ -147,6 +160,7 @@ impl Query {
             Query::HealthService { service, choice } => health::service(state, service, choice),
             Query::HealthChecks { service, choice } => health::checks(state, service, choice),
             Query::HealthState { state: word, choice } => health::state(state, word, choice),
+            Query::HealthHistory { service } => health::history(state, service),
             Query::HealthNode { node, choice } => health::node(state, node, choice),
             Query::AutopilotConfiguration => {
                 Answer::new(IndexMarks::at(state.autopilot().index()), Rows::Autopilot(state.autopilot().row().cloned()))

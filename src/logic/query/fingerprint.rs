@@ -72,6 +72,10 @@ impl Fingerprint {
             Rows::Located(located) => digest.add(crate::model::codec::encode(1, located)),
             Rows::Nodes(nodes) => nodes.iter().for_each(|node| digest.node(node)),
             Rows::Checks(checks) => checks.iter().for_each(|check| digest.check(check)),
+            Rows::CheckHistories(rows) => rows.iter().for_each(|row| {
+                digest.add(&row.service);
+                digest.check(&row.check);
+            }),
             Rows::ServiceNames(names) => names.iter().for_each(|(name, tags)| digest.add((name, tags))),
             Rows::Instances(instances) => instances.iter().for_each(|instance| digest.instance(instance)),
             Rows::NodeServices(None) | Rows::WholeNode(None) => digest.add(u64::MAX),

@@ -10,6 +10,7 @@ impl Query {
         match self {
             Query::NodeBelow { .. } | Query::PreparedBelow { .. } => FormatLevel::new(1),
             Query::Acl(_) | Query::ViewOf { .. } => FormatLevel::ACL,
+            Query::HealthHistory { .. } => FormatLevel::ACL,
             Query::Txn { reads } => reads.iter().map(TxnRead::needs).max().unwrap_or(FormatLevel::FIRST),
             Query::KvGet { .. }
             | Query::KvList { .. }

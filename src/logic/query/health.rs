@@ -1,11 +1,12 @@
 //! Answers about checks, and about instances with theirs.
 
 use super::catalog::seats;
-use super::{Answer, Instance, RowFilter, RowShape, Rows};
+use super::{Answer, CheckHistory, Instance, RowFilter, RowShape, Rows};
 use crate::model::CatalogStatus;
 use crate::state::checks::Check;
 use crate::state::nodes::fold;
 use crate::state::{IndexMarks, State};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The word that asks for checks however they stand.
@@ -37,6 +38,20 @@ pub(super) fn checks(state: &State, name: &str, choice: &RowFilter) -> Answer {
         false => (state.checks().index().max(state.nodes().index()), marks.changed.max(state.services().marks_of_rows(name).changed)),
     };
     Answer::new(IndexMarks { index: table.max(changed), changed }, Rows::Checks(checks))
+}
+
+/// The checks that count for a service, with their changes. Those of a node come once, however many instances it has.
+pub(super) fn history(state: &State, name: &str) -> Answer {
+    let mut checks = BTreeMap::new();
+    for seat in seats(state, name) {
+        checks.extend(seat.above.iter().chain(seat.own).map(|check| (check.place(), (seat.service.name(), check))));
+    }
+    let rows = checks.into_values().map(|(service, check)| CheckHistory {
+        service: service.clone(),
+        check: check.clone(),
+        changes: state.histories().of(check).to_vec(),
+    });
+    Answer::new(state.services().marks_of_health(name), Rows::CheckHistories(rows.collect()))
 }
 
 /// The checks that stand so.

@@ -18,7 +18,7 @@ mod source;
 
 pub use crate::api::read::{CacheControl, ReadMode, ReadOptions};
 pub use acl::{AclQuery, topics_of_holder};
-pub use answer::{Answer, Instance, NodeServices, Rows, WholeNode};
+pub use answer::{Answer, CheckHistory, Instance, NodeServices, Rows, WholeNode};
 pub use blocking::{BlockingDecision, Wait, judge, patience};
 pub use choice::{HealthFilter, PreparedFilter, RowFilter, RowShape};
 pub use near::sort_by_distance;
@@ -214,6 +214,11 @@ pub enum Query {
         /// What it shows.
         view: Box<ServiceView>,
     },
+    /// The checks of a service's instances and of their nodes, with their last changes.
+    HealthHistory {
+        /// Its name, compared without case.
+        service: String,
+    },
 }
 
 /// What a subscription can show of services. It is no [`Query`], so that queries cannot nest without end.
@@ -250,7 +255,7 @@ impl Query {
             Query::CatalogServices { .. } => vec![Topic::Table(Table::Services), Topic::Table(Table::Nodes)],
             Query::CatalogService { service, .. } => vec![Topic::Service(fold(service))],
             Query::CatalogNode { node, .. } => topics_of_node(node, state),
-            Query::HealthService { service, .. } | Query::HealthChecks { service, .. } => {
+            Query::HealthService { service, .. } | Query::HealthChecks { service, .. } | Query::HealthHistory { service } => {
                 vec![Topic::ServiceHealth(fold(service))]
             }
             Query::HealthState { choice, .. } if choice.node_meta.is_empty() => vec![Topic::Table(Table::Checks)],

@@ -129,6 +129,7 @@ fn a_query() -> impl Strategy<Value = Query> {
         2 => (node(), a_choice()).prop_map(|(node, choice)| Query::CatalogNode { node, choice }),
         4 => (service(), a_choice()).prop_map(|(service, choice)| Query::HealthService { service, choice }),
         2 => (service(), a_choice()).prop_map(|(service, choice)| Query::HealthChecks { service, choice }),
+        2 => service().prop_map(|service| Query::HealthHistory { service }),
         2 => (state, a_choice()).prop_map(|(state, choice)| Query::HealthState { state, choice }),
         2 => (node(), a_choice()).prop_map(|(node, choice)| Query::HealthNode { node, choice }),
         2 => node().prop_map(|node| Query::WholeNode { node }),
@@ -166,6 +167,7 @@ fn sleeps_through_equal_rows(query: &Query) -> bool {
         | Query::CatalogNode { .. }
         | Query::HealthService { .. }
         | Query::HealthChecks { .. }
+        | Query::HealthHistory { .. }
         | Query::HealthState { .. }
         | Query::HealthNode { .. }
         | Query::AtAddress { .. }

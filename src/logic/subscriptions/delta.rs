@@ -66,6 +66,7 @@ impl ViewRows<'_> {
             Rows::ServiceNames(rows) => Some(ViewRows::Names(rows)),
             Rows::Grant(Ok(grant)) => Some(ViewRows::Grant(grant)),
             Rows::Grant(Err(_))
+            | Rows::CheckHistories(_)
             | Rows::Acl(_)
             | Rows::Entry(_)
             | Rows::Entries(_)

@@ -32,6 +32,7 @@ impl Query {
             | Query::CatalogNodes { .. }
             | Query::CatalogNode { .. }
             | Query::HealthChecks { .. }
+            | Query::HealthHistory { .. }
             | Query::HealthState { .. }
             | Query::HealthNode { .. }
             | Query::WholeNode { .. }

@@ -1,9 +1,12 @@
 //! The catalog's health checks: those of nodes and those of instances.
 
+mod history;
 mod own;
 mod row;
 mod spec;
 
+pub(super) use history::StoredHistory;
+pub use history::{CheckHistories, StatusChange};
 pub(crate) use own::OwnChecks;
 pub use row::Check;
 pub(crate) use row::CheckShape;

@@ -15,7 +15,7 @@ pub struct Check {
     pub(in crate::state) id: Arc<str>,
     shape: Arc<CheckShape>,
     status: CatalogStatus,
-    output: Arc<str>,
+    pub(super) output: Arc<str>,
     owner: Option<Owner>,
     create_index: Index,
     modify_index: Index,

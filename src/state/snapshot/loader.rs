@@ -61,7 +61,11 @@ impl Loader {
             match codec::decode_compact(WHAT, VERSION, body)? {
                 SnapshotSection::End { sections } if sections == self.read => self.ended = true,
                 SnapshotSection::End { .. } => return Err(malformed("sections are missing or too many")),
-                SnapshotSection::Lineage(_) | SnapshotSection::Restoring(..) | SnapshotSection::Piece(_) | SnapshotSection::Format(_)
+                SnapshotSection::Lineage(_)
+                | SnapshotSection::Restoring(..)
+                | SnapshotSection::Piece(_)
+                | SnapshotSection::Format(_)
+                | SnapshotSection::CheckHistories(_)
                     if self.origin == SnapshotOrigin::Archive =>
                 {
                     return Err(malformed("an archive holds no history of its cluster"));

@@ -4,6 +4,7 @@ mod absent;
 mod acl;
 mod agent;
 mod catalog;
+mod check_history;
 mod coordinate;
 mod event;
 mod health;
@@ -113,7 +114,7 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::AgentHost => agent::host(call).await,
         Endpoint::AgentVersion => Ok(reply::json(call.layout, &call.backend.version())),
         Endpoint::AgentMonitor => agent::monitor::<R, B>(call),
-        Endpoint::AgentMetrics => metrics::answer::<R, B>(call),
+        Endpoint::AgentMetrics => metrics::answer::<R, B>(call, &call.rights().await?),
         Endpoint::AgentJoin => agent::join(call).await,
         Endpoint::AgentLeave => agent::leave(call).await,
         Endpoint::AgentForceLeave => agent::force_leave(call).await,
@@ -135,6 +136,7 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::AgentHealthByName => local::health_by_name(call),
         Endpoint::Catalog(one) => Box::pin(catalog::answer::<R, B>(one, call, body)).await,
         Endpoint::Health(one) => Box::pin(health::answer::<R, B>(one, call)).await,
+        Endpoint::HealthHistory => check_history::answer::<R, B>(call).await,
         Endpoint::Ui(one) => ui::answer::<R, B>(one, call).await,
         Endpoint::Coordinate(one) => coordinate::answer::<R, B>(one, call, body).await,
         Endpoint::EventFire => event::fire::<R, B>(call, body).await,

@@ -1,0 +1,25 @@
+//! `/v1/health/history/`.
+
+use super::RequestContext;
+use super::rows::{strange, write};
+use crate::agent::http::backend::Backend;
+use crate::agent::http::reply::HttpReply;
+use crate::api::ApiError;
+use crate::api::check_history::CheckHistoryShape;
+use crate::api::json::to_vec;
+use crate::logic::query::{Query, Rows};
+use crate::runtime::Runtime;
+
+pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+    let (options, layout) = (call.catalog_options()?, call.layout);
+    let service = call.needed("Missing service name")?;
+    // The neighbours of this endpoint have these, so a client would take the whole answer for a narrowed one.
+    if let Some(name) = ["filter", "node-meta", "passing", "tag"].into_iter().find(|name| call.params.has(name)) {
+        return Err(ApiError::bad_request(format!("?{name} is not supported here: a history has all checks of the service")));
+    }
+    let (Rows::CheckHistories(rows), told) = call.ask(Query::HealthHistory { service }, options).await? else { return Err(strange()) };
+    let reply = write::<R>(rows.len(), move || {
+        to_vec(layout, &rows.iter().map(|row| CheckHistoryShape::of(&row.check, &row.changes)).collect::<Vec<_>>())
+    });
+    Ok(told.mark(reply.await?))
+}

@@ -1,0 +1,139 @@
+//! The last changes of each check's status. They are a table of their own because older releases read [`Check`], and
+//! because every health answer and every copy on a client agent would carry them otherwise.
+
+use super::{Check, CheckTable};
+use crate::model::{CatalogStatus, Timestamp};
+use crate::state::node_key::NodeKey;
+use crate::state::order::{Ordered, RowKey, RowOrder};
+use crate::state::snapshot::batches;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// Changes kept of each check. All servers must agree on this and the next, so other values need a format level.
+const KEPT_CHANGES: usize = 10;
+/// Bytes kept of each output.
+const KEPT_OUTPUT: usize = 256;
+
+/// A check was registered, or got another status.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StatusChange {
+    /// When the catalog took it, by the leader's clock.
+    pub at: Timestamp,
+    /// The status from then on.
+    pub status: CatalogStatus,
+    /// The beginning of the output that came with it.
+    pub output: Arc<str>,
+}
+
+/// In a snapshot: the node's name in lower case, the check's ID, and its changes.
+pub(in crate::state) type StoredHistory = (Arc<str>, Arc<str>, Vec<StatusChange>);
+
+/// The histories of all checks that have one.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct CheckHistories(Ordered<HistoryRow>);
+
+#[derive(Debug, PartialEq)]
+struct HistoryRow {
+    home: Arc<NodeKey>,
+    id: Arc<str>,
+    changes: Box<[StatusChange]>,
+}
+
+impl RowOrder for HistoryRow {
+    type Row = Arc<HistoryRow>;
+    fn key(row: &Arc<HistoryRow>) -> RowKey<'_> {
+        (&row.home.folded, &row.id, "")
+    }
+}
+
+fn key_of(check: &Check) -> RowKey<'_> {
+    (check.folded_node(), check.id(), "")
+}
+
+impl CheckHistories {
+    /// The changes of a check, the newest first. There are none if it has not changed since an upgrade or a restore.
+    pub fn of(&self, check: &Check) -> &[StatusChange] {
+        self.0.get(key_of(check)).map_or(&[], |row| &row.changes)
+    }
+
+    /// Notes that `new` takes the place of `old`.
+    pub(in crate::state) fn record(&mut self, at: Timestamp, old: Option<&Check>, new: &Check) {
+        // What it said about another instance is not for the readers of this one.
+        let old = old.filter(|old| old.service_id() == new.service_id());
+        if old.is_some_and(|old| old.status() == new.status()) {
+            return;
+        }
+        let end = new.output.floor_char_boundary(KEPT_OUTPUT);
+        let output = if end == new.output.len() { new.output.clone() } else { new.output[..end].into() };
+        let earlier = old.map_or(&[][..], |old| self.of(old)).iter().take(KEPT_CHANGES - 1).cloned();
+        let changes = [StatusChange { at, status: new.status().clone(), output }].into_iter().chain(earlier).collect();
+        self.put(&new.home, new, changes);
+    }
+
+    /// The check's node was renamed.
+    pub(in crate::state) fn move_to(&mut self, home: &Arc<NodeKey>, check: &Check) {
+        if let Some(row) = self.0.remove(key_of(check)) {
+            self.put(home, check, row.changes.clone());
+        }
+    }
+
+    pub(in crate::state) fn forget(&mut self, check: &Check) {
+        self.0.remove(key_of(check));
+    }
+
+    fn put(&mut self, home: &Arc<NodeKey>, check: &Check, changes: Box<[StatusChange]>) {
+        self.0.put(Arc::new(HistoryRow { home: home.clone(), id: check.id.clone(), changes }));
+    }
+
+    pub(in crate::state) fn sections(&self) -> impl Iterator<Item = Vec<StoredHistory>> {
+        let rows = self.0.iter().map(|row| (row.home.folded.clone(), row.id.clone(), row.changes.to_vec()));
+        let size = |change: &StatusChange| size_of::<StatusChange>() + change.status.as_str().len() + change.output.len();
+        batches(rows, move |(node, id, changes)| node.len() + id.len() + changes.iter().map(size).sum::<usize>())
+    }
+
+    /// Takes a row of a snapshot; whether it comes in order and fits its check.
+    pub(in crate::state) fn add(&mut self, checks: &CheckTable, (node, id, mut changes): StoredHistory) -> bool {
+        let Some(check) = checks.at(&node, &id).filter(|check| fits(check, &changes)) else { return false };
+        let ascends = self.0.last().is_none_or(|last| HistoryRow::key(last) < key_of(check));
+        // Shared again, as it was before the snapshot.
+        changes.iter_mut().filter(|change| change.output == check.output).for_each(|change| change.output = check.output.clone());
+        self.put(&check.home, check, changes.into());
+        ascends
+    }
+
+    pub(in crate::state) fn check_invariants(&self, checks: &CheckTable) {
+        for row in self.0.iter() {
+            let check = checks.at(&row.home.folded, &row.id);
+            assert!(check.is_some_and(|check| fits(check, &row.changes)), "the history of check {} leads to its status", row.id);
+        }
+    }
+}
+
+fn fits(check: &Check, changes: &[StatusChange]) -> bool {
+    let is_bounded = changes.len() <= KEPT_CHANGES && changes.iter().all(|change| change.output.len() <= KEPT_OUTPUT);
+    is_bounded && changes.first().is_some_and(|newest| newest.status == *check.status())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::model::{FormatLevel, Timestamp};
+    use crate::state::arbitrary::a_command;
+    use crate::state::{Command, Stamped, State};
+
+    proptest::proptest! {
+        #[test]
+        fn histories_begin_with_their_level_and_are_in_snapshots_but_not_archives(commands in proptest::collection::vec(a_command(), 0..60)) {
+            let [old, new] = [FormatLevel::new(1), FormatLevel::ACL].map(|level| {
+                let mut state = State::default();
+                for (index, command) in (1..).zip([Command::RaiseFormat(level)].into_iter().chain(commands.clone())) {
+                    state.apply(index, &Stamped { at: Timestamp::from_unix_nanos(index), command });
+                    state.check_invariants();
+                }
+                state
+            });
+            assert_eq!((old.histories.0.len(), new.histories.0.len()), (0, new.checks.len()));
+            assert_eq!(State::decode(&new.encode()).unwrap().histories, new.histories);
+            assert!(old.archived().eq(new.archived()));
+        }
+    }
+}
