@@ -8,6 +8,7 @@ use super::events::UserEventStore;
 use super::hooks::{AgentHooks, StartError};
 use super::lifecycle::{AgentPhase, Lifecycle};
 use super::local::LocalAgent;
+use super::member_tags::MemberTagState;
 use super::requests::Router;
 use super::subscriptions::Subscriptions;
 use super::watches::ConfiguredWatches;
@@ -67,6 +68,8 @@ pub(super) struct AgentInner<R: Runtime> {
     pub rpc_served: Arc<rpc::Counters>,
     /// What other agents asked this one to change.
     pub changes: ChangesUnderWay,
+    /// Held while the tags change, so that gossip gets the changes in their order.
+    pub member_tags: tokio::sync::Mutex<MemberTagState>,
     /// How connections of this agent are secured.
     pub tls: Arc<AgentTls>,
     /// Whether a task says when certificates expire.
@@ -186,7 +189,7 @@ impl<R: Runtime> Agent<R> {
 
     /// The tags this agent gossips, as Consul names them.
     pub(super) fn tags(config: &Config, node_id: NodeId) -> Tags {
-        let mut tags = BTreeMap::new();
+        let mut tags: BTreeMap<String, String> = config.member_tags.gossiped().collect();
         let mut tag = |key: &str, value: String| tags.insert(key.to_owned(), value);
         tag("dc", config.datacenter.to_string());
         tag("id", node_id.to_string());
@@ -213,6 +216,6 @@ impl<R: Runtime> Agent<R> {
             }
             Some(_) | None => drop(tag("role", "node".to_owned())),
         }
-        Tags::parse(tags).expect("names of datacenters and numbers are short")
+        Tags::parse(tags).expect("names of datacenters and numbers are short, and member tags leave room for them")
     }
 }

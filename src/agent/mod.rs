@@ -30,6 +30,7 @@ mod lifecycle;
 mod local;
 mod log_stream;
 mod logging;
+mod member_tags;
 mod membership;
 mod peer_requests;
 mod production;

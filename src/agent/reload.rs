@@ -95,9 +95,9 @@ impl Drop for ReloadNotice<'_> {
 
 impl<R: Runtime> Agent<R> {
     /// Reads the configuration again and takes over what a running agent can: `log_level`, `dns_config`, `recursors`,
-    /// certificates and what is verified with them, `acl`, the watches, the definitions of services and checks, and how
-    /// much of their output is kept. Other keys that changed are told in the log. A configuration that would not start
-    /// an agent changes nothing.
+    /// certificates and what is verified with them, `acl`, `member_tags`, the watches, the definitions of services and
+    /// checks, and how much of their output is kept. Other keys that changed are told in the log. A configuration that
+    /// would not start an agent changes nothing.
     ///
     /// Reloads take turns; one that is dropped while it waits or reads has no effect.
     pub async fn reload(&self) -> Result<(), ReloadError> {
@@ -114,6 +114,7 @@ impl<R: Runtime> Agent<R> {
         self.0.tls.replace(tls);
         self.watch_expiry();
         self.reload_access_control(&config.acl).await;
+        self.reload_tags(&config.member_tags).await;
         self.local().keep_output(&config.check_tuning);
         self.0.watches.apply(&config.watches);
         self.0.dns.reload(self.config(), &config);

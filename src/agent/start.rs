@@ -22,6 +22,7 @@ use super::keyring::answer_all;
 use super::leader::{LeaderDuties, LeaderState};
 use super::lifecycle::Lifecycle;
 use super::local::{LocalAgent, RegistrationDriver};
+use super::member_tags::MemberTagState;
 use super::reload::check_scripts;
 use super::requests::Router;
 use super::subscriptions::Subscriptions;
@@ -82,6 +83,7 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
     let events = Arc::new(events);
     let watches = ConfiguredWatches::new(subscriptions.clone(), events.clone(), lan.clone(), hooks.docker.clone(), hooks.shell.clone());
     let agent = Agent(Arc::new(AgentInner {
+        member_tags: MemberTagState::new(&config.member_tags).into(),
         config,
         node_id,
         lifecycle,

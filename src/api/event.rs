@@ -5,7 +5,7 @@ use super::json::base64;
 use super::limit::BodyLimit;
 use super::params::Params;
 use crate::gossip::{MAX_SAID, QuestionReply, QuestionSpec, Scope, UserEvent};
-use crate::model::{NodeId, NodeName, duration};
+use crate::model::{MemberTags, NodeId, NodeName, TagSelector, duration};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::ser::Serializer;
@@ -32,6 +32,8 @@ pub struct EventShape<'a> {
     service: &'a str,
     #[serde(rename = "TagFilter")]
     tag: &'a str,
+    #[serde(rename = "MemberTagFilters", skip_serializing_if = "Vec::is_empty")]
+    member_tags: Vec<&'a str>,
     #[serde(rename = "Version")]
     version: u8,
     #[serde(rename = "LTime")]
@@ -44,16 +46,23 @@ fn payload<S: Serializer>(bytes: &&Bytes, to: S) -> Result<S::Ok, S::Error> {
 
 impl<'a> From<&'a UserEvent> for EventShape<'a> {
     fn from(event: &'a UserEvent) -> EventShape<'a> {
-        let Scope { node, service, tag } = &event.scope;
+        let Scope { service, tag, .. } = &event.scope;
+        let (node, member_tags) = event.scope.node_and_member_tags();
         let id = NodeId::from_u128(event.id).to_string();
-        EventShape { id, name: &event.name, payload: &event.payload, node, service, tag, version: 1, at: event.at }
+        EventShape { id, name: &event.name, payload: &event.payload, node, service, tag, member_tags, version: 1, at: event.at }
     }
 }
 
-/// Whom `node`, `service` and `tag` mean.
-pub fn scope(params: &Params<'_>) -> Scope {
+/// Whom `node`, `service`, `tag` and `member-tag` mean.
+///
+/// # Errors
+/// A `member-tag` that no member could match.
+pub fn scope(params: &Params<'_>) -> Result<Scope, ApiError> {
+    let filters: Vec<&str> = params.all("member-tag").collect();
+    let checked = TagSelector::parse(filters.iter().copied()).and_then(|selector| selector.names().try_for_each(MemberTags::check_name));
+    checked.map_err(|rule| ApiError::bad_request(format!("Invalid member-tag: {rule}")))?;
     let text = |name: &str| params.value(name).unwrap_or_default().to_owned();
-    Scope { node: text("node"), service: text("service"), tag: text("tag") }
+    Ok(Scope { node: text("node"), service: text("service"), tag: text("tag") }.with_member_tags(&filters))
 }
 
 /// The event that a request of this name, query and body fires, with `id`.
@@ -65,7 +74,7 @@ pub fn event(name: &str, params: &Params<'_>, body: Vec<u8>, id: NodeId) -> Resu
         return Err(ApiError::bad_request("Missing name"));
     }
     let (name, payload) = (name.to_owned(), body.into());
-    let event = UserEvent { id: id.as_u128(), at: 0, name, payload, scope: scope(params), after: Vec::new() };
+    let event = UserEvent { id: id.as_u128(), at: 0, name, payload, scope: scope(params)?, after: Vec::new() };
     if length_at_consul(&event) > EVENT_LIMIT {
         return Err(ApiError::internal(format!("user event exceeds configured limit of {EVENT_LIMIT} bytes before encoding")));
     }
@@ -105,7 +114,7 @@ pub fn question(name: &str, params: &Params<'_>, body: Vec<u8>) -> Result<Questi
         Some(text) => Some(duration::parse(text).map_err(|error| ApiError::bad_request(format!("timeout {text:?}: {error}")))?),
     };
     let (relays, until) = (number("relay-factor", 0, 0..=5)?, number("until", 100, 1..=100)?);
-    let ask = QuestionSpec { name: name.to_owned(), payload: body.into(), scope: scope(params), patience, relays, until };
+    let ask = QuestionSpec { name: name.to_owned(), payload: body.into(), scope: scope(params)?, patience, relays, until };
     let length = ask.name.len() + ask.payload.len() + ask.scope.node.len() + ask.scope.service.len() + ask.scope.tag.len();
     if length > MAX_SAID {
         return Err(ApiError::internal(format!("a question takes {length} bytes; the limit is {MAX_SAID}")));

@@ -5,7 +5,7 @@ use super::client::{CLIENT_FLAGS, DATACENTER, SERVER_FLAGS};
 use super::report::FORMAT;
 use super::{
     agent, catalog, docker, event, info, join, keyring, kv, leave, lock, maint, members, monitor, operator, registrator, reload, rtt, run,
-    services, snapshot, supervise, tls, validate, version, watch,
+    services, snapshot, supervise, tags, tls, validate, version, watch,
 };
 
 /// Groups of commands, for their help.
@@ -353,6 +353,13 @@ const COMMANDS: &[CliCommand] = &[
         about: "For guard, which starts its command so.",
         flags: || [supervise::parent_death::FLAGS].concat(),
         action: Action::Report(supervise::parent_death::run),
+    },
+    CliCommand {
+        name: "tags",
+        arguments: "",
+        about: "Lists or changes the agent's member tags.",
+        flags: || [tags::FLAGS, CLIENT_FLAGS].concat(),
+        action: Action::Report(tags::run),
     },
     CliCommand {
         name: "tls ca create",

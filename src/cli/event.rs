@@ -8,7 +8,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
-const SCOPE: [FlagSpec; 3] = [
+const SCOPE: [FlagSpec; 4] = [
+    value("member-tag", "key=expression: only for members with such a tag; may be repeated."),
     value("node", "Regular expression: only for nodes in whose name it is found."),
     value("service", "Regular expression: only for nodes with a service in whose name it is found."),
     value("tag", "Regular expression: only for nodes with such a tag on that service."),
@@ -30,7 +31,8 @@ pub(super) fn query_flags() -> Vec<FlagSpec> {
 
 fn scoped(call: &Invocation<'_>) -> QueryParams {
     let scope = ["node", "service", "tag"];
-    scope.into_iter().fold(QueryParams::default(), |query, name| query.with_some(name, call.args.value(name)))
+    let tags = call.args.values("member-tag").fold(QueryParams::default(), |query, filter| query.with("member-tag", filter));
+    scope.into_iter().fold(tags, |query, name| query.with_some(name, call.args.value(name)))
 }
 
 #[derive(Deserialize)]

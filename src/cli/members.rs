@@ -5,6 +5,7 @@ use super::call::Invocation;
 use super::client::{QueryParams, decoded};
 use super::report::{CommandResult, Report};
 use super::table::{header, table};
+use crate::model::{MemberTags, TagSelector};
 use regex::Regex;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ pub(super) const FLAGS: &[FlagSpec] = &[
     value("format", "pretty (the default) or json."),
     value("segment", "Network segment; all unless set."),
     value("status", "Show only members whose status matches, such as alive or 'failed|left'."),
+    value("tag", "key=expression: show only members with such a tag; may be repeated."),
     switch("wan", "Show the servers of all datacenters."),
 ];
 
@@ -31,6 +33,7 @@ struct ListedMember {
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let wanted = status_pattern(call.args.value("status").unwrap_or(".*"))?;
+    let selector = TagSelector::parse(call.args.values("tag"))?;
     let query = if call.args.is_on("wan") {
         QueryParams::default().with("wan", "1")
     } else {
@@ -41,6 +44,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let mut raw: Vec<serde_json::Value> = decoded::<Option<_>>(&body)?.unwrap_or_default();
     let status_of = |value: &serde_json::Value| status(value.get("Status").and_then(|s| s.as_u64()).unwrap_or(0));
     raw.retain(|member| wanted.is_match(status_of(member)));
+    raw.retain(|member| selector.matches(&MemberTags::overlaid(&BTreeMap::deserialize(&member["Tags"]).unwrap_or_default())));
     let name_of = |value: &serde_json::Value| value.get("Name").and_then(|n| n.as_str()).unwrap_or("").to_owned();
     raw.sort_by_key(name_of);
     if raw.is_empty() {

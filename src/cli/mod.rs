@@ -32,6 +32,7 @@ mod services;
 mod snapshot;
 mod supervise;
 mod table;
+mod tags;
 mod tls;
 mod upload;
 mod validate;

@@ -81,6 +81,7 @@ impl WatchLoop<'_> {
             | WatchTarget::Service { .. }
             | WatchTarget::ChecksOf(_)
             | WatchTarget::ChecksIn(_)
+            | WatchTarget::Member(_)
             | WatchTarget::Query(_) => Ok(Some(answer.body.clone())),
         };
         shown.map_err(|error| format!("the answer is not what an agent sends: {error}"))
@@ -139,6 +140,7 @@ fn request(target: &WatchTarget) -> Result<(String, QueryParams), String> {
         WatchTarget::ChecksOf(service) => (format!("/v1/health/checks/{}", path(service)), plain()),
         WatchTarget::ChecksIn(state) => (format!("/v1/health/state/{}", path(state)), plain()),
         WatchTarget::Event(name) => ("/v1/event/list".to_owned(), plain().with_some("name", name.as_ref())),
+        WatchTarget::Member(_) => return Err("a watch of member events stands in a configuration file".to_owned()),
         WatchTarget::Query(_) => return Err("a watch of type query stands in a configuration file".to_owned()),
     })
 }

@@ -10,7 +10,7 @@ use super::reader::SettingsReader;
 use super::registration::{self, Definitions};
 use super::settings::Settings;
 use super::{Config, Listen, TelemetryTuning, TlsSettings, cluster, dns, docker, gossip, nearest, tls, tuning};
-use crate::model::{Datacenter, NodeId, NodeName};
+use crate::model::{Datacenter, MemberTags, NodeId, NodeName};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -31,7 +31,6 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
     let server = reader.switch("server", false);
     let role = if server { AgentRole::Server } else { AgentRole::Client };
     let (datacenter, node_name) = (datacenter(reader), node_name(reader));
-
     let (node_id, data_dir) = (node_id(reader), data_dir(reader, profile));
     let bootstrap_expect = cluster::bootstrap_expect(reader, role, profile);
     let Addresses { mut listen, advertise, advertise_wan } = addresses::read(reader, role);
@@ -44,6 +43,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
     Some(Config {
         node_name: node_name?,
         node_id,
+        member_tags: member_tags(reader),
         node_meta: node_meta(reader),
         datacenter: datacenter?,
         data_dir,
@@ -191,6 +191,13 @@ fn data_dir(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option
         DefaultsProfile::Production | DefaultsProfile::Files | DefaultsProfile::Dev => {}
     }
     path
+}
+
+fn member_tags(reader: &mut SettingsReader<'_>) -> MemberTags {
+    MemberTags::parse(reader.settings.map("member_tags")).unwrap_or_else(|rule| {
+        reader.broken(format!("member_tags (-tag) invalid: {rule}"));
+        MemberTags::default()
+    })
 }
 
 /// Consul's rules for metadata of a node.

@@ -73,6 +73,7 @@ mod tests {
                 "checks",
                 "discard_check_output",
                 "log_level",
+                "member_tags",
                 "recursors",
                 "service",
                 "services",

@@ -110,6 +110,7 @@ const FLAGS: &[Flag] = &[
     flag("server", "server", "Run as a server."),
     flag("server-port", "ports.server", "RPC port of a server."),
     flag("syslog", "enable_syslog", "Write the log to syslog as well."),
+    flag("tag", "member_tags", "key=value by which events and queries can select this member; may be repeated."),
     flag("ui", "ui_config.enabled", "Serve the web UI."),
     flag("ui-content-path", "ui_config.content_path", "Path the web UI is served under."),
     flag("ui-dir", "ui_config.dir", "Folder with a web UI to serve instead."),

@@ -51,9 +51,9 @@ pub use tls::{TlsFiles, TlsSettings};
 pub use tls_names::{CipherSuites, TlsVersion};
 pub(crate) use tree::ConfigTree;
 pub use tuning::{LONGEST_SESSION_TTL, LONGEST_VALUE};
-pub use watch::{HandlerInput, HandlerProgram, WatchConfig, WatchHandler, WatchTarget};
+pub use watch::{HandlerInput, HandlerProgram, MemberTransition, WatchConfig, WatchHandler, WatchTarget};
 
-use crate::model::{CheckDefinition, Datacenter, NodeId, NodeName, ServiceDefinition};
+use crate::model::{CheckDefinition, Datacenter, MemberTags, NodeId, NodeName, ServiceDefinition};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -66,6 +66,8 @@ pub struct Config {
     pub node_name: NodeName,
     /// `node_id`: fixed by the operator; otherwise drawn once and kept in `data_dir/node-id`.
     pub node_id: Option<NodeId>,
+    /// `member_tags`: what events, queries and `members` can select this agent by.
+    pub member_tags: MemberTags,
     /// `node_meta`: free key/value pairs of the node.
     pub node_meta: BTreeMap<String, String>,
     /// `datacenter`.

@@ -106,10 +106,14 @@ impl Settings {
                 ConfigTree::Text(text.to_owned())
             }
             ValueType::Texts => ConfigTree::List(vec![ConfigTree::Text(text.to_owned())]),
-            ValueType::TextMap => match text.split_once(':') {
-                Some((name, value)) => ConfigTree::Object(Object::from([(name.to_owned(), ConfigTree::Text(value.to_owned()))])),
-                None => return Err(Problem::value(key.path, format!("{text:?}"), "must be key:value")),
-            },
+            ValueType::TextMap => {
+                // `-tag` is Serf's flag, the others are Consul's.
+                let (separator, rule) = if key.path == "member_tags" { ('=', "must be key=value") } else { (':', "must be key:value") };
+                match text.split_once(separator) {
+                    Some((name, value)) => ConfigTree::Object(Object::from([(name.to_owned(), ConfigTree::Text(value.to_owned()))])),
+                    None => return Err(Problem::value(key.path, format!("{text:?}"), rule)),
+                }
+            }
         };
         self.add(key, setting(key, &tree)?);
         Ok(())

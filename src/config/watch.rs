@@ -38,6 +38,33 @@ pub enum WatchTarget {
     Event(Option<String>),
     /// Questions of this name (ours): the handler's output is the answer.
     Query(String),
+    /// What happens to members (ours); of this kind, if one is given.
+    Member(Option<MemberTransition>),
+}
+
+/// The kinds of member events that handlers are run for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MemberTransition {
+    /// It is new, or back.
+    Join,
+    /// It left in order, or was declared to have left.
+    Leave,
+    /// It was found dead.
+    Failed,
+    /// Its tags or its address changed.
+    Update,
+}
+
+impl MemberTransition {
+    /// Serf's name for it.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            MemberTransition::Join => "member-join",
+            MemberTransition::Leave => "member-leave",
+            MemberTransition::Failed => "member-failed",
+            MemberTransition::Update => "member-update",
+        }
+    }
 }
 
 impl WatchTarget {
@@ -61,9 +88,18 @@ impl WatchTarget {
             },
             "event" => WatchTarget::Event(some("name")),
             "query" => WatchTarget::Query(needed("name")?),
+            _ if kind.starts_with("member") && (!tags.is_empty() || some("name").is_some()) => {
+                return Err(format!("a watch of type {kind} has no tag or name: its handler is told of all members"));
+            }
+            "member" => WatchTarget::Member(None),
+            "member-join" => WatchTarget::Member(Some(MemberTransition::Join)),
+            "member-leave" => WatchTarget::Member(Some(MemberTransition::Leave)),
+            "member-failed" => WatchTarget::Member(Some(MemberTransition::Failed)),
+            "member-update" => WatchTarget::Member(Some(MemberTransition::Update)),
             "connect_roots" | "connect_leaf" | "agent_service" => return Err(format!("watches of type {kind} are not in this version")),
             other => {
-                let known = "key, keyprefix, services, nodes, service, checks, event or query";
+                let known = "key, keyprefix, services, nodes, service, checks, event, query, \
+                    member, member-join, member-leave, member-failed or member-update";
                 return Err(format!("watch type {other:?} must be {known}"));
             }
         })
@@ -81,6 +117,7 @@ impl WatchTarget {
             WatchTarget::ChecksIn(state) => format!("checks in {state}"),
             WatchTarget::Event(name) => format!("event {}", name.as_deref().unwrap_or("(any)")),
             WatchTarget::Query(name) => format!("query {name}"),
+            WatchTarget::Member(kind) => kind.map_or("member", MemberTransition::as_str).to_owned(),
         }
     }
 }
@@ -206,9 +243,10 @@ fn handler(fields: &Fields<'_>, target: &WatchTarget) -> Result<WatchHandler, De
     let (line, args) = (fields.text("Handler")?, fields.texts("Args")?);
     let kind = fields.text("HandlerType")?;
     let contract = match (kind.as_str(), target) {
-        ("serf", WatchTarget::Event(_)) | ("" | "script" | "serf", WatchTarget::Query(_)) => HandlerInput::Serf,
-        ("serf", _) => return Err(fields.broken("HandlerType", "\"serf\" is for watches of type event and query")),
+        ("serf", WatchTarget::Event(_)) | ("" | "script" | "serf", WatchTarget::Query(_) | WatchTarget::Member(_)) => HandlerInput::Serf,
+        ("serf", _) => return Err(fields.broken("HandlerType", "\"serf\" is for watches of type event, query and member")),
         ("http", WatchTarget::Query(_)) => return Err(fields.broken("HandlerType", "\"http\" cannot answer a query")),
+        ("http", WatchTarget::Member(_)) => return Err(fields.broken("HandlerType", "\"http\" is not for member events: use a program")),
         (_, _) => HandlerInput::Consul,
     };
     match kind.as_str() {
@@ -305,6 +343,8 @@ mod tests {
         for (text, said) in [
             (r#"{ type = "key", args = ["x"] }"#, "watches[0].type: a watch of type key must have a key"),
             (r#"{ type = "keys", key = "x", args = ["x"] }"#, "watches[0].type: watch type \"keys\" must be key, keyprefix"),
+            (r#"{ type = "member-died", args = ["x"] }"#, "member-join, member-leave, member-failed or member-update"),
+            (r#"{ type = "member", tag = "a", args = ["x"] }"#, "has no tag or name"),
             (r#"{ type = "nodes" }"#, "watches[0].args: must name a program"),
             (r#"{ type = "nodes", handler = "x", args = ["x"] }"#, "watches[0].args: must not be given beside handler"),
             (r#"{ type = "nodes", handler_type = "mail" }"#, "watches[0].handler_type: \"mail\" must be script, serf or http"),

@@ -26,7 +26,7 @@ const OFFERED_FOR: Duration = Duration::from_secs(3600);
 /// Whom something is for: regular expressions found in names; empty is everybody.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scope {
-    /// Nodes with such names.
+    /// Nodes with such names, and with such member tags: see [`Scope::node_and_member_tags`].
     pub node: String,
     /// Nodes with a service of such a name.
     pub service: String,
@@ -34,7 +34,26 @@ pub struct Scope {
     pub tag: String,
 }
 
+/// Begins a node filter that also has filters of member tags, and names the version of that form. No regular expression
+/// begins so. An agent that does not know the form therefore takes the event to be for nobody, but still passes it on
+/// and keeps its place in the order. A new kind of message could not be sent while one such agent is in the pool.
+const MEMBER_TAGS: &str = ")tags1\n";
+
 impl Scope {
+    /// Narrows it by filters of member tags, each a line that is not empty.
+    #[must_use]
+    pub fn with_member_tags(self, filters: &[&str]) -> Scope {
+        if filters.is_empty() { self } else { Scope { node: format!("{MEMBER_TAGS}{}\n\n{}", filters.join("\n"), self.node), ..self } }
+    }
+
+    /// The expression for names of nodes, and the filters of member tags.
+    pub fn node_and_member_tags(&self) -> (&str, Vec<&str>) {
+        match self.node.strip_prefix(MEMBER_TAGS).and_then(|rest| rest.split_once("\n\n")) {
+            Some((filters, node)) => (node, filters.split('\n').collect()),
+            None => (&self.node, Vec::new()),
+        }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.node.len() + self.service.len() + self.tag.len()
     }

@@ -24,7 +24,7 @@ pub fn query(target: &WatchTarget) -> Option<Query> {
         }
         WatchTarget::ChecksOf(service) => Query::HealthChecks { service: service.clone(), choice: choice() },
         WatchTarget::ChecksIn(state) => Query::HealthState { state: state.clone(), choice: choice() },
-        WatchTarget::Event(_) | WatchTarget::Query(_) => return None,
+        WatchTarget::Event(_) | WatchTarget::Query(_) | WatchTarget::Member(_) => return None,
     })
 }
 

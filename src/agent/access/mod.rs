@@ -160,11 +160,5 @@ impl<R: Runtime> Agent<R> {
             tracing::info!(enabled = new.enabled, default_policy = new.default_policy.as_str(), "the ACL settings changed");
             self.local().sync_soon();
         }
-        if old.enabled != new.enabled {
-            let tags = Agent::<R>::tags(&Config { acl: new.clone(), ..self.config().clone() }, self.node_id());
-            for pool in [self.lan()].into_iter().chain(self.wan()) {
-                pool.set_tags(tags.clone()).await;
-            }
-        }
     }
 }

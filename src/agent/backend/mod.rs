@@ -25,7 +25,7 @@ use crate::logic::events::EventRing;
 use crate::logic::expiry::RenewalResult;
 use crate::logic::local::{LocalChange, LocalError, LocalView};
 use crate::logic::query::Query;
-use crate::model::{Datacenter, Index, NodeName, Requester, Secret};
+use crate::model::{Datacenter, Index, MemberTags, NodeName, Requester, Secret, TagEdit};
 use crate::runtime::{Runtime, watch};
 use crate::state::coordinates::Located;
 use crate::state::timers::Timer;
@@ -179,6 +179,14 @@ impl<R: Runtime> Backend for Agent<R> {
 
     async fn reload(&self) -> Result<(), RequestError> {
         Agent::reload(self).await.map_err(|e| RequestError::Refused(e.to_string()))
+    }
+
+    async fn member_tags(&self) -> MemberTags {
+        self.0.member_tags.lock().await.current.clone()
+    }
+
+    async fn edit_member_tags(&self, edit: TagEdit) -> Result<MemberTags, String> {
+        self.apply_tag_edit(edit).await
     }
 
     async fn fire(&self, event: UserEvent, dc: Option<String>) -> Result<(), RequestError> {

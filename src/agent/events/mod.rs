@@ -75,7 +75,7 @@ impl<R: Runtime> EventReceiver<R> {
     }
 
     fn concerns(&self, concern: &Concern) -> bool {
-        concern.takes(self.config.node_name.as_str(), &self.local.view())
+        concern.takes(self.config.node_name.as_str(), self.lan.local().tags(), &self.local.view())
     }
 
     fn hear_event(&self, event: Arc<UserEvent>) {

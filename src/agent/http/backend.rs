@@ -17,7 +17,7 @@ use crate::logic::events::EventRing;
 use crate::logic::expiry::RenewalResult;
 use crate::logic::local::{LocalChange, LocalError, LocalView};
 use crate::logic::query::{Answer, Query, ReadMode, ReadOptions};
-use crate::model::{Datacenter, Index, NodeName, Requester, Secret};
+use crate::model::{Datacenter, Index, MemberTags, NodeName, Requester, Secret, TagEdit};
 use crate::runtime::watch;
 use crate::state::coordinates::Located;
 use crate::state::timers::Timer;
@@ -150,6 +150,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// Reads the configuration's definitions again and goes by them from now on; the error names what is wrong, and
     /// everything stays as it was.
     fn reload(&self) -> impl Future<Output = Result<(), RequestError>> + Send;
+
+    /// The tags that the operator gave to this agent.
+    fn member_tags(&self) -> impl Future<Output = MemberTags> + Send;
+
+    /// Changes them and tells the pool; the error names the rule that the edit breaks.
+    fn edit_member_tags(&self, edit: TagEdit) -> impl Future<Output = Result<MemberTags, String>> + Send;
 
     /// Fires an event at every agent of the datacenter.
     fn fire(&self, event: UserEvent, dc: Option<String>) -> impl Future<Output = Result<(), RequestError>> + Send;

@@ -4,10 +4,10 @@ use super::ConfiguredWatches;
 use crate::agent::checks::{self, ProbeSetting};
 use crate::api::event::EventShape;
 use crate::api::json::{Layout, to_vec};
-use crate::config::{HandlerInput, HandlerProgram, WatchConfig, WatchHandler};
+use crate::config::{HandlerInput, HandlerProgram, MemberTransition, WatchConfig, WatchHandler};
 use crate::gossip::{MAX_SAID, Question, UserEvent};
 use crate::logic::events::index_of;
-use crate::model::{CheckStatus, Probe};
+use crate::model::{CheckStatus, MemberTags, Probe};
 use crate::runtime::{ProgramEnd, ProgramOutcome, ProgramSpec, Runtime};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -58,6 +58,12 @@ impl<R: Runtime> ConfiguredWatches<R> {
                 self.hand_over(watch, &to_vec(Layout::Pretty, &shapes), index).await;
             }
         }
+    }
+
+    /// Tells the handler what happened to the members of `lines`.
+    pub(super) async fn hand_over_members(&self, watch: &WatchConfig, kind: MemberTransition, lines: String) {
+        let WatchHandler::Script { program, .. } = &watch.handler else { return };
+        self.run_handler(watch, program, self.serf_variables(&[("SERF_EVENT", kind.as_str())]), lines.into(), PATIENCE).await;
     }
 
     /// The answer of a question's handler: what it prints, if it exits with 0 while the asker waits and that fits.
@@ -111,9 +117,10 @@ impl<R: Runtime> ConfiguredWatches<R> {
     /// What Serf tells a handler of this agent, and `own` of what happened.
     fn serf_variables(&self, own: &[(&str, &str)]) -> HandlerVariables {
         let local = self.lan.local();
+        let tags = MemberTags::overlaid(local.tags().as_map());
         let mut env = vec![("SERF_SELF_NAME".to_owned(), local.name().to_string())];
-        env.push(("SERF_SELF_ROLE".to_owned(), local.tag("role").unwrap_or_default().to_owned()));
-        env.extend(local.tags().as_map().iter().map(|(name, value)| (format!("SERF_TAG_{}", variable(name)), value.clone())));
+        env.push(("SERF_SELF_ROLE".to_owned(), tags.get("role").copied().unwrap_or_default().to_owned()));
+        env.extend(tags.into_iter().map(|(name, value)| (format!("SERF_TAG_{}", variable(name)), value.to_owned())));
         env.extend(own.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
         env
     }

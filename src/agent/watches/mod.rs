@@ -2,11 +2,12 @@
 //! after the other; what changes while a handler runs is told together.
 
 mod handler;
+mod members;
 
 use super::events::UserEventStore;
 use super::gossip::GossipPool;
 use super::subscriptions::Subscriptions;
-use crate::acl::Resource;
+use crate::acl::{Resource, Rights};
 use crate::agent::http::RequestError;
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::config::{Config, WatchConfig, WatchTarget};
@@ -16,6 +17,7 @@ use crate::model::{Requester, Secret};
 use crate::runtime::{Runtime, sleep};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -40,6 +42,8 @@ pub(super) struct ConfiguredWatches<R: Runtime> {
     tasks: Mutex<BTreeMap<String, R::JoinHandle<()>>>,
     /// Who answers which question.
     answerers: Mutex<Vec<WatchConfig>>,
+    /// Whether those of the agent's start run already.
+    started: AtomicBool,
 }
 
 impl<R: Runtime> ConfiguredWatches<R> {
@@ -51,7 +55,16 @@ impl<R: Runtime> ConfiguredWatches<R> {
         docker: Option<PathBuf>,
         shell: String,
     ) -> ConfiguredWatches<R> {
-        ConfiguredWatches { subscriptions, events, lan, docker, shell, tasks: Mutex::default(), answerers: Mutex::default() }
+        ConfiguredWatches {
+            subscriptions,
+            events,
+            lan,
+            docker,
+            shell,
+            tasks: Mutex::default(),
+            answerers: Mutex::default(),
+            started: AtomicBool::new(false),
+        }
     }
 
     /// Ends all of them, handlers included.
@@ -80,9 +93,25 @@ impl<R: Runtime> ConfiguredWatches<R> {
         let mut tasks = self.tasks.lock().expect("no panic while held");
         let gone = tasks.extract_if(.., |name, _| !wanted.contains_key(name));
         gone.for_each(|(_, task)| R::abort(&task));
+        let at_start = !self.started.swap(true, Ordering::Relaxed);
         for (name, watch) in wanted {
-            let (watches, watch) = (self.clone(), watch.clone());
-            tasks.entry(name).or_insert_with(|| R::spawn(async move { watches.watch(watch).await }));
+            tasks.entry(name).or_insert_with(|| self.clone().spawn(watch.clone(), at_start));
+        }
+    }
+
+    /// Where a watch of events begins is settled before its task runs: what happens right after a reload is not old.
+    fn spawn(self: Arc<Self>, watch: WatchConfig, at_start: bool) -> R::JoinHandle<()> {
+        let initial = at_start && watch.initial;
+        match watch.target {
+            WatchTarget::Event(_) => {
+                let last = self.events.watch().borrow().of(None).last().map(|event| event.id).filter(|_| !initial);
+                R::spawn(async move { self.watch_events(&watch, last).await })
+            }
+            WatchTarget::Member(kind) => {
+                let feed = self.member_feed(initial);
+                R::spawn(async move { self.watch_members(&watch, kind, feed).await })
+            }
+            _ => R::spawn(async move { self.watch_state(&watch).await }),
         }
     }
 
@@ -94,27 +123,25 @@ impl<R: Runtime> ConfiguredWatches<R> {
         self.subscriptions.router().access().or_default(watch.token.clone())
     }
 
-    /// Those of `events` that the watch's token may see. It waits while nobody can tell, so that none is lost.
-    async fn visible(&self, watch: &WatchConfig, mut events: Vec<Arc<UserEvent>>) -> Vec<Arc<UserEvent>> {
+    /// What the watch's token may do; `None` if it is refused. It waits while nobody can tell, so no event is lost.
+    async fn rights(&self, watch: &WatchConfig) -> Option<Rights> {
         loop {
             match self.subscriptions.rights(&self.requester(watch)).await {
-                Ok(rights) => {
-                    events.retain(|event| rights.allows(Resource::Event.read(), &event.name));
-                    return events;
-                }
+                Ok(rights) => return Some(rights),
                 Err(error) if error.is_denial() => {
                     tracing::warn!(watch = watch.target.label(), %error, "watch failed");
-                    return Vec::new();
+                    return None;
                 }
                 Err(_) => sleep::<R>(PAUSE).await,
             }
         }
     }
 
-    async fn watch(&self, watch: WatchConfig) {
-        match query(&watch.target) {
-            Some(_) => self.watch_state(&watch).await,
-            None => self.watch_events(&watch).await,
+    /// Those of `events` that the watch's token may see.
+    async fn visible(&self, watch: &WatchConfig, events: Vec<Arc<UserEvent>>) -> Vec<Arc<UserEvent>> {
+        match self.rights(watch).await {
+            Some(rights) => events.into_iter().filter(|event| rights.allows(Resource::Event.read(), &event.name)).collect(),
+            None => Vec::new(),
         }
     }
 
@@ -155,21 +182,19 @@ impl<R: Runtime> ConfiguredWatches<R> {
         }
     }
 
-    async fn watch_events(&self, watch: &WatchConfig) {
+    async fn watch_events(&self, watch: &WatchConfig, mut last: Option<u128>) {
         let WatchTarget::Event(name) = &watch.target else { return };
         let mut rings = self.events.watch();
-        let (mut last, mut first) = (None, true);
         loop {
             let ring = rings.borrow_and_update().clone();
             let fresh: Vec<Arc<UserEvent>> = ring.after(last, name.as_deref()).cloned().collect();
             if let Some(newest) = fresh.last() {
                 last = Some(newest.id);
                 let fresh = self.visible(watch, fresh).await;
-                if !fresh.is_empty() && (watch.initial || !first) {
+                if !fresh.is_empty() {
                     self.hand_over_events(watch, &fresh).await;
                 }
             }
-            first = false;
             if rings.changed().await.is_err() {
                 return;
             }

@@ -55,6 +55,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     later("log_rotate_duration", Span),
     later("log_rotate_max_files", Int),
     used("max_query_time", Span),
+    live("member_tags", TextMap),
     used("node_id", Text),
     used("node_meta", TextMap),
     used("node_name", Text),

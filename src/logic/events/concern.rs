@@ -1,7 +1,8 @@
 //! Whom an event is for: regular expressions found in the names of nodes, services and tags.
 
-use crate::gossip::Scope;
+use crate::gossip::{Scope, Tags};
 use crate::logic::local::LocalView;
+use crate::model::{MemberTags, TagSelector};
 use regex::{Regex, RegexBuilder};
 
 /// The largest compiled expression, in bytes: any member can send one.
@@ -13,6 +14,7 @@ pub struct Concern {
     node: Option<Regex>,
     service: Option<Regex>,
     tag: Option<Regex>,
+    member_tags: TagSelector,
 }
 
 /// Why a scope is none. The texts are Consul's.
@@ -21,6 +23,9 @@ pub enum ScopeError {
     /// Tags are those of services.
     #[error("Cannot provide tag filter without service filter")]
     TagAlone,
+    /// A filter of member tags is none.
+    #[error("Invalid member-tag: {0}")]
+    MemberTag(String),
     /// No regular expression.
     #[error("Invalid {which} filter: error parsing regexp: {why}")]
     Expression {
@@ -40,21 +45,25 @@ impl Concern {
         if !scope.tag.is_empty() && scope.service.is_empty() {
             return Err(ScopeError::TagAlone);
         }
+        let (node, member_tags) = scope.node_and_member_tags();
         Ok(Concern {
-            node: expression("node", &scope.node)?,
+            member_tags: TagSelector::parse(member_tags).map_err(ScopeError::MemberTag)?,
+            node: expression("node", node)?,
             service: expression("service", &scope.service)?,
             tag: expression("tag", &scope.tag)?,
         })
     }
 
-    /// Whether it takes in an agent of this name with these services.
-    pub fn takes(&self, node: &str, view: &LocalView) -> bool {
+    /// Whether it takes in an agent of this name with these tags and services.
+    pub fn takes(&self, node: &str, tags: &Tags, view: &LocalView) -> bool {
         let tagged = |tags: &[String]| self.tag.as_ref().is_none_or(|tag| tags.iter().any(|one| tag.is_match(one)));
         let served = |service: &Regex| {
             let found = view.services.values().map(|service| &service.spec);
             found.into_iter().any(|spec| service.is_match(&spec.name) && tagged(&spec.tags))
         };
-        self.node.as_ref().is_none_or(|expression| expression.is_match(node)) && self.service.as_ref().is_none_or(served)
+        self.node.as_ref().is_none_or(|expression| expression.is_match(node))
+            && self.service.as_ref().is_none_or(served)
+            && self.member_tags.matches(&MemberTags::among(tags.as_map()))
     }
 }
 
@@ -74,7 +83,7 @@ fn expression(which: &'static str, text: &str) -> Result<Option<Regex>, ScopeErr
 #[cfg(test)]
 mod tests {
     use super::{Concern, ScopeError};
-    use crate::gossip::Scope;
+    use crate::gossip::{Scope, Tags};
     use crate::logic::local::{LocalService, LocalView, RegistrationOrigin};
     use crate::model::ServiceSpec;
     use std::sync::Arc;
@@ -94,7 +103,7 @@ mod tests {
     }
 
     fn takes(node: &str, service: &str, tag: &str) -> bool {
-        Concern::of(&scope(node, service, tag)).unwrap().takes("web-17", &view())
+        Concern::of(&scope(node, service, tag)).unwrap().takes("web-17", &Tags::default(), &view())
     }
 
     #[test]
@@ -107,6 +116,17 @@ mod tests {
     fn a_tag_counts_on_the_service_that_was_meant() {
         assert!(takes("", "we", "") && takes("", "web", "^v") && takes("", "^db$", "prim"));
         assert!(!takes("", "web", "primary") && !takes("", "cache", "") && !takes("db", "web", ""));
+    }
+
+    #[test]
+    fn member_tags_narrow_a_scope_and_older_agents_are_never_in_it() {
+        let tags = Tags::parse([("tag.role".to_owned(), "web".to_owned())].into()).unwrap();
+        for (node, filter, taken) in [("", "role=web", true), ("17", "role=web", true), ("18", "role=web", false), ("|", "role=db", false)]
+        {
+            let scope = scope(node, "", "").with_member_tags(&[filter]);
+            assert_eq!(Concern::of(&scope).unwrap().takes("web-17", &tags, &view()), taken, "{scope:?}");
+            assert!(super::expression("node", &scope.node).is_err(), "this is how older agents read it");
+        }
     }
 
     #[test]

@@ -2,7 +2,9 @@
 //! remembers.
 
 mod concern;
+mod members;
 mod ring;
 
 pub use concern::{Concern, ScopeError};
+pub use members::{KnownMembers, serf_line};
 pub use ring::{EventRing, event_id, index_of};

@@ -2,6 +2,8 @@
 
 mod agents;
 mod commands;
+mod health_history;
+mod member_events;
 mod routes;
 mod turning_on;
 

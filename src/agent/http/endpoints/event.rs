@@ -33,7 +33,7 @@ pub(super) async fn fire<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, b
     bytes[8..].copy_from_slice(&R::random().to_le_bytes());
     let (name, id) = (call.needed("Missing name")?, event_id(bytes));
     let body = call.body::<R>(body, event::LONGEST).await?;
-    check(&event::scope(call.params))?;
+    check(&event::scope(call.params)?)?;
     let event = event::event(&name, call.params, body, id)?;
     call.backend.fire(event.clone(), call.dc()).await?;
     Ok(reply::json(call.layout, &EventShape::from(&event)))
@@ -75,7 +75,7 @@ fn listed<B: Backend>(call: &RequestContext<'_, B>, ring: &EventRing, name: Opti
 pub(super) async fn query<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
     let name = call.needed("Missing name")?;
     let body = call.body::<R>(body, event::LONGEST).await?;
-    check(&event::scope(call.params))?;
+    check(&event::scope(call.params)?)?;
     let ask = event::question(&name, call.params, body)?;
     let answers = call.backend.ask_everybody(ask, call.dc()).await?;
     Ok(reply::json(call.layout, &AnswersShape::from(&answers)))

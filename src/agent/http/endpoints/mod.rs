@@ -14,6 +14,7 @@ mod kv;
 mod list_stream;
 mod local;
 mod lock;
+mod member_tags;
 mod metrics;
 mod operator;
 mod query;
@@ -111,6 +112,7 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::StatusPeers => status::peers(call).await,
         Endpoint::AgentSelf => agent::itself(call).await,
         Endpoint::AgentMembers => agent::members(call).await,
+        Endpoint::AgentTags => member_tags::answer::<R, B>(call, body).await,
         Endpoint::AgentHost => agent::host(call).await,
         Endpoint::AgentVersion => Ok(reply::json(call.layout, &call.backend.version())),
         Endpoint::AgentMonitor => agent::monitor::<R, B>(call),

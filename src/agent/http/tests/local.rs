@@ -17,7 +17,7 @@ use crate::logic::events::EventRing;
 use crate::logic::expiry::RenewalResult;
 use crate::logic::local::{LocalChange, LocalError, LocalView};
 use crate::logic::query::{Answer, BlockingDecision, Query, ReadMode, ReadOptions, judge, patience};
-use crate::model::{Datacenter, Index, NodeName, Requester, Secret, Timestamp};
+use crate::model::{Datacenter, Index, MemberTags, NodeName, Requester, Secret, TagEdit, Timestamp};
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{timeout, watch};
 use crate::state::coordinates::Located;
@@ -342,6 +342,14 @@ impl Backend for Local {
     async fn reload(&self) -> Result<(), RequestError> {
         self.note("reload");
         Ok(())
+    }
+
+    async fn member_tags(&self) -> MemberTags {
+        MemberTags::default()
+    }
+
+    async fn edit_member_tags(&self, edit: TagEdit) -> Result<MemberTags, String> {
+        MemberTags::default().edited(edit)
     }
 
     async fn fire(&self, event: UserEvent, dc: Option<String>) -> Result<(), RequestError> {

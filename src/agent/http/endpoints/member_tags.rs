@@ -1,0 +1,18 @@
+//! `/v1/agent/tags`, which Consul does not have.
+
+use super::{MOST_JSON, RequestContext};
+use crate::agent::http::backend::Backend;
+use crate::agent::http::reply::{self, HttpReply};
+use crate::agent::http::routes::Verb;
+use crate::api::ApiError;
+use crate::runtime::Runtime;
+use hyper::body::Incoming;
+
+pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+    if call.verb == Verb::Get {
+        return Ok(reply::json(call.layout, &call.backend.member_tags().await));
+    }
+    let body = call.body::<R>(body, MOST_JSON).await?;
+    let edit = serde_json::from_slice(&body).map_err(|error| ApiError::bad_request(format!("Request decode failed: {error}")))?;
+    Ok(reply::json(call.layout, &call.backend.edit_member_tags(edit).await.map_err(ApiError::bad_request)?))
+}

@@ -1,0 +1,53 @@
+//! Watches of members: they follow gossip, and so need no server.
+
+use super::ConfiguredWatches;
+use crate::acl::Resource;
+use crate::agent::gossip::{EventReader, PoolNotice};
+use crate::config::{MemberTransition, WatchConfig};
+use crate::gossip::Member;
+use crate::logic::events::{KnownMembers, serf_line};
+use crate::runtime::Runtime;
+use futures_util::FutureExt;
+
+/// Notices taken together, so that a hundred members that join do not start a hundred programs.
+const BATCH: usize = 128;
+
+/// Where a watch of members stands.
+pub(super) struct MemberFeed {
+    reader: EventReader,
+    known: KnownMembers,
+    /// What its handler has yet to be told.
+    news: Vec<(MemberTransition, Member)>,
+}
+
+impl<R: Runtime> ConfiguredWatches<R> {
+    /// What happens from now on. With `initial`, the members that are there already count as having joined.
+    pub(super) fn member_feed(&self, initial: bool) -> MemberFeed {
+        let (reader, mut known) = (self.lan.events(), KnownMembers::default());
+        let present = known.catch_up(&self.lan.members());
+        MemberFeed { reader, known, news: if initial { present } else { Vec::new() } }
+    }
+
+    pub(super) async fn watch_members(&self, watch: &WatchConfig, wanted: Option<MemberTransition>, feed: MemberFeed) {
+        let MemberFeed { mut reader, mut known, mut news } = feed;
+        loop {
+            news.retain(|(kind, _)| wanted.is_none_or(|wanted| wanted == *kind));
+            for run in std::mem::take(&mut news).chunk_by(|one, other| one.0 == other.0) {
+                let Some(rights) = self.rights(watch).await else { break };
+                let visible = run.iter().filter(|(_, member)| rights.allows(Resource::Node.read(), member.name().as_str()));
+                let lines: String = visible.map(|(_, member)| serf_line(member)).collect();
+                if !lines.is_empty() {
+                    self.hand_over_members(watch, run[0].0, lines).await;
+                }
+            }
+            let Some(first) = reader.next().await else { return };
+            let waiting = std::iter::from_fn(|| reader.next().now_or_never().flatten());
+            for notice in [first].into_iter().chain(waiting).take(BATCH) {
+                match notice {
+                    PoolNotice::Event(event) => news.extend(known.hear(event)),
+                    PoolNotice::Reconcile => news.extend(known.catch_up(&self.lan.members())),
+                }
+            }
+        }
+    }
+}

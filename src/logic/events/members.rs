@@ -1,0 +1,93 @@
+//! What a handler is told about members. It is the difference to what the handler knew, so one that fell behind and
+//! lost events still ends with the truth.
+
+use crate::config::MemberTransition;
+use crate::gossip::{EventKind, Member, MemberEvent, MemberStatus};
+use crate::model::{MemberTags, NodeName, visible};
+use std::collections::BTreeMap;
+
+/// The members as one handler knows them.
+#[derive(Debug, Default)]
+pub struct KnownMembers(BTreeMap<NodeName, Member>);
+
+impl KnownMembers {
+    /// Takes one event in; what is news of it.
+    pub fn hear(&mut self, event: MemberEvent) -> Option<(MemberTransition, Member)> {
+        if event.kind == EventKind::Reaped { self.0.remove(event.member.name()).and_then(vanished) } else { self.see(event.member) }
+    }
+
+    /// Takes the whole pool in, sorted by name; what is news of it.
+    pub fn catch_up(&mut self, members: &[Member]) -> Vec<(MemberTransition, Member)> {
+        let gone = self.0.extract_if(.., |name, _| members.binary_search_by(|member| member.name().cmp(name)).is_err());
+        let mut news: Vec<_> = gone.filter_map(|(_, member)| vanished(member)).collect();
+        news.extend(members.iter().filter_map(|member| self.see(member.clone())));
+        // Those of one kind go to one run of the handler.
+        news.sort_by_key(|(kind, _)| *kind);
+        news
+    }
+
+    fn see(&mut self, new: Member) -> Option<(MemberTransition, Member)> {
+        let kind = match self.0.insert(new.name().clone(), new.clone()) {
+            Some(old) if is_present(&old) && is_present(&new) => (old.profile != new.profile).then_some(MemberTransition::Update),
+            _ if is_present(&new) => Some(MemberTransition::Join),
+            Some(old) if new.status == MemberStatus::Left => (old.status != new.status).then_some(MemberTransition::Leave),
+            Some(old) => is_present(&old).then_some(MemberTransition::Failed),
+            None => None,
+        };
+        Some((kind?, new))
+    }
+}
+
+fn is_present(member: &Member) -> bool {
+    matches!(member.status, MemberStatus::Alive | MemberStatus::Leaving)
+}
+
+fn vanished(member: Member) -> Option<(MemberTransition, Member)> {
+    is_present(&member).then_some((MemberTransition::Leave, member))
+}
+
+/// A member as Serf's handlers read it: name, address, role and tags, with tabs between them. Control characters are
+/// escaped, so that no member can forge a line.
+pub fn serf_line(member: &Member) -> String {
+    let tags = MemberTags::overlaid(member.tags().as_map());
+    let pairs: Vec<String> = tags.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let role = tags.get("role").copied().unwrap_or_default();
+    format!("{}\t{}\t{}\t{}\n", visible(member.name().as_str()), member.addr().ip(), visible(role), visible(&pairs.join(",")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{KnownMembers, serf_line};
+    use crate::gossip::MemberStatus::{self, Alive, Failed, Leaving, Left};
+    use crate::gossip::{Doubt, Member, Profile, Tags, Versions};
+    use crate::model::NodeName;
+
+    fn member(status: MemberStatus, role: &str) -> Member {
+        let tags = Tags::parse([("role".to_owned(), "node".to_owned()), ("tag.role".to_owned(), role.to_owned())].into()).unwrap();
+        let profile = Profile { name: NodeName::parse("n1").unwrap(), addr: ([10, 0, 0, 1], 8301).into(), tags, versions: Versions::OURS };
+        Member { profile: profile.into(), status, doubt: Doubt::Trusted, incarnation: 0 }
+    }
+
+    #[test]
+    fn each_difference_is_told_once() {
+        let mut known = KnownMembers::default();
+        let mut told = |members: &[Member]| known.catch_up(members).iter().map(|(kind, _)| kind.as_str()).collect::<String>();
+        for (status, role, news) in [
+            (Failed, "a", ""),
+            (Alive, "a", "member-join"),
+            (Alive, "b", "member-update"),
+            (Leaving, "b", ""),
+            (Failed, "b", "member-failed"),
+            (Left, "b", "member-leave"),
+            (Alive, "c", "member-join"),
+        ] {
+            assert_eq!([told(&[member(status, role)]), told(&[member(status, role)])], [news, ""]);
+        }
+        assert_eq!(told(&[]), "member-leave");
+    }
+
+    #[test]
+    fn a_member_is_one_line_whatever_its_tags_are() {
+        assert_eq!(serf_line(&member(Alive, "a\nb")), "n1\t10.0.0.1\ta\\nb\trole=a\\nb\n");
+    }
+}
