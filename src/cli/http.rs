@@ -46,25 +46,28 @@ impl fmt::Display for HttpAddress {
 
 /// A request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct HttpRequest {
+pub struct HttpRequest {
     /// `GET`, `PUT`, ...
-    pub(super) method: &'static str,
+    pub method: &'static str,
     /// Path and query, percent-encoded.
-    pub(super) target: String,
+    pub target: String,
     /// Header names and values.
-    pub(super) headers: Vec<(&'static str, String)>,
-    pub(super) body: Vec<u8>,
+    pub headers: Vec<(&'static str, String)>,
+    /// The whole body.
+    pub body: Vec<u8>,
 }
 
 /// An answer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct HttpResponse {
-    pub(super) status: u16,
+pub struct HttpResponse {
+    /// The status code.
+    pub status: u16,
     /// `X-Consul-Index`: what to wait past.
-    pub(super) index: Option<u64>,
+    pub index: Option<u64>,
     /// The fencing token of the lock that was just taken.
-    pub(super) lock_token: Option<String>,
-    pub(super) body: Vec<u8>,
+    pub lock_token: Option<String>,
+    /// The whole body.
+    pub body: Vec<u8>,
 }
 
 impl HttpResponse {

@@ -42,6 +42,10 @@ mod watch;
 #[cfg(test)]
 mod tests;
 
+pub use http::{HttpRequest, HttpResponse};
+pub use lock::LockContender;
+pub use remote::AgentTransport;
+
 use crate::agent::run_production;
 use crate::config::Config;
 use crate::runtime::tokio::Tokio;
@@ -50,7 +54,7 @@ use args::{Args, ArgsError};
 use call::{Action, CliCommand, Invocation};
 use client::CommandEnvironment;
 use help::HelpTopic;
-use http::{HttpAddress, HttpRequest, HttpResponse};
+use http::HttpAddress;
 use report::Report;
 use std::io::{self, IsTerminal, Read, Write};
 use std::process::ExitCode;

@@ -2,6 +2,9 @@
 
 use super::client::{QueryParams, unexpected};
 use super::http::{HttpAddress, HttpRequest, HttpResponse, round_trip};
+use crate::runtime::Runtime;
+use crate::runtime::tokio::Tokio;
+use std::io;
 use std::time::Duration;
 
 /// Patience with an answer that the agent need not wait for.
@@ -27,24 +30,45 @@ impl std::fmt::Display for RemoteError {
     }
 }
 
+/// How requests reach an agent. The simulator has its own, so that it can run the protocol of `muster lock`.
+pub trait AgentTransport: Clone + std::fmt::Display {
+    /// The clock and timers on the caller's side.
+    type Runtime: Runtime;
+    /// Sends a request and waits up to `patience` for the answer.
+    fn send(&self, request: HttpRequest, patience: Duration) -> impl Future<Output = io::Result<HttpResponse>>;
+}
+
+impl AgentTransport for HttpAddress {
+    type Runtime = Tokio;
+
+    async fn send(&self, request: HttpRequest, patience: Duration) -> io::Result<HttpResponse> {
+        round_trip(self, request, patience).await
+    }
+}
+
 /// An agent, and the datacenter to ask.
 #[derive(Debug, Clone)]
-pub(super) struct RemoteAgent {
-    endpoint: HttpAddress,
+pub(super) struct RemoteAgent<T = HttpAddress> {
+    endpoint: T,
     headers: Vec<(&'static str, String)>,
     datacenter: Option<String>,
 }
 
-impl std::fmt::Display for RemoteAgent {
+impl<T: AgentTransport> std::fmt::Display for RemoteAgent<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.endpoint.fmt(f)
     }
 }
 
-impl RemoteAgent {
+impl<T: AgentTransport> RemoteAgent<T> {
     /// The agent at `endpoint`, with these headers in each request.
-    pub(super) fn new(endpoint: HttpAddress, headers: Vec<(&'static str, String)>, datacenter: Option<String>) -> RemoteAgent {
+    pub(super) fn new(endpoint: T, headers: Vec<(&'static str, String)>, datacenter: Option<String>) -> Self {
         RemoteAgent { endpoint, headers, datacenter }
+    }
+
+    /// The ACL token that is sent.
+    pub(super) fn token(&self) -> Option<&str> {
+        self.headers.iter().find(|(name, _)| *name == "X-Consul-Token").map(|(_, token)| token.as_str())
     }
 
     /// Asks with the usual patience.
@@ -71,7 +95,7 @@ impl RemoteAgent {
         let request = HttpRequest { method, target: format!("{path}{query}"), headers: self.headers.clone(), body };
         // An agent spreads waits by up to a sixteenth.
         let patience = PATIENCE + wait + wait / 16;
-        let sent = round_trip(&self.endpoint, request, patience).await;
+        let sent = self.endpoint.send(request, patience).await;
         judged(sent.map_err(|e| RemoteError::Passing(format!("no answer from {self}: {e}")))?)
     }
 }

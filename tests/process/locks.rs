@@ -55,6 +55,26 @@ impl Court {
         Worker { name: name.to_owned(), process: self.lock(&[&ttl, &delay], &line).spawn().expect("the binary runs") }
     }
 
+    /// A contender whose session outlasts the test.
+    fn lasting(&self, name: &str, flags: &[&str], line: &str) -> Worker {
+        let process = self.lock(&[&["-ttl=1h", "-lock-delay=60s"], flags].concat(), line).spawn().expect("the binary runs");
+        Worker { name: name.to_owned(), process }
+    }
+
+    /// Waits until `-who` lists contenders with these values, each with its node and a time.
+    fn lists(&self, holders: &[&str], waiters: &[&str]) {
+        let who = || text(&self.agent.command(&["lock"], &["-who", "-format=json", "x"]).stdout);
+        let has = |listed: &Value, expected: &[&str]| {
+            let listed = listed.as_array().expect("a list");
+            let mut values: Vec<_> = listed.iter().filter_map(|one| one["Value"].as_str()).collect();
+            values.sort_unstable();
+            values == expected && listed.iter().all(|one| one["Node"] == "n1" && one["Since"].is_string())
+        };
+        let listed =
+            || serde_json::from_str::<Value>(&who()).is_ok_and(|all| has(&all["Holders"], holders) && has(&all["Waiters"], waiters));
+        eventually(&format!("{holders:?} hold, {waiters:?} wait"), LONG, listed, who);
+    }
+
     fn lines(&self, line: &str) -> usize {
         self.journal().iter().filter(|found| *found == line).count()
     }
@@ -182,19 +202,51 @@ fn a_lock_given_back_is_the_next_ones_at_once() {
 }
 
 #[test]
-fn the_command_of_a_killed_holder_is_ended_and_the_lock_moves_after_its_time() {
+fn the_guard_of_a_killed_holder_releases_the_lock_once_the_command_has_ended() {
     let court = Court::sitting("killed");
-    let first = court.worker("first");
+    // No session ends by itself in this test. The first command leaves a part behind that works until SIGKILL.
+    let first = court.lasting("first", &[], "(trap '' TERM; while true; do echo first works >> $J; sleep 0.02; done) & wait");
     court.works(&first);
-    let second = court.worker("second");
-    let killed = Instant::now();
+    let second = court.lasting("second", &[], "while true; do echo second works >> $J; sleep 0.02; done");
     first.signal(Signal::KILL);
-    eventually("its command is told", TTL, || court.lines("first told") == 1, || court.said());
     court.works(&second);
-    let took = killed.elapsed();
-    println!("the lock of a killed holder is another's after {took:?}");
-    assert!(took >= TTL && took < FREE + Duration::from_secs(3), "{took:?}{}", court.said());
+    // Its standard error closes when the guard and all of the command have gone.
+    first.ended(LONG);
     court.in_turn("first", "second");
+}
+
+#[test]
+fn holders_and_waiters_are_listed_and_leave_nothing_behind_when_killed() {
+    let court = Court::sitting("who");
+    let own = format!("n1 {}", court.agent.address);
+    for limit in [1, 2] {
+        let n = format!("-n={limit}");
+        let mut holders: Vec<_> = (0..limit).map(|_| court.lasting("", &[&n], "exec sleep 600")).collect();
+        court.lists(&vec![own.as_str(); limit], &[]);
+        let [next, quitter] = ["-value=next", "-name=quitter"].map(|flag| court.lasting("", &[&n, flag], "exec sleep 600"));
+        court.lists(&vec![own.as_str(); limit], &["next", "quitter"]);
+        drop(quitter);
+        court.lists(&vec![own.as_str(); limit], &["next"]);
+        holders.clear();
+        court.lists(&["next"], &[]);
+        drop(next);
+        eventually("no key is left", LONG, || court.agent.json("/v1/kv/x?recurse").is_none(), || court.said());
+    }
+    assert_eq!(text(&court.agent.command(&["lock"], &["-who", "x"]).stdout), "x: not held, 0 waiting\n");
+}
+
+#[test]
+fn a_consul_client_is_listed_and_the_entry_of_an_ended_session_is_removed() {
+    let court = Court::sitting("foreign");
+    let created = court.agent.call("PUT", "/v1/session/create", None, LONG).expect("an answer");
+    let created: Value = serde_json::from_slice(&created.body).expect("JSON");
+    let session = created["ID"].as_str().expect("a session");
+    assert!(court.agent.put(&format!("x/.lock?acquire={session}&flags=3304740253564472344"), "theirs"));
+    assert!(court.agent.put(&format!("x/.contenders/gone?flags={}", 0x6d75_7374_6572_u64), r#"{"Role":"Waiter","Since":"","Value":""}"#));
+    let listed = text(&court.agent.command(&["lock"], &["-who", "x"]).stdout);
+    assert!(listed.starts_with("x: held, 0 waiting") && listed.ends_with(&format!("holder  n1    -      {session}  theirs\n")), "{listed}");
+    assert_eq!(done(&mut court.lock(&["-try=1ms"], "true")).status.code(), Some(1));
+    assert_eq!(court.agent.json("/v1/kv/x?keys"), Some(serde_json::json!(["x/.lock"])));
 }
 
 #[test]

@@ -1,19 +1,21 @@
 //! Waiting for a lock.
 
 use super::LockPlan;
+use super::abandoned::EntrustedLock;
+use super::claim::{LockClaim, SessionWaitEnd};
 use super::hold::RETRY;
-use super::place::{AcquireResult, HeldPlace, LockPlace};
-use super::session::LockSession;
+use super::place::HeldPlace;
+use super::session::{EndBehavior, LockSession, node_and_address};
 use crate::cli::remote::RemoteError;
-use crate::cli::supervise::{BoottimeTimer, Notices, SignalNotice, now, pause};
+use crate::cli::supervise::{BoottimeTimer, GuardedCommand, Notices, SignalNotice, now, pause};
 use crate::model::Instant;
 use crate::runtime::tokio::Tokio;
-use crate::runtime::{Runtime, sleep};
+use crate::runtime::{sleep, timeout};
 use rustix::process::Signal;
 use std::time::Duration;
 
-/// How long an agent is asked to keep a question open.
-pub(super) const WAIT: Duration = Duration::from_secs(15);
+/// How long the lookup of the default value may hold up the first attempt.
+const LOOKUP: Duration = Duration::from_secs(5);
 
 /// How waiting ended.
 pub(super) enum WaitEnd {
@@ -26,22 +28,13 @@ pub(super) enum WaitEnd {
 /// A lock that is ours.
 pub(super) struct AcquiredLock {
     pub(super) session: LockSession,
-    pub(super) place: LockPlace,
+    pub(super) claim: LockClaim,
     pub(super) held: HeldPlace,
-}
-
-/// How waiting with one session ended.
-enum SessionWaitEnd {
-    Ours(HeldPlace),
-    TimedOut,
-    SessionGone,
-    Told,
-    Failed(String),
 }
 
 /// Waits for the lock. A session that is lost meanwhile is replaced; only the first one has to be there at once, since
 /// an agent that cannot be asked even once is most likely the wrong one.
-pub(super) async fn compete(plan: &LockPlan, notices: &mut Notices) -> Result<WaitEnd, String> {
+pub(super) async fn compete(plan: &LockPlan, guarded: &mut GuardedCommand, notices: &mut Notices) -> Result<WaitEnd, String> {
     let give_up = plan.timeout.map(|timeout| now() + timeout);
     let mut created = create(plan).await;
     loop {
@@ -50,9 +43,10 @@ pub(super) async fn compete(plan: &LockPlan, notices: &mut Notices) -> Result<Wa
             Err(trouble) => return Ok(WaitEnd::Left(format!("Lock acquisition failed: {trouble}"))),
         };
         plan.tell(format_args!("Attempting lock acquisition with session {}", session.id));
-        let place = LockPlace::new(plan.agent.clone(), &plan.prefix, plan.limit, &plan.name, &session.id);
-        let why = match heat(plan, &session, &place, give_up, notices).await? {
-            SessionWaitEnd::Ours(held) => return Ok(WaitEnd::Won(Box::new(AcquiredLock { session, place, held }))),
+        guarded.entrust(Some(EntrustedLock::of(plan, &session.id)));
+        let claim = LockClaim::new(plan.agent.clone(), &plan.prefix, plan.limit, &value(plan, &session).await, &session.id);
+        let why = match heat(plan, &session, &claim, give_up, notices).await? {
+            SessionWaitEnd::Ours(held) => return Ok(WaitEnd::Won(Box::new(AcquiredLock { session, claim, held }))),
             SessionWaitEnd::SessionGone => {
                 plan.tell("The session was lost while waiting, making another");
                 created = create_again(plan, give_up).await;
@@ -63,14 +57,23 @@ pub(super) async fn compete(plan: &LockPlan, notices: &mut Notices) -> Result<Wa
             SessionWaitEnd::Failed(why) => format!("Lock acquisition failed: {why}"),
         };
         // It may be ours without our knowing. Given back first, nobody has to wait for a lock-delay.
-        let _ = place.release().await;
-        session.destroy().await;
+        let _ = claim.give_up(Duration::ZERO).await;
         return Ok(WaitEnd::Left(why));
     }
 }
 
+/// What the lock's key is to say of us.
+async fn value(plan: &LockPlan, session: &LockSession) -> String {
+    if let Some(value) = &plan.value {
+        return value.clone();
+    }
+    // Nobody renews the session meanwhile.
+    let found = timeout::<Tokio, _>(LOOKUP.min(plan.terms.renewal()), node_and_address(&plan.agent, &session.id)).await;
+    found.ok().flatten().unwrap_or_else(|| plan.name.clone())
+}
+
 async fn create(plan: &LockPlan) -> Result<LockSession, RemoteError> {
-    LockSession::create(plan.agent.clone(), &plan.name, plan.behavior, plan.terms).await
+    LockSession::create(plan.agent.clone(), &plan.name, EndBehavior::of(plan.limit), plan.terms).await
 }
 
 async fn create_again(plan: &LockPlan, give_up: Option<Instant>) -> Result<LockSession, RemoteError> {
@@ -88,7 +91,7 @@ async fn create_again(plan: &LockPlan, give_up: Option<Instant>) -> Result<LockS
 async fn heat(
     plan: &LockPlan,
     session: &LockSession,
-    place: &LockPlace,
+    claim: &LockClaim,
     give_up: Option<Instant>,
     notices: &mut Notices,
 ) -> Result<SessionWaitEnd, String> {
@@ -96,7 +99,7 @@ async fn heat(
         biased;
         () = told(notices) => Ok(SessionWaitEnd::Told),
         gone = keep_alive(session) => gone.map(|()| SessionWaitEnd::SessionGone).map_err(|e| format!("Error setting an alarm: {e}")),
-        heat = attempts(plan, place, give_up) => Ok(heat),
+        heat = claim.acquire(give_up, |text| plan.tell(text)) => Ok(heat),
     }
 }
 
@@ -125,33 +128,4 @@ async fn keep_alive(session: &LockSession) -> std::io::Result<()> {
             Err(RemoteError::Passing(_) | RemoteError::Lasting(_)) => now() + RETRY,
         };
     }
-}
-
-async fn attempts(plan: &LockPlan, place: &LockPlace, give_up: Option<Instant>) -> SessionWaitEnd {
-    let mut index = None;
-    loop {
-        let left = give_up.map_or(WAIT, |at| at.since(now()));
-        let attempt = place.attempt(index, left.min(WAIT)).await;
-        let is_over = give_up.is_some_and(|at| now() >= at);
-        match attempt {
-            Ok(AcquireResult::Ours(held)) => return SessionWaitEnd::Ours(held),
-            Err(RemoteError::SessionGone) => return SessionWaitEnd::SessionGone,
-            Err(RemoteError::Lasting(why)) => return SessionWaitEnd::Failed(why),
-            _ if is_over => return SessionWaitEnd::TimedOut,
-            Ok(AcquireResult::Full(seen)) if seen > 0 => {
-                index = Some(seen);
-                continue;
-            }
-            Ok(AcquireResult::Full(_)) => {}
-            Ok(AcquireResult::Delayed) => plan.tell("The lock's last holder was lost: nobody gets it before its lock-delay is over"),
-            Err(RemoteError::Passing(why)) => plan.tell(format_args!("Trouble while waiting: {why}")),
-        }
-        index = None;
-        sleep::<Tokio>(left.min(spread(RETRY))).await;
-    }
-}
-
-/// `pause` and up to a quarter of it, so that those who wait for the same do not ask at the same time.
-fn spread(pause: Duration) -> Duration {
-    pause + pause.mul_f64((Tokio::random() >> 11) as f64 / (1_u64 << 53) as f64 / 4.0)
 }

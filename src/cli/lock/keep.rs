@@ -1,17 +1,22 @@
 //! Holding a lock while a command runs.
 
 use super::LockPlan;
-use super::compete::{AcquiredLock, WAIT};
+use super::claim::WAIT;
+use super::compete::AcquiredLock;
 use super::hold::{EndCause, HolderAction, HolderEvent, LockHold};
 use super::place::LockPlace;
+use super::roster::ContenderRole;
 use super::session::LockSession;
 use crate::cli::remote::RemoteError;
 use crate::cli::report::{CommandResult, Report};
 use crate::cli::supervise::{BoottimeTimer, ChildExit, CommandEvent, GuardedCommand, Notices, SignalNotice, finished, now, pause, say};
 use crate::model::Instant;
-use futures_util::future::LocalBoxFuture;
+use crate::runtime::Runtime;
+use crate::runtime::tokio::Tokio;
+use futures_util::future::{LocalBoxFuture, join};
 use rustix::process::Signal;
 use std::io;
+use std::time::Duration;
 
 /// Exit code for a command that failed, where it is asked for.
 const COMMAND_FAILED: u8 = 2;
@@ -20,8 +25,9 @@ const COMMAND_FAILED: u8 = 2;
 pub(super) async fn keep(plan: &LockPlan, won: AcquiredLock, guarded: GuardedCommand, notices: &mut Notices) -> CommandResult {
     plan.tell(format_args!("Lock acquired: {}", won.held.key));
     let mut hold = LockHold::new(plan.terms, won.session.asked());
-    let end = run(&won, guarded, &mut hold, notices).await;
-    let AcquiredLock { session, place, .. } = won;
+    // The command does not wait for the roster, and runs just as well without an entry.
+    let listed = won.claim.roster.enter(ContenderRole::Holder, Tokio::wall());
+    let (end, _) = join(run(&won, guarded, &mut hold, notices), listed).await;
     let mut report = Report::default();
     let mut failed = |text: String| {
         say(text);
@@ -31,10 +37,9 @@ pub(super) async fn keep(plan: &LockPlan, won: AcquiredLock, guarded: GuardedCom
         Some(EndCause::Lost(why)) => failed(format!("Lock lost: {why}")),
         Some(EndCause::Told) | None => {}
     }
-    if let Err(trouble) = place.release().await {
+    if let Err(trouble) = won.claim.give_up(Duration::ZERO).await {
         failed(format!("Lock release failed, it is free once the session is over: {trouble}"));
     }
-    session.destroy().await;
     match end {
         Err(error) => failed(format!("Error executing command: {error}")),
         Ok(None | Some(ChildExit::Code(0))) => {}
@@ -50,12 +55,12 @@ pub(super) async fn keep(plan: &LockPlan, won: AcquiredLock, guarded: GuardedCom
 
 /// Runs the command: how it ended, if that is known.
 async fn run(won: &AcquiredLock, guarded: GuardedCommand, hold: &mut LockHold, notices: &mut Notices) -> io::Result<Option<ChildExit>> {
-    let AcquiredLock { session, place, held } = won;
+    let AcquiredLock { session, claim, held } = won;
     let alarm = BoottimeTimer::new()?;
     let mut env =
         vec![("CONSUL_LOCK_HELD", "true".to_owned()), ("MUSTER_LOCK_KEY", held.key.clone()), ("MUSTER_LOCK_SESSION", session.id.clone())];
     env.extend(held.token.clone().map(|token| ("MUSTER_LOCK_TOKEN", token)));
-    let mut holder = LockHolder { session, place, hold, guarded, ended: None, told: None, index: None };
+    let mut holder = LockHolder { session, place: &claim.place, hold, guarded, ended: None, told: None, index: None };
     holder.begin(&env);
     let (mut renewal, mut look) = (None, None);
     loop {
@@ -66,7 +71,10 @@ async fn run(won: &AcquiredLock, guarded: GuardedCommand, hold: &mut LockHold, n
             rang = alarm.at(next) => rang?,
             notice = notices.next() => holder.notice(notice),
             heard = holder.guarded.next() => match heard {
-                CommandEvent::Failed(why) => return Err(io::Error::other(why)),
+                CommandEvent::Failed(why) => {
+                    holder.guarded.entrust(None);
+                    return Err(io::Error::other(why));
+                }
                 CommandEvent::Ended(end) if holder.hold.cause().is_none() && holder.guarded.is_peaceful(end) => {
                     // Given up in peace: a service that the command has started goes on.
                     holder.guarded.dismiss();

@@ -4,13 +4,21 @@
 //! thing after it lost the lock. The command finds its token in `MUSTER_LOCK_TOKEN`; a write that carries it
 //! (`?fence=`) is refused once the lock is another's.
 
+mod abandoned;
+mod claim;
 mod compete;
+mod contender;
 mod hold;
 mod keep;
 mod mutex;
 mod place;
+mod roster;
 mod semaphore;
 mod session;
+mod who;
+
+pub(super) use abandoned::EntrustedLock;
+pub use contender::LockContender;
 
 use super::args::{Args, FlagSpec, switch, value};
 use super::call::Invocation;
@@ -23,11 +31,11 @@ use crate::runtime::tokio::Tokio;
 use compete::{WaitEnd, compete};
 use hold::HoldTerms;
 use keep::keep;
-use session::EndBehavior;
 use std::time::Duration;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
     switch("child-exit-code", "Exit with 2 if COMMAND ran and failed."),
+    value("format", "With -who: pretty (the default) or json."),
     value("lock-delay", "How long nobody gets the lock after its holder was lost; 15s unless set, 0s for at once."),
     value("monitor-retry", "How many failures in a row to see whether the lock is still held are borne; 3 unless set."),
     value("n", "How many may hold the lock at once; 1 unless set."),
@@ -37,7 +45,9 @@ pub(super) const FLAGS: &[FlagSpec] = &[
     value("timeout", "Give up if the lock is not held after this time, such as 30s; waits for ever unless set."),
     value("try", "The same as -timeout."),
     value("ttl", "How long the lock outlives its holder's last sign of life at least; 15s unless set."),
+    value("value", "What the holder stores in the lock's key; -name, or else the node's name and address, unless set."),
     switch("verbose", "Tell what goes on."),
+    switch("who", "Run no COMMAND: show who holds the lock at PREFIX, since when, and who waits."),
 ];
 
 /// Time a session or a lock-delay has unless something else is asked for.
@@ -46,16 +56,22 @@ const USUAL: Duration = Duration::from_secs(15);
 /// Failures to look that are borne, unless something else is asked for.
 const MONITOR_RETRY: u64 = 3;
 
+/// Longest `-value` in bytes: each waiter stores it, and all contenders read it.
+const LONGEST_VALUE: usize = 4096;
+
 /// What was asked for.
 struct LockPlan {
     agent: RemoteAgent,
+    /// How the guard reaches the same agent.
+    agent_flags: Vec<String>,
     prefix: String,
     limit: u64,
     name: String,
     /// How long to wait for the lock.
     timeout: Option<Duration>,
     terms: HoldTerms,
-    behavior: EndBehavior,
+    /// What the lock's key says, unless that is the node's name and address.
+    value: Option<String>,
     /// Whether the command gets our standard input.
     passes_stdin: bool,
     /// The program and its arguments.
@@ -70,10 +86,13 @@ impl LockPlan {
         let args = &call.args;
         let (prefix, command) = match args.words.as_slice() {
             [] | [_] => return Err("Key prefix and child command must be specified".to_owned()),
-            [prefix, command @ ..] => (prefix.trim_matches('/'), command),
+            [prefix, command @ ..] => (checked_prefix(prefix)?, command),
         };
-        if prefix.is_empty() {
-            return Err("Key prefix must not be empty".to_owned());
+        if let Some(format) = args.value("format") {
+            return Err(format!("-format={format} is for -who only"));
+        }
+        if let Some(length) = args.value("value").map(str::len).filter(|length| *length > LONGEST_VALUE) {
+            return Err(format!("invalid value of {length} bytes for flag -value: must be at most {LONGEST_VALUE} bytes"));
         }
         let limit = args.number("n")?.unwrap_or(1);
         if limit == 0 {
@@ -85,6 +104,7 @@ impl LockPlan {
         let in_shell = args.value("shell") != Some("false");
         Ok(LockPlan {
             agent: call.client()?.remote(args),
+            agent_flags: abandoned::agent_flags(args),
             prefix: prefix.to_owned(),
             limit,
             name,
@@ -94,7 +114,7 @@ impl LockPlan {
                 lock_delay: if limit == 1 { lock_delay } else { Duration::ZERO },
                 monitor_retry: args.number("monitor-retry")?.unwrap_or(MONITOR_RETRY),
             },
-            behavior: if limit == 1 { EndBehavior::Release } else { EndBehavior::Delete },
+            value: args.value("value").or(args.value("name")).map(str::to_owned),
             passes_stdin: args.is_on("pass-stdin"),
             command: if in_shell { call.in_shell(command) } else { command.to_vec() },
             child_exit_code: args.is_on("child-exit-code"),
@@ -107,6 +127,10 @@ impl LockPlan {
             super::supervise::say(text);
         }
     }
+}
+
+fn checked_prefix(given: &str) -> Result<&str, String> {
+    Some(given.trim_matches('/')).filter(|prefix| !prefix.is_empty()).ok_or_else(|| "Key prefix must not be empty".to_owned())
 }
 
 fn time(args: &Args, flag: &str) -> Result<Option<Duration>, String> {
@@ -126,16 +150,22 @@ fn timeout(args: &Args) -> Result<Option<Duration>, String> {
 }
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
+    if call.args.is_on("who") {
+        return who::run(call);
+    }
     let plan = LockPlan::of(call)?;
     Tokio::block_on(async {
         let mut notices = Notices::take().map_err(|e| format!("Error catching signals: {e}"))?;
         // It is there before it is needed: the lock is not held up by its start.
         let stdin = plan.passes_stdin.then(our_stdin).transpose();
         let guarded = stdin.and_then(|stdin| GuardedCommand::start(&plan.command, stdin, plan.terms.grace()));
-        let guarded = guarded.map_err(|e| format!("Error executing command: {e}"))?;
-        match compete(&plan, &mut notices).await? {
+        let mut guarded = guarded.map_err(|e| format!("Error executing command: {e}"))?;
+        match compete(&plan, &mut guarded, &mut notices).await? {
             WaitEnd::Won(won) => keep(&plan, *won, guarded, &mut notices).await,
-            WaitEnd::Left(why) => Ok(Report::failed(why)),
+            WaitEnd::Left(why) => {
+                guarded.entrust(None);
+                Ok(Report::failed(why))
+            }
         }
     })
 }

@@ -4,22 +4,22 @@
 use super::place::{AcquireResult, HeldPlace, LockObservation, conflict, rows, wait_query};
 use crate::cli::client::{QueryParams, path};
 use crate::cli::http::HttpResponse;
-use crate::cli::remote::{RemoteAgent, RemoteError, took_effect};
+use crate::cli::remote::{AgentTransport, RemoteAgent, RemoteError, took_effect};
 use std::time::Duration;
 
 /// What tells a lock from other keys.
 pub(super) const FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;
 
 /// The lock as one session sees it.
-pub(super) struct Mutex {
-    pub(super) agent: RemoteAgent,
+pub(super) struct Mutex<T> {
+    pub(super) agent: RemoteAgent<T>,
     pub(super) key: String,
     /// Who we are, for whoever reads the key's value.
-    pub(super) name: String,
+    pub(super) value: String,
     pub(super) session: String,
 }
 
-impl Mutex {
+impl<T: AgentTransport> Mutex<T> {
     /// Takes the lock if nobody has it; with an index only after the key has changed since, or `wait` has passed.
     pub(super) async fn attempt(&self, index: Option<u64>, wait: Duration) -> Result<AcquireResult, RemoteError> {
         if let LockObservation { holder: Some(other), index, .. } = self.look(index, wait).await?
@@ -68,7 +68,7 @@ impl Mutex {
 
     async fn put(&self, verb: &str) -> Result<HttpResponse, RemoteError> {
         let query = QueryParams::default().with(verb, &self.session).with("flags", FLAGS);
-        self.agent.ask("PUT", &self.path(), query, self.name.clone().into_bytes()).await
+        self.agent.ask("PUT", &self.path(), query, self.value.clone().into_bytes()).await
     }
 
     fn path(&self) -> String {

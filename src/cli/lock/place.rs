@@ -3,12 +3,12 @@
 use super::mutex::Mutex;
 use super::semaphore::Semaphore;
 use crate::cli::client::{QueryParams, decoded};
-use crate::cli::http::HttpResponse;
-use crate::cli::remote::{RemoteAgent, RemoteError};
+use crate::cli::http::{HttpAddress, HttpResponse};
+use crate::cli::remote::{AgentTransport, RemoteAgent, RemoteError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
-use std::cell::RefCell;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 /// A key as the store has it.
@@ -79,20 +79,20 @@ pub(super) struct LockObservation {
 }
 
 /// A place to hold, as one session sees it.
-pub(super) enum LockPlace {
+pub(super) enum LockPlace<T = HttpAddress> {
     /// A lock with one holder.
-    Mutex(Mutex),
+    Mutex(Mutex<T>),
     /// A lock with several holders at once.
-    Semaphore(Semaphore),
+    Semaphore(Semaphore<T>),
 }
 
-impl LockPlace {
+impl<T: AgentTransport> LockPlace<T> {
     /// The place below `prefix` for `limit` holders.
-    pub(super) fn new(agent: RemoteAgent, prefix: &str, limit: u64, name: &str, session: &str) -> LockPlace {
-        let (prefix, name, session) = (prefix.to_owned(), name.to_owned(), session.to_owned());
+    pub(super) fn new(agent: RemoteAgent<T>, prefix: &str, limit: u64, value: &str, session: &str) -> Self {
+        let (prefix, value, session) = (prefix.to_owned(), value.to_owned(), session.to_owned());
         match limit {
-            1 => LockPlace::Mutex(Mutex { agent, key: format!("{prefix}/.lock"), name, session }),
-            limit => LockPlace::Semaphore(Semaphore { agent, prefix, limit, name, session, contender: RefCell::new(None) }),
+            1 => LockPlace::Mutex(Mutex { agent, key: format!("{prefix}/.lock"), value, session }),
+            limit => LockPlace::Semaphore(Semaphore { agent, prefix, limit, value, session, contender: OnceLock::new() }),
         }
     }
 

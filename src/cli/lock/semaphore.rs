@@ -1,14 +1,14 @@
 //! A lock for several holders: a document that names them, changed by compare-and-set, and a key of each contender that
 //! lives as long as its session. Laid out as Consul's clients do, so that theirs and ours exclude each other.
 
-use super::mutex;
 use super::place::{AcquireResult, HeldPlace, KeyRow, LockObservation, conflict, rows, wait_query};
+use super::{mutex, roster};
 use crate::cli::client::{QueryParams, path};
 use crate::cli::http::HttpResponse;
-use crate::cli::remote::{RemoteAgent, RemoteError, took_effect};
+use crate::cli::remote::{AgentTransport, RemoteAgent, RemoteError, took_effect};
 use serde::{Deserialize, Serialize};
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 /// What tells a semaphore's keys from others.
@@ -35,7 +35,8 @@ struct SemaphoreState {
 impl SemaphoreState {
     /// What the keys below the prefix say.
     fn of(rows: &[KeyRow], key: &str, limit: u64) -> Result<SemaphoreState, RemoteError> {
-        let alive: BTreeSet<&str> = rows.iter().filter(|row| row.key != key).filter_map(|row| row.session.as_deref()).collect();
+        let alive: BTreeSet<&str> =
+            rows.iter().filter(|row| row.key != key && row.flags != roster::FLAGS).filter_map(|row| row.session.as_deref()).collect();
         let Some(row) = rows.iter().find(|row| row.key == key) else {
             return Ok(SemaphoreState { document: SemaphoreRecord { limit, holders: BTreeMap::new() }, modified: 0 });
         };
@@ -65,19 +66,25 @@ impl SemaphoreState {
     }
 }
 
+/// The limit of the semaphore whose document is `lock`, and the live sessions that hold it.
+pub(super) fn holders(rows: &[KeyRow], lock: &KeyRow) -> Result<(u64, BTreeSet<String>), RemoteError> {
+    let SemaphoreRecord { limit, .. } = serde_json::from_slice(&lock.bytes()?).map_err(|_| conflict(&lock.key, "a semaphore"))?;
+    Ok((limit, SemaphoreState::of(rows, &lock.key, limit)?.document.holders.into_keys().collect()))
+}
+
 /// The semaphore as one session sees it.
-pub(super) struct Semaphore {
-    pub(super) agent: RemoteAgent,
+pub(super) struct Semaphore<T> {
+    pub(super) agent: RemoteAgent<T>,
     pub(super) prefix: String,
     pub(super) limit: u64,
     /// Who we are, for whoever reads the contender's key.
-    pub(super) name: String,
+    pub(super) value: String,
     pub(super) session: String,
     /// Our contender's key, once it is there.
-    pub(super) contender: RefCell<Option<HeldPlace>>,
+    pub(super) contender: OnceLock<HeldPlace>,
 }
 
-impl Semaphore {
+impl<T: AgentTransport> Semaphore<T> {
     /// Takes a place if there is one; with an index only after something below the prefix has changed since, or `wait`
     /// has passed.
     pub(super) async fn attempt(&self, mut index: Option<u64>, wait: Duration) -> Result<AcquireResult, RemoteError> {
@@ -125,17 +132,16 @@ impl Semaphore {
 
     /// Makes our contender's key: who has none is no holder.
     async fn contend(&self) -> Result<HeldPlace, RemoteError> {
-        if let Some(held) = self.contender.borrow().clone() {
+        if let Some(held) = self.contender.get().cloned() {
             return Ok(held);
         }
         let query = QueryParams::default().with("acquire", &self.session).with("flags", FLAGS);
-        let response = self.agent.ask("PUT", &self.path(&self.session), query, self.name.clone().into_bytes()).await?;
+        let response = self.agent.ask("PUT", &self.path(&self.session), query, self.value.clone().into_bytes()).await?;
         if !took_effect(&response) {
             return Err(RemoteError::Passing("the contender's key was refused".to_owned()));
         }
         let held = HeldPlace { key: format!("{}/{}", self.prefix, self.session), token: response.lock_token };
-        *self.contender.borrow_mut() = Some(held.clone());
-        Ok(held)
+        Ok(self.contender.get_or_init(|| held).clone())
     }
 
     async fn standing(&self, index: Option<u64>, wait: Duration) -> Result<(SemaphoreState, u64), RemoteError> {

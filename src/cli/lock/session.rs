@@ -2,9 +2,10 @@
 
 use super::hold::HoldTerms;
 use crate::cli::client::{QueryParams, decoded, path, unexpected};
-use crate::cli::remote::{RemoteAgent, RemoteError};
-use crate::cli::supervise::now;
+use crate::cli::http::HttpAddress;
+use crate::cli::remote::{AgentTransport, RemoteAgent, RemoteError};
 use crate::model::{Instant, duration};
+use crate::runtime::Runtime;
 use serde::Deserialize;
 use serde_json::json;
 use std::cell::Cell;
@@ -18,23 +19,44 @@ pub(super) enum EndBehavior {
     Delete,
 }
 
+impl EndBehavior {
+    /// What Consul's clients choose for a lock with `limit` holders.
+    pub(super) fn of(limit: u64) -> EndBehavior {
+        if limit == 1 { EndBehavior::Release } else { EndBehavior::Delete }
+    }
+}
+
+/// The node that a session belongs to, if the token may read the session.
+pub(super) async fn node_of(agent: &RemoteAgent, session: &str) -> Option<String> {
+    text_at(agent, &format!("/v1/session/info/{}", path(session)), "/0/Node").await
+}
+
+/// The name of a session's node, and its address if the token may read the node.
+pub(super) async fn node_and_address(agent: &RemoteAgent, session: &str) -> Option<String> {
+    let node = node_of(agent, session).await?;
+    match text_at(agent, &format!("/v1/catalog/node/{}", path(&node)), "/Node/Address").await {
+        Some(address) => Some(format!("{node} {address}")),
+        None => Some(node),
+    }
+}
+
+async fn text_at(agent: &RemoteAgent, target: &str, pointer: &str) -> Option<String> {
+    let response = agent.ask("GET", target, QueryParams::default(), Vec::new()).await.ok()?;
+    decoded::<serde_json::Value>(&response.body).ok()?.pointer(pointer)?.as_str().map(str::to_owned)
+}
+
 /// A session of ours.
-pub(super) struct LockSession {
-    agent: RemoteAgent,
+pub(super) struct LockSession<T = HttpAddress> {
+    agent: RemoteAgent<T>,
     terms: HoldTerms,
     /// Its id.
     pub(super) id: String,
     asked: Cell<Instant>,
 }
 
-impl LockSession {
+impl<T: AgentTransport> LockSession<T> {
     /// Has one made.
-    pub(super) async fn create(
-        agent: RemoteAgent,
-        name: &str,
-        behavior: EndBehavior,
-        terms: HoldTerms,
-    ) -> Result<LockSession, RemoteError> {
+    pub(super) async fn create(agent: RemoteAgent<T>, name: &str, behavior: EndBehavior, terms: HoldTerms) -> Result<Self, RemoteError> {
         #[derive(Deserialize)]
         struct NewSession {
             #[serde(rename = "ID")]
@@ -49,7 +71,7 @@ impl LockSession {
         if !terms.is_bound_to_node() {
             body["NodeChecks"] = json!([]);
         }
-        let asked = now();
+        let asked = T::Runtime::boot_time();
         let response = agent.ask("PUT", "/v1/session/create", QueryParams::default(), body.to_string().into_bytes()).await?;
         if response.status == 404 {
             return Err(RemoteError::Lasting(unexpected(&response)));
@@ -65,7 +87,7 @@ impl LockSession {
 
     /// Renews it once: when that was asked for.
     pub(super) async fn renew(&self) -> Result<Instant, RemoteError> {
-        let asked = now();
+        let asked = T::Runtime::boot_time();
         let response = self.agent.ask("PUT", &self.path("renew"), QueryParams::default(), Vec::new()).await?;
         if response.status == 404 {
             return Err(RemoteError::SessionGone);
@@ -77,11 +99,6 @@ impl LockSession {
     /// When it is to be renewed next, before anything is known of how that went.
     pub(super) fn due(&self) -> Instant {
         self.asked() + self.terms.renewal()
-    }
-
-    /// Ends it. What is not heard of is over with the TTL.
-    pub(super) async fn destroy(&self) {
-        let _ = self.agent.ask("PUT", &self.path("destroy"), QueryParams::default(), Vec::new()).await;
     }
 
     fn path(&self, what: &str) -> String {

@@ -7,6 +7,8 @@
 //! goes by the clock. A holder whose guard is killed becomes the parent of all that is left, and ends it. Should both
 //! be killed together, the command is at least sent SIGTERM ([`parent_death`](super::parent_death)).
 //!
+//! The guard of a killed `muster lock` also releases the lock, but only when it has no descendant left.
+//!
 //! When all of them are frozen together and wake together, the command may run for as long as the guard takes to get a
 //! processor. That is what fencing tokens are for.
 
@@ -16,6 +18,7 @@ use super::parent_death::{self, ReadyCommand};
 use super::{BoottimeTimer, now, say};
 use crate::cli::args::{FlagSpec, value};
 use crate::cli::call::Invocation;
+use crate::cli::lock::EntrustedLock;
 use crate::cli::report::{CommandResult, Report};
 use crate::model::Instant;
 use crate::runtime::Runtime;
@@ -37,17 +40,22 @@ pub(in crate::cli) const FLAGS: &[FlagSpec] = &[value("grace-millis", "What the 
 pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let grace = call.args.number("grace-millis")?.ok_or("guard is for `muster lock`, `muster run` and `muster watch` to start")?;
-    Tokio::block_on(guard(Duration::from_millis(grace))).map_err(|e| format!("the guard of a command failed: {e}"))?;
+    let abandoned = Tokio::block_on(guard(Duration::from_millis(grace))).map_err(|e| format!("the guard of a command failed: {e}"))?;
+    if let Some(lock) = abandoned {
+        lock.release(call.surroundings)?;
+    }
     Ok(Report::default())
 }
 
-async fn guard(grace: Duration) -> io::Result<()> {
+/// Returns when nothing of the command is left: the lock of a holder that has gone.
+async fn guard(grace: Duration) -> io::Result<Option<EntrustedLock>> {
     children::adopt_orphans()?;
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let stdin = take_over(&socket)?;
     let mut line = GuardChannel::over(socket)?;
     let (mut children, alarm) = (signal(SignalKind::child())?, BoottimeTimer::new()?);
     let mut charge = CommandInCare { stdin: Some(stdin), ..CommandInCare::default() };
+    let mut abandoned = None;
     let why = loop {
         let lapse = charge.lapse;
         let over = async {
@@ -61,10 +69,13 @@ async fn guard(grace: Duration) -> io::Result<()> {
             word = line.next() => match word {
                 Some(GuardOrder::Finish) => break None,
                 Some(word) => charge.obey(word, &mut line)?,
-                None => break Some("its holder has gone"),
+                None => {
+                    abandoned = charge.lock.take();
+                    break Some("its holder has gone");
+                }
             },
             _ = children.recv() => if charge.reap(&mut line)? == RemainingChildren::Nothing {
-                return Ok(());
+                return Ok(None);
             },
             rang = over => {
                 rang?;
@@ -73,13 +84,14 @@ async fn guard(grace: Duration) -> io::Result<()> {
         }
     };
     if charge.command.is_none() {
-        return Ok(());
+        return Ok(abandoned);
     }
     if let Some(why) = why {
         say(format_args!("muster: the command is ended, {why}"));
     }
     let told = charge.told.unwrap_or_else(|| charge.end(Signal::TERM));
-    children::ended(told + grace, &alarm).await
+    children::ended(told + grace, &alarm).await?;
+    Ok(abandoned)
 }
 
 /// The command that is guarded.
@@ -91,6 +103,7 @@ struct CommandInCare {
     /// Set once it runs.
     command: Option<Child>,
     has_ended: bool,
+    lock: Option<EntrustedLock>,
     /// When the holder's word is worth nothing any more.
     lapse: Option<Instant>,
     /// When it was first told to end.
@@ -122,6 +135,7 @@ impl CommandInCare {
                     Err(error) => line.tell(&GuardReport::Failed { why: error.to_string() })?,
                 }
             }
+            GuardOrder::Entrust { lock } => self.lock = lock,
             GuardOrder::Until { nanos } => self.lapse = Some(Instant::from_nanos(nanos)),
             GuardOrder::Pass { signal } => {
                 if let (Some(group), Some(signal)) = (self.group(), GuardOrder::signal(signal)) {

@@ -2,6 +2,7 @@
 //! standard input.
 
 use super::ChildExit;
+use crate::cli::lock::EntrustedLock;
 use crate::model::Instant;
 use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
@@ -30,6 +31,8 @@ pub(super) enum GuardOrder {
     Run { variables: Vec<(String, String)> },
     /// The holder's word counts until then, in nanoseconds since the machine was started.
     Until { nanos: u64 },
+    /// The lock to release should the holder go, in place of any named before.
+    Entrust { lock: Option<EntrustedLock> },
     /// A signal for the command's process group.
     Pass { signal: i32 },
     /// The signal by which the command, and all that it started, is to end.

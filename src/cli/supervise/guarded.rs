@@ -3,6 +3,7 @@
 use super::guard::NAME;
 use super::guard_channel::{GuardChannel, GuardOrder, GuardReport, hand_over};
 use super::{ChildExit, GRACE, children, now, parent_death};
+use crate::cli::lock::EntrustedLock;
 use crate::model::Instant;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
@@ -62,6 +63,11 @@ impl GuardedCommand {
     /// Says that our word counts until `lapse`. An error is a guard that has gone.
     pub(in crate::cli) fn extend(&mut self, lapse: Instant) -> io::Result<()> {
         self.line.tell(&GuardOrder::until(lapse))
+    }
+
+    /// Names the lock that the guard releases should we be killed, once nothing of the command is left.
+    pub(in crate::cli) fn entrust(&mut self, lock: Option<EntrustedLock>) {
+        self.order(&GuardOrder::Entrust { lock });
     }
 
     /// Passes a signal on to the command's process group.

@@ -1,0 +1,41 @@
+//! The requests of `muster lock` and its guard without their processes, for the simulator.
+
+use super::claim::{LockClaim, SessionWaitEnd};
+use super::hold::HoldTerms;
+use super::roster::ContenderRole;
+use super::session::{EndBehavior, LockSession};
+use super::{MONITOR_RETRY, abandoned};
+use crate::cli::remote::{AgentTransport, RemoteAgent};
+use crate::runtime::Runtime;
+use std::time::Duration;
+
+/// A session that competes for a lock. It is not renewed.
+pub struct LockContender<T> {
+    claim: LockClaim<T>,
+    limit: u64,
+}
+
+impl<T: AgentTransport> LockContender<T> {
+    /// Creates a session for the lock below `prefix` with `limit` holders.
+    pub async fn create(transport: T, prefix: &str, limit: u64, ttl: Duration, lock_delay: Duration) -> Result<Self, String> {
+        let agent = RemoteAgent::new(transport, Vec::new(), None);
+        let terms = HoldTerms { ttl, lock_delay, monitor_retry: MONITOR_RETRY };
+        let session = LockSession::create(agent.clone(), prefix, EndBehavior::of(limit), terms).await.map_err(|e| e.to_string())?;
+        Ok(LockContender { claim: LockClaim::new(agent, prefix, limit, "", &session.id), limit })
+    }
+
+    /// Waits up to `patience` for the lock: whether it is ours.
+    pub async fn acquire(&self, patience: Duration) -> bool {
+        let is_ours = matches!(self.claim.acquire(Some(T::Runtime::boot_time() + patience), drop).await, SessionWaitEnd::Ours(_));
+        if is_ours {
+            let _ = self.claim.roster.enter(ContenderRole::Holder, T::Runtime::wall()).await;
+        }
+        is_ours
+    }
+
+    /// Does what the guard does after its holder was killed, with no more than a guard knows.
+    pub async fn abandon(self) -> Result<(), String> {
+        let roster = self.claim.roster;
+        abandoned::release(roster.agent, &roster.prefix, self.limit, &roster.session).await.map_err(|e| e.to_string())
+    }
+}

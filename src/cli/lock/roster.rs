@@ -1,0 +1,73 @@
+//! Who holds a lock or waits for it, and since when: a key for each session below `PREFIX/.contenders/`.
+//!
+//! Consul's layout has neither times nor the waiters of a mutex. These keys are for `-who` alone and never decide who
+//! gets the lock, so clients that do not know them compete as before.
+
+use super::place::rows;
+use crate::cli::client::{QueryParams, path};
+use crate::cli::remote::{AgentTransport, RemoteAgent, RemoteError};
+use crate::model::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// What tells an entry from other keys.
+pub(super) const FLAGS: u64 = 0x6d75_7374_6572;
+
+/// The most entries of ended sessions that one contender removes.
+const SWEPT: usize = 16;
+
+/// What a contender does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum ContenderRole {
+    Holder,
+    Waiter,
+}
+
+/// What a contender says of itself.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct RosterEntry {
+    pub(super) role: ContenderRole,
+    /// RFC 3339, by the contender's clock.
+    pub(super) since: String,
+    pub(super) value: String,
+}
+
+/// The key of a session's entry.
+pub(super) fn key(prefix: &str, session: &str) -> String {
+    format!("{prefix}/.contenders/{session}")
+}
+
+/// The roster as one session writes it.
+pub(super) struct LockRoster<T> {
+    pub(super) agent: RemoteAgent<T>,
+    pub(super) prefix: String,
+    pub(super) value: String,
+    pub(super) session: String,
+}
+
+impl<T: AgentTransport> LockRoster<T> {
+    /// Writes our entry. The session holds its key, so that it counts only while the session lives.
+    pub(super) async fn enter(&self, role: ContenderRole, since: Timestamp) -> Result<(), RemoteError> {
+        let since = crate::api::date::rfc3339(since.as_unix_nanos() / 1_000_000_000);
+        let body = serde_json::to_vec(&RosterEntry { role, since, value: self.value.clone() }).expect("it is only text");
+        let query = QueryParams::default().with("acquire", &self.session).with("flags", FLAGS);
+        self.agent.ask("PUT", &target(&key(&self.prefix, &self.session)), query, body).await.map(drop)
+    }
+
+    /// Removes our entry, and those that contenders on dead machines left behind.
+    pub(super) async fn leave(&self) -> Result<(), RemoteError> {
+        let all = QueryParams::default().with("recurse", "true");
+        let mut entries = rows(&self.agent.ask("GET", &target(&key(&self.prefix, "")), all, Vec::new()).await?)?;
+        entries.retain(|row| row.flags == FLAGS && row.session.as_ref().is_none_or(|session| *session == self.session));
+        entries.sort_by_key(|row| row.session.is_none());
+        entries.truncate(1 + SWEPT);
+        for row in entries {
+            self.agent.ask("DELETE", &target(&row.key), QueryParams::default().with("cas", row.modify_index), Vec::new()).await?;
+        }
+        Ok(())
+    }
+}
+
+fn target(key: &str) -> String {
+    format!("/v1/kv/{}", path(key))
+}
