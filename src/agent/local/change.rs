@@ -38,7 +38,16 @@ impl<R: Runtime> LocalAgent<R> {
         // Judged on a copy first: nothing may stand here that is not on disk.
         let files = self.step(|core, now| core.local.clone().apply(now.wall, change.clone()))?.files;
         self.write(files).await?;
+        let weakly_checked = match &change {
+            LocalChange::RegisterService { definition, .. } => {
+                lint(&definition.checks).map(|_| (definition.spec.id.clone(), definition.spec.name.clone()))
+            }
+            _ => None,
+        };
         let attempted = self.step(|core, now| core.change(now, change, self).map(|touched| core.attempted(touched)))?;
+        if let Some((id, name)) = weakly_checked {
+            self.0.lint_log.lock().expect("no panic while held").warn(&id, name, &self.view());
+        }
         drop(turn);
         self.0.aliases.notify_one();
         // No more than one attempt: what does not get through now goes on being tried.
@@ -74,12 +83,7 @@ impl<R: Runtime> LocalAgent<R> {
     /// Whoever can write over HTTP can have programs run only if that is turned on.
     fn refuse_scripts(&self, change: &LocalChange) -> Result<(), LocalError> {
         let checks: &[CheckDefinition] = match change {
-            LocalChange::RegisterService { definition, .. } => {
-                if let Some(lint) = lint(&definition.checks) {
-                    tracing::debug!(service = definition.spec.id, "{lint}");
-                }
-                &definition.checks
-            }
+            LocalChange::RegisterService { definition, .. } => &definition.checks,
             LocalChange::RegisterCheck { definition } => std::slice::from_ref(definition),
             LocalChange::DeregisterService { .. }
             | LocalChange::DeregisterCheck { .. }

@@ -13,6 +13,7 @@ mod containers;
 mod core;
 mod driver;
 mod life;
+mod lint_log;
 mod records;
 mod runs;
 mod tokens;
@@ -63,6 +64,7 @@ struct SharedLocal<R: Runtime> {
     writing: Arc<Mutex<()>>,
     /// What the catalog could not be told.
     write_failures: Mutex<WriteFailures>,
+    lint_log: Mutex<lint_log::LintLog>,
     setting: ProbeSetting,
     scripts: ScriptChecks,
     /// How long one attempt to tell the catalog may take.
@@ -129,6 +131,7 @@ impl<R: Runtime> LocalAgent<R> {
             life: tokio::sync::Mutex::new(life),
             writing: Arc::default(),
             write_failures: Mutex::default(),
+            lint_log: Mutex::default(),
             setting,
             scripts: tuning.scripts,
             attempt: config.rpc_hold_timeout,
