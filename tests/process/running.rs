@@ -120,3 +120,57 @@ fn what_cannot_become_the_service_is_told_and_not_registered() {
     assert!(text(&output.stderr).contains("Permission denied"), "{}", text(&output.stderr));
     eventually("nothing is left", LONG, || agent.healthy("web") == Some(0), || agent.said());
 }
+
+#[test]
+fn a_frozen_http_service_turns_critical_without_a_check_option() {
+    let (agent, site) = serving("detected");
+    // Another agent is an HTTP server that can be frozen.
+    let mut service = site.agent(2, &[]);
+    let flags = ["-service=web", "-address", &site.address(2), "-port=8500", "-check-interval=100ms", "-check-timeout=1s"];
+    let child = run(&agent, &flags, "exec sleep 600");
+    let shows = |status: &str, output: &str| {
+        let fits = |check: serde_json::Value| check["Status"] == status && check["Output"].as_str().is_some_and(|all| all.contains(output));
+        eventually(&format!("{status}: {output}"), LONG, || agent.check("service:web:alive").is_some_and(fits), || agent.said());
+    };
+    shows("passing", "");
+    service.start();
+    shows("passing", "HTTP GET");
+    assert!(text(&agent.command(&["services", "lint"], &[]).stdout).starts_with("Every service"));
+    service.signal(Signal::STOP);
+    shows("critical", "no answer within 1s");
+    service.signal(Signal::CONT);
+    shows("passing", "HTTP GET");
+    signal(&child, Signal::TERM);
+    let said = text(&child.wait_with_output().expect("our own child").stderr);
+    assert_eq!(said.matches("Health check: HTTP GET").count(), 1, "{said}");
+}
+
+#[test]
+fn a_draining_service_runs_until_the_time_is_over_or_a_second_signal_comes() {
+    let (agent, _site) = serving("drain");
+    // The exit code tells which signal reached the service.
+    for (drain, second, code) in [("-drain=1h", Some(Signal::TERM), 143), ("-drain=100ms", None, 130)] {
+        let mut child = run(&agent, &["-service=web", drain], "exec sleep 600");
+        eventually("it is healthy", LONG, || agent.healthy("web") == Some(1), || agent.said());
+        signal(&child, Signal::INT);
+        eventually("it has left", LONG, || agent.healthy("web") == Some(0), || agent.said());
+        if let Some(second) = second {
+            signal(&child, second);
+        }
+        eventually("it ends", LONG, || child.try_wait().expect("our own child").is_some(), || agent.said());
+        assert_eq!(child.wait().expect("our own child").code(), Some(code), "{drain}");
+    }
+    let refused = run(&agent, &["-service=web", "-drain=2h"], "true").wait_with_output().expect("our own child");
+    assert_eq!(text(&refused.stderr), "invalid value \"2h\" for flag -drain: must be at most 1h\n");
+}
+
+#[test]
+fn weak_checks_are_warned_of_once_for_each_service() {
+    let (agent, _site) = serving("warned");
+    for body in [r#"{"Name":"a"}"#, r#"{"Name":"a"}"#, r#"{"Name":"a","ID":"a2"}"#, r#"{"Name":"b","Check":{"TTL":"1h"}}"#] {
+        agent.change("/v1/agent/service/register", body);
+    }
+    let warned = |what: &str| agent.said().lines().filter(|line| line.contains("WARN") && line.contains(what)).count();
+    eventually("the last is logged", LONG, || warned("only a heartbeat") == 1, || agent.said());
+    assert_eq!(warned("has no check"), 1, "{}", agent.said());
+}

@@ -4,8 +4,11 @@
 //! running; it is registered when the agent is. A service does not outlive us: should we be killed, its guard ends it,
 //! with all that it started.
 
+mod detect;
 mod registration;
 mod serve;
+
+pub(super) use detect::detected_kind;
 
 use super::args::{Args, FlagSpec, value};
 use super::call::Invocation;
@@ -26,14 +29,18 @@ pub(super) const FLAGS: &[FlagSpec] = &[
     ),
     value("check-grpc", "host:port[/service] whose gRPC health the agent asks for."),
     value("check-http", "URL that the agent fetches; 2xx is passing."),
-    value("check-interval", "Time between checks; 10s unless set."),
+    value("check-interval", "Time between checks; 10s unless set, 5s for the check that is detected on -port."),
     value("check-tcp", "host:port to which the agent connects."),
-    value("check-timeout", "How long a check may take; 10s unless set."),
-    value("check-ttl", "The service is critical when we are silent for so long; 15s unless set, if no other check is asked for."),
+    value("check-timeout", "How long a check may take; 10s unless set, 5s for the check that is detected on -port."),
+    value(
+        "check-ttl",
+        "The service is critical when we are silent for so long; 15s unless set, if no other check is asked for. If set, no check is detected.",
+    ),
     value(
         "deregister-after",
         "The agent deregisters the service when it is critical for so long, such as after we were killed; at least 1m.",
     ),
+    value("drain", "On SIGTERM or SIGINT: deregister, wait so long, and only then pass the signal on; 0s unless set, at most 1h."),
     value("id", "Id of the instance; the name unless set."),
     value("meta", "Metadata, key=value; may be repeated."),
     value("port", "Port of the service."),
@@ -46,11 +53,25 @@ pub(super) const FLAGS: &[FlagSpec] = &[
 /// Time between checks, and what one may take, unless something else is asked for.
 const USUAL: Duration = Duration::from_secs(10);
 
+/// The longest `-drain`.
+const LONGEST_DRAIN: Duration = Duration::from_secs(3600);
+
 /// What was asked for.
 struct RunPlan {
     agent: RemoteAgent,
     registration: Registration,
     command: Vec<String>,
+    /// How long the service goes on after it has left the catalog.
+    drain: Duration,
+}
+
+fn drain(args: &Args) -> Result<Duration, String> {
+    let text = args.value("drain").unwrap_or("0s");
+    match duration::parse(text) {
+        Ok(time) if time <= LONGEST_DRAIN => Ok(time),
+        Ok(_) => Err(format!("invalid value {text:?} for flag -drain: must be at most 1h")),
+        Err(error) => Err(format!("invalid value {text:?} for flag -drain: {error}")),
+    }
 }
 
 fn time(args: &Args, flag: &str) -> Result<Option<Duration>, String> {
@@ -74,6 +95,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
         agent: call.client()?.remote(args),
         registration: registration(args, |line| call.in_shell(&[line]))?,
         command: args.words.clone(),
+        drain: drain(args)?,
     };
     Tokio::block_on(async {
         let notices = Notices::take().map_err(|e| format!("Error catching signals: {e}"))?;

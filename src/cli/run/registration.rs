@@ -1,5 +1,6 @@
 //! What the flags of `run` ask the agent to register, and how the service is kept alive in the catalog.
 
+use super::detect::CheckDetector;
 use super::{USUAL, time};
 use crate::api::definition::service_to_json;
 use crate::cli::args::Args;
@@ -10,6 +11,9 @@ use std::time::Duration;
 
 /// How long we may be silent, unless something else is asked for.
 const SILENCE: Duration = Duration::from_secs(15);
+
+/// Interval and timeout of a detected check, and the slack beyond them: together they are [`SILENCE`].
+const DETECTED: Duration = Duration::from_secs(5);
 
 /// How the agent learns that the service lives.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,6 +32,12 @@ pub(super) enum HeartbeatMethod {
         /// How long it may run.
         timeout: Duration,
     },
+    /// We probe its port, once that is open.
+    Detected {
+        /// The check that hears it.
+        check: String,
+        detector: CheckDetector,
+    },
     /// It looks itself. We see to it that it has not forgotten the service.
     Watched,
 }
@@ -42,6 +52,8 @@ pub(super) struct Registration {
     pub(super) pulse: HeartbeatMethod,
     /// Time from one beat to the next.
     pub(super) beat: Duration,
+    /// No check was given, and there is no port to detect one on.
+    pub(super) is_unchecked: bool,
 }
 
 /// What the flags describe. `in_shell` makes a program of a line.
@@ -68,7 +80,17 @@ pub(super) fn registration(args: &Args, in_shell: impl Fn(String) -> Vec<String>
         }
     }
     let program = args.value("check-cmd").map(|line| in_shell(line.to_owned()));
-    let (pulse, ttl, beat) = pulse(args, &id, (program, interval, timeout), checks.is_empty())?;
+    let is_given = !checks.is_empty() || program.is_some() || args.value("check-ttl").is_some();
+    let port = u16::try_from(service.spec.port).ok().filter(|port| *port != 0);
+    let (pulse, ttl, beat) = match port.filter(|_| !is_given) {
+        Some(port) => {
+            let (interval, timeout) = (time(args, "check-interval")?.unwrap_or(DETECTED), time(args, "check-timeout")?.unwrap_or(DETECTED));
+            let detector = CheckDetector::new(service.spec.address.clone(), port, timeout);
+            let ttl = SILENCE.max(interval + timeout + DETECTED);
+            (HeartbeatMethod::Detected { check: format!("service:{id}:alive"), detector }, Some(ttl), interval)
+        }
+        None => pulse(args, &id, (program, interval, timeout), checks.is_empty())?,
+    };
     if let Some(ttl) = ttl {
         let mut check = check("alive");
         check.insert("TTL".to_owned(), json!(duration::format(ttl)));
@@ -76,7 +98,7 @@ pub(super) fn registration(args: &Args, in_shell: impl Fn(String) -> Vec<String>
     }
     let mut body = service_to_json(&service);
     body["Checks"] = Value::Array(checks);
-    Ok(Registration { id, body: body.to_string().into_bytes(), pulse, beat })
+    Ok(Registration { id, body: body.to_string().into_bytes(), pulse, beat, is_unchecked: !is_given && port.is_none() })
 }
 
 /// How the service is kept alive, the TTL this takes, and how often.
@@ -127,7 +149,10 @@ mod tests {
         let (body, pulse, beat) = of("-service=web -port=80 -tag=a -id=web-1").unwrap();
         assert_eq!((&body["Name"], &body["ID"], &body["Port"], &body["Tags"]), (&json!("web"), &json!("web-1"), &json!(80), &json!(["a"])));
         assert_eq!(body["Checks"], json!([{"CheckID": "service:web-1:alive", "TTL": "15s"}]));
-        assert_eq!((pulse, beat), (HeartbeatMethod::Heartbeat { check: "service:web-1:alive".to_owned() }, Duration::from_secs(5)));
+        assert!(matches!(pulse, HeartbeatMethod::Detected { .. }) && beat == Duration::from_secs(5));
+        for line in ["-service=web", "-service=web -port=80 -check-ttl=15s"] {
+            assert_eq!(of(line).unwrap().1, HeartbeatMethod::Heartbeat { check: "service:web:alive".to_owned() });
+        }
     }
 
     #[test]

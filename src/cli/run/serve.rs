@@ -1,6 +1,7 @@
 //! A service from its start to its end.
 
 use super::RunPlan;
+use super::detect::announce;
 use super::registration::{HeartbeatMethod, Registration};
 use crate::cli::client::{QueryParams, path, unexpected};
 use crate::cli::remote::{RemoteAgent, RemoteError};
@@ -8,7 +9,7 @@ use crate::cli::report::{CommandResult, Report};
 use crate::cli::supervise::{
     BoottimeTimer, ChildExit, CommandEvent, GRACE, GuardedCommand, Notices, SignalNotice, finished, now, our_stdin, pause, say,
 };
-use crate::model::Instant;
+use crate::model::{Instant, duration};
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{ProgramEnd, ProgramSpec, Runtime, timeout};
 use bytes::Bytes;
@@ -29,7 +30,7 @@ const OUTPUT: usize = 4096;
 /// Runs the service. What the agent refuses is refused before anything is started; one that does not answer is asked
 /// again later.
 pub(super) async fn serve(plan: RunPlan, mut notices: Notices) -> CommandResult {
-    let RunPlan { agent, registration, command } = plan;
+    let RunPlan { agent, registration, command, drain } = plan;
     let mut pulse = Heartbeats { agent: &agent, registration: &registration, known: RegistrationState::No };
     match pulse.register().await {
         Ok(()) => {}
@@ -43,7 +44,10 @@ pub(super) async fn serve(plan: RunPlan, mut notices: Notices) -> CommandResult 
             return Err(format!("Error executing command: {error}"));
         }
     };
-    let ended = tend(&mut pulse, &mut guarded, &mut notices).await;
+    if registration.is_unchecked {
+        announce("heartbeats only, as there is no -port; a frozen process still passes");
+    }
+    let ended = tend(&mut pulse, &mut guarded, &mut notices, drain).await;
     deregister(&agent, &registration.id).await;
     // What a service that ended by itself left behind goes on.
     guarded.dismiss();
@@ -53,11 +57,13 @@ pub(super) async fn serve(plan: RunPlan, mut notices: Notices) -> CommandResult 
 
 /// Beats, and passes signals on, until the command has ended: how. If a signal ended it, nothing that it started is
 /// left either.
-async fn tend(pulse: &mut Heartbeats<'_>, guarded: &mut GuardedCommand, notices: &mut Notices) -> io::Result<ChildExit> {
+async fn tend(pulse: &mut Heartbeats<'_>, guarded: &mut GuardedCommand, notices: &mut Notices, drain: Duration) -> io::Result<ChildExit> {
     guarded.run(&[])?;
     let (alarm, registration, agent) = (BoottimeTimer::new()?, pulse.registration, pulse.agent);
     let (mut next, mut beating): (Instant, Option<futures_util::future::LocalBoxFuture<'_, Result<(), RemoteError>>>) = (now(), None);
     let (mut leaving, mut ended) = (false, None);
+    // The signal that is held back until `next`, while the service drains.
+    let mut held_back = None;
     loop {
         tokio::select! {
             biased;
@@ -81,12 +87,17 @@ async fn tend(pulse: &mut Heartbeats<'_>, guarded: &mut GuardedCommand, notices:
             notice = notices.next() => match notice {
                 SignalNotice::Forward(signal) => guarded.pass(signal),
                 SignalNotice::End(signal) => {
-                    // Nobody is sent here any more by the time it stops to serve. The second signal finds nothing left
-                    // to do.
+                    // Nobody is sent here any more by the time it stops to serve. A second signal cuts the drain short.
                     if !std::mem::replace(&mut leaving, true) {
                         beating = None;
                         deregister(agent, &registration.id).await;
+                        if !drain.is_zero() {
+                            say(format_args!("Draining for {}; a second signal ends the service at once", duration::format(drain)));
+                            (next, held_back) = (now() + drain, Some(signal));
+                            continue;
+                        }
                     }
+                    held_back = None;
                     guarded.pass(signal);
                 }
                 SignalNotice::Pause => {
@@ -96,9 +107,12 @@ async fn tend(pulse: &mut Heartbeats<'_>, guarded: &mut GuardedCommand, notices:
                 }
             },
             beat = finished(&mut beating) => next = pulse.heard(beat),
-            rang = alarm.at(next), if beating.is_none() && !leaving => {
+            rang = alarm.at(next), if held_back.is_some() || beating.is_none() && !leaving => {
                 rang?;
-                beating = Some(Box::pin(beat(agent, registration, pulse.known)));
+                match held_back.take() {
+                    Some(signal) => guarded.pass(signal),
+                    None => beating = Some(Box::pin(beat(agent, registration, pulse.known))),
+                }
             }
         }
     }
@@ -135,7 +149,12 @@ impl Heartbeats<'_> {
             }
             (Ok(()), RegistrationState::Yes) | (Err(_), RegistrationState::No) => {}
         }
-        now() + if known == RegistrationState::Yes { self.registration.beat } else { RETRY }
+        let pause = match (known, &self.registration.pulse) {
+            (RegistrationState::No, _) => RETRY,
+            (RegistrationState::Yes, HeartbeatMethod::Detected { detector, .. }) => detector.pause(self.registration.beat),
+            (RegistrationState::Yes, _) => self.registration.beat,
+        };
+        now() + pause
     }
 }
 
@@ -146,6 +165,10 @@ async fn beat(agent: &RemoteAgent, registration: &Registration, known: Registrat
     let sent = match &registration.pulse {
         HeartbeatMethod::Heartbeat { check } => {
             agent.ask("PUT", &format!("/v1/agent/check/pass/{}", path(check)), QueryParams::default(), Vec::new()).await
+        }
+        HeartbeatMethod::Detected { check, detector } => {
+            let body = detector.look(agent).await.to_string().into_bytes();
+            agent.ask("PUT", &format!("/v1/agent/check/update/{}", path(check)), QueryParams::default(), body).await
         }
         HeartbeatMethod::Watched => {
             agent.ask("GET", &format!("/v1/agent/service/{}", path(&registration.id)), QueryParams::default(), Vec::new()).await

@@ -5,6 +5,7 @@ use crate::cli::args::FlagSpec;
 use crate::cli::call::Invocation;
 use crate::cli::client::QueryParams;
 use crate::cli::report::{CommandResult, FORMAT, OutputFormat, Report};
+use crate::cli::run::detected_kind;
 use crate::cli::table::{header, table};
 use crate::logic::local::{lint, lint_kinds};
 use crate::logic::registrar::{PROBLEM_KEY, docker_check_id};
@@ -22,6 +23,8 @@ struct LintedCheck {
     id: String,
     #[serde(default)]
     r#type: String,
+    #[serde(default)]
+    output: String,
 }
 
 #[derive(Deserialize)]
@@ -32,9 +35,9 @@ struct LintedService {
 }
 
 impl LintedCheck {
-    /// What Docker says of a container is told as a heartbeat is, but comes from a probe.
+    /// What Docker says of a container, and `muster run` of a port, is told as a heartbeat is, but comes from a probe.
     fn kind(&self) -> &str {
-        if self.id == docker_check_id(&self.service) { "docker" } else { &self.r#type }
+        if self.id == docker_check_id(&self.service) { "docker" } else { detected_kind(&self.output).unwrap_or(&self.r#type) }
     }
 }
 
