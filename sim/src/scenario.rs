@@ -12,7 +12,7 @@ use crate::findings::Findings;
 use crate::hello;
 use crate::invariants::planted::{Fsync, Planted};
 use crate::joining::{founding, replaced};
-use crate::locks::{dead_holder, locks};
+use crate::locks::{dead_holder, hand_over, locks};
 use crate::overrides::{Logs, Slant};
 use crate::play::play;
 use crate::regressions::{self, AS_DRAWN, ENCRYPTED, IN_TLS};
@@ -71,6 +71,13 @@ pub const ALL: &[Scenario] = &[
         planted: None,
         slant: Slant::NONE,
         play: play_dead_holder,
+    },
+    Scenario {
+        name: "hand-over",
+        about: "a `muster lock` is killed, also while a server restarts: its guard releases the lock, and a waiter has it at once",
+        planted: None,
+        slant: Slant::NONE,
+        play: |scenario, seed, text| play_guarded(scenario, seed, text, hand_over),
     },
     Scenario {
         name: "changes",

@@ -6,10 +6,12 @@ mod beacon;
 mod book;
 mod contender;
 mod dead_holder;
+mod hand_over;
 mod plan;
 mod tuple;
 
 pub use dead_holder::dead_holder;
+pub use hand_over::hand_over;
 pub use plan::LocksPlan;
 
 use crate::checker::{self, History, Verdict, rounds::Budget};
