@@ -100,7 +100,7 @@ impl OutageUser {
     async fn after(mut self) -> Step<()> {
         let shown_before = self.streamed.matches("\"Instances\":[{").count();
         self.until(Method::PUT, "/v1/kv/k?flags=77", "true", PATIENCE).await?;
-        self.until(Method::GET, "/v1/kv/told?raw", "\"Flags\":77", SOON).await?;
+        self.until(Method::GET, "/v1/kv/told?raw", "\"Flags\": 77", SOON).await?;
         for _ in 0..100 {
             self.expect_shown(false).await?;
             KernelWait::after(Duration::from_millis(200)).await;
