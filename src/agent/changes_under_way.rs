@@ -1,11 +1,15 @@
 //! Changes that other agents asked this one for. A server that stops finishes them first: who asked could not know
 //! whether they took effect.
 
-use crate::runtime::{Runtime, timeout};
+use crate::runtime::{Runtime, sleep, timeout};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
+
+/// How long a server goes on refusing changes before it closes its connections. A refusal sends a busy agent to another
+/// server. A change that meets a closing connection instead has an unknown outcome, and cannot be sent again.
+const NOTICE: Duration = Duration::from_millis(250);
 
 /// How many there are. Clones count together.
 #[derive(Debug, Clone, Default)]
@@ -14,6 +18,7 @@ pub(super) struct ChangesUnderWay(Arc<ChangeCount>);
 #[derive(Debug, Default)]
 struct ChangeCount {
     count: AtomicUsize,
+    was_asked: AtomicBool,
     none_left: Notify,
 }
 
@@ -24,10 +29,12 @@ impl ChangesUnderWay {
     /// Counts one more.
     pub(super) fn begin(&self) -> ChangeUnderWay {
         self.0.count.fetch_add(1, Ordering::SeqCst);
+        self.0.was_asked.store(true, Ordering::Relaxed);
         ChangeUnderWay(self.0.clone())
     }
 
-    /// Waits until there is none, but not longer than `patience`. Those that begin meanwhile are refused.
+    /// Waits until there is none, but not longer than `patience`, and then for [`NOTICE`] if there ever was one.
+    /// Those that begin meanwhile are refused.
     pub(super) async fn finished<R: Runtime>(&self, patience: Duration) {
         let none_left = async {
             while self.0.count.load(Ordering::SeqCst) > 0 {
@@ -37,6 +44,9 @@ impl ChangesUnderWay {
         if timeout::<R, _>(patience, none_left).await.is_err() {
             let left = self.0.count.load(Ordering::SeqCst);
             tracing::warn!(left, "stopping although changes for other agents are under way: their outcome is unknown");
+        }
+        if self.0.was_asked.load(Ordering::Relaxed) {
+            sleep::<R>(NOTICE).await;
         }
     }
 }
@@ -66,8 +76,10 @@ mod tests {
                 let changes = changes.clone();
                 async move { changes.finished::<Tokio>(Duration::from_secs(60)).await }
             });
+            let ended = Tokio::now();
             drop((one, other));
             waiting.await.expect("it ends with the last change");
+            assert!(Tokio::now().since(ended) >= super::NOTICE, "those who asked get time to turn elsewhere");
             let _endless = changes.begin();
             changes.finished::<Tokio>(Duration::from_millis(10)).await;
         });
