@@ -12,7 +12,7 @@ use std::fmt;
 /// | level | since | what is new |
 /// |---|---|---|
 /// | 1 | 0.2.0 | the command that raises the level and its section of a snapshot; questions for names below another |
-/// | 2 | 0.2.0 | ACLs: their commands, questions and sections, and calls that bring a token; keys of a sequence |
+/// | 2 | 0.2.0 | ACLs and calls that bring a token; keys of a sequence; the history of checks |
 ///
 /// Once a build has announced a level, nothing is added to that level: what is new gets the next one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
