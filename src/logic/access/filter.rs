@@ -9,6 +9,7 @@ use crate::state::checks::Check;
 use crate::state::nodes::Node;
 use crate::state::services::Service;
 use crate::state::txn::TxnRow;
+use std::cell::RefCell;
 use std::sync::Arc;
 
 /// Takes out the rows and secrets that `rights` may not see; whether a row was taken out.
@@ -86,11 +87,18 @@ struct Visibility<'a> {
     rights: &'a Rights,
     all_nodes: bool,
     all_services: bool,
+    /// The service that was judged last: the rows of a long list are mostly of one.
+    last_service: RefCell<(String, Option<bool>)>,
 }
 
 impl Visibility<'_> {
     fn of(rights: &Rights) -> Visibility<'_> {
-        Visibility { rights, all_nodes: rights.reads_all(Resource::Node), all_services: rights.reads_all(Resource::Service) }
+        Visibility {
+            rights,
+            all_nodes: rights.reads_all(Resource::Node),
+            all_services: rights.reads_all(Resource::Service),
+            last_service: RefCell::default(),
+        }
     }
 
     fn key(&self, key: &[u8]) -> bool {
@@ -102,7 +110,15 @@ impl Visibility<'_> {
     }
 
     fn service_name(&self, name: &str) -> bool {
-        self.all_services || self.rights.allows(Resource::Service.read(), name)
+        if self.all_services {
+            return true;
+        }
+        let (last, verdict) = &mut *self.last_service.borrow_mut();
+        if last != name {
+            name.clone_into(last);
+            *verdict = None;
+        }
+        *verdict.get_or_insert_with(|| self.rights.allows(Resource::Service.read(), name))
     }
 
     fn node(&self, node: &Node) -> bool {
