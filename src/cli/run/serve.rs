@@ -89,11 +89,13 @@ async fn tend(pulse: &mut Heartbeats<'_>, guarded: &mut GuardedCommand, notices:
                 SignalNotice::End(signal) => {
                     // Nobody is sent here any more by the time it stops to serve. A second signal cuts the drain short.
                     if !std::mem::replace(&mut leaving, true) {
+                        // The drain counts from the signal, as does the stop timeout of whoever sent it.
+                        let drained = now() + drain;
                         beating = None;
                         deregister(agent, &registration.id).await;
                         if !drain.is_zero() {
                             say(format_args!("Draining for {}; a second signal ends the service at once", duration::format(drain)));
-                            (next, held_back) = (now() + drain, Some(signal));
+                            (next, held_back) = (drained, Some(signal));
                             continue;
                         }
                     }
@@ -212,8 +214,9 @@ fn taken(response: crate::cli::http::HttpResponse) -> Result<(), RemoteError> {
 async fn deregister(agent: &RemoteAgent, id: &str) {
     let target = format!("/v1/agent/service/deregister/{}", path(id));
     let asked = agent.ask("PUT", &target, QueryParams::default(), Vec::new());
-    match timeout::<Tokio, _>(FAREWELL, asked).await.map_err(|_| RemoteError::Passing("no answer in time".to_owned())) {
+    match timeout::<Tokio, _>(FAREWELL, asked).await {
         Ok(Ok(_)) => {}
-        Ok(Err(trouble)) | Err(trouble) => say(format_args!("Error deregistering service {id:?}: {trouble}")),
+        Ok(Err(trouble)) => say(format_args!("Error deregistering service {id:?}: {trouble}")),
+        Err(_) => say(format_args!("The deregistration of {id:?} is not confirmed yet: the agent is slow, or waits for a leader")),
     }
 }
