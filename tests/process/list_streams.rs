@@ -1,5 +1,6 @@
 //! `?stream` for services, keys in order, and the names of consistency modes.
 
+use super::cluster::Cluster;
 use super::{Agent, LONG, Site, eventually, text};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
@@ -95,5 +96,26 @@ fn every_read_names_the_mode_that_answered_it() {
             expected.map(Some),
             "{path}"
         );
+    }
+}
+
+#[test]
+fn verdicts_of_an_outage_reach_clients_that_were_away_when_they_changed() {
+    const WEB: &str = "/v1/health/service/web?passing";
+    let mut cluster = Cluster::formed("away");
+    let client = &cluster.client;
+    let read = |more: &str| client.call("GET", &format!("{WEB}&{more}"), None, LONG).expect("an answer");
+    let shows_web = |more: &str| text(&read(more).body).contains("web");
+    put(client, "/v1/agent/service/register", r#"{"Name": "web", "Check": {"TTL": "1h", "Status": "passing"}}"#);
+    eventually("it is listed", LONG, || shows_web("cached"), || client.said());
+    cluster.servers.iter_mut().for_each(Agent::kill);
+    assert!(shows_web("stale"), "the copy answers, whatever gossip knows so far");
+    let index: u64 = read("cached").header("X-Consul-Index").unwrap().parse().unwrap();
+    for (verdict, is_shown) in [("fail", false), ("pass", true)] {
+        put(client, &format!("/v1/agent/check/{verdict}/service:web"), "");
+        eventually(verdict, LONG, || shows_web("cached") == is_shown, || client.said());
+        assert_eq!(shows_web(&format!("cached&index={index}&wait=10m")), is_shown);
+        let (_, list) = events(client, &format!("{WEB}&cached&stream"), &json!(index)).next().expect("the list");
+        assert_eq!(list["Instances"].as_array().unwrap().len(), usize::from(is_shown));
     }
 }

@@ -2,10 +2,12 @@
 
 use super::Router;
 use crate::agent::wire::{self, AgentRequest};
+use crate::gossip::MemberStatus;
 use crate::model::{Instant, majority};
 use crate::runtime::{Runtime, sleep, timeout};
 use futures_util::future::join_all;
 use std::fmt;
+use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify};
 
@@ -40,6 +42,9 @@ impl<R: Runtime> Router<R> {
     pub(in crate::agent) async fn explain_no_leader(&self) -> Option<String> {
         let lost = self.lost_majority().await?;
         // A server that has not heard a leader since it started cannot tell how old its state is.
+        if lost.answering == 0 {
+            return Some(format!("{lost}; reads with ?cached still work for what this agent has seen"));
+        }
         let serves_stale = self.raft().is_none_or(|raft| raft.last_contact().is_some());
         Some(format!("{lost}; {}", if serves_stale { "reads with ?stale still work" } else { "start the others" }))
     }
@@ -79,13 +84,29 @@ impl<R: Runtime> Router<R> {
 
     /// They are asked, because gossip takes longer to notice a death than a request is held.
     async fn count_voters(&self) -> Option<LostMajority> {
-        let peers = timeout::<R, _>(PATIENCE, self.peers_anywhere()).await.ok()?.ok().filter(|peers| peers.leader.is_none())?;
+        let peers = match timeout::<R, _>(PATIENCE, self.peers_anywhere()).await {
+            Ok(Ok(peers)) if peers.leader.is_some() => return None,
+            Ok(Ok(peers)) => peers,
+            Ok(Err(_)) | Err(_) => return self.count_silent_servers().await,
+        };
         let answers = peers.voters.iter().map(|(id, server)| async move {
             let addr = self.directory.find(*id).map_or(server.addr, |known| known.addr);
-            let call = self.rpc_pool.call(addr, wire::AGENT, wire::encode_request(&AgentRequest::Peers), PATIENCE);
-            self.raft().is_some_and(|raft| raft.id() == *id) || matches!(timeout::<R, _>(PATIENCE, call).await, Ok(Ok(_)))
+            self.raft().is_some_and(|raft| raft.id() == *id) || self.is_answering(addr).await
         });
         let (answering, voters) = (join_all(answers).await.into_iter().filter(|answered| *answered).count(), peers.voters.len());
         (voters > 0 && answering < majority(voters)).then_some(LostMajority { answering, voters })
+    }
+
+    /// If no server answers, nobody can say who votes. Those that gossip knows stand in.
+    async fn count_silent_servers(&self) -> Option<LostMajority> {
+        let known = self.directory.all();
+        let present = known.iter().filter(|server| server.status != MemberStatus::Left);
+        let answers = join_all(present.map(|server| self.is_answering(server.addr)).collect::<Vec<_>>()).await;
+        (!answers.is_empty() && !answers.contains(&true)).then_some(LostMajority { answering: 0, voters: answers.len() })
+    }
+
+    async fn is_answering(&self, addr: SocketAddr) -> bool {
+        let call = self.rpc_pool.call(addr, wire::AGENT, wire::encode_request(&AgentRequest::Peers), PATIENCE);
+        matches!(timeout::<R, _>(PATIENCE, call).await, Ok(Ok(_)))
     }
 }

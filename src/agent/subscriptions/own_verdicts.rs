@@ -15,6 +15,10 @@ use std::time::Duration;
 /// Time between two looks. It takes two of a kind to begin or end an outage.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The longest wait once verdicts have changed an answer. They have no index, so nothing tells whether a client has
+/// seen them or was between two requests.
+const OUTAGE_WAIT: Duration = Duration::from_secs(2);
+
 impl<R: Runtime> Subscriptions<R> {
     /// Keeps the verdicts of `local` at hand for as long as answers may lack them.
     pub(in crate::agent) async fn watch_for_outages(&self, local: &LocalAgent<R>) {
@@ -29,7 +33,9 @@ impl<R: Runtime> Subscriptions<R> {
                 (false, false, _) => verdicts.take().is_some(),
                 (_, _, Some(known)) if known.agrees_with(&local.view()) => false,
                 (true, true, _) | (_, _, Some(_)) => {
-                    *verdicts = Some(Arc::new(OwnVerdicts::new(self.router.config().node_name.clone(), local.view())));
+                    let mut newest = OwnVerdicts::new(self.router.config().node_name.clone(), local.view());
+                    newest.is_revised = verdicts.is_some();
+                    *verdicts = Some(Arc::new(newest));
                     true
                 }
                 (_, _, None) => false,
@@ -59,7 +65,9 @@ impl<R: Runtime> Subscriptions<R> {
             return Ok(Box::pin(self.read_overlaid(&query, &options, None)).await?.0);
         }
         let mut reading = pin!(self.read_catalog(&query, &options));
+        let mut maybe_unseen = before.as_deref().filter(|_| self.lacks_leader());
         loop {
+            let mut unseen = None;
             tokio::select! {
                 biased;
                 answered = &mut reading => return match answered? {
@@ -67,8 +75,11 @@ impl<R: Runtime> Subscriptions<R> {
                     _ => Ok(Box::pin(self.read_overlaid(&query, &options, None)).await?.0),
                 },
                 Ok(()) = verdicts.changed(), if options.min_index > 0 => {}
+                () = async { sleep::<R>(OUTAGE_WAIT).await }, if maybe_unseen.is_some() => unseen = maybe_unseen.take(),
             }
-            if let Ok((answered, true)) = Box::pin(self.read_overlaid(&query, &options, before.as_deref())).await {
+            if let Ok((answered, is_news)) = Box::pin(self.read_overlaid(&query, &options, before.as_deref())).await
+                && (is_news || unseen.is_some_and(|own| own.is_revised || answered.has_own_verdicts))
+            {
                 return Ok(QueryAnswer { has_own_verdicts: true, ..answered });
             }
         }

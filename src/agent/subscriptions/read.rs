@@ -49,6 +49,10 @@ impl<R: Runtime> Subscriptions<R> {
             return match self.read_servers(query, options).await {
                 // Any age will do for a stale read, so a copy that nobody vouches for is better than no answer.
                 Err(Refusal::NoServers) => Box::pin(self.read_alone(query, options)).await,
+                // The same before gossip has noticed that they are all gone.
+                Err(Refusal::NoLeader) if self.router.raft().is_none() => {
+                    Box::pin(self.read_alone(query, options)).await.or(Err(Refusal::NoLeader))
+                }
                 done => done,
             };
         };

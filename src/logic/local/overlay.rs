@@ -17,6 +17,8 @@ pub struct OwnVerdicts {
     view: Arc<LocalView>,
     /// The checks that do not pass, by the ID of their service; empty for the node's.
     failing: BTreeMap<String, Vec<Arc<LocalCheck>>>,
+    /// They replace others of the same outage.
+    pub is_revised: bool,
 }
 
 impl OwnVerdicts {
@@ -26,7 +28,7 @@ impl OwnVerdicts {
         for check in view.checks.values().filter(|check| check.status != crate::model::CheckStatus::Passing) {
             failing.entry(check.definition.service_id.clone()).or_default().push(check.clone());
         }
-        OwnVerdicts { node, view, failing }
+        OwnVerdicts { node, view, failing, is_revised: false }
     }
 
     /// Whether `view` says the same, but for the outputs of its checks.

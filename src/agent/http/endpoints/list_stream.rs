@@ -14,7 +14,7 @@ use crate::api::catalog::EmptyList;
 use crate::api::health::write_instance;
 use crate::api::history::{self, HistoryRequest};
 use crate::api::json::Layout;
-use crate::logic::query::{Query, ReadOptions, Rows};
+use crate::logic::query::{Query, ReadMode, ReadOptions, Rows};
 use crate::model::Index;
 use crate::runtime::{Runtime, sleep};
 use crate::state::kv::HistoryWindow;
@@ -62,7 +62,7 @@ impl<B: Backend> ListFollower<B> {
             Some(first) => Ok(first),
             None => self.backend.read(self.query.clone(), ReadOptions { min_index: self.cursor, ..self.options.clone() }).await,
         };
-        let QueryAnswer { answer, has_own_verdicts, .. } = match read.map_err(|error| error.to_string()) {
+        let QueryAnswer { answer, .. } = match read.map_err(|error| error.to_string()) {
             Ok(answered) => answered,
             Err(denial) if Denial::is_text_of(&denial) => return None,
             Err(why) => {
@@ -78,9 +78,11 @@ impl<B: Backend> ListFollower<B> {
             (self.cursor, self.sent) = (0, None);
         }
         let rows = Arc::new(answer.rows);
+        // The client's list may have had this agent's own verdicts in it, which its index does not tell.
+        let may_be_old = self.options.cached.is_some() || matches!(self.options.mode, ReadMode::Stale { .. });
         let is_news = match self.sent.replace(rows.clone()) {
             Some(sent) => sent != rows,
-            None => self.cursor == 0 || answer.marks.changed > self.cursor || has_own_verdicts,
+            None => self.cursor == 0 || answer.marks.changed > self.cursor || may_be_old,
         };
         self.cursor = index;
         if !is_news {
