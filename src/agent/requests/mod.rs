@@ -30,6 +30,9 @@ use std::time::Duration;
 
 /// How long a leader that was replaced may take to answer what it was asked before.
 const LAST_WORD: Duration = Duration::from_millis(100);
+/// The same for a write, which cannot be sent again. Its answer waits for the election and the successor's first
+/// commit: several fsyncs in a row.
+const LAST_WORD_OF_WRITE: Duration = Duration::from_millis(500);
 
 /// A request that fails so soon after a server refused this agent's connection fails of that: attempts are closer.
 const RECENT_REFUSAL: Duration = Duration::from_secs(1);
@@ -217,7 +220,7 @@ impl<R: Runtime> Router<R> {
         let replaced = async {
             self.leader_changed().await;
             // One that hands over in order still answers what it has taken.
-            sleep::<R>(LAST_WORD).await;
+            sleep::<R>(if matches!(repeat, Repeat::Always) { LAST_WORD } else { LAST_WORD_OF_WRITE }).await;
         };
         tokio::select! {
             biased;
