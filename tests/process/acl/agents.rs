@@ -46,7 +46,12 @@ fn a_revocation_ends_what_waits_and_holds_through_an_outage() {
     assert!(unknown.status == 500 && text(&unknown.body).starts_with("cannot check the ACL token: No "), "{}", text(&unknown.body));
     server.start();
     denying.until("the token works again", || status(&denying, &kept.secret) == 200);
-    assert_eq!(status(&denying, &revoked.secret), 403);
+    // The subscription, which confirms known tokens, may be back before gossip lets the agent ask about others.
+    denying.until("the revoked one is refused", || {
+        let status = status(&denying, &revoked.secret);
+        assert!(matches!(status, 403 | 500), "a revoked token got {status}");
+        status == 403
+    });
 }
 
 #[test]
