@@ -2,6 +2,10 @@
 
 use std::process::ExitCode;
 
+/// A run allocates millions of small things.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     sim::cli::main(std::env::args().skip(1).collect())
 }

@@ -9,7 +9,7 @@ use crate::world::{self, Who};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
-use std::pin::pin;
+use std::pin::Pin;
 
 /// What a machine cost so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -44,9 +44,9 @@ pub fn cost(who: Who) -> Cost {
     COSTS.with_borrow(|costs| costs.get(&who).copied().unwrap_or_default())
 }
 
-/// A task whose polls are measured.
-pub(super) async fn metered<F: Future>(task: F) -> F::Output {
-    let mut task = pin!(task);
+/// A task whose polls are measured. It comes in a box because madsim would copy a future of many kilobytes several
+/// times, and be compiled anew for each type.
+pub(super) async fn metered<T>(mut task: Pin<Box<dyn Future<Output = T> + Send>>) -> T {
     poll_fn(|cx| {
         if ON.get() {
             COSTS.with_borrow_mut(|costs| costs.entry(world::me()).or_default().polls += 1);

@@ -27,12 +27,12 @@ pub struct JoinHandle<T>(madsim::task::JoinHandle<T>);
 impl<T: Send + 'static> JoinHandle<T> {
     /// Starts a task of the running task's node.
     pub fn spawn(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-        JoinHandle(madsim::task::spawn(metered(task)))
+        JoinHandle(madsim::task::spawn(metered(Box::pin(task))))
     }
 
     /// Starts a task of another node.
     pub fn spawn_on(node: &madsim::runtime::NodeHandle, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-        JoinHandle(node.spawn(metered(task)))
+        JoinHandle(node.spawn(metered(Box::pin(task))))
     }
 
     /// Cancels the task at its next await.
