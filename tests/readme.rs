@@ -86,7 +86,7 @@ fn every_muster_command_and_flag_is_known() {
 
 #[test]
 fn every_simulator_command_is_declared() {
-    let declared: String = ["mod.rs", "run.rs"].map(|file| text(&format!("sim/src/cli/{file}"))).concat();
+    let declared: String = text("sim/src/cli/commands.rs");
     let lines = all_commands();
     let tried = lines.iter().filter_map(|line| line.strip_prefix("cargo sim -- ")).map(|line| {
         let (words, flags) = parts(line);

@@ -3,38 +3,70 @@
 
 use crate::checker::{Action, Mode, Operation, Outcome, Verdict};
 use crate::cluster::Cluster;
+use crate::fault::Kind;
 use crate::findings::Findings;
 use crate::invariants::observation::Trial;
-use crate::invariants::{self, Judgement};
+use crate::invariants::{self, Judgement, Violation};
+use crate::joining::is_one_cluster;
 use crate::nodes::Nodes;
-use crate::plan::{Plan, Temper};
-use crate::recovery::{Inspected, settle};
+use crate::plan::{Plan, Storm};
+use crate::recovery::settle;
 use crate::runtime::disk::Honesty;
-use crate::trace::Entry;
-use crate::workload::{self, Recorder, Work};
+use crate::script::until;
+use crate::whole_agent::WholeAgent;
+use crate::workload::{self, Recorder};
 use crate::world;
+use muster::model::simulation::is_planted;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-/// How long users work while faults strike.
-pub const STORM: Duration = Duration::from_secs(45);
-/// How long users go on after the faults have stopped: promises about time are only held against a cluster that has had
-/// time to settle.
-const AFTERWARDS: Duration = Duration::from_secs(8);
+/// What its plans are like. Users go on after the faults: promises about time are only held against a cluster that has
+/// had time to settle.
+pub const STORM: Storm = Storm {
+    lasts: Duration::from_secs(45),
+    afterwards: Duration::from_secs(8),
+    clients: 0,
+    pause: 500..5_000,
+    kinds: &[Kind::COMMON, Kind::SELDOM, Kind::ROUGH],
+    jobs: &["user"],
+    prefix: workload::PREFIX,
+    finish: |plan, _| workload::draw_users(plan, plan.storm + STORM.afterwards),
+};
 
-/// Plays the run of this world's seed, on agents' disks of this `honesty`.
-pub async fn chaos<A: Inspected>(honesty: Honesty) -> Findings {
-    let (seed, slant) = world::with(|w| (w.seed, w.slant));
-    let plan = Plan::draw(seed, Temper { slant, ..Temper::wild(STORM) });
-    let cluster = Cluster::<A>::start(&plan);
-    for who in plan.agents() {
-        world::with(|w| w.host(who).platter.hardware.honesty = honesty);
+/// The same while agents leave, are removed, renamed and wiped.
+pub const TURNOVER: Storm = Storm { lasts: Duration::from_secs(25), clients: 1, kinds: &[Kind::MEMBERSHIP, Kind::COMMON], ..STORM };
+
+/// What the simulator's speed is measured by: three servers and a steady load, nothing else.
+pub const STEADY: Storm = Storm {
+    kinds: &[],
+    finish: |plan, _| {
+        let (servers, users) = (plan.servers[..3].to_vec(), plan.users.clone());
+        *plan = Plan { servers, users, storm: plan.storm, ..Plan::empty(plan.scenario, plan.seed) };
+        workload::draw_steady_users(plan, plan.storm + STORM.afterwards);
+    },
+    ..STORM
+};
+
+/// How long a server may take to get its vote back: a dead member's name is free after a minute, and autopilot watches
+/// a new server for a while.
+const SEATED_WITHIN: Duration = Duration::from_secs(120);
+
+/// Plays a plan.
+pub async fn chaos(plan: Arc<Plan>) -> Findings {
+    let cluster = Cluster::<WholeAgent>::start(&plan);
+    for who in plan.agents().into_iter().filter(|_| is_planted("lying-fsync")) {
+        world::with(|w| w.host(who).platter.hardware.honesty = Honesty::Lying);
     }
     let recorder = Recorder::new();
-    let work = Work::draw(plan.seed, &plan.users, &plan.agents());
-    let until = world::with(|w| w.now()) + (STORM + AFTERWARDS).as_nanos() as u64;
-    let users = workload::start(&cluster.nodes, &work, &recorder, until);
+    let users = workload::start(&cluster.nodes, &plan, &recorder);
     cluster.storm(&plan).await;
+    let has_turnover = plan.strikes.iter().any(|strike| strike.fault.takes_a_seat());
+    if has_turnover && !is_whole_again(&cluster, &plan).await {
+        world::with(|w| {
+            w.fail("J4-everyone-comes-back", format!("{SEATED_WITHIN:?} after the faults an agent or a vote is still missing"))
+        });
+    }
     let calm = settle(&cluster, &plan, || prove(&cluster.nodes, &plan, &recorder)).await;
     for user in users {
         user.await.expect("users' machines have no faults");
@@ -43,8 +75,9 @@ pub async fn chaos<A: Inspected>(honesty: Honesty) -> Findings {
     record.calm = Some(calm);
     let history = recorder.take().into_record(&mut record);
     let judgement = invariants::judge(&record, &history);
-    world::record(Entry::with("end", 0, 0, format!("{judgement:?}").as_bytes()));
+
     let mut counts = counts(&history.operations, &record.roles.len(), &plan);
+    counts.insert("operations", history.operations.len() as u64);
     counts.insert("undecided-keys", judgement.report.undecided.len() as u64);
     Findings { violations: violations(&judgement), counts }
 }
@@ -56,17 +89,17 @@ async fn prove(nodes: &Nodes, plan: &Plan, recorder: &Recorder) -> Vec<Trial> {
     trying.await.expect("users' machines have no faults")
 }
 
-fn violations(judgement: &Judgement) -> Vec<String> {
-    let mut all: Vec<String> = judgement.violations.iter().map(ToString::to_string).collect();
-    match judgement.report.verdict() {
-        Verdict::Linearizable => {}
-        // The order in which the servers applied the writes was verified against every answer and against real time:
-        // that is a legal order, which is what the search looks for. It is only the second opinion that is missing, and
-        // the run says so.
-        Verdict::Unknown => {}
-        Verdict::Illegal => all.push(judgement.report.to_string()),
-    }
-    all
+async fn is_whole_again(cluster: &Cluster<WholeAgent>, plan: &Plan) -> bool {
+    // What an operator asked last may still wait for a leader.
+    crate::runtime::KernelWait::after(Duration::from_secs(8)).await;
+    until(SEATED_WITHIN, || is_one_cluster(cluster, &plan.servers) && crate::recovery::sees_everyone(cluster, plan)).await
+}
+
+fn violations(judgement: &Judgement) -> Vec<Violation> {
+    // The order in which the servers applied the writes was verified against every answer and against real time. That
+    // is a legal order, which is what the search looks for: if it gives up, only the second opinion is missing.
+    let counts = judgement.report.verdict() != Verdict::Unknown || is_planted("search-must-finish");
+    judgement.violations.iter().cloned().chain(Violation::of_history(&judgement.report).filter(|_| counts)).collect()
 }
 
 fn counts(operations: &[Operation], leaders: &usize, plan: &Plan) -> BTreeMap<&'static str, u64> {

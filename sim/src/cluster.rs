@@ -1,10 +1,13 @@
 //! Agents on the machines of a run: started, started again when they die, and looked at.
 
 use crate::fault::Faults;
+use crate::invariants::leftovers;
 use crate::nodes::Nodes;
 use crate::plan::Plan;
 use crate::runtime::{KernelWait, Sim};
-use crate::world::{self, Who};
+use crate::words::Words;
+use crate::world::{self, Climate, Topic, Who};
+use muster::agent::ShutdownMode;
 use muster::runtime::Runtime;
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -12,6 +15,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
 
 /// What part an agent plays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,7 +27,7 @@ pub enum Role {
 }
 
 /// Which agent is to be started.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct Member {
     /// Its host.
     pub who: Who,
@@ -31,6 +35,21 @@ pub struct Member {
     pub role: Role,
     /// Hosts of all servers.
     pub servers: Vec<Who>,
+    /// Takes the hosts and numbers of processes that end by themselves.
+    exits: mpsc::UnboundedSender<(Who, u64)>,
+}
+
+impl Member {
+    /// Ends the agent's process, as `exit` would.
+    pub fn exit(&self, why: &str) {
+        world::record(crate::trace::Entry::with("agent", 0, 0, why.as_bytes()));
+        let process = world::with(|w| {
+            w.tell(Topic::Cluster, format!("{} {why}", self.who));
+            w.host(self.who).process
+        });
+        // Nobody listens once the run is over.
+        let _ = self.exits.send((self.who, process));
+    }
 }
 
 /// An agent that can be simulated.
@@ -44,12 +63,15 @@ pub trait Agent: Clone + Send + Sync + 'static {
     /// Completes when it has stopped by itself. It is started again after a pause, as a supervisor of services would.
     fn stopped(&self) -> impl Future<Output = ()>;
 
+    /// Stops it in order.
+    fn stop(&self, mode: ShutdownMode) -> impl Future<Output = ()>;
+
     /// The term it leads in, if it leads.
     fn leads(&self) -> Option<u64>;
 }
 
-/// Pause before a process that ended is started again.
-const RESTART_PAUSE: Duration = Duration::from_secs(1);
+/// How long an agent may take to leave, to drain its connections and to stop.
+const STOPS_WITHIN: Duration = Duration::from_secs(45);
 
 /// The agents that run, each with the number of its process.
 type Running<A> = Arc<Mutex<BTreeMap<Who, (u64, A)>>>;
@@ -80,16 +102,21 @@ impl<A: Agent> Cluster<A> {
     fn launch(plan: &Plan, beside: Option<Beside>) -> Cluster<A> {
         let nodes = Arc::new(Nodes::default());
         let running = Running::default();
+        let (exits, exited) = mpsc::unbounded_channel();
+        drop(Sim::spawn(start_again(nodes.clone(), exited)));
+        if world::with(|w| w.plan.is_scripted()) {
+            crate::script::tell(format!("servers {}, client agents {}", plan.servers.words(), plan.clients.words()));
+        }
         for who in plan.agents() {
             let role = if plan.servers.contains(&who) { Role::Server } else { Role::Client };
-            let member = Member { who, role, servers: plan.servers.clone() };
-            let running = running.clone();
-            let beside = beside.clone();
+            let member = Member { who, role, servers: plan.servers.clone(), exits: exits.clone() };
+            let (running, beside, all) = (running.clone(), beside.clone(), nodes.clone());
             nodes.add(who, move || {
-                let (program, agent) = (beside.as_ref().map(|beside| beside(who)), supervise::<A>(member.clone(), running.clone()));
+                let (program, member, running, all) =
+                    (beside.as_ref().map(|beside| beside(who)), member.clone(), running.clone(), all.clone());
                 async move {
                     drop(program.map(Sim::spawn));
-                    agent.await;
+                    live::<A>(member, running, all.signals(who)).await;
                 }
             });
         }
@@ -99,7 +126,7 @@ impl<A: Agent> Cluster<A> {
         for (who, ppm) in &plan.drifts {
             nodes.drift(*who, *ppm);
         }
-        let faults = Faults::new(nodes.clone(), plan.climate.clone());
+        let faults = Faults::new(nodes.clone(), Climate { latency: plan.latency.clone(), ..Climate::calm() });
         Cluster { nodes, faults, running }
     }
 
@@ -129,7 +156,7 @@ impl<A: Agent> Cluster<A> {
         loop {
             let next_strike = coming.peek().map(|(_, strike)| strike.at);
             let next_end = in_force.keys().next().map(|(end, _)| *end);
-            let Some(at) = next_strike.into_iter().chain(next_end).min() else { return };
+            let Some(at) = next_strike.into_iter().chain(next_end).min() else { break };
             let passed = Duration::from_nanos(world::with(|w| w.now()) - start);
             KernelWait::after(at.saturating_sub(passed)).await;
             if next_end.is_some_and(|end| end <= at) {
@@ -140,33 +167,42 @@ impl<A: Agent> Cluster<A> {
                 in_force.insert((strike.at + strike.lasts, number), fault);
             }
         }
-    }
-}
 
-/// One process after the other: what runs on an agent's machine.
-async fn supervise<A: Agent>(member: Member, running: Running<A>) {
-    let who = member.who;
-    let process = world::with(|w| w.host(who).process);
-    loop {
-        match A::start(member.clone()).await {
-            Ok(agent) => {
-                running.lock().expect("no panic while held").insert(who, (process, agent.clone()));
-                agent.stopped().await;
-                running.lock().expect("no panic while held").remove(&who);
-                say(who, "the agent has stopped");
-            }
-            Err(e) => say(who, &format!("the agent did not start: {e}")),
+        // A stop that is under way is a fault that has not ended.
+        let is_stopping = |w: &mut world::World| w.hosts.values().any(|host| host.is_stopping);
+        if !crate::script::until(STOPS_WITHIN, || !world::with(is_stopping)).await {
+            world::with(|w| w.fail("R12-liveness", format!("an agent has not stopped {STOPS_WITHIN:?} after the last fault")));
         }
-        KernelWait::after(RESTART_PAUSE).await;
+        world::with(|w| w.seen.with(|record| record.struck = Some(w.struck.clone())));
     }
 }
 
-fn say(who: Who, line: &str) {
-    world::record(crate::trace::Entry::with("agent", 0, 0, line.as_bytes()));
-    world::with(|w| {
-        let now = w.now();
-        w.trace.line(now, who.0, format_args!("{line}"));
-    });
+async fn start_again(nodes: Arc<Nodes>, mut exited: mpsc::UnboundedReceiver<(Who, u64)>) {
+    while let Some((who, process)) = exited.recv().await {
+        let nodes = nodes.clone();
+        drop(Sim::spawn(async move { nodes.exited(who, process).await }));
+    }
+}
+
+/// The process of an agent.
+async fn live<A: Agent>(member: Member, running: Running<A>, signal: oneshot::Receiver<ShutdownMode>) {
+    let who = member.who;
+    let agent = match A::start(member.clone()).await {
+        Ok(agent) => agent,
+        Err(e) => return member.exit(&format!("did not start: {e}")),
+    };
+    let process = world::with(|w| w.host(who).process);
+    running.lock().expect("no panic while held").insert(who, (process, agent.clone()));
+    tokio::select! {
+        biased;
+        Ok(mode) = signal => {
+            world::with(|w| w.host(who).is_stopping = true);
+            agent.stop(mode).await;
+            leftovers::judge(who).await;
+        }
+        () = agent.stopped() => {}
+    }
+    member.exit("has stopped");
 }
 
 #[cfg(test)]
@@ -174,7 +210,8 @@ mod tests {
     use super::{Agent, Cluster, Member};
     use crate::fault::Kind;
     use crate::nodes::{Condition, Crash};
-    use crate::plan::{Plan, Temper};
+    use crate::overrides::Slant;
+    use crate::plan::Plan;
     use crate::play::play;
     use crate::runtime::{KernelWait, Sim, tcp};
     use crate::world::{self, Who};
@@ -203,13 +240,15 @@ mod tests {
             }
         }
 
+        async fn stop(&self, _: muster::agent::ShutdownMode) {}
+
         fn leads(&self) -> Option<u64> {
             (self.who == Who(1)).then_some(1)
         }
     }
 
     fn plan(seed: u64) -> Plan {
-        Plan::draw(seed, Temper::wild(Duration::from_secs(45)))
+        Plan::draw("chaos", seed, Some(&crate::chaos::STORM), &Slant::only(&[Kind::PowerLoss, Kind::Partition, Kind::Clog, Kind::Loss]))
     }
 
     #[test]
@@ -233,18 +272,19 @@ mod tests {
 
     #[test]
     fn a_storm_leaves_everyone_running_every_way_open_and_the_climate_as_it_was() {
-        let stormy = (0..40).filter(|seed| plan(*seed).kinds.contains(&Kind::PowerLoss) && plan(*seed).kinds.contains(&Kind::Partition));
-        for seed in stormy.take(5) {
+        for seed in 0..5 {
             let played = play(seed, None, move || async move {
                 let plan = plan(seed);
                 let cluster = Cluster::<Toy>::start(&plan);
                 cluster.storm(&plan).await;
+                // The one that stops by itself may be between two lives.
+                KernelWait::after(Duration::from_secs(u64::from(cluster.agent(Who(2)).is_none()))).await;
                 for who in cluster.nodes.everyone() {
                     assert_eq!(cluster.nodes.condition(who), Condition::Running);
                     let all_open = |w: &mut world::World| cluster.nodes.everyone().into_iter().all(|to| w.reaches(who, to));
                     assert!(world::with(all_open), "{who} is cut off");
                 }
-                world::with(|w| assert_eq!(w.weather.climate, plan.climate));
+                world::with(|w| assert_eq!(w.weather.climate, world::Climate { latency: plan.latency.clone(), ..world::Climate::calm() }));
             });
             assert_eq!(played.value, Ok(()), "seed {seed}");
             assert_eq!(played.footprint.by_kind["fault"] as usize, plan(seed).strikes.len());

@@ -1,7 +1,7 @@
 //! Chance in streams of its own: one for each purpose, all from the seed.
 //!
-//! A draw for the network never moves the draws of a disk or of a node, so that leaving out one fault changes as little
-//! as it can.
+//! Each number is a function of the seed, a purpose, an entity (a link, a disk, a fault, an operation) and a count. So
+//! leaving out one fault or operation leaves the draws of all others as they were.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -10,7 +10,14 @@ use std::time::Duration;
 #[derive(Debug, Clone)]
 pub struct Draws {
     state: u64,
+    /// The state that it began with.
+    origin: u64,
+    /// The slot of time that it draws for: see [`at`](Draws::at).
+    slot: u64,
 }
+
+/// The length of a slot in nanoseconds.
+const SLOT: u64 = 20_000_000;
 
 impl Draws {
     /// The stream of `seed` for `purpose` and `number` (a node, a client; 0 if there is but one).
@@ -19,7 +26,39 @@ impl Draws {
         for byte in purpose.bytes() {
             state = mix(state.wrapping_add(u64::from(byte) + 1));
         }
-        Draws { state: mix(state ^ mix(number.wrapping_add(0x9e37_79b9_7f4a_7c15))) }
+        Draws { state, origin: state, slot: 0 }.of(number)
+    }
+
+    /// The stream of this one's `n`th part, such as one fault of a lane. It takes no draw from this one.
+    pub fn of(&self, n: u64) -> Draws {
+        let state = mix(self.origin ^ mix(n.wrapping_add(0x9e37_79b9_7f4a_7c15)));
+        Draws { state, origin: state, slot: 0 }
+    }
+
+    /// The stream as of `now`, which never goes back. It begins anew in each slot of time. So one packet less on a link
+    /// changes the lot of others for a moment, and not for the rest of the run: a shrunk plan mostly keeps its timing.
+    pub fn at(&mut self, now: u64) -> &mut Draws {
+        if now / SLOT > self.slot {
+            self.slot = now / SLOT;
+            self.state = self.of(self.slot).state;
+        }
+        self
+    }
+
+    /// Whole milliseconds of `range`.
+    pub fn millis(&mut self, range: Range<u64>) -> Duration {
+        Duration::from_millis(self.within(range))
+    }
+
+    /// One of `choices`, each as likely as its weight says.
+    pub fn weighted<T>(&mut self, choices: impl IntoIterator<Item = (u64, T)>) -> T {
+        let choices: Vec<(u64, T)> = choices.into_iter().collect();
+        let (drawn, mut passed) = (self.below(choices.iter().map(|(weight, _)| weight).sum()), 0);
+        let reaches = |(weight, _): &(u64, T)| {
+            passed += weight;
+            drawn < passed
+        };
+        choices.into_iter().find(reaches).expect("what was drawn is below the sum").1
     }
 
     /// 64 random bits.
@@ -76,6 +115,15 @@ mod tests {
         assert_ne!(first(1, "net", 0), first(2, "net", 0));
         assert_ne!(first(1, "net", 0), first(1, "disk", 0));
         assert_ne!(first(1, "net", 0), first(1, "net", 1));
+    }
+
+    #[test]
+    fn one_draw_more_changes_neither_other_parts_nor_later_times() {
+        let (mut one, mut other) = (Draws::new(1, "net", 0), Draws::new(1, "net", 0));
+        other.bits();
+        assert_ne!(one.at(1).bits(), other.at(1).bits());
+        assert_eq!(one.of(3).bits(), other.of(3).bits());
+        assert_eq!(one.at(super::SLOT).bits(), other.at(super::SLOT).bits());
     }
 
     #[test]

@@ -1,7 +1,10 @@
 //! What the nodes log: part of the printed trace, and a failure of the run if it is an error.
 
 use crate::world;
+use crate::world::Who;
 use madsim::runtime::Handle;
+use muster::model::simulation::is_planted;
+use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
@@ -9,31 +12,29 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::Interest;
 use tracing::{Event, Level, Metadata, Subscriber};
 
-/// A subscriber for the thread of one run.
-#[derive(Debug, Clone, Copy)]
-pub enum Capture {
-    /// Errors only: nobody reads the trace.
-    Errors,
-    /// Everything down to debug, into the trace.
-    Everything,
-}
+/// A subscriber for the thread of one run: down to which level each node's log is printed. `None` stands for all
+/// other nodes. Errors always are.
+#[derive(Debug, Clone, Default)]
+pub struct Capture(pub BTreeMap<Option<Who>, Level>);
 
 /// Crates whose logs say nothing about the agents: the simulator's own executor, and HTTP's wire details.
 const NOT_OURS: [&str; 4] = ["madsim", "hyper", "tokio", "mio"];
 
 impl Capture {
-    fn wants(self, metadata: &Metadata<'_>) -> bool {
+    fn wants(&self, metadata: &Metadata<'_>) -> bool {
         let origin = metadata.target().split("::").next().unwrap_or_default();
         metadata.is_event() && *metadata.level() <= self.level() && !NOT_OURS.contains(&origin)
     }
 
-    fn level(self) -> Level {
-        match self {
-            Capture::Errors => Level::ERROR,
-            Capture::Everything => Level::DEBUG,
-        }
+    fn level(&self) -> Level {
+        let least = if WARNINGS.iter().any(|(planted, _)| is_planted(planted)) { Level::WARN } else { Level::ERROR };
+        self.0.values().copied().fold(least, Level::max)
     }
 }
+
+/// Planted faults that turn a warning into an error, and how the warning begins.
+const WARNINGS: [(&str, &str); 2] =
+    [("torn-state-is-error", "how a check stood cannot be read"), ("unwritten-state-is-error", "how checks stand could not be written")];
 
 impl Subscriber for Capture {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
@@ -46,7 +47,8 @@ impl Subscriber for Capture {
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(LevelFilter::from_level(self.level()))
+        // Other threads ask this too, so it cannot depend on what is planted here.
+        Some(LevelFilter::from_level(self.0.values().copied().fold(Level::WARN, Level::max)))
     }
 
     fn event(&self, event: &Event<'_>) {
@@ -60,9 +62,15 @@ impl Subscriber for Capture {
         event.record(&mut text);
         world::with(|w| {
             let now = w.now();
-            w.trace.line(now, who.0, format_args!("log {}", text.0));
-            if *metadata.level() == Level::ERROR {
-                w.failures.push(format!("{who} logged an error at {:.3} s: {}", now as f64 / 1e9, text.0));
+            if *metadata.level() <= *self.0.get(&Some(who)).or(self.0.get(&None)).unwrap_or(&Level::ERROR) {
+                w.trace.print(now, who.0, format_args!("log {}", text.0));
+            }
+            let is_raised = WARNINGS.iter().any(|(planted, begin)| is_planted(planted) && text.0.contains(begin));
+            let host = w.host(who);
+            // An agent's log leaves echoed errors out.
+            let is_excused = host.has_met_failure || metadata.target().starts_with(muster::agent::ECHOED_ERRORS);
+            if (*metadata.level() == Level::ERROR || is_raised) && !is_excused {
+                w.fail("M2-no-errors", format!("{who} logged {}", text.0));
             }
         });
     }

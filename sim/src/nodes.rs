@@ -1,13 +1,17 @@
 //! The machines of a run and what can be done to them.
 
-use crate::runtime::{JoinHandle, tcp};
+use crate::fault::Fault;
+use crate::runtime::{JoinHandle, KernelWait, tcp};
 use crate::trace::Entry;
-use crate::world::{self, Power, Who};
+use crate::world::{self, Power, Topic, Who};
 use madsim::runtime::Handle;
 use madsim::task::NodeId;
+use muster::agent::ShutdownMode;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Mutex;
+use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// How a node dies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,9 +35,16 @@ pub enum Condition {
     Dead,
 }
 
+/// Pause before a process that ended by itself is started again.
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
+
 struct Node {
     id: NodeId,
     condition: Condition,
+    /// How its process is asked to stop.
+    signal: Option<oneshot::Sender<ShutdownMode>>,
+    /// How many faults want it to stay stopped.
+    holds: u32,
 }
 
 /// All machines of a run, and the only place that starts, stops and freezes them.
@@ -50,7 +61,7 @@ impl Nodes {
     {
         let node = Handle::current().create_node().name(who.to_string()).ip(who.ip()).init(main).build();
         world::with(|w| w.add_host(who, node.id()));
-        self.lock().insert(who, Node { id: node.id(), condition: Condition::Running });
+        self.lock().insert(who, Node { id: node.id(), condition: Condition::Running, signal: None, holds: 0 });
     }
 
     /// Switches on a machine without a process of its own.
@@ -74,11 +85,49 @@ impl Nodes {
         self.lock().keys().copied().collect()
     }
 
+    /// Tells the process on `who` when it is asked to stop.
+    pub fn signals(&self, who: Who) -> oneshot::Receiver<ShutdownMode> {
+        let (signal, signals) = oneshot::channel();
+        self.change(who, |node| node.signal = Some(signal));
+        signals
+    }
+
+    /// Asks a process to stop. It is not started again before [`release`](Nodes::release).
+    pub fn stop(&self, who: Who, mode: ShutdownMode) {
+        self.change(who, |node| node.holds += 1);
+        if let Some(signal) = self.change(who, |node| node.signal.take()) {
+            // One that has died meanwhile needs no signal.
+            let _ = signal.send(mode);
+        }
+    }
+
+    /// Takes a [`stop`](Nodes::stop) back.
+    pub fn release(&self, who: Who) {
+        self.change(who, |node| node.holds -= 1);
+    }
+
+    /// A process has ended by itself. It is started again after a pause, as a supervisor of services would.
+    pub async fn exited(&self, who: Who, process: u64) {
+        let is_at = |process| world::with(|w| w.host(who).process == process);
+        if is_at(process) {
+            self.kill(who, Crash::Process);
+            KernelWait::after(RESTART_PAUSE).await;
+            crate::script::until(Duration::from_secs(86_400), || self.lock()[&who].holds == 0).await;
+            if is_at(process + 1) {
+                self.restart(who);
+            }
+        }
+    }
+
     /// Ends a node's process, or its whole machine. No effect on a dead one.
     pub fn crash(&self, who: Who, crash: Crash) {
-        if self.condition(who) == Condition::Dead {
-            return;
+        if self.condition(who) != Condition::Dead {
+            tell_of_script(who, if crash == Crash::Power { "loses power" } else { "is killed" });
+            self.kill(who, crash);
         }
+    }
+
+    fn kill(&self, who: Who, crash: Crash) {
         // madsim drops what a paused node had ready while it holds a lock that those drops may need.
         self.thaw(who);
         self.wake(who);
@@ -111,12 +160,20 @@ impl Nodes {
         world::with(|w| {
             let now = w.now();
             let host = w.host(who);
+            host.has_met_failure = false;
             if host.power == Power::Off {
                 host.power = Power::On;
                 host.clock.reboot(now);
             }
+            if std::mem::take(&mut host.is_stopping) {
+                // A stop lasts until the agent starts again, however short its plan had it.
+                let stop =
+                    w.struck.iter_mut().rfind(|struck| matches!(struck.fault, Fault::Stop(_) | Fault::Leave(_)) && struck.hosts == [who]);
+                stop.into_iter().for_each(|stop| stop.to = stop.to.map(|_| now));
+            }
             w.record(who, Entry::plain("fault.restart", 0, 0));
         });
+        tell_of_script(who, "starts");
         Handle::current().restart(self.id(who));
         self.set(who, Condition::Running);
     }
@@ -193,9 +250,20 @@ impl Nodes {
         self.lock()[&who].id
     }
 
-    fn set(&self, who: Who, condition: Condition) {
-        if let Some(node) = self.lock().get_mut(&who) {
-            node.condition = condition;
-        }
+    fn change<T>(&self, who: Who, change: impl FnOnce(&mut Node) -> T) -> T {
+        change(self.lock().get_mut(&who).expect("a machine of this run"))
     }
+
+    fn set(&self, who: Who, condition: Condition) {
+        self.change(who, |node| node.condition = condition);
+    }
+}
+
+/// In other runs the fault has said it.
+fn tell_of_script(who: Who, what: &str) {
+    world::with(|w| {
+        if w.plan.is_scripted() {
+            w.tell(Topic::Script, format!("{who} {what}"));
+        }
+    });
 }

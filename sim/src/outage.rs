@@ -2,15 +2,15 @@
 //! fails again: DNS, HTTP and a stream of that agent must follow. When the servers are back, the instance must not
 //! reappear, and a watch must hear of a new value at once.
 
+use crate::book::now;
 use crate::cluster::Cluster;
 use crate::dns::{self, DNS, Over};
 use crate::draws::Draws;
 use crate::findings::Findings;
 use crate::invariants::Violation;
-use crate::joining::{configure, findings, now, plan};
 use crate::nodes::Crash;
-use crate::plan::Plan;
 use crate::runtime::KernelWait;
+use crate::script::{configure, plan};
 use crate::whole_agent::WholeAgent;
 use crate::workload::{Connection, Feed, More};
 use crate::world::Who;
@@ -31,7 +31,7 @@ type Step<T> = Result<T, (&'static str, String)>;
 
 /// Plays one run.
 pub async fn outage() -> Findings {
-    let plan = Plan { users: vec![USER], ..plan(SERVERS.to_vec(), vec![CLIENT]) };
+    let plan = plan(&SERVERS, &[CLIENT], &[USER]);
     let mut draws = Draws::new(plan.seed, "outage", 0);
     let (agent, dying) = *draws.pick(&[(CLIENT, &SERVERS[..]), (CLIENT, &SERVERS[1..]), (SERVERS[0], &SERVERS[1..])]);
     // The handler writes what it was told into another key.
@@ -55,7 +55,7 @@ pub async fn outage() -> Findings {
     };
     let violation =
         played.await.err().map(|(id, says)| Violation { id, says: format!("at {agent} with {} dead: {says}", dying.len()), at: now() });
-    findings(violation.as_slice(), BTreeMap::from([("dead-servers", dying.len() as u64)]))
+    Findings { violations: violation.into_iter().collect(), counts: BTreeMap::from([("dead-servers", dying.len() as u64)]) }
 }
 
 struct OutageUser {

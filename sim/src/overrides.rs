@@ -9,6 +9,8 @@ pub struct Slant {
     pub servers: Option<u8>,
     /// The kinds of faults; none: as drawn.
     pub kinds: &'static [Kind],
+    /// Kinds that are drawn, and then left out.
+    pub without: &'static [Kind],
     /// How servers handle their logs.
     pub logs: Logs,
 }
@@ -25,5 +27,10 @@ pub enum Logs {
 
 impl Slant {
     /// All as drawn.
-    pub const NONE: Slant = Slant { servers: None, kinds: &[], logs: Logs::Drawn };
+    pub const NONE: Slant = Slant { servers: None, kinds: &[], without: &[], logs: Logs::Drawn };
+
+    /// Only these kinds of faults.
+    pub const fn only(kinds: &'static [Kind]) -> Slant {
+        Slant { kinds, ..Slant::NONE }
+    }
 }

@@ -1,13 +1,16 @@
 //! One run: a seed, a fresh thread, a world, and what came of it.
 
+use crate::fault::Struck;
+use crate::invariants::Violation;
 use crate::log::Capture;
 use crate::trace::Trace;
-use crate::world::{self, World};
+use crate::world::{self, Happening, World};
 use madsim::runtime::{Handle, Runtime};
 use madsim::task::NodeId;
+use muster::model::simulation::switches;
 use std::any::Any;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io::Write;
 use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind};
@@ -15,7 +18,7 @@ use std::sync::Once;
 use std::time::Duration;
 
 /// What a run left behind.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Footprint {
     /// Hash of the whole trace.
     pub hash: u128,
@@ -25,8 +28,39 @@ pub struct Footprint {
     pub by_kind: BTreeMap<&'static str, u64>,
     /// Virtual time it took.
     pub lasted: Duration,
-    /// Errors in logs and failed starts.
-    pub failures: Vec<String>,
+    /// Invariants that were found broken while it ran.
+    pub failures: Vec<Violation>,
+    /// The faults that struck.
+    pub struck: Vec<Struck>,
+    /// What happened, in words.
+    pub journal: Vec<Happening>,
+    /// How often each rare place of the product was reached.
+    pub reached: BTreeMap<&'static str, u64>,
+    /// Operations that were overdue: the place of the program in the plan, and theirs in it.
+    pub left_out: BTreeSet<(usize, usize)>,
+}
+
+/// What somebody wants to see of a run. None of it changes the run.
+#[derive(Default)]
+pub struct Viewer {
+    /// Where lines go.
+    pub text: Option<Box<dyn Write + Send>>,
+    /// Whether every event is printed.
+    pub traces: bool,
+    /// Whose logs are printed.
+    pub logs: Capture,
+    /// Whether the journal has the requests of programs.
+    pub requests: bool,
+    /// When the run is broken off.
+    pub until: Option<Duration>,
+}
+
+impl Viewer {
+    /// Everything, if there is a `text` to write it to.
+    pub fn of_all(text: Option<Box<dyn Write + Send>>) -> Viewer {
+        let logs = Capture(text.iter().map(|_| (None, tracing::Level::DEBUG)).collect());
+        Viewer { traces: text.is_some(), requests: text.is_some(), logs, text, until: None }
+    }
 }
 
 /// A run that is over.
@@ -56,6 +90,15 @@ where
     T: Send + 'static,
     F: Future<Output = T>,
 {
+    play_for(seed, Viewer::of_all(text), scenario)
+}
+
+/// [`play`] for a viewer.
+pub fn play_for<T, F>(seed: u64, viewer: Viewer, scenario: impl FnOnce() -> F + Send + 'static) -> Played<T>
+where
+    T: Send + 'static,
+    F: Future<Output = T>,
+{
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let usual = std::panic::take_hook();
@@ -66,7 +109,7 @@ where
         }));
     });
     let thread = std::thread::Builder::new().name(format!("{THREAD}{seed}")).stack_size(STACK_BYTES);
-    let running = thread.spawn(move || play_here(seed, text, scenario)).expect("the operating system gives threads");
+    let running = thread.spawn(move || play_here(seed, viewer, scenario)).expect("the operating system gives threads");
     running.join().expect("panics are caught within")
 }
 
@@ -90,16 +133,16 @@ fn message(payload: &dyn Any) -> &str {
     text.or_else(|| payload.downcast_ref::<String>().map(String::as_str)).unwrap_or("of unknown kind")
 }
 
-fn play_here<T, F>(seed: u64, text: Option<Box<dyn Write + Send>>, scenario: impl FnOnce() -> F) -> Played<T>
+fn play_here<T, F>(seed: u64, viewer: Viewer, scenario: impl FnOnce() -> F) -> Played<T>
 where
     F: Future<Output = T>,
 {
-    let capture = if text.is_some() { Capture::Everything } else { Capture::Errors };
-    let played = tracing::subscriber::with_default(capture, || {
+    let played = tracing::subscriber::with_default(viewer.logs, || {
         let runtime = Runtime::with_seed_and_config(seed, madsim::Config::default());
         let value = catch_unwind(AssertUnwindSafe(|| {
             runtime.block_on(async {
-                world::begin(seed, text);
+                world::begin(seed, viewer.text);
+                world::with(|w| (w.trace.is_full, w.tells_requests) = (viewer.traces, viewer.requests));
                 scenario().await
             })
         }));
@@ -133,6 +176,10 @@ fn footprint(world: &World) -> Footprint {
         by_kind: world.trace.by_kind().clone(),
         lasted: Duration::from_nanos(world.now()),
         failures: world.failures.clone(),
+        struck: world.struck.clone(),
+        journal: world.journal.clone(),
+        reached: switches(|run| run.reached.clone()),
+        left_out: world.left_out.clone(),
     }
 }
 

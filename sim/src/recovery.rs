@@ -95,7 +95,8 @@ fn states_are_equal<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) -> bool {
     applied.len() == 1 && servers.iter().map(A::state_digest).collect::<BTreeSet<_>>().len() == 1
 }
 
-fn sees_everyone<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) -> bool {
+/// Whether every agent runs, and takes all others for alive.
+pub fn sees_everyone<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) -> bool {
     let agents = cluster.agents();
     let everyone: BTreeSet<Who> = plan.agents().into_iter().collect();
     let alive = |agent: &A| -> BTreeSet<Who> {

@@ -1,65 +1,43 @@
-//! Seeds that once found something, and must stay right.
+//! Plans that once found something. Each must stay right, and must still go wrong when its repair is taken out.
 
-use crate::etcd;
+use crate::plan::Plan;
+use crate::play::Viewer;
+use crate::report::Report;
+use crate::scenario::play;
+use std::path::{Path, PathBuf};
 
-/// One line of the list.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Regression {
-    /// The seed.
-    pub seed: u64,
-    /// The scenario's name.
-    pub scenario: String,
-    /// What it found.
-    pub why: String,
+/// Where they are kept.
+pub const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/regressions");
+/// A change of the product changes the timing of a plan, such as who is elected first. So a plan whose own seed no
+/// longer brings its case about is tried with so many of the next ones.
+const OTHER_SEEDS: u64 = 200;
+
+/// The plans in `folder`, by the names of their files.
+pub fn load(folder: &Path) -> Result<Vec<(PathBuf, Plan)>, String> {
+    let entries = std::fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut files: Vec<PathBuf> = entries.map_err(|e| format!("{}: {e}", folder.display()))?;
+    files.retain(|file| file.extension().is_some_and(|ending| ending == "plan"));
+    files.sort();
+    files.into_iter().map(|file| Plan::load(&file).map(|plan| (file, plan))).collect()
 }
 
-/// The list: `seed scenario why` a line, `#` begins a comment.
-pub const LIST: &str = include_str!("../regressions.txt");
-
-/// How the third column begins if gossip was encrypted in the run.
-pub const ENCRYPTED: &str = "encrypted:";
-
-/// How it begins if calls between agents were in TLS, too.
-pub const IN_TLS: &str = "encrypted, in TLS:";
-
-/// How it begins if the run had the protection that its seed draws.
-pub const AS_DRAWN: &str = "as drawn:";
-
-/// What the seed once found, if it is listed.
-pub fn found(seed: u64) -> Option<Regression> {
-    parse(LIST).ok()?.into_iter().find(|regression| regression.seed == seed)
+/// What came of a kept plan.
+#[derive(Debug)]
+pub struct Outcome {
+    /// The run with the repair in place.
+    pub repaired: Report,
+    /// Whether a run without the repair went wrong as the plan says; `None` if it plants nothing.
+    pub bites: Option<bool>,
 }
 
-/// Reads a list; an error names the line and what is wrong with it.
-pub fn parse(list: &str) -> Result<Vec<Regression>, String> {
-    let lines = list.lines().enumerate().filter(|(_, line)| !line.trim().is_empty() && !line.trim_start().starts_with('#'));
-    lines.map(|(n, line)| parse_line(line).map_err(|what| format!("line {}: {what}: {line:?}", n + 1))).collect()
-}
-
-fn parse_line(line: &str) -> Result<Regression, String> {
-    let mut words = line.trim().splitn(3, char::is_whitespace);
-    let seed = words.next().unwrap_or_default().parse().map_err(|_| "the seed must be a number".to_owned())?;
-    let scenario = words.next().unwrap_or_default().to_owned();
-    if etcd::find(&scenario).is_none() {
-        return Err(format!("there is no scenario {scenario:?}"));
-    }
-    let why = words.next().unwrap_or_default().trim().to_owned();
-    if why.is_empty() { Err("it must say what the seed found".to_owned()) } else { Ok(Regression { seed, scenario, why }) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{LIST, parse};
-
-    #[test]
-    fn the_list_is_well_formed() {
-        assert!(parse(LIST).is_ok(), "{:?}", parse(LIST));
-    }
-
-    #[test]
-    fn a_bad_line_is_named() {
-        assert!(parse("# comment\nx hello why").unwrap_err().starts_with("line 2: the seed must be a number"));
-        assert!(parse("1 nothing why").unwrap_err().contains("no scenario \"nothing\""));
-        assert!(parse("1 hello").unwrap_err().contains("what the seed found"));
-    }
+/// Plays a plan without its repair until it goes wrong, and then with the repair under the same seed.
+pub fn judge(plan: &Plan, goes_on: impl Fn() -> bool) -> Outcome {
+    let goes_wrong = |seed: &u64| {
+        let report = play(Plan { seed: *seed, ..plan.clone() }, Viewer::default());
+        plan.breaks.as_ref().map_or(!report.is_right(), |id| report.breaks(id).is_some())
+    };
+    let seeds = (0..=OTHER_SEEDS).map(|n| plan.seed.wrapping_add(n));
+    let seed = plan.planted.map(|_| seeds.take_while(|_| goes_on()).find(goes_wrong));
+    let repaired = Plan { seed: seed.flatten().unwrap_or(plan.seed), planted: None, breaks: None, ..plan.clone() };
+    Outcome { repaired: play(repaired, Viewer::default()), bites: seed.map(|seed| seed.is_some()) }
 }

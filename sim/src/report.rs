@@ -1,24 +1,30 @@
 //! What a run comes to, for people and for programs.
 
 use crate::findings::Findings;
+use crate::invariants::Violation;
+use crate::plan::Plan;
+use crate::planted::Planted;
 use crate::play::{Footprint, Played};
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
 /// The scenario that is played when none is named.
 pub const DEFAULT_SCENARIO: &str = "chaos";
+/// Violations that people are shown. Later ones mostly follow from the first.
+const SHOWN: usize = 5;
 
 /// A judged run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Report {
-    /// Its seed.
-    pub seed: u64,
-    /// Its scenario.
-    pub scenario: &'static str,
-    /// The fault planted in it.
-    pub planted: Option<&'static str>,
-    /// What was found wrong, each in a sentence. Empty: nothing.
-    pub violations: Vec<String>,
+    /// What was played, without the operations that were overdue.
+    pub plan: Plan,
+    /// The file that has the plan, if one has.
+    pub file: Option<PathBuf>,
+    /// What was found wrong, in the order of time. Empty: nothing.
+    pub violations: Vec<Violation>,
+    /// Whether a viewer broke it off, so that most promises were not judged.
+    pub is_broken_off: bool,
     /// What was counted: requests acknowledged, read, unknown, ...
     pub counts: BTreeMap<&'static str, u64>,
     /// What it left behind.
@@ -27,13 +33,15 @@ pub struct Report {
 
 impl Report {
     /// Puts together what was found and what was left behind. A panic and an error in a log are violations.
-    pub fn new(seed: u64, scenario: &'static str, planted: Option<&'static str>, played: Played<Findings>) -> Report {
-        let (mut violations, counts) = match played.value {
-            Ok(findings) => (findings.violations, findings.counts),
-            Err(panic) => (vec![panic], BTreeMap::new()),
-        };
-        violations.extend(played.footprint.failures.iter().cloned());
-        Report { seed, scenario, planted, violations, counts, footprint: played.footprint }
+    pub fn new(mut plan: Plan, played: Played<Option<Findings>>) -> Report {
+        let Played { value, footprint } = played;
+        let is_broken_off = value == Ok(None);
+        let panic = |says| vec![Violation { id: "M1-no-panic", says, at: footprint.lasted.as_nanos() as u64 }];
+        let findings = value.map_or_else(|says| Findings { violations: panic(says), ..Findings::default() }, Option::unwrap_or_default);
+        let mut violations = [footprint.failures.clone(), findings.violations].concat();
+        violations.sort_by_key(|violation| violation.at);
+        footprint.left_out.iter().rev().for_each(|(program, step)| drop(plan.programs[*program].steps.remove(*step)));
+        Report { plan, file: None, violations, is_broken_off, counts: findings.counts, footprint }
     }
 
     /// Whether nothing was found wrong.
@@ -41,49 +49,86 @@ impl Report {
         self.violations.is_empty()
     }
 
-    /// The command that repeats the run and prints its trace.
-    pub fn repeat_command(&self) -> String {
-        let scenario = match self.scenario {
-            DEFAULT_SCENARIO => String::new(),
-            other => format!(" --scenario {other}"),
-        };
-        let plant = self.planted.map(|name| format!(" --plant {name}")).unwrap_or_default();
-        format!("cargo sim run{scenario}{plant} --seed {} --trace", self.seed)
+    /// The first violation of the invariant `id`.
+    pub fn breaks(&self, id: &str) -> Option<&Violation> {
+        self.violations.iter().find(|violation| violation.id == id)
+    }
+
+    /// The violation that the run is about: the first one, unless its plan or its planted fault names an invariant.
+    pub fn main_violation(&self) -> Option<&Violation> {
+        let named = self.plan.breaks.as_ref().and_then(|id| self.breaks(id));
+        named.or_else(|| Planted::find(self.plan.planted?).ok()?.catch(self)).or(self.violations.first())
+    }
+
+    /// What its plan file is called, without the ending.
+    pub fn name(&self) -> String {
+        let planted = self.plan.planted.map(|name| format!("-{name}")).unwrap_or_default();
+        format!("{}{planted}-{}", self.plan.scenario, self.plan.seed)
+    }
+
+    /// Writes the plan to `path`, with an explanation at its top.
+    pub fn keep(&mut self, path: &Path) -> Result<(), String> {
+        let breaks = self.main_violation().map(|violation| violation.id.to_owned());
+        Plan { notes: crate::explain::explain(self), breaks, ..self.plan.clone() }.save(path)?;
+        self.file = Some(path.to_owned());
+        Ok(())
+    }
+
+    /// How commands are told this run.
+    fn arguments(&self) -> String {
+        let plant = self.plan.planted.map(|name| format!(" --plant {name}")).unwrap_or_default();
+        let by_seed = || format!("{} --scenario {}{plant}", self.plan.seed, self.plan.scenario);
+        self.file.as_ref().map_or_else(by_seed, |file| file.display().to_string())
+    }
+
+    /// How many faults of each kind struck.
+    pub fn faults(&self) -> BTreeMap<&'static str, u64> {
+        let mut faults = BTreeMap::new();
+        self.footprint.struck.iter().for_each(|struck| *faults.entry(struck.fault.word()).or_default() += 1);
+        faults
+    }
+
+    fn verdict(&self) -> &'static str {
+        match (self.is_right(), self.is_broken_off) {
+            (false, _) => "WRONG",
+            (true, true) => "unfinished",
+            (true, false) => "right",
+        }
     }
 
     /// One line for people.
     pub fn line(&self) -> String {
         let counts: Vec<String> = self.counts.iter().map(|(name, n)| format!("{name}={n}")).collect();
-        let verdict = if self.is_right() { "right" } else { "WRONG" };
         let Footprint { hash, events, lasted, .. } = &self.footprint;
-        let seconds = lasted.as_secs_f64();
-        format!("seed {:>5} {verdict} {seconds:.1} s, {events} events, hash {hash:032x} {}", self.seed, counts.join(" "))
+        let (verdict, seconds) = (self.verdict(), lasted.as_secs_f64());
+        format!("seed {:>5} {verdict} {seconds:.1} s, {events} events, hash {hash:032x} {}", self.plan.seed, counts.join(" "))
     }
 
-    /// The violations, each on a line, and the line that repeats the run.
+    /// The first violations, and the commands that tell more.
     pub fn explanation(&self) -> String {
-        let mut text = String::new();
-        for violation in &self.violations {
-            text.push_str(&format!("  seed {}: {violation}\n", self.seed));
-        }
-        text.push_str(&format!("  repeat: {}\n", self.repeat_command()));
-        text
+        let mut lines: Vec<String> = self.violations.iter().take(SHOWN).map(|it| format!("  seed {}: {it}\n", self.plan.seed)).collect();
+        lines.extend((self.violations.len() > SHOWN).then(|| format!("  and {} more\n", self.violations.len() - SHOWN)));
+        format!("{}  repeat: cargo sim replay {run}\n  next:   cargo sim shrink {run}\n", lines.concat(), run = self.arguments())
     }
 
     /// One JSON object for programs.
     pub fn json(&self) -> serde_json::Value {
         json!({
-            "seed": self.seed,
-            "scenario": self.scenario,
-            "planted": self.planted,
-            "verdict": if self.is_right() { "right" } else { "wrong" },
-            "violations": self.violations,
+            "seed": self.plan.seed,
+            "scenario": self.plan.scenario,
+            "planted": self.plan.planted,
+            "verdict": self.verdict().to_lowercase(),
+            "invariant": self.main_violation().map(|violation| violation.id),
+            "violations": self.violations.iter().map(ToString::to_string).collect::<Vec<_>>(),
             "virtual_seconds": self.footprint.lasted.as_secs_f64(),
             "events": self.footprint.events,
             "trace_hash": format!("{:032x}", self.footprint.hash),
             "counts": self.counts,
             "kinds": self.footprint.by_kind,
-            "repeat": self.repeat_command(),
+            "faults": self.faults(),
+            "rare": self.footprint.reached,
+            "plan": self.file.as_ref().map(|file| file.display().to_string()),
+            "repeat": format!("cargo sim replay {} --trace", self.arguments()),
         })
     }
 }

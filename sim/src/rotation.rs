@@ -4,19 +4,19 @@
 //! taken the last. In between, one agent dies and another is cut off for a while. Whoever comes back must still be
 //! understood: afterwards everybody is alive to everybody and has the new key alone.
 
-use crate::catalog::link;
+use crate::book::now;
 use crate::cluster::Cluster;
 use crate::draws::Draws;
 use crate::findings::Findings;
 use crate::invariants::Violation;
 use crate::invariants::observation::Liveness;
-use crate::joining::{findings, now, plan, until};
 use crate::nodes::Crash;
 use crate::plan::Plan;
 use crate::recovery::Inspected;
 use crate::runtime::KernelWait;
+use crate::script::{cut, mend, plan, until};
 use crate::whole_agent::WholeAgent;
-use crate::world::{self, Weather, Who};
+use crate::world::{self, Who};
 use muster::agent::http::Backend;
 use muster::api::keyring::{KeyringCall, KeyringRequest, complaint};
 use muster::gossip::KeyringChange;
@@ -35,7 +35,7 @@ const TROUBLE: std::ops::Range<Duration> = Duration::from_secs(1)..Duration::fro
 
 /// Changes the keys a few times.
 pub async fn new_keys() -> Findings {
-    let plan = plan(vec![Who(1), Who(2), Who(3)], vec![Who(11), Who(12)]);
+    let plan = plan(&[Who(1), Who(2), Who(3)], &[Who(11), Who(12)], &[]);
     world::with(|w| w.encrypted = true);
     let cluster = Cluster::<WholeAgent>::start(&plan);
     let mut draws = Draws::new(plan.seed, "rotation", 0);
@@ -66,7 +66,7 @@ pub async fn new_keys() -> Findings {
         }
         changed += 1;
     }
-    findings(&violations, BTreeMap::from([("keys-changed", changed)]))
+    Findings { violations, counts: BTreeMap::from([("keys-changed", changed)]) }
 }
 
 /// Who is down and who is cut off.
@@ -82,7 +82,7 @@ async fn trouble(cluster: &Cluster<WholeAgent>, plan: &Plan, draws: &mut Draws) 
     let others: Vec<Who> = agents.iter().copied().filter(|who| *who != down).collect();
     let cut_off = *draws.pick(&others);
     cluster.nodes.crash(down, if draws.chance(500_000) { Crash::Power } else { Crash::Process });
-    link(cut_off, &agents, Weather::cut);
+    cut(cut_off, &agents);
     KernelWait::after(draws.duration(&TROUBLE)).await;
     Trouble { down, cut_off }
 }
@@ -90,7 +90,7 @@ async fn trouble(cluster: &Cluster<WholeAgent>, plan: &Plan, draws: &mut Draws) 
 impl Trouble {
     fn mend(self, cluster: &Cluster<WholeAgent>, plan: &Plan) {
         cluster.nodes.restart(self.down);
-        link(self.cut_off, &plan.agents(), Weather::mend);
+        mend(self.cut_off, &plan.agents());
     }
 }
 

@@ -1,19 +1,19 @@
 //! ACLs in a storm: several operators bootstrap at once, the winner makes and revokes tokens, and others try those
 //! tokens, a made-up one and none at every agent.
 
-use crate::catalog::link;
+use crate::book::now;
 use crate::cluster::Cluster;
 use crate::draws::Draws;
 use crate::fault::Kind;
 use crate::findings::Findings;
 use crate::invariants::Violation;
-use crate::joining::{configure, findings, now};
 use crate::overrides::Slant;
-use crate::plan::{Plan, Temper};
+use crate::plan::{Plan, Storm};
 use crate::runtime::KernelWait;
+use crate::script::{configure, cut, mend};
 use crate::whole_agent::WholeAgent;
 use crate::workload::{Connection, Reply};
-use crate::world::{self, Weather, Who};
+use crate::world::{self, Who};
 use hyper::Method;
 use muster::model::AclId;
 use serde_json::{Value, json};
@@ -22,11 +22,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// What keeps news from an agent. Wall clocks stay right: tokens expire by them.
-pub const SLANT: Slant =
-    Slant { kinds: &[Kind::Partition, Kind::OneWay, Kind::ProcessCrash, Kind::PowerLoss, Kind::Freeze, Kind::Suspension], ..Slant::NONE };
+const KINDS: &[Kind] = &[Kind::Partition, Kind::OneWay, Kind::ProcessCrash, Kind::PowerLoss, Kind::Freeze, Kind::Suspension];
+/// All of them are in every run.
+pub const SLANT: Slant = Slant::only(KINDS);
 
 const SECOND: u64 = 1_000_000_000;
-const STORM: Duration = Duration::from_secs(25);
+/// What its plans are like. Its programs are its own.
+pub const STORM: Storm =
+    Storm { lasts: Duration::from_secs(25), clients: 2, kinds: &[KINDS], jobs: &[], finish: |_, _| (), ..crate::chaos::STORM };
 /// How long a server and a client agent are cut off after the storm. Few of its faults outlast the tokens' TTL.
 const CUT_OFF: Duration = Duration::from_secs(12);
 /// After that: until agents have found each other again, and how long they are watched then.
@@ -76,9 +79,8 @@ struct TokenUser {
 }
 
 /// Plays one run.
-pub async fn tokens() -> Findings {
-    let seed = world::with(|w| w.seed);
-    let plan = Plan::draw(seed, Temper { slant: SLANT, clients: 2, ..Temper::wild(STORM) });
+pub async fn tokens(plan: Arc<Plan>) -> Findings {
+    let seed = plan.seed;
     let down_policy = *Draws::new(seed, "down policy", 0).pick(&["deny", "deny", "extend-cache"]);
     let acl = json!({"enabled": true, "default_policy": "deny", "down_policy": down_policy, "token_ttl": format!("{TTL}s")});
     plan.agents().into_iter().for_each(|who| configure(who, "acl", acl.clone()));
@@ -95,11 +97,11 @@ pub async fn tokens() -> Findings {
     tasks.extend(plan.agents().into_iter().map(|agent| cluster.nodes.spawn(plan.users[0], user(agent, vec![agent]).probe())));
     cluster.storm(&plan).await;
     let mut draws = Draws::new(seed, "cut off", 0);
-    let minority = [*draws.pick(&plan.servers), *draws.pick(&plan.clients)];
+    let minority: Vec<Who> = [&plan.servers, &plan.clients].into_iter().filter(|all| !all.is_empty()).map(|all| *draws.pick(all)).collect();
     let others: Vec<Who> = plan.agents().into_iter().filter(|who| !minority.contains(who)).collect();
-    minority.iter().for_each(|who| link(*who, &others, Weather::cut));
+    minority.iter().for_each(|who| cut(*who, &others));
     KernelWait::after(CUT_OFF).await;
-    minority.iter().for_each(|who| link(*who, &others, Weather::mend));
+    minority.iter().for_each(|who| mend(*who, &others));
     KernelWait::after(SETTLING).await;
     book.lock().expect("no panic while held").calm_since = Some(now());
     KernelWait::after(CALM).await;
@@ -114,7 +116,7 @@ pub async fn tokens() -> Findings {
         let says = format!("{stored} management tokens are stored, and those of {:?} work", book.managers);
         book.blame("T1-one-bootstrap", says);
     }
-    findings(&book.violations, book.counts.clone())
+    Findings { violations: book.violations.clone(), counts: book.counts.clone() }
 }
 
 fn secret(number: u128) -> String {
@@ -148,7 +150,7 @@ impl TokenUser {
 
     async fn operate(mut self, who: Who) {
         // All at the same moment, which may be before the first leader or in the middle of a fault.
-        KernelWait::after(Draws::new(world::with(|w| w.seed), "bootstrap", 0).duration(&(Duration::ZERO..STORM / 3))).await;
+        KernelWait::after(Draws::new(world::with(|w| w.seed), "bootstrap", 0).duration(&(Duration::ZERO..STORM.lasts / 3))).await;
         let own = secret(who.0.into());
         let won = self.insist(Method::PUT, "/v1/acl/bootstrap", &json!({"BootstrapSecret": own})).await;
         // The answer to an earlier attempt may have been lost.

@@ -64,12 +64,14 @@ pub struct Trace {
     events: u64,
     by_kind: BTreeMap<&'static str, u64>,
     text: Option<Box<dyn Write + Send>>,
+    /// Whether the text has every event, or only the journal and the logs.
+    pub is_full: bool,
 }
 
 impl Trace {
     /// An empty trace; lines go to `text`.
     pub fn new(text: Option<Box<dyn Write + Send>>) -> Trace {
-        Trace { hash: BASIS, events: 0, by_kind: BTreeMap::new(), text }
+        Trace { hash: BASIS, events: 0, by_kind: BTreeMap::new(), is_full: text.is_some(), text }
     }
 
     /// Folds in an event of node `who` at `now` nanoseconds of virtual time.
@@ -82,22 +84,25 @@ impl Trace {
         self.hash = hash;
         self.events += 1;
         *self.by_kind.entry(entry.kind).or_default() += 1;
-        if self.text.is_some() {
+        if self.is_full {
             self.line(now, who, format_args!("{} {a} {b} len={} {:016x}", entry.kind, entry.len, entry.digest as u64));
         }
     }
 
-    /// Prints a line that is not part of the hash.
+    /// Prints a detail that only a full trace has.
     pub fn line(&mut self, now: u64, who: u8, line: fmt::Arguments<'_>) {
-        if let Some(text) = &mut self.text {
-            // A reader that went away (`| head`) does not change the run.
-            let _ = writeln!(text, "{:>4}.{:09} n{who} {line}", now / 1_000_000_000, now % 1_000_000_000);
+        if self.is_full {
+            self.print(now, who, line);
         }
     }
 
-    /// Whether lines are read by anybody.
-    pub fn is_read(&self) -> bool {
-        self.text.is_some()
+    /// Prints a line that is not part of the hash.
+    pub fn print(&mut self, now: u64, who: u8, line: fmt::Arguments<'_>) {
+        if let Some(text) = &mut self.text {
+            // A reader that went away (`| head`) does not change the run.
+            let host = if who == crate::world::SUPERVISOR.0 { String::new() } else { format!("n{who} ") };
+            let _ = writeln!(text, "{:>4}.{:09} {host}{line}", now / 1_000_000_000, now % 1_000_000_000);
+        }
     }
 
     /// The hash of everything so far.

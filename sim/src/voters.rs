@@ -10,13 +10,11 @@ use crate::findings::Findings;
 use crate::invariants::Violation;
 use crate::invariants::observation::Liveness;
 use crate::nodes::Crash;
-use crate::plan::Plan;
 use crate::recovery::Inspected;
 use crate::runtime::{KernelWait, Sim};
-use crate::trace::Entry;
 use crate::whole_agent::WholeAgent;
 use crate::workload::{Asking, Connection, Recorder, Went};
-use crate::world::{self, Climate, Who};
+use crate::world::{self, Who};
 use muster::model::NodeId;
 use muster::raft::ChangeError;
 use muster::runtime::sleep;
@@ -108,18 +106,7 @@ struct Trial {
 
 impl Trial {
     fn begin(servers: u8) -> Trial {
-        let plan = Plan {
-            seed: world::with(|w| w.seed),
-            servers: (1..=servers).map(Who).collect(),
-            clients: Vec::new(),
-            users: vec![WRITER],
-            climate: Climate::calm(),
-            drifts: Vec::new(),
-            kinds: BTreeSet::new(),
-            strikes: Vec::new(),
-            storm: Duration::ZERO,
-            pause: 0..1,
-        };
+        let plan = crate::script::plan(&(1..=servers).map(Who).collect::<Vec<_>>(), &[], &[WRITER]);
         Trial { cluster: Cluster::start(&plan), recorder: Recorder::new(), cases: 0, written: 0, violations: Vec::new() }
     }
 
@@ -193,8 +180,8 @@ impl Trial {
     }
 
     fn end(self) -> Findings {
-        world::record(Entry::with("end", self.cases, 0, format!("{:?}", self.violations).as_bytes()));
-        let violations = self.violations.iter().map(ToString::to_string).collect();
+        let mut violations = self.violations;
+        violations.extend(crate::invariants::judge(&world::with(|w| w.seen.take()), &Default::default()).violations);
         Findings { violations, counts: BTreeMap::from([("cases", self.cases), ("writes", self.written)]) }
     }
 }

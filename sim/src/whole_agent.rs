@@ -2,21 +2,19 @@
 
 use crate::certificates;
 use crate::cluster::{Agent, Member, Role};
-use crate::draws::Draws;
 use crate::invariants::Seat;
 use crate::invariants::observation::Liveness;
-use crate::overrides::Logs;
 use crate::recovery::{Inspected, Standing};
 use crate::runtime::Sim;
 use crate::trace::digest;
 use crate::world::{self, Who};
-use muster::agent::{AgentHooks, LogStream, StartError};
+use muster::agent::{AgentHooks, LogStream, ShutdownMode, StartError};
 use muster::api::agent::{HostFacts, HostShape as HostReport, MemoryShape};
 use muster::config::{self, Config, ConfigError, ConfigSource, Host, HostAddress, SourceFormat, Sources};
 use muster::gossip::MemberStatus;
 use muster::raft::Observer;
 use muster::runtime::Runtime;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -52,21 +50,20 @@ impl Agent for WholeAgent {
 
     async fn start(member: Member) -> Result<WholeAgent, WholeAgentError> {
         let who = member.who;
-        let (records, controls) = world::with(|w| (w.seen.clone(), w.controls));
+        let (records, dying, reloading) = (world::with(|w| w.seen.clone()), member.clone(), member.clone());
         let seat = Seat::take(who, &records);
-        let observer: Arc<dyn Observer> = Arc::new(seat.clone());
+        let observer = seat.clone();
         let surroundings = AgentHooks {
-            on_fatal: Arc::new(move |why| fatal(who, why)),
+            on_fatal: Arc::new(move |why| fatal(&dying, why)),
             host: Arc::new(unknown_host),
             process: muster::agent::ResourceUsage::default,
-            controls,
             certificates: Arc::new(certificates::read),
-            reread: Arc::new(|| Err("the files of this agent are not read again".to_owned())),
+            reread: Arc::new(move || configure(&reloading).map_err(|e| e.to_string())),
             notify: Arc::new(|_| ()),
             docker: None,
             shell: "/bin/sh".to_owned(),
             log: LogStream::new(),
-            observer: Some(Arc::new(move |_| observer.clone())),
+            observer: Some(Arc::new(move |id| Arc::new(observer.clone().of_server(id)) as Arc<dyn Observer>)),
         };
         let agent = muster::agent::start::<Sim>(configure(&member)?, surroundings).await?;
         if let Some(raft) = agent.raft() {
@@ -79,6 +76,10 @@ impl Agent for WholeAgent {
         self.0.stopped().await;
     }
 
+    async fn stop(&self, mode: ShutdownMode) {
+        self.0.shutdown(mode).await;
+    }
+
     fn leads(&self) -> Option<u64> {
         let leadership = self.0.raft()?.leadership();
         leadership.is_us().then_some(leadership.term)
@@ -88,18 +89,9 @@ impl Agent for WholeAgent {
 /// The key of encrypted runs.
 const GOSSIP_KEY: &str = "c2ltdWxhdGVkIGdvc3NpcA==";
 
-/// What an operator would have written for this agent, and knobs that the seed turns.
+/// What an operator would have written for this agent.
 fn configure(member: &Member) -> Result<Config, ConfigError> {
     let who = member.who;
-    let (seed, slant) = world::with(|w| (w.seed, w.slant));
-    let mut knobs = Draws::new(seed, "knobs", 0);
-    let mut knob = |drawn: [Value; 3], short: Value| match slant.logs {
-        Logs::Drawn => knobs.pick(&drawn).clone(),
-        Logs::Short => short,
-    };
-    let threshold = knob([json!(32), json!(200), json!(16_384)], json!(16));
-    let interval = knob([json!("500ms"), json!("3s"), json!("30s")], json!("500ms"));
-    let trailing = knob([json!(8), json!(100), json!(10_240)], json!(4));
     let others: Vec<String> = member.servers.iter().filter(|server| **server != who).map(|server| server.ip().to_string()).collect();
     let mut text = json!({
         "node_name": who.to_string(),
@@ -109,9 +101,6 @@ fn configure(member: &Member) -> Result<Config, ConfigError> {
         "retry_join": others,
         "retry_interval": "1s",
         "session_ttl_min": "1s",
-        "raft_snapshot_threshold": threshold,
-        "raft_snapshot_interval": interval,
-        "raft_trailing_logs": trailing,
     });
     if member.role == Role::Server {
         text["server"] = json!(true);
@@ -130,9 +119,19 @@ fn configure(member: &Member) -> Result<Config, ConfigError> {
         let tokens = json!({"initial_management": TOKEN, "agent": TOKEN,  "dns": TOKEN});
         text["acl"] = json!({"enabled": true, "default_policy": "deny", "tokens": tokens});
     }
-    if let Some(settings) = world::with(|w| w.settings.get(&who).cloned()) {
-        settings.into_iter().for_each(|(key, value)| text[key] = value);
-    }
+    let settings = world::with(|w| [w.plan.settings.clone(), w.settings.get(&who).cloned().unwrap_or_default()]);
+    settings.into_iter().flatten().for_each(|(key, value)| text[key] = value);
+    load(who, &text)
+}
+
+/// Whether an agent would take these keys of a plan.
+pub fn check_settings(settings: &Map<String, Value>) -> Result<(), String> {
+    let mut text = json!({"data_dir": "/data"});
+    settings.iter().for_each(|(key, value)| text[key] = value.clone());
+    load(Who(1), &text).map(drop).map_err(|e| format!("agents refuse this setting: {e}"))
+}
+
+fn load(who: Who, text: &Value) -> Result<Config, ConfigError> {
     let file = ConfigSource { name: "agent.json".to_owned(), format: SourceFormat::Json, text: text.to_string() };
     let addresses = vec![HostAddress {
         interface: "eth0".to_owned(),
@@ -151,13 +150,14 @@ fn unknown_host() -> HostReport {
     HostReport { memory, cpu: Vec::new(), host, disk: None, collection_time: 0, errors: None }
 }
 
-/// The log's disk failed: the process ends. Nothing in a default run makes a disk fail, so that is a violation.
-fn fatal(who: Who, why: &str) {
+/// The log has failed: the process ends. That is right only if its disk did fail.
+fn fatal(member: &Member, why: &str) {
     world::with(|w| {
-        let now = w.now();
-        w.trace.line(now, who.0, format_args!("fatal: {why}"));
-        w.failures.push(format!("{who} gave up at {:.3} s: {why}", now as f64 / 1e9));
+        if !w.host(member.who).has_met_failure {
+            w.fail("M2-no-errors", format!("{} gave up: {why}", member.who));
+        }
     });
+    member.exit(&format!("gave up: {why}"));
 }
 
 impl Inspected for WholeAgent {
@@ -173,7 +173,10 @@ impl Inspected for WholeAgent {
     fn view(&self) -> BTreeMap<Who, Liveness> {
         let members = self.0.lan().members();
         let seen = members.iter().filter_map(|member| Some((Who::behind(member.addr().ip(), world::SUPERVISOR)?, liveness(member.status))));
-        seen.collect()
+        // A member that was renamed is there twice under one address. The living one counts.
+        let mut seen: Vec<(Who, Liveness)> = seen.collect();
+        seen.sort();
+        seen.into_iter().rev().collect()
     }
 }
 

@@ -15,8 +15,9 @@ pub(super) use claim::{CLAIM_NAME, check_claim};
 use super::directory::ServerEntry;
 use super::requests::{AttemptEnd, Repeat, Router};
 use super::wire::{AgentRequest, AgentResponse};
+use crate::model::simulation::is_planted;
 use crate::model::{NodeId, NodeName};
-use crate::raft::{BootstrapError, SafetyMeasure, Server};
+use crate::raft::{BootstrapError, Server};
 use crate::runtime::{Runtime, sleep};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -78,7 +79,7 @@ impl<R: Runtime> Bootstrap<R> {
     async fn gather(&self, expect: u32) -> Result<BTreeMap<NodeId, Server>, BootstrapObstacle> {
         let known = self.router.directory().all();
         let founders = match founders(&known, self.node_id, expect) {
-            Err(BootstrapObstacle::TooFew { .. }) if self.begins_early() => {
+            Err(BootstrapObstacle::TooFew { .. }) if is_planted("early-founders") => {
                 known.iter().filter(|server| server.id == self.node_id).collect()
             }
             found => found?,
@@ -86,11 +87,6 @@ impl<R: Runtime> Bootstrap<R> {
         self.check_free(&founders).await?;
         self.claim_all(&founders).await?;
         Ok(founders.into_iter().map(|s| (s.id, Server { name: s.name.clone(), addr: s.addr })).collect())
-    }
-
-    /// A planted fault: it does not wait for the others.
-    fn begins_early(&self) -> bool {
-        self.router.raft().is_some_and(|raft| raft.controls().expected_number == SafetyMeasure::Off)
     }
 
     /// None of the others belongs to a cluster.

@@ -9,7 +9,7 @@ use crate::config::Config;
 use crate::dns::DomainError;
 use crate::model::{IdError, NodeId};
 use crate::raft::wal::OpenWalError;
-use crate::raft::{self, Controls, Observer, OnFatal};
+use crate::raft::{self, Observer, OnFatal};
 use crate::tls::{ReadFiles, TlsFileError};
 use std::io;
 use std::net::SocketAddr;
@@ -25,8 +25,6 @@ pub struct AgentHooks {
     pub host: Arc<dyn Fn() -> HostShape + Send + Sync>,
     /// Looks at the process for `/v1/agent/metrics`.
     pub process: fn() -> ResourceUsage,
-    /// Safety measures; anything but [`Controls::SAFE`] is a planted bug.
-    pub controls: Controls,
     /// Reads the configuration again, as it was read for the start: files, flags and fragments.
     pub reread: Arc<dyn Fn() -> Result<Config, String> + Send + Sync>,
     /// Reads files of certificates and keys.

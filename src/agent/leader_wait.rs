@@ -2,6 +2,7 @@
 //! it.
 
 use crate::model::Instant;
+use crate::model::simulation::is_planted;
 use crate::runtime::{Runtime, sleep};
 use std::future::Future;
 use std::time::Duration;
@@ -33,6 +34,9 @@ impl LeaderWait {
         let left = self.left::<R>();
         if left.is_zero() {
             return false;
+        }
+        if is_planted("spinning-hold") {
+            return true;
         }
         let half = self.pause.as_nanos() as u64 / 2;
         let pause = Duration::from_nanos(half + R::random() % half.max(1)).min(left);

@@ -69,11 +69,16 @@ where
     }
 }
 
+/// Below this target openraft logs the errors that it also returns, such as "raft stopped" for a call that comes while
+/// the server stops in order. Whoever gets the error says what it means.
+pub const ECHOED_ERRORS: &str = "openraft::raft::";
+
 fn filter(level: LevelFilter) -> Targets {
     // openraft speaks of every message at its info and debug levels, and of every heartbeat that finds nobody at its
     // warn level: a dozen lines a second for as long as a server is down.
     let dependencies = if level >= LevelFilter::DEBUG { LevelFilter::WARN } else { level.min(LevelFilter::ERROR) };
-    Targets::new().with_default(dependencies).with_target("muster", level)
+    let echoes = if level >= LevelFilter::DEBUG { dependencies } else { LevelFilter::OFF };
+    Targets::new().with_default(dependencies).with_target(ECHOED_ERRORS, echoes).with_target("muster", level)
 }
 
 fn level_of(name: &str) -> LevelFilter {

@@ -49,6 +49,7 @@ pub use definition_warnings::advice;
 pub use handle::{Agent, ShutdownMode};
 pub use hooks::{AgentHooks, AgentNotice, ResourceUsage, StartError};
 pub use log_stream::{LogLines, LogStream, TooManyReaders};
+pub use logging::ECHOED_ERRORS;
 pub use logging::log_to_stderr;
 pub use production::run_production;
 pub use reload::{DefinitionRefused, ReloadError, ScriptsRefused};

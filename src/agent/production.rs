@@ -5,10 +5,8 @@ mod systemd;
 use super::certificates::read_certificates;
 use super::hooks::{AgentHooks, AgentNotice};
 use super::host_stats::{look_at_machine, look_at_process};
-use super::logging;
-use super::{Agent, ShutdownMode, StartError, start};
+use super::{Agent, ShutdownMode, StartError, logging, start};
 use crate::config::Config;
-use crate::raft::Controls;
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Runtime, shell};
 use std::io::Write;
@@ -42,7 +40,6 @@ pub fn run_production(
         on_fatal: Arc::new(disk_failed),
         host: Arc::new(move || look_at_machine(&data_dir)),
         process: look_at_process,
-        controls: Controls::SAFE,
         reread: Arc::new(reread),
         certificates: Arc::new(read_certificates),
         notify: Arc::new(move |notice| systemd.tell(notice)),

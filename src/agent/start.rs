@@ -30,6 +30,7 @@ use super::watches::ConfiguredWatches;
 use crate::config::{Config, ScriptChecks};
 use crate::gossip::Tags;
 use crate::logic::registrar::{HostScripts, RegistrarOptions};
+use crate::model::simulation::is_planted;
 use crate::model::{NodeId, NodeName};
 use crate::raft::wal::{Options, Wal, WalStorage};
 use crate::raft::{self, Raft, RpcPeers};
@@ -72,7 +73,7 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
         false => None,
     };
     let (public, events) = UserEventStore::new();
-    let (lan, wan) = match start_gossip::<R>(&config, node_id, &disk, (public, hooks.controls)).await {
+    let (lan, wan) = match start_gossip::<R>(&config, node_id, &disk, public).await {
         Ok(pools) => pools,
         Err(e) => return Err(give_up(raft, e).await),
     };
@@ -318,7 +319,7 @@ async fn start_gossip<R: Runtime>(
     config: &Config,
     node_id: NodeId,
     disk: &R::Disk,
-    (public, controls): (mpsc::Sender<gossip::PublicPool>, raft::Controls),
+    public: mpsc::Sender<gossip::PublicPool>,
 ) -> Result<GossipPools<R>, StartError> {
     let rejoin_after_leave = if config.rejoin_after_leave { RejoinAfterLeave::Yes } else { RejoinAfterLeave::No };
     let tags = Agent::<R>::tags(config, node_id);
@@ -339,7 +340,7 @@ async fn start_gossip<R: Runtime>(
     let keys = keyring::<R>(config, disk, "serf/local.keyring").await?;
     let mut lan = setup(config.node_name.clone(), tags.clone(), bind, "serf/local.snapshot", keys);
     lan.public = Some(public);
-    if controls.name_doubt == raft::SafetyMeasure::Off {
+    if is_planted("free-names") {
         lan.tuning.dead_node_reclaim = Duration::ZERO;
     }
     let lan = gossip::start(lan).await;
@@ -416,7 +417,7 @@ async fn open_raft<R: Runtime>(
     let path = data_dir.join("raft");
     let disk = R::disk(&path).map_err(|source| StartError::RaftFolder { path, source })?;
     log_is_there(&disk)?;
-    let options = Options { log_length: hooks.controls.log_length, ..Options::default() };
+    let options = Options::default();
     let wal = Wal::<R>::open(disk.clone(), options).await?;
     let log = WalStorage::new(wal);
     let space = log.log_disk();
@@ -428,7 +429,6 @@ async fn open_raft<R: Runtime>(
         peers: RpcPeers::new(calls.clone(), whereabouts(directory)),
         space,
         on_fatal: hooks.on_fatal.clone(),
-        controls: hooks.controls,
     };
     Ok(Raft::open_observed(setup, hooks.observer.as_ref().map(|seat| seat(id))).await?)
 }

@@ -25,6 +25,7 @@ use super::member::{EventKind, IdentityConflict, JoinRefusal, MemberEvent, Profi
 use super::packet::{Alive, Claim, ClaimKind, Rumor};
 use super::suspicion::{Confirmation, Suspicion, shortest};
 use super::table::{LeaveIntent, Liveness, SlotId};
+use crate::model::simulation::is_planted;
 use crate::model::{Instant, NodeName};
 use rand::RngExt;
 use std::net::SocketAddr;
@@ -146,7 +147,9 @@ impl Gossip {
             LastingCondition::Here if changed => self.event(id, EventKind::Updated, Vec::new()),
             LastingCondition::Here => {}
         }
-        self.broadcast_alive(now, id);
+        if !(is_planted("untold-return") && dead) {
+            self.broadcast_alive(now, id);
+        }
         Ok(())
     }
 
@@ -231,8 +234,9 @@ impl Gossip {
                 // Who is suspected lived at that incarnation: it came back, and we have missed its word. To call it
                 // dead there would bury a living member everywhere. Its answer to the suspicion, or the next sync,
                 // revives it.
-                ClaimKind::Suspect => return,
-                ClaimKind::Failed | ClaimKind::Left | ClaimKind::Pruned => self.raise(now, id, incarnation, by),
+                ClaimKind::Suspect if !is_planted("missed-return") => return,
+                ClaimKind::Failed if is_planted("ignored-second-death") => return,
+                ClaimKind::Suspect | ClaimKind::Failed | ClaimKind::Left | ClaimKind::Pruned => self.raise(now, id, incarnation, by),
                 // `intend` takes the incarnation over.
                 ClaimKind::Leaving => {}
             }
@@ -261,7 +265,7 @@ impl Gossip {
     fn credible(&self, kind: ClaimKind, by: &NodeName) -> ClaimKind {
         let doubted = self.table.find(by).is_some_and(|accuser| self.table[accuser].life != Liveness::Alive);
         match kind {
-            ClaimKind::Failed if doubted => ClaimKind::Suspect,
+            ClaimKind::Failed if doubted && !is_planted("trusted-suspect") => ClaimKind::Suspect,
             ClaimKind::Failed | ClaimKind::Suspect | ClaimKind::Leaving | ClaimKind::Left | ClaimKind::Pruned => kind,
         }
     }

@@ -14,6 +14,7 @@ mod pairs;
 mod quote;
 mod secret;
 mod service;
+pub mod simulation;
 mod status;
 mod text;
 mod time;

@@ -11,12 +11,12 @@
 //! done. If somebody else fills the disk, room is made of what is ours: first what the last snapshot covers, then the
 //! snapshot before it, last a segment that the log keeps ready.
 
-use super::config::SafetyMeasure;
 use super::handle::RaftInner;
 use super::log_disk::{DiskSpace, kept_free};
 use super::snapshot;
 use super::types::{LogId, Types};
 use super::wal::SEGMENT_BYTES;
+use crate::model::simulation::is_planted;
 use crate::model::{Index, Instant};
 use crate::runtime::{Disk, Elapsed, Runtime, timeout};
 use openraft::errors::Fatal;
@@ -144,13 +144,13 @@ impl CompactionState {
 async fn look<R: Runtime>(inner: &Arc<RaftInner<R>>, counts: bool) -> Result<(), Fatal<Types<R>>> {
     let threshold = counts.then_some(inner.tuning.snapshot_threshold);
     let mut standing = CompactionState::of(inner);
-    if inner.space.space() == DiskSpace::Short && inner.controls.log_bytes == SafetyMeasure::On {
+    if inner.space.space() == DiskSpace::Short && !is_planted("entries-only") {
         make_room(inner, standing).await?;
         standing = CompactionState::of(inner);
     }
-    let is_due = match inner.controls.log_bytes {
-        SafetyMeasure::On => standing.is_due(threshold, inner.space.space()),
-        SafetyMeasure::Off => threshold.is_some_and(|threshold| standing.entries() >= threshold),
+    let is_due = match is_planted("entries-only") {
+        false => standing.is_due(threshold, inner.space.space()),
+        true => threshold.is_some_and(|threshold| standing.entries() >= threshold),
     };
     let is_made = is_due && fits(inner, standing).await;
     inner.stays_short.store(!is_made && inner.space.space() == DiskSpace::Short, Ordering::Release);
@@ -175,10 +175,7 @@ pub(super) async fn compact<R: Runtime>(inner: &Arc<RaftInner<R>>, before: Index
         }
     }
     let standing = CompactionState::of(inner);
-    let trailing = match inner.controls.log_bytes {
-        SafetyMeasure::On => standing.trailing_bytes(),
-        SafetyMeasure::Off => u64::MAX,
-    };
+    let trailing = if is_planted("entries-only") { u64::MAX } else { standing.trailing_bytes() };
     purge(inner, standing, trailing).await?;
     inner.space.take_reserve_back();
     Ok(())

@@ -1,6 +1,6 @@
 //! [`Raft`], the one handle to this server's part of the replicated log.
 
-use super::config::{self, Controls, SafetyMeasure};
+use super::config;
 use super::errors::{LeaderHint, ReadError};
 use super::fence::VoteFence;
 use super::leadership::{Leadership, RaftRole};
@@ -12,6 +12,7 @@ use super::state_machine::StateMachine;
 use super::types::Types;
 use super::view::{PublishedViews, TooManyWaiters, View};
 use crate::config::RaftTuning;
+use crate::model::simulation::is_planted;
 use crate::model::{Index, NodeId, Topic};
 use crate::runtime::{Runtime, watch};
 use futures_util::FutureExt;
@@ -50,7 +51,6 @@ pub(super) struct RaftInner<R: Runtime> {
     pub(super) core: OpenRaft<R>,
     pub(super) id: NodeId,
     pub(super) tuning: RaftTuning,
-    pub(super) controls: Controls,
     pub(super) published: Arc<PublishedViews>,
     pub(super) proposals: Arc<Semaphore>,
     pub(super) default_reads: Arc<Rounds>,
@@ -77,11 +77,6 @@ pub(super) struct RaftInner<R: Runtime> {
 }
 
 impl<R: Runtime> Raft<R> {
-    /// The safety measures in force.
-    pub fn controls(&self) -> Controls {
-        self.0.controls
-    }
-
     /// This server's id.
     pub fn id(&self) -> NodeId {
         self.0.id
@@ -143,7 +138,7 @@ impl<R: Runtime> Raft<R> {
             Consistency::Default => (&self.0.default_reads, config::read_lease(&self.0.tuning)),
             Consistency::Consistent => (&self.0.consistent_reads, Duration::ZERO),
         };
-        if self.0.controls.read_proof == SafetyMeasure::Off {
+        if is_planted("unproven-reads") {
             return Ok(self.view());
         }
         let index = rounds.join(|| prove(self.0.core.clone(), age).boxed()).await?;

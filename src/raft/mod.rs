@@ -29,7 +29,6 @@ pub mod wal;
 mod wire;
 
 pub use async_runtime::{RaftInstant, RaftRuntime, RaftWatch, Timeout};
-pub use config::{Controls, SafetyMeasure};
 pub use errors::{BootstrapError, ChangeError, LeaderHint, OpenError, ProposeError, ReadError, Retry, TransferError};
 pub use handle::{Consistency, Raft};
 pub use leadership::{Leadership, RaftRole};

@@ -2,6 +2,7 @@
 
 use crate::model::{Index, NodeId};
 use crate::state::{Reply, Stamped, State};
+use std::collections::BTreeSet;
 
 /// An entry that was applied.
 #[derive(Debug, Clone, Copy)]
@@ -22,6 +23,9 @@ pub struct AppliedEntry<'a> {
 pub trait Observer: Send + Sync {
     /// An entry was applied.
     fn applied(&self, entry: AppliedEntry<'_>);
+
+    /// The entry at `index` names these voters. Told before [`applied`](Observer::applied).
+    fn configured(&self, index: Index, voters: &[BTreeSet<NodeId>]);
 
     /// A snapshot took the place of all entries up to `index`.
     fn installed(&self, term: u64, index: Index, state: &State);

@@ -5,10 +5,11 @@ use super::handle::{Raft, hint};
 use super::log_disk::DiskSpace;
 use super::setup::PROPOSALS;
 use super::types::{ProposalResponder, Types};
+use crate::model::simulation::{is_planted, takes_rare_turn};
 use crate::model::{FormatLevel, Index};
 use crate::runtime::{Elapsed, Runtime, timeout};
 use crate::state::acl::AclCommand;
-use crate::state::{Command, KvCommand, Reply, Stamped, TxnOp};
+use crate::state::{Command, Condition, KvCommand, Reply, Stamped, TxnOp};
 use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::raft::ClientWriteResult;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,12 +35,20 @@ impl<R: Runtime> Raft<R> {
         if !matches!(command, Command::RaiseFormat(_)) {
             self.is_read_by_all(command.needs())?;
         }
+        if takes_rare_turn("unsettled-leader", 16) {
+            return Err(ProposeError::Unsettled);
+        }
+        let answers_early =
+            is_planted("early-acknowledgement") && matches!(command, Command::Kv(KvCommand::Put { condition: Condition::Always, .. }));
         let place = self.0.proposals.clone().try_acquire_owned().map_err(|_| ProposeError::Busy { limit: PROPOSALS })?;
         let _under_way = ProposalInFlight::begin(&self.0.under_way, &command);
         let stamped = Stamped { at: R::wall(), command };
         let (answer, outcome) = oneshot::channel();
         let sent = self.0.core.client_write_ff(stamped, Some(ProposalResponder::new(answer, place))).await;
         sent.map_err(|fatal| ProposeError::Stopped(fatal.to_string()))?;
+        if answers_early {
+            return Ok((self.view().index, Reply::Took(true)));
+        }
         match timeout::<R, _>(PATIENCE, outcome).await {
             // Whatever was restored in between only raised it.
             Ok(Ok(outcome)) => settle::<R>(outcome).map(|(log, reply)| (self.view().state.index_of(log), reply)),

@@ -1,6 +1,5 @@
 //! Opening a server's log.
 
-use super::config::{self, Controls, SafetyMeasure};
 use super::errors::OpenError;
 use super::fence::VoteFence;
 use super::handle::{OpenRaft, Raft, RaftInner};
@@ -11,9 +10,10 @@ use super::observe::Observer;
 use super::snapshot::{SnapshotRecovery, SnapshotStore};
 use super::state_machine::StateMachine;
 use super::types::{LogId, Types};
-use super::upkeep;
+use super::{config, upkeep};
 use crate::config::RaftTuning;
 use crate::model::NodeId;
+use crate::model::simulation::is_planted;
 use crate::runtime::{Runtime, watch};
 use openraft::RaftLogReader;
 use openraft::storage::{LogState, RaftLogStorage};
@@ -47,8 +47,6 @@ pub struct LogSetup<R: Runtime, L, P> {
     pub space: Arc<dyn LogDisk>,
     /// Where the news of an unasked end goes.
     pub on_fatal: OnFatal,
-    /// Safety measures: [`Controls::SAFE`] except where a test plants a fault.
-    pub controls: Controls,
 }
 
 impl<R: Runtime> Raft<R> {
@@ -76,7 +74,7 @@ impl<R: Runtime> Raft<R> {
         let purged = log.last_purged_log_id.map_or(0, |id| id.index());
         reaches(purged, &recovery)?;
         let snapshot = recovery.newest.as_ref().and_then(|(meta, _)| meta.last_log_id);
-        if let Some(snapshot) = snapshot.filter(|_| setup.controls.log_replaced == SafetyMeasure::On) {
+        if let Some(snapshot) = snapshot.filter(|_| !is_planted("replaced-log")) {
             drop_replaced_entries::<R, L>(&mut setup.log, snapshot)
                 .await
                 .map_err(disk_failed("bringing the log in line with the snapshot"))?;
@@ -85,19 +83,15 @@ impl<R: Runtime> Raft<R> {
         let (machine, published) = StateMachine::restore(snapshots.clone(), recovery.newest, WAITERS);
         let machine = machine.observed_by(observer.clone());
         let refused = |e: &dyn std::fmt::Display| OpenError::Refused(e.to_string());
-        let openraft = config::openraft_config(&setup.tuning, &setup.controls).map_err(|e| refused(&e))?;
+        let openraft = config::openraft_config(&setup.tuning).map_err(|e| refused(&e))?;
         let network = PeerNetwork::<R, P>::new(setup.peers, setup.disk);
         let core = OpenRaft::<R>::new(setup.id, Arc::new(openraft), network, setup.log, machine).await.map_err(|e| refused(&e))?;
         let (leading, leadership) = watch::channel(Leadership::UNKNOWN);
-        let fence = match setup.controls.vote_fence {
-            SafetyMeasure::On => VoteFence::until(R::now() + config::lease(&setup.tuning)),
-            SafetyMeasure::Off => VoteFence::none(),
-        };
+        let fence = if is_planted("no-vote-fence") { VoteFence::none() } else { VoteFence::until(R::now() + config::lease(&setup.tuning)) };
         let raft = Raft(Arc::new(RaftInner {
             core,
             id: setup.id,
             tuning: setup.tuning,
-            controls: setup.controls,
             published,
             proposals: Arc::new(Semaphore::new(PROPOSALS)),
             default_reads: Arc::default(),

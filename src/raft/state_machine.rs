@@ -4,6 +4,7 @@ use super::observe::{AppliedEntry, Observer};
 use super::snapshot::{SnapshotFile, SnapshotStore, final_name};
 use super::types::{LogEntry, LogId, Payload, SnapshotMeta, StoredMembership, Types};
 use super::view::{PublishedViews, View};
+use crate::model::simulation::{is_at_bound, reached};
 use crate::model::{Index, Touched};
 use crate::runtime::{Disk, Runtime, is_no_room, sleep};
 use crate::state::{Reply, Stamped, State};
@@ -66,6 +67,9 @@ impl<R: Runtime> StateMachine<R> {
                 self.observed(term, index, Some(&stamped), reply)
             }
             Payload::<R>::Membership(membership) => {
+                if let Some(observer) = &self.observer {
+                    observer.configured(index, membership.get_joint_config());
+                }
                 self.membership = StoredMembership::<R>::new(Some(entry.log_id), membership);
                 self.observed(term, index, None, Reply::Done)
             }
@@ -141,7 +145,7 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
             let reply = self.apply_entry(entry, &mut batch.touched);
             batch.replies.extend(responder.map(|responder| (responder, reply)));
             batch.entries += 1;
-            if batch.entries == BATCH {
+            if is_at_bound("apply-batch", batch.entries, BATCH, 2) {
                 std::mem::replace(&mut batch, ReplyBatch::new()).finish(self.view(), &self.published);
             }
         }
@@ -170,6 +174,7 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
             tracing::warn!(error = %e, "no space to take a snapshot over, trying again in {NO_ROOM_PAUSE:?}");
             sleep::<R>(NO_ROOM_PAUSE).await;
         }
+        reached("snapshot-installed", true);
         self.state = state;
         self.last = meta.last_log_id;
         self.membership = meta.last_membership.clone();

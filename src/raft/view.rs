@@ -1,5 +1,6 @@
 //! The newest applied state, for readers that never wait, and the door for those who do.
 
+use crate::model::simulation::is_planted;
 use crate::model::{Index, Topic, Touched};
 use crate::runtime::watch;
 use crate::state::State;
@@ -55,6 +56,9 @@ impl PublishedViews {
     /// Puts a view in place, then wakes whom `touched` concerns.
     pub(super) fn publish(&self, view: View, touched: &Touched) {
         if touched.is_everything() {
+            if is_planted("silent-restore") {
+                return self.replace(view, |_| Vec::new());
+            }
             return self.publish_anew(view);
         }
         self.replace(view, |waiting| waiting.wake(touched));
@@ -82,7 +86,7 @@ impl PublishedViews {
         let (waiter, woken) = oneshot::channel();
         let ticket = self.waiting().register(topics, waiter).map_err(|TooManyWatchers { limit, .. }| TooManyWaiters { limit })?;
         let _place = WaiterSlot { published: self, ticket };
-        if self.view.load().index > after {
+        if self.view.load().index > after && !is_planted("lost-wake-up") {
             return Ok(());
         }
         // The sender is dropped only when it is woken.

@@ -8,6 +8,7 @@ use super::queue::{Queue, TakenCall};
 use super::wire::FrameStream;
 use super::{CallError, Cause, RpcLimits};
 use crate::model::Instant;
+use crate::model::simulation::is_at_bound;
 use crate::runtime::{Runtime, os_text, timeout};
 use crate::tls::{AgentTls, MaybeTls, handshake_text, is_of_tls};
 use std::future::Future;
@@ -120,13 +121,13 @@ impl<R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'_, R, S> {
 
     /// Moves calls to the wire while it has room; whether there were any.
     fn take_calls(&mut self, cx: &mut Context<'_>) -> Result<bool, Cause> {
-        if self.wire.unwritten() >= AHEAD {
+        if is_at_bound("call-buffer", self.wire.unwritten(), AHEAD, 64) {
             return Ok(false);
         }
         let (wire, now) = (&mut self.wire, R::now());
         let taken = self.queue.take(cx, now, |frame| {
             wire.push(frame);
-            wire.unwritten() < AHEAD
+            !is_at_bound("call-buffer", wire.unwritten(), AHEAD, 64)
         });
         match taken {
             TakenCall::Frames { requests } => {

@@ -5,6 +5,7 @@ use super::frame::{Frame, FrameKind};
 use super::wire::FrameStream;
 use super::{Method, RpcLimits};
 use crate::model::Instant;
+use crate::model::simulation::is_at_bound;
 use crate::runtime::Runtime;
 use bytes::Bytes;
 use futures_util::future::{AbortHandle, Abortable};
@@ -131,7 +132,7 @@ where
 
     /// Whether the peer takes its replies too slowly for more of them to be made.
     fn is_stuck(&self) -> bool {
-        self.wire.unwritten() >= REPLIES
+        is_at_bound("reply-buffer", self.wire.unwritten(), REPLIES, 64)
     }
 
     fn reply(&mut self, id: u64, outcome: Result<Bytes, String>) {

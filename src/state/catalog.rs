@@ -4,8 +4,8 @@ use super::checks::{Check, CheckSpec};
 use super::node_key::{NodeKey, fold};
 use super::nodes::{self, NameTaken, NodeChange, NodeSlot};
 use super::services::{CheckOwner, Service};
-use super::sessions;
-use super::{AppliedAt, CatalogCommand, NodeUpdate, Reply, State, WriteOrder};
+use super::{AppliedAt, CatalogCommand, NodeUpdate, Reply, State, WriteOrder, sessions};
+use crate::model::simulation::{is_planted, reached};
 use crate::model::{CheckStatus, FormatLevel, Index, NodeId, NodeName, ServiceSpec, Table, Topic, Touched};
 use crate::state::nodes::NodeSpec;
 use std::collections::BTreeSet;
@@ -45,7 +45,10 @@ pub(super) fn apply_ordered(
     command: &CatalogCommand,
     touched: &mut Touched,
 ) -> Reply {
-    if let Err(reply) = state.fences.pass(order) {
+    if let Err(reply) = state.fences.pass(order)
+        && !is_planted("unordered-agent-writes")
+    {
+        reached("superseded-write", true);
         return reply;
     }
     let reply = apply(state, at, command, touched);
@@ -343,6 +346,10 @@ impl CatalogEdit<'_> {
     }
 
     pub(super) fn deregister_service(&mut self, node: &NodeName, id: &str) {
+        if is_planted("deregister-by-id") {
+            let rows: Vec<Arc<Service>> = self.state.services.iter().filter(|row| row.id() == id).cloned().collect();
+            rows.iter().for_each(|row| self.remove_service(row));
+        }
         if let Some(row) = self.state.services.at(&fold(node.as_str()), id).cloned() {
             self.remove_service(&row);
         }

@@ -15,6 +15,7 @@ pub use locks::{LockLost, LockRefused, token_holds};
 use super::sessions::Sessions;
 use super::timers::{Timer, Timers};
 use super::{AppliedAt, Condition, IndexMarks, KvCommand, Reply};
+use crate::model::simulation::is_planted_every;
 use crate::model::{Index, Key, Timestamp, Topic, Touched};
 use imbl::OrdMap;
 use std::sync::Arc;
@@ -229,6 +230,7 @@ impl Kv {
         // One command may delete several times.
         let keys = match self.burials.get(&at.index) {
             Some(earlier) => earlier.keys.iter().chain(keys.iter()).cloned().collect(),
+            None if is_planted_every("unordered-apply", 2) => keys.iter().rev().cloned().collect(),
             None => keys,
         };
         self.burials.insert(at.index, TombstoneBatch { at: at.at, keys });

@@ -21,6 +21,7 @@ use super::nodes::fold;
 use super::queries::section::{self as queries, QuerySection};
 use super::restore::{Lineage, RestoreInProgress};
 use crate::model::codec::{self, CodecError};
+use crate::model::simulation::is_at_bound;
 use crate::model::{FormatLevel, Index, Key, Timestamp, octets};
 use bytes::Bytes;
 use catalog::CatalogSection;
@@ -244,7 +245,7 @@ pub(super) fn batches<T>(rows: impl Iterator<Item = T>, bytes: impl Fn(&T) -> us
         rows.peek()?;
         let mut batch = Vec::new();
         let mut size = 0;
-        while let Some(row) = rows.next_if(|_| size < SECTION_BYTES) {
+        while let Some(row) = rows.next_if(|_| !is_at_bound("snapshot-section", size, SECTION_BYTES, 256)) {
             size += bytes(&row) + ROW_BYTES;
             batch.push(row);
         }

@@ -5,6 +5,7 @@
 //! that is elected, while its pool still says that everybody failed. Client agents it reaches later still, but through
 //! others it could know of them. Nobody but the dead leader may be hidden.
 
+use crate::book::now;
 use crate::cluster::Cluster;
 use crate::findings::Findings;
 use crate::invariants::Violation;
@@ -16,20 +17,18 @@ use crate::nodes::Crash;
 use crate::plan::Plan;
 use crate::recovery::Inspected;
 use crate::runtime::KernelWait;
-use crate::trace::Entry;
+use crate::script::{cut, mend, plan, until};
 use crate::whole_agent::WholeAgent;
-use crate::world::{self, Climate, Who};
+use crate::world::{self, Who};
 use muster::model::CheckStatus;
 use muster::state::checks::SERF_HEALTH;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How often the case is brought about in a run.
 const ROUNDS: usize = 3;
 /// How long anything is waited for.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Time between looks.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// How long the new leader is watched: longer than it waits with a death it knows of.
 const WATCHED: Duration = Duration::from_secs(12);
 /// How long the pool has to heal between rounds.
@@ -37,27 +36,27 @@ const HEALING: Duration = Duration::from_secs(40);
 
 /// Brings the case about a few times. Rounds in which something does not come about in time are not played.
 pub async fn comeback() -> Findings {
-    let plan = plan();
+    let plan = plan(&[Who(1), Who(2), Who(3)], &[Who(11), Who(12), Who(13)], &[]);
     let cluster = Cluster::<WholeAgent>::start(&plan);
     let mut elected = 0;
     // From when to when, and whose death is real.
     let mut watched: Vec<(u64, u64, Who)> = Vec::new();
     for _ in 0..ROUNDS {
-        if !until(|| everyone_alive(&cluster, &plan)).await {
+        if !until(PATIENCE, || everyone_alive(&cluster, &plan)).await {
             break;
         }
         let Some(leader) = cluster.leader() else { break };
         let others: Vec<Who> = plan.servers.iter().copied().filter(|who| *who != leader).collect();
         let [lost, third] = others[..] else { break };
-        link(lost, &plan.agents(), world::Weather::cut);
-        let alone = until(|| sees_nobody(&cluster, &plan, lost)).await;
-        link(lost, &[leader], world::Weather::mend);
-        let level = alone && until(|| caught_up(&cluster, leader, lost)).await;
+        cut(lost, &plan.agents());
+        let alone = until(PATIENCE, || sees_nobody(&cluster, &plan, lost)).await;
+        mend(lost, &[leader]);
+        let level = alone && until(PATIENCE, || caught_up(&cluster, leader, lost)).await;
         let from = now();
         cluster.nodes.crash(leader, Crash::Process);
-        link(lost, &[third], world::Weather::mend);
+        mend(lost, &[third]);
         KernelWait::after(WATCHED).await;
-        link(lost, &plan.clients, world::Weather::mend);
+        mend(lost, &plan.clients);
         if !level {
             break;
         }
@@ -69,49 +68,8 @@ pub async fn comeback() -> Findings {
     let record = world::with(|w| w.seen.take());
     let applied: Vec<Written> = record.applied.iter().map(|applied| applied.to_catalog()).collect();
     let violations = hidden(&History::of(&applied), &watched);
-    world::record(Entry::with("end", 0, 0, format!("{violations:?}").as_bytes()));
     let counts = BTreeMap::from([("rounds", watched.len() as u64), ("came-back-to-lead", elected)]);
-    Findings { violations: violations.iter().map(ToString::to_string).collect(), counts }
-}
-
-fn plan() -> Plan {
-    Plan {
-        seed: world::with(|w| w.seed),
-        servers: vec![Who(1), Who(2), Who(3)],
-        clients: vec![Who(11), Who(12), Who(13)],
-        users: Vec::new(),
-        climate: Climate::calm(),
-        drifts: Vec::new(),
-        kinds: BTreeSet::new(),
-        strikes: Vec::new(),
-        storm: Duration::ZERO,
-        pause: 0..1,
-    }
-}
-
-fn now() -> u64 {
-    world::with(|w| w.now())
-}
-
-async fn until(is_so: impl Fn() -> bool) -> bool {
-    let end = now() + PATIENCE.as_nanos() as u64;
-    while !is_so() {
-        if now() > end {
-            return false;
-        }
-        KernelWait::after(LOOK_AGAIN).await;
-    }
-    true
-}
-
-/// Changes both ways between one host and others.
-pub(crate) fn link(lost: Who, others: &[Who], change: fn(&mut world::Weather, Who, Who)) {
-    for other in others.iter().copied().filter(|other| *other != lost) {
-        world::with(|w| {
-            change(&mut w.weather, lost, other);
-            change(&mut w.weather, other, lost);
-        });
-    }
+    Findings { violations, counts }
 }
 
 fn everyone_alive(cluster: &Cluster<WholeAgent>, plan: &Plan) -> bool {

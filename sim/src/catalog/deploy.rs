@@ -4,7 +4,6 @@
 use super::beside::port;
 use super::book::Book;
 use super::plan::{CatalogPlan, Meddling, SERVICES};
-use crate::draws::Draws;
 use crate::invariants::catalog::observed::{Deed, Instance, Probe};
 use crate::runtime::Sim;
 use crate::workload::Connection;
@@ -92,12 +91,10 @@ pub fn registration(number: usize, instance: &Instance, tags: u32) -> Bytes {
 
 /// Writes to the catalog past the agents; what came of it shows in the log.
 pub async fn meddle(plan: Arc<CatalogPlan>, book: Book) {
-    let mut draws = Draws::new(plan.base.seed, "meddler", 0);
-    let agents = plan.base.agents();
     for meddling in &plan.meddlings {
         until(&book, meddling.at).await;
-        let mut connection = Connection::new(*draws.pick(&agents));
-        let (path, body) = match meddling.what {
+        let mut connection = Connection::new(meddling.what.0);
+        let (path, body) = match meddling.what.1 {
             Meddling::Wipe(number) => {
                 book.wipe(number);
                 let instance = &plan.instances[number];

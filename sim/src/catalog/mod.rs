@@ -7,6 +7,7 @@ mod beside;
 mod book;
 mod comeback;
 mod deploy;
+mod draw;
 mod inside;
 mod names;
 mod plan;
@@ -14,7 +15,7 @@ mod union;
 mod watch;
 
 pub use comeback::comeback;
-pub(crate) use comeback::link;
+pub use draw::STORM;
 pub use plan::CatalogPlan;
 pub use union::{differences, leader_state};
 
@@ -23,26 +24,28 @@ use crate::cluster::{Beside, Cluster};
 use crate::findings::Findings;
 use crate::invariants::catalog::observed::Seen;
 use crate::invariants::{self, Violation};
+use crate::plan::Plan;
 use crate::runtime::disk::Honesty;
 use crate::runtime::{JoinHandle, KernelWait, Sim};
 use crate::trace::Entry;
 use crate::whole_agent::WholeAgent;
 use crate::world;
 use book::Book;
+use muster::model::simulation::is_planted;
 use muster::runtime::Runtime;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Plays the run of this world's seed, on client agents' disks of this `honesty`.
-pub async fn catalog(honesty: Honesty) -> Findings {
-    let plan = Arc::new(CatalogPlan::draw(world::with(|w| w.seed)));
+/// Plays a plan.
+pub async fn catalog(plan: Arc<Plan>) -> Findings {
+    let plan = Arc::new(CatalogPlan::of(&plan));
     let book = Book::new(&plan);
     let (companion, shared) = (plan.clone(), book.clone());
     let beside: Beside = Arc::new(move |who| Box::pin(beside::beside(who, companion.clone(), shared.clone())));
     let cluster = Arc::new(Cluster::<WholeAgent>::start_with(&plan.base, beside));
-    for who in &plan.base.clients {
-        world::with(|w| w.host(*who).platter.hardware.honesty = honesty);
+    for who in plan.base.clients.iter().filter(|_| is_planted("lying-agents")) {
+        world::with(|w| w.host(*who).platter.hardware.honesty = Honesty::Lying);
     }
     let programs = start(&cluster, &plan, &book);
     drop(Sim::spawn(moods(plan.clone(), book.clone())));
@@ -62,8 +65,7 @@ pub async fn catalog(honesty: Honesty) -> Findings {
     seen.end = world::with(|w| w.now());
     let judged = invariants::judge(&record, &History::default());
     let violations: Vec<Violation> = judged.violations.into_iter().chain(invariants::catalog::judge(&seen)).collect();
-    world::record(Entry::with("end", 0, 0, format!("{violations:?}").as_bytes()));
-    Findings { violations: violations.iter().map(ToString::to_string).collect(), counts: counts(&seen, record.roles.len()) }
+    Findings { violations, counts: counts(&seen, record.roles.len()) }
 }
 
 /// Everybody who uses the cluster, each on a machine without faults.
@@ -71,14 +73,14 @@ fn start(cluster: &Cluster<WholeAgent>, plan: &Arc<CatalogPlan>, book: &Book) ->
     let users = &plan.base.users;
     let mut programs = Vec::new();
     for number in 0..plan.instances.len() {
-        programs.push(cluster.nodes.spawn(users[number % users.len()], deploy::deploy(number, plan.clone(), book.clone())));
+        programs.push(cluster.nodes.spawn(plan.machines[number], deploy::deploy(number, plan.clone(), book.clone())));
     }
     programs.push(cluster.nodes.spawn(users[0], deploy::meddle(plan.clone(), book.clone())));
     for (number, watcher) in plan.watchers.iter().enumerate() {
-        programs.push(cluster.nodes.spawn(watcher.machine, watch::watch(number as u32, plan.clone(), book.clone())));
+        programs.push(cluster.nodes.spawn(watcher.machine, watch::watch(number, plan.clone(), book.clone())));
     }
-    for (number, (machine, asked)) in plan.resolvers.iter().enumerate() {
-        programs.push(cluster.nodes.spawn(*machine, names::resolve(number as u32, *asked, plan.clone(), book.clone())));
+    for (number, machine, asked) in &plan.resolvers {
+        programs.push(cluster.nodes.spawn(*machine, names::resolve(*number, *asked, plan.clone(), book.clone())));
     }
     programs
 }
@@ -97,6 +99,7 @@ fn counts(seen: &Seen, leaders: usize) -> BTreeMap<&'static str, u64> {
     let healthy = seen.looks.iter().filter(|look| look.after > 0).count();
     let agreed = seen.union.as_ref().and_then(|union| Some(union.agreed? - union.from)).map_or(u64::MAX, |took| took / 1_000_000);
     BTreeMap::from([
+        ("operations", (seen.orders.len() + seen.looks.len() + seen.namings.len()) as u64),
         ("instances", seen.instances.len() as u64),
         ("orders", seen.orders.iter().filter(|order| order.done.is_some()).count() as u64),
         ("heartbeats", seen.heartbeats.len() as u64),

@@ -18,9 +18,10 @@ const PATIENCE: Duration = Duration::from_secs(9);
 /// Pause after a bad answer.
 const AGAIN: Duration = Duration::from_millis(400);
 
-/// The life of watcher `number`.
-pub async fn watch(number: u32, plan: Arc<CatalogPlan>, book: Book) {
-    let watcher = &plan.watchers[number as usize];
+/// The life of the watcher at `place` in the plan.
+pub async fn watch(place: usize, plan: Arc<CatalogPlan>, book: Book) {
+    let watcher = &plan.watchers[place];
+    let number = watcher.number;
     let mut draws = Draws::new(plan.base.seed, "watcher", u64::from(number));
     let mut connection = Connection::new(watcher.asked);
     let mut after = 0;

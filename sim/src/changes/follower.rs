@@ -2,17 +2,19 @@
 //! after a gap, reads slowly now and then, and at times names an index that is still to come.
 
 use super::book::{Book, now};
-use super::plan::{ChangesPlan, RARE};
+use super::plan::RARE;
 use super::sse::{self, Reader};
 use crate::checker::Nanos;
 use crate::draws::Draws;
 use crate::invariants::changes::observed::{Anew, Answer, Freshness, Heard, Named, Told};
+use crate::plan::{Plan, Schedule};
 use crate::runtime::Sim;
 use crate::workload::{Connection, Feed, More};
 use crate::world::Who;
 use bytes::Bytes;
 use hyper::Method;
 use muster::model::Index;
+use muster::model::simulation::is_planted;
 use muster::runtime::sleep;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,9 +27,9 @@ const SILENCE: Duration = Duration::from_secs(20);
 
 struct Follower {
     number: u64,
-    prefix: &'static str,
+    prefix: Arc<str>,
     draws: Draws,
-    plan: Arc<ChangesPlan>,
+    plan: Arc<Plan>,
     book: Book,
     /// Up to where it has heard everything; `None` before the first stream.
     stands: Option<Index>,
@@ -35,10 +37,9 @@ struct Follower {
     missed: Option<Index>,
 }
 
-/// The life of follower `number`.
-pub async fn follow(number: u64, plan: Arc<ChangesPlan>, book: Book) {
-    let draws = Draws::new(plan.base.seed, "follower", number);
-    let prefix = plan.followers[number as usize];
+/// The life of a follower.
+pub async fn follow(schedule: Schedule, prefix: Arc<str>, book: Book) {
+    let (number, draws, plan) = (schedule.program().number.into(), schedule.draws(), schedule.plan);
     let mut follower = Follower { number, prefix, draws, plan, book, stands: None, missed: None };
     while follower.left() > Duration::ZERO {
         match follower.missed {
@@ -52,22 +53,22 @@ pub async fn follow(number: u64, plan: Arc<ChangesPlan>, book: Book) {
 
 impl Follower {
     fn left(&self) -> Duration {
-        self.plan.end.saturating_sub(self.book.passed())
+        super::plan::end(&self.plan).saturating_sub(self.book.passed())
     }
 
     /// Whether the last write was made: from now on it does nothing but listen.
     fn is_late(&self) -> bool {
-        self.book.passed() >= self.plan.until
+        self.book.passed() >= super::plan::until(&self.plan)
     }
 
     /// The longest that it listens to one stream, in milliseconds: to one that says little longer than it takes to show
     /// that it is alive.
     fn longest(&self) -> u64 {
-        if self.prefix == RARE { 40_000 } else { 15_000 }
+        if *self.prefix == *RARE { 40_000 } else { 15_000 }
     }
 
     fn agent(&mut self) -> Who {
-        *self.draws.pick(&self.plan.base.agents())
+        *self.draws.pick(&self.plan.agents())
     }
 
     /// The index to name: where it stands, or now and then one that nobody has reached.
@@ -104,7 +105,7 @@ impl Follower {
             (status, from) => return self.book.malformed(format!("a stream was answered {status} {from:?}")),
         };
         let mut heard =
-            Heard { follower: self.number, asked, prefix: self.prefix.to_owned(), from, told: Vec::new(), silent: None, until: 0 };
+            Heard { follower: self.number, asked, prefix: self.prefix.to_string(), from, told: Vec::new(), silent: None, until: 0 };
         self.stands = Some(from);
         self.hear(feed, &mut heard).await;
         heard.until = now();
@@ -124,7 +125,8 @@ impl Follower {
 
     /// Listens until it has enough, or there is no more.
     async fn hear(&mut self, mut feed: Feed, heard: &mut Heard) {
-        let enough = if self.is_late() { self.plan.end } else { Duration::from_millis(self.draws.within(200..self.longest())) };
+        let enough =
+            if self.is_late() { super::plan::end(&self.plan) } else { Duration::from_millis(self.draws.within(200..self.longest())) };
         let begun = self.book.passed();
         let slow = !self.is_late() && self.draws.chance(200_000);
         let mut reader = Reader::default();
@@ -137,6 +139,7 @@ impl Follower {
             }
             let bytes = match feed.more(patience.min(SILENCE)).await {
                 More::Bytes(bytes) => bytes,
+                More::Nothing if is_planted("patient-follower") => continue,
                 More::Nothing if patience > SILENCE => return heard.silent = Some(spoke),
                 More::Nothing | More::Over => return,
             };
@@ -178,7 +181,7 @@ impl Follower {
         match rows {
             Ok(rows) => {
                 self.missed = None;
-                self.book.anew(Anew { prefix: self.prefix.to_owned(), resume, rows, returned: now() });
+                self.book.anew(Anew { prefix: self.prefix.to_string(), resume, rows, returned: now() });
             }
             Err(why) => self.book.malformed(format!("keys were read anew as {why}")),
         }

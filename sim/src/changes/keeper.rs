@@ -2,18 +2,18 @@
 //! damaged.
 
 use super::book::{Archive, Book, now};
-use super::plan::{BRIEF, ChangesPlan, PREFIX};
+use super::plan::{BRIEF, PREFIX};
 use crate::checker::{Action, Operation, Outcome};
 use crate::draws::Draws;
 use crate::invariants::changes::observed::{Fate, Freshness, Restored, Saved};
 use crate::invariants::state_model::Board;
-use crate::runtime::Sim;
+use crate::plan::{Op, Schedule};
 use crate::trace::digest;
 use crate::workload::{Connection, Recorder, Silence};
+use crate::world::Who;
 use bytes::Bytes;
 use hyper::Method;
 use muster::model::Index;
-use muster::runtime::sleep;
 use muster::state::State;
 use muster::state::archive::ArchiveReader;
 use std::sync::Arc;
@@ -28,42 +28,30 @@ const PIECE: usize = 64 * 1024;
 
 struct Keeper {
     draws: Draws,
-    plan: Arc<ChangesPlan>,
+    agent: Who,
+    /// Those of all writers.
+    keys: Vec<Arc<str>>,
     book: Book,
     recorder: Recorder,
 }
 
-/// The life of keeper `number`; the first restores.
-pub async fn keep(number: u64, plan: Arc<ChangesPlan>, book: Book, recorder: Recorder) {
-    let draws = Draws::new(plan.base.seed, "keeper", number);
-    let mut coming = if number == 0 { plan.restores.clone() } else { Vec::new() };
-    let mut keeper = Keeper { draws, plan, book, recorder };
-    while keeper.book.passed() < keeper.plan.until {
-        let pause = Duration::from_millis(keeper.draws.within(300..5_000));
-        sleep::<Sim>(pause).await;
-        if number == 0 && keeper.draws.chance(100_000) {
-            keeper.restore_damaged().await;
-        } else if coming.first().is_some_and(|at| *at <= keeper.book.passed()) {
-            coming.remove(0);
-            keeper.restore().await;
-        } else {
-            keeper.save().await;
+/// The life of a keeper.
+pub async fn keep(mut schedule: Schedule, keys: Vec<Arc<str>>, book: Book, recorder: Recorder) {
+    while let Some((step, draws)) = schedule.next().await {
+        let mut keeper = Keeper { draws, agent: step.agent, keys: keys.clone(), book: book.clone(), recorder: recorder.clone() };
+        match step.op {
+            Op::Restore => keeper.restore().await,
+            Op::RestoreDamaged => keeper.restore_damaged().await,
+            Op::SaveStale => keeper.save("/v1/snapshot?stale", Freshness::Stale).await,
+            _ => keeper.save("/v1/snapshot", Freshness::Current).await,
         }
     }
 }
 
 impl Keeper {
-    fn connection(&mut self) -> Connection {
-        Connection::new(*self.draws.pick(&self.plan.base.agents()))
-    }
-
-    async fn save(&mut self) {
-        let (path, freshness) = match self.draws.below(4) {
-            0 => ("/v1/snapshot?stale", Freshness::Stale),
-            _ => ("/v1/snapshot", Freshness::Current),
-        };
+    async fn save(&mut self, path: &str, freshness: Freshness) {
         let invoked = now();
-        let Ok(reply) = self.connection().ask(Method::GET, path, Bytes::new(), PATIENCE).await else { return };
+        let Ok(reply) = Connection::new(self.agent).ask(Method::GET, path, Bytes::new(), PATIENCE).await else { return };
         match reply.status {
             200 => {}
             500 => return,
@@ -97,7 +85,7 @@ impl Keeper {
             Fate::Refused => Outcome::Failed,
             Fate::Unknown => Outcome::Unknown,
         };
-        for key in &self.plan.keys {
+        for key in &self.keys {
             let held = archive.rows.iter().find(|(name, _)| **name == **key);
             let action = held.map_or(Action::Delete, |(_, value)| Action::Put { value: value.as_str().into() });
             let (asked, outcome) = ("".into(), outcome.clone());
@@ -128,7 +116,7 @@ impl Keeper {
     }
 
     async fn send(&mut self, file: Bytes) -> Fate {
-        let answered = self.connection().ask(Method::PUT, "/v1/snapshot", file, PATIENCE).await;
+        let answered = Connection::new(self.agent).ask(Method::PUT, "/v1/snapshot", file, PATIENCE).await;
         match answered.as_ref().map(|reply| reply.status) {
             Ok(200) => Fate::Done,
             Ok(400..500) | Err(Silence::NotSent) => Fate::Refused,

@@ -7,17 +7,18 @@ mod follower;
 mod keeper;
 mod plan;
 mod sse;
+mod waiter;
 mod writer;
 
-pub use plan::ChangesPlan;
+pub use plan::STORM;
 
 use crate::checker::{self, Verdict, rounds::Budget};
 use crate::cluster::Cluster;
 use crate::findings::Findings;
 use crate::invariants::changes::observed::{Answer, Fate, Seen, Told};
 use crate::invariants::{self, End, Violation};
+use crate::plan::{Job, Op, Plan, Schedule};
 use crate::runtime::KernelWait;
-use crate::trace::Entry;
 use crate::whole_agent::WholeAgent;
 use crate::workload::Recorder;
 use crate::world::{self, Archives};
@@ -25,52 +26,52 @@ use book::Book;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Plays the run of this world's seed.
-pub async fn changes() -> Findings {
-    let plan = Arc::new(world::with(|w| ChangesPlan::draw(w.seed, w.slant)));
+/// Plays a plan.
+pub async fn changes(plan: Arc<Plan>) -> Findings {
     let (book, recorder) = (Book::default(), Recorder::new());
     world::with(|w| w.archives = Archives::Judged);
-    let cluster = Cluster::<WholeAgent>::start(&plan.base);
+    let cluster = Cluster::<WholeAgent>::start(&plan);
     let programs = start(&cluster, &plan, &book, &recorder);
-    cluster.storm(&plan.base).await;
+    cluster.storm(&plan).await;
     let calm_from = world::with(|w| w.now());
     for program in programs {
         program.await.expect("users' machines have no faults");
     }
-    KernelWait::after(plan.end.saturating_sub(book.passed())).await;
+    KernelWait::after(plan::end(&plan).saturating_sub(book.passed())).await;
     let ends = End::of_all(&cluster);
     let mut record = world::with(|w| w.seen.take());
     let history = recorder.take().into_record(&mut record);
     let seen = Seen { ends, applied: record.applied.clone(), calm_from, end: world::with(|w| w.now()), ..book.take() };
     let mut violations = invariants::judge(&record, &Default::default()).violations;
     violations.extend(invariants::changes::judge(&seen));
-    let silent = plan.base.servers.iter().filter(|who| !seen.ends.iter().any(|end| end.server == **who));
+    let silent = plan.servers.iter().filter(|who| !seen.ends.iter().any(|end| end.server == **who));
     violations.extend(silent.map(|who| Violation { id: "R12-liveness", says: format!("{who} does not run at the end"), at: seen.end }));
     // A restore brings back what older indexes were given to, so that the order of the indexes is none.
-    let writes = match plan.restores.is_empty() {
+    let writes = match plan.steps().all(|step| step.op != Op::Restore) {
         true => checker::check(&history, None, Budget::default()),
         false => checker::check_apart_from_indexes(&history, Budget::default()),
     };
     if writes.verdict() == Verdict::Illegal {
-        violations.push(Violation { id: "K1-linearizable", says: writes.to_string(), at: seen.end });
+        violations.extend(Violation::of_history(&writes).map(|found| Violation { id: "K1-linearizable", ..found }));
     }
-    world::record(Entry::with("end", 0, 0, format!("{violations:?}").as_bytes()));
     let mut counts = counts(&seen);
+    counts.insert("operations", history.operations.len() as u64);
     counts.insert("requests", history.operations.iter().filter(|operation| operation.returned().is_some()).count() as u64);
     counts.insert("undecided", writes.undecided.len() as u64);
     counts.insert("elections", record.roles.len() as u64);
-    counts.insert("faults", plan.base.strikes.len() as u64);
-    Findings { violations: violations.iter().map(ToString::to_string).collect(), counts }
+    counts.insert("faults", plan.strikes.len() as u64);
+    Findings { violations, counts }
 }
 
-fn start(cluster: &Cluster<WholeAgent>, plan: &Arc<ChangesPlan>, book: &Book, recorder: &Recorder) -> Vec<crate::runtime::JoinHandle<()>> {
-    let users = &plan.base.users;
-    let machine = |number: u64| users[number as usize % users.len()];
-    let (nodes, followers) = (&cluster.nodes, plan.followers.len() as u64);
-    let writing = |number| nodes.spawn(machine(number), writer::write(number, plan.clone(), book.clone(), recorder.clone()));
-    let following = |number| nodes.spawn(machine(number), follower::follow(number, plan.clone(), book.clone()));
-    let keeping = |number| nodes.spawn(machine(number), keeper::keep(number, plan.clone(), book.clone(), recorder.clone()));
-    (0..plan.writers).map(writing).chain((0..followers).map(following)).chain((0..plan.keepers).map(keeping)).collect()
+fn start(cluster: &Cluster<WholeAgent>, plan: &Arc<Plan>, book: &Book, recorder: &Recorder) -> Vec<crate::runtime::JoinHandle<()>> {
+    let (nodes, keys) = (&cluster.nodes, plan.keys());
+    let start = |schedule: Schedule| match (schedule.program().machine, schedule.program().job.clone()) {
+        (machine, Job::Follower(prefix)) => nodes.spawn(machine, follower::follow(schedule, prefix, book.clone())),
+        (machine, Job::Waiter(agent)) => nodes.spawn(machine, waiter::wait(agent, plan.clone())),
+        (machine, Job::Keeper) => nodes.spawn(machine, keeper::keep(schedule, keys.clone(), book.clone(), recorder.clone())),
+        (machine, _) => nodes.spawn(machine, writer::write(schedule, keys.clone(), book.clone(), recorder.clone())),
+    };
+    Schedule::all(plan).map(start).collect()
 }
 
 fn counts(seen: &Seen) -> BTreeMap<&'static str, u64> {

@@ -121,3 +121,10 @@ fn name(names: &mut BTreeMap<u32, Arc<str>>, effect: Effect, operation: &Operati
         Effect::DeleteCasRefused { .. } | Effect::Read { .. } | Effect::ReadAbsent => {}
     }
 }
+
+/// As lanes of text.
+impl std::fmt::Display for Counterexample {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&super::lanes::render(self))
+    }
+}

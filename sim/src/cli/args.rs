@@ -1,5 +1,6 @@
 //! Flags: `--name value`, `--name=value` or `--name`, with one dash or two.
 
+use crate::words::Words;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::str::FromStr;
@@ -18,7 +19,7 @@ pub struct Flag {
 /// What was given.
 #[derive(Debug, Default)]
 pub struct Args {
-    flags: BTreeMap<&'static str, String>,
+    flags: BTreeMap<&'static str, Vec<String>>,
     /// What is no flag.
     pub words: Vec<String>,
 }
@@ -47,7 +48,7 @@ impl Args {
                 (_, Some(value)) => value,
                 (what, None) => given.next().cloned().ok_or_else(|| format!("flag --{name} needs {what}"))?,
             };
-            args.flags.insert(flag.name, value);
+            args.flags.entry(flag.name).or_default().push(value);
         }
         Ok(args)
     }
@@ -59,7 +60,32 @@ impl Args {
 
     /// A flag's text.
     pub fn text(&self, name: &str) -> Option<&str> {
-        self.flags.get(name).map(String::as_str)
+        self.flags.get(name)?.last().map(String::as_str)
+    }
+
+    /// A flag's value, written as in a plan file.
+    pub fn value<T: Words>(&self, name: &str) -> Result<Option<T>, String> {
+        self.text(name).map(T::from_words).transpose().map_err(|rule| format!("--{name}: {rule}"))
+    }
+
+    /// The texts of a flag that may be repeated, or list them with commas.
+    pub fn items(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.flags.get(name).into_iter().flatten().flat_map(|text| text.split(','))
+    }
+
+    /// The values of such a flag.
+    pub fn list<T: Words>(&self, name: &str) -> Result<Vec<T>, String> {
+        self.items(name).map(|text| T::from_words(text).map_err(|rule| format!("--{name}: {rule}"))).collect()
+    }
+
+    /// Which of `choices` a flag names; the first unless it is given.
+    pub fn one_of(&self, name: &str, choices: &[&'static str]) -> Result<&'static str, String> {
+        let given = self.text(name).unwrap_or(choices[0]);
+        choices
+            .iter()
+            .copied()
+            .find(|choice| *choice == given)
+            .ok_or_else(|| format!("--{name} {given:?} must be {}", choices.join(" or ")))
     }
 
     /// A flag's number.

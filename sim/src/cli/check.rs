@@ -1,14 +1,14 @@
 //! `cargo sim check`: judges a recorded history.
 
-use super::{Args, Ending, json_of};
+use super::{Args, Ending, Failure, json_of};
 use crate::checker::{Verdict, check_file};
 use serde_json::json;
 use std::path::Path;
 
 /// Judges each file; the worst verdict is the ending.
-pub fn run(args: &Args) -> Result<Ending, String> {
+pub fn run(args: &Args) -> Result<Ending, Failure> {
     if args.words.is_empty() {
-        return Err("which file?".to_owned());
+        return Err("which file?".into());
     }
     let json = json_of(args)?;
     let mut ending = Ending::Fine;

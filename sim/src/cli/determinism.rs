@@ -1,9 +1,11 @@
 //! `cargo sim determinism`: does every run repeat?
 
-use super::{Args, Ending, scenario_of};
+use super::{Args, Ending, Failure, in_turn, scenarios_of, terminal};
 use crate::parallel;
-use crate::report::DEFAULT_SCENARIO;
-use crate::scenario::Scenario;
+use crate::plan::Plan;
+use crate::play::Viewer;
+use crate::report::{DEFAULT_SCENARIO, Report};
+use crate::scenario::{Scenario, play};
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::ops::Range;
@@ -19,25 +21,16 @@ const AT_ONCE: usize = 4;
 /// A seed's trace hash and number of events.
 type Prints = BTreeMap<u64, (String, u64)>;
 
-fn prints(scenario: Scenario, seeds: Range<u64>, jobs: usize) -> Prints {
-    let mut prints = Prints::new();
-    parallel::each(
-        seeds,
-        jobs,
-        |seed| scenario.play(seed, None).footprint,
-        |seed, footprint| {
-            prints.insert(seed, (format!("{:032x}", footprint.hash), footprint.events));
-            true
-        },
-    );
-    prints
+fn print_of(report: &Report) -> (String, u64) {
+    (format!("{:032x}", report.footprint.hash), report.footprint.events)
 }
 
 /// Prints the trace hashes of seeds, a line each.
-pub fn footprints(args: &Args) -> Result<Ending, String> {
-    let seeds = args.seeds("seeds")?.unwrap_or(SOME);
-    for (seed, (hash, events)) in prints(scenario_of(args)?, seeds, 1) {
-        println!("{seed} {hash} {events}");
+pub fn footprints(args: &Args) -> Result<Ending, Failure> {
+    let scenarios = scenarios_of(args)?;
+    for seed in args.seeds("seeds")?.unwrap_or(SOME).take_while(|_| terminal::goes_on()) {
+        let (hash, events) = print_of(&in_turn(&scenarios, seed).play(seed));
+        terminal::print(format!("{seed} {hash} {events}"));
     }
     Ok(Ending::Fine)
 }
@@ -45,48 +38,54 @@ pub fn footprints(args: &Args) -> Result<Ending, String> {
 /// Scenarios of whole agents, which are compared when none is named.
 const WHOLE: [&str; 4] = [DEFAULT_SCENARIO, "catalog", "locks", "changes"];
 
-/// Plays every seed twice in this process, in another one, and four at once, and compares.
-pub fn run(args: &Args) -> Result<Ending, String> {
+/// Plays every seed twice in this process and once in another one, and compares.
+pub fn run(args: &Args) -> Result<Ending, Failure> {
     let seeds = args.seeds("seeds")?.unwrap_or(SOME);
-    let scenarios = match args.text("scenario") {
-        Some(_) => vec![scenario_of(args)?],
-        None => WHOLE.iter().filter_map(|name| Scenario::named(name)).collect(),
+    let mut repeats = true;
+    for name in args.text("scenario").map_or(WHOLE.to_vec(), |name| vec![name]) {
+        let scenarios = if args.has("scenario") { scenarios_of(args)? } else { vec![Scenario::find(name)?] };
+        repeats &= compare(name, &scenarios, &seeds)?;
+    }
+    Ok(if repeats { Ending::Fine } else { Ending::Nondeterminism })
+}
+
+fn compare(name: &str, scenarios: &[Scenario], seeds: &Range<u64>) -> Result<bool, String> {
+    let (total, mut first, mut again) = (seeds.end - seeds.start, Prints::new(), Prints::new());
+    let twice = |seed| {
+        let report = in_turn(scenarios, seed).play(seed);
+        let replayed = Plan::parse(&report.plan.to_string()).map(|plan| play(plan, Viewer { requests: true, ..Viewer::default() }));
+        (print_of(&report), replayed.as_ref().map(print_of).ok())
     };
-    let mut ending = Ending::Fine;
-    for scenario in scenarios {
-        if compare(scenario, &seeds)? == Ending::Nondeterminism {
-            ending = Ending::Nondeterminism;
-        }
-    }
-    Ok(ending)
-}
-
-fn compare(scenario: Scenario, seeds: &Range<u64>) -> Result<Ending, String> {
-    let total = seeds.end - seeds.start;
-    let first = prints(scenario, seeds.clone(), 1);
-    let mut ending = Ending::Fine;
-    let others = [
-        ("again in this process", prints(scenario, seeds.clone(), 1)),
-        ("four at once", prints(scenario, seeds.clone(), AT_ONCE)),
-        ("in another process", elsewhere(scenario, seeds)?),
-    ];
-    for (how, other) in others {
+    let here = || {
+        parallel::each(seeds.clone(), AT_ONCE, twice, |seed, (one, other)| {
+            first.insert(seed, one);
+            again.extend(other.map(|other| (seed, other)));
+            terminal::progress(&[format!("{name}: {} of {total} seeds", first.len())]);
+            true
+        });
+    };
+    let there = std::thread::scope(|scope| {
+        scope.spawn(here);
+        elsewhere(name, seeds)
+    })?;
+    for (how, other) in [("again in this process, from its plan file, four at once", &again), ("in another process", &there)] {
         let differing: Vec<u64> = first.iter().filter(|(seed, print)| other.get(seed) != Some(print)).map(|(seed, _)| *seed).collect();
-        println!("{}, {how}: {} of {total} seeds identical", scenario.name, total - differing.len() as u64);
-        if let Some(seed) = differing.first() {
-            ending = Ending::Nondeterminism;
-            println!("  seeds that differ: {differing:?}\n{}", first_difference(scenario, *seed));
+        terminal::print(format!("{name}, {how}: {} of {total} seeds identical", total - differing.len() as u64));
+        if let Some(&seed) = differing.first() {
+            terminal::print(format!("  seeds that differ: {differing:?}\n{}", first_difference(*in_turn(scenarios, seed), seed)));
         }
     }
+    // One number to compare with another build or machine.
+    let all = crate::trace::digest(format!("{first:?}").as_bytes());
     let events: u64 = first.values().map(|(_, events)| events).sum();
-    println!("{}: {total} seeds, {events} events each time", scenario.name);
-    Ok(ending)
+    terminal::print(format!("{name}: {total} seeds, {events} events each time, hash of all {all:032x}"));
+    Ok(first == again && first == there)
 }
 
-fn elsewhere(scenario: Scenario, seeds: &Range<u64>) -> Result<Prints, String> {
+fn elsewhere(name: &str, seeds: &Range<u64>) -> Result<Prints, String> {
     let program = std::env::current_exe().map_err(|e| format!("cannot find this program: {e}"))?;
     let mut command = Command::new(program);
-    command.args(["footprints", "--scenario", scenario.name, "--seeds", &format!("{}..{}", seeds.start, seeds.end)]);
+    command.args(["footprints", "--scenario", name, "--seeds", &format!("{}..{}", seeds.start, seeds.end)]);
     let output = command.stderr(Stdio::inherit()).output().map_err(|e| format!("cannot start another process: {e}"))?;
     let text = String::from_utf8_lossy(&output.stdout);
     let parsed: Option<Prints> = text.lines().map(parse_print).collect();
@@ -116,7 +115,7 @@ impl Write for Page {
 
 fn text_of(scenario: Scenario, seed: u64) -> String {
     let page = Page::default();
-    scenario.play(seed, Some(Box::new(page.clone())));
+    play(scenario.plan(seed), Viewer::of_all(Some(Box::new(page.clone()))));
     let text = page.0.lock().expect("no panic while held");
     String::from_utf8_lossy(&text).into_owned()
 }

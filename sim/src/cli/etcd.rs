@@ -1,6 +1,8 @@
 //! `cargo sim etcd`: etcd's record, bug by bug.
 
-use super::{Args, Ending, jobs_of, json_of};
+use super::choice::out_of;
+use super::run::keep_if_wrong;
+use super::{Args, Ending, Failure, jobs_of, json_of, terminal};
 use crate::etcd::{Bug, Counterpart, RECORD, Runs};
 use crate::parallel;
 use crate::report::Report;
@@ -11,20 +13,21 @@ use std::ops::Range;
 const SOME: Range<u64> = 0..3;
 
 /// Plays what stands against each bug, and prints a table of it.
-pub fn run(args: &Args) -> Result<Ending, String> {
+pub fn run(args: &Args) -> Result<Ending, Failure> {
     let (jobs, json) = (jobs_of(args)?, json_of(args)?);
     let seeds = args.seeds("seeds")?.unwrap_or(SOME);
     let mut ending = Ending::Fine;
     for bug in RECORD {
-        let wrong = match &bug.counterpart {
+        let mut wrong = match &bug.counterpart {
             Counterpart::Runs(runs) => play(runs, seeds.clone(), jobs),
             Counterpart::None(_) => Vec::new(),
         };
         if !wrong.is_empty() {
             ending = Ending::Violation;
         }
+        wrong.iter_mut().for_each(|report| keep_if_wrong(report, &out_of(args)));
         match json {
-            true => println!("{}", object(bug, &seeds, &wrong)),
+            true => terminal::print(object(bug, &seeds, &wrong)),
             false => print!("{}", lines(bug, &seeds, &wrong)),
         }
     }
@@ -37,7 +40,7 @@ fn play(runs: &Runs, seeds: Range<u64>, jobs: usize) -> Vec<Report> {
     parallel::each(
         seeds,
         jobs,
-        |seed| scenario.play(seed, None),
+        |seed| scenario.play(seed),
         |_, report| {
             if !report.is_right() {
                 wrong.push(report);
@@ -66,7 +69,7 @@ fn lines(bug: &Bug, seeds: &Range<u64>, wrong: &[Report]) -> String {
 }
 
 fn object(bug: &Bug, seeds: &Range<u64>, wrong: &[Report]) -> serde_json::Value {
-    let seeds_wrong: Vec<u64> = wrong.iter().map(|report| report.seed).collect();
+    let seeds_wrong: Vec<u64> = wrong.iter().map(|report| report.plan.seed).collect();
     match &bug.counterpart {
         Counterpart::None(why) => json!({"etcd": bug.number, "what": bug.what, "none": why}),
         Counterpart::Runs(runs) => json!({

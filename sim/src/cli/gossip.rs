@@ -1,6 +1,6 @@
 //! `cargo sim gossip`: thousands of gossip machines on one event heap.
 
-use super::{Args, Ending, jobs_of, json_of};
+use super::{Args, Ending, Failure, jobs_of, json_of, terminal};
 use crate::gossip_heap::{Report, Scenario, scenarios};
 use crate::parallel;
 use serde_json::{Map, Value, json};
@@ -11,15 +11,15 @@ use std::ops::Range;
 const SOME: Range<u64> = 0..5;
 
 /// Plays one scenario, or all of them, and judges the goal.
-pub fn run(args: &Args) -> Result<Ending, String> {
+pub fn run(args: &Args) -> Result<Ending, Failure> {
     let seeds = args.seeds("seeds")?.unwrap_or(SOME);
     let (jobs, json) = (jobs_of(args)?, json_of(args)?);
     let mut ending = Ending::Fine;
     for scenario in chosen(args.text("scenario"))? {
         let report = play(scenario, seeds.clone(), jobs, json);
         if json {
-            report.samples.iter().for_each(|sample| println!("{}", sample_json(&report.scenario, sample.seed, &sample.values)));
-            println!("{}", json!({"scenario": scenario.name, "reached": report.verdict.reached, "summary": report.verdict.summary}));
+            report.samples.iter().for_each(|sample| terminal::print(sample_json(&report.scenario, sample.seed, &sample.values)));
+            terminal::print(json!({"scenario": scenario.name, "reached": report.verdict.reached, "summary": report.verdict.summary}));
         } else {
             println!("{report}");
         }

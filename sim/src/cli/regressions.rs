@@ -1,35 +1,44 @@
 //! `cargo sim regressions`.
 
-use super::{Args, Ending, jobs_of, json_of};
-use crate::etcd;
+use super::args::Args;
+use super::choice::{jobs_of, json_of, out_of};
+use super::run::keep_if_wrong;
+use super::{Ending, Failure, terminal};
 use crate::parallel;
-use crate::regressions::{LIST, Regression, parse};
+use crate::regressions::{FOLDER, Outcome, judge, load};
+use std::path::Path;
 
-/// Plays every seed of the list.
-pub fn run(args: &Args) -> Result<Ending, String> {
-    let list: Vec<Regression> = parse(LIST).map_err(|what| format!("regressions.txt: {what}"))?;
-    let (jobs, json) = (jobs_of(args)?, json_of(args)?);
-    let mut wrong = 0;
-    parallel::each(
-        0..list.len() as u64,
-        jobs,
-        |n| {
-            let regression = &list[n as usize];
-            let scenario = etcd::find(&regression.scenario).expect("the list was parsed");
-            scenario.play(regression.seed, None)
-        },
-        |n, report| {
-            wrong += u64::from(!report.is_right());
-            if json {
-                println!("{}", report.json());
-            } else if !report.is_right() {
-                println!("{}\n  once: {}\n{}", report.line(), list[n as usize].why, report.explanation());
-            }
-            true
-        },
-    );
+/// Plays every kept plan, with and without its repair.
+pub fn run(args: &Args) -> Result<Ending, Failure> {
+    let plans = load(Path::new(args.text("from").unwrap_or(FOLDER))).map_err(Failure::File)?;
+    let (jobs, json, out) = (jobs_of(args)?, json_of(args)?, out_of(args));
+    let (mut played, mut wrong, mut blunt) = (0, 0, 0);
+    terminal::catch_interrupt();
+    let report = |number: u64, Outcome { mut repaired, bites }| {
+        if !terminal::goes_on() {
+            return false;
+        }
+        let (file, plan) = (plans[number as usize].0.display(), &plans[number as usize].1);
+        keep_if_wrong(&mut repaired, &out);
+        (played, wrong, blunt) = (played + 1, wrong + u64::from(!repaired.is_right()), blunt + u64::from(bites == Some(false)));
+        if json {
+            let mut object = repaired.json();
+            (object["regression"], object["fails_without_repair"]) = (file.to_string().into(), bites.into());
+            terminal::print(object);
+        } else if !repaired.is_right() {
+            terminal::print(format!("{file}: {}\n{}", repaired.line(), repaired.explanation()));
+        } else if let (Some(false), Some(planted)) = (bites, plan.planted) {
+            terminal::print(format!("{file}: NO LONGER FAILS without its repair; find another run: cargo sim run --plant {planted}"));
+        } else if repaired.plan.seed != plan.seed {
+            terminal::print(format!("{file}: its timing has changed; with `seed {}` it fails at the first try", repaired.plan.seed));
+        }
+        terminal::progress(&[format!("{played} of {} plans", plans.len())]);
+        true
+    };
+    parallel::each(0..plans.len() as u64, jobs, |number| judge(&plans[number as usize].1, terminal::goes_on), report);
+    terminal::progress(&[]);
     if !json {
-        println!("{} regression seeds, {wrong} wrong", list.len());
+        terminal::print(format!("{played} regression seeds, {wrong} wrong, {blunt} that no longer fail without their repair"));
     }
-    Ok(if wrong == 0 { Ending::Fine } else { Ending::Violation })
+    Ok(Ending::of(wrong + blunt == 0))
 }

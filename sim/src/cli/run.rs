@@ -1,124 +1,87 @@
 //! `cargo sim run`.
 
-use super::{Args, Ending, jobs_of, json_of, scenario_of};
+use super::args::Args;
+use super::choice::{in_turn, jobs_of, out_of, scenarios_of};
+use super::tally::{Tally, junit_case};
+use super::{Ending, Failure, terminal};
 use crate::parallel;
+use crate::play::Viewer;
 use crate::report::Report;
-use crate::scenario::Scenario;
-use std::io::{IsTerminal, Write};
+use crate::scenario::play;
 use std::ops::Range;
+use std::path::Path;
+use std::time::Duration;
 
-/// Seeds played when none are given.
-const SOME: Range<u64> = 0..20;
+/// Runs of each scenario when neither seeds nor a time are given.
+const SOME: u64 = 20;
 
 /// Plays seeds and reports them, or prints the trace of one.
-pub fn run(args: &Args) -> Result<Ending, String> {
-    let scenario = scenario_of(args)?;
-    let one: Option<u64> = args.number("seed")?;
-    let seeds = match (args.seeds("seeds")?, one) {
-        (Some(_), Some(_)) => return Err("--seed and --seeds exclude each other".to_owned()),
-        (Some(seeds), None) => seeds,
-        (None, Some(seed)) => seed..seed.checked_add(1).ok_or("--seed is too large")?,
-        (None, None) => SOME,
-    };
+pub fn run(args: &Args) -> Result<Ending, Failure> {
+    let (scenarios, limit, out) = (scenarios_of(args)?, args.value::<Duration>("for")?, out_of(args));
+    let (format, jobs) = (args.one_of("format", &["human", "json", "junit"])?, jobs_of(args)?);
+    let given = seeds_of(args)?;
     if args.has("trace") {
-        if seeds.end - seeds.start != 1 {
-            return Err("--trace needs one seed".to_owned());
+        let seed = given.filter(|seeds| seeds.end - seeds.start == 1).ok_or("--trace needs one seed")?.start;
+        let text = std::io::BufWriter::with_capacity(1 << 16, std::io::stdout());
+        let mut report = play(in_turn(&scenarios, seed).plan(seed), Viewer::of_all(Some(Box::new(text))));
+        keep_if_wrong(&mut report, &out);
+        eprint!("{}\n{}", report.line(), if report.is_right() { String::new() } else { report.explanation() });
+        return Ok(Ending::of(report.is_right()));
+    }
+    terminal::catch_interrupt();
+    let seeds = given.unwrap_or_else(|| fresh_seeds(limit.is_none().then_some(SOME * scenarios.len() as u64), format));
+    let (mut tally, mut cases, passed) = (Tally::default(), String::new(), terminal::stopwatch());
+    let report = |_, mut report: Report| {
+        keep_if_wrong(&mut report, &out);
+        tally.add(&report);
+        match format {
+            "json" => terminal::print(report.json()),
+            "junit" => cases += &junit_case(&report),
+            _ if report.is_right() => {}
+            _ => terminal::print(format!("{}\n{}", report.line(), report.explanation())),
         }
-        return Ok(trace(scenario, seeds.start));
+        let of_time = limit.map_or(0.0, |limit| passed().div_duration_f64(limit));
+        terminal::progress(&tally.progress(of_time.max(tally.done as f64 / (seeds.end - seeds.start) as f64), passed()));
+        terminal::goes_on() && of_time < 1.0
+    };
+    parallel::each(seeds.clone(), jobs, |seed| in_turn(&scenarios, seed).play(seed), report);
+    let name = args.text("scenario").unwrap_or(scenarios[0].name);
+    match format {
+        "json" => terminal::progress(&[]),
+        "junit" => terminal::print(tally.junit(name, passed(), &cases)),
+        _ => terminal::print(tally.summary(name)),
     }
-    Ok(play_all(scenario, seeds, jobs_of(args)?, json_of(args)?))
-}
-
-fn trace(scenario: Scenario, seed: u64) -> Ending {
-    let out = std::io::BufWriter::with_capacity(1 << 16, std::io::stdout());
-    let report = scenario.play(seed, Some(Box::new(out)));
-    eprintln!("{}", report.line());
-    if !report.is_right() {
-        eprint!("{}", report.explanation());
+    if seeds.start + tally.done < seeds.end {
+        let why = if terminal::goes_on() { "the time is over" } else { "interrupted" };
+        remark(format, &format!("{why}: played --seeds {}..{}", seeds.start, seeds.start + tally.done));
     }
-    ending(u64::from(!report.is_right()))
+    Ok(Ending::of(tally.wrong.is_empty()))
 }
 
-fn ending(wrong: u64) -> Ending {
-    if wrong == 0 { Ending::Fine } else { Ending::Violation }
-}
-
-/// Plays every seed; prints what is wrong as it is found, and a summary.
-fn play_all(scenario: Scenario, seeds: Range<u64>, jobs: usize, json: bool) -> Ending {
-    let mut tally = Tally { total: seeds.end - seeds.start, ..Tally::default() };
-    let looked_at = !json && std::io::stderr().is_terminal();
-    parallel::each(
-        seeds,
-        jobs,
-        |seed| scenario.play(seed, None),
-        |_, report| {
-            tally.add(&report);
-            if json {
-                println!("{}", report.json());
-            } else if !report.is_right() {
-                clear(looked_at);
-                println!("{}\n{}", report.line(), report.explanation());
-            }
-            if looked_at {
-                eprint!("\r{} of {} seeds, {} wrong ", tally.done, tally.total, tally.wrong.len());
-                let _ = std::io::stderr().flush();
-            }
-            true
-        },
-    );
-    clear(looked_at);
-    if !json {
-        println!("{}", tally.summary(scenario));
-    }
-    ending(tally.wrong.len() as u64)
-}
-
-fn clear(looked_at: bool) {
-    if looked_at {
-        eprint!("\r{:60}\r", "");
+fn seeds_of(args: &Args) -> Result<Option<Range<u64>>, Failure> {
+    match (args.seeds("seeds")?, args.number::<u64>("seed")?) {
+        (Some(_), Some(_)) => Err("--seed and --seeds exclude each other".into()),
+        (None, Some(seed)) => Ok(Some(seed..seed.checked_add(1).ok_or("--seed is too large")?)),
+        (seeds, None) => Ok(seeds),
     }
 }
 
-/// Sums over runs.
-#[derive(Debug, Default)]
-pub(super) struct Tally {
-    total: u64,
-    done: u64,
-    wrong: Vec<u64>,
-    virtual_seconds: f64,
-    events: u64,
-    counts: std::collections::BTreeMap<&'static str, u64>,
+fn fresh_seeds(count: Option<u64>, format: &str) -> Range<u64> {
+    let first = terminal::fresh_seed();
+    remark(format, &format!("fresh seeds: {first}..{}", count.map(|count| (first + count).to_string()).unwrap_or_default()));
+    first..count.map_or(u64::MAX, |count| first + count)
 }
 
-impl Tally {
-    pub(super) fn add(&mut self, report: &Report) {
-        self.done += 1;
-        self.virtual_seconds += report.footprint.lasted.as_secs_f64();
-        self.events += report.footprint.events;
-        for (name, n) in &report.counts {
-            let sum = self.counts.entry(name).or_default();
-            // What never came about is counted as having taken for ever.
-            *sum = sum.saturating_add(*n);
-        }
-        if !report.is_right() {
-            self.wrong.push(report.seed);
-        }
-    }
+/// A line for people, which stays out of what programs read.
+fn remark(format: &str, line: &str) {
+    if format == "human" { terminal::print(line) } else { eprintln!("{line}") }
+}
 
-    fn summary(&self, scenario: Scenario) -> String {
-        let counts: Vec<String> = self.counts.iter().map(|(name, n)| format!("{name} {n}")).collect();
-        let right = self.done - self.wrong.len() as u64;
-        let mut text = format!(
-            "{}: {right} of {} runs right; {:.0} virtual seconds, {} events; {}",
-            scenario.name,
-            self.done,
-            self.virtual_seconds,
-            self.events,
-            counts.join(", ")
-        );
-        if !self.wrong.is_empty() {
-            text.push_str(&format!("\nwrong seeds: {:?}", self.wrong));
-        }
-        text
+/// Leaves the plan of a wrong run in `folder`. The run is reported even if that fails.
+pub fn keep_if_wrong(report: &mut Report, folder: &Path) {
+    if !report.is_right()
+        && let Err(why) = report.keep(&folder.join(format!("{}.plan", report.name())))
+    {
+        eprintln!("{why}; --out names another folder");
     }
 }

@@ -1,6 +1,6 @@
 //! `cargo sim speed`.
 
-use super::{Args, Ending, json_of, scenario_of};
+use super::{Args, Ending, Failure, in_turn, json_of, scenarios_of};
 use crate::runtime::meter::processor_seconds;
 use serde_json::json;
 
@@ -8,14 +8,15 @@ use serde_json::json;
 const SOME: std::ops::Range<u64> = 0..10;
 
 /// Plays seeds one after the other and divides virtual time by processor time.
-pub fn run(args: &Args) -> Result<Ending, String> {
-    let scenario = scenario_of(args)?;
+pub fn run(args: &Args) -> Result<Ending, Failure> {
+    let scenarios = scenarios_of(args)?;
+    let name = args.text("scenario").unwrap_or(scenarios[0].name);
     let seeds = args.seeds("seeds")?.unwrap_or(SOME);
     let json = json_of(args)?;
     let (mut simulated, mut spent, mut events, mut wrong) = (0.0, 0.0, 0, 0);
     for seed in seeds {
         let before = processor_seconds()?;
-        let report = scenario.play(seed, None);
+        let report = in_turn(&scenarios, seed).play(seed);
         let took = processor_seconds()? - before;
         let virtual_seconds = report.footprint.lasted.as_secs_f64();
         if !json {
@@ -31,13 +32,10 @@ pub fn run(args: &Args) -> Result<Ending, String> {
     if json {
         println!(
             "{}",
-            json!({"scenario": scenario.name, "simulated_seconds": simulated, "cpu_seconds": spent, "rate": rate, "events_per_cpu_second": event_rate})
+            json!({"scenario": name, "simulated_seconds": simulated, "cpu_seconds": spent, "rate": rate, "events_per_cpu_second": event_rate})
         );
     } else {
-        println!(
-            "{}: {rate:.0} simulated seconds and {event_rate:.0} events per CPU second ({simulated:.0} s in {spent:.1} s)",
-            scenario.name
-        );
+        println!("{}: {rate:.0} simulated seconds and {event_rate:.0} events per CPU second ({simulated:.0} s in {spent:.1} s)", name);
     }
     Ok(if wrong == 0 { Ending::Fine } else { Ending::Violation })
 }

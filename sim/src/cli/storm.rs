@@ -1,6 +1,6 @@
 //! `cargo sim storm`: what a restart of all servers costs.
 
-use super::{Args, Ending, json_of};
+use super::{Args, Ending, Failure, json_of, terminal};
 use crate::play::play;
 use crate::storm::{FULL, Figures, storm};
 
@@ -8,15 +8,15 @@ use crate::storm::{FULL, Figures, storm};
 const SOME: std::ops::Range<u64> = 0..1;
 
 /// Plays the storm and prints its figures; one that costs too much is a violation.
-pub fn run(args: &Args) -> Result<Ending, String> {
+pub fn run(args: &Args) -> Result<Ending, Failure> {
     let json = json_of(args)?;
     let mut ending = Ending::Fine;
     for seed in args.seeds("seeds")?.unwrap_or(SOME) {
         let played = play(seed, None, || storm(FULL));
         let figures: Result<Figures, String> = played.value.and_then(|figures| figures);
-        let failures = played.footprint.failures;
+        let failures: Vec<String> = played.footprint.failures.iter().map(ToString::to_string).collect();
         match &figures {
-            Ok(figures) if json => println!("{}", figures.json()),
+            Ok(figures) if json => terminal::print(figures.json()),
             Ok(figures) => print!("seed {seed}: {}", figures.text()),
             Err(why) => println!("seed {seed}: {why}"),
         }

@@ -103,6 +103,11 @@ impl Engine {
         }
     }
 
+    /// A container changes, and the event is lost.
+    pub fn change_silently(&self, id: &str, container: Value) {
+        self.state().containers.insert(id.to_owned(), container);
+    }
+
     async fn serve(self, mut stream: UnixStream, life: u64) {
         let mut request = Vec::new();
         while !request.ends_with(b"\r\n\r\n") {

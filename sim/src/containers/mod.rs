@@ -3,14 +3,15 @@
 
 mod engine;
 
+use crate::book::now;
 use crate::cluster::Cluster;
 use crate::draws::Draws;
 use crate::findings::Findings;
 use crate::http::Session;
 use crate::invariants::Violation;
-use crate::joining::{configure, findings, now, plan};
 use crate::nodes::{Condition, Crash};
 use crate::runtime::KernelWait;
+use crate::script::{configure, plan, tell};
 use crate::whole_agent::{HTTP, WholeAgent};
 use crate::world::{self, Who};
 use bytes::Bytes;
@@ -37,7 +38,7 @@ type Registrations = BTreeMap<String, (String, Option<String>)>;
 pub async fn containers() -> Findings {
     let mut draws = Draws::new(world::with(|w| w.seed), "containers", 0);
     configure(AGENT, "docker", json!({"enabled": true, "socket": SOCKET}));
-    let cluster = Cluster::<WholeAgent>::start(&plan(vec![AGENT], Vec::new()));
+    let cluster = Cluster::<WholeAgent>::start(&plan(&[AGENT], &[], &[]));
     let engine = Engine::new(AGENT, Draws::new(world::with(|w| w.seed), "engine", 0));
     engine.start();
     let (end, mut changes) = (now() + STORM.as_nanos() as u64, 0);
@@ -57,6 +58,7 @@ pub async fn containers() -> Findings {
     engine.calm();
     engine.start();
     cluster.nodes.restart(AGENT);
+    last_blow(&cluster, &engine, &mut draws).await;
     let (began, mut session) = (now(), Session::new(AGENT.addr(HTTP)));
     let mut registered = None;
     let mut violations = Vec::new();
@@ -74,7 +76,32 @@ pub async fn containers() -> Findings {
         registered = ask(&mut session).await;
     }
     let running = registered.map_or(0, |registered| registered.len() as u64);
-    findings(&violations, BTreeMap::from([("changes", changes), ("registered", running)]))
+    Findings { violations, counts: BTreeMap::from([("changes", changes), ("registered", running)]) }
+}
+
+/// In half of the runs, one of two cases that a later change of the container would hide.
+async fn last_blow(cluster: &Cluster<WholeAgent>, engine: &Engine, draws: &mut Draws) {
+    if draws.chance(500_000) {
+        return;
+    }
+    KernelWait::after(Duration::from_secs(65)).await;
+    if draws.chance(500_000) {
+        tell("more healthy containers start".to_owned());
+        for id in (CONTAINERS..2 * CONTAINERS).map(|number| format!("{number:064x}")) {
+            engine.change(&id, Some(container(&id, json!({"Running": true, "Health": {"Status": "healthy"}}), draws)));
+        }
+        KernelWait::after(draws.millis(1..500)).await;
+        cluster.nodes.crash(AGENT, Crash::Power);
+        return cluster.nodes.restart(AGENT);
+    }
+    tell("all containers get another port, and soon their old one back without an event".to_owned());
+    let before = engine.containers();
+    for (id, mut container) in before.clone() {
+        container["NetworkSettings"]["Ports"]["80/tcp"][0]["HostPort"] = json!("9000");
+        engine.change(&id, Some(container));
+    }
+    KernelWait::after(draws.millis(1..2_000)).await;
+    before.into_iter().for_each(|(id, container)| engine.change_silently(&id, container));
 }
 
 fn crash_or_restart(cluster: &Cluster<WholeAgent>, draws: &mut Draws) {
@@ -95,15 +122,18 @@ fn change(engine: &Engine, draws: &mut Draws) {
         4 => json!({"Running": true, "Health": {"Status": "healthy"}}),
         _ => json!({"Running": true}),
     };
-    let container = json!({
+    engine.change(&id, Some(container(&id, state, draws)));
+}
+
+fn container(id: &str, state: Value, draws: &mut Draws) -> Value {
+    json!({
         "Id": id,
         "Name": format!("/c{}-{}", &id[62..], draws.below(2)),
         "State": state,
         "Config": {"Image": "web", "Env": [format!("SERVICE_ZONE={}", &id[62..])], "Labels": null},
         "HostConfig": {"NetworkMode": "default"},
         "NetworkSettings": {"Ports": {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": (8000 + draws.below(3)).to_string()}]}},
-    });
-    engine.change(&id, Some(container));
+    })
 }
 
 fn expected(engine: &Engine, agent: &WholeAgent) -> Registrations {

@@ -2,7 +2,7 @@
 //! written as a disk holds of log, so a server has to give its log up again and again, while it is killed and its
 //! machine loses power. What was acknowledged must be there, and writes must come back by themselves.
 
-use super::{USER, ask, findings, now, plan, until};
+use super::{USER, ask, now, plan, until};
 use crate::cluster::Cluster;
 use crate::draws::Draws;
 use crate::findings::Findings;
@@ -49,7 +49,10 @@ pub async fn full_disk() -> Findings {
         if now() - last_acknowledged > COMES_BACK_WITHIN.as_nanos() as u64 {
             let says = format!("no write was acknowledged for {COMES_BACK_WITHIN:?} after {acknowledged} of them, {refused} were refused");
             violations.push(Violation { id: "F1-writes-come-back", says, at: now() });
-            return findings(&violations, BTreeMap::from([("acknowledged", acknowledged), ("refused", refused), ("crashes", crashes)]));
+            return Findings {
+                violations,
+                counts: BTreeMap::from([("acknowledged", acknowledged), ("refused", refused), ("crashes", crashes)]),
+            };
         }
         if draws.chance(30_000) {
             let who = Who(draws.within(1..u64::from(servers) + 1) as u8);
@@ -79,7 +82,7 @@ pub async fn full_disk() -> Findings {
     for (key, written) in keys {
         violations.extend(lost(&cluster, key, written).await);
     }
-    findings(&violations, BTreeMap::from([("acknowledged", acknowledged), ("refused", refused), ("crashes", crashes)]))
+    Findings { violations, counts: BTreeMap::from([("acknowledged", acknowledged), ("refused", refused), ("crashes", crashes)]) }
 }
 
 /// Reads a key back: it must hold the last value acknowledged, or one that was tried later.

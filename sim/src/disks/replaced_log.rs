@@ -3,7 +3,7 @@
 //! loses power: the snapshot may be on its disk, the news that the entries are gone may not. It must start again, with
 //! the state of the others.
 
-use super::{ask, findings, now, plan, until};
+use super::{ask, now, plan, until};
 use crate::cluster::Cluster;
 use crate::draws::Draws;
 use crate::fault::{Aim, Fault};
@@ -70,7 +70,7 @@ pub async fn replaced_log() -> Findings {
             break;
         }
     }
-    findings(&violations, BTreeMap::from([("snapshots-installed", installed)]))
+    Findings { violations, counts: BTreeMap::from([("snapshots-installed", installed)]) }
 }
 
 /// Many at once write to a leader that has just been cut off: it still takes entries for a moment, and none is ever

@@ -75,12 +75,12 @@ pub fn runs() -> impl Iterator<Item = &'static Runs> {
 
 /// As many servers as drawn, these faults, and logs as drawn.
 const fn under(kinds: &'static [Kind]) -> Slant {
-    Slant { servers: None, kinds, logs: Logs::Drawn }
+    Slant::only(kinds)
 }
 
 /// The same on short logs.
 const fn on_short_logs(kinds: &'static [Kind]) -> Slant {
-    Slant { servers: None, kinds, logs: Logs::Short }
+    Slant { logs: Logs::Short, ..Slant::only(kinds) }
 }
 
 #[cfg(test)]

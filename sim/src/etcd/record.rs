@@ -3,7 +3,7 @@
 
 use super::{Bug, Counterpart, Runs, on_short_logs, under};
 use crate::fault::Kind::{Clock, Delay, DiskFull, Freeze, Loss, OneWay, Partition, PowerLoss, ProcessCrash};
-use crate::overrides::{Logs, Slant};
+use crate::overrides::Slant;
 
 /// All of them, by number.
 pub const RECORD: &[Bug] = &[
@@ -35,7 +35,7 @@ pub const RECORD: &[Bug] = &[
         counterpart: Counterpart::Runs(Runs {
             name: "etcd-14370",
             scenario: "chaos",
-            slant: Slant { servers: Some(1), kinds: &[ProcessCrash, PowerLoss, DiskFull], logs: Logs::Drawn },
+            slant: Slant { servers: Some(1), kinds: &[ProcessCrash, PowerLoss, DiskFull], ..Slant::NONE },
             judged_by: &["R9-acknowledged-is-committed", "K2-real-time-order", "linearizability"],
             about: "a lone server whose disk loses or tears what was not synced: no acknowledged write is lost",
         }),

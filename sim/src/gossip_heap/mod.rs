@@ -10,6 +10,7 @@ mod partition;
 mod quiet;
 mod report;
 mod restart;
+mod rumors;
 mod stress;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ mod traffic;
 mod world;
 
 pub use report::{Report, Sample, Scenario, Verdict};
+pub use rumors::rumors;
 
 use std::ops::Range;
 

@@ -32,7 +32,7 @@ fn form(seed: u64) -> Sample {
     time_to_agree(seed, world)
 }
 
-fn mass_restart(seed: u64) -> Sample {
+pub(super) fn mass_restart(seed: u64) -> Sample {
     let mut world = World::formed(seed, 60);
     world.run_for(Duration::from_secs(5));
     (0..15).for_each(|n| world.kill(n));

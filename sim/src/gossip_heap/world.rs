@@ -123,6 +123,12 @@ pub struct World {
     pub noticed: Vec<Noticed>,
     /// Events that members heard since it was last emptied.
     pub fired: Vec<Fired>,
+    /// What members said to questions, and the ends of questions.
+    pub replies: Vec<GossipOutput>,
+    /// The datagrams that were sent, with their senders, while somebody keeps them.
+    pub overheard: Option<Vec<(usize, Bytes)>>,
+    /// A member that gets everything this much later.
+    pub slow: Option<(usize, Duration)>,
     now: Instant,
     rng: ChaCha8Rng,
     heap: BinaryHeap<Reverse<Queued>>,
@@ -147,7 +153,8 @@ impl World {
         };
         let nodes: Vec<Node> = (0..members).map(node).collect();
         let link = Link::lan(members);
-        let mut world = World { link, noticed: Vec::new(), fired: Vec::new(), now, rng, heap: BinaryHeap::new(), order: 0, nodes, tuning };
+        let (noticed, fired, replies, heap) = Default::default();
+        let mut world = World { link, noticed, fired, replies, overheard: None, slow: None, now, rng, heap, order: 0, nodes, tuning };
         (0..members).for_each(|n| world.arm(n));
         world
     }
@@ -257,6 +264,8 @@ impl World {
 
     fn push(&mut self, at: Instant, member: usize, what: Happening) {
         self.order += 1;
+        let is_traffic = matches!(what, Happening::Datagram { .. } | Happening::Stream { .. });
+        let at = self.slow.filter(|(slow, _)| *slow == member && is_traffic).map_or(at, |(_, delay)| at + delay);
         self.heap.push(Reverse(Queued { at, order: self.order, member, what }));
     }
 
@@ -349,6 +358,7 @@ impl World {
         while let Some(output) = self.nodes[member].machine.poll_output() {
             match output {
                 GossipOutput::Send { to, bytes } => {
+                    self.overheard.iter_mut().for_each(|all| all.push((member, bytes.clone())));
                     let Some(to) = index_of(to).filter(|to| self.link.connected(member, *to)) else { continue };
                     let arrivals: Vec<Instant> = self.link.datagram(&mut self.rng, self.now, (member, to)).collect();
                     for at in arrivals {
@@ -367,12 +377,8 @@ impl World {
                 }
                 GossipOutput::Event(event) => self.noticed.push(Noticed { at: self.now, by: member, event }),
                 GossipOutput::Fired(event) => self.fired.push(Fired { at: self.now, by: member, event }),
-                GossipOutput::Conflict(_)
-                | GossipOutput::Joined { .. }
-                | GossipOutput::Departed
-                | GossipOutput::Asked(_)
-                | GossipOutput::Said { .. }
-                | GossipOutput::Finished { .. } => {}
+                GossipOutput::Conflict(_) | GossipOutput::Joined { .. } | GossipOutput::Departed => {}
+                GossipOutput::Asked(_) | GossipOutput::Said { .. } | GossipOutput::Finished { .. } => self.replies.push(output),
             }
         }
         self.arm(member);

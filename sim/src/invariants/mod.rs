@@ -8,21 +8,32 @@ mod blocking;
 mod calm;
 pub mod catalog;
 pub mod changes;
+mod commit_stays;
 mod completeness;
+pub mod disk_log;
+mod durable_quorum;
+mod durable_vote;
 mod election;
+mod failed_sync;
+pub mod leftovers;
 mod listing;
 pub mod locks;
 mod membership;
 mod monotonic;
+mod new_disk;
 pub mod observation;
 mod one_log;
 mod one_vote;
-pub mod planted;
+pub mod packet_size;
 mod reference;
+mod rows;
 mod seat;
+mod snapshot_equality;
 mod stale;
 mod standing;
 pub mod state_model;
+mod steady_leader;
+mod voter_changes;
 
 pub use observation::Record;
 pub use reference::Reference;
@@ -37,15 +48,33 @@ use std::fmt;
 pub struct Violation {
     /// Which promise, such as `R1-election-safety`.
     pub id: &'static str,
-    /// One sentence.
+    /// One sentence, perhaps with a picture in the lines below.
     pub says: String,
     /// When it showed.
     pub at: Nanos,
 }
 
+impl Violation {
+    /// What the checker holds against a history, unless it found it linearizable.
+    pub fn of_history(report: &Report) -> Option<Violation> {
+        let picture = report.counterexample.as_ref().map(|example| format!("\n{example}")).unwrap_or_default();
+        let (id, says, at) = match (&report.broken, &report.counterexample) {
+            (Some(broken), _) => (broken.law.id(), broken.says.clone(), broken.at),
+            (None, Some(example)) => {
+                let stuck = &example.parts[example.stuck].operation;
+                let says = format!("the operations on {} are NOT linearizable: no order explains their answers", example.key);
+                ("K1-linearizable", says, stuck.returned().unwrap_or(stuck.invoked))
+            }
+            (None, None) => ("K7-decided", format!("the search gave up on {}", report.undecided.first()?), crate::book::now()),
+        };
+        Some(Violation { id, says: says + picture.trim_end(), at })
+    }
+}
+
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {} (t={}.{:03} s)", self.id, self.says, self.at / 1_000_000_000, self.at / 1_000_000 % 1_000)
+        let (sentence, picture) = self.says.split_at(self.says.find('\n').unwrap_or(self.says.len()));
+        write!(f, "{}: {sentence} (t={}.{:03} s){picture}", self.id, self.at / 1_000_000_000, self.at / 1_000_000 % 1_000)
     }
 }
 
@@ -74,12 +103,21 @@ pub fn judge(record: &Record, history: &History) -> Judgement {
     violations.extend(one_log::violations(&record.applied, &record.installed));
     violations.extend(reference.disagreements(&record.applied));
     violations.extend(completeness::violations(&record.roles, &record.applied));
-    violations.extend(monotonic::violations(&record.gauges));
+    violations.extend(monotonic::violations(&record.gauges, &record.wipes));
+    violations.extend(durable_quorum::violations(record));
+    violations.extend(commit_stays::violations(record));
+    violations.extend(voter_changes::violations(record));
+    violations.extend(snapshot_equality::violations(record));
+    violations.extend(steady_leader::violations(record));
+    violations.extend(durable_vote::violations(record));
+    violations.extend(failed_sync::violations(&record.disks));
+    violations.extend(new_disk::violations(record));
+    violations.extend(blocking::restore::violations(record));
     violations.extend(stale::violations(history, record, &reference));
     let shapes = record.malformed.iter().map(|m| Violation { id: "A1-answer-shape", says: m.says.clone(), at: m.at });
     violations.extend(shapes);
     violations.extend(listing::violations(&record.listings, &reference));
-    violations.extend(blocking::violations(&record.watches, record.settled_from(), &reference));
+    violations.extend(blocking::violations(record, &reference));
     if let Some(calm) = &record.calm {
         violations.extend(calm::violations(calm));
         violations.extend(membership::violations(calm));

@@ -1,11 +1,15 @@
 //! What can be seen of a run from outside and from the servers' own accounts. Times are the world's, in nanoseconds.
 
+use super::End;
 use super::catalog::observed::Written;
+use super::disk_log::DiskEvent;
 use crate::checker::{Found, Headers, Nanos};
+use crate::fault::Struck;
 use crate::world::Who;
 use muster::model::{Index, NodeId};
 use muster::state::{CatalogCommand, Command, Reply};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Everything that was seen, each list in the order of time.
@@ -19,6 +23,20 @@ pub struct Record {
     pub applied: Vec<Applied>,
     /// Snapshots installed instead of entries.
     pub installed: Vec<Installed>,
+    /// What those snapshots held, and when they were installed.
+    pub loaded: Vec<(Nanos, End)>,
+    /// The sets of voters that entries name, by index.
+    pub voters: BTreeMap<Index, Vec<BTreeSet<NodeId>>>,
+    /// What got to the servers' disks.
+    pub disks: Vec<DiskEvent>,
+    /// Disks that were exchanged for empty ones.
+    pub wipes: Vec<(Nanos, Who)>,
+    /// The ID of each server, with each of its disks.
+    pub identities: BTreeMap<(Who, u32), NodeId>,
+    /// All faults of the run; `None` if a script made them.
+    pub struck: Option<Vec<Struck>>,
+    /// From when to when blocking queries waited for a key that nobody writes.
+    pub waits: Vec<Range<Nanos>>,
     /// Progress of servers' logs.
     pub gauges: Vec<Gauge>,
     /// Processes started.

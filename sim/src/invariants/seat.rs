@@ -1,14 +1,18 @@
 //! The observer's seat in a simulated server: what happens inside it becomes records.
 
+use super::End;
 use super::observation::{Applied, Boot, Gauge, Granted, Installed, Record, RoleChange, Tables};
+use super::rows::Rows;
+use super::state_model::Board;
 use crate::checker::Nanos;
 use crate::runtime::Sim;
 use crate::trace::digest;
-use crate::world::{self, Archives, Who};
+use crate::world::{self, Archives, Topic, Who};
 use muster::model::{Index, NodeId, codec};
 use muster::raft::{AppliedEntry, Observer, Raft, RaftRole};
 use muster::runtime::timeout;
-use muster::state::{Command, State};
+use muster::state::{CatalogCommand, Command, KvCommand, State};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -37,8 +41,14 @@ impl Records {
 pub struct Seat {
     who: Who,
     process: u64,
+    disk: u32,
     records: Records,
+    /// As of the last entry.
+    rows: Arc<Mutex<Rows>>,
 }
+
+/// A larger catalog is there to be measured: to judge its rows after each entry would take most of the time.
+const MOST_INSTANCES: usize = 500;
 
 /// Every so many entries the whole state is digested. The same ones on every server, so that digests meet.
 const DIGEST_EVERY: Index = 8;
@@ -50,7 +60,31 @@ impl Seat {
     pub fn take(who: Who, records: &Records) -> Seat {
         let (process, at) = world::with(|w| (w.host(who).process, w.now()));
         records.with(|r| r.boots.push(Boot { at, agent: who }));
-        Seat { who, process, records: records.clone() }
+        Seat { who, process, disk: world::with(|w| w.host(who).disk), records: records.clone(), rows: Arc::default() }
+    }
+
+    /// Writes down that it is the seat of the server `id`.
+    pub fn of_server(self, id: NodeId) -> Seat {
+        self.records.with(|r| r.identities.insert((self.who, self.disk), id));
+        self
+    }
+
+    fn judge_rows(&self, index: Index, command: &Command, state: &State) {
+        let agent = match command {
+            _ if state.services().len() > MOST_INSTANCES => return,
+            Command::Kv(KvCommand::Put { .. } | KvCommand::Delete { .. }) => return,
+            Command::Ordered { order, command: CatalogCommand::Register { node, .. } } => Some((order.node, node.name.as_str())),
+            Command::Ordered {
+                order,
+                command: CatalogCommand::DeregisterService { node, .. } | CatalogCommand::DeregisterCheck { node, .. },
+            } => Some((order.node, node.as_str())),
+            _ => None,
+        };
+        let (rows, mut before) = (Rows::of(state), self.rows.lock().expect("no panic while held"));
+        for (id, says) in rows.violations(&before, agent) {
+            world::try_with(|w| w.fail(id, format!("at index {index} {says}")));
+        }
+        *before = rows;
     }
 
     /// Follows a server's role and progress until it stops. To be spawned on its machine.
@@ -84,6 +118,9 @@ impl Seat {
             committed: stats.commit_index,
         };
         let leads = stats.role == RaftRole::Leader && *led != stats.term;
+        if leads {
+            world::with(|w| w.tell(Topic::Cluster, format!("{} leads term {}", self.who, stats.term)));
+        }
         let last = (stats.last_log_term, stats.last_log_index);
         self.records.with(|r| {
             r.gauges.push(gauge);
@@ -99,6 +136,7 @@ impl Observer for Seat {
     fn applied(&self, entry: AppliedEntry<'_>) {
         let command = entry.command.map_or(0, |stamped| digest(&codec::encode(1, stamped)));
         let changes = entry.command.filter(|stamped| !matches!(stamped.command, Command::Nothing));
+        changes.into_iter().for_each(|stamped| self.judge_rows(entry.index, &stamped.command, entry.state));
         let whole = changes.map(|stamped| Arc::new(stamped.command.clone()));
         let state = entry.index.is_multiple_of(DIGEST_EVERY).then(|| {
             entry.state.check_invariants();
@@ -114,13 +152,20 @@ impl Observer for Seat {
         self.records.with(|r| r.applied.push(applied));
     }
 
+    fn configured(&self, index: Index, voters: &[BTreeSet<NodeId>]) {
+        self.records.with(|r| r.voters.insert(index, voters.to_vec()));
+    }
+
     fn installed(&self, term: u64, index: Index, state: &State) {
+        *self.rows.lock().expect("no panic while held") = Rows::of(state);
+        world::try_with(|w| w.tell(Topic::Cluster, format!("{} loads a snapshot of index {index}", self.who)));
+        self.records.with(|r| r.loaded.push((now(), End { server: self.who, log: index, board: Board::of(state) })));
         let installed = Installed { at: now(), server: self.who, process: self.process, index, term, state: digest(&state.encode()) };
         self.records.with(|r| r.installed.push(installed));
     }
 
     fn voted(&self, term: u64, candidate: NodeId) {
-        self.records.with(|r| r.votes.push(Granted { at: now(), voter: self.who, disk: 0, term, candidate }));
+        self.records.with(|r| r.votes.push(Granted { at: now(), voter: self.who, disk: self.disk, term, candidate }));
     }
 }
 

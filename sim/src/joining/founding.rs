@@ -1,13 +1,15 @@
 //! The first cluster, as docker-consul and others start it: some servers expect a number, the others only join, in any
 //! order.
 
-use super::{configure, findings, is_one_cluster, now, plan, until};
+use super::is_one_cluster;
+use crate::book::now;
 use crate::cluster::Cluster;
 use crate::draws::Draws;
 use crate::findings::Findings;
 use crate::invariants::{Violation, judge};
 use crate::nodes::Crash;
 use crate::runtime::KernelWait;
+use crate::script::{configure, cut, mend, plan, until};
 use crate::whole_agent::WholeAgent;
 use crate::world::{self, Who};
 use serde_json::json;
@@ -36,21 +38,12 @@ pub async fn founding() -> Findings {
     for (who, expects) in servers.iter().zip(&expecting) {
         configure(*who, "bootstrap_expect", json!(if *expects { EXPECTED } else { 0 }));
     }
-    let cluster = Cluster::<WholeAgent>::start(&plan(servers.clone(), Vec::new()));
+    let cluster = Cluster::<WholeAgent>::start(&plan(&servers, &[], &[]));
     // Nothing has run yet: each machine starts its agent when its time comes.
     servers.iter().for_each(|who| cluster.nodes.crash(*who, Crash::Process));
     let apart: Vec<Who> = servers.iter().copied().filter(|_| draws.chance(350_000)).take(2).collect();
-    let link = |change: fn(&mut world::Weather, Who, Who)| {
-        for one in &apart {
-            for other in servers.iter().filter(|other| !apart.contains(other)) {
-                world::with(|w| {
-                    change(&mut w.weather, *one, *other);
-                    change(&mut w.weather, *other, *one);
-                });
-            }
-        }
-    };
-    link(world::Weather::cut);
+    let rest: Vec<Who> = servers.iter().copied().filter(|other| !apart.contains(other)).collect();
+    apart.iter().for_each(|one| cut(*one, &rest));
     let mut starts: Vec<(Duration, Who)> = servers.iter().map(|who| (draws.duration(&(Duration::ZERO..STARTS)), *who)).collect();
     starts.sort();
     let began = now();
@@ -60,7 +53,7 @@ pub async fn founding() -> Findings {
         cluster.nodes.restart(who);
     }
     KernelWait::after(CUT.saturating_sub(passed())).await;
-    link(world::Weather::mend);
+    apart.iter().for_each(|one| mend(*one, &rest));
     let formed = until(PATIENCE, || is_one_cluster(&cluster, &servers)).await;
     let record = world::with(|w| w.seen.take());
     let mut violations = judge(&record, &Default::default()).violations;
@@ -69,5 +62,5 @@ pub async fn founding() -> Findings {
         violations.push(Violation { id: "J1-one-cluster", says, at: now() });
     }
     let only_join = expecting.iter().filter(|expects| !**expects).count() as u64;
-    findings(&violations, BTreeMap::from([("servers", count.into()), ("only-join", only_join), ("apart", apart.len() as u64)]))
+    Findings { violations, counts: BTreeMap::from([("servers", count.into()), ("only-join", only_join), ("apart", apart.len() as u64)]) }
 }

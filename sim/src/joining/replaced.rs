@@ -1,6 +1,7 @@
 //! Nodes that come back anew, and others that claim a living one's name.
 
-use super::{configure, findings, is_one_cluster, now, plan, until};
+use super::is_one_cluster;
+use crate::book::now;
 use crate::cluster::Cluster;
 use crate::draws::Draws;
 use crate::findings::Findings;
@@ -9,8 +10,10 @@ use crate::invariants::observation::Liveness;
 use crate::nodes::Crash;
 use crate::recovery::Inspected;
 use crate::runtime::KernelWait;
+use crate::script::{configure, cut, insist, mend, plan, tell, until};
 use crate::whole_agent::WholeAgent;
 use crate::world::{self, Who};
+use hyper::Method;
 use muster::model::CheckStatus;
 use muster::state::checks::SERF_HEALTH;
 use serde_json::json;
@@ -42,14 +45,14 @@ pub async fn replaced() -> Findings {
     let mut draws = Draws::new(world::with(|w| w.seed), "replaced", 0);
     let servers = [&SERVERS[..], &[NEW_SERVER]].concat();
     servers.iter().for_each(|who| configure(*who, "bootstrap_expect", json!(SERVERS.len())));
-    let cluster = Cluster::<WholeAgent>::start(&plan(servers, [&CLIENTS[..], &NEW_CLIENTS].concat()));
+    let cluster = Cluster::<WholeAgent>::start(&plan(&servers, &[&CLIENTS[..], &NEW_CLIENTS].concat(), &[]));
     // Nothing has run yet: the new machines start when their time comes.
     [NEW_SERVER].iter().chain(&NEW_CLIENTS).for_each(|who| cluster.nodes.crash(*who, Crash::Process));
     let mut stage = Stage { cluster, violations: Vec::new() };
     let up = until(PATIENCE, || is_one_cluster(&stage.cluster, &SERVERS) && CLIENTS.iter().all(|who| stage.serves(*who, *who))).await;
     if !up {
         stage.broken("J2-replaced-in-time", "the cluster did not come up".to_owned());
-        return findings(&stage.violations, BTreeMap::new());
+        return Findings { violations: stage.violations, counts: BTreeMap::new() };
     }
     // One after the other under the same name.
     stage.replace(CLIENTS[0], CLIENTS[0], NEW_CLIENTS[0], &mut draws).await;
@@ -61,7 +64,7 @@ pub async fn replaced() -> Findings {
     if !until(PATIENCE, || is_one_cluster(&stage.cluster, &left)).await {
         stage.broken("J2-replaced-in-time", format!("{NEW_SERVER} has not taken the seat of {dead}"));
     }
-    findings(&stage.violations, BTreeMap::from([("replaced", 3), ("claimed", 1)]))
+    Findings { violations: stage.violations, counts: BTreeMap::from([("replaced", 3), ("claimed", 1)]) }
 }
 
 impl Stage {
@@ -95,25 +98,30 @@ impl Stage {
 
     /// `living` is cut off, and another node claims its name meanwhile: it has to keep it.
     async fn claim_of_the_living(&mut self, living: Who, claimant: Who, draws: &mut Draws) {
-        configure(claimant, "node_name", json!(living.to_string()));
         let others: Vec<Who> = self.cluster.nodes.everyone().into_iter().filter(|who| *who != living).collect();
-        let link = |change: fn(&mut world::Weather, Who, Who)| {
-            for other in &others {
-                world::with(|w| {
-                    change(&mut w.weather, living, *other);
-                    change(&mut w.weather, *other, living);
-                });
-            }
-        };
-        link(world::Weather::cut);
+        cut(living, &others);
         KernelWait::after(Duration::from_millis(draws.within(20..3_000))).await;
+        let follows_member = draws.chance(500_000);
+        if follows_member {
+            self.cluster.nodes.restart(claimant);
+            until(SERVES_WITHIN, || self.cluster.agent(SERVERS[0]).is_some_and(|agent| agent.view().contains_key(&claimant))).await;
+            self.cluster.nodes.crash(claimant, Crash::Process);
+            world::with(|w| w.exchange_disk(claimant));
+        }
+        tell(format!("{claimant} gets an empty disk and the name of {living}"));
+        configure(claimant, "node_name", json!(living.to_string()));
         self.cluster.nodes.restart(claimant);
+        // At the address of a member that has just died it hears gossip, and learns of servers although it is refused.
+        for server in SERVERS.into_iter().filter(|_| follows_member) {
+            KernelWait::after(Duration::from_millis(200)).await;
+            drop(insist(server, Method::PUT, "/v1/agent/tags", &json!({"Set": {"zone": "b"}})).await);
+        }
         KernelWait::after(CUT).await;
         let mut agents = self.cluster.agents().into_iter().filter(|(who, _)| *who != claimant);
         if let Some((by, _)) = agents.find(|(_, agent)| agent.view().get(&claimant) == Some(&Liveness::Alive)) {
             self.broken("J3-living-keep-their-names", format!("{living} is cut off, and to {by} its name is {claimant}'s"));
         }
-        link(world::Weather::mend);
+        mend(living, &others);
         // It goes on claiming for a while.
         KernelWait::after(Duration::from_millis(draws.within(0..10_000))).await;
         self.cluster.nodes.crash(claimant, Crash::Process);

@@ -2,10 +2,11 @@
 //! then until it must be gone, and at times writes it for good and deletes it.
 
 use super::book::{Book, now};
-use super::plan::LocksPlan;
 use crate::draws::Draws;
 use crate::invariants::locks::observed::{Sign, Told};
+use crate::plan::{Plan, Schedule};
 use crate::runtime::Sim;
+use crate::words::Words;
 use crate::workload::Connection;
 use bytes::Bytes;
 use hyper::Method;
@@ -23,28 +24,27 @@ struct Beacon {
     ttl: Duration,
     draws: Draws,
     connection: Connection,
-    plan: Arc<LocksPlan>,
+    plan: Arc<Plan>,
     book: Book,
     written: u64,
 }
 
-/// The life of beacon `number`.
-pub async fn shine(number: u64, plan: Arc<LocksPlan>, book: Book) {
-    let mut draws = Draws::new(plan.base.seed, "beacon", number);
-    let connection = Connection::new(*draws.pick(&plan.base.agents()));
-    let ttl = Duration::from_secs(draws.within(1..7));
-    let mut beacon = Beacon { key: format!("beacon/{number}"), ttl, draws, connection, plan, book, written: 0 };
-    while beacon.works() {
+/// The life of a beacon.
+pub async fn shine(mut schedule: Schedule, ttl: Duration, book: Book) {
+    let (key, plan) = (format!("beacon/{}", schedule.program().number), schedule.plan.clone());
+    let mut beacon = Beacon { key, ttl, draws: schedule.draws(), connection: Connection::new(plan.servers[0]), plan, book, written: 0 };
+    while let Some((step, draws)) = schedule.next().await {
+        beacon.draws = draws;
+        beacon.connection.turn_to(step.agent);
         if beacon.write().await == Told::Done {
             beacon.keep().await;
         }
-        beacon.pause(100, 900).await;
     }
 }
 
 impl Beacon {
     fn works(&self) -> bool {
-        self.book.passed() < self.plan.until
+        self.book.passed() < super::plan::until(&self.plan)
     }
 
     async fn pause(&mut self, from: u64, to: u64) {
@@ -55,7 +55,7 @@ impl Beacon {
     async fn write(&mut self) -> Told {
         self.written += 1;
         let value = self.value();
-        let query = format!("ttl={}s", self.ttl.as_secs());
+        let query = format!("ttl={}", self.ttl.words());
         self.sign(&query, Some(value)).await
     }
 
@@ -106,7 +106,7 @@ impl Beacon {
             }
         };
         if told == Told::Unknown {
-            self.connection = Connection::new(*self.draws.pick(&self.plan.base.agents()));
+            self.connection = Connection::new(*self.draws.pick(&self.plan.agents()));
         }
         self.book.sign(Sign { key: Key::from(self.key.as_str()), ttl: self.ttl, value, invoked, over: now(), told });
         told

@@ -2,27 +2,27 @@
 //! until it must have lost it, and goes on working to see that nothing of it counts.
 
 use super::book::{Book, now};
-use super::plan::LocksPlan;
 use crate::draws::Draws;
 use crate::invariants::locks::observed::{Created, Fenced, Renewal, Taken, Told, Verified};
+use crate::plan::{Op, Schedule, SessionEnd};
 use crate::runtime::Sim;
+use crate::words::Words;
 use crate::workload::{Connection, Reply, Silence};
 use bytes::Bytes;
 use hyper::Method;
 use muster::model::{Key, LockToken, SessionId};
 use muster::runtime::sleep;
 use serde_json::{Value, json};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// How long an answer is waited for: a write waits for a leader for 7 s.
 const PATIENCE: Duration = Duration::from_secs(9);
 
 struct Contender {
-    number: u64,
+    number: u32,
     draws: Draws,
     connection: Connection,
-    plan: Arc<LocksPlan>,
+    until: Duration,
     book: Book,
     written: u64,
 }
@@ -34,23 +34,22 @@ struct Mine {
     renewed: u64,
 }
 
-/// The life of contender `number`.
-pub async fn contend(number: u64, plan: Arc<LocksPlan>, book: Book) {
-    let mut draws = Draws::new(plan.base.seed, "contender", number);
-    let connection = Connection::new(*draws.pick(&plan.base.agents()));
-    let mut contender = Contender { number, draws, connection, plan, book, written: 0 };
-    while contender.works() {
-        if let Some(mine) = contender.create().await {
-            contender.live(mine).await;
+/// The life of a contender.
+pub async fn contend(mut schedule: Schedule, book: Book) {
+    let (number, until, mut written) = (schedule.program().number, super::plan::until(&schedule.plan), 0);
+    while let Some((step, draws)) = schedule.next().await {
+        let Op::Lock(lock, ttl, delay, end) = step.op else { unreachable!("plans are checked for the operations of their programs") };
+        let mut contender = Contender { number, draws, connection: Connection::new(step.agent), until, book: book.clone(), written };
+        if let Some(mine) = contender.create(ttl, delay, end).await {
+            contender.live(lock.into(), mine).await;
         }
-        contender.pause(200, 1_500).await;
-        contender.connection = Connection::new(*contender.draws.pick(&contender.plan.base.agents()));
+        written = contender.written;
     }
 }
 
 impl Contender {
     fn works(&self) -> bool {
-        self.book.passed() < self.plan.until
+        self.book.passed() < self.until
     }
 
     async fn pause(&mut self, from: u64, to: u64) {
@@ -62,12 +61,8 @@ impl Contender {
         self.connection.ask(Method::PUT, path, body.into(), PATIENCE).await
     }
 
-    async fn create(&mut self) -> Option<Mine> {
-        let ttl = Duration::from_secs(self.draws.within(2..8));
-        let delay = *self.draws.pick(&["0s", "500ms", "3s"]);
-        let behavior = *self.draws.pick(&["release", "release", "delete"]);
-        let mut body =
-            json!({"Name": format!("c{}", self.number), "TTL": format!("{}s", ttl.as_secs()), "LockDelay": delay, "Behavior": behavior});
+    async fn create(&mut self, ttl: Duration, delay: Duration, end: SessionEnd) -> Option<Mine> {
+        let mut body = json!({"Name": format!("c{}", self.number), "TTL": ttl.words(), "LockDelay": delay.words(), "Behavior": end.word()});
         if self.draws.chance(500_000) {
             body["NodeChecks"] = json!([]);
         }
@@ -88,8 +83,7 @@ impl Contender {
     }
 
     /// Tries to get a lock until the session is lost or the program has had enough.
-    async fn live(&mut self, mut mine: Mine) {
-        let lock = self.draws.below(self.plan.locks);
+    async fn live(&mut self, lock: u64, mut mine: Mine) {
         for _ in 0..self.draws.within(5..40) {
             if !self.works() || !self.renew_if_due(&mut mine).await {
                 return;

@@ -7,7 +7,6 @@ use crate::draws::Draws;
 use crate::findings::Findings;
 use crate::invariants::Violation;
 use crate::nodes::Crash;
-use crate::plan::{Plan, Temper};
 use crate::runtime::{KernelWait, Sim};
 use crate::whole_agent::WholeAgent;
 use crate::workload::{Connection, Reply};
@@ -57,7 +56,7 @@ enum Waited {
 
 /// Plays the run of this world's seed.
 pub async fn dead_holder() -> Findings {
-    let plan = world::with(|w| Plan::draw(w.seed, Temper { storm: Duration::ZERO, clients: 2, pause: 1..2, slant: w.slant }));
+    let plan = crate::script::drawn_plan();
     let cluster = Cluster::<WholeAgent>::start(&plan);
     let mut draws = Draws::new(plan.seed, "dead-holder", 0);
     let doomed = *draws.pick(&plan.clients);
@@ -98,7 +97,7 @@ pub async fn dead_holder() -> Findings {
         };
         *counts.entry(what).or_default() += 1;
     }
-    Findings { violations: violations.iter().map(ToString::to_string).collect(), counts }
+    Findings { violations, counts }
 }
 
 fn judge(asked: &str, due: Ends, waited: Waited, at: u64) -> Option<Violation> {

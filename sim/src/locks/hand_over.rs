@@ -7,7 +7,7 @@ use crate::draws::Draws;
 use crate::findings::Findings;
 use crate::invariants::Violation;
 use crate::nodes::Crash;
-use crate::plan::{Plan, Temper};
+use crate::plan::Plan;
 use crate::runtime::{KernelWait, Sim};
 use crate::whole_agent::WholeAgent;
 use crate::workload::Connection;
@@ -53,14 +53,14 @@ impl AgentTransport for SimTransport {
 
 /// Plays the run of this world's seed.
 pub async fn hand_over() -> Findings {
-    let plan = world::with(|w| Plan::draw(w.seed, Temper { storm: Duration::ZERO, clients: 2, pause: 1..2, slant: w.slant }));
+    let plan = crate::script::drawn_plan();
     let cluster = Cluster::<WholeAgent>::start(&plan);
     let mut draws = Draws::new(plan.seed, "hand-over", 0);
     let (mut violations, mut counts) = (Vec::new(), BTreeMap::new());
     for (prefix, restarted) in [("calm", None), ("restart", Some(*draws.pick(&plan.servers)))] {
         match round(&cluster, &plan, &mut draws, prefix, restarted).await {
             Ok(()) => *counts.entry("hand-overs").or_default() += 1,
-            Err(why) => violations.push(Violation { id: "L10-quick-hand-over", says: format!("{prefix}: {why}"), at: now() }.to_string()),
+            Err(why) => violations.push(Violation { id: "L10-quick-hand-over", says: format!("{prefix}: {why}"), at: now() }),
         }
     }
     Findings { violations, counts }

@@ -12,45 +12,40 @@ mod tuple;
 
 pub use dead_holder::dead_holder;
 pub use hand_over::hand_over;
-pub use plan::LocksPlan;
+pub use plan::STORM;
 
 use crate::checker::{self, History, Verdict, rounds::Budget};
 use crate::cluster::Cluster;
 use crate::findings::Findings;
 use crate::invariants::locks::observed::{Seen, Told};
 use crate::invariants::{self, End, Violation};
+use crate::plan::{Job, Plan, Schedule};
 use crate::runtime::KernelWait;
-use crate::trace::Entry;
 use crate::whole_agent::WholeAgent;
 use crate::world;
 use book::Book;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-/// Plays the run of this world's seed.
-pub async fn locks() -> Findings {
-    let plan = Arc::new(world::with(|w| LocksPlan::draw(w.seed, w.slant)));
+/// How long sessions that nobody renews any more are watched: twice the longest TTL, and an election.
+const WATCHED: Duration = Duration::from_secs(40);
+
+/// Plays a plan.
+pub async fn locks(plan: Arc<Plan>) -> Findings {
     let book = Book::default();
-    let cluster = Cluster::<WholeAgent>::start(&plan.base);
-    let users = &plan.base.users;
-    let mut programs = Vec::new();
-    for number in 0..plan.contenders {
-        let machine = users[number as usize % users.len()];
-        programs.push(cluster.nodes.spawn(machine, contender::contend(number, plan.clone(), book.clone())));
-    }
-    for number in 0..plan.tuples {
-        let machine = users[number as usize % users.len()];
-        programs.push(cluster.nodes.spawn(machine, tuple::tuple(number, plan.clone(), book.clone())));
-    }
-    for number in 0..plan.beacons {
-        let machine = users[number as usize % users.len()];
-        programs.push(cluster.nodes.spawn(machine, beacon::shine(number, plan.clone(), book.clone())));
-    }
-    cluster.storm(&plan.base).await;
+    let cluster = Cluster::<WholeAgent>::start(&plan);
+    let start = |schedule: Schedule| match (schedule.program().machine, &schedule.program().job) {
+        (machine, Job::Contender) => cluster.nodes.spawn(machine, contender::contend(schedule, book.clone())),
+        (machine, &Job::Beacon(ttl)) => cluster.nodes.spawn(machine, beacon::shine(schedule, ttl, book.clone())),
+        (machine, _) => cluster.nodes.spawn(machine, tuple::tuple(schedule, book.clone())),
+    };
+    let programs: Vec<_> = Schedule::all(&plan).map(start).collect();
+    cluster.storm(&plan).await;
     for program in programs {
         program.await.expect("users' machines have no faults");
     }
-    KernelWait::after(plan.end.saturating_sub(book.passed())).await;
+    KernelWait::after((plan::until(&plan) + WATCHED).saturating_sub(book.passed())).await;
     let ends = End::of_all(&cluster);
     let record = world::with(|w| w.seen.take());
     let (mut seen, history) = book.take();
@@ -64,11 +59,10 @@ pub async fn locks() -> Findings {
     let transactions = checker::check(&history, None, Budget::default());
     let undecided = u64::from(transactions.verdict() == Verdict::Unknown);
     if transactions.verdict() == Verdict::Illegal {
-        violations.push(Violation { id: "L6-transactions-linearizable", says: transactions.to_string(), at: seen.end });
+        violations.extend(Violation::of_history(&transactions).map(|found| Violation { id: "L6-transactions-linearizable", ..found }));
     }
-    world::record(Entry::with("end", 0, 0, format!("{violations:?}").as_bytes()));
     let counts = counts(&seen, &history, record.roles.len(), undecided);
-    Findings { violations: violations.iter().map(ToString::to_string).collect(), counts }
+    Findings { violations, counts }
 }
 
 fn counts(seen: &Seen, history: &History, leaders: usize, undecided: u64) -> BTreeMap<&'static str, u64> {
@@ -77,6 +71,10 @@ fn counts(seen: &Seen, history: &History, leaders: usize, undecided: u64) -> BTr
     let lapsed = lives.iter().filter(|life| matches!(life.ended, Some((_, invariants::locks::End::Expired)))).count();
     let expired = ended.iter().filter(|ended| ended.cause == invariants::locks::Cause::Expired).count();
     BTreeMap::from([
+        (
+            "operations",
+            (history.operations.len() + seen.sessions.len() + seen.renewals.len() + seen.fenced.len() + seen.signs.len()) as u64,
+        ),
         ("sessions", seen.sessions.len() as u64),
         ("renewals", seen.renewals.iter().filter(|renewal| renewal.told == Told::Done).count() as u64),
         ("locks", seen.taken.len() as u64),

@@ -4,33 +4,27 @@
 //! is judged as that register's, whichever of the keys a condition names.
 
 use super::book::{Book, now};
-use super::plan::LocksPlan;
-use crate::checker::{Action, Found, Headers, Mode, Operation, Outcome};
+use crate::checker::{Action, Found, Headers, Operation, Outcome};
 use crate::draws::Draws;
 use crate::invariants::locks::observed::Tuple;
-use crate::runtime::Sim;
-use crate::workload::Connection;
+use crate::plan::Schedule;
 use crate::workload::txn::{self, Came};
-use muster::model::Index;
-use muster::runtime::sleep;
+use crate::workload::{Connection, action};
 use serde_json::Value;
-use std::sync::Arc;
 use std::time::Duration;
 
-const PREFIX: &str = "tuple/";
+pub const PREFIX: &str = "tuple/";
 const KEYS: [&str; 4] = ["tuple/a", "tuple/b", "tuple/c", "tuple/d"];
 const PATIENCE: Duration = Duration::from_secs(9);
 
-/// The life of program `number`.
-pub async fn tuple(number: u64, plan: Arc<LocksPlan>, book: Book) {
-    let mut draws = Draws::new(plan.base.seed, "tuple", number);
-    let agents = plan.base.agents();
-    let mut connection = Connection::new(*draws.pick(&agents));
+/// The life of such a program.
+pub async fn tuple(mut schedule: Schedule, book: Book) {
+    let (number, mut connection) = (schedule.program().number, Connection::new(schedule.plan.servers[0]));
     let (mut version, mut written) = (0, 0);
-    while book.passed() < plan.until {
-        sleep::<Sim>(Duration::from_millis(draws.within(20..600))).await;
+    while let Some((step, mut draws)) = schedule.next().await {
+        connection.turn_to(step.agent);
         written += 1;
-        let action = draw(&mut draws, format!("{number}-{written}").into(), version);
+        let action = action(&step.op, format!("{number}-{written}").into(), version);
         let invoked = now();
         let operations = operations(&action, &mut draws);
         // One that names no key reads all of them.
@@ -40,21 +34,8 @@ pub async fn tuple(number: u64, plan: Arc<LocksPlan>, book: Book) {
         if let Outcome::Read { found, .. } = &outcome {
             version = found.as_ref().map_or(0, |found| found.modify);
         }
-        if matches!(outcome, Outcome::Unknown | Outcome::Failed) {
-            connection = Connection::new(*draws.pick(&agents));
-        }
         let asked = connection.to().to_string().into();
-        book.operation(Operation { client: number as u32 + 1, asked, key: PREFIX.into(), action, invoked, outcome });
-    }
-}
-
-fn draw(draws: &mut Draws, value: Arc<str>, version: Index) -> Action {
-    match draws.below(20) {
-        0..5 => Action::Put { value },
-        5..10 => Action::Cas { value, expect: version },
-        10 => Action::Delete,
-        11 => Action::DeleteCas { expect: version.max(1) },
-        _ => Action::Get { mode: Mode::Default },
+        book.operation(Operation { client: number, asked, key: PREFIX.into(), action, invoked, outcome });
     }
 }
 

@@ -25,8 +25,10 @@ pub use task::{JoinError, JoinHandle};
 pub use unix::UnixStream;
 
 use crate::world::{self, World};
+use muster::model::simulation::is_planted;
 use muster::model::{Instant, Timestamp};
-use muster::raft::SafetyMeasure;
+use std::cell::Cell;
+
 use muster::runtime::{ProgramOutcome, ProgramSpec, Runtime};
 use std::future::Future;
 use std::io;
@@ -48,6 +50,14 @@ fn here<T>(f: impl FnOnce(&mut World, world::Who) -> T) -> T {
     })
 }
 
+/// Time only passes between two polls, so a task that waits for it without yielding would hang the run.
+fn watch_for_spinning(now: u64) {
+    thread_local!(static LOOKS: Cell<(u64, u32)> = const { Cell::new((0, 0)) });
+    let (then, looks) = LOOKS.get();
+    LOOKS.set((now, if then == now { looks + 1 } else { 0 }));
+    assert!(looks != 1_000_000, "a task spins: it has read the clock a million times without yielding");
+}
+
 impl Runtime for Sim {
     type JoinError = JoinError;
     type JoinHandle<T: Send + 'static> = JoinHandle<T>;
@@ -61,6 +71,7 @@ impl Runtime for Sim {
     fn now() -> Instant {
         here(|w, who| {
             let now = w.now();
+            watch_for_spinning(now);
             Instant::from_nanos(w.host(who).clock.monotonic(now))
         })
     }
@@ -68,11 +79,11 @@ impl Runtime for Sim {
     fn boot_time() -> Instant {
         here(|w, who| {
             let now = w.now();
-            let (clock, controls) = (&w.hosts[&who].clock, w.controls);
-            Instant::from_nanos(match controls.boot_clock {
-                SafetyMeasure::On => clock.boot_time(now),
-                SafetyMeasure::Off => clock.monotonic(now),
-            })
+            let clock = &w.hosts[&who].clock;
+            if is_planted("wall-clock-lease") {
+                return Instant::from_nanos(clock.wall(now));
+            }
+            Instant::from_nanos(if is_planted("monotonic-lease") { clock.monotonic(now) } else { clock.boot_time(now) })
         })
     }
 
@@ -109,7 +120,10 @@ impl Runtime for Sim {
     }
 
     fn random() -> u64 {
-        here(|w, who| w.host(who).draws.bits())
+        here(|w, who| {
+            let now = w.now();
+            w.host(who).draws.at(now).bits()
+        })
     }
 
     fn block_on<F: Future>(task: F) -> F::Output {

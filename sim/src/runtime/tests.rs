@@ -24,7 +24,7 @@ fn on_a_node(case: impl FnOnce(Place) -> Pin<Box<dyn Future<Output = ()> + Send>
         running.await.expect("the node lives");
     });
     assert_eq!(played.value, Ok(()));
-    assert_eq!(played.footprint.failures, Vec::<String>::new());
+    assert_eq!(played.footprint.failures, []);
 }
 
 muster::runtime_suite!(Sim, on_a_node);

@@ -1,5 +1,6 @@
 //! UDP: a datagram may be lost, doubled, late or overtaken, and nobody tells.
 
+use crate::invariants::packet_size;
 use crate::trace::{Entry, digest};
 use crate::world::{self, Event, Host, Who, World};
 use bytes::Bytes;
@@ -94,8 +95,12 @@ impl UdpSocket for Socket {
         }
         world::with(|w| {
             if w.encrypted && GOSSIP_PORTS.contains(&to.port()) && !is_sealed(bytes) {
-                let at = w.now() as f64 / 1e9;
-                w.failures.push(format!("G9-never-in-clear: {} told {to} something in clear at {at:.3} s", self.who));
+                w.fail("G9-never-in-clear", format!("{} told {to} something in clear", self.who));
+            }
+            if GOSSIP_PORTS.contains(&to.port())
+                && let Some(says) = packet_size::violation(bytes.len())
+            {
+                w.fail(packet_size::ID, format!("{} {says}", self.who));
             }
             self.send(w, bytes, to);
         });
@@ -132,12 +137,18 @@ impl Socket {
         let Some(to) = Who::behind(addr.ip(), self.who) else { return };
         w.record(self.who, Entry::with("udp.send", u64::from(to.0), u64::from(addr.port()), bytes));
         let now = w.now();
-        let flight = w.weather.fly(now, self.who, to);
+        let flight =
+            w.weather.queue(now, self.who, to, bytes.len()).map(|leaves| w.weather_now().fly(leaves, self.who, to)).unwrap_or_default();
         if flight.arrivals.is_empty() {
             w.record(self.who, Entry::plain("udp.lost", u64::from(to.0), u64::from(addr.port())));
             return;
         }
-        let content = Bytes::copy_from_slice(bytes);
+        let mut content = bytes.to_vec();
+        // DNS has no checksum of its own: nobody could be blamed for a wrong answer.
+        if GOSSIP_PORTS.contains(&addr.port()) {
+            w.weather_now().corrupt(self.who, to, &mut content);
+        }
+        let content = Bytes::from(content);
         let ip = if addr.ip().is_loopback() { addr.ip() } else { self.who.ip() };
         let from = SocketAddr::new(if self.addr.ip().is_unspecified() { ip } else { self.addr.ip() }, self.addr.port());
         for at in flight.arrivals {
@@ -189,7 +200,7 @@ fn refuse(w: &mut World, by: Who, addr: SocketAddr, from: SocketAddr) {
         return;
     }
     let now = w.now();
-    for at in w.weather.fly(now, by, to).arrivals {
+    for at in w.weather_now().fly(now, by, to).arrivals {
         w.schedule(at, Event::Refusal { to, addr: from, peer: addr });
     }
 }

@@ -12,12 +12,11 @@ use crate::plan::Plan;
 use crate::runtime::{JoinHandle, KernelWait, meter};
 use crate::whole_agent::WholeAgent;
 use crate::workload::Connection;
-use crate::world::{self, Climate, Who};
+use crate::world::{self, Who};
 use bytes::Bytes;
 use figures::Meter;
 use hyper::Method;
 use serde_json::json;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How large it is.
@@ -77,18 +76,7 @@ pub async fn storm(size: Size) -> Result<Figures, String> {
 }
 
 fn plan(size: Size) -> Plan {
-    Plan {
-        seed: world::with(|w| w.seed),
-        servers: vec![Who(1), Who(2), Who(3)],
-        clients: (0..size.agents).map(|n| Who(11 + n)).collect(),
-        users: vec![USER],
-        climate: Climate::calm(),
-        drifts: Vec::new(),
-        kinds: BTreeSet::new(),
-        strikes: Vec::new(),
-        storm: Duration::ZERO,
-        pause: 0..1,
-    }
+    crate::script::plan(&[Who(1), Who(2), Who(3)], &(0..size.agents).map(|n| Who(11 + n)).collect::<Vec<_>>(), &[USER])
 }
 
 async fn until(what: &str, is_so: impl Fn() -> bool) -> Result<(), String> {

@@ -1,9 +1,10 @@
 //! One program's HTTP connection, kept open while it works.
 
+use crate::book::now;
 use crate::runtime::Sim;
 use crate::trace::Entry;
 use crate::whole_agent::user_request;
-use crate::world::{self, Who};
+use crate::world::{self, Topic, Who};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
@@ -25,6 +26,21 @@ pub struct Reply {
     pub headers: HeaderMap,
     /// The body.
     pub body: Bytes,
+}
+
+impl Reply {
+    fn in_short(&self) -> String {
+        match self.headers.get("x-consul-index").and_then(|index| index.to_str().ok()) {
+            Some(index) => format!("{} at index {index}", self.status),
+            None => format!("{}{}", self.status, glimpse(&self.body)),
+        }
+    }
+}
+
+/// The beginning of a body behind a blank, if it is text.
+fn glimpse(body: &[u8]) -> String {
+    let begin: String = body.iter().take(48).take_while(|byte| (b' '..=b'~').contains(byte)).map(|byte| char::from(*byte)).collect();
+    if begin.is_empty() { begin } else { format!(" {begin}{}", if body.trim_ascii().len() > begin.len() { "..." } else { "" }) }
 }
 
 /// Why there is no answer.
@@ -81,6 +97,13 @@ impl Connection {
         Connection { to, open: None }
     }
 
+    /// Goes to `agent` from now on; the connection stays if it is the same.
+    pub fn turn_to(&mut self, agent: Who) {
+        if agent != self.to {
+            *self = Connection::new(agent);
+        }
+    }
+
     /// The agent it goes to.
     pub fn to(&self) -> Who {
         self.to
@@ -88,13 +111,20 @@ impl Connection {
 
     /// Sends a request and waits for its answer for at most `patience`. After a silence the connection is closed.
     pub async fn ask(&mut self, method: Method, path: &str, body: Bytes, patience: Duration) -> Result<Reply, Silence> {
+        let sent = now();
         timeout::<Sim, _>(patience, self.connect()).await.map_err(|_| Silence::NotSent)??;
         let text = format!("{method} {path}");
         world::record(Entry::with("http.request", u64::from(self.to.0), body.len() as u64, text.as_bytes()));
-        let answered = timeout::<Sim, _>(patience, self.exchange(method, path, body)).await.ok().flatten();
+        let answered = timeout::<Sim, _>(patience, self.exchange(method, path, body.clone())).await.ok().flatten();
+        if world::with(|w| w.tells_requests) {
+            let answer = answered.as_ref().map_or_else(|| "no answer".to_owned(), Reply::in_short);
+            let took = (now() - sent) / 1_000_000;
+            let line = format!("{} asked {} {text}{}: {answer} after {took} ms", world::me(), self.to, glimpse(&body));
+            world::with(|w| w.tell_since(sent, Topic::Request, line));
+        }
         match &answered {
             Some(reply) => {
-                let content = [format!("{:?}", reply.headers).as_bytes(), &reply.body].concat();
+                let content = reply.headers.values().map(|value| value.as_bytes()).chain([&reply.body[..]]).collect::<Vec<_>>().concat();
                 world::record(Entry::with("http.reply", u64::from(self.to.0), u64::from(reply.status), &content));
             }
             None => {

@@ -1,6 +1,6 @@
 //! Users of a cluster: programs on machines of their own that speak HTTP to any agent, many at once on a few keys.
 //!
-//! What each of them does is drawn from the seed ([`Work`]); what they asked and were told is written down
+//! What each of them does stands in the plan; what they asked and were told is written down
 //! ([`Recording`]) for the checker and the invariants. Every value is written once. Nothing is assumed of a request
 //! without an answer.
 
@@ -20,23 +20,22 @@ pub use connection::{Connection, Feed, More, Reply, Silence};
 pub use promise::forgotten_promise;
 pub use recording::{Recorder, Recording};
 pub use trial::trials;
+pub use user::action;
 pub use wakened::wakened_leader;
-pub use work::{Deed, Work};
+pub use work::{PREFIX, draw_steady_users, draw_users};
 
 use crate::checker::Nanos;
 use crate::nodes::Nodes;
+use crate::plan::{Plan, Schedule};
 use crate::runtime::JoinHandle;
 use crate::world;
+use std::sync::Arc;
 
-/// Starts all users of `work`; they stop asking at `until`, and their tasks end with the answer, or its absence, to the
-/// last request.
-pub fn start(nodes: &Nodes, work: &Work, recorder: &Recorder, until: Nanos) -> Vec<JoinHandle<()>> {
-    let clients = 1..=work.clients;
-    clients
-        .map(|client| {
-            let machine = work.users[(client as usize - 1) % work.users.len()];
-            nodes.spawn(machine, user::live(client, work.clone(), recorder.clone(), until))
-        })
+/// Starts all users of `plan`. Their tasks end with the answer, or its absence, to the last request.
+pub fn start(nodes: &Nodes, plan: &Arc<Plan>, recorder: &Recorder) -> Vec<JoinHandle<()>> {
+    let keys = plan.keys();
+    Schedule::all(plan)
+        .map(|schedule| nodes.spawn(schedule.program().machine, user::live(schedule, keys.clone(), recorder.clone())))
         .collect()
 }
 

@@ -14,9 +14,9 @@ use crate::cluster::{Agent, Cluster};
 use crate::nodes::Crash;
 use crate::plan::Plan;
 use crate::runtime::{KernelWait, Sim};
-use crate::world::{self, Climate, Who};
+use crate::script::{cut, mend};
+use crate::world::Who;
 use muster::runtime::sleep;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How often the case is brought about in a run.
@@ -33,18 +33,7 @@ pub(super) const WRITER: Who = Who(102);
 
 /// Three servers in a calm network, to which no faults happen but those that the scenario makes.
 pub(super) fn on_three() -> Plan {
-    Plan {
-        seed: world::with(|w| w.seed),
-        servers: vec![Who(1), Who(2), Who(3)],
-        clients: Vec::new(),
-        users: vec![READER, WRITER],
-        climate: Climate::calm(),
-        drifts: Vec::new(),
-        kinds: BTreeSet::new(),
-        strikes: Vec::new(),
-        storm: Duration::ZERO,
-        pause: 0..1,
-    }
+    crate::script::plan(&[Who(1), Who(2), Who(3)], &[], &[READER, WRITER])
 }
 
 /// Brings the case about several times and returns what users were told. Fewer rounds than wanted are played if there
@@ -85,9 +74,9 @@ pub(super) async fn settled_leader<A: Agent>(cluster: &Cluster<A>, plan: &Plan, 
 }
 
 async fn play<A: Agent>(cluster: &Cluster<A>, recorder: &Recorder, round: u32, leader: Who, [promiser, rival]: [Who; 2]) {
-    cut(leader, rival);
+    cut(leader, &[rival]);
     KernelWait::after(DEAF).await;
-    cut(leader, promiser);
+    cut(leader, &[promiser]);
     cluster.nodes.crash(promiser, Crash::Process);
     cluster.nodes.restart(promiser);
     let until = now() + WATCHED.as_nanos() as u64;
@@ -96,8 +85,8 @@ async fn play<A: Agent>(cluster: &Cluster<A>, recorder: &Recorder, round: u32, l
     for user in [reading, writing] {
         user.await.expect("users' machines have no faults");
     }
-    mend(leader, rival);
-    mend(leader, promiser);
+    mend(leader, &[rival]);
+    mend(leader, &[promiser]);
 }
 
 /// Asks `leader` for the key until then, as user number `client`.
@@ -126,18 +115,4 @@ pub(super) async fn write(rival: Who, recorder: Recorder, round: u32, until: Nan
 
 fn asking(client: u32, to: Who, recorder: &Recorder, patience: Duration) -> Asking {
     Asking { client, connection: Connection::new(to), recorder: recorder.clone(), patience }
-}
-
-fn cut(one: Who, other: Who) {
-    world::with(|w| {
-        w.weather.cut(one, other);
-        w.weather.cut(other, one);
-    });
-}
-
-fn mend(one: Who, other: Who) {
-    world::with(|w| {
-        w.weather.mend(one, other);
-        w.weather.mend(other, one);
-    });
 }

@@ -1,8 +1,9 @@
-use super::{Recorder, Recording, Work, start, trials};
+use super::{Recorder, Recording, start, trials};
 use crate::checker::Verdict;
 use crate::invariants::observation::{Applied, Record};
 use crate::invariants::{Judgement, judge};
 use crate::nodes::Nodes;
+use crate::plan::{Job, Plan};
 use crate::play::play;
 use crate::runtime::Sim;
 use crate::world::{self, Who};
@@ -182,10 +183,10 @@ fn run(seed: u64, flaw: Flaw) -> (Judgement, Recording) {
         let users = [Who(101), Who(102)];
         users.iter().for_each(|who| nodes.add_idle(*who));
         let recorder = Recorder::new();
-        let mut work = Work::draw(seed, &users, &[Who(1)]);
-        work.patience = Duration::from_millis(700);
-        let until = super::now() + 8_000_000_000;
-        let tasks = start(&nodes, &work, &recorder, until);
+        let mut plan = Plan { servers: vec![Who(1)], users: users.to_vec(), ..Plan::empty("", seed) };
+        super::draw_users(&mut plan, Duration::from_secs(8));
+        plan.programs.iter_mut().for_each(|program| program.job = Job::User(Duration::from_millis(700)));
+        let tasks = start(&nodes, &plan.into(), &recorder);
         for _ in 0..3 {
             madsim::time::sleep(Duration::from_secs(1)).await;
             world::with(|w| w.weather.cut(Who(101), Who(1)));

@@ -1,110 +1,55 @@
-//! One program: it thinks, asks, remembers the versions it saw, and goes to another agent when one fails it.
+//! One program: it asks what its plan says, and remembers the versions it saw.
 
 use super::asking::{Asking, Listing, Went};
-use super::connection::Connection;
-use super::now;
-use super::recording::Recorder;
-use super::work::{Deed, Work};
-use crate::checker::{Action, Mode, Nanos};
-use crate::draws::Draws;
-use crate::runtime::Sim;
+use super::{Connection, Recorder};
+use crate::checker::{Action, Mode};
+use crate::plan::{Job, Op, Schedule};
 use muster::model::Index;
-use muster::runtime::sleep;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How often a program leaves an agent that served it well, in a million requests.
-const WANDERS: u32 = 20_000;
 /// How often it names another version than the one it saw, in a million conditional requests.
 const MISTAKEN: u32 = 200_000;
 
-struct User {
-    work: Work,
-    draws: Draws,
-    asking: Asking,
-    /// The last `ModifyIndex` seen of each key, 0 for one that was absent.
-    versions: BTreeMap<Arc<str>, Index>,
-    /// The last `X-Consul-Index` seen of each key.
-    indexes: BTreeMap<Arc<str>, Index>,
-    written: u64,
-}
-
-/// The life of program `client` until `until`.
-pub async fn live(client: u32, work: Work, recorder: Recorder, until: Nanos) {
-    let mut draws = Draws::new(work.seed, "user", u64::from(client));
-    let connection = Connection::new(*draws.pick(&work.agents));
-    let asking = Asking { client, connection, recorder, patience: work.patience };
-    let mut user = User { work, draws, asking, versions: BTreeMap::new(), indexes: BTreeMap::new(), written: 0 };
-    loop {
-        let pause = user.draws.duration(&user.work.think);
-        sleep::<Sim>(pause).await;
-        if now() >= until {
-            return;
-        }
-        user.act().await;
-    }
-}
-
-impl User {
-    async fn act(&mut self) {
-        let key = self.draws.pick(&self.work.keys).clone();
-        let deed = self.work.pick(&mut self.draws);
-        let went = match self.action(deed, &key) {
-            Some(action) => self.asking.single(&key, action).await,
-            None => self.look_around(deed, &key).await,
+/// The life of a user. `keys` are those of all users.
+pub async fn live(mut schedule: Schedule, keys: Vec<Arc<str>>, recorder: Recorder) {
+    let Job::User(patience) = schedule.program().job else { unreachable!("plans are checked for their kinds of programs") };
+    let client = schedule.program().number;
+    let mut asking = Asking { client, connection: Connection::new(schedule.plan.servers[0]), recorder, patience };
+    // The last `ModifyIndex` (0: absent) and `X-Consul-Index` seen of each key.
+    let mut seen: BTreeMap<Arc<str>, (Index, Index)> = BTreeMap::new();
+    let mut asked = 0;
+    while let Some((step, mut draws)) = schedule.next().await {
+        asking.connection.turn_to(step.agent);
+        asked += 1;
+        let Some(key) = step.op.keys().first() else {
+            asking.list(&keys, if step.op == Op::List { Listing::Entries } else { Listing::Keys }).await;
+            continue;
         };
-        match went {
-            Went::Answered(found, headers) => {
-                if headers.index > 0 && !matches!(deed, Deed::List | Deed::Keys) {
-                    self.versions.insert(key.clone(), found.map_or(0, |f| f.modify));
-                    self.indexes.insert(key, headers.index);
-                }
-                if self.draws.chance(WANDERS) {
-                    self.go_elsewhere();
-                }
-            }
-            Went::Badly => self.go_elsewhere(),
+        let (version, index) = seen.get(key).copied().unwrap_or((0, 1));
+        let expect = if draws.chance(MISTAKEN) { version / 2 } else { version };
+        let went = match step.op {
+            Op::Watch(_, wait) => asking.watch(key, index, wait).await,
+            _ => asking.single(key, action(&step.op, format!("{client}-{asked}").into(), expect)).await,
+        };
+        if let Went::Answered(found, headers) = went
+            && headers.index > 0
+        {
+            seen.insert(key.clone(), (found.map_or(0, |found| found.modify), headers.index));
         }
     }
+}
 
-    /// The single-key request of a deed; `None` if it is another kind of request.
-    fn action(&mut self, deed: Deed, key: &Arc<str>) -> Option<Action> {
-        match deed {
-            Deed::Put => Some(Action::Put { value: self.next_value() }),
-            Deed::Cas => Some(Action::Cas { value: self.next_value(), expect: self.version(key) }),
-            Deed::Get => Some(Action::Get { mode: Mode::Default }),
-            Deed::GetConsistent => Some(Action::Get { mode: Mode::Consistent }),
-            Deed::GetStale => Some(Action::Get { mode: Mode::Stale }),
-            Deed::Delete => Some(Action::Delete),
-            Deed::DeleteCas => Some(Action::DeleteCas { expect: self.version(key).max(1) }),
-            Deed::List | Deed::Keys | Deed::Watch => None,
-        }
-    }
-
-    async fn look_around(&mut self, deed: Deed, key: &Arc<str>) -> Went {
-        match deed {
-            Deed::List => self.asking.list(&self.work.keys, Listing::Entries).await,
-            Deed::Keys => self.asking.list(&self.work.keys, Listing::Keys).await,
-            Deed::Watch | Deed::Put | Deed::Cas | Deed::Get | Deed::GetConsistent | Deed::GetStale | Deed::Delete | Deed::DeleteCas => {
-                let after = self.indexes.get(key).copied().unwrap_or(1);
-                let wait = self.draws.duration(&self.work.wait);
-                self.asking.watch(key, after, wait).await
-            }
-        }
-    }
-
-    /// Never written before and never again.
-    fn next_value(&mut self) -> Arc<str> {
-        self.written += 1;
-        format!("{}-{}", self.asking.client, self.written).into()
-    }
-
-    fn version(&mut self, key: &str) -> Index {
-        let seen = self.versions.get(key).copied().unwrap_or(0);
-        if self.draws.chance(MISTAKEN) { seen / 2 } else { seen }
-    }
-
-    fn go_elsewhere(&mut self) {
-        self.asking.connection = Connection::new(*self.draws.pick(&self.work.agents));
+/// The request of an operation on one key, with the value to write and the version to expect if it needs them.
+pub fn action(op: &Op, value: Arc<str>, expect: Index) -> Action {
+    match op {
+        Op::Put(_) => Action::Put { value },
+        Op::Cas(_) => Action::Cas { value, expect },
+        Op::Get(_) => Action::Get { mode: Mode::Default },
+        Op::GetConsistent(_) => Action::Get { mode: Mode::Consistent },
+        Op::GetStale(_) => Action::Get { mode: Mode::Stale },
+        Op::Delete(_) => Action::Delete,
+        Op::DeleteCas(_) => Action::DeleteCas { expect: expect.max(1) },
+        _ => unreachable!("plans are checked for the operations of their programs"),
     }
 }

@@ -1,131 +1,55 @@
 //! What a seed decides about the users.
 
 use crate::draws::Draws;
-use crate::world::Who;
-use std::ops::Range;
+use crate::plan::{Job, Op, Plan, Stints};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Under what all keys of a run begin, so that prefix reads see all of them.
 pub const PREFIX: &str = "w/";
+/// More on one key than this, and the search for a legal order may not end.
+const MOST_USERS: u64 = 10;
 
-/// What a user does next.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Deed {
-    /// Write a key.
-    Put,
-    /// Write if the version is the one last seen, or none, or one long gone.
-    Cas,
-    /// Read in default mode.
-    Get,
-    /// Read in consistent mode.
-    GetConsistent,
-    /// Read whatever the agent's server has.
-    GetStale,
-    /// Delete a key.
-    Delete,
-    /// Delete if the version is the one last seen.
-    DeleteCas,
-    /// Read all keys with their values.
-    List,
-    /// Read the names of all keys.
-    Keys,
-    /// Wait for a change of a key.
-    Watch,
+/// Draws users that work `until` then. One run in four leaves some operations out, so that the others meet more often.
+/// In one of eight all are idle for a while, and then begin together.
+pub fn draw_users(plan: &mut Plan, until: Duration) {
+    let mut draws = Draws::new(plan.seed, "work", 0);
+    let stints = Stints { think: 15..*draws.pick(&[100, 200, 400]), until };
+    let kept = if draws.chance(250_000) { draws.bits() | 0b11 } else { u64::MAX };
+    let (keys, patience) = (draws.within(1..7), draws.millis(2_000..12_000));
+    for _ in 0..draws.within(3..MOST_USERS + 1) {
+        plan.draw_program(Job::User(patience), &stints, |draws| draw_op(draws, keys, kept));
+    }
+    if draws.chance(125_000) {
+        let (idle, burst) = (until / 8..until * 3 / 4, until * 3 / 4 + Duration::from_secs(2));
+        for program in &mut plan.programs {
+            program.steps.retain(|step| !idle.contains(&step.at));
+            program.steps.iter_mut().filter(|step| (idle.end..burst).contains(&step.at)).for_each(|step| step.at = idle.end);
+        }
+    }
 }
 
-impl Deed {
-    /// All of them.
-    pub const ALL: [Deed; 10] = [
-        Deed::Put,
-        Deed::Cas,
-        Deed::Get,
-        Deed::GetConsistent,
-        Deed::GetStale,
-        Deed::Delete,
-        Deed::DeleteCas,
-        Deed::List,
-        Deed::Keys,
-        Deed::Watch,
+/// Draws five users that together ask 100 times a second, and never block.
+pub fn draw_steady_users(plan: &mut Plan, until: Duration) {
+    for _ in 0..5 {
+        plan.draw_program(Job::User(Duration::from_secs(5)), &Stints { think: 25..76, until }, |draws| draw_op(draws, 6, 0x1ff));
+    }
+}
+
+/// One of the operations whose bit is set in `kept`.
+fn draw_op(draws: &mut Draws, keys: u64, kept: u64) -> Op {
+    let key: Arc<str> = format!("{PREFIX}{}", draws.below(keys)).into();
+    let mix = [
+        (24, Op::Put(key.clone())),
+        (22, Op::Get(key.clone())),
+        (14, Op::Cas(key.clone())),
+        (10, Op::GetConsistent(key.clone())),
+        (12, Op::GetStale(key.clone())),
+        (4, Op::Delete(key.clone())),
+        (4, Op::DeleteCas(key.clone())),
+        (4, Op::List),
+        (2, Op::Keys),
+        (4, Op::Watch(key, draws.millis(200..3_000))),
     ];
-
-    /// How often it is done beside the others in the usual run.
-    fn usual_weight(self) -> u64 {
-        match self {
-            Deed::Put => 24,
-            Deed::Cas => 14,
-            Deed::Get => 22,
-            Deed::GetConsistent => 10,
-            Deed::GetStale => 12,
-            Deed::Delete => 4,
-            Deed::DeleteCas => 4,
-            Deed::List => 4,
-            Deed::Keys => 2,
-            Deed::Watch => 4,
-        }
-    }
-}
-
-/// The users of one run.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Work {
-    /// The seed it was drawn from.
-    pub seed: u64,
-    /// Their machines.
-    pub users: Vec<Who>,
-    /// The agents they may ask.
-    pub agents: Vec<Who>,
-    /// Programs, numbered from 1; at most [`Work::MOST_CLIENTS`].
-    pub clients: u32,
-    /// The keys.
-    pub keys: Vec<Arc<str>>,
-    /// How long a program pauses between requests.
-    pub think: Range<Duration>,
-    /// How long a program waits for an answer before it gives up on it.
-    pub patience: Duration,
-    /// How long a blocking read may be asked to wait.
-    pub wait: Range<Duration>,
-    /// How often each deed is done beside the others.
-    pub mix: Vec<(Deed, u64)>,
-}
-
-impl Work {
-    /// More on one key than this, and the search for a legal order may not end.
-    pub const MOST_CLIENTS: u32 = 10;
-
-    /// The users of `seed`. One run in four leaves some deeds out, so that the others meet more often.
-    ///
-    /// # Panics
-    /// If there is no machine or no agent.
-    pub fn draw(seed: u64, users: &[Who], agents: &[Who]) -> Work {
-        assert!(!users.is_empty() && !agents.is_empty(), "work needs machines to work on and agents to ask");
-        let mut draws = Draws::new(seed, "work", 0);
-        let slowest = *draws.pick(&[50, 150, 400]);
-        let narrow = draws.chance(250_000);
-        let kept = |deed: &Deed, draws: &mut Draws| !narrow || matches!(deed, Deed::Put | Deed::Get) || draws.chance(500_000);
-        let mix = Deed::ALL.into_iter().filter(|deed| kept(deed, &mut draws)).map(|deed| (deed, deed.usual_weight())).collect();
-        Work {
-            seed,
-            users: users.to_vec(),
-            agents: agents.to_vec(),
-            clients: draws.within(3..u64::from(Work::MOST_CLIENTS) + 1) as u32,
-            keys: (0..draws.within(1..7)).map(|n| format!("{PREFIX}{n}").into()).collect(),
-            think: Duration::from_millis(5)..Duration::from_millis(slowest),
-            patience: Duration::from_millis(draws.within(2_000..12_000)),
-            wait: Duration::from_millis(200)..Duration::from_millis(3_000),
-            mix,
-        }
-    }
-
-    /// The next deed.
-    pub(super) fn pick(&self, draws: &mut Draws) -> Deed {
-        let mut left = draws.below(self.mix.iter().map(|(_, weight)| weight).sum());
-        for (deed, weight) in &self.mix {
-            if left < *weight {
-                return *deed;
-            }
-            left -= weight;
-        }
-        Deed::Get
-    }
+    draws.weighted((0..).zip(mix).filter(|(bit, _)| kept >> bit & 1 == 1).map(|(_, choice)| choice))
 }

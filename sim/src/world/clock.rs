@@ -14,6 +14,8 @@ pub struct NodeClock {
     drift_ppm: i64,
     /// Difference of the wall clock from an undisturbed one.
     wall_step: i64,
+    /// Since when the wall clock alone runs fast, and by how many parts per million.
+    wall_rate: (u64, i64),
     /// World time since when the machine is suspended, if it is.
     suspended: Option<u64>,
     /// For how long it was suspended before.
@@ -23,7 +25,7 @@ pub struct NodeClock {
 impl NodeClock {
     /// A clock that shows `reading` at world time `now`.
     pub fn new(now: u64, reading: u64) -> NodeClock {
-        NodeClock { since: now, reading, drift_ppm: 0, wall_step: 0, suspended: None, slept: 0 }
+        NodeClock { since: now, reading, drift_ppm: 0, wall_step: 0, wall_rate: (now, 0), suspended: None, slept: 0 }
     }
 
     /// The monotonic reading at world time `now`.
@@ -66,7 +68,15 @@ impl NodeClock {
     /// The wall clock at world time `now`: it drifts with the monotonic one and keeps its steps.
     pub fn wall(&self, now: u64) -> u64 {
         let drifted = self.monotonic(now).wrapping_sub(self.reading).wrapping_add(self.since);
-        EPOCH_NANOS.saturating_add(drifted + self.nap(now)).saturating_add_signed(self.wall_step)
+        let gained = (now.saturating_sub(self.wall_rate.0) / 1_000) as i64 * self.wall_rate.1 / 1_000;
+        EPOCH_NANOS.saturating_add(drifted + self.nap(now)).saturating_add_signed(self.wall_step + gained)
+    }
+
+    /// The wall clock alone runs fast by `ppm` from `now` on.
+    pub fn set_wall_rate(&mut self, now: u64, ppm: i64) {
+        let wall = self.wall(now);
+        self.wall_rate = (now, ppm);
+        self.wall_step += wall.wrapping_sub(self.wall(now)) as i64;
     }
 
     /// Runs at another rate from `now` on. The monotonic clock goes on from its reading.

@@ -3,7 +3,7 @@
 //! madsim's timers cannot be taken back and last a millisecond at least. These can be taken back, and last as long as
 //! they were set for: its `Sleep::reset` takes any time.
 
-use super::{Who, World, with};
+use super::{Climate, Who, World, with};
 use crate::runtime::tcp::{self, ConnectionId, Segment, SideOf};
 use crate::runtime::udp;
 use crate::trace::Entry;
@@ -70,6 +70,8 @@ pub enum Event {
 pub(super) struct Events {
     queue: BTreeMap<EventKey, Event>,
     next: u64,
+    /// What would have arrived by now, if its link were not clogged.
+    held: Vec<Event>,
     driver: Option<Waker>,
     /// The earliest time for which a madsim timer is set.
     armed: Option<u64>,
@@ -139,7 +141,26 @@ impl World {
         }
     }
 
+    /// Changes what the network does. What clogs no longer hold arrives at once, in order.
+    pub fn change_climate(&mut self, climate: Climate) {
+        self.weather.climate = climate;
+        std::mem::take(&mut self.events.held).into_iter().for_each(|event| self.happen(event));
+    }
+
+    fn is_clogged(&mut self, event: &Event) -> bool {
+        let way = match event {
+            _ if self.weather.climate.clogged.is_empty() => None,
+            Event::Datagram { to, from, .. } => Who::behind(from.ip(), *to).map(|from| (from, *to)),
+            Event::Segment { id, side, .. } => self.connections.find(*id).map(|connection| connection.way(side.other())),
+            Event::Timer { .. } | Event::Refusal { .. } | Event::Retransmission { .. } => None,
+        };
+        way.is_some_and(|(from, to)| self.weather.is_clogged(from, to))
+    }
+
     fn happen(&mut self, event: Event) {
+        if self.is_clogged(&event) {
+            return self.events.held.push(event);
+        }
         match event {
             Event::Timer { who, waker } => {
                 self.record(who, Entry::plain("timer", 0, 0));

@@ -73,6 +73,16 @@ pub struct Host {
     pub platter: Platter,
     /// Number of the present process: handles of an earlier one are dead.
     pub process: u64,
+    /// How often its disk was exchanged for an empty one.
+    pub disk: u32,
+    /// Whether its process is out of file descriptors.
+    pub lacks_descriptors: bool,
+    /// Whether the present process was given an error of the disk, or no descriptor. It may log errors then, and give up.
+    pub has_met_failure: bool,
+    /// Whether the present process was asked to stop.
+    pub is_stopping: bool,
+    /// Whether its files hold the second of its two certificates.
+    pub has_next_certificate: bool,
     /// Bound UDP sockets.
     pub mailboxes: BTreeMap<SocketAddr, Mailbox>,
     /// Listening TCP sockets.
@@ -97,6 +107,11 @@ impl Host {
             draws: Draws::new(seed, "node", number),
             platter: Platter::new(Draws::new(seed, "disk", number)),
             process: 1,
+            disk: 0,
+            lacks_descriptors: false,
+            has_met_failure: false,
+            is_stopping: false,
+            has_next_certificate: false,
             mailboxes: BTreeMap::new(),
             listeners: BTreeMap::new(),
             programs: BTreeMap::new(),
@@ -109,6 +124,12 @@ impl Host {
     /// Whether `ip` is one of the host's own addresses.
     pub fn owns(&self, ip: IpAddr) -> bool {
         ip == self.who.ip() || ip.is_loopback() || ip.is_unspecified()
+    }
+
+    /// EMFILE, if the process is out of file descriptors.
+    pub fn take_descriptor(&mut self) -> std::io::Result<()> {
+        self.has_met_failure |= self.lacks_descriptors;
+        if self.lacks_descriptors { Err(std::io::Error::from_raw_os_error(24)) } else { Ok(()) }
     }
 
     /// A port for a socket that asked for any.

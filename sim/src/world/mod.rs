@@ -7,26 +7,31 @@
 mod clock;
 mod events;
 mod host;
+mod journal;
 mod weather;
 
 pub use clock::NodeClock;
 pub use events::{Event, EventKey, drive};
 pub use host::{Host, Power, SUPERVISOR, Who};
 pub(crate) use host::{collide, takes};
-pub use weather::{Climate, FIRST_RETRANSMISSION, Weather};
+pub use journal::{Happening, Topic};
+pub use weather::{Climate, FIRST_RETRANSMISSION, Traffic, Weather};
 
 use crate::draws::Draws;
-use crate::invariants::Records;
-use crate::overrides::Slant;
+use crate::fault::Struck;
+use crate::invariants::{Records, Violation};
+use crate::plan::Plan;
+use crate::runtime::disk::Platter;
 use crate::runtime::meter;
 use crate::runtime::tcp::Connections;
 use crate::trace::{Entry, Trace};
 use events::Events;
 use madsim::task::NodeId;
 use madsim::time::TimeHandle;
-use muster::raft::Controls;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::task::Waker;
 
@@ -42,14 +47,20 @@ pub struct World {
     pub hosts: BTreeMap<Who, Host>,
     /// TCP connections.
     pub connections: Connections,
-    /// What broke: an error in a log, a failed start. Any line fails the run.
-    pub failures: Vec<String>,
+    /// Invariants that were found broken at once, such as by an error in a log.
+    pub failures: Vec<Violation>,
     /// What invariants are judged from.
     pub seen: Records,
-    /// Safety measures of the agents: a scenario may plant a fault.
-    pub controls: Controls,
-    /// What the scenario asks of its runs.
-    pub slant: Slant,
+    /// What is played.
+    pub plan: Arc<Plan>,
+    /// The faults that struck so far.
+    pub struck: Vec<Struck>,
+    /// What happened so far, in words.
+    pub journal: Vec<Happening>,
+    /// Whether the journal has the requests of programs.
+    pub tells_requests: bool,
+    /// Operations that were overdue: the place of the program in the plan, and theirs in it.
+    pub left_out: BTreeSet<(usize, usize)>,
     /// Whether archives of servers' states are judged, for which each state is digested.
     pub archives: Archives,
     /// Whether agents have a gossip key.
@@ -90,8 +101,11 @@ pub fn begin(seed: u64, text: Option<Box<dyn Write + Send>>) {
         connections: Connections::default(),
         failures: Vec::new(),
         seen: Records::default(),
-        controls: Controls::SAFE,
-        slant: Slant::NONE,
+        plan: Arc::new(Plan::empty("", seed)),
+        struck: Vec::new(),
+        journal: Vec::new(),
+        tells_requests: false,
+        left_out: BTreeSet::new(),
         archives: Archives::Ignored,
         encrypted: false,
         with_acls: false,
@@ -188,6 +202,22 @@ impl World {
     /// Whether what `from` sends to `to` now would reach a machine that runs.
     pub fn reaches(&self, from: Who, to: Who) -> bool {
         self.weather.is_open(from, to) && self.hosts.get(&to).is_some_and(|host| host.power == Power::On)
+    }
+
+    /// The network, to draw what becomes of something that is sent now.
+    pub fn weather_now(&mut self) -> &mut Weather {
+        self.weather.now = self.now();
+        &mut self.weather
+    }
+
+    /// Gives a machine whose process is dead an empty disk.
+    pub fn exchange_disk(&mut self, who: Who) {
+        let (draws, at) = (Draws::new(self.seed, "disk", who.0.into()), self.now());
+        self.seen.with(|record| record.wipes.push((at, who)));
+        let host = self.host(who);
+        host.disk += 1;
+        let old = std::mem::replace(&mut host.platter, Platter::new(draws.of(host.disk.into())));
+        host.platter.hardware = old.hardware;
     }
 
     /// Puts an event of `who` into the trace.

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 /// Chances and times of all links. Chances are in parts per million of the datagrams or segments.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Climate {
     /// One-way latency.
     pub latency: Range<Duration>,
@@ -17,12 +17,37 @@ pub struct Climate {
     pub duplication: u32,
     /// Datagrams that stay behind while later ones pass them.
     pub reordering: u32,
+    /// Datagrams that arrive again seconds later.
+    pub echoes: u32,
+    /// Datagrams of gossip that have a bit flipped.
+    pub corruption: u32,
+    /// The mean of an exponential delay.
+    pub jitter: Duration,
+    /// The longest of a delay with a heavy tail.
+    pub tail: Duration,
+    /// Bytes a second on each link.
+    pub bandwidth: Option<u32>,
+    /// What the firewalls of hosts drop.
+    pub blocked: Vec<(Who, Traffic)>,
+    /// Ways on which everything is held; `None` stands for every host.
+    pub clogged: Vec<(Option<Who>, Option<Who>)>,
+}
+
+/// What a firewall can tell apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Traffic {
+    /// All datagrams.
+    Udp,
+    /// New connections.
+    Syn,
+    /// Connections to this port, old and new.
+    Port(u16),
 }
 
 impl Climate {
     /// A quiet local network.
     pub fn calm() -> Climate {
-        Climate { latency: Duration::from_micros(100)..Duration::from_millis(2), loss: 0, duplication: 0, reordering: 0 }
+        Climate { latency: Duration::from_micros(100)..Duration::from_millis(2), ..Climate::default() }
     }
 }
 
@@ -32,6 +57,10 @@ const LOOPBACK: Range<Duration> = Duration::from_micros(5)..Duration::from_micro
 /// A reordered datagram stays behind for up to this long beyond the latency.
 const STRAGGLE: Range<Duration> = Duration::from_millis(1)..Duration::from_millis(200);
 
+/// How much later an echo comes.
+const ECHO: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
+/// A narrow link drops a datagram that would wait longer, in nanoseconds.
+const LONGEST_QUEUE: u64 = 200_000_000;
 /// Shortest retransmission timeout of TCP, as Linux has it.
 pub const FIRST_RETRANSMISSION: Duration = Duration::from_millis(200);
 
@@ -49,15 +78,41 @@ pub struct Weather {
     pub climate: Climate,
     /// How many faults cut the way from one host to another.
     cuts: BTreeMap<(Who, Who), u32>,
-    /// Latest arrival of a datagram on each way: without reordering they stay in line.
-    in_line: BTreeMap<(Who, Who), u64>,
+    ways: BTreeMap<(Who, Who), Way>,
+    /// The time that it draws for.
+    pub(super) now: u64,
     draws: Draws,
+}
+
+/// From one host to another. Each has draws of its own: more traffic on one changes nothing on the others.
+#[derive(Debug)]
+struct Way {
+    datagrams: Draws,
+    segments: Draws,
+    /// Latest arrival of a datagram: without reordering they stay in line.
+    latest: u64,
+    /// When a narrow link has sent all that it was given.
+    free_at: u64,
+}
+
+impl Climate {
+    /// One-way latency in nanoseconds. Whole numbers only: logarithms differ between platforms.
+    fn draw_latency(&self, draws: &mut Draws) -> u64 {
+        let mut latency = draws.duration(&self.latency);
+        while !self.jitter.is_zero() && draws.chance(888_889) {
+            latency += self.jitter / 8;
+        }
+        if !self.tail.is_zero() {
+            latency += self.tail / draws.within(1..1_000) as u32;
+        }
+        latency.as_nanos() as u64
+    }
 }
 
 impl Weather {
     /// Calm, drawing from `draws`.
     pub fn new(draws: Draws) -> Weather {
-        Weather { climate: Climate::calm(), cuts: BTreeMap::new(), in_line: BTreeMap::new(), draws }
+        Weather { climate: Climate::calm(), cuts: BTreeMap::new(), ways: BTreeMap::new(), now: 0, draws }
     }
 
     /// Cuts the way `from` one host `to` another, one fault more.
@@ -79,46 +134,85 @@ impl Weather {
         from == to || !self.cuts.contains_key(&(from, to))
     }
 
-    /// One-way latency, drawn anew.
-    pub fn latency(&mut self, from: Who, to: Who) -> u64 {
-        let range = if from == to { &LOOPBACK } else { &self.climate.latency };
-        self.draws.duration(range).as_nanos() as u64
+    /// Whether a firewall at either end drops such traffic.
+    pub fn blocks(&self, from: Who, to: Who, traffic: Traffic) -> bool {
+        from != to && [from, to].iter().any(|who| self.climate.blocked.contains(&(*who, traffic)))
     }
 
-    /// Latency of a TCP segment: one that is lost is sent again.
+    /// Whether what is sent this way is held.
+    pub fn is_clogged(&self, from: Who, to: Who) -> bool {
+        from != to && self.climate.clogged.iter().any(|(a, b)| a.is_none_or(|a| a == from) && b.is_none_or(|b| b == to))
+    }
+
+    fn way(&mut self, from: Who, to: Who) -> (&mut Way, &Climate) {
+        let draws = |protocol| self.draws.of(u64::from_le_bytes([from.0, to.0, protocol, 0, 0, 0, 0, 0]));
+        let way = self.ways.entry((from, to)).or_insert_with(|| Way { datagrams: draws(0), segments: draws(1), latest: 0, free_at: 0 });
+        way.datagrams.at(self.now);
+        way.segments.at(self.now);
+        (way, &self.climate)
+    }
+
+    /// Latency of a TCP segment: one that is lost is sent again, 15 times at most.
     pub fn segment_latency(&mut self, from: Who, to: Who) -> u64 {
-        let mut latency = self.latency(from, to);
-        let mut again = FIRST_RETRANSMISSION.as_nanos() as u64;
-        while from != to && self.draws.chance(self.climate.loss) {
-            latency += again;
-            again *= 2;
-        }
-        latency
+        let latency = self.latency(from, to);
+        let (way, climate) = self.way(from, to);
+        let lost = (0..15).take_while(|_| from != to && way.segments.chance(climate.loss)).count();
+        latency + FIRST_RETRANSMISSION.as_nanos() as u64 * ((1 << lost) - 1)
     }
 
-    /// What becomes of a datagram sent at `now`.
+    /// One-way latency of TCP, drawn anew.
+    pub fn latency(&mut self, from: Who, to: Who) -> u64 {
+        let (way, climate) = self.way(from, to);
+        if from == to { way.segments.duration(&LOOPBACK).as_nanos() as u64 } else { climate.draw_latency(&mut way.segments) }
+    }
+
+    /// When `bytes` that are sent at `now` have left their host.
+    pub fn departure(&mut self, now: u64, from: Who, to: Who, bytes: usize) -> u64 {
+        let Some(rate) = self.climate.bandwidth.filter(|_| from != to) else { return now };
+        let way = self.way(from, to).0;
+        way.free_at = way.free_at.max(now) + bytes as u64 * 1_000_000_000 / u64::from(rate);
+        way.free_at
+    }
+
+    /// [`departure`](Weather::departure) of a datagram; `None` if the link's queue is too long for it.
+    pub fn queue(&mut self, now: u64, from: Who, to: Who, bytes: usize) -> Option<u64> {
+        let is_full = self.climate.bandwidth.is_some() && self.way(from, to).0.free_at > now + LONGEST_QUEUE;
+        (!is_full).then(|| self.departure(now, from, to, bytes))
+    }
+
+    /// What becomes of a datagram that leaves at `now`.
     pub fn fly(&mut self, now: u64, from: Who, to: Who) -> Flight {
-        let mut flight = Flight::default();
-        if !self.is_open(from, to) || (from != to && self.draws.chance(self.climate.loss)) {
+        let is_open = self.is_open(from, to) && !self.blocks(from, to, Traffic::Udp);
+        let (mut flight, loopback) = (Flight::default(), Climate { latency: LOOPBACK, ..Climate::default() });
+        let (Way { datagrams: draws, latest, .. }, climate) = self.way(from, to);
+        let climate = if from == to { &loopback } else { climate };
+        if !is_open || draws.chance(climate.loss) {
             return flight;
         }
-        let copies = 1 + usize::from(from != to && self.draws.chance(self.climate.duplication));
-        for _ in 0..copies {
-            let straight = now + self.latency(from, to);
-            if from != to && self.draws.chance(self.climate.reordering) {
-                flight.arrivals.push(straight + self.draws.duration(&STRAGGLE).as_nanos() as u64);
+        for _ in 0..=u8::from(draws.chance(climate.duplication)) {
+            let straight = now + climate.draw_latency(draws);
+            if draws.chance(climate.reordering) {
+                flight.arrivals.push(straight + draws.duration(&STRAGGLE).as_nanos() as u64);
                 continue;
             }
-            let latest = self.in_line.entry((from, to)).or_default();
             *latest = straight.max(*latest + 1);
             flight.arrivals.push(*latest);
         }
+        flight.arrivals.extend(draws.chance(climate.echoes).then(|| now + draws.duration(&ECHO).as_nanos() as u64));
         flight
     }
 
-    /// Whether a read or write of a stream is to be a short one, and how many bytes it takes at most.
-    pub fn short_transfer(&mut self) -> Option<usize> {
-        let roll = self.draws.bits();
+    /// Flips a bit of a datagram, if that is its lot.
+    pub fn corrupt(&mut self, from: Who, to: Who, bytes: &mut [u8]) {
+        let (Way { datagrams: draws, .. }, climate) = self.way(from, to);
+        if !bytes.is_empty() && draws.chance(climate.corruption) {
+            bytes[draws.below(bytes.len() as u64) as usize] ^= 1 << draws.below(8);
+        }
+    }
+
+    /// Whether a read or write of a stream at `who` is to be a short one, and how many bytes it takes at most.
+    pub fn short_transfer(&mut self, who: Who, peer: Who) -> Option<usize> {
+        let roll = self.way(who, peer).0.segments.bits();
         roll.is_multiple_of(16).then_some(1 + (roll >> 8) as usize % 64)
     }
 }

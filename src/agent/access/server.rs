@@ -7,8 +7,9 @@ use crate::agent::wire::Refusal;
 use crate::api::acl::DISABLED;
 use crate::logic::access::{AccessContext, answer_for};
 use crate::logic::query::{Answer, Query};
+use crate::model::simulation::is_planted;
 use crate::model::{Index, Requester, Secret, Table, Topic, decode_text};
-use crate::raft::{Raft, SafetyMeasure};
+use crate::raft::Raft;
 use crate::runtime::{Disk, Runtime, timeout};
 use crate::state::State;
 use crate::state::acl::AclCommand;
@@ -37,7 +38,7 @@ impl<R: Runtime> Router<R> {
         match access.rights_of(&raft.view().state, secret) {
             // It may have been made a moment ago.
             Err(Denial::NotFound) => None,
-            known if is_current || raft.controls().token_confirmation == SafetyMeasure::Off => Some(known.map_err(Refusal::from)),
+            known if is_current || is_planted("unconfirmed-tokens") => Some(known.map_err(Refusal::from)),
             _ if access.confirmation.is_away() => self.by_own_state(raft, secret),
             _ => None,
         }

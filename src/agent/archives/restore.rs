@@ -3,6 +3,7 @@
 use super::SnapshotArchives;
 use super::temporary_files::{FileCursor, TemporaryFile};
 use crate::agent::wire::Refusal;
+use crate::model::simulation::{bound, reached};
 use crate::model::{Index, Requester};
 use crate::runtime::Runtime;
 use crate::state::archive::{ArchiveError, ArchiveReader, Meta};
@@ -128,11 +129,13 @@ async fn begin<R: Runtime>(scratch: Arc<TemporaryFile<R::Disk>>) -> Result<Resto
 
 /// The next piece, unpacked where it keeps nobody waiting.
 async fn turn<R: Runtime>(mut reader: RestoreReader<R>) -> Result<(RestoreReader<R>, Option<Vec<u8>>), Refusal> {
+    let most = bound("restore-piece", PIECE, 1_024);
     let turned = R::spawn_blocking(move || {
-        let piece = reader.piece(PIECE);
+        let piece = reader.piece(most);
         (reader, piece)
     });
     let (reader, piece) = turned.await.map_err(|e| lost(&e))?;
+    reached("restore-piece", matches!(&piece, Ok(Some(piece)) if piece.len() == most));
     Ok((reader, piece.map_err(refused)?))
 }
 

@@ -2,6 +2,7 @@
 
 use crate::config::GossipEncryption;
 use crate::gossip::{Keyring, KeyringChange, KeyringError, SealNonce, UnopenedError, is_sealed};
+use crate::model::simulation::is_planted;
 use crate::model::{GossipKey, Instant};
 use crate::runtime::{Disk, Runtime, replace_file};
 use arc_swap::ArcSwap;
@@ -210,7 +211,9 @@ async fn write_ring<D: Disk>(disk: &D, name: &str, ring: &Keyring) -> io::Result
         disk.create_dir(dir)?;
         // Without this a loss of power can take the whole folder: the agent would come back with the key it began with,
         // which the others may have removed.
-        disk.sync_dir("").await?;
+        if !is_planted("unsynced-keyring") {
+            disk.sync_dir("").await?;
+        }
     }
     replace_file(disk, name, &text).await
 }

@@ -7,6 +7,7 @@
 
 use crate::gossip::Clocks;
 use crate::model::codec;
+use crate::model::simulation::is_planted;
 use crate::runtime::{Disk, DiskFile};
 use std::io;
 
@@ -30,6 +31,7 @@ impl<D: Disk> ClockFile<D> {
     /// Opens the file, or makes one that says nothing.
     pub fn open(disk: &D, name: &str) -> io::Result<ClockFile<D>> {
         let bytes = match disk.read(name) {
+            Ok(_) if is_planted("forgotten-event-clock") => Vec::new(),
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let file = disk.create(name)?;

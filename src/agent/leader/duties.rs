@@ -12,8 +12,9 @@ use crate::logic::autopilot::{
     Autopilot, AutopilotReport, ClusterSnapshot, ConfigurationStep, FailedVotes, LOOK_INTERVAL, PooledServer, RaftMember,
 };
 use crate::logic::reconcile::{DeathDoubt, LeaderNode, PoolView, Reconciler};
+use crate::model::simulation::is_planted;
 use crate::model::{Instant, NodeName, VoterSets};
-use crate::raft::{ChangeError, Controls, SafetyMeasure, Server};
+use crate::raft::{ChangeError, Server};
 use crate::runtime::Runtime;
 use crate::state::autopilot::AutopilotSettings;
 use crate::state::{Command, Condition, KvCommand, RestoreCommand};
@@ -63,20 +64,16 @@ impl<R: Runtime> LeaderDuties<R> {
     fn reconciler(&self) -> Reconciler {
         let config = &self.config;
         let own = LeaderNode { id: self.node_id, name: config.node_name.clone(), datacenter: config.datacenter.clone() };
-        let Controls { death_doubt, node_deaths, .. } = self.raft.controls();
-        let death_doubt = match (death_doubt, node_deaths) {
-            (_, SafetyMeasure::Off) => DeathDoubt::Endless,
-            (SafetyMeasure::Off, SafetyMeasure::On) => DeathDoubt::Dropped,
-            (SafetyMeasure::On, SafetyMeasure::On) => DeathDoubt::Kept,
+        let death_doubt = match (is_planted("hasty-deaths"), is_planted("no-deaths")) {
+            (_, true) => DeathDoubt::Endless,
+            (true, false) => DeathDoubt::Dropped,
+            (false, false) => DeathDoubt::Kept,
         };
         Reconciler::new(own, R::now(), death_doubt)
     }
 
     fn autopilot(&self) -> Autopilot {
-        Autopilot::new(match self.raft.controls().replaced_votes {
-            SafetyMeasure::On => FailedVotes::GoAtOnce,
-            SafetyMeasure::Off => FailedVotes::Stay,
-        })
+        Autopilot::new(if is_planted("votes-of-the-replaced") { FailedVotes::Stay } else { FailedVotes::GoAtOnce })
     }
 }
 
@@ -249,9 +246,9 @@ impl<R: Runtime> TermDuties<'_, R> {
                 matched: if ours { Some(stats.last_log_index) } else { progress.and_then(|peer| peer.matched) },
             }
         });
-        let voter_sets = match self.leader.raft.controls().half_made_changes {
-            SafetyMeasure::On => stats.configuration.voter_sets.clone(),
-            SafetyMeasure::Off => VoterSets::uniform(stats.configuration.voter_sets.everyone()),
+        let voter_sets = match is_planted("half-made-change") {
+            false => stats.configuration.voter_sets.clone(),
+            true => VoterSets::uniform(stats.configuration.voter_sets.everyone()),
         };
         let snapshot = ClusterSnapshot::join(
             self.leader.node_id,

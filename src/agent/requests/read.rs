@@ -6,9 +6,10 @@ use crate::agent::leader_wait::LeaderWait;
 use crate::agent::wire::{AgentRequest, AgentResponse, Answered, Refusal, Relay};
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::logic::query::{Answer, BlockingDecision, Query, ReadSource, ReaderRole, Wait, patience, topics_of_holder};
+use crate::model::simulation::{is_planted, takes_rare_turn};
 use crate::model::{Instant, Requester};
 use crate::raft::{Consistency, Raft, ReadError, Retry, View};
-use crate::runtime::{Elapsed, Runtime, timeout};
+use crate::runtime::{Elapsed, Runtime, sleep, timeout};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -197,6 +198,10 @@ impl<R: Runtime> Router<R> {
             if let Err(secret) = self.access().fixed_rights(requester) {
                 topics.extend(topics_of_holder(secret, &view.state));
             }
+            // As when this thread is descheduled between its look and its wait.
+            if takes_rare_turn("late-watch", 2) {
+                Box::pin(sleep::<R>(Duration::from_millis(100))).await;
+            }
             let changed = raft.changed(topics, view.index);
             let woken = tokio::select! {
                 biased;
@@ -207,8 +212,11 @@ impl<R: Runtime> Router<R> {
                 },
                 () = self.stopping() => false,
             };
-            view = raft.view();
-            let answer = self.answer_as(requester, query, &view.state)?;
+            let before = std::mem::replace(&mut view, raft.view());
+            let mut answer = self.answer_as(requester, query, &view.state)?;
+            if is_planted("index-newer-than-body") {
+                answer.rows = self.answer_as(requester, query, &before.state)?.rows;
+            }
             // Rows of another past are not told by their indexes.
             let restored = view.state.restored_at() != restored_before;
             if !woken || restored || wait.look(view.index, &answer) == BlockingDecision::Send {

@@ -7,6 +7,7 @@ use crate::agent::leader_wait::LeaderWait;
 use crate::agent::wire::{AgentRequest, AgentResponse, Refusal, Relay};
 use crate::api::session;
 use crate::logic::access::{WriteDenial, authorize_write, filter_txn};
+use crate::model::simulation::is_planted;
 use crate::model::{FormatLevel, Index, Requester};
 use crate::raft::{Consistency, ProposeError, Raft, Retry};
 use crate::runtime::{Runtime, timeout};
@@ -79,7 +80,7 @@ impl<R: Runtime> Router<R> {
         if let Err(why) = self.admit(&mut command, rights) {
             return AttemptEnd::refused(Refusal::Refused(why));
         }
-        if let Some(refused) = self.directory.refuse_taken_name(&command) {
+        if let Some(refused) = self.directory.refuse_taken_name(&command).filter(|_| !is_planted("taken-name")) {
             return AttemptEnd::Done(Ok((raft.view().index, refused)));
         }
         if asks_for_lock(&command) {
@@ -115,9 +116,10 @@ impl<R: Runtime> Router<R> {
     ) -> AttemptEnd<(Index, Reply)> {
         let request = AgentRequest::Write { command, relay };
         let patience = self.patience(relay, hold);
+        let repeat = if is_planted("repeated-writes") { Repeat::Always } else { Repeat::OnlyIfNotSent };
         let asked = match relay {
-            Relay::Client => self.ask_as(requester, addr, &request, Repeat::OnlyIfNotSent, patience).await,
-            Relay::Server => self.ask_leader(requester, addr, &request, Repeat::OnlyIfNotSent, patience).await,
+            Relay::Client => self.ask_as(requester, addr, &request, repeat, patience).await,
+            Relay::Server => self.ask_leader(requester, addr, &request, repeat, patience).await,
         };
         match asked {
             AttemptEnd::Done(Ok(AgentResponse::Written { index, reply })) => AttemptEnd::Done(Ok((index, reply))),

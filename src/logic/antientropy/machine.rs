@@ -29,6 +29,7 @@ use super::pace::{SyncPace, part};
 use super::plan::{MAX_UNDER_WAY, WritePart};
 use crate::logic::local::{LocalView, TouchedRegistration};
 use crate::logic::query::WholeNode;
+use crate::model::simulation::is_at_bound;
 use crate::model::{Deadline, Instant, Machine, TagAuthority};
 use crate::state::checks::SERF_HEALTH;
 use crate::state::nodes::NodeSpec;
@@ -301,7 +302,7 @@ impl AntiEntropy {
         let room = if self.held.is_empty() { MAX_UNDER_WAY } else { 1 };
         // Answers come back out of order, so independent rows are written side by side; `busy` keeps writes of one row
         // apart.
-        while self.under_way.len() < room {
+        while !is_at_bound("catalog-writes", self.under_way.len(), room, 1) {
             let Some(plan) = self.plan() else { return };
             let (write, order) = self.numbers.next(self.under_way.keys());
             self.counts.writes += 1;

@@ -10,6 +10,7 @@ mod clock;
 #[cfg(test)]
 mod tests;
 
+use crate::model::simulation::{is_at_bound, is_planted, is_planted_every};
 use crate::model::{Deadline, Index, Instant, Machine};
 use crate::state::sessions::Session;
 use crate::state::timers::{Expiry, Span, Timer, since};
@@ -189,6 +190,7 @@ impl ExpiryTimers {
     /// How long a timer runs.
     fn length(&self, timer: &Timer, span: Span) -> Duration {
         match timer {
+            Timer::Session(_) if is_planted("early-ttl") => span.length * self.rules.session_permille / 1_111,
             Timer::Session(_) => span.length.saturating_mul(self.rules.session_permille) / 1_000,
             Timer::Key(_) | Timer::LockDelay(_) => span.length,
         }
@@ -224,6 +226,10 @@ impl ExpiryTimers {
         }
         for change in old.rows.diff(&rows) {
             match change {
+                DiffItem::Add(Timer::Session(_), _) if is_planted("unarmed-ttls") && old.as_of == 0 => {}
+                DiffItem::Add(timer @ Timer::LockDelay(_), span) if is_planted("forgotten-lock-delay") && old.as_of == 0 => {
+                    self.set(timer, Span { length: Duration::ZERO, ..*span });
+                }
                 DiffItem::Add(timer, span) | DiffItem::Update { new: (timer, span), .. } => self.set(timer, *span),
                 DiffItem::Remove(timer, _) => self.drop(timer),
             }
@@ -262,7 +268,7 @@ impl ExpiryTimers {
     /// Takes what is due for one entry.
     fn doom(&mut self) -> Vec<Expiry> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
-        while batch.len() < MOST_TOGETHER
+        while !is_at_bound("expiry-batch", batch.len(), MOST_TOGETHER, 1)
             && bytes < MOST_KEY_BYTES
             && let Some(timer) = self.first_due()
         {
@@ -320,7 +326,9 @@ impl ExpiryTimers {
                 self.phase = ExpiryPhase::Idle(now);
             }
             ProposalResult::Refused => {
-                self.spare(batch);
+                if !is_planted_every("expiry-gives-up", 6) {
+                    self.spare(batch);
+                }
                 self.phase = ExpiryPhase::Idle(now + AGAIN);
             }
             ProposalResult::Unknown => self.phase = ExpiryPhase::Repeating(now + AGAIN, batch),

@@ -1,6 +1,7 @@
 //! Answers about the past of keys, as far as this server remembers it.
 
 use super::{Answer, Rows};
+use crate::model::simulation::{bound, reached};
 use crate::model::{Index, Key};
 use crate::state::kv::{History, HistoryWindow};
 use crate::state::{IndexMarks, State};
@@ -42,7 +43,8 @@ pub(super) fn changes(state: &State, prefix: &Key, after: Index) -> Answer {
     if after < window.oldest {
         return Answer::new(IndexMarks::at(window.newest), Rows::OutsideWindow(window));
     }
-    let (changes, all) = state.kv().history().after(prefix, after, MOST_CHANGES);
+    let (changes, all) = state.kv().history().after(prefix, after, bound("stream-batch", MOST_CHANGES, 2));
+    reached("stream-batch", !all);
     let last = changes.last().map_or(0, |change| change.index);
     let through = if all { window.newest } else { last };
     Answer::new(IndexMarks { index: window.newest, changed: last }, Rows::Changes { window, changes, through })

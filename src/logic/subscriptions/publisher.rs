@@ -7,6 +7,7 @@ use super::{BATCH_BYTES, MOST_VIEWS};
 use crate::acl::ANONYMOUS_TOKEN;
 use crate::logic::access::AccessContext;
 use crate::logic::query::Query;
+use crate::model::simulation::is_at_bound;
 use crate::model::{Index, Topic};
 use crate::state::State;
 use bytes::Bytes;
@@ -92,7 +93,7 @@ impl Publisher {
         let turns = [(Bound::Included(self.next), Bound::Unbounded), (Bound::Unbounded, Bound::Excluded(self.next))];
         'turns: for turn in turns {
             for (number, shown) in self.views.range_mut(turn) {
-                if bytes >= BATCH_BYTES {
+                if is_at_bound("view-batch", bytes, BATCH_BYTES, 1) {
                     (found.all, self.next) = (false, *number);
                     break 'turns;
                 }

@@ -24,6 +24,7 @@ use super::wire::{
 };
 use super::{LONGEST_NAME, MOST_DIGESTS, NAMES_IN_REQUEST};
 use crate::logic::query::{Answer, Query};
+use crate::model::simulation::is_at_bound;
 use crate::model::{Deadline, Index, Instant, Machine, codec};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -150,7 +151,7 @@ impl SubscribedViews {
             return;
         }
         let too_long = codec::encode(0, &query).len() > LONGEST_NAME;
-        if too_long || (self.views.len() >= self.tuning.most && !self.make_room(now)) {
+        if too_long || (is_at_bound("view-count", self.views.len(), self.tuning.most, 2) && !self.make_room(now)) {
             return self.outputs.push_back(SubscriberOutput::Refuse(query));
         }
         self.last_number += 1;
@@ -229,7 +230,7 @@ impl SubscribedViews {
         let salt = self.rng.random();
         let mut digests = 0;
         while let Some(number) = self.unknown.first().copied()
-            && changes.add.len() < NAMES_IN_REQUEST
+            && !is_at_bound("view-names", changes.add.len(), NAMES_IN_REQUEST, 1)
         {
             let query = &self.queries[&number];
             let answer = self.views[query].answer.as_deref();

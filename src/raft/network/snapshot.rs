@@ -1,6 +1,7 @@
 //! Sending a snapshot in parts, going on where the receiver says it stopped.
 
 use super::{Peer, PeerCalls};
+use crate::model::simulation::{bound, reached};
 use crate::raft::method;
 use crate::raft::snapshot::{SnapshotFile, SnapshotOffer};
 use crate::raft::types::{Types, Vote};
@@ -41,7 +42,8 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
                 PartReply::<R>::Settled(vote) => return Ok(SnapshotResponse::new(vote)),
                 PartReply::<R>::Wants(wanted) if wanted < bytes => {
                     offset = wanted;
-                    length = PART_BYTES.min(bytes - wanted);
+                    length = bound("snapshot-part", PART_BYTES, 2_048).min(bytes - wanted);
+                    reached("snapshot-part", offset > 0);
                 }
                 PartReply::<R>::Wants(wanted) => {
                     let beyond = format!("{} wants byte {wanted} of a snapshot of {bytes}", self.id);

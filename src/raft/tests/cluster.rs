@@ -4,7 +4,7 @@ use super::folder::TestFolder;
 use super::memory_log::MemoryLog;
 use crate::config::RaftTuning;
 use crate::model::{Index, Key, NodeId, NodeName};
-use crate::raft::{Consistency, Controls, DiskSpace, LogSetup, PeerCalls, PeerError, ProposeError, Raft, Server};
+use crate::raft::{Consistency, DiskSpace, LogSetup, PeerCalls, PeerError, ProposeError, Raft, Server};
 use crate::rpc::Method;
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Elapsed, timeout};
@@ -129,13 +129,12 @@ pub(super) struct Cluster {
     pub(super) network: Network,
     pub(super) nodes: BTreeMap<u64, Node>,
     pub(super) tuning: RaftTuning,
-    pub(super) controls: Controls,
 }
 
 impl Cluster {
     /// No server yet.
     pub(super) fn empty(tuning: RaftTuning) -> Cluster {
-        Cluster { network: Network::default(), nodes: BTreeMap::new(), tuning, controls: Controls::SAFE }
+        Cluster { network: Network::default(), nodes: BTreeMap::new(), tuning }
     }
 
     /// `count` servers that form a cluster and have a leader.
@@ -173,7 +172,6 @@ impl Cluster {
             peers: self.network.wire(n),
             space: Arc::new(move || *gauge.lock().unwrap()),
             on_fatal: Arc::new(move |why: &str| heard.lock().unwrap().push(why.to_owned())),
-            controls: self.controls,
         };
         let raft = Raft::<Tokio>::open(setup).await.unwrap();
         self.network.wires().servers.insert(addr(n), raft.clone());

@@ -1,11 +1,11 @@
 //! What proposals and reads promise.
 
 use super::cluster::{Cluster, SOON, put, tuning, value, write};
+use crate::model::simulation::switches;
 use crate::model::{Key, NodeId, Topic};
-use crate::raft::{Consistency, DiskSpace, ProposeError, RaftRole, ReadError, Retry, SafetyMeasure, method};
-use crate::runtime::Runtime;
-use crate::runtime::timeout;
+use crate::raft::{Consistency, DiskSpace, ProposeError, RaftRole, ReadError, Retry, method};
 use crate::runtime::tokio::Tokio;
+use crate::runtime::{Runtime, timeout};
 use std::time::Duration;
 
 #[test]
@@ -134,7 +134,7 @@ fn a_leader_cut_off_answers_no_read_and_takes_no_proposal_once_its_lease_is_over
 fn without_proof_of_leadership_a_deposed_leader_answers_stale() {
     Tokio::block_on(async {
         let mut cluster = Cluster::empty(tuning());
-        cluster.controls.read_proof = SafetyMeasure::Off;
+        switches(|run| run.planted = Some("unproven-reads"));
         cluster.start(1).await;
         assert!(cluster.raft(1).read_view(Consistency::Default).await.is_ok(), "the planted fault is there to be caught");
     });

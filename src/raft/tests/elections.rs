@@ -2,8 +2,8 @@
 
 use super::cluster::{Cluster, SOON, tuning, value, write};
 use crate::model::NodeId;
-use crate::raft::wire;
-use crate::raft::{RaftRole, SafetyMeasure, TransferError, Types, Vote, method};
+use crate::model::simulation::switches;
+use crate::raft::{RaftRole, TransferError, Types, Vote, method, wire};
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Runtime, timeout};
 use futures_util::poll;
@@ -40,7 +40,7 @@ fn without_the_fence_a_restarted_server_votes_at_once() {
         let leader = cluster.leader().await;
         let follower = cluster.follower().await;
         cluster.settle().await;
-        cluster.controls.vote_fence = SafetyMeasure::Off;
+        switches(|run| run.planted = Some("no-vote-fence"));
         let last = cluster.nodes[&follower].log.content().entries.values().next_back().map(|entry| entry.log_id);
         // Before the leader reaches it again.
         cluster.network.isolate(leader);

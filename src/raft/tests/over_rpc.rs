@@ -4,7 +4,7 @@ use super::cluster::{SOON, server, tuning, value, write};
 use super::folder::TestFolder;
 use crate::model::{Datacenter, NodeId, NodeName};
 use crate::raft::wal::{Options, Wal, WalStorage};
-use crate::raft::{Consistency, Controls, LogSetup, Raft, RpcPeers, Server};
+use crate::raft::{Consistency, LogSetup, Raft, RpcPeers, Server};
 use crate::rpc::{self, Caller, Counters, Handler, Hello, Method, RpcLimits, RpcPool};
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Runtime, timeout};
@@ -41,7 +41,6 @@ async fn start(n: u64, listener: <Tokio as Runtime>::TcpListener, folder: &TestF
         space: log.log_disk(),
         log,
         on_fatal: Arc::new(|why: &str| panic!("{why}")),
-        controls: Controls::SAFE,
     };
     let raft = Raft::open(setup).await.unwrap();
     drop(Tokio::spawn(rpc::serve::<Tokio, _>(

@@ -5,7 +5,7 @@ use super::folder::TestFolder;
 use crate::model::{Key, NodeId, Timestamp};
 use crate::raft::types::{LogEntry, LogId, Membership, Payload, Vote};
 use crate::raft::wal::{Options, Wal, WalStorage};
-use crate::raft::{Controls, LogSetup, Raft, RaftRuntime};
+use crate::raft::{LogSetup, Raft, RaftRuntime};
 use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
 use crate::state::{Command, Condition, KvCommand, Stamped};
@@ -59,7 +59,6 @@ async fn open(folder: &TestFolder) -> Raft<Tokio> {
         log,
         peers: Network::default().wire(1),
         on_fatal: Arc::new(|_: &str| {}),
-        controls: Controls::SAFE,
     };
     Raft::<Tokio>::open(setup).await.unwrap()
 }

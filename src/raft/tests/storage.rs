@@ -6,7 +6,7 @@ use super::memory_log::MemoryLog;
 use crate::config::RaftTuning;
 use crate::model::{FormatLevel, NodeId};
 use crate::raft::types::{LogEntry, LogId, Payload};
-use crate::raft::{Controls, DiskSpace, LogSetup, OpenError, ProposeError, Raft};
+use crate::raft::{DiskSpace, LogSetup, OpenError, ProposeError, Raft};
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Disk, DiskFile, Runtime, timeout};
 use crate::state::Command;
@@ -138,7 +138,6 @@ async fn open(folder: &TestFolder, log: MemoryLog) -> Result<Raft<Tokio>, OpenEr
         peers: super::cluster::Network::default().wire(1),
         space: Arc::new(|| DiskSpace::Enough),
         on_fatal: Arc::new(|_: &str| {}),
-        controls: Controls::SAFE,
     };
     Raft::<Tokio>::open(setup).await
 }

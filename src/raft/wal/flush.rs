@@ -4,10 +4,12 @@ use super::errors::WalError;
 use super::format::file_name;
 use super::shared::{DurabilityNotice, Segment, SharedLog, Unsynced};
 use super::spare::FULL_DISK_PAUSE;
+use crate::model::simulation::{is_planted, takes_rare_turn};
 use crate::runtime::{Disk, DiskFile, Runtime, is_no_room, sleep};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// A larger buffer is given back instead of used again.
 const KEPT_BUFFER: usize = 1 << 20;
@@ -50,8 +52,14 @@ async fn flush_once<R: Runtime, D: Disk>(shared: &SharedLog<D>) -> Flushed {
             return if state.closed { Flushed::End } else { Flushed::Nothing };
         }
     }
+    if takes_rare_turn("late-sync", 16) {
+        sleep::<R>(Duration::from_millis(20)).await;
+    }
     batch.take_all_written(shared);
     while let Err((segment, error)) = batch.make_durable(shared).await {
+        if is_planted("ignored-sync-error") {
+            break;
+        }
         if !is_no_room(&error) || shared.state().closed {
             let error = shared.fail(format!("syncing {}", file_name(segment)), &error);
             batch.tell(&Err(error));

@@ -25,6 +25,7 @@ mod tests;
 mod write;
 
 pub use errors::{OpenWalError, WalError};
+pub use format::{HEADER, RECORDS, RecordKind, claim};
 pub use live::EntryId;
 pub use open::{Options, SEGMENT_BYTES};
 pub use read::{LogReader, StoredEntry};

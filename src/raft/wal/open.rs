@@ -7,8 +7,8 @@ use super::recover::{LogScan, Recovered};
 use super::shared::{DIR, LogState, Segment, SharedLog, path};
 use super::spare::{IN_THE_MAKING, SPARES, make, tidy_until_closed};
 use super::write::Wal;
-use crate::raft::SafetyMeasure;
-use crate::runtime::{Disk, DiskFile, Runtime};
+use crate::model::simulation::{bound, is_planted, reached};
+use crate::runtime::{Disk, DiskFile, Runtime, is_no_room};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::marker::PhantomData;
@@ -22,15 +22,12 @@ pub const SEGMENT_BYTES: u64 = 4 << 20;
 pub struct Options {
     /// Bytes of a segment file. A batch that is longer gets a longer segment.
     pub segment_bytes: u64,
-    /// Whether a segment that is shorter than it was made is refused: [`SafetyMeasure::On`] except where a test plants
-    /// a fault.
-    pub log_length: SafetyMeasure,
 }
 
 impl Default for Options {
     /// Segments of 4 MiB: three of them are always there, and a purge gives back what is older.
     fn default() -> Options {
-        Options { segment_bytes: SEGMENT_BYTES, log_length: SafetyMeasure::On }
+        Options { segment_bytes: bound("log-segment", SEGMENT_BYTES, 32 << 10) }
     }
 }
 
@@ -104,7 +101,7 @@ fn read_all<D: Disk>(disk: &D, options: &Options) -> Result<FoundSegments<D::Fil
     let mut segments = BTreeMap::new();
     for number in current {
         let name = path(&file_name(number));
-        if options.log_length == SafetyMeasure::Off {
+        if is_planted("any-length") {
             let file = disk.open(&name).map_err(disk_error(&name))?;
             file.allocate(options.segment_bytes).map_err(disk_error(&name))?;
         }
@@ -119,6 +116,7 @@ fn read_all<D: Disk>(disk: &D, options: &Options) -> Result<FoundSegments<D::Fil
 /// Tells the operator what is cut off: it was never acknowledged, but somebody may look for it.
 fn report_torn_end(recovered: &Recovered) {
     let Some(end) = recovered.end.filter(|_| recovered.torn || recovered.cut_off.is_some()) else { return };
+    reached("torn-log-end", true);
     let entries =
         recovered.cut_off.as_ref().map_or_else(|| "none".to_owned(), |cut_off| format!("{} to {}", cut_off.start(), cut_off.end()));
     tracing::warn!(
@@ -174,6 +172,10 @@ async fn put_right<D: Disk>(
         if let Some(end) = recovered.end.filter(|_| recovered.torn) {
             wipe_from(end.offset, &segments[&end.segment])?;
         }
+        if !is_planted("trusted-page-cache") {
+            // A full copy-on-write file system refuses even this. The server has to start there, to make room.
+            write_again(segments, recovered).or_else(|error| if is_no_room(&error) { Ok(()) } else { Err(error) })?;
+        }
         // What was read may not have been synced: the process before this one may have died without a power loss.
         for segment in segments.values() {
             segment.file.sync().await?;
@@ -182,4 +184,20 @@ async fn put_right<D: Disk>(
         Ok(spares)
     };
     outcome.await.map_err(tidying)
+}
+
+/// Writes the records again that no later one calls durable.
+///
+/// After a failed sync Linux keeps the pages in its cache, but marks them as clean. The next process reads records
+/// there that no sync will ever bring to the disk. It would acknowledge them, and a power loss would leave a hole.
+fn write_again<F: DiskFile>(segments: &Segments<F>, recovered: &Recovered) -> io::Result<()> {
+    let Some((first, end)) = recovered.unconfirmed.zip(recovered.end) else { return Ok(()) };
+    for (&number, segment) in segments.range(first.segment..=end.segment) {
+        let from = if number == first.segment { first.offset } else { RECORDS };
+        let to = if number == end.segment { end.offset } else { segment.size };
+        let mut bytes = vec![0; (to - from) as usize];
+        segment.file.read_at(from, &mut bytes)?;
+        segment.file.write_at(from, &bytes)?;
+    }
+    Ok(())
 }

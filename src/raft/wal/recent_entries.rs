@@ -1,5 +1,6 @@
 //! The newest entries, kept in memory as they were appended: almost every read is of these.
 
+use crate::model::simulation::is_at_bound;
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -31,7 +32,7 @@ impl<E: Clone> LogTail<E> {
         }
         self.entries.push_back((entry, bytes));
         self.bytes += bytes;
-        while self.entries.len() > 1 && (self.bytes > BYTES || self.entries.len() > ENTRIES) {
+        while self.entries.len() > 1 && (self.bytes > BYTES || is_at_bound("log-cache", self.entries.len(), ENTRIES + 1, 4)) {
             self.pop_front();
         }
     }

@@ -22,6 +22,8 @@
 
 use super::format::{HEADER, HeaderError, RECORDS, RecordHeader, RecordKind, SegmentSeal, claim, file_name};
 use super::live::LiveLog;
+use crate::model::simulation::is_planted;
+use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
 /// Why a log cannot be used. It is left as it is.
@@ -105,6 +107,8 @@ pub struct Recovered {
     pub next_sequence: u64,
     /// Where it goes; `None` if there is no segment yet.
     pub end: Option<RecordStart>,
+    /// The first record that no later one calls durable.
+    pub unconfirmed: Option<RecordStart>,
     /// Bytes behind the end are left over and must be wiped.
     pub torn: bool,
     /// Indexes of entries that were left over there: written, never durable, never acknowledged.
@@ -147,6 +151,8 @@ pub struct LogScan {
     /// The sequence expected next.
     next: u64,
     first_segment: Option<u64>,
+    /// Sequence and place of the records that no later one has called durable so far.
+    unconfirmed: VecDeque<(u64, RecordStart)>,
     /// Where reading stopped for want of the record expected.
     end: Option<RecordStart>,
     torn: bool,
@@ -164,6 +170,7 @@ impl LogScan {
             committed: 0,
             next: 1,
             first_segment: None,
+            unconfirmed: VecDeque::new(),
             end: None,
             torn: false,
             beyond: Vec::new(),
@@ -239,6 +246,8 @@ impl LogScan {
             let body = &bytes[offset + HEADER..offset + HEADER + length];
             self.live.take(&record, body, seal.number, offset as u64).map_err(broken)?;
             self.committed = self.committed.max(record.committed);
+            self.unconfirmed.push_back((record.sequence, RecordStart { segment: seal.number, offset: offset as u64 }));
+            while self.unconfirmed.pop_front_if(|(sequence, _)| *sequence <= record.durable).is_some() {}
             self.next += 1;
             offset += HEADER + length;
         }
@@ -275,7 +284,7 @@ impl LogScan {
             if record.sequence >= self.next && seal.open(&bytes[at..]).is_some() {
                 is_clean = false;
                 self.note_cut_off(&record);
-                if record.durable >= self.next {
+                if record.durable >= self.next && !is_planted("damage-as-tail") {
                     return Err(self.damaged(self.end.expect("a segment was replayed before another is searched")));
                 }
             }
@@ -298,8 +307,9 @@ impl LogScan {
             return Err(LogDamage::MissingEnd { file: file_name(end.segment + 1) });
         }
         let committed = self.committed.min(self.live.range().end);
+        let unconfirmed = self.unconfirmed.front().map(|(_, start)| *start);
         let LogScan { live, next, end, torn, cut_off, beyond, .. } = self;
-        Ok(Recovered { live, committed, next_sequence: next, end, torn, cut_off, is_next_noted, beyond })
+        Ok(Recovered { live, committed, next_sequence: next, end, unconfirmed, torn, cut_off, is_next_noted, beyond })
     }
 }
 

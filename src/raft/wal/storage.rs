@@ -5,6 +5,7 @@ use super::live::EntryId;
 use super::read::{LogReader, StoredEntry};
 use super::recent_entries::LogTail;
 use super::write::Wal;
+use crate::model::simulation::{bound, is_planted, reached};
 use crate::model::{FormatLevel, codec};
 use crate::raft::log_disk::LogDisk;
 use crate::raft::types::{LogEntry, LogId, Payload, Types, Vote, needs};
@@ -150,7 +151,9 @@ impl<R: Runtime, D: Disk> RaftLogReader<Types<R>> for WalReader<R, D> {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry<R>>> {
-        self.read(start..end, READ_BYTES).await
+        let entries = self.read(start..end, bound("append-bytes", READ_BYTES, 2_048)).await?;
+        reached("append-bytes", start + (entries.len() as u64) < end);
+        Ok(entries)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote<R>>> {
@@ -172,6 +175,11 @@ impl<R: Runtime, D: Disk> RaftLogStorage<Types<R>> for WalStorage<R, D> {
     }
 
     async fn save_vote(&mut self, vote: &Vote<R>) -> io::Result<()> {
+        if is_planted("vote-in-two-writes")
+            && let Some(old) = self.reader.read_vote().await?
+        {
+            self.wal.save_vote(&codec::encode(VERSION, &Vote::<R>::new(vote.leader_id.term, old.leader_id.voted_for))).await?;
+        }
         Ok(self.wal.save_vote(&codec::encode(VERSION, vote)).await?)
     }
 
@@ -214,6 +222,7 @@ impl<R: Runtime, D: Disk> RaftLogStorage<Types<R>> for WalStorage<R, D> {
 
     async fn truncate_after(&mut self, last: Option<LogId<R>>) -> io::Result<()> {
         let from = last.map_or(0, |id| id.index() + 1);
+        reached("log-truncated", true);
         self.wal.truncate_from(from).await?;
         self.reader.tail().truncate_from(from);
         Ok(())

@@ -6,6 +6,7 @@ use super::live::{EntryId, RecordLocation};
 use super::read::LogReader;
 use super::shared::{DurabilityNotice, Segment, SharedLog, Unsynced, path};
 use super::spare::FULL_DISK_PAUSE;
+use crate::model::simulation::{is_planted, reached};
 use crate::runtime::{Disk, DiskFile, Runtime, is_no_room, sleep};
 use bytes::Bytes;
 use std::io;
@@ -110,6 +111,9 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         self.draft(&mut drafts, RecordKind::Vote, EntryId { index: 0, term: 0 }, |out| out.extend_from_slice(vote));
         let (durable, receiver) = oneshot::channel();
         self.write(&drafts, Some(Box::new(move |outcome| drop(durable.send(outcome))))).await?;
+        if is_planted("unsynced-vote") {
+            return Ok(());
+        }
         let closed = || Err(WalError { what: "waiting for a sync".to_owned(), why: "the log was closed".to_owned() });
         receiver.await.unwrap_or_else(|_| closed())
     }
@@ -265,6 +269,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
     /// Goes over to the spare segment, waiting for it if need be, and begins it with a checkpoint. The first record to
     /// follow is `length` bytes long. The buffer is kept.
     async fn turn_over(&mut self, length: u64) -> Result<(), WalError> {
+        reached("log-segment", true);
         let batch = std::mem::take(&mut self.buffer);
         let next = self.take_spare().await?;
         self.note_next().await?;

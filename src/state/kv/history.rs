@@ -6,6 +6,7 @@
 //! window is refused with the index where it begins.
 
 use super::Entry;
+use crate::model::simulation::is_at_bound;
 use crate::model::{Index, Key, Timestamp};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
@@ -98,7 +99,7 @@ impl History {
         self.bytes += bytes_of(&change);
         self.by_key.insert((key.clone(), index));
         self.changes.insert((index, key.clone()), Arc::new(change));
-        while self.changes.len() > MOST_CHANGES || self.bytes > MOST_BYTES {
+        while is_at_bound("change-history", self.changes.len(), MOST_CHANGES + 1, 32) || self.bytes > MOST_BYTES {
             self.forget_oldest();
         }
     }

@@ -4,6 +4,7 @@
 //! session and the count of locks (Consul sets the count back to zero, which would let an old token count again).
 
 use super::{Entry, KeyWrite, Kv, LinkedTables, LockAndTtl};
+use crate::model::simulation::is_planted;
 use crate::model::{Index, Key, LockToken, SessionId, Topic, Touched, quote};
 use crate::state::sessions::Sessions;
 use crate::state::timers::{Timer, Timers};
@@ -48,7 +49,7 @@ impl Kv {
         if sessions.get(session).is_none() {
             return Err(LockRefused::NoSession(session));
         }
-        if sessions.delayed(key).is_some() {
+        if sessions.delayed(key).is_some() && !is_planted("no-lock-delay") {
             return Err(LockRefused::Delayed);
         }
         match self.get(key).and_then(|entry| entry.session()) {

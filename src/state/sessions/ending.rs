@@ -1,6 +1,7 @@
 //! How sessions end, and what becomes of what they held.
 
 use super::{Behavior, LONGEST_LOCK_DELAY, LockDelays};
+use crate::model::simulation::is_planted;
 use crate::model::{SessionId, Touched};
 use crate::state::timers::Timer;
 use crate::state::{AppliedAt, State};
@@ -13,6 +14,7 @@ pub(in crate::state) fn end(state: &mut State, at: AppliedAt, id: SessionId, tou
     state.queries.unbind(at.index, id, touched);
     let keys = state.sessions.held.remove(&id).unwrap_or_default();
     match session.spec.behavior {
+        _ if is_planted("lock-outlives-session") => {}
         Behavior::Release => state.kv.release_all(at.index, keys.iter(), &mut state.timers, touched),
         Behavior::Delete => {
             for key in &keys {

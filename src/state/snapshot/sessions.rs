@@ -1,6 +1,7 @@
 //! The sessions' part of a snapshot. What holds a lock, and which timers run, the rows say.
 
 use super::batches;
+use crate::model::simulation::is_planted;
 use crate::model::{Index, Key, SessionId};
 use crate::state::State;
 use crate::state::kv::Entry;
@@ -28,7 +29,7 @@ pub(super) fn sections(state: &State) -> impl Iterator<Item = SessionSection> + 
     let sessions = batches(state.sessions.iter().cloned(), |session| bytes_of(session)).map(SessionSection::Sessions);
     let delays = state.sessions.delays.iter().map(|(id, delay)| (*id, delay.length, delay.since, delay.keys.to_vec()));
     let delays = batches(delays, |(_, _, _, keys)| keys.iter().map(|key| key.len() + TEXT).sum()).map(SessionSection::LockDelays);
-    sessions.chain(delays).chain([SessionSection::Mark(state.sessions.index)])
+    sessions.chain(delays.filter(|_| !is_planted("snapshot-without-lock-delays"))).chain([SessionSection::Mark(state.sessions.index)])
 }
 
 fn bytes_of(session: &Session) -> usize {

@@ -6,7 +6,7 @@
 
 use super::observed::Seen;
 use crate::checker::Nanos;
-use crate::fault::{Fault, Struck};
+use crate::fault::Struck;
 use crate::world::Who;
 use std::collections::BTreeSet;
 
@@ -56,38 +56,19 @@ impl<'a> Excuses<'a> {
     fn elects(&self, struck: &Struck, from: Nanos, to: Nanos) -> bool {
         let near = |at: Nanos| at <= to && at.saturating_add(ELECTION) >= from;
         let servers = struck.hosts.iter().any(|who| self.seen.servers.contains(who));
-        servers && harms(&struck.fault) && (near(struck.from) || struck.to.is_some_and(near))
+        servers && struck.fault.harms() && (near(struck.from) || struck.to.is_some_and(near))
     }
 }
 
 /// Whether a fault is about this host: it struck it, or everybody.
 fn concerns(struck: &Struck, who: Who) -> bool {
-    harms(&struck.fault) && (struck.hosts.is_empty() || struck.hosts.contains(&who))
-}
-
-/// Clocks that are a little wrong, and datagrams that come twice or late, must be borne without any excuse.
-fn harms(fault: &Fault) -> bool {
-    match fault {
-        Fault::Drift(..) | Fault::WallStep(..) | Fault::Duplicate(_) | Fault::Reorder(_) => false,
-        Fault::Isolate(_)
-        | Fault::Split(_)
-        | Fault::Deafen(_)
-        | Fault::Mute(_)
-        | Fault::Unlink(..)
-        | Fault::Loss(_)
-        | Fault::Slow(_)
-        | Fault::Crash(..)
-        | Fault::Blackout(_)
-        | Fault::Freeze(_)
-        | Fault::Suspend(_)
-        | Fault::FillDisk(..) => true,
-    }
+    struck.fault.harms() && (struck.hosts.is_empty() || struck.hosts.contains(&who))
 }
 
 /// Times in which so many servers were struck at once, each counted for a while after its fault, that the others were
 /// no majority.
 fn headless(seen: &Seen) -> Vec<(Nanos, Nanos)> {
-    let hits = |struck: &&Struck| harms(&struck.fault) && struck.hosts.iter().any(|who| seen.servers.contains(who));
+    let hits = |struck: &&Struck| struck.fault.harms() && struck.hosts.iter().any(|who| seen.servers.contains(who));
     let hits: Vec<(Nanos, Nanos, &Struck)> = seen
         .struck
         .iter()

@@ -2,6 +2,7 @@
 
 mod backwards;
 pub mod excuse;
+mod ghosts;
 mod hidden;
 pub mod history;
 mod leaves;
@@ -28,6 +29,7 @@ pub fn judge(seen: &Seen) -> Vec<Violation> {
     violations.extend(leaves::violations(seen, &history, &excuses));
     violations.extend(hidden::violations(seen, &history, &excuses));
     violations.extend(union::violations(seen));
+    violations.extend(ghosts::violations(seen, &history));
     violations.extend(ttl::violations(seen));
     violations.extend(wakes::violations(seen, &history, &excuses));
     violations.extend(backwards::violations(seen));

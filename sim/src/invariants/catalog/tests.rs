@@ -357,3 +357,15 @@ fn dns_does_not_name_what_is_critical_beyond_its_bound_and_may_name_a_warning() 
     assert_eq!(named(Manner::Mute, 103 * SECOND), ["D2-critical-unnamed"]);
     assert_eq!(named(Manner::Busy, 103 * SECOND), [""; 0]);
 }
+
+#[test]
+fn an_instance_that_is_back_without_a_registration_is_a_ghost() {
+    use super::observed::{Deed, Order};
+    let order = |deed, at| Order { instance: 0, deed, invoked: at * SECOND, done: Some(at * SECOND) };
+    let gone = CatalogCommand::DeregisterService { node: NodeName::parse("n11").unwrap(), service: "web-0".into() };
+    let mut seen = http();
+    seen.applied.extend([written(110 * SECOND, 12, gone), written(120 * SECOND, 13, critical())].concat());
+    seen.orders.push(order(Deed::Deregister, 110));
+    assert_eq!(ids(&seen), ["C11-no-ghost"]);
+    assert_eq!(judged(seen, |seen| seen.orders.push(order(Deed::Register(1), 119))), [""; 0]);
+}

@@ -92,21 +92,12 @@ fn late(seen: &Seen, truth: &Truth<'_>, ttl: Duration, inside: &[&Inside], beat:
 
 /// Its machine stood still, died, or could not write.
 fn disturbed(seen: &Seen, truth: &Truth<'_>, from: Nanos, to: Nanos) -> bool {
-    let stops = |struck: &Struck| match struck.fault {
-        Fault::Crash(..) | Fault::Blackout(_) | Fault::Freeze(_) | Fault::Suspend(_) | Fault::FillDisk(..) => {
-            struck.hosts.contains(&truth.instance.agent)
-        }
-        Fault::Isolate(_)
-        | Fault::Split(_)
-        | Fault::Deafen(_)
-        | Fault::Mute(_)
-        | Fault::Unlink(..)
-        | Fault::Loss(_)
-        | Fault::Duplicate(_)
-        | Fault::Reorder(_)
-        | Fault::Slow(_)
-        | Fault::Drift(..)
-        | Fault::WallStep(..) => false,
+    let stops = |struck: &Struck| {
+        let stands_still = matches!(struck.fault, Fault::Freeze(_) | Fault::Suspend(_) | Fault::SlowCpu(..));
+        let ends = matches!(struck.fault, Fault::Crash(..) | Fault::Blackout(_) | Fault::Stop(_) | Fault::Leave(_));
+        let cannot_write =
+            matches!(struck.fault, Fault::FillDisk(..) | Fault::SyncErrors(..) | Fault::WriteErrors(..) | Fault::ReadOnly(_));
+        (stands_still || ends || cannot_write) && struck.hosts.contains(&truth.instance.agent)
     };
     let met = |struck: &&Struck| stops(struck) && struck.from <= to && struck.to.is_none_or(|end| end + TURN >= from);
     let started = seen.boots.iter().any(|boot| boot.agent == truth.instance.agent && boot.at >= from && boot.at <= to);

@@ -18,7 +18,7 @@ pub(super) fn violations(seen: &Seen, history: &History, excuses: &Excuses<'_>) 
         found.extend(mixed(look, history));
         if look.after > 0 {
             found.extend(missed(seen, look, history, excuses));
-            found.extend(woken(look, history));
+            found.extend(woken(look, history).filter(|_| !seen.struck.iter().any(|struck| struck.stops(look.invoked, look.returned))));
         }
     }
     found

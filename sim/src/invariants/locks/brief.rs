@@ -18,7 +18,10 @@ pub(super) fn violations(seen: &Seen, replay: &Replay) -> Vec<Violation> {
         let written = seen.signs.iter().find(|sign| sign.key == life.key && sign.value.as_ref() == Some(&life.value));
         let Some(written) = written else { continue };
         let refreshed: Vec<&Sign> = refreshes(seen, life).filter(|sign| sign.invoked >= written.invoked).collect();
-        found.extend(early(life, written, &refreshed));
+        // A write without an answer may bring the key back while a refresh waits, which is then that life's.
+        let next = replay.lives.iter().find(|next| next.key == life.key && next.since > life.since).map_or(Nanos::MAX, |next| next.at);
+        let own: Vec<&Sign> = refreshed.iter().copied().filter(|sign| sign.over < next).collect();
+        found.extend(early(life, written, &own));
         found.extend(late(seen, life, written, &refreshed));
     }
     found.extend(seen.signs.iter().filter_map(|sign| mistold(sign, replay)));

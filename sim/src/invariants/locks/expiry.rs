@@ -39,7 +39,8 @@ fn early(seen: &Seen, created: &Created, ended: &Ended) -> Option<Violation> {
     let last = seen.renewals.iter().filter(renewed).map(|renewal| renewal.invoked).max().unwrap_or(created.invoked);
     let due = last + at_least(life(created));
     (ended.at < due).then(|| {
-        let says = format!("session {} lived on since {last} and expired at index {}, before {due}", created.session, ended.index);
+        let (after, promised) = (ended.at.saturating_sub(last) / 1_000_000, life(created) / 1_000_000);
+        let says = format!("session {} expired {after} ms after its last renewal, and {promised} ms are promised", created.session);
         Violation { id: "L4-never-early", says, at: ended.at }
     })
 }
@@ -51,7 +52,7 @@ fn late(seen: &Seen, created: &Created, ended: Option<&Ended>) -> Option<Violati
     let heard = signs.max().unwrap_or(created.invoked + ELECTION);
     let due = heard.max(undisturbed_from(seen, at)).saturating_add(at_most(life(created)) + LATE);
     (at > due).then(|| {
-        let says = format!("session {} was heard of at {heard} and is there after {due}", created.session);
+        let says = format!("session {} with a TTL of {:?} has not expired, although nobody renews it", created.session, created.ttl);
         Violation { id: "L4-not-late", says, at: due }
     })
 }

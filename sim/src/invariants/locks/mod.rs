@@ -2,6 +2,8 @@
 
 mod atomic;
 mod brief;
+mod delay;
+mod ended;
 mod exclusion;
 mod expiry;
 pub mod observed;
@@ -21,6 +23,8 @@ pub fn judge(seen: &Seen) -> Vec<Violation> {
     violations.extend(exclusion::violations(seen));
     violations.extend(verify::violations(seen, &replay));
     violations.extend(expiry::violations(seen, &replay));
+    violations.extend(delay::violations(seen, &replay));
+    violations.extend(ended::violations(seen, &replay));
     violations.extend(atomic::violations(seen));
     violations.extend(brief::violations(seen, &replay));
     violations.extend(standing::violations(&seen.ends, &seen.applied, seen.end));

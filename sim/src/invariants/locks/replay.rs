@@ -5,7 +5,7 @@ use crate::checker::Nanos;
 use crate::invariants::observation::Applied;
 use crate::invariants::state_model::{self, Board, Expected, Lapsed};
 use muster::model::{Index, Key, LockToken, SessionId};
-use muster::state::{Command, KvCommand};
+use muster::state::{Command, KvCommand, Reply};
 use std::collections::BTreeMap;
 
 /// Why a session ended.
@@ -63,6 +63,10 @@ pub struct Replay {
     pub lives: Vec<Life>,
     /// Where a server answered otherwise, and when.
     pub disagreements: Vec<(Nanos, String)>,
+    /// Locks whose session ended while it held them: by which entry, and when.
+    pub orphaned: Vec<(LockToken, Index, Nanos)>,
+    /// Keys that a server said it had locked: by which entry, and when.
+    pub given: Vec<(Key, Index, Nanos)>,
     /// From when to when each lock was held, by its token.
     spans: BTreeMap<LockToken, (Nanos, Nanos)>,
 }
@@ -93,7 +97,11 @@ impl Replay {
         let gone = was.difference(&is).map(|session| Ended { session: *session, index: entry.index, at: entry.at, cause });
         self.ended.extend(gone);
         let (held, holds) = (before.tokens(), after.tokens());
+        if let (Command::Kv(KvCommand::Lock { key, .. }), Reply::Locked(_)) = (command, &entry.reply) {
+            self.given.push((key.clone(), entry.index, entry.at));
+        }
         for lost in held.difference(&holds) {
+            self.orphaned.extend((!is.contains(&lost.session)).then(|| (lost.clone(), entry.index, entry.at)));
             self.spans.entry(lost.clone()).and_modify(|span| span.1 = entry.at);
         }
         for taken in holds.difference(&held) {

@@ -231,3 +231,12 @@ fn whoever_has_a_keys_time_begin_anew_is_told_the_truth() {
     assert_eq!(judged(brief(15, None, Told::Done)), ["L7-key-refresh"]);
     assert_eq!(judged(brief(15, None, Told::Lost)), [""; 0]);
 }
+
+#[test]
+fn a_session_that_is_renewed_after_its_end_is_seen() {
+    let mut seen = seen(expiring(18));
+    seen.renewals = vec![Renewal { session: session(1), invoked: 19 * SECOND, over: 19 * SECOND, told: Told::Lost }];
+    assert_eq!(judge(&seen), []);
+    seen.renewals[0].told = Told::Done;
+    assert_eq!(ids(&seen), ["L13-ended-stays-ended"]);
+}

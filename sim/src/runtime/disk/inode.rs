@@ -26,7 +26,7 @@ enum Change {
 }
 
 /// A file's content.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Inode {
     /// What a read sees.
     pub visible: Content,
@@ -77,6 +77,14 @@ impl Inode {
         for change in self.take_first(covered) {
             apply(&mut self.durable, change);
         }
+    }
+
+    /// The writes that [`settle`](Inode::settle) would make durable, with their offsets.
+    pub fn unsynced_writes(&self, covered: u64) -> impl Iterator<Item = (u64, &[u8])> {
+        self.unsynced.iter().take(covered.saturating_sub(self.settled) as usize).filter_map(|change| match change {
+            Change::Write(offset, bytes) => Some((*offset, &bytes[..])),
+            Change::Resize(_) => None,
+        })
     }
 
     /// Forgets to write the first `covered` changes, as a kernel does after a failed sync.

@@ -9,6 +9,7 @@ pub use inode::Honesty;
 pub use platter::{Hardware, Platter};
 
 use super::KernelWait;
+use crate::invariants::disk_log::{self, DiskEvent, OnDisk};
 use crate::trace::{Entry, digest};
 use crate::world::{self, Who, World};
 use inode::{Inode, InodeId};
@@ -17,9 +18,12 @@ use names::Named;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Input/output error: EIO.
 const IO_ERROR: i32 = 5;
+/// Read-only file system: EROFS.
+const READ_ONLY: i32 = 30;
 
 /// A folder on the disk of one host, held by one process: a later process must mount its own.
 #[derive(Debug, Clone)]
@@ -49,16 +53,38 @@ pub struct SimFile {
     who: Who,
     process: u64,
     inode: InodeId,
+    /// Whether it is a segment of Raft's log, whose records the invariants follow.
+    is_log: bool,
 }
 
 /// The platter of `who`, if `process` is still alive.
 fn platter(w: &mut World, who: Who, process: u64) -> io::Result<&mut Platter> {
-    let host = w.host(who);
+    let (now, host) = (w.now(), w.host(who));
+    host.platter.draws.at(now);
     if host.process == process { Ok(&mut host.platter) } else { Err(io::ErrorKind::NotConnected.into()) }
 }
 
-fn broken() -> io::Error {
-    io::Error::from_raw_os_error(IO_ERROR)
+fn failure(w: &mut World, who: Who, code: i32) -> io::Error {
+    w.host(who).has_met_failure = true;
+    io::Error::from_raw_os_error(code)
+}
+
+/// [`platter`], unless this change of it fails.
+fn writable(w: &mut World, who: Who, process: u64) -> io::Result<&mut Platter> {
+    let disk = platter(w, who, process)?;
+    match (disk.hardware.is_read_only, disk.fails_write()) {
+        (true, _) => Err(failure(w, who, READ_ONLY)),
+        (_, true) => Err(failure(w, who, IO_ERROR)),
+        _ => platter(w, who, process),
+    }
+}
+
+/// Takes the time of a sync, and then as long as the disk stalls.
+async fn syncing(who: Who, time: Duration) {
+    KernelWait::after(time).await;
+    while world::with(|w| w.host(who).platter.hardware.is_stalled) {
+        KernelWait::after(Duration::from_millis(50)).await;
+    }
 }
 
 impl SimDisk {
@@ -87,13 +113,12 @@ impl SimDisk {
     fn operate<T>(&self, kind: &'static str, name: &str, f: impl FnOnce(&mut Platter) -> io::Result<T>) -> io::Result<T> {
         world::with(|w| {
             w.record(self.who, Entry::with(kind, 0, 0, name.as_bytes()));
-            let platter = platter(w, self.who, self.process)?;
-            if platter.fails_write() { Err(broken()) } else { f(platter) }
+            f(writable(w, self.who, self.process)?)
         })
     }
 
-    fn file(&self, inode: InodeId) -> SimFile {
-        SimFile { who: self.who, process: self.process, inode }
+    fn file(&self, path: &str, inode: InodeId) -> SimFile {
+        SimFile { who: self.who, process: self.process, inode, is_log: path.contains("raft/wal/") }
     }
 
     fn look<T>(&self, f: impl FnOnce(&Platter) -> io::Result<T>) -> io::Result<T> {
@@ -106,12 +131,14 @@ impl Disk for SimDisk {
 
     fn open(&self, name: &str) -> io::Result<SimFile> {
         let path = self.path(name);
-        world::with(|w| platter(w, self.who, self.process)?.open(&path)).map(|inode| self.file(inode))
+        world::with(|w| platter(w, self.who, self.process)?.open(&path)).map(|inode| self.file(&path, inode))
     }
 
     fn create(&self, name: &str) -> io::Result<SimFile> {
         let path = self.path(name);
-        self.operate("disk.create", name, |platter| platter.create(&path)).map(|inode| self.file(inode))
+        // As in production, where a lack of descriptors is reported as a lack of room.
+        world::with(|w| w.host(self.who).take_descriptor()).map_err(|_| io::ErrorKind::StorageFull)?;
+        self.operate("disk.create", name, |platter| platter.create(&path)).map(|inode| self.file(&path, inode))
     }
 
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
@@ -151,12 +178,12 @@ impl Disk for SimDisk {
             let platter = platter(w, self.who, self.process)?;
             Ok::<_, io::Error>((platter.names.changes(), platter.sync_time()))
         })?;
-        KernelWait::after(time).await;
+        syncing(self.who, time).await;
         world::with(|w| {
             w.record(self.who, Entry::with("disk.sync-dir", covered, 0, dir.as_bytes()));
             let platter = platter(w, self.who, self.process)?;
             if platter.fails_sync() {
-                return Err(broken());
+                return Err(failure(w, self.who, IO_ERROR));
             }
             if platter.hardware.honesty == Honesty::Honest {
                 platter.settle_names(&path, covered);
@@ -182,9 +209,14 @@ impl SimFile {
     fn operate<T>(&self, entry: Entry, f: impl FnOnce(&mut Platter, InodeId) -> io::Result<T>) -> io::Result<T> {
         world::with(|w| {
             w.record(self.who, entry);
-            let platter = platter(w, self.who, self.process)?;
-            if platter.fails_write() { Err(broken()) } else { f(platter, self.inode) }
+            f(writable(w, self.who, self.process)?, self.inode)
         })
+    }
+
+    fn note(&self, w: &mut World, events: Vec<OnDisk>) {
+        let (at, disk, server, process, file) = (w.now(), w.host(self.who).disk, self.who, self.process, self.inode);
+        let events = events.into_iter().filter(|_| self.is_log).map(|what| DiskEvent { at, server, disk, process, file, what });
+        w.seen.with(|record| record.disks.extend(events));
     }
 
     fn entry(&self, kind: &'static str, number: u64) -> Entry {
@@ -227,7 +259,7 @@ impl DiskFile for SimFile {
 
     async fn sync(&self) -> io::Result<()> {
         let (covered, time) = self.with(|platter, inode| Ok((platter.inode(inode)?.written(), platter.sync_time())))?;
-        KernelWait::after(time).await;
+        syncing(self.who, time).await;
         world::with(|w| {
             w.record(self.who, self.entry("disk.sync", covered));
             let platter = platter(w, self.who, self.process)?;
@@ -236,10 +268,14 @@ impl DiskFile for SimFile {
             if failed {
                 // The pages are clean now and will never be written: a second sync would claim success.
                 inode.forget_unsynced(covered);
-                return Err(broken());
+                self.note(w, vec![OnDisk::FailedSync]);
+                return Err(failure(w, self.who, IO_ERROR));
             }
             if honesty == Honesty::Honest {
+                let writes = inode.unsynced_writes(covered).filter(|_| self.is_log);
+                let records = writes.flat_map(|(offset, bytes)| disk_log::records(offset, bytes)).collect();
                 inode.settle(covered);
+                self.note(w, records);
             }
             Ok(())
         })

@@ -22,7 +22,7 @@ enum Change {
 }
 
 /// A tree of names, by whole path.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Names {
     visible: BTreeMap<String, Named>,
     durable: BTreeMap<String, Named>,

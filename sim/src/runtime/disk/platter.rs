@@ -19,6 +19,10 @@ pub struct Hardware {
     pub write_errors: u32,
     /// Syncs that fail with EIO, after which what they covered never becomes durable.
     pub sync_errors: u32,
+    /// Whether every change fails with EROFS.
+    pub is_read_only: bool,
+    /// Whether syncs hang.
+    pub is_stalled: bool,
     /// Whether a sync does what it says.
     pub honesty: Honesty,
 }
@@ -30,12 +34,15 @@ impl Default for Hardware {
             sync_time: Duration::from_millis(1)..Duration::from_millis(4),
             write_errors: 0,
             sync_errors: 0,
+            is_read_only: false,
+            is_stalled: false,
             honesty: Honesty::Honest,
         }
     }
 }
 
 /// A disk.
+#[derive(Clone)]
 pub struct Platter {
     /// How it behaves now.
     pub hardware: Hardware,
@@ -46,7 +53,7 @@ pub struct Platter {
     mounts: u64,
     /// Locked folders and the mount that has each.
     locks: BTreeMap<String, u64>,
-    draws: Draws,
+    pub(super) draws: Draws,
 }
 
 impl Platter {
@@ -111,6 +118,14 @@ impl Platter {
         let id = self.names.file(path)?;
         let inode = self.inode_mut(id)?;
         inode.set_size(size);
+        inode.settle(inode.written());
+        Ok(())
+    }
+
+    /// Bytes of a file change behind its owner's back, for good.
+    pub fn damage(&mut self, path: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let inode = self.inode_mut(self.names.file(path)?)?;
+        inode.write(offset, bytes);
         inode.settle(inode.written());
         Ok(())
     }

@@ -5,7 +5,7 @@ use super::connection::{ConnectionId, SideOf};
 use super::listener::BACKLOG;
 use crate::runtime::kernel_wait::KernelWait;
 use crate::trace::Entry;
-use crate::world::{self, Power, Who, World};
+use crate::world::{self, Power, Traffic, Who, World};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -30,6 +30,7 @@ enum Met {
 /// 127 s.
 pub async fn connect(addr: SocketAddr) -> io::Result<Stream> {
     let me = world::me();
+    world::with(|w| w.host(me).take_descriptor())?;
     let port = u64::from(addr.port());
     let known = Who::behind(addr.ip(), me).filter(|to| world::with(|w| w.hosts.contains_key(to)));
     let Some(to) = known else {
@@ -41,7 +42,7 @@ pub async fn connect(addr: SocketAddr) -> io::Result<Stream> {
     let mut wait = FIRST_WAIT;
     loop {
         world::record(Entry::plain("tcp.syn", u64::from(to.0), port));
-        let there = world::with(|w| w.reaches(me, to).then(|| w.weather.segment_latency(me, to)));
+        let there = world::with(|w| w.reaches(me, to).then(|| w.weather_now().segment_latency(me, to)));
         let mut met = Met::Silence;
         let mut spent = Duration::ZERO;
         if let Some(latency) = there {
@@ -69,7 +70,8 @@ pub async fn connect(addr: SocketAddr) -> io::Result<Stream> {
 /// A SYN is at its host. The handshake counts as done when the answer can get back.
 fn knock(w: &mut World, dialer: (Who, SocketAddr), acceptor: (Who, SocketAddr)) -> Met {
     let (to, addr) = acceptor;
-    if w.host(to).power == Power::Off || !w.reaches(to, dialer.0) {
+    let is_blocked = [Traffic::Syn, Traffic::Port(addr.port())].iter().any(|traffic| w.weather.blocks(dialer.0, to, *traffic));
+    if w.host(to).power == Power::Off || is_blocked || !w.reaches(to, dialer.0) {
         return Met::Silence;
     }
     let listening = w.host(to).listeners.iter_mut().find(|(bound, _)| crate::world::takes(**bound, addr));
@@ -96,6 +98,6 @@ async fn established(id: ConnectionId, me: Who, to: Who) -> io::Result<Stream> {
 }
 
 async fn answer_time(from: Who, to: Who) {
-    let latency = world::with(|w| w.weather.latency(from, to));
+    let latency = world::with(|w| w.weather_now().latency(from, to));
     KernelWait::after(Duration::from_nanos(latency)).await;
 }

@@ -2,7 +2,7 @@
 
 use super::connection::{Connection, ConnectionId, Holder, Segment, SideOf};
 use crate::trace::Entry;
-use crate::world::{Event, FIRST_RETRANSMISSION, Host, Power, Who, World};
+use crate::world::{Event, FIRST_RETRANSMISSION, Host, Power, Traffic, Who, World};
 use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
@@ -17,17 +17,24 @@ pub(super) fn send(w: &mut World, id: ConnectionId, from: SideOf, segment: Segme
     let side = connection.side(from);
     if side.backoff.is_some() {
         side.stalled.push_back(segment);
-    } else if w.reaches(me, peer) {
+    } else if gets_through(w, id, me, peer) {
         fly(w, id, from, segment);
     } else {
         stall(w, id, from, segment);
     }
 }
 
+/// Whether a segment of this connection gets from one of its hosts to the other now.
+fn gets_through(w: &mut World, id: ConnectionId, from: Who, to: Who) -> bool {
+    let port = w.connections.find(id).map_or(0, |connection| connection.side(SideOf::Acceptor).addr.port());
+    w.reaches(from, to) && !w.weather.blocks(from, to, Traffic::Port(port))
+}
+
 fn fly(w: &mut World, id: ConnectionId, from: SideOf, segment: Segment) {
     let now = w.now();
     let Some((me, peer)) = w.connections.find(id).map(|c| c.way(from)) else { return };
-    let latency = w.weather.segment_latency(me, peer);
+    let now = w.weather.departure(now, me, peer, entry(id, &segment).len);
+    let latency = w.weather_now().segment_latency(me, peer);
     let Some(connection) = w.connections.find(id) else { return };
     let side = connection.side(from);
     side.latest_arrival = (now + latency).max(side.latest_arrival + 1);
@@ -51,7 +58,7 @@ pub(crate) fn retransmit(w: &mut World, id: ConnectionId, from: SideOf) {
     let (me, peer) = connection.way(from);
     let side = connection.side(from);
     let Some(backoff) = side.backoff.filter(|_| side.holder != Holder::Nobody) else { return };
-    let open = w.reaches(me, peer) && w.reaches(peer, me);
+    let open = gets_through(w, id, me, peer) && gets_through(w, id, peer, me);
     w.record(me, Entry::plain("tcp.retransmit", id, u64::from(open)));
     let Some(connection) = w.connections.find(id) else { return };
     let side = connection.side(from);
@@ -75,7 +82,7 @@ pub(crate) fn retransmit(w: &mut World, id: ConnectionId, from: SideOf) {
 pub(super) fn acknowledge(w: &mut World, id: ConnectionId, reader: SideOf, bytes: usize) {
     let sender = reader.other();
     let Some((me, peer)) = w.connections.find(id).map(|c| c.way(reader)) else { return };
-    let heard = w.reaches(me, peer);
+    let heard = gets_through(w, id, me, peer);
     let Some(connection) = w.connections.find(id) else { return };
     let side = connection.side(sender);
     if heard {
@@ -103,6 +110,8 @@ pub(crate) fn arrive(w: &mut World, id: ConnectionId, side: SideOf, segment: Seg
     let Some(connection) = w.connections.find(id) else { return };
     let this = connection.side(side);
     match (this.holder, &segment) {
+        (Holder::Process, Segment::Content(..)) if this.broken.is_some() => refuse(w, id, side, segment),
+        (Holder::Process, Segment::End) if this.broken.is_some() => {}
         (Holder::Process, _) => take(w, id, side, segment),
         (Holder::Nobody, Segment::Content(..) | Segment::End) | (Holder::Kernel, Segment::Content(..)) => refuse(w, id, side, segment),
         (Holder::Kernel, Segment::End) | (Holder::Kernel | Holder::Nobody, Segment::Reset) => {}
@@ -137,7 +146,7 @@ fn take(w: &mut World, id: ConnectionId, side: SideOf, segment: Segment) {
 /// Nobody here takes `segment`: the sender is told, or sends it again until it is.
 fn refuse(w: &mut World, id: ConnectionId, side: SideOf, segment: Segment) {
     let Some((me, peer)) = w.connections.find(id).map(|c| c.way(side)) else { return };
-    if w.reaches(me, peer) {
+    if gets_through(w, id, me, peer) {
         fly(w, id, side, Segment::Reset);
     } else {
         stall(w, id, side.other(), segment);
@@ -170,6 +179,18 @@ pub(super) fn close(w: &mut World, id: ConnectionId, side: SideOf) {
 fn forget_if_abandoned(w: &mut World, id: ConnectionId) {
     if w.connections.find(id).is_some_and(|c: &mut Connection| c.is_abandoned()) {
         w.connections.forget(id);
+    }
+}
+
+/// Resets the connections between `who` and others. Unless `both_ends` are told, the other learns of it when it sends.
+pub(crate) fn reset_all(w: &mut World, who: Who, both_ends: bool) {
+    for (id, side) in w.connections.held_by(who) {
+        if w.connections.find(id).is_some_and(|connection| connection.way(side) != (who, who)) {
+            take(w, id, side, Segment::Reset);
+            if both_ends {
+                take(w, id, side.other(), Segment::Reset);
+            }
+        }
     }
 }
 

@@ -57,6 +57,7 @@ impl TcpListener for Listener {
     async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
         std::future::poll_fn(|cx| {
             world::with(|w| {
+                w.host(self.who).take_descriptor()?;
                 let Some(listening) = w.host(self.who).listeners.get_mut(&self.addr) else {
                     return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
                 };

@@ -21,6 +21,7 @@ pub struct Stream {
     id: ConnectionId,
     side: SideOf,
     who: Who,
+    peer_host: Who,
     local: SocketAddr,
     peer: SocketAddr,
     /// Whether the process has written anything.
@@ -41,7 +42,7 @@ impl Stream {
         let connection = w.connections.find(id)?;
         let (who, local) = (connection.side(side).who, connection.side(side).addr);
         let peer = connection.side(side.other()).addr;
-        Some(Stream { id, side, who, local, peer, spoke: false })
+        Some(Stream { id, side, who, peer_host: connection.side(side.other()).who, local, peer, spoke: false })
     }
 
     fn with_side<T>(&self, w: &mut World, f: impl FnOnce(&mut Side) -> T) -> io::Result<T> {
@@ -50,7 +51,7 @@ impl Stream {
     }
 
     fn read(&self, w: &mut World, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let most = w.weather.short_transfer().unwrap_or(usize::MAX).min(buf.remaining());
+        let most = w.weather_now().short_transfer(self.who, self.peer_host).unwrap_or(usize::MAX).min(buf.remaining());
         let taken = self.with_side(w, |side| {
             let mut taken = 0;
             while let Some(first) = side.inbox.front_mut().filter(|_| taken < most) {
@@ -80,7 +81,8 @@ impl Stream {
     }
 
     fn write(&self, w: &mut World, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let most = w.weather.short_transfer().unwrap_or(LONGEST_SEGMENT).min(LONGEST_SEGMENT).min(bytes.len());
+        let most =
+            w.weather_now().short_transfer(self.who, self.peer_host).unwrap_or(LONGEST_SEGMENT).min(LONGEST_SEGMENT).min(bytes.len());
         let room = self.with_side(w, |side| {
             if let Some(kind) = side.broken {
                 return Poll::Ready(Err(kind.into()));
@@ -111,8 +113,7 @@ impl Stream {
     fn judge_first_words(&mut self, w: &mut World, bytes: &[u8]) {
         let between_agents = [self.local.port(), self.peer.port()].contains(&AGENTS_PORT);
         if w.in_tls && between_agents && !self.spoke && !begins_record(bytes) {
-            let at = w.now() as f64 / 1e9;
-            w.failures.push(format!("G9-never-in-clear: {} told {} something in clear at {at:.3} s", self.who, self.peer));
+            w.fail("G9-never-in-clear", format!("{} told {} something in clear", self.who, self.peer));
         }
         self.spoke = true;
     }

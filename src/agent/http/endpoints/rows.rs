@@ -7,6 +7,7 @@ use crate::api::ApiError;
 use crate::api::document::Document;
 use crate::api::json::Layout;
 use crate::logic::query::{HealthFilter, Query, ReadMode, ReadOptions, RowFilter, RowShape, Rows, sort_by_distance};
+use crate::model::simulation::is_at_bound;
 use crate::model::{Datacenter, NodeName};
 use crate::runtime::Runtime;
 use hyper::StatusCode;
@@ -17,7 +18,7 @@ pub(super) const WRITE_APART_FROM: usize = 512;
 
 /// Writes a document of `rows` rows, apart if they are many.
 pub(super) async fn write<R: Runtime>(rows: usize, document: impl FnOnce() -> Vec<u8> + Send + 'static) -> Result<HttpReply, ApiError> {
-    let document = if rows < WRITE_APART_FROM {
+    let document = if !is_at_bound("long-answer", rows, WRITE_APART_FROM, 2) {
         document()
     } else {
         R::spawn_blocking(document).await.map_err(|error| ApiError::internal(error.to_string()))?

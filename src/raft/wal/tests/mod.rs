@@ -8,12 +8,11 @@ mod space;
 mod storage;
 
 use super::{EntryId, Options, Wal};
-use crate::raft::SafetyMeasure;
 use crate::runtime::tokio::Tokio;
 use disk::ModelDisk;
 
 /// Small segments, so that every case has several.
-const OPTIONS: Options = Options { segment_bytes: 4096 + 700, log_length: SafetyMeasure::On };
+const OPTIONS: Options = Options { segment_bytes: 4096 + 700 };
 
 type TestWal = Wal<Tokio, ModelDisk>;
 

@@ -1,3 +1,6 @@
+mod disks;
+mod rows;
+
 use super::observation::{Applied, Boot, Calm, Gauge, Granted, Installed, Listed, Liveness, RoleChange, Trial, Watched};
 use super::{Record, Reference, Violation, judge};
 use crate::checker::{Found, Headers, History, Verdict, read_lines};

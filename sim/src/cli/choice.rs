@@ -1,0 +1,80 @@
+//! What the flags that several commands share choose.
+
+use super::Failure;
+use super::args::Args;
+use crate::fault::Kind;
+use crate::plan::Plan;
+use crate::planted::Planted;
+use crate::report::DEFAULT_SCENARIO;
+use crate::scenario::{self, Scenario};
+use std::path::{Path, PathBuf};
+
+/// The scenarios of `--scenario`, with `--plant`, `--only` and `--without`. At least one.
+pub fn scenarios_of(args: &Args) -> Result<Vec<Scenario>, String> {
+    let planted = planted_of(args)?;
+    let kinds = |flag| args.list::<Kind>(flag).map(|kinds| &*kinds.leak());
+    let (only, without) = (kinds("only")?, kinds("without")?);
+    if let Some(kind) = only.iter().find(|kind| without.contains(kind)) {
+        return Err(format!("--only and --without both name {}", kind.word()));
+    }
+    // A script makes its faults whatever is asked for.
+    let obeys = |it: &Scenario| only.iter().all(|kind| it.kinds().contains(kind)) && (without.is_empty() || it.storm.is_some());
+    let fitting: Vec<Scenario> = scenario::ALL.iter().copied().filter(obeys).collect();
+    let named = match args.text("scenario").unwrap_or(planted.map_or(DEFAULT_SCENARIO, |planted| planted.scenario)) {
+        _ if fitting.is_empty() => return Err("no scenario has all the faults of --only".to_owned()),
+        "all" => fitting.clone(),
+        names => names.split(',').map(Scenario::find).collect::<Result<_, _>>()?,
+    };
+    if let Some(other) = named.iter().find(|scenario| !obeys(scenario)) {
+        let names: Vec<&str> = fitting.iter().map(|scenario| scenario.name).collect();
+        return Err(format!("these faults cannot be chosen in {}; give --scenario one of {}", other.name, names.join(", ")));
+    }
+    let slanted = |scenario: Scenario| {
+        let mut scenario = planted.map_or(scenario, |planted| scenario.planting(planted));
+        (scenario.slant.kinds, scenario.slant.without) = (if only.is_empty() { scenario.slant.kinds } else { only }, without);
+        scenario
+    };
+    Ok(named.into_iter().map(slanted).collect())
+}
+
+/// Several scenarios take turns by the seed.
+pub fn in_turn(scenarios: &[Scenario], seed: u64) -> &Scenario {
+    &scenarios[(seed % scenarios.len() as u64) as usize]
+}
+
+/// The plan that `FILE|SEED` names, and its file. `--plant` replaces what a file plants.
+pub fn plan_of(args: &Args) -> Result<(Plan, Option<PathBuf>), Failure> {
+    let [word] = &args.words[..] else { return Err("name one plan file, or one seed".into()) };
+    if let Ok(seed) = word.parse() {
+        return Ok((in_turn(&scenarios_of(args)?, seed).plan(seed), None));
+    }
+    if let Some(flag) = ["scenario", "only", "without"].into_iter().find(|flag| args.has(flag)) {
+        return Err(format!("--{flag} goes with a seed; to change a plan file, edit it").into());
+    }
+    let mut plan = Plan::load(Path::new(word)).map_err(Failure::File)?;
+    if args.has("plant") {
+        plan.planted = planted_of(args)?.map(|planted| planted.name);
+    }
+    Ok((plan, Some(word.into())))
+}
+
+/// The fault of `--plant`.
+pub fn planted_of(args: &Args) -> Result<Option<&'static Planted>, String> {
+    args.text("plant").filter(|name| *name != "none").map(Planted::find).transpose()
+}
+
+/// The folder for plan files.
+pub fn out_of(args: &Args) -> PathBuf {
+    args.text("out").unwrap_or("target/plans").into()
+}
+
+/// How many runs are played at once.
+pub fn jobs_of(args: &Args) -> Result<usize, String> {
+    let all = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    Ok(args.number("jobs")?.unwrap_or(all).clamp(1, 1_024))
+}
+
+/// Whether programs read the output.
+pub fn json_of(args: &Args) -> Result<bool, String> {
+    Ok(args.one_of("format", &["human", "json"])? == "json")
+}

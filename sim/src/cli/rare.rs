@@ -1,0 +1,37 @@
+//! `cargo sim rare`: do runs still get to every rare place?
+
+use super::args::Args;
+use super::choice::{in_turn, jobs_of, json_of, out_of};
+use super::run::keep_if_wrong;
+use super::{Ending, Failure, terminal};
+use crate::parallel;
+use crate::rare::{PLACES, RUNS, TURNS};
+use crate::report::Report;
+use crate::scenario::Scenario;
+use serde_json::json;
+use std::collections::BTreeMap;
+
+/// Plays the fixed seeds until each place was reached, and prints by which.
+pub fn run(args: &Args) -> Result<Ending, Failure> {
+    let scenarios = RUNS.0.iter().copied().map(Scenario::find).collect::<Result<Vec<_>, _>>()?;
+    let (places, json) = ([TURNS, PLACES].concat(), json_of(args)?);
+    let (mut first, mut is_right) = (BTreeMap::new(), true);
+    let note = |seed, mut report: Report| {
+        report.footprint.reached.keys().for_each(|place| _ = first.entry(*place).or_insert((report.plan.scenario, seed)));
+        keep_if_wrong(&mut report, &out_of(args));
+        if !report.is_right() {
+            is_right = false;
+            terminal::print(if json { report.json().to_string() } else { format!("{}\n{}", report.line(), report.explanation()) });
+        }
+        terminal::progress(&[format!("seed {seed}: {} of {} rare places", first.len(), places.len())]);
+        first.len() < places.len()
+    };
+    parallel::each(args.seeds("seeds")?.unwrap_or(RUNS.1), jobs_of(args)?, |seed| in_turn(&scenarios, seed).play(seed), note);
+    for (place, about) in &places {
+        let (scenario, seed) = first.get(place).copied().unzip();
+        let by = first.get(place).map_or_else(|| "NOT REACHED".to_owned(), |(scenario, seed)| format!("{scenario} {seed}"));
+        let object = json!({"place": place, "about": about, "scenario": scenario, "seed": seed});
+        terminal::print(if json { object.to_string() } else { format!("{place:<19} {by:<12} {about}") });
+    }
+    Ok(Ending::of(is_right && first.len() == places.len()))
+}

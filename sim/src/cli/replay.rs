@@ -1,0 +1,61 @@
+//! `cargo sim plan`, `replay` and `explain`: one run, looked at closely.
+
+use super::args::Args;
+use super::choice::{json_of, plan_of};
+use super::{Ending, Failure, terminal};
+use crate::log::Capture;
+use crate::plan::Plan;
+use crate::play::Viewer;
+use crate::report::Report;
+use crate::scenario::play;
+use crate::words::Words;
+use crate::world::Who;
+use std::io::{BufWriter, Write, stderr, stdout};
+use tracing::Level;
+
+/// Prints a plan without playing it.
+pub fn plan(args: &Args) -> Result<Ending, Failure> {
+    terminal::print(plan_of(args)?.0.to_string().trim_end());
+    Ok(Ending::Fine)
+}
+
+/// Plays a plan, and prints what happens.
+pub fn replay(args: &Args) -> Result<Ending, Failure> {
+    let ((plan, file), json) = (plan_of(args)?, json_of(args)?);
+    let (traces, mut logs) = (args.has("trace"), logs_of(args, &plan)?);
+    let text: Option<Box<dyn Write + Send>> = match json {
+        false => Some(Box::new(BufWriter::new(stdout()))),
+        true if traces || args.has("log") => Some(Box::new(BufWriter::new(stderr()))),
+        true => None,
+    };
+    if traces && logs.0.is_empty() {
+        logs.0.insert(None, Level::DEBUG);
+    }
+    let report = Report { file, ..play(plan, Viewer { requests: text.is_some(), text, traces, logs, until: args.value("until")? }) };
+    match (json, report.is_right()) {
+        (true, _) => terminal::print(report.json()),
+        (false, true) => terminal::print(report.line()),
+        (false, false) => terminal::print(format!("{}\n{}", report.line(), report.explanation().trim_end())),
+    }
+    Ok(Ending::of(report.is_right()))
+}
+
+/// `node3=debug,n1=info`; a level alone is that of all other nodes.
+fn logs_of(args: &Args, plan: &Plan) -> Result<Capture, String> {
+    let read = |text: &str| {
+        let (node, level) = text.split_once('=').unwrap_or(("all", text));
+        let who = (node != "all").then(|| Who::from_words(node)).transpose()?;
+        if let Some(who) = who.filter(|who| !plan.is_scripted() && !plan.agents().contains(who)) {
+            return Err(format!("{who} must be an agent of this plan: {}", plan.agents().words()));
+        }
+        Ok((who, level.parse().map_err(|_| format!("{level:?} must be error, warn, info, debug or trace"))?))
+    };
+    args.items("log").map(read).collect::<Result<_, _>>().map(Capture).map_err(|rule| format!("--log: {rule}"))
+}
+
+/// Plays a plan, and prints what went wrong first.
+pub fn explain(args: &Args) -> Result<Ending, Failure> {
+    let report = play(plan_of(args)?.0, Viewer { requests: true, ..Viewer::default() });
+    terminal::print(crate::explain::explain(&report).join("\n"));
+    Ok(Ending::of(report.is_right()))
+}

@@ -1,0 +1,52 @@
+//! `cargo sim shrink`.
+
+use super::args::Args;
+use super::choice::{jobs_of, json_of, out_of, plan_of};
+use super::{Ending, Failure, terminal};
+use crate::explain::explain;
+use crate::plan::Plan;
+use crate::play::Viewer;
+use crate::report::Report;
+use crate::scenario::play;
+use crate::shrink::{Failing, Shrinker};
+use serde_json::json;
+use std::time::Duration;
+
+/// With the runs that are under way then, it is over within a minute.
+const USUAL_LIMIT: Duration = Duration::from_secs(50);
+
+/// Shrinks a wrong run, and writes the smallest plan that it finds.
+pub fn run(args: &Args) -> Result<Ending, Failure> {
+    let ((plan, file), jobs, json) = (plan_of(args)?, jobs_of(args)?, json_of(args)?);
+    let (limit, passed) = (args.value("for")?.unwrap_or(USUAL_LIMIT), terminal::stopwatch());
+    terminal::catch_interrupt();
+    let first = play(plan, Viewer::default());
+    let Some(id) = first.main_violation().map(|violation| violation.id) else {
+        terminal::print(if json { first.json().to_string() } else { format!("{}\nNothing is wrong, so nothing is shrunk.", first.line()) });
+        return Ok(Ending::Fine);
+    };
+    let failing = |report: Report| Some(Failing { at: Duration::from_nanos(report.breaks(id)?.at), plan: report.plan });
+    let goes_on = |plan: &Plan| {
+        terminal::progress(&[format!("{id}, {} s: {}", passed().as_secs(), plan.size())]);
+        terminal::goes_on() && passed() < limit
+    };
+    let (best, fails) = (failing(first.clone()).expect("it is what this run breaks"), |plan| failing(play(plan, Viewer::default())));
+    let small = Shrinker { best, fails: &fails, goes_on: &goes_on, jobs, idle_rounds: 0 }.shrink().plan;
+    let is_finished = goes_on(&small);
+    let mut report = play(Plan { breaks: Some(id.to_owned()), ..small }, Viewer { requests: true, ..Viewer::default() });
+    let name = file.and_then(|file| Some(file.file_stem()?.to_string_lossy().into_owned())).unwrap_or_else(|| first.name());
+    let path = out_of(args).join(format!("{name}-shrunk.plan"));
+    report.keep(&path).map_err(|why| Failure::File(format!("{why}; --out names another folder")))?;
+    if json {
+        let size = |plan: &Plan| json!({"agents": plan.agents().len(), "faults": plan.strikes.len(), "operations": plan.steps().count()});
+        let mut object = report.json();
+        object["shrunk"] =
+            json!({"from": size(&first.plan), "to": size(&report.plan), "seconds": passed().as_secs_f64(), "finished": is_finished});
+        terminal::print(object);
+    } else {
+        terminal::print(format!("{}\n\nbefore: {}\nafter:  {}", explain(&report).join("\n"), first.plan.size(), report.plan.size()));
+        let more = if is_finished { "" } else { "; shrink that file to go on" };
+        terminal::print(format!("written to {} after {} s{more}", path.display(), passed().as_secs()));
+    }
+    Ok(Ending::Violation)
+}

@@ -1,0 +1,101 @@
+//! Sums over runs, for people and as JUnit's XML.
+
+use crate::rare::{PLACES, TURNS};
+use crate::report::Report;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+type Sums = BTreeMap<&'static str, u64>;
+
+/// Sums over runs.
+#[derive(Debug, Default)]
+pub struct Tally {
+    /// Runs that are over.
+    pub done: u64,
+    /// The seeds of those that were wrong.
+    pub wrong: Vec<u64>,
+    /// How often each rare place was reached.
+    pub reached: Sums,
+    virtual_seconds: f64,
+    events: u64,
+    counts: Sums,
+    faults: Sums,
+}
+
+impl Tally {
+    /// Adds a run.
+    pub fn add(&mut self, report: &Report) {
+        self.done += 1;
+        self.virtual_seconds += report.footprint.lasted.as_secs_f64();
+        self.events += report.footprint.events;
+        add(&mut self.counts, &report.counts);
+        add(&mut self.faults, &report.faults());
+        add(&mut self.reached, &report.footprint.reached);
+        self.wrong.extend((!report.is_right()).then_some(report.plan.seed));
+    }
+
+    /// A bar that is filled to `share`, and the sums so far.
+    pub fn progress(&self, share: f64, passed: Duration) -> [String; 3] {
+        let (bar, rate) = ("#".repeat((share.min(1.0) * 30.0) as usize), self.done as f64 * 60.0 / passed.as_secs_f64().max(0.001));
+        [
+            format!("[{bar:-<30}] {} runs, {} wrong, {rate:.0} a minute", self.done, self.wrong.len()),
+            format!("operations judged: {}", self.counts.get("operations").unwrap_or(&0)),
+            format!("faults: {}", most_first(&self.faults)),
+        ]
+    }
+
+    /// What is printed in the end.
+    pub fn summary(&self, scenario: &str) -> String {
+        let counts: Vec<String> = self.counts.iter().map(|(name, n)| format!("{name} {n}")).collect();
+        let Tally { done, wrong, virtual_seconds, events, .. } = self;
+        let (right, counts) = (done - wrong.len() as u64, counts.join(", "));
+        let mut text = format!("{scenario}: {right} of {done} runs right; {virtual_seconds:.0} virtual seconds, {events} events; {counts}");
+        if !self.faults.is_empty() {
+            text += &format!("\nfaults: {}", most_first(&self.faults));
+        }
+        if !self.reached.is_empty() {
+            text += &format!("\nrare places, {} of {}: {}", self.reached.len(), TURNS.len() + PLACES.len(), most_first(&self.reached));
+        }
+        if wrong.is_empty() { text } else { format!("{text}\nwrong seeds: {wrong:?}") }
+    }
+
+    /// The whole document around the [`junit_case`]s of all runs.
+    pub fn junit(&self, scenario: &str, passed: Duration, cases: &str) -> String {
+        let (tests, failures, time) = (self.done, self.wrong.len(), passed.as_secs_f64());
+        let suite = format!(r#"<testsuite name="{scenario}" tests="{tests}" failures="{failures}" errors="0" time="{time:.3}">"#);
+        format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n{suite}\n{cases}</testsuite>\n</testsuites>")
+    }
+}
+
+/// One run in JUnit's XML.
+pub fn junit_case(report: &Report) -> String {
+    let failure = report.main_violation().map(|violation| {
+        let message = escape(violation.says.lines().next().unwrap_or_default());
+        format!(r#"<failure type="{}" message="{message}">{}</failure>"#, violation.id, escape(&report.explanation()))
+    });
+    format!(
+        "<testcase classname=\"{}\" name=\"seed {}\">{}</testcase>\n",
+        report.plan.scenario,
+        report.plan.seed,
+        failure.unwrap_or_default()
+    )
+}
+
+fn escape(text: &str) -> String {
+    let text = text.replace(|c: char| c.is_control() && c != '\n', " ");
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+}
+
+fn add(sums: &mut Sums, more: &Sums) {
+    for (name, n) in more {
+        let sum = sums.entry(name).or_default();
+        // What never came about is counted as having taken for ever.
+        *sum = sum.saturating_add(*n);
+    }
+}
+
+fn most_first(sums: &Sums) -> String {
+    let mut all: Vec<_> = sums.iter().collect();
+    all.sort_by_key(|(_, n)| std::cmp::Reverse(**n));
+    all.iter().map(|(name, n)| format!("{name} {n}")).collect::<Vec<_>>().join(", ")
+}

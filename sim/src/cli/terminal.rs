@@ -1,0 +1,55 @@
+//! The person at the terminal: real time, Ctrl-C, a line of progress, and output that may be closed early.
+
+use signal_hook::consts::{SIGINT, SIGTERM};
+use std::io::{IsTerminal, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant, SystemTime};
+
+/// A line of progress must not wrap: it could not be written over.
+const WIDTH: usize = 79;
+
+static ENDED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+
+/// From now on Ctrl-C ends the command with what it has found so far. A second one ends it at once.
+pub fn catch_interrupt() {
+    for signal in [SIGINT, SIGTERM] {
+        // If this fails the signal ends the process, as it did before.
+        let _ = signal_hook::flag::register_conditional_default(signal, ENDED.clone());
+        let _ = signal_hook::flag::register(signal, ENDED.clone());
+    }
+}
+
+/// Whether to go on: nobody has pressed Ctrl-C, and the output is read.
+pub fn goes_on() -> bool {
+    !ENDED.load(Ordering::Relaxed)
+}
+
+/// Prints a line in the place of the progress.
+pub fn print(line: impl std::fmt::Display) {
+    progress(&[]);
+    if writeln!(std::io::stdout(), "{line}").is_err() {
+        ENDED.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Shows these lines in the place of the last ones, if somebody looks.
+pub fn progress(lines: &[String]) {
+    if std::io::stderr().is_terminal() {
+        let text: String = lines.iter().flat_map(|line| line.chars().take(WIDTH).chain(['\n'])).collect();
+        let _ = write!(std::io::stderr(), "\r\x1b[J{text}{}", "\x1b[A".repeat(lines.len()));
+    }
+}
+
+/// Tells how much real time has passed since this call.
+#[expect(clippy::disallowed_methods, reason = "outside of any run")]
+pub fn stopwatch() -> impl Fn() -> Duration {
+    let began = Instant::now();
+    move || began.elapsed()
+}
+
+/// A seed that nobody has played: the microseconds since 1970, which JSON still holds exactly.
+#[expect(clippy::disallowed_methods, reason = "outside of any run")]
+pub fn fresh_seed() -> u64 {
+    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_micros() as u64
+}

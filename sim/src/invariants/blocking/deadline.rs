@@ -1,0 +1,13 @@
+//! B2: a blocking read ends when its wait is over.
+
+use super::{SLACK, longest, ms};
+use crate::invariants::Violation;
+use crate::invariants::observation::Watched;
+
+pub(super) fn violation(watch: &Watched) -> Option<Violation> {
+    let bound = watch.invoked + longest(watch) + SLACK;
+    (watch.returned > bound).then(|| {
+        let says = format!("a blocking read of {} took {} ms of {} ms", watch.key, ms(watch.returned - watch.invoked), ms(watch.wait));
+        Violation { id: "B2-wait-ends", says, at: watch.returned }
+    })
+}

@@ -1,0 +1,42 @@
+//! What must hold of blocking reads of keys.
+
+mod deadline;
+mod news;
+mod one_state;
+pub(super) mod restore;
+mod wake_up;
+
+use super::observation::Watched;
+use super::{Record, Reference, Violation};
+use crate::checker::Nanos;
+
+/// What scheduling, forwarding and replication to the answering server may take in a calm cluster.
+const SLACK: Nanos = 1_000_000_000;
+
+pub(super) fn violations(record: &Record, reference: &Reference) -> Vec<Violation> {
+    let mut found = Vec::new();
+    for watch in &record.watches {
+        found.extend(one_state::violation(watch, reference));
+        found.extend(
+            news::violation(watch).filter(|_| !record.struck.iter().flatten().any(|struck| struck.stops(watch.invoked, watch.returned))),
+        );
+        if watch.invoked >= record.settled_from() {
+            found.extend(deadline::violation(watch));
+            found.extend(wake_up::violation(watch, reference));
+        }
+    }
+    found
+}
+
+/// A node's clock may be a tenth fast or slow at most, and it is that clock which measures the wait.
+const DRIFT: Nanos = 10;
+
+/// The longest that a read may block: its wait and up to a sixteenth more, on a slow clock.
+fn longest(watch: &Watched) -> Nanos {
+    let wait = watch.wait + watch.wait / 16;
+    wait + wait / DRIFT
+}
+
+fn ms(nanos: Nanos) -> u64 {
+    nanos / 1_000_000
+}

@@ -1,0 +1,15 @@
+//! B4: body and index of a blocking read are of one state.
+
+use crate::invariants::observation::Watched;
+use crate::invariants::{Reference, Violation};
+
+pub(super) fn violation(watch: &Watched, reference: &Reference) -> Option<Violation> {
+    let was = reference.at(&watch.key, watch.headers.index);
+    (was != watch.found).then(|| {
+        let says = format!(
+            "a blocking read of {} shows {:?} under X-Consul-Index {}, where it was {was:?}",
+            watch.key, watch.found, watch.headers.index
+        );
+        Violation { id: "B4-one-snapshot", says, at: watch.returned }
+    })
+}

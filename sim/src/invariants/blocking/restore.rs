@@ -1,0 +1,20 @@
+//! B8: a restore wakes every blocking query, whatever it waits for.
+
+use super::SLACK;
+use crate::invariants::catalog::excuse::ELECTION;
+use crate::invariants::{Record, Violation, state_model};
+
+pub(in crate::invariants) fn violations(record: &Record) -> Vec<Violation> {
+    let (mut found, mut restores) = (Vec::new(), Vec::new());
+    if !record.waits.is_empty() {
+        state_model::play(&record.applied, |entry, board, _| restores.extend(board.placed().map(|_| entry.at)));
+    }
+    for at in restores {
+        let is_calm = |from: u64| !record.struck.iter().flatten().any(|struck| struck.disturbs(from.saturating_sub(ELECTION), at + SLACK));
+        for wait in record.waits.iter().filter(|wait| wait.start + SLACK < at && wait.end > at + SLACK && is_calm(wait.start)) {
+            let says = format!("a blocking query went on for {} ms after an archive was restored", super::ms(wait.end - at));
+            found.push(Violation { id: "B8-restore-wakes", says, at: wait.end });
+        }
+    }
+    found
+}

@@ -1,0 +1,19 @@
+//! B1: a blocking read is woken by the change that it waits for.
+
+use super::{SLACK, ms};
+use crate::invariants::observation::Watched;
+use crate::invariants::{Reference, Violation};
+
+pub(super) fn violation(watch: &Watched, reference: &Reference) -> Option<Violation> {
+    let change = reference.changed_after(&watch.key, watch.after)?;
+    let applied = reference.first_applied(change)?.max(watch.invoked);
+    (watch.returned > applied + SLACK).then(|| {
+        let says = format!(
+            "a blocking read of {} after {} slept {} ms over the change at {change}",
+            watch.key,
+            watch.after,
+            ms(watch.returned - applied)
+        );
+        Violation { id: "B1-no-lost-wake-up", says, at: watch.returned }
+    })
+}

@@ -1,0 +1,26 @@
+//! R6: when an entry is first applied, it is on the disks of a majority of the voters. Servers without a vote do not
+//! count, and nobody counts twice.
+
+use super::disk_log::OnDisk;
+use super::{Record, Violation, state_model};
+use crate::checker::Nanos;
+use muster::model::{Index, NodeId};
+use std::collections::BTreeMap;
+
+pub(super) fn violations(record: &Record) -> Option<Violation> {
+    let mut durable: BTreeMap<(Index, u64, NodeId), Nanos> = BTreeMap::new();
+    for event in &record.disks {
+        if let (OnDisk::Entry(_, index, term), Some(id)) = (event.what, record.identities.get(&(event.server, event.disk))) {
+            durable.entry((index, term, *id)).or_insert(event.at);
+        }
+    }
+    state_model::entries(&record.applied).into_values().find_map(|entry| {
+        let (since, sets) = record.voters.range(..=entry.index).next_back()?;
+        // Behind a joint configuration the leader may have gone on to the new voters alone.
+        let sets = if *since == entry.index { &sets[..] } else { &sets[sets.len() - 1..] };
+        let has = |id: &&NodeId| durable.get(&(entry.index, entry.term, **id)).is_some_and(|at| *at <= entry.at);
+        let (held, voters) = sets.iter().map(|set| (set.iter().filter(has).count(), set.len())).find(|(held, all)| held * 2 <= *all)?;
+        let says = format!("{} applied index {} while it was on the disks of {held} of {voters} voters", entry.server, entry.index);
+        Some(Violation { id: "R6-durable-quorum", says, at: entry.at })
+    })
+}

@@ -1,0 +1,19 @@
+//! F7: after a sync of the log has failed, the process does not go on in that file: what the sync covered is lost.
+
+use super::Violation;
+use super::disk_log::{DiskEvent, OnDisk};
+use std::collections::BTreeSet;
+
+pub(super) fn violations(events: &[DiskEvent]) -> Option<Violation> {
+    let mut failed = BTreeSet::new();
+    for event in events {
+        let file = (event.server, event.process, event.file);
+        if event.what == OnDisk::FailedSync {
+            failed.insert(file);
+        } else if failed.contains(&file) {
+            let says = format!("{} went on with its log after a sync of it had failed", event.server);
+            return Some(Violation { id: "F7-failed-sync-stops", says, at: event.at });
+        }
+    }
+    None
+}

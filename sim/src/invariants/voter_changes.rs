@@ -1,0 +1,19 @@
+//! R10: majorities before and after a change of voters overlap, and a leader changes nothing before it has an entry of
+//! its own term.
+
+use super::{Record, Violation, state_model};
+
+pub(super) fn violations(record: &Record) -> Option<Violation> {
+    let log = state_model::entries(&record.applied);
+    record.voters.values().zip(record.voters.iter().skip(1)).find_map(|(before, (index, after))| {
+        let entry = log.get(index)?;
+        let says = if !before.iter().any(|set| after.contains(set)) {
+            format!("the voters at index {index} have no set in common with those before")
+        } else if log.get(&(index - 1))?.term != entry.term {
+            format!("the leader of term {} changed the voters with its first entry, at index {index}", entry.term)
+        } else {
+            return None;
+        };
+        Some(Violation { id: "R10-voters-overlap", says, at: entry.at })
+    })
+}

@@ -1,0 +1,150 @@
+//! A plan as text: one statement a line. `docs/plans.md` describes it.
+
+use super::{Plan, Program, Step, Strike, rules};
+use crate::planted::Planted;
+use crate::scenario::Scenario;
+use crate::words::{Line, Words};
+use crate::{rare, whole_agent};
+use std::fmt;
+use std::io::Read;
+use std::path::Path;
+use std::sync::Arc;
+
+/// Far more than the operations of any run take.
+const MOST_BYTES: u64 = 64 << 20;
+/// Statements that a plan has once at most.
+const SINGLE: [&str; 11] = ["scenario", "seed", "plant", "breaks", "latency", "protection", "rare", "servers", "clients", "users", "storm"];
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.notes.iter().try_for_each(|note| writeln!(f, "{}", format!("# {note}").trim_end()))?;
+        writeln!(f, "scenario {}\nseed {}", self.scenario, self.seed)?;
+        self.planted.iter().try_for_each(|name| writeln!(f, "plant {name}"))?;
+        self.breaks.iter().try_for_each(|id| writeln!(f, "breaks {id}"))?;
+        let rare: Vec<Arc<str>> = self.rare.iter().map(|name| Arc::from(*name)).collect();
+        writeln!(f, "\nlatency {}\nprotection {}\nrare {}", self.latency.words(), self.protection.words(), rare.words())?;
+        self.settings.iter().try_for_each(|(key, value)| writeln!(f, "set {key} {value}"))?;
+        if self.is_scripted() {
+            return Ok(());
+        }
+        writeln!(f, "\nservers {}\nclients {}\nusers {}", self.servers.words(), self.clients.words(), self.users.words())?;
+        self.drifts.iter().try_for_each(|(who, ppm)| writeln!(f, "drift {who} {ppm} ppm"))?;
+        writeln!(f, "\nstorm {}", self.storm.words())?;
+        for Strike { at, lasts, fault } in &self.strikes {
+            writeln!(f, "fault {} for {} {}", at.words(), lasts.words(), fault.words())?;
+        }
+        for Program { number, machine, job, steps } in &self.programs {
+            writeln!(f, "\nprogram {number} on {machine} {}", job.words())?;
+            steps.iter().try_for_each(|Step { at, agent, op }| writeln!(f, "  at {} {agent} {}", at.words(), op.words()))?;
+        }
+        Ok(())
+    }
+}
+
+impl Plan {
+    /// Reads a file. An error names file, line and rule.
+    pub fn load(path: &Path) -> Result<Plan, String> {
+        let (name, mut bytes) = (path.display(), Vec::new());
+        let read = std::fs::File::open(path).and_then(|file| file.take(MOST_BYTES).read_to_end(&mut bytes));
+        if read.map_err(|e| format!("{name}: {e}"))? as u64 == MOST_BYTES {
+            return Err(format!("{name}: a plan must be smaller than {} MiB", MOST_BYTES >> 20));
+        }
+        let text = muster::model::decode_text(bytes).map_err(|e| format!("{name}: {e}"))?;
+        Plan::parse(&text).map_err(|(line, rule)| format!("{name}:{line}: {rule}"))
+    }
+
+    /// Writes a file, and the folders above it.
+    pub fn save(&self, path: &Path) -> Result<(), String> {
+        let folder = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+        folder.and_then(|()| std::fs::write(path, self.to_string())).map_err(|e| format!("cannot write {}: {e}", path.display()))
+    }
+
+    /// Reads a text. An error is the number of a line and the rule that it breaks.
+    pub fn parse(text: &str) -> Result<Plan, (usize, String)> {
+        let text = text.replace("\r\n", "\n").replace('\r', "\n");
+        let mut lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+        let (first, head) = lines.next().unwrap_or((1, ""));
+        let name = without_comment(head).strip_prefix("scenario").ok_or("a plan must begin with `scenario NAME`".to_owned());
+        let scenario = name.and_then(|name| Scenario::find(name.trim())).map_err(|rule| (first, rule))?;
+        let mut plan = Plan::empty(scenario.name, 0);
+        let notes = text.lines().map_while(|line| line.strip_prefix('#'));
+        plan.notes = notes.map(|note| note.strip_prefix(' ').unwrap_or(note).to_owned()).collect();
+        let mut single = std::collections::BTreeMap::from([("scenario", first)]);
+        for (number, line) in lines {
+            let (word, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
+            if let Some(earlier) = single.insert(word, number).filter(|_| SINGLE.contains(&word)) {
+                return Err((number, format!("`{word}` must stand once, and stands in line {earlier} too")));
+            }
+            plan.statement(&scenario, word, rest.trim()).map_err(|rule| (number, rule))?;
+        }
+        if scenario.storm.is_some() && (plan.servers.is_empty() || plan.users.is_empty()) {
+            return Err((first, format!("a plan of {} must name `servers` and `users`, at least one of each", plan.scenario)));
+        }
+        plan.strikes.sort_by_key(|strike| strike.at);
+        plan.programs.iter_mut().for_each(|program| program.steps.sort_by_key(|step| step.at));
+        Ok(plan)
+    }
+
+    fn statement(&mut self, scenario: &Scenario, word: &str, rest: &str) -> Result<(), String> {
+        let line = &mut Line::new(without_comment(rest));
+        match word {
+            "seed" => self.seed = line.read()?,
+            "plant" => self.planted = Some(Planted::find(line.word("a fault to plant")?)?.name),
+            "breaks" => self.breaks = Some(line.word("an invariant")?.to_owned()),
+            "latency" => self.latency = line.read()?,
+            "protection" => self.protection = line.read()?,
+            "rare" => self.rare = line.read::<Vec<Arc<str>>>()?.iter().map(|name| rare::find(name)).collect::<Result<_, _>>()?,
+            "set" => return self.setting(line.word("a key of the configuration")?, rest),
+            "servers" | "clients" | "users" | "drift" | "storm" | "fault" | "program" | "at" => {
+                let script =
+                    || format!("`{word}` cannot stand here: {} has a script that decides nodes, faults and programs", scenario.name);
+                self.statement_of_storm(scenario.storm.ok_or_else(script)?, word, line)?;
+            }
+            _ => return Err(format!("{word:?} must be a statement: {}, set, drift, fault, program, at", SINGLE.join(", "))),
+        }
+        line.end()
+    }
+
+    fn setting(&mut self, key: &str, rest: &str) -> Result<(), String> {
+        let text = rest[key.len()..].trim();
+        let value = serde_json::from_str(text).or_else(|_| serde_json::from_str(without_comment(text)));
+        self.settings.insert(key.to_owned(), value.map_err(|_| format!("{text:?} must be a JSON value such as 32 or \"5s\""))?);
+        whole_agent::check_settings(&self.settings)
+    }
+
+    fn statement_of_storm(&mut self, storm: &super::Storm, word: &str, line: &mut Line<'_>) -> Result<(), String> {
+        match word {
+            "servers" => self.servers = rules::new_machines(self, line.read()?)?,
+            "clients" => self.clients = rules::new_machines(self, line.read()?)?,
+            "users" => self.users = rules::new_machines(self, line.read()?)?,
+            "storm" => self.storm = line.read()?,
+            "drift" => {
+                let (who, ppm, ()) = (line.read()?, line.read()?, line.expect("ppm")?);
+                rules::drift(self, who, ppm)?;
+                self.drifts.push((who, ppm));
+            }
+            "fault" => {
+                let strike = Strike { at: line.read()?, lasts: line.expect("for").and_then(|()| line.read())?, fault: line.read()? };
+                rules::strike(self, &strike)?;
+                self.strikes.push(strike);
+            }
+            "program" => {
+                let (number, (), machine) = (line.read()?, line.expect("on")?, line.read()?);
+                let program = Program { number, machine, job: line.read()?, steps: Vec::new() };
+                rules::program(self, storm, &program)?;
+                self.programs.push(program);
+            }
+            _ => {
+                let step = Step { at: line.read()?, agent: line.read()?, op: line.read()? };
+                let last = self.programs.len().checked_sub(1).ok_or("an operation must stand below a `program`")?;
+                rules::step(self, storm, &self.programs[last].job, &step)?;
+                self.programs[last].steps.push(step);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn without_comment(text: &str) -> &str {
+    text.split('#').next().unwrap_or_default()
+}

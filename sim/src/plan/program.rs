@@ -1,0 +1,193 @@
+//! The programs of a plan, and their operations.
+
+use crate::invariants::catalog::observed::{Manner, Probe, Staleness, Subject, Which};
+use crate::words::words;
+use crate::world::Who;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A client of the cluster.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Program {
+    /// From 1. It keeps its number, and with it its draws, when others are taken out.
+    pub number: u32,
+    /// Where it runs.
+    pub machine: Who,
+    /// What kind of program it is.
+    pub job: Job,
+    /// What it does, in the order of time.
+    pub steps: Vec<Step>,
+}
+
+/// An operation and its time.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Step {
+    /// When it is due, counted from the start of the run.
+    pub at: Duration,
+    /// The agent that is asked.
+    pub agent: Who,
+    /// What is done.
+    pub op: Op,
+}
+
+/// Kinds of programs. Those that only look on have no operations: they ask again and again.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Job {
+    /// Reads and writes single keys, and waits so long for an answer.
+    User(Duration),
+    /// Changes keys in every way there is.
+    Writer,
+    /// Follows the changes below a prefix.
+    Follower(Arc<str>),
+    /// Waits at this agent for a key that nobody writes.
+    Waiter(Who),
+    /// Saves and restores archives.
+    Keeper,
+    /// Takes locks and works under them.
+    Contender,
+    /// Reads and writes several keys as one, in transactions.
+    Tuple,
+    /// Keeps a key with this TTL alive.
+    Beacon(Duration),
+    /// An instance: its ID, its service, its agent and its check.
+    Instance(Arc<str>, Arc<str>, Who, Probe),
+    /// Writes external nodes to the catalog.
+    Meddler,
+    /// Watches the catalog at an agent, by blocking queries that wait so long. With zero it polls.
+    Watcher(Subject, Who, Staleness, Duration),
+    /// Finds instances by DNS at this agent.
+    Resolver(Who),
+}
+
+words!(Job, "a kind of program";
+    "user" => User(patience "patience"), "writer" => Writer, "follower" => Follower(prefix), "waiter" => Waiter(agent),
+    "keeper" => Keeper, "contender" => Contender, "tuple" => Tuple, "beacon" => Beacon(ttl "ttl"),
+    "instance" => Instance(id "of", service "at", agent, probe), "meddler" => Meddler,
+    "watcher" => Watcher(subject "at", agent, staleness, wait "wait"), "resolver" => Resolver(agent),
+);
+
+impl Job {
+    /// The operations that it knows.
+    pub fn ops(&self) -> &'static [&'static str] {
+        match self {
+            Job::User(_) => &["put", "cas", "get", "get-consistent", "get-stale", "delete", "delete-cas", "list", "keys", "watch"],
+            Job::Writer => {
+                &["put", "cas", "get", "delete", "delete-cas", "write-together", "read-together", "clear", "put-brief", "put-rare"]
+            }
+            Job::Tuple => &["put", "cas", "get", "delete", "delete-cas"],
+            Job::Keeper => &["save", "save-stale", "restore", "restore-damaged"],
+            Job::Contender => &["lock"],
+            Job::Beacon(_) => &["keep-alive"],
+            Job::Instance(..) => &["register", "deregister", "maintenance-on", "maintenance-off", "fail", "remove-from-catalog"],
+            Job::Meddler => &["external-passing", "external-critical", "external-gone"],
+            Job::Follower(_) | Job::Waiter(_) | Job::Watcher(..) | Job::Resolver(_) => &[],
+        }
+    }
+}
+
+/// What a program does. A value that is written is never written again.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Op {
+    /// Writes a key.
+    Put(Arc<str>),
+    /// Writes it if it has the version that the program saw last.
+    Cas(Arc<str>),
+    /// Reads it in default mode.
+    Get(Arc<str>),
+    /// Reads it with `?consistent`.
+    GetConsistent(Arc<str>),
+    /// Reads it with `?stale`.
+    GetStale(Arc<str>),
+    /// Deletes it.
+    Delete(Arc<str>),
+    /// Deletes it if it has the version that the program saw last.
+    DeleteCas(Arc<str>),
+    /// Reads all keys with their values.
+    List,
+    /// Reads the names of all keys.
+    Keys,
+    /// Waits so long for a change of the key.
+    Watch(Arc<str>, Duration),
+    /// Changes these keys in one transaction.
+    WriteTogether(Vec<Arc<str>>),
+    /// Reads them in one.
+    ReadTogether(Vec<Arc<str>>),
+    /// Deletes all keys.
+    Clear,
+    /// Writes the key of this number with a TTL.
+    PutBrief(u8, Duration),
+    /// Writes a key that is seldom written.
+    PutRare,
+    /// Fetches an archive.
+    Save,
+    /// Fetches one with `?stale`.
+    SaveStale,
+    /// Restores one that was fetched before.
+    Restore,
+    /// Tries to restore a damaged one.
+    RestoreDamaged,
+    /// The life of a session with this TTL and lock-delay: it takes the lock of this number and works under it.
+    Lock(u8, Duration, Duration, SessionEnd),
+    /// Writes the beacon's key, and refreshes it for a while.
+    KeepAlive,
+    /// Registers the instance with the tag of this number.
+    Register(u32),
+    /// Deregisters it.
+    Deregister,
+    /// Takes it out of use.
+    MaintenanceOn,
+    /// Puts it back.
+    MaintenanceOff,
+    /// Its endpoint answers in this manner for so long. One with a TTL falls silent.
+    Fail(Manner, Duration),
+    /// Somebody takes it out of the catalog, past its agent.
+    RemoveFromCatalog,
+    /// Writes the external node of this number, with a passing check.
+    ExternalPassing(u8),
+    /// The same with a critical one.
+    ExternalCritical(u8),
+    /// Takes it out.
+    ExternalGone(u8),
+}
+
+words!(Op, "an operation";
+    "put" => Put(key), "cas" => Cas(key), "get" => Get(key), "get-consistent" => GetConsistent(key), "get-stale" => GetStale(key),
+    "delete" => Delete(key), "delete-cas" => DeleteCas(key), "list" => List, "keys" => Keys, "watch" => Watch(key "for", wait),
+    "write-together" => WriteTogether(keys), "read-together" => ReadTogether(keys), "clear" => Clear,
+    "put-brief" => PutBrief(key "ttl", ttl), "put-rare" => PutRare,
+    "save" => Save, "save-stale" => SaveStale, "restore" => Restore, "restore-damaged" => RestoreDamaged,
+    "lock" => Lock(lock "ttl", ttl "lock-delay", delay, end), "keep-alive" => KeepAlive,
+    "register" => Register(tag), "deregister" => Deregister, "maintenance-on" => MaintenanceOn, "maintenance-off" => MaintenanceOff,
+    "fail" => Fail(manner "for", lasts), "remove-from-catalog" => RemoveFromCatalog,
+    "external-passing" => ExternalPassing(node), "external-critical" => ExternalCritical(node), "external-gone" => ExternalGone(node),
+);
+
+impl Op {
+    /// The keys that it names.
+    pub fn keys(&self) -> &[Arc<str>] {
+        match self {
+            Op::Put(key) | Op::Cas(key) | Op::Delete(key) | Op::DeleteCas(key) => std::slice::from_ref(key),
+            Op::Get(key) | Op::GetConsistent(key) | Op::GetStale(key) | Op::Watch(key, _) => std::slice::from_ref(key),
+            Op::WriteTogether(keys) | Op::ReadTogether(keys) => keys,
+            _ => &[],
+        }
+    }
+}
+
+/// What becomes of a locked key when its session ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SessionEnd {
+    /// It is released.
+    Release,
+    /// It is deleted.
+    Delete,
+}
+
+words!(SessionEnd, "a session's behavior"; "release" => Release, "delete" => Delete);
+words!(Manner, "a way to answer"; "well" => Well, "busy" => Busy, "broken" => Broken, "mute" => Mute);
+words!(Probe, "a check"; "http" => Http { interval "timeout", timeout }, "ttl" => Ttl(ttl));
+words!(Staleness, "a mode of reading"; "default" => Fresh, "stale" => Stale, "cached" => Cached);
+words!(Which, "a choice of instances"; "all" => All, "passing" => Passing, "tag" => Tagged(tag), "filter" => Filtered(tag));
+words!(Subject, "something to watch";
+    "health" => Health { service, which }, "instances" => Instances { service, which }, "services" => Services, "nodes" => Nodes,
+);

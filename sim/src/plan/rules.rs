@@ -1,0 +1,104 @@
+//! What the statements of a plan must keep to, so that it can be played.
+
+use super::{Job, Op, Plan, Program, Step, Storm, Strike};
+use crate::fault::Fault;
+use crate::invariants::catalog::observed::Probe;
+use crate::words::Words;
+use crate::world::Who;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+const DRIFT: RangeInclusive<i64> = -500_000..=500_000;
+const SECOND: Duration = Duration::from_secs(1);
+
+fn within<T: Words + PartialOrd>(what: &str, value: T, range: RangeInclusive<T>) -> Result<(), String> {
+    let rule = || format!("{what} is {} and must be from {} to {}", value.words(), range.start().words(), range.end().words());
+    range.contains(&value).then_some(()).ok_or_else(rule)
+}
+
+fn among(what: &str, named: &[Who], known: &[Who]) -> Result<(), String> {
+    let stranger = named.iter().find(|who| !known.contains(who));
+    stranger.map_or(Ok(()), |who| Err(format!("{who} must be one of the {what} named above: {}", known.to_vec().words())))
+}
+
+fn machines(plan: &Plan) -> Vec<Who> {
+    [plan.agents(), plan.users.clone()].concat()
+}
+
+pub(super) fn new_machines(plan: &Plan, new: Vec<Who>) -> Result<Vec<Who>, String> {
+    let all = [machines(plan), new.clone()].concat();
+    match new.iter().find(|who| all.iter().filter(|other| other == who).count() > 1) {
+        Some(who) => Err(format!("{who} must be named once among servers, clients and users")),
+        None => Ok(new),
+    }
+}
+
+pub(super) fn drift(plan: &Plan, who: Who, ppm: i64) -> Result<(), String> {
+    among("machines", &[who], &machines(plan))?;
+    within("the drift", ppm, DRIFT)
+}
+
+pub(super) fn strike(plan: &Plan, strike: &Strike) -> Result<(), String> {
+    among("agents", &strike.fault.named_hosts(), &plan.agents())?;
+    within("the end of the fault", strike.at + strike.lasts, Duration::ZERO..=plan.storm).map_err(longer_storm)?;
+    match strike.fault {
+        Fault::Loss(ppm) | Fault::Duplicate(ppm) | Fault::Reorder(ppm) | Fault::Echo(ppm) | Fault::Corrupt(ppm) => {
+            within("the share", ppm, 0..=1_000_000)
+        }
+        Fault::SyncErrors(_, ppm) | Fault::WriteErrors(_, ppm) => within("the share", ppm, 0..=1_000_000),
+        Fault::Drift(_, ppm) => within("the drift", ppm, DRIFT),
+        Fault::WallRate(_, ppm) => within("the rate", ppm, -1_000_000..=1_000_000),
+        Fault::WallStep(_, millis) => within("the step", millis, -86_400_000..=86_400_000),
+        Fault::Bandwidth(bytes) => within("the bandwidth", bytes, 1_000..=u32::MAX),
+        Fault::SlowCpu(_, times) => within("the factor", times, 2..=1_000),
+        Fault::Crowd(size, ..) => within("the crowd", size, 1..=20_000),
+        _ => Ok(()),
+    }
+}
+
+fn longer_storm(rule: String) -> String {
+    format!("{rule}; a longer `storm` above allows more")
+}
+
+pub(super) fn program(plan: &Plan, storm: &Storm, program: &Program) -> Result<(), String> {
+    let Program { number, machine, job, .. } = program;
+    within("the number", *number, 1..=10_000)?;
+    among("users", &[*machine], &plan.users)?;
+    among("agents", &job.named_hosts(), &plan.agents())?;
+    if plan.programs.iter().any(|other| other.number == *number) {
+        return Err(format!("each program must have a number of its own, and {number} is taken"));
+    }
+    if !storm.jobs.contains(&job.word()) {
+        return Err(format!("{:?} must be a program of {}, which has: {}", job.word(), plan.scenario, list(storm.jobs)));
+    }
+    match job {
+        Job::Beacon(ttl) | Job::Instance(.., Probe::Ttl(ttl)) => within("the TTL", *ttl, SECOND..=15 * SECOND),
+        Job::Instance(.., Probe::Http { interval, .. }) => within("the interval", *interval, SECOND..=60 * SECOND),
+        _ => Ok(()),
+    }
+}
+
+fn list(words: &[&str]) -> String {
+    if words.is_empty() { "none".to_owned() } else { words.join(", ") }
+}
+
+pub(super) fn step(plan: &Plan, storm: &Storm, job: &Job, step: &Step) -> Result<(), String> {
+    within("the time", step.at, Duration::ZERO..=plan.storm + storm.afterwards).map_err(longer_storm)?;
+    if !job.ops().contains(&step.op.word()) {
+        return Err(format!("{:?} must be an operation of a {}, which has: {}", step.op.word(), job.word(), list(job.ops())));
+    }
+    match job {
+        Job::Instance(_, _, own, _) if step.op != Op::RemoveFromCatalog && step.agent != *own => {
+            return Err(format!("{} must be {own}, the agent of this instance", step.agent));
+        }
+        _ => among("agents", &[step.agent], &plan.agents())?,
+    }
+    if let Some(key) = step.op.keys().iter().find(|key| key.strip_prefix(storm.prefix).is_none_or(|rest| rest.contains('/'))) {
+        return Err(format!("key {key:?} must lie right below {:?}, where {} looks", storm.prefix, plan.scenario));
+    }
+    match step.op {
+        Op::Lock(_, ttl, ..) | Op::PutBrief(_, ttl) => within("the TTL", ttl, SECOND..=8 * SECOND),
+        Op::Watch(_, wait) => within("the wait", wait, SECOND / 1_000..=600 * SECOND),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,51 @@
+//! What happened in a run, in words: what `replay` prints and `explain` chooses from. It is no part of the trace's hash.
+
+use super::{SUPERVISOR, World};
+use crate::invariants::Violation;
+
+/// What a happening is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Topic {
+    /// A fault begins or ends.
+    Fault,
+    /// A scenario's script does something.
+    Script,
+    /// A server is elected or takes over a snapshot, an agent ends.
+    Cluster,
+    /// A program's request is over. Only kept if somebody asks for it.
+    Request,
+}
+
+/// One line of the journal.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Happening {
+    /// When it began.
+    pub at: u64,
+    /// What it is about.
+    pub topic: Topic,
+    /// What happened.
+    pub text: String,
+}
+
+/// Violations of one invariant that are kept. A broken state is found again at every entry.
+const MOST_ALIKE: usize = 10;
+
+impl World {
+    /// Writes down what happens now.
+    pub fn tell(&mut self, topic: Topic, text: String) {
+        self.tell_since(self.now(), topic, text);
+    }
+
+    /// Writes down what began `at`, and is over now.
+    pub fn tell_since(&mut self, at: u64, topic: Topic, text: String) {
+        self.trace.print(self.now(), SUPERVISOR.0, format_args!("{text}"));
+        self.journal.push(Happening { at, topic, text });
+    }
+
+    /// The invariant `id` is broken now.
+    pub fn fail(&mut self, id: &'static str, says: String) {
+        if self.failures.iter().filter(|known| known.id == id).count() < MOST_ALIKE {
+            self.failures.push(Violation { id, says, at: self.now() });
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! The simulator's command line, as an engineer uses it.
+
+use serde_json::Value;
+use std::io::{BufRead, BufReader, Read};
+use std::process::{Command, Stdio};
+
+const FOLDER: &str = env!("CARGO_TARGET_TMPDIR");
+
+fn command(line: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));
+    command.args(line.split(' ')).current_dir(FOLDER);
+    command
+}
+
+/// Runs a command that has to end with `code`, and returns its output, or its errors if the code is 2.
+fn sim(line: &str, code: i32) -> String {
+    let output = command(line).output().unwrap();
+    let [out, errors] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    assert_eq!(output.status.code(), Some(code), "{line}\n{out}{errors}");
+    if code == 2 { errors } else { out }
+}
+
+fn json(line: &str, code: i32) -> Value {
+    serde_json::from_str(&sim(&format!("{line} --format json"), code)).unwrap()
+}
+
+/// Writes the manual's example with more lines at its end.
+fn write_example(name: &str, more: &str) {
+    let example = include_str!("../../docs/plans.md").split("```").nth(1).unwrap().trim_start_matches("text\n");
+    let path = std::path::Path::new(FOLDER).join(name);
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    std::fs::write(path, format!("{example}{more}")).unwrap();
+}
+
+#[test]
+fn every_command_has_help_with_an_example_and_stands_in_the_manual() {
+    let help = sim("help", 0);
+    let names: Vec<&str> = help.lines().skip(2).map_while(|line| line.split_whitespace().next()).collect();
+    assert!(names.contains(&"shrink"));
+    for name in names {
+        let help = sim(&format!("{name} -h"), 0);
+        assert!(help.contains(&format!("Example: cargo sim -- {name} ")) && help.contains("Exit codes"), "{help}");
+        assert!(include_str!("../../docs/simulator.md").contains(&format!("| `{name}")), "{name}");
+    }
+}
+
+#[test]
+fn a_wrong_run_leaves_a_plan_that_plays_the_same() {
+    let run = json("run --plant damage-as-tail --seed 1 --out left", 1);
+    let file = run["plan"].as_str().unwrap();
+    assert_eq!(json(&format!("replay {file}"), 1)["trace_hash"], run["trace_hash"]);
+    sim(&format!("replay {file} --plant none"), 0);
+    let junit = sim("run --plant damage-as-tail --seeds 1..3 --format junit --out left", 1);
+    assert!(junit.contains(r#"tests="2" failures="2""#) && junit.contains(r#"<failure type="F9-damage-is-refused""#), "{junit}");
+}
+
+#[test]
+fn a_plan_is_shrunk_to_its_cause_which_is_explained() {
+    write_example(
+        "noisy.plan",
+        "fault 1s for 1s duplicate 9000 ppm\nprogram 2 on n101 user 1s patience\nat 1s n1 put w/7\nat 2s n2 list\n",
+    );
+    let small = json("shrink noisy.plan --out . --for 10m", 1);
+    assert_eq!(small["invariant"], "K2-real-time-order");
+    assert!(small["shrunk"]["to"]["faults"].as_u64() <= Some(1) && small["shrunk"]["to"]["operations"] == 2, "{small}");
+    let told = sim("explain noisy-shrunk.plan", 1);
+    assert!(
+        told.lines().count() <= 20 && ["K2-real-time-order", "PUT /v1/kv/w/0", "leads term"].iter().all(|it| told.contains(it)),
+        "{told}"
+    );
+}
+
+#[test]
+fn a_replay_shows_one_nodes_log_until_a_time() {
+    write_example("looked-at.plan", "");
+    let text = sim("replay looked-at.plan --until 3.5s --log node3=info", 0);
+    assert!(text.contains("n3 log INFO") && !text.contains("n2 log") && !text.contains("DEBUG"), "{text}");
+    assert!(text.contains("fault: block n") && !text.contains("over:") && text.contains("unfinished 3.5 s"), "{text}");
+}
+
+#[test]
+fn a_kept_plan_is_played_with_and_without_its_repair() {
+    write_example("kept/one.plan", "");
+    let played = json("regressions --from kept", 0);
+    assert!(played["verdict"] == "right" && played["fails_without_repair"] == true, "{played}");
+}
+
+#[test]
+fn bad_input_is_told_what_is_wrong() {
+    std::fs::write(format!("{FOLDER}/bad.plan"), "scenario chaos\n\nstorm soon\n").unwrap();
+    assert!(sim("replay bad.plan", 2).starts_with("bad.plan:3: \"soon\" must be a time"));
+    assert!(sim("explain missing.plan", 2).starts_with("missing.plan: No such file"));
+    assert!(sim("run --only wipe", 2).contains("--scenario one of turnover"));
+    assert!(sim("run --without fire", 2).contains("\"fire\" must be a kind of fault: partition"));
+    assert!(sim("replay 1 --log n99=debug", 2).contains("n99 must be an agent"));
+}
+
+#[test]
+fn ctrl_c_ends_a_run_with_what_it_has_found() {
+    let mut running = command("run --plant any-length --for 10m --out left").stdout(Stdio::piped()).spawn().unwrap();
+    let (mut output, mut text) = (BufReader::new(running.stdout.take().unwrap()), String::new());
+    while !text.contains("WRONG") {
+        assert!(output.read_line(&mut text).unwrap() > 0, "{text}");
+    }
+    assert!(Command::new("sh").args(["-c", &format!("kill -INT {}", running.id())]).status().unwrap().success());
+    output.read_to_string(&mut text).unwrap();
+    assert_eq!(running.wait().unwrap().code(), Some(1));
+    assert!(text.starts_with("fresh seeds: ") && text.contains("wrong seeds: [") && text.contains("interrupted: played"), "{text}");
+}
