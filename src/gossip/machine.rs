@@ -22,6 +22,7 @@ use super::table::{MemberTable, Retention, SlotId};
 use super::user_event::HeardEvent;
 use super::vivaldi::Vivaldi;
 use super::{frame, packet};
+use crate::model::simulation::is_planted;
 use crate::model::{Coordinate, Deadline, Instant, Machine, NodeName};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -51,6 +52,8 @@ pub(super) struct GossipTimers {
     pub sync: Instant,
     pub reconnect: Instant,
     pub reap: Instant,
+    /// When the last stall was noticed. A timer that stays overdue must not have it counted for each datagram that waited.
+    pub stall_noticed: Instant,
 }
 
 /// One member's view of its pool and its part in keeping it. Nothing in it knows whether there is another pool.
@@ -106,6 +109,7 @@ impl Gossip {
             probe: stagger(&mut rng, setup.tuning.probe_interval),
             spread: None,
             spread_again: now,
+            stall_noticed: now,
             ask_the_dead: None,
             compare: None,
             sync: stagger(&mut rng, setup.tuning.push_pull_interval),
@@ -242,9 +246,12 @@ impl Gossip {
     /// chance to be heard, so no deadline that passed meanwhile may count against them.
     fn notice_stall(&mut self, now: Instant) {
         let Some(due) = self.poll_timeout() else { return };
-        let stall = now.since(due.at);
+        let stall = now.since(due.at.max(self.timers.stall_noticed));
         if stall <= self.setup.tuning.probe_timeout {
             return;
+        }
+        if !is_planted("recounted-stall") {
+            self.timers.stall_noticed = now;
         }
         self.stats.stalls += 1;
         self.awareness.worsen(1);

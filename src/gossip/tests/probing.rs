@@ -185,3 +185,14 @@ fn a_long_wait_alone_is_not_a_stall_when_somebody_comes() {
     assert_eq!(status(&machine, 2), MemberStatus::Alive);
     assert!(machine.stats().probes > 0);
 }
+
+#[test]
+fn a_stall_counts_once_however_many_datagrams_waited() {
+    let mut machine = machine_among(1, &[2, 3]);
+    // This timer stays overdue until the datagrams are read.
+    machine.timers.compare = Some(start());
+    for _ in 0..5 {
+        tell(&mut machine, start() + Duration::from_secs(5), 2, vec![alive(2, 0)]);
+    }
+    assert_eq!(machine.stats().stalls, 1);
+}
