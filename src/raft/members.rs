@@ -10,6 +10,7 @@ use super::errors::{BootstrapError, ChangeError};
 use super::handle::{Raft, hint};
 use super::stats::PeerProgress;
 use super::types::{Server, Types};
+use crate::model::simulation::is_planted;
 use crate::model::{Index, NodeId, VoterSets};
 use crate::runtime::{Runtime, timeout, watch};
 use openraft::ChangeMembers;
@@ -122,6 +123,10 @@ impl<R: Runtime> Raft<R> {
             let committed = told::<R>(raft.0.core.server_metrics(), index);
             if timeout::<R, _>(config::lease(&raft.0.tuning), committed).await.is_err() {
                 return Err(ChangeError::InProgress { index });
+            }
+            // A leader that has removed itself leads on for a moment, and openraft must be given no change then.
+            if matches!(raft.known(raft.0.id), KnownServer::Not) && !is_planted("removed-leader-changes") {
+                return Err(ChangeError::NotLeader { leader: None });
             }
             raft.made(raft.0.core.change_membership(change, outvoted == Outvoted::Stay).await).await
         });

@@ -116,6 +116,9 @@ pub const ALL: &[Planted] = &[
         .about("a check's state that a full disk refuses is logged as an error"),
     planted("patient-follower", "changes", &["W4-arrival"], 200).only(&[PowerLoss])
         .about("a follower of changes does not mind that its stream has fallen silent"),
-    planted("search-must-finish", "chaos", &["K7-decided"], 0)
+    planted("removed-leader-changes", "turnover", &["M1-no-panic"], 0).about("a leader that has removed itself goes on to change the servers"),
+planted("recounted-stall", "turnover", &["R12-liveness"], 0).about("gossip counts a freeze again for each datagram that waited, and puts off a leave by as much"),
+
+planted("search-must-finish", "chaos", &["K7-decided"], 0)
         .about("a run is wrong if the search for an order gives up, although the order of the log is verified"),
 ];
