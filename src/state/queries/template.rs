@@ -2,10 +2,14 @@
 
 use super::spec::{NAME_PREFIX_MATCH, QuerySpec};
 use regex::{Regex, RegexBuilder};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 /// The most memory an expression may take when it is made ready, in bytes.
 const MOST_REGEXP: usize = 1 << 20;
+
+/// The most that the expressions of one template may fill in together, in bytes.
+const MOST_FILLED: usize = 64 << 10;
 
 /// Why a query is no template.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -16,6 +20,9 @@ pub enum TemplateError {
     /// Its expression is none.
     #[error("Bad Template.Regexp: {0}")]
     Regexp(String),
+    /// The name that was asked for makes too much of it.
+    #[error("the template fills in more than {MOST_FILLED} bytes, the last of them in {0}: ask for a shorter name")]
+    TooLong(String),
     /// A field cannot be read.
     #[error("Bad format '{text}' in {field}, column {column}: {rule}")]
     Format {
@@ -66,7 +73,8 @@ pub fn check(spec: &QuerySpec) -> Result<Option<Regex>, TemplateError> {
             Some(made.map_err(|e| TemplateError::Regexp(e.to_string().split_whitespace().collect::<Vec<_>>().join(" ")))?)
         }
     };
-    render(spec, regexp.as_ref(), &TemplateInput::default())?;
+    // Without a name nothing is filled in, so servers of all releases take the same templates.
+    render(&QuerySpec { name: String::new(), ..spec.clone() }, regexp.as_ref(), &TemplateInput::default())?;
     Ok(regexp)
 }
 
@@ -74,17 +82,22 @@ pub fn check(spec: &QuerySpec) -> Result<Option<Regex>, TemplateError> {
 pub(super) fn render(spec: &QuerySpec, regexp: Option<&Regex>, asked: &TemplateInput<'_>) -> Result<QuerySpec, TemplateError> {
     let groups = regexp.and_then(|regexp| regexp.captures(asked.name));
     let suffix = asked.name.get(spec.name.len()..).unwrap_or_default();
-    let fill = |part: TemplatePart| match part {
-        TemplatePart::Text(text) => text,
-        TemplatePart::Full => asked.name.to_owned(),
-        TemplatePart::Prefix => spec.name.clone(),
-        TemplatePart::Suffix => suffix.to_owned(),
-        TemplatePart::Match(group) => {
-            groups.as_ref().and_then(|groups| groups.get(group)).map_or_else(String::new, |found| found.as_str().to_owned())
-        }
-        TemplatePart::Segment => asked.segment.to_owned(),
+    let left = Cell::new(MOST_FILLED);
+    let fill = |part: TemplatePart| {
+        let filled = match part {
+            TemplatePart::Text(text) => return Some(text),
+            TemplatePart::Full => asked.name,
+            TemplatePart::Prefix => &spec.name,
+            TemplatePart::Suffix => suffix,
+            TemplatePart::Match(group) => groups.as_ref().and_then(|groups| groups.get(group)).map_or("", |found| found.as_str()),
+            TemplatePart::Segment => asked.segment,
+        };
+        left.set(left.get().checked_sub(filled.len())?);
+        Some(filled.to_owned())
     };
-    let one = |field: &str, text: &str| -> Result<String, TemplateError> { Ok(parse(field, text)?.into_iter().map(fill).collect()) };
+    let one = |field: &str, text: &str| {
+        parse(field, text)?.into_iter().map(fill).collect::<Option<String>>().ok_or_else(|| TemplateError::TooLong(field.to_owned()))
+    };
     let all = |field: &str, texts: &[String]| -> Result<Vec<String>, TemplateError> {
         texts.iter().enumerate().map(|(at, text)| one(&format!("{field}[{at}]"), text)).collect()
     };
@@ -165,6 +178,14 @@ mod tests {
         let regexp = check(spec).unwrap();
         let made = render(spec, regexp.as_ref(), &TemplateInput { name, segment: "east" }).unwrap();
         (made.service.service, made.service.tags)
+    }
+
+    #[test]
+    fn what_all_fields_together_fill_in_is_bounded() {
+        let spec = template("g", "", "${name.full}", &["${name.full}"]);
+        let asked = |length| render(&spec, None, &TemplateInput { name: &"g".repeat(length), segment: "" }).err();
+        assert_eq!((asked(32 << 10), asked((32 << 10) + 1)), (None, Some(TemplateError::TooLong("Service.Tags[0]".to_owned()))));
+        assert!(check(&template(&"g".repeat(40_000), "", "${name.prefix}${name.prefix}", &[])).is_ok());
     }
 
     #[test]
