@@ -89,7 +89,8 @@ fn mesh(fields: &Fields<'_>) -> Result<Option<Box<Mesh>>, DefinitionError> {
     let proxy = match fields.given("Proxy") {
         None => String::new(),
         Some(DefinitionValue::Object(_)) => {
-            serde_json::to_string(&fields.given("Proxy")).expect("a value without a schema has text for keys")
+            // With sorted keys, as it comes back from the disk: otherwise it would count as changed after a restart.
+            serde_json::to_value(fields.given("Proxy")).expect("a value without a schema has text for keys").to_string()
         }
         Some(other) => {
             return Err(DefinitionError::unreadable(fields.path_of("Proxy"), format!("Proxy must be an object, not {}", other.kind())));

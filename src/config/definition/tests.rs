@@ -55,7 +55,7 @@ fn every_field_of_a_service_is_taken_over() {
     assert_eq!(spec.tagged_addresses["wan"], ServiceAddress { address: "x".to_owned(), port: -1 });
     assert_eq!(spec.tagged_addresses.len(), 1, "a name has no family");
     assert_eq!((spec.weights, spec.tag_authority), (Weights { passing: 5, warning: 0 }, TagAuthority::Catalog));
-    let proxy = r#"{"DestinationServiceName":"db","B":[1]}"#.to_owned();
+    let proxy = r#"{"B":[1],"DestinationServiceName":"db"}"#.to_owned();
     assert_eq!(spec.mesh, Some(Box::new(Mesh { kind: "connect-proxy".to_owned(), proxy, native: true })));
     assert_eq!((spec.socket_path.as_str(), spec.meta["k"].as_str(), web.token.as_str()), ("/s", "v", ""));
 }
