@@ -1,9 +1,11 @@
 //! Joining, leaving, and telling others to go.
 
 use super::Agent;
+use super::directory::ServerEntry;
 use super::wire::Operation;
 use crate::api::operator::PeerSelector;
-use crate::gossip::{IdentityConflict, MemberStatus};
+use crate::gossip::{IdentityConflict, Member, MemberStatus};
+use crate::model::simulation::is_planted;
 use crate::runtime::{Runtime, sleep, timeout};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -63,7 +65,10 @@ impl<R: Runtime> Agent<R> {
         let (mut attempt, mut pause) = (1, FIRST_RETRY.min(interval));
         loop {
             match self.join_lan(hosts).await {
-                Ok(reached) => return tracing::info!(reached, "joined the cluster"),
+                Ok(reached) => {
+                    tracing::info!(reached, "joined the cluster");
+                    return self.join_when_stranded().await;
+                }
                 Err(why) => tracing::warn!(%why, attempt, again_in = ?pause, "join failed"),
             }
             if pause == interval {
@@ -76,6 +81,20 @@ impl<R: Runtime> Agent<R> {
             }
             sleep::<R>(pause).await;
             pause = (pause * 2).min(interval);
+        }
+    }
+
+    /// Has a client agent try `retry_join` again whenever all its servers have left. Gossip dials failed members only,
+    /// and a server that has left remembers nobody, so the two would never meet again.
+    async fn join_when_stranded(&self) {
+        let config = self.config();
+        let serves = |member: &Member| member.status != MemberStatus::Left && ServerEntry::of(member, &config.datacenter).is_some();
+        while self.raft().is_none() && !is_planted("stranded-client") {
+            sleep::<R>(config.retry_interval.max(FIRST_RETRY)).await;
+            if self.lan().local().status == MemberStatus::Alive && !self.lan().members().iter().any(serves) {
+                let reached = self.join_lan(&config.retry_join).await;
+                tracing::info!(?reached, "no server is left in the pool: tried retry_join again");
+            }
         }
     }
 
