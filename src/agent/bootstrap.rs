@@ -57,12 +57,14 @@ impl<R: Runtime> Bootstrap<R> {
             match raft.is_bootstrapped().await {
                 Ok(false) => {}
                 Ok(true) => return,
+                // A log that stops unasked says so itself.
+                Err(BootstrapError::Stopped(_)) if !is_planted("stop-is-error") => return,
                 Err(e) => return tracing::error!(error = %e, "cannot form a cluster"),
             }
             match self.gather(expect).await {
                 Ok(servers) => match raft.bootstrap(servers.clone()).await {
                     Ok(()) => return tracing::info!(servers = servers.len(), "formed the cluster"),
-                    Err(BootstrapError::AlreadyMember) => return,
+                    Err(BootstrapError::AlreadyMember | BootstrapError::Stopped(_)) => return,
                     Err(e) => return tracing::error!(error = %e, "cannot form the cluster"),
                 },
                 Err(found) => {
