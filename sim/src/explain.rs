@@ -20,6 +20,9 @@ pub fn explain(report: &Report) -> Vec<String> {
     if let Some(planted) = plan.planted.and_then(|name| Planted::find(name).ok()) {
         lines.extend(wrap(&format!("Planted: {}.", planted.about), 2));
     }
+    if let Some(id) = plan.breaks.as_ref().filter(|id| report.breaks(id).is_none()) {
+        lines.push(shorten(&format!("The plan says that it breaks {id}, and it does not.")));
+    }
     let Some(violation) = report.main_violation() else {
         lines.push("Nothing is wrong in this run.".to_owned());
         return lines;
@@ -59,7 +62,9 @@ fn causes(report: &Report, violation: &Violation, room: usize) -> (Vec<(u64, Str
             .map(move |happening| (if topic == Topic::Request { shares(&happening.text) } else { 0 }, happening.at, happening.text.clone()))
     };
     faults.extend(of(Topic::Script));
-    let mut groups = [faults, of(Topic::Cluster).collect(), of(Topic::Request).collect()];
+    // No request leads to a wrong vote.
+    let details = if violation.id.contains("vote") || violation.id.contains("election") { Topic::Vote } else { Topic::Request };
+    let mut groups = [faults, of(Topic::Cluster).collect(), of(details).collect()];
     groups.iter_mut().for_each(|group| group.sort_by_key(|(weight, at, _)| (*weight, *at)));
     let all = groups.iter().map(Vec::len).sum::<usize>();
     let turns = [0, 2, 1, 0, 2].into_iter().cycle().filter_map(|group| groups[group].pop());
@@ -83,7 +88,14 @@ fn seconds(nanos: u64) -> String {
 }
 
 fn shorten(line: &str) -> String {
-    let line = line.replace(char::is_control, " ");
+    let mut line = line.replace(char::is_control, " ");
+    // The first eight digits of an ID tell it from the others.
+    let is_id = |bytes: &[u8]| {
+        bytes.iter().enumerate().all(|(at, b)| if matches!(at, 8 | 13 | 18 | 23) { *b == b'-' } else { b.is_ascii_hexdigit() })
+    };
+    while let Some(at) = line.as_bytes().windows(36).position(is_id) {
+        line.replace_range(at + 8..at + 36, "");
+    }
     if line.chars().count() <= WIDTH { line } else { line.chars().take(WIDTH - 3).chain("...".chars()).collect() }
 }
 

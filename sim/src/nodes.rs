@@ -1,6 +1,6 @@
 //! The machines of a run and what can be done to them.
 
-use crate::fault::Fault;
+use crate::fault::{DEATHS, Fault, is_under};
 use crate::runtime::{JoinHandle, KernelWait, tcp};
 use crate::trace::Entry;
 use crate::world::{self, Power, Topic, Who};
@@ -113,15 +113,15 @@ impl Nodes {
             self.kill(who, Crash::Process);
             KernelWait::after(RESTART_PAUSE).await;
             crate::script::until(Duration::from_secs(86_400), || self.lock()[&who].holds == 0).await;
-            if is_at(process + 1) {
+            if is_at(process + 1) && !is_under(who, DEATHS) {
                 self.restart(who);
             }
         }
     }
 
-    /// Ends a node's process, or its whole machine. No effect on a dead one.
+    /// Ends a node's process, or its whole machine. One whose process is dead can still lose power.
     pub fn crash(&self, who: Who, crash: Crash) {
-        if self.condition(who) != Condition::Dead {
+        if self.condition(who) != Condition::Dead || crash == Crash::Power && world::with(|w| w.host(who).power == Power::On) {
             tell_of_script(who, if crash == Crash::Power { "loses power" } else { "is killed" });
             self.kill(who, crash);
         }

@@ -18,6 +18,9 @@ pub fn load(folder: &Path) -> Result<Vec<(PathBuf, Plan)>, String> {
     let mut files: Vec<PathBuf> = entries.map_err(|e| format!("{}: {e}", folder.display()))?;
     files.retain(|file| file.extension().is_some_and(|ending| ending == "plan"));
     files.sort();
+    if files.is_empty() {
+        return Err(format!("{}: holds no file that ends in .plan", folder.display()));
+    }
     files.into_iter().map(|file| Plan::load(&file).map(|plan| (file, plan))).collect()
 }
 

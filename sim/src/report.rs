@@ -78,7 +78,7 @@ impl Report {
     fn arguments(&self) -> String {
         let plant = self.plan.planted.map(|name| format!(" --plant {name}")).unwrap_or_default();
         let by_seed = || format!("{} --scenario {}{plant}", self.plan.seed, self.plan.scenario);
-        self.file.as_ref().map_or_else(by_seed, |file| file.display().to_string())
+        self.file.as_ref().map_or_else(by_seed, |file| format!("{}{plant}", file.display()))
     }
 
     /// How many faults of each kind struck.

@@ -192,17 +192,17 @@ fn now() -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use crate::invariants::planted::Planted;
+    use crate::planted::Planted;
     use crate::scenario::Scenario;
 
     /// A run is right, and with the fault it is wrong for the reason named.
     fn is_noticed(planted: &str) {
-        let planted = Planted::named(planted).expect("it is listed");
+        let planted = Planted::find(planted).expect("it is listed");
         let scenario = Scenario::named(planted.scenario).expect("it is listed");
-        let right = scenario.play(1, None);
+        let right = scenario.play(1);
         assert!(right.is_right() && right.counts["cases"] > 0, "{:?} {:?}", right.violations, right.counts);
-        let wrong = scenario.planting(planted).play(1, None);
-        assert!(wrong.violations.iter().any(|violation| violation.contains(planted.caught_by[0])), "{:?}", wrong.violations);
+        let wrong = scenario.planting(planted).play(1);
+        assert!(planted.catch(&wrong).is_some(), "{:?}", wrong.violations);
     }
 
     #[test]

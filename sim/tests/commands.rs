@@ -107,3 +107,8 @@ fn ctrl_c_ends_a_run_with_what_it_has_found() {
     assert_eq!(running.wait().unwrap().code(), Some(1));
     assert!(text.starts_with("fresh seeds: ") && text.contains("wrong seeds: [") && text.contains("interrupted: played"), "{text}");
 }
+
+#[test]
+fn runs_repeat_from_their_plan_files_and_in_another_process() {
+    assert_eq!(sim("determinism --scenario hello,events --seeds 0..6", 0).matches("6 of 6 seeds identical").count(), 2);
+}

@@ -52,7 +52,7 @@ pub(super) struct GossipTimers {
     pub sync: Instant,
     pub reconnect: Instant,
     pub reap: Instant,
-    /// When the last stall was noticed. A timer that stays overdue must not have it counted for each datagram that waited.
+    /// When the last stall was noticed. An overdue timer must not have it counted again for each datagram.
     pub stall_noticed: Instant,
 }
 

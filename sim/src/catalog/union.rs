@@ -119,7 +119,14 @@ fn forgotten(cluster: &Cluster<WholeAgent>, plan: &CatalogPlan, book: &Book) -> 
             Deed::Deregister => !there,
         };
         if !should {
-            let says = format!("{:?} of {} was acknowledged by {}, which has it: {there}", order.deed, instance.id, instance.agent);
+            let now = if !there {
+                "does not have it"
+            } else if out {
+                "has it in maintenance"
+            } else {
+                "has it in use"
+            };
+            let says = format!("{} {now}, against the last order for {} that it acknowledged", instance.agent, instance.id);
             found.push(says);
         }
     }

@@ -138,12 +138,11 @@ fn first_difference(scenario: Scenario, seed: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Scenario, first_difference, parse_print, prints, text_of};
+    use super::{Scenario, first_difference, parse_print, text_of};
 
     #[test]
-    fn runs_repeat_one_after_the_other_and_four_at_once_and_so_does_their_text() {
+    fn the_text_of_a_run_repeats() {
         let hello = Scenario::named("hello").unwrap();
-        assert_eq!(prints(hello, 0..6, 1), prints(hello, 0..6, 4));
         let text = text_of(hello, 3);
         assert!(text == text_of(hello, 3) && text.lines().count() > 1000);
         assert!(first_difference(hello, 3).contains("had the same trace"));

@@ -28,8 +28,13 @@ pub fn goes_on() -> bool {
 /// Prints a line in the place of the progress.
 pub fn print(line: impl std::fmt::Display) {
     progress(&[]);
-    if writeln!(std::io::stdout(), "{line}").is_err() {
-        ENDED.store(true, Ordering::Relaxed);
+    match writeln!(std::io::stdout(), "{line}") {
+        Ok(()) => {}
+        Err(e) if e.kind() == std::io::ErrorKind::BrokenPipe => ENDED.store(true, Ordering::Relaxed),
+        Err(e) => {
+            eprintln!("cannot write the output: {e}");
+            std::process::exit(2);
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Fault, Struck, crowd, operator};
 use crate::book::now;
-use crate::nodes::{Condition, Crash, Nodes};
+use crate::nodes::{Crash, Nodes};
 use crate::runtime::disk::Hardware;
 use crate::runtime::{JoinHandle, KernelWait, tcp};
 use crate::trace::Entry;
@@ -131,14 +131,18 @@ impl Faults {
         self.apply_conditions(&hosts);
         match fault.undo {
             Undo::Mend(ways) => mend_all(&ways),
-            Undo::Restart(all) => all.into_iter().for_each(|who| self.nodes.restart(who)),
+            Undo::Restart(all) => all.into_iter().filter(|who| !is_under(*who, DEATHS)).for_each(|who| self.nodes.restart(who)),
             Undo::Release(who) => self.nodes.release(who),
+            Undo::Thaw(who) if is_under(who, &["freeze"]) => {}
             Undo::Thaw(who) => self.nodes.thaw(who),
             Undo::Wake(who, ways) => {
                 mend_all(&ways);
-                self.nodes.wake(who);
+                if !is_under(who, &["suspend"]) {
+                    self.nodes.wake(who);
+                }
             }
-            Undo::Drift(who) => self.nodes.drift(who, 0),
+            Undo::Drift(who) => self.nodes.drift(who, drift_of(who)),
+            Undo::Space(who) if is_under(who, &["fill-disk"]) => {}
             Undo::Space(who) => set_capacity(who, |_| Hardware::default().capacity),
             Undo::Abort(tasks) => tasks.iter().for_each(JoinHandle::abort),
             Undo::Nothing => {}
@@ -171,11 +175,26 @@ impl Faults {
     }
 
     fn crash(&self, all: &[Who], crash: Crash) -> Undo {
-        // One that is dead already belongs to another fault, which brings it back.
-        let alive: Vec<Who> = all.iter().copied().filter(|who| self.nodes.condition(*who) != Condition::Dead).collect();
-        alive.iter().for_each(|who| self.nodes.crash(*who, crash));
-        Undo::Restart(alive)
+        all.iter().for_each(|who| self.nodes.crash(*who, crash));
+        Undo::Restart(all.to_vec())
     }
+}
+
+/// The faults under which a node stays dead.
+pub const DEATHS: &[&str] = &["crash", "blackout", "wipe", "rename"];
+
+/// Whether one of these faults is in force on `who`. Of two that overlap, the one that ends last ends their effect.
+pub fn is_under(who: Who, faults: &[&str]) -> bool {
+    world::with(|w| w.struck.iter().any(|it| it.to.is_none() && it.hosts.contains(&who) && faults.contains(&it.fault.word())))
+}
+
+/// That of the newest fault in force, or the machine's own.
+fn drift_of(who: Who) -> i64 {
+    world::with(|w| {
+        let in_force = w.struck.iter().filter(|struck| struck.to.is_none());
+        let of_faults = in_force.filter_map(|struck| if let Fault::Drift(who, ppm) = struck.fault { Some((who, ppm)) } else { None });
+        w.plan.drifts.iter().copied().chain(of_faults).rfind(|(of, _)| *of == who).map_or(0, |(_, ppm)| ppm)
+    })
 }
 
 fn worsen(climate: &mut Climate, Struck { fault, hosts, .. }: &Struck) {
@@ -218,12 +237,10 @@ fn afflict<'a>(host: &mut world::Host, faults: impl Iterator<Item = &'a Fault>, 
 
 /// Lets a process run for its part of each period, until fault `number` is over.
 async fn throttle(nodes: Arc<Nodes>, who: Who, factor: u32, number: usize) {
-    let is_frozen =
-        |w: &mut world::World| w.struck.iter().any(|s| matches!(s.fault, Fault::Freeze(_)) && s.to.is_none() && s.hosts == [who]);
     while world::with(|w| w.struck[number].to.is_none()) {
         nodes.freeze(who);
         KernelWait::after(QUOTA_PERIOD - QUOTA_PERIOD / factor).await;
-        if !world::with(is_frozen) {
+        if !is_under(who, &["freeze"]) {
             nodes.thaw(who);
         }
         KernelWait::after(QUOTA_PERIOD / factor).await;

@@ -8,7 +8,7 @@ mod operator;
 mod tests;
 
 pub use crowd::Crowd;
-pub use inject::{Faults, InForce};
+pub use inject::{DEATHS, Faults, InForce, is_under};
 pub use kind::Kind;
 
 use crate::nodes::Crash;
@@ -181,7 +181,7 @@ impl Fault {
         }
     }
 
-    /// Whether it excuses anything. Wrong clocks, datagrams that come twice or late, and a reload must be borne without.
+    /// Whether it excuses anything. Wrong clocks, datagrams that come twice or late, and a reload excuse nothing.
     pub fn harms(&self) -> bool {
         let of_clocks = matches!(self, Fault::Drift(..) | Fault::WallStep(..) | Fault::WallRate(..));
         !of_clocks && !matches!(self, Fault::Duplicate(_) | Fault::Echo(_) | Fault::Reorder(_) | Fault::Reload(_) | Fault::Autopilot(..))

@@ -14,15 +14,18 @@ const TRIAL_WITHIN: Nanos = 10 * SECOND;
 pub(super) fn violations(calm: &Calm) -> Vec<Violation> {
     let mut found = Vec::new();
     found.extend(late(calm, "one leader", calm.one_leader, calm.election_bound));
-    found.extend(late(calm, "equal states", calm.equal_states, EQUAL_WITHIN));
+    // States are compared after the trials, so trials that fail say nothing about them.
+    if calm.trials.iter().all(|trial| trial.succeeded.is_some()) {
+        found.extend(late(calm, "equal states", calm.equal_states, EQUAL_WITHIN));
+    }
     if calm.trials.is_empty() {
         found.push(Violation { id: "R12-liveness", says: "nobody tried whether the cluster serves".to_owned(), at: calm.from });
     }
     for trial in &calm.trials {
         let in_time = trial.succeeded.is_some_and(|at| at <= trial.invoked + TRIAL_WITHIN);
         if !in_time {
-            let says = format!("{} did not succeed within 10 s of calm: {:?}", trial.what, trial.succeeded.map(|at| at - trial.invoked));
-            found.push(Violation { id: "R12-liveness", says, at: trial.invoked });
+            let says = format!("after the faults, {} did not succeed within 10 s", trial.what);
+            found.push(Violation { id: "R12-liveness", says, at: trial.invoked + TRIAL_WITHIN });
         }
     }
     found
@@ -32,7 +35,7 @@ fn late(calm: &Calm, what: &str, reached: Option<Nanos>, bound: Nanos) -> Option
     let in_time = reached.is_some_and(|at| at <= calm.from + bound);
     (!in_time).then(|| {
         let took = reached.map_or_else(|| "never".to_owned(), |at| format!("after {} ms", (at - calm.from) / 1_000_000));
-        let says = format!("{what} within {} ms of calm: {took}", bound / 1_000_000);
-        Violation { id: "R12-liveness", says, at: calm.from }
+        let says = format!("all servers must have {what} within {} ms of the last fault's end, and had it {took}", bound / 1_000_000);
+        Violation { id: "R12-liveness", says, at: calm.from + bound }
     })
 }

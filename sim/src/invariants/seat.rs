@@ -84,6 +84,13 @@ impl Seat {
         for (id, says) in rows.violations(&before, agent) {
             world::try_with(|w| w.fail(id, format!("at index {index} {says}")));
         }
+        if world::try_with(|w| w.tells_requests) == Some(true) {
+            for session in before.sessions.keys().filter(|session| !rows.sessions.contains_key(session)) {
+                let text = format!("session {session} ends at index {index}");
+                // Every server applies it.
+                world::with(|w| w.journal.iter().all(|told| told.text != text).then(|| w.tell(Topic::Cluster, text)));
+            }
+        }
         *before = rows;
     }
 
@@ -165,6 +172,7 @@ impl Observer for Seat {
     }
 
     fn voted(&self, term: u64, candidate: NodeId) {
+        world::try_with(|w| w.tell(Topic::Vote, format!("{} grants its vote in term {term}", self.who)));
         self.records.with(|r| r.votes.push(Granted { at: now(), voter: self.who, disk: self.disk, term, candidate }));
     }
 }

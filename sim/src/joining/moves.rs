@@ -7,6 +7,7 @@ use crate::cluster::Cluster;
 use crate::draws::Draws;
 use crate::findings::Findings;
 use crate::nodes::Crash;
+use crate::recovery::Inspected;
 use crate::runtime::KernelWait;
 use crate::script::{configure, plan, tell, until};
 use crate::whole_agent::WholeAgent;
@@ -46,6 +47,10 @@ async fn play() -> Result<u64, String> {
         start_with_disk_of(&cluster, old, new);
         places.insert(old, new);
         settle(&cluster, &places).await?;
+    }
+    // A server that does not know the original cannot tell a copy from a node that was renamed.
+    if !until(PATIENCE, || cluster.agents().values().all(|agent| places.values().all(|place| agent.view().contains_key(place)))).await {
+        return Err("an agent has not heard of a move".to_owned());
     }
     start_with_disk_of(&cluster, NEW_CLIENT, TWIN);
     cluster.nodes.restart(STRANGER);

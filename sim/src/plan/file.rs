@@ -125,7 +125,7 @@ impl Plan {
             }
             "fault" => {
                 let strike = Strike { at: line.read()?, lasts: line.expect("for").and_then(|()| line.read())?, fault: line.read()? };
-                rules::strike(self, &strike)?;
+                rules::strike(self, storm, &strike)?;
                 self.strikes.push(strike);
             }
             "program" => {

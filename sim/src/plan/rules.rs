@@ -38,7 +38,10 @@ pub(super) fn drift(plan: &Plan, who: Who, ppm: i64) -> Result<(), String> {
     within("the drift", ppm, DRIFT)
 }
 
-pub(super) fn strike(plan: &Plan, strike: &Strike) -> Result<(), String> {
+pub(super) fn strike(plan: &Plan, storm: &Storm, strike: &Strike) -> Result<(), String> {
+    if (strike.fault.takes_a_seat() || matches!(strike.fault, Fault::Crowd(..))) && storm.jobs != ["user"] {
+        return Err(format!("{:?} must stand in chaos or turnover: {} cannot judge it", strike.fault.word(), plan.scenario));
+    }
     among("agents", &strike.fault.named_hosts(), &plan.agents())?;
     within("the end of the fault", strike.at + strike.lasts, Duration::ZERO..=plan.storm).map_err(longer_storm)?;
     match strike.fault {

@@ -1,4 +1,4 @@
-//! The planted faults. Search `src/` for a name to find where it acts; those of disks, clocks and clients act in `sim/`.
+//! The planted faults. Search `src/` for a name to see where it acts; those of disks, clocks and clients act in `sim/`.
 
 use super::{Planted, planted};
 use crate::fault::Kind::{Clock, Clog, DiskErrors, DiskFull, Freeze, PowerLoss, ProcessCrash, Protocol, Rename, Reset, Transfer};
@@ -119,6 +119,8 @@ pub const ALL: &[Planted] = &[
     planted("removed-leader-changes", "turnover", &["M1-no-panic"], 0).about("a leader that has removed itself goes on to change the servers"),
 planted("recounted-stall", "turnover", &["R12-liveness"], 0).about("gossip counts a freeze again for each datagram that waited, and puts off a leave by as much"),
 
+planted("stop-is-error", "chaos", &["M2-no-errors"], 0).about("a server that is stopped right after its start logs an error"),
+planted("stranded-client", "turnover", &["J4-everyone-comes-back"], 0).about("a client agent whose servers have all left does not try retry_join again"),
 planted("search-must-finish", "chaos", &["K7-decided"], 0)
         .about("a run is wrong if the search for an order gives up, although the order of the log is verified"),
 ];

@@ -77,7 +77,7 @@ pub struct Host {
     pub disk: u32,
     /// Whether its process is out of file descriptors.
     pub lacks_descriptors: bool,
-    /// Whether the present process was given an error of the disk, or no descriptor. It may log errors then, and give up.
+    /// Whether its process was given an error of the disk, or no descriptor. It may log errors then, and give up.
     pub has_met_failure: bool,
     /// Whether the present process was asked to stop.
     pub is_stopping: bool,

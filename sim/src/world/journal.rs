@@ -1,4 +1,4 @@
-//! What happened in a run, in words: what `replay` prints and `explain` chooses from. It is no part of the trace's hash.
+//! What happened in a run, in words: what `replay` prints and `explain` chooses from. It is not hashed.
 
 use super::{SUPERVISOR, World};
 use crate::invariants::Violation;
@@ -10,8 +10,10 @@ pub enum Topic {
     Fault,
     /// A scenario's script does something.
     Script,
-    /// A server is elected or takes over a snapshot, an agent ends.
+    /// A server is elected or takes over a snapshot, an agent or a session ends.
     Cluster,
+    /// A server votes.
+    Vote,
     /// A program's request is over. Only kept if somebody asks for it.
     Request,
 }

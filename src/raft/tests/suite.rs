@@ -78,7 +78,7 @@ fn openrafts_storage_suite_passes_on_the_write_ahead_log() {
     let log = |folder: Arc<TestFolder>| {
         let n = opened.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let disk = Tokio::disk(&folder.path().join(format!("log-{n}"))).unwrap();
-        async { WalStorage::<Tokio>::new(Wal::open(disk, Options { segment_bytes: 4096, ..Options::default() }).await.unwrap()) }
+        async { WalStorage::<Tokio>::new(Wal::open(disk, Options { segment_bytes: 4096 }).await.unwrap()) }
     };
     Tokio::block_on(run(log));
 }

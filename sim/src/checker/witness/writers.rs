@@ -43,7 +43,10 @@ pub fn check(history: &History, log: &Log) -> Result<(), Broken> {
             Ok(()) => continue,
             Err(found) => found,
         };
-        let says = format!("{} {rule}; it took effect at {:?} and was refused at {:?}", told(operation), attempts.took, attempts.refused);
+        let places = |indexes: &[u64]| indexes.iter().map(|index| format!("index {index}")).collect::<Vec<_>>().join(" and ");
+        let logged = [("took effect", &attempts.took), ("was refused", &attempts.refused)].into_iter().filter(|(_, all)| !all.is_empty());
+        let logged: String = logged.map(|(how, all)| format!("; it {how} at {}", places(all))).collect();
+        let says = format!("{} {rule}{logged}", told(operation));
         return Err(broken(history, at, law, says));
     }
     Ok(())

@@ -77,7 +77,7 @@ fn a_suspended_machine_is_out_of_reach_until_it_wakes_and_can_lose_power_meanwhi
 }
 
 #[test]
-fn a_node_that_crashes_in_two_faults_is_brought_back_by_the_first_and_frozen_nodes_die_too() {
+fn a_node_that_crashes_in_two_faults_is_brought_back_by_the_last_and_frozen_nodes_die_too() {
     on_three(|faults, nodes| {
         let frozen = faults.strike(&Fault::Freeze(Aim::At(Who(1))), None);
         let first = faults.strike(&Fault::Crash(Aim::At(Who(1)), Crash::Power), None);
@@ -128,4 +128,19 @@ fn patterns_have_their_shapes() {
     let clogs = draw(Kind::Swizzle);
     assert!(clogs.len() >= 2 && clogs.iter().all(|one| clogs.iter().all(|other| one.at < other.at + other.lasts)));
     assert!(draw(Kind::LateStart)[0].at.is_zero());
+}
+
+#[test]
+fn of_two_faults_that_overlap_the_one_that_ends_last_ends_their_effect() {
+    on_three(|faults, nodes| {
+        let state = || (nodes.condition(Who(1)), world::with(|w| (w.host(Who(1)).power, w.host(Who(1)).platter.free_bytes())));
+        let sound = state();
+        for pair in [["freeze n1"; 2], ["suspend n1"; 2], ["fill-disk n1 0 bytes-left"; 2], ["crash n1 process", "crash n1 power"]] {
+            let [first, second] = pair.map(|fault| faults.strike(&Fault::from_words(fault).unwrap(), None));
+            faults.heal(first);
+            assert!(state() != sound && (state().1.0 == world::Power::Off) == pair[1].ends_with("power"), "{pair:?}");
+            faults.heal(second);
+            assert_eq!(state(), sound, "{pair:?}");
+        }
+    });
 }

@@ -37,7 +37,8 @@ async fn datagrams(nodes: &Nodes) -> Vec<(Option<u8>, u64)> {
 
 #[test]
 fn each_fault_of_datagrams_shows_while_it_is_in_force() {
-    let cases: &[(&[&'static str], fn(&[(Option<u8>, u64)]) -> bool)] = &[
+    type Shows = fn(&[(Option<u8>, u64)]) -> bool;
+    let cases: &[(&[&'static str], Shows)] = &[
         (&["isolate n1", "split n1,n3", "minority leader-or-n1 with n3", "deafen n2", "mute n1", "unlink n1 n2"], <[_]>::is_empty),
         (&["block n2 udp", "clog-in n2", "clog-out n1", "clog-link n1 to n2"], <[_]>::is_empty),
         (&["loss 300000 ppm"], |heard| (110..170).contains(&heard.len())),

@@ -15,8 +15,10 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The promise, what happens, and the case, which ends with what went wrong.
-const CASES: [(&str, &str, fn(u64) -> Result<(), String>); 6] = [
+/// The promise, what happens, and how it is played, which ends with what went wrong.
+type Case = (&'static str, &'static str, fn(u64) -> Result<(), String>);
+
+const CASES: [Case; 6] = [
     ("G6-no-resurrection", "a member dies twice; another hears of its second life only afterwards", resurrection::play),
     ("G4-living-stay-alive", "a member has missed that another came back, and hears it suspected", comeback::missed_return),
     ("G4-living-stay-alive", "a member that is suspected itself calls a living one dead", comeback::word_of_a_suspect),
@@ -28,7 +30,7 @@ const CASES: [(&str, &str, fn(u64) -> Result<(), String>); 6] = [
 /// Plays all cases.
 pub async fn rumors() -> Findings {
     let seed = crate::world::with(|w| w.seed);
-    let judge = |(id, story, case): (&'static str, &str, fn(u64) -> Result<(), String>)| {
+    let judge = |(id, story, case): Case| {
         let says = case(seed).err()?;
         tell(story.to_owned());
         Some(Violation { id, says, at: crate::book::now() })

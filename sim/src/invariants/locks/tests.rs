@@ -240,3 +240,13 @@ fn a_session_that_is_renewed_after_its_end_is_seen() {
     seen.renewals[0].told = Told::Done;
     assert_eq!(ids(&seen), ["L13-ended-stays-ended"]);
 }
+
+#[test]
+fn a_refresh_that_waited_may_be_that_of_a_key_which_a_late_write_brought_back() {
+    let mut seen = seen(lapsing(14));
+    let waited = Sign { over: 16 * SECOND, ..brief(13, None, Told::Done) };
+    seen.signs = vec![brief(10, Some("v"), Told::Done), waited];
+    assert!(ids(&seen).contains(&"L7-key-never-early"));
+    seen.applied.push(Applied { index: 15, at: 15 * SECOND, ..seen.applied[0].clone() });
+    assert!(!ids(&seen).contains(&"L7-key-never-early"));
+}

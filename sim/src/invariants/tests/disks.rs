@@ -14,7 +14,7 @@ const SECOND: u64 = 1_000_000_000;
 const RIGHT: [&str; 0] = [];
 
 fn id(server: u8) -> NodeId {
-    NodeId::from(u64::from(server))
+    NodeId::from_u128(server.into())
 }
 
 fn voters(sets: &[&[u8]]) -> Vec<BTreeSet<NodeId>> {
