@@ -205,7 +205,12 @@ impl<R: Runtime> RaftSnapshotBuilder<Types<R>> for SnapshotBuilder<R> {
     async fn build_snapshot(&mut self) -> io::Result<StoredSnapshot<R>> {
         loop {
             match self.snapshots.save(self.meta.clone(), self.state.clone()).await {
-                Ok(snapshot) => return Ok(Snapshot { meta: self.meta.clone(), snapshot }),
+                Ok(snapshot) => {
+                    // It may be the last holder of a million rows that were deleted meanwhile.
+                    let state = std::mem::take(&mut self.state);
+                    R::spawn_blocking(move || drop(state)).await?;
+                    return Ok(Snapshot { meta: self.meta.clone(), snapshot });
+                }
                 Err(e) if is_no_room(&e) => {
                     tracing::warn!(error = %e, "no space for a snapshot of the state, trying again in {NO_ROOM_PAUSE:?}");
                     sleep::<R>(NO_ROOM_PAUSE).await;

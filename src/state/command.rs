@@ -197,7 +197,8 @@ pub enum KvCommand {
         /// The session that holds the lock.
         session: SessionId,
     },
-    /// Forgets deletions that are old enough by the command's stamp ([`super::kv::TOMBSTONE_LIFE`]).
+    /// Forgets a slice of the deletions that are too old by the command's stamp ([`super::kv::TOMBSTONE_LIFE`]) or too
+    /// many, and clears a slice of the rows of deleted prefixes.
     ReapTombstones,
 }
 

@@ -1,37 +1,37 @@
-//! Keys and values, and the memory of what was deleted.
-//!
-//! A deletion leaves a tombstone so that the index of a prefix rises when a key below it goes away. Tombstones are
-//! forgotten after a while; the highest index among the forgotten ones stays, so a client that comes back with an older
-//! index is told to look again rather than left waiting.
+//! Keys and values.
 
 mod entry;
 mod history;
 mod locks;
+mod table;
+mod tombstones;
+mod tree_delete;
 
 pub use entry::{Entry, LockAndTtl};
 pub use history::{Change, History, HistoryWindow, LIFE as HISTORY_LIFE, MOST_BYTES as HISTORY_BYTES, MOST_CHANGES as HISTORY_CHANGES};
 pub use locks::{LockLost, LockRefused, token_holds};
+pub(super) use tombstones::TreeTombstone;
+pub use tombstones::{REAP_STEP, TOMBSTONE_LIFE};
 
 use super::sessions::Sessions;
 use super::timers::{Timer, Timers};
 use super::{AppliedAt, Condition, IndexMarks, KvCommand, Reply};
-use crate::model::simulation::is_planted_every;
-use crate::model::{Index, Key, Timestamp, Topic, Touched};
+use crate::model::{Index, Key, Topic, Touched};
 use imbl::OrdMap;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// How long a deletion is remembered at least.
-pub const TOMBSTONE_LIFE: Duration = Duration::from_secs(15 * 60);
-/// Deletions are forgotten in steps of this long, so that one command serves many.
-pub const REAP_STEP: Duration = Duration::from_secs(30);
-
-const _: () = assert!(REAP_STEP.as_nanos() < TOMBSTONE_LIFE.as_nanos(), "tombstones are forgotten in steps shorter than their life");
+use table::EntryTable;
+use tombstones::{REAP_SLICE, TombstoneBatch};
+use tree_delete::DetachedRows;
 
 /// The KV store.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Kv {
-    pub(super) entries: OrdMap<Key, Arc<Entry>>,
+    pub(super) entries: EntryTable,
+    detached: DetachedRows,
+    /// The oldest first.
+    pub(super) tree_tombstones: Arc<Vec<TreeTombstone>>,
+    tombstone_bytes: usize,
     pub(super) tombstones: OrdMap<Key, Index>,
     /// The tombstones by age: every command that deleted something, with its time and keys. A key deleted again since
     /// has a later tombstone.
@@ -41,13 +41,6 @@ pub struct Kv {
     /// The highest index among the tombstones forgotten.
     pub(super) reaped: Index,
     pub(super) history: History,
-}
-
-/// What one command deleted.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) struct TombstoneBatch {
-    pub(super) at: Timestamp,
-    pub(super) keys: Arc<[Key]>,
 }
 
 /// What the entries of the KV store are bound to.
@@ -80,7 +73,12 @@ impl Kv {
 
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.entries.len() == 0
+    }
+
+    /// Changes whenever the answer about any prefix does, or its index.
+    pub fn version(&self) -> (Index, Index) {
+        (self.index, self.reaped)
     }
 
     /// What is remembered of its changes.
@@ -95,14 +93,17 @@ impl Kv {
 
     /// The entries whose keys begin with `prefix`, in the order of their bytes.
     pub fn below<'a>(&'a self, prefix: &'a Key) -> impl Iterator<Item = &'a Arc<Entry>> {
-        self.entries.range(prefix.clone()..).map(|(_, entry)| entry).take_while(move |entry| entry.key.starts_with(prefix))
+        self.entries.below(prefix)
     }
 
     /// How current an answer about one key is: its own index, or the table's if it is not there.
     pub fn marks_of_key(&self, key: &[u8]) -> IndexMarks {
         match self.entries.get(key) {
             Some(entry) => IndexMarks::at(entry.modify_index),
-            None => IndexMarks { index: self.index, changed: self.tombstones.get(key).copied().unwrap_or(0).max(self.reaped) },
+            None => {
+                let unlisted = self.last_unlisted_delete(|tree| key.starts_with(tree));
+                IndexMarks { index: self.index, changed: self.tombstones.get(key).copied().unwrap_or(0).max(unlisted) }
+            }
         }
     }
 
@@ -115,7 +116,8 @@ impl Kv {
     /// The same, where only some of the deleted keys count.
     pub fn marks_among(&self, prefix: &Key, latest: Index, counts: impl Fn(&Key) -> bool) -> IndexMarks {
         let buried = self.tombstones.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(prefix)).filter(|(key, _)| counts(key));
-        let changed = buried.map(|(_, index)| *index).fold(latest.max(self.reaped), Index::max);
+        let unlisted = self.last_unlisted_delete(|tree| tree.starts_with(prefix) || prefix.starts_with(tree));
+        let changed = buried.map(|(_, index)| *index).fold(latest.max(unlisted), Index::max);
         match changed {
             0 => IndexMarks { index: self.index, changed },
             changed => IndexMarks::at(changed),
@@ -142,8 +144,7 @@ impl Kv {
                 Reply::Took(holds)
             }
             KvCommand::DeleteTree { prefix } => {
-                let keys: Arc<[Key]> = self.below(prefix).map(|entry| entry.key.clone()).collect();
-                self.delete(at, keys, bonds, touched);
+                self.delete_tree(at, prefix, bonds, touched);
                 Reply::Took(true)
             }
             KvCommand::Lock { key, value, flags, session } => {
@@ -157,7 +158,8 @@ impl Kv {
                 Reply::Took(self.unlock(at.index, KeyWrite { key, value, flags: *flags, ttl: None }, *session, bonds, touched))
             }
             KvCommand::ReapTombstones => {
-                self.reap(at.at);
+                self.reap(at);
+                self.clear_detached(REAP_SLICE, bonds, touched);
                 Reply::Done
             }
         }
@@ -196,14 +198,14 @@ impl Kv {
         let hold = LockAndTtl { ttl: write.ttl, ..hold }.kept();
         let entry = Entry { key: key.clone(), value: write.value.into(), flags: write.flags, hold, create_index, modify_index: index };
         let entry = Arc::new(entry);
-        let before = self.entries.insert(key.clone(), entry.clone());
+        let before = self.entries.insert(entry.clone());
         self.history.note(index, &key, before, Some(entry));
         self.index = index;
         touched.add(Topic::Key(key));
     }
 
     /// Deletes keys that are there.
-    pub(super) fn delete(&mut self, at: AppliedAt, keys: Arc<[Key]>, bonds: &mut LinkedTables<'_>, touched: &mut Touched) {
+    pub(super) fn delete(&mut self, at: AppliedAt, keys: Vec<Key>, bonds: &mut LinkedTables<'_>, touched: &mut Touched) {
         for key in keys.iter() {
             let Some(hold) = self.entries.get(key).and_then(|entry| entry.hold.as_deref()) else { continue };
             if let Some(session) = hold.session {
@@ -214,54 +216,6 @@ impl Kv {
             }
         }
         self.bury(at, keys, touched);
-    }
-
-    /// The same for keys whose bonds are loosed already.
-    pub(super) fn bury(&mut self, at: AppliedAt, keys: Arc<[Key]>, touched: &mut Touched) {
-        if keys.is_empty() {
-            return;
-        }
-        for key in keys.iter() {
-            let before = self.entries.remove(key);
-            self.history.note(at.index, key, before, None);
-            self.tombstones.insert(key.clone(), at.index);
-            touched.add(Topic::Key(key.clone()));
-        }
-        // One command may delete several times.
-        let keys = match self.burials.get(&at.index) {
-            Some(earlier) => earlier.keys.iter().chain(keys.iter()).cloned().collect(),
-            None if is_planted_every("unordered-apply", 2) => keys.iter().rev().cloned().collect(),
-            None => keys,
-        };
-        self.burials.insert(at.index, TombstoneBatch { at: at.at, keys });
-        self.index = at.index;
-    }
-
-    pub(super) fn reaping_is_due(&self, now: Timestamp) -> bool {
-        self.burials.get_min().is_some_and(|(_, burial)| burial.is_due(now))
-    }
-
-    fn reap(&mut self, now: Timestamp) {
-        while let Some((index, burial)) = self.burials.get_min().filter(|(_, burial)| burial.is_due(now)).cloned() {
-            for key in burial.keys.iter() {
-                if self.tombstones.get(key) == Some(&index) {
-                    self.tombstones.remove(key);
-                }
-            }
-            self.burials.remove(&index);
-            self.reaped = self.reaped.max(index);
-        }
-    }
-}
-
-impl TombstoneBatch {
-    /// Old enough, counted in whole steps, or stamped so far ahead that the clock was wrong: forgetting too early only
-    /// costs readers a look.
-    fn is_due(&self, now: Timestamp) -> bool {
-        let life = TOMBSTONE_LIFE.as_nanos() as u64;
-        let dies = self.at.as_unix_nanos().saturating_add(life);
-        let dies = dies.checked_next_multiple_of(REAP_STEP.as_nanos() as u64).unwrap_or(u64::MAX);
-        now.as_unix_nanos() >= dies || self.at.since(now) > TOMBSTONE_LIFE
     }
 }
 

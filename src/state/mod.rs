@@ -45,6 +45,9 @@ use crate::model::{FormatLevel, Index, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
+/// Detached rows that any command clears. The leader clears larger slices, but only as long as it has such rows itself.
+const CLEARED_IN_PASSING: usize = 32;
+
 /// All tables. Cloning is cheap and gives an immutable view.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct State {
@@ -75,6 +78,8 @@ struct AppliedAt {
     index: Index,
     /// The time that the leader stamped on the command.
     at: Timestamp,
+    /// The format level in force.
+    format: FormatLevel,
 }
 
 /// How current an answer is.
@@ -109,7 +114,7 @@ impl State {
         assert!(index > self.last_change(), "commands are applied in the order of their indexes");
         let mut touched = Touched::default();
         self.kv.history.turn(stamped.at);
-        let at = AppliedAt { index, at: stamped.at };
+        let at = AppliedAt { index, at: stamped.at, format: self.format };
         let reply = match &stamped.command {
             Command::Nothing => Reply::Done,
             Command::Kv(command) => self.apply_kv(at, command, &mut touched),
@@ -136,7 +141,12 @@ impl State {
                 Reply::Done
             }
         };
+        self.clear_detached(crate::model::simulation::bound("large-delete", CLEARED_IN_PASSING, 0), &mut touched);
         (reply, touched)
+    }
+
+    fn clear_detached(&mut self, most: usize, touched: &mut Touched) {
+        self.kv.clear_detached(most, &mut kv::LinkedTables { sessions: &mut self.sessions, timers: &mut self.timers }, touched);
     }
 
     fn apply_kv(&mut self, at: AppliedAt, command: &KvCommand, touched: &mut Touched) -> Reply {
@@ -153,6 +163,10 @@ impl State {
             match &expiry.timer {
                 timers::Timer::Session(id) => sessions::end(self, at, *id, touched),
                 timers::Timer::LockDelay(id) => sessions::end_lock_delay(self, *id, touched),
+                // The timer of a key that went with a large prefix.
+                timers::Timer::Key(key) if self.kv.get(key).and_then(|entry| entry.ttl()).is_none() => {
+                    self.timers.clear(&expiry.timer, touched)
+                }
                 timers::Timer::Key(key) => {
                     let mut bonds = kv::LinkedTables { sessions: &mut self.sessions, timers: &mut self.timers };
                     self.kv.delete(at, [key.clone()].into(), &mut bonds, touched);
@@ -248,7 +262,7 @@ impl State {
 
     /// Whether a leader whose clock shows `now` should propose [`KvCommand::ReapTombstones`].
     pub fn reaping_is_due(&self, now: Timestamp) -> bool {
-        self.kv.reaping_is_due(now)
+        self.kv.reaping_is_due(now, self.format)
     }
 }
 

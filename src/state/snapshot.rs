@@ -16,7 +16,7 @@ use super::acl::AclSection;
 use super::autopilot::AutopilotRow;
 use super::checks::StoredHistory;
 use super::coordinates::Located;
-use super::kv::{Entry, TombstoneBatch};
+use super::kv::{Entry, TreeTombstone};
 use super::nodes::fold;
 use super::queries::section::{self as queries, QuerySection};
 use super::restore::{Lineage, RestoreInProgress};
@@ -66,6 +66,8 @@ enum SnapshotSection {
     Acl(AclSection),
     /// Not in archives, which an older release could otherwise never restore.
     CheckHistories(Vec<StoredHistory>),
+    /// Not in archives either: a restore raises every index, so they need no tombstones.
+    TreeTombstones(Arc<Vec<TreeTombstone>>),
 }
 
 impl SnapshotSection {
@@ -88,6 +90,7 @@ impl SnapshotSection {
             | SnapshotSection::Queries(_) => FormatLevel::FIRST,
             SnapshotSection::Format(level) => *level,
             SnapshotSection::Acl(_) | SnapshotSection::CheckHistories(_) => FormatLevel::ACL,
+            SnapshotSection::TreeTombstones(_) => FormatLevel::SLICED_DELETES,
         }
     }
 }
@@ -109,7 +112,8 @@ impl State {
         let pieces = self.restoring.iter().flat_map(|on| on.pieces.iter().cloned().map(SnapshotSection::Piece));
         let format = (self.format > FormatLevel::FIRST).then_some(SnapshotSection::Format(self.format));
         let histories = self.histories.sections().map(SnapshotSection::CheckHistories);
-        framed(format.into_iter().chain(self.tables()).chain(histories).chain(lineage).chain(begun).chain(pieces))
+        let trees = (!self.kv.tree_tombstones.is_empty()).then(|| SnapshotSection::TreeTombstones(self.kv.tree_tombstones.clone()));
+        framed(format.into_iter().chain(self.tables()).chain(trees).chain(histories).chain(lineage).chain(begun).chain(pieces))
     }
 
     /// The tables alone, as an archive has them: nothing of what this cluster went through.
@@ -144,13 +148,16 @@ impl State {
     fn add(&mut self, section: SnapshotSection) -> Result<(), CodecError> {
         match section {
             SnapshotSection::Entries(entries) => entries.into_iter().try_for_each(|entry| {
-                let ascends = self.kv.entries.get_max().is_none_or(|(last, _)| *last < entry.key);
+                let ascends = self.kv.entries.last_key().is_none_or(|last| *last < entry.key);
                 sessions::bind(self, &entry);
-                // The key in the map and the one in the entry share one allocation.
-                self.kv.entries.insert(entry.key.clone(), entry);
+                self.kv.entries.insert(entry);
                 in_order(ascends)
             }),
             SnapshotSection::Burials(burials) => burials.into_iter().try_for_each(|(index, at, keys)| self.add_burial(index, at, keys)),
+            SnapshotSection::TreeTombstones(trees) => {
+                let is_first = std::mem::replace(&mut self.kv.tree_tombstones, trees.clone()).is_empty();
+                in_order(is_first && trees.is_sorted_by_key(|tree| tree.index))
+            }
             SnapshotSection::Autopilot(row) => in_order(self.autopilot.row.replace(row).is_none()),
             SnapshotSection::Catalog(section) => in_order(catalog::add(self, section)),
             SnapshotSection::Sessions(section) => in_order(sessions::add(self, section)),
@@ -199,10 +206,7 @@ impl State {
 
     fn add_burial(&mut self, index: Index, at: Timestamp, keys: Vec<Key>) -> Result<(), CodecError> {
         let ascends = self.kv.burials.get_max().is_none_or(|(last, _)| *last < index);
-        for key in &keys {
-            self.kv.tombstones.insert(key.clone(), index);
-        }
-        self.kv.burials.insert(index, TombstoneBatch { at, keys: keys.into() });
+        self.kv.add_tombstones(index, at, keys);
         in_order(ascends)
     }
 }

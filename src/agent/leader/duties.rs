@@ -25,6 +25,8 @@ use std::time::Duration;
 
 /// Steps of one look at the servers. More wait for the next look.
 const STEPS: usize = 64;
+/// Slices of deleted keys that are cleared after one look, one by one so that the clients' writes come in between.
+const SLICES: usize = 64;
 /// Proposals of the leader's own under way at once: they share fsyncs and rounds, and leave the clients their room.
 /// Also the members whose news is acted on together. More wait their turn.
 const TOGETHER: usize = 64;
@@ -262,9 +264,12 @@ impl<R: Runtime> TermDuties<'_, R> {
 
     /// Forgets deletions that nobody needs to hear of any more, and a restore that nobody goes on with.
     async fn sweep(&self) {
-        if self.leader.raft.view().state.reaping_is_due(R::wall()) {
+        for _ in 0..SLICES {
+            let is_due = self.leader.raft.view().state.reaping_is_due(R::wall());
             // Should it fail, it is still due at the next look.
-            let _ = self.propose_all([Command::Kv(KvCommand::ReapTombstones)]).await;
+            if !is_due || self.propose_all([Command::Kv(KvCommand::ReapTombstones)]).await == ProposalProgress::Partly {
+                break;
+            }
         }
         if let Some(restore) = self.leader.raft.view().state.abandoned_restore(R::wall()) {
             let _ = self.propose_all([Command::Restore(RestoreCommand::Forget { restore })]).await;

@@ -33,7 +33,7 @@ pub(super) fn list(state: &State, prefix: &Key, index: Index) -> Answer {
 /// How a key came to be what it is.
 pub(super) fn of_key(state: &State, key: &Key) -> Answer {
     let window = window(state);
-    let changes = state.kv().history().of_key(key).cloned().collect();
+    let changes = state.kv().history().of_key(key).collect();
     Answer::new(IndexMarks::at(window.newest), Rows::Changes { window, changes, through: window.newest })
 }
 

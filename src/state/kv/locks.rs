@@ -105,15 +105,15 @@ impl Kv {
         touched: &mut Touched,
     ) {
         for key in keys {
-            let Some(slot) = self.entries.get_mut(key) else { continue };
-            let before = slot.clone();
-            let entry = Entry::clone(slot);
+            let Some(before) = self.entries.get(key) else { continue };
+            let entry = Entry::clone(before);
             if let Some(ttl) = entry.ttl() {
                 timers.set(Timer::Key(key.clone()), ttl, index, touched);
             }
             let hold = entry.hold.and_then(|hold| LockAndTtl { session: None, ..*hold }.kept());
-            *slot = Arc::new(Entry { hold, modify_index: index, ..entry });
-            self.history.note(index, key, Some(before), Some(slot.clone()));
+            let after = Arc::new(Entry { hold, modify_index: index, ..entry });
+            let before = self.entries.insert(after.clone());
+            self.history.note(index, key, before, Some(after));
             self.index = index;
             touched.add(Topic::Key(key.clone()));
         }

@@ -37,8 +37,8 @@ impl Store {
     }
 
     fn names(&self) -> Vec<&[u8]> {
-        let all = self.state.kv().entries.keys();
-        all.map(|key| &**key).collect()
+        let all = self.state.kv().entries.values();
+        all.map(|entry| &*entry.key).collect()
     }
 }
 

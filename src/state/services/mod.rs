@@ -148,6 +148,11 @@ impl Services {
         self.names.get(&*folded(name)).map_or_else(|| self.marks_of_none(name), |name| IndexMarks::at(name.health))
     }
 
+    /// How many instances a service has.
+    pub fn count_named(&self, name: &str) -> usize {
+        self.names.get(&*folded(name)).map_or(0, |name| name.instances as usize)
+    }
+
     /// How current an answer about the instances of a service alone is: told with the index of their health.
     pub fn marks_of_rows(&self, name: &str) -> IndexMarks {
         self.names

@@ -12,7 +12,9 @@ pub(in crate::state) fn end(state: &mut State, at: AppliedAt, id: SessionId, tou
     let Some(session) = state.sessions.take(id) else { return };
     state.timers.clear(&Timer::Session(id), touched);
     state.queries.unbind(at.index, id, touched);
-    let keys = state.sessions.held.remove(&id).unwrap_or_default();
+    // A session may still list keys that went with a large prefix.
+    let listed = state.sessions.held.remove(&id).unwrap_or_default().into_iter();
+    let keys: Vec<_> = listed.filter(|key| state.kv.get(key).is_some_and(|entry| entry.session() == Some(id))).collect();
     match session.spec.behavior {
         _ if is_planted("lock-outlives-session") => {}
         Behavior::Release => state.kv.release_all(at.index, keys.iter(), &mut state.timers, touched),
@@ -20,7 +22,7 @@ pub(in crate::state) fn end(state: &mut State, at: AppliedAt, id: SessionId, tou
             for key in &keys {
                 state.timers.clear(&Timer::Key(key.clone()), touched);
             }
-            state.kv.bury(at, keys.iter().cloned().collect(), touched);
+            state.kv.bury(at, keys.clone(), touched);
         }
     }
     let length = session.spec.lock_delay.min(LONGEST_LOCK_DELAY);

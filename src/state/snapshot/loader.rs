@@ -66,6 +66,7 @@ impl Loader {
                 | SnapshotSection::Piece(_)
                 | SnapshotSection::Format(_)
                 | SnapshotSection::CheckHistories(_)
+                | SnapshotSection::TreeTombstones(_)
                     if self.origin == SnapshotOrigin::Archive =>
                 {
                     return Err(malformed("an archive holds no history of its cluster"));

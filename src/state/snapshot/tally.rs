@@ -50,6 +50,7 @@ impl Tally {
                 SnapshotSection::Sessions(section) => of_sessions(section),
                 SnapshotSection::Queries(section) => ("PreparedQuery", section.len()),
                 SnapshotSection::Acl(section) => section.tally(),
+                SnapshotSection::TreeTombstones(rows) => ("Tombstone", rows.len()),
                 SnapshotSection::CheckHistories(rows) => ("CheckHistory", rows.len()),
                 SnapshotSection::Coordinates(rows) => ("Coordinate", rows.len()),
                 SnapshotSection::Marks { .. }

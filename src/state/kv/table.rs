@@ -1,0 +1,117 @@
+//! Entries in the order of their keys, from which a whole prefix can be taken without visiting its rows.
+//!
+//! The rows lie in shards of neighbouring keys. Taking a million keys moves two thousand shards and cuts two.
+
+use super::Entry;
+use crate::model::Key;
+use crate::model::simulation::bound;
+use imbl::OrdMap;
+use std::sync::Arc;
+
+/// A shard with more rows is halved.
+const SHARD_ROWS: usize = 1_024;
+
+pub(super) type Shard = OrdMap<Key, Arc<Entry>>;
+
+/// Entries by key. Cloning is cheap.
+#[derive(Debug, Clone, Default)]
+pub(in crate::state) struct EntryTable {
+    /// Each stands under a lower bound of its keys, which is above all keys of the shard before. None is empty.
+    shards: OrdMap<Key, Shard>,
+    len: usize,
+}
+
+/// Where shards begin depends on the order of writes, and means nothing.
+impl PartialEq for EntryTable {
+    fn eq(&self, other: &EntryTable) -> bool {
+        self.len == other.len && self.values().eq(other.values())
+    }
+}
+
+impl EntryTable {
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    pub fn get(&self, key: &[u8]) -> Option<&Arc<Entry>> {
+        self.shards.get_prev(key)?.1.get(key)
+    }
+
+    pub fn last_key(&self) -> Option<&Key> {
+        Some(&self.shards.get_max()?.1.get_max()?.0)
+    }
+
+    pub fn values(&self) -> impl Iterator<Item = &Arc<Entry>> {
+        self.shards.values().flat_map(Shard::values)
+    }
+
+    pub fn below<'a>(&'a self, prefix: &'a Key) -> impl Iterator<Item = &'a Arc<Entry>> {
+        let rows = self.shards_around(prefix).flat_map(|(_, shard)| shard.range(prefix.clone()..));
+        rows.take_while(|(key, _)| key.starts_with(prefix)).map(|(_, entry)| entry)
+    }
+
+    /// The shards that may have keys with `prefix`.
+    fn shards_around<'a>(&'a self, prefix: &'a Key) -> impl Iterator<Item = (&'a Key, &'a Shard)> {
+        let first = self.shards.get_prev(prefix).map_or(prefix, |(start, _)| start);
+        self.shards.range(first.clone()..).take_while(move |(start, _)| *start < prefix || start.starts_with(prefix))
+    }
+
+    /// Returns the entry that it replaces.
+    pub fn insert(&mut self, entry: Arc<Entry>) -> Option<Arc<Entry>> {
+        let shard = match self.shards.get_prev_mut(&entry.key) {
+            Some((_, shard)) => shard,
+            None => self.shards.entry(Key::default()).or_default(),
+        };
+        let before = shard.insert(entry.key.clone(), entry);
+        self.len += usize::from(before.is_none());
+        if shard.len() > bound("large-delete", SHARD_ROWS, 2) {
+            let upper: Vec<Key> = shard.keys().skip(shard.len() / 2).cloned().collect();
+            let moved = split_off(shard, &upper);
+            self.shards.insert(upper[0].clone(), moved);
+        }
+        before
+    }
+
+    pub fn remove(&mut self, key: &Key) -> Option<Arc<Entry>> {
+        let (start, shard) = self.shards.get_prev_mut(key)?;
+        let removed = shard.remove(key)?;
+        self.len -= 1;
+        if shard.is_empty() {
+            let start = start.clone();
+            self.shards.remove(&start);
+        }
+        Some(removed)
+    }
+
+    /// Moves all entries with `prefix` into a table of their own.
+    pub fn take_below(&mut self, prefix: &Key) -> EntryTable {
+        let starts: Vec<Key> = self.shards_around(prefix).map(|(start, _)| start.clone()).collect();
+        let mut taken = EntryTable::default();
+        for (place, start) in starts.iter().enumerate() {
+            let mut shard = self.shards.remove(start).unwrap_or_default();
+            if place == 0 || place + 1 == starts.len() {
+                let keys: Vec<Key> = shard.keys().filter(|key| key.starts_with(prefix)).cloned().collect();
+                let moved = split_off(&mut shard, &keys);
+                self.add_shard(start, std::mem::replace(&mut shard, moved));
+            }
+            taken.len += shard.len();
+            taken.add_shard(start, shard);
+        }
+        self.len -= taken.len;
+        taken
+    }
+
+    fn add_shard(&mut self, start: &Key, shard: Shard) {
+        if !shard.is_empty() {
+            self.shards.insert(start.clone(), shard);
+        }
+    }
+
+    pub(super) fn shards(&self) -> impl Iterator<Item = &Shard> {
+        self.shards.values()
+    }
+}
+
+fn split_off(shard: &mut Shard, keys: &[Key]) -> Shard {
+    keys.iter().filter_map(|key| shard.remove_with_key(key)).collect()
+}

@@ -1,0 +1,129 @@
+//! The memory of what was deleted.
+//!
+//! A deletion leaves a tombstone so that the index of a prefix rises when a key below it goes away. Tombstones are
+//! forgotten after a while, or when they take too much room. The highest index among the forgotten ones stays, so a
+//! client that comes back with an older index is told to look again rather than left waiting.
+
+use super::Kv;
+use crate::model::simulation::is_planted_every;
+use crate::model::{FormatLevel, Index, Key, Timestamp, Topic, Touched};
+use crate::state::AppliedAt;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a deletion is remembered if there is room.
+pub const TOMBSTONE_LIFE: Duration = Duration::from_secs(15 * 60);
+/// Deletions are forgotten in steps of this long, so that one command serves many.
+pub const REAP_STEP: Duration = Duration::from_secs(30);
+/// Beyond this, the oldest tombstones are forgotten before their time.
+pub(super) const MOST_BYTES: usize = 8 << 20;
+/// What a tombstone is reckoned beside its key.
+const TOMBSTONE_BYTES: usize = 256;
+/// Every read of a prefix or of an absent key looks through the tombstones of prefixes.
+const MOST_TREES: usize = 64;
+/// Tombstones, and detached rows, that one [`crate::state::KvCommand::ReapTombstones`] clears.
+pub(super) const REAP_SLICE: usize = 4_096;
+
+const _: () = assert!(REAP_STEP.as_nanos() < TOMBSTONE_LIFE.as_nanos(), "tombstones are forgotten in steps shorter than their life");
+
+/// The keys that one command deleted one by one.
+#[derive(Debug, Clone, PartialEq)]
+pub(in crate::state) struct TombstoneBatch {
+    pub at: Timestamp,
+    pub keys: Arc<Vec<Key>>,
+}
+
+/// Stands for every key with its prefix, whether that key was there or not.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(in crate::state) struct TreeTombstone {
+    pub prefix: Key,
+    pub index: Index,
+    at: Timestamp,
+}
+
+impl Kv {
+    /// Deletes keys that are there, and whose locks and timers are gone already.
+    pub(in crate::state) fn bury(&mut self, at: AppliedAt, mut keys: Vec<Key>, touched: &mut Touched) {
+        if keys.is_empty() {
+            return;
+        }
+        for key in &keys {
+            let before = self.entries.remove(key);
+            self.history.note(at.index, key, before, None);
+            touched.add(Topic::Key(key.clone()));
+        }
+        if !self.burials.contains_key(&at.index) && is_planted_every("unordered-apply", 2) {
+            keys.reverse();
+        }
+        self.add_tombstones(at.index, at.at, keys);
+        self.index = at.index;
+    }
+
+    pub(in crate::state) fn add_tombstones(&mut self, index: Index, at: Timestamp, keys: Vec<Key>) {
+        for key in &keys {
+            self.tombstones.insert(key.clone(), index);
+            self.tombstone_bytes += TOMBSTONE_BYTES + key.len();
+        }
+        // One command may delete several times.
+        match self.burials.get_mut(&index) {
+            Some(earlier) => Arc::make_mut(&mut earlier.keys).extend(keys),
+            None => drop(self.burials.insert(index, TombstoneBatch { at, keys: Arc::new(keys) })),
+        }
+    }
+
+    pub(super) fn bury_tree(&mut self, at: AppliedAt, prefix: &Key) {
+        let trees = Arc::make_mut(&mut self.tree_tombstones);
+        trees.retain(|tree| !tree.prefix.starts_with(prefix));
+        trees.push(TreeTombstone { prefix: prefix.clone(), index: at.index, at: at.at });
+        if trees.len() > MOST_TREES {
+            self.reaped = self.reaped.max(trees.remove(0).index);
+        }
+        self.index = at.index;
+    }
+
+    /// The last deletion that left no tombstone of single keys: of a prefix that `counts`, or one that is forgotten.
+    pub(super) fn last_unlisted_delete(&self, counts: impl Fn(&Key) -> bool) -> Index {
+        self.tree_tombstones.iter().filter(|tree| counts(&tree.prefix)).map(|tree| tree.index).fold(self.reaped, Index::max)
+    }
+
+    pub(in crate::state) fn reaping_is_due(&self, now: Timestamp, format: FormatLevel) -> bool {
+        self.due_batch(now, format).is_some() || self.has_due_tree(now) || self.has_detached_rows()
+    }
+
+    fn due_batch(&self, now: Timestamp, format: FormatLevel) -> Option<&(Index, TombstoneBatch)> {
+        let is_full = format >= FormatLevel::SLICED_DELETES && self.tombstone_bytes > MOST_BYTES;
+        self.burials.get_min().filter(|(_, batch)| is_full || is_due(batch.at, now))
+    }
+
+    fn has_due_tree(&self, now: Timestamp) -> bool {
+        self.tree_tombstones.first().is_some_and(|tree| is_due(tree.at, now))
+    }
+
+    pub(super) fn reap(&mut self, at: AppliedAt) {
+        // An older server forgets all that is due at once, and all servers must forget the same.
+        let mut left = if at.format >= FormatLevel::SLICED_DELETES { REAP_SLICE } else { usize::MAX };
+        while let Some((index, batch)) = self.due_batch(at.at, at.format).filter(|_| left > 0).cloned() {
+            for key in batch.keys.iter() {
+                self.tombstone_bytes -= TOMBSTONE_BYTES + key.len();
+                if self.tombstones.get(key) == Some(&index) {
+                    self.tombstones.remove(key);
+                }
+            }
+            left = left.saturating_sub(batch.keys.len());
+            self.burials.remove(&index);
+            self.reaped = self.reaped.max(index);
+        }
+        while self.has_due_tree(at.at) {
+            self.reaped = self.reaped.max(Arc::make_mut(&mut self.tree_tombstones).remove(0).index);
+        }
+    }
+}
+
+/// Old enough, counted in whole steps, or stamped so far ahead that the clock was wrong: forgetting too early only
+/// costs readers a look.
+fn is_due(deleted: Timestamp, now: Timestamp) -> bool {
+    let dies = deleted.as_unix_nanos().saturating_add(TOMBSTONE_LIFE.as_nanos() as u64);
+    let dies = dies.checked_next_multiple_of(REAP_STEP.as_nanos() as u64).unwrap_or(u64::MAX);
+    now.as_unix_nanos() >= dies || deleted.since(now) > TOMBSTONE_LIFE
+}

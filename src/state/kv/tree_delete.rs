@@ -1,0 +1,77 @@
+//! Deleting a prefix with so many keys that visiting each would hold up everybody else.
+//!
+//! The command detaches the rows from the table, which hides them from all readers at its index, and leaves one
+//! tombstone for the prefix. Every later command clears a slice of the detached rows: it frees their memory, stops
+//! their timers and takes them from their sessions. Until then such a timer or lock counts only if the table confirms
+//! it. So detached rows never change an answer, and snapshots leave them out.
+
+use super::table::Shard;
+use super::{Entry, Kv, LinkedTables};
+use crate::model::simulation::{bound, reached};
+use crate::model::{FormatLevel, Key, Topic, Touched};
+use crate::state::AppliedAt;
+use crate::state::timers::Timer;
+use std::sync::Arc;
+
+/// Keys that the prefix deletions of one command remove one by one, at about 3 µs each.
+const MOST_ONE_BY_ONE: usize = 1_024;
+
+/// Rows that were deleted and are not yet cleared.
+#[derive(Debug, Clone, Default)]
+pub(in crate::state) struct DetachedRows(imbl::Vector<Shard>);
+
+/// They are no part of what a state means.
+impl PartialEq for DetachedRows {
+    fn eq(&self, _other: &DetachedRows) -> bool {
+        true
+    }
+}
+
+impl Kv {
+    pub(super) fn delete_tree(&mut self, at: AppliedAt, prefix: &Key, bonds: &mut LinkedTables<'_>, touched: &mut Touched) {
+        let deleted = self.burials.get(&at.index).map_or(0, |batch| batch.keys.len());
+        let budget = bound("large-delete", MOST_ONE_BY_ONE, 1).saturating_sub(deleted);
+        if !reached("large-delete", at.format >= FormatLevel::SLICED_DELETES && self.below(prefix).nth(budget).is_some()) {
+            let keys = self.below(prefix).map(|entry| entry.key.clone()).collect();
+            return self.delete(at, keys, bonds, touched);
+        }
+        let rows = self.entries.take_below(prefix);
+        self.detached.0.extend(rows.shards().cloned());
+        self.history.note_tree(at.index, prefix, rows);
+        self.bury_tree(at, prefix);
+        touched.add(Topic::KeyPrefix(prefix.clone()));
+    }
+
+    pub(in crate::state) fn has_detached_rows(&self) -> bool {
+        !self.detached.0.is_empty()
+    }
+
+    /// Clears up to `most` detached rows.
+    pub(in crate::state) fn clear_detached(&mut self, most: usize, bonds: &mut LinkedTables<'_>, touched: &mut Touched) {
+        for _ in 0..most {
+            let Some(row) = self.next_detached() else { return };
+            let Some(hold) = row.hold.as_deref() else { continue };
+            // The key may have been written again, with a lock or a TTL of its own.
+            let live = self.get(&row.key);
+            if let Some(session) = hold.session.filter(|session| live.and_then(|entry| entry.session()) != Some(*session)) {
+                bonds.sessions.let_go(session, &row.key);
+            }
+            if live.and_then(|entry| entry.ttl()).is_none() {
+                bonds.timers.clear(&Timer::Key(row.key.clone()), touched);
+            }
+        }
+    }
+
+    fn next_detached(&mut self) -> Option<Arc<Entry>> {
+        let shard = self.detached.0.back_mut()?;
+        let last = shard.get_max()?.0.clone();
+        let row = shard.remove(&last);
+        if shard.is_empty() {
+            self.detached.0.pop_back();
+        }
+        row
+    }
+}
+
+#[cfg(test)]
+mod tests;
