@@ -82,6 +82,11 @@ pub trait Runtime: Debug + Default + Copy + Ord + Send + Sync + Unpin + UnwindSa
     fn abort<T: Send + 'static>(task: &Self::JoinHandle<T>);
     /// 64 random bits.
     fn random() -> u64;
+
+    /// How many threads can compute at once.
+    fn cores() -> usize {
+        2
+    }
     /// Drives `task` to its end from outside any runtime. What needs the runtime, such as a timer, has to be made
     /// within `task`.
     fn block_on<F: Future>(task: F) -> F::Output;

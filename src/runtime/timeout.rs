@@ -3,7 +3,8 @@
 use super::Runtime;
 use std::fmt;
 use std::future::Future;
-use std::pin::pin;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 /// The time was over first.
@@ -24,12 +25,32 @@ pub fn sleep<R: Runtime>(duration: Duration) -> R::Sleep {
 }
 
 /// Runs `future` for at most `duration`; it is dropped when the time is over. If both are ready, the future wins.
-pub async fn timeout<R: Runtime, F: Future>(duration: Duration, future: F) -> Result<F::Output, Elapsed> {
-    let clock = pin!(sleep::<R>(duration));
-    let future = pin!(future);
-    tokio::select! {
-        biased;
-        value = future => Ok(value),
-        () = clock => Err(Elapsed),
+pub fn timeout<R: Runtime, F: Future>(duration: Duration, future: F) -> impl Future<Output = Result<F::Output, Elapsed>> {
+    TimeLimited::<R, F> { future, clock: None, duration }
+}
+
+pin_project_lite::pin_project! {
+    /// An `async fn` would hold the future twice, and set a clock also for one that is ready at once.
+    struct TimeLimited<R: Runtime, F> {
+        #[pin]
+        future: F,
+        #[pin]
+        clock: Option<R::Sleep>,
+        duration: Duration,
+    }
+}
+
+impl<R: Runtime, F: Future> Future for TimeLimited<R, F> {
+    type Output = Result<F::Output, Elapsed>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let mut this = self.project();
+        if let Poll::Ready(value) = this.future.poll(cx) {
+            return Poll::Ready(Ok(value));
+        }
+        if this.clock.is_none() {
+            this.clock.set(Some(sleep::<R>(*this.duration)));
+        }
+        this.clock.as_pin_mut().map_or(Poll::Pending, |clock| clock.poll(cx).map(|()| Err(Elapsed)))
     }
 }

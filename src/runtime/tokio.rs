@@ -115,6 +115,10 @@ impl Runtime for Tokio {
         runtime.expect("the operating system gives threads").block_on(task)
     }
 
+    fn cores() -> usize {
+        std::thread::available_parallelism().map_or(1, usize::from)
+    }
+
     fn open_files() -> OpenFiles {
         descriptors::open_files()
     }
