@@ -9,9 +9,10 @@
 //! request behind it could be mistaken for answered.
 
 use super::{Peer, PeerCalls};
-use crate::raft::method;
+use crate::model::Instant;
+use crate::model::simulation::takes_rare_turn;
 use crate::raft::types::{LogId, Types};
-use crate::raft::wire;
+use crate::raft::{method, wire};
 use crate::runtime::Runtime;
 use futures_util::stream::{FuturesOrdered, StreamExt, unfold};
 use futures_util::{FutureExt, Stream};
@@ -28,6 +29,11 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Requests under way to one server, those without entries included.
 const UNDER_WAY: usize = 4;
+
+/// How long word of a commit waits for the next entries, which would carry it along.
+const COMMIT_LINGER: Duration = Duration::from_millis(1);
+/// It waits only after entries came within that time so often in a row. Followers learn of a lone write at once.
+const BUSY_AFTER: u32 = 8;
 
 /// What came of one request.
 pub(super) type Appended<R> = Result<StreamAppendResult<Types<R>>, RPCError<Types<R>>>;
@@ -81,6 +87,11 @@ struct AppendStream<'s, R: Runtime, P, S> {
     /// Where each of those ends.
     ends: VecDeque<Option<LogId<R>>>,
     carrying: bool,
+    /// A request without entries that is sent only if no entries follow soon.
+    lingering: Option<AppendEntriesRequest<Types<R>>>,
+    /// Until when entries count as following the last such request soon, and how often in a row they did.
+    soon: Instant,
+    followed: u32,
 }
 
 /// Sends what `input` gives and yields replies in order: success that a later request will confirm as well is left to
@@ -92,7 +103,17 @@ where
     S: Stream<Item = AppendEntriesRequest<Types<R>>> + Send + Unpin + 'static,
 {
     let (under_way, ends) = (FuturesOrdered::new(), VecDeque::new());
-    let sending = AppendStream { peer, input: Some(input), option, under_way, ends, carrying: false };
+    let sending = AppendStream {
+        peer,
+        input: Some(input),
+        option,
+        under_way,
+        ends,
+        carrying: false,
+        lingering: None,
+        soon: Instant::default(),
+        followed: 0,
+    };
     unfold(sending, |mut sending| async move { sending.next().await.map(|reply| (reply, sending)) })
 }
 
@@ -115,12 +136,33 @@ where
                     }
                 }
                 Some(request) = pull(input), if room => match request {
-                    Some(request) => self.send(request),
+                    Some(request) => self.send_or_linger(request),
                     None => self.input = None,
                 },
+                () = async { R::sleep_until(self.soon).await }, if self.lingering.is_some() => {
+                    self.followed = 0;
+                    self.lingering.take().into_iter().for_each(|request| self.send(request));
+                }
                 else => return None,
             }
         }
+    }
+
+    /// A client that writes without a pause would otherwise cost each follower two requests for each write.
+    fn send_or_linger(&mut self, request: AppendEntriesRequest<Types<R>>) {
+        // The later request says all that the earlier one did.
+        let was_lingering = self.lingering.take().is_some();
+        if !request.entries.is_empty() {
+            self.followed = if was_lingering || R::now() < self.soon { self.followed.saturating_add(1) } else { 0 };
+        } else if !was_lingering {
+            self.soon = R::now() + COMMIT_LINGER;
+            // The reply to an earlier request would be taken for the reply to this one, which may never be sent.
+            if self.under_way.is_empty() && (self.followed >= BUSY_AFTER || takes_rare_turn("lingering-commit", 4)) {
+                self.lingering = Some(request);
+                return;
+            }
+        }
+        self.send(request);
     }
 
     fn send(&mut self, request: AppendEntriesRequest<Types<R>>) {

@@ -5,6 +5,7 @@ use crate::raft::tests::folder::TestFolder;
 use crate::raft::types::{LogEntry, LogId, Payload, Types, Vote};
 use crate::raft::wire;
 use crate::rpc::Method;
+use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
 use bytes::Bytes;
 use futures_util::Stream;
@@ -164,4 +165,24 @@ fn a_refusal_ends_the_stream_after_it_was_told() {
     bench.follower.answer(0, AppendEntriesResponse::Conflict);
     assert!(matches!(poll(&mut replies), Poll::Ready(Some(Ok(Err(_))))));
     assert!(matches!(poll(&mut replies), Poll::Ready(None)));
+}
+
+#[test]
+fn lingering_news_of_a_commit_goes_with_the_next_entries_or_alone() {
+    Tokio::block_on(async {
+        crate::model::simulation::switches(|run| run.rare.insert("lingering-commit"));
+        for entries in [vec![request(2, 1)], Vec::new()] {
+            // The fourth pass takes the turn.
+            (0..3).for_each(|_| assert!(!super::takes_rare_turn("lingering-commit", 4)));
+            let (bench, count) = (Bench::new(), entries.len());
+            let mut replies = bench.send([request(2, 0)].into_iter().chain(entries).collect());
+            let sent = std::future::poll_fn(|cx| {
+                assert!(replies.as_mut().poll_next(cx).is_pending());
+                if bench.follower.asked() > 0 { Poll::Ready(()) } else { Poll::Pending }
+            });
+            crate::runtime::timeout::<Tokio, _>(Duration::from_secs(30), sent).await.expect("it is sent");
+            let asked: Vec<usize> = bench.follower.0.lock().unwrap().iter().map(|(request, _)| request.entries.len()).collect();
+            assert_eq!(asked, [count]);
+        }
+    });
 }
