@@ -8,6 +8,7 @@ use crate::model::{CheckStatus, NodeName, Secret};
 use crate::runtime::{Runtime, sleep};
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use imbl::ordmap::DiffItem;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -34,18 +35,31 @@ fn followed(view: &LocalView, own: &NodeName) -> BTreeMap<(String, Option<Secret
     nodes
 }
 
+/// Whether an alias check or a service's token changed. It looks only at what differs.
+fn may_follow_others(before: &LocalView, now: &LocalView, own: &NodeName) -> bool {
+    let is_alias = |probe| alias_target(probe, own).is_some();
+    let checks = before.checks.diff(&now.checks).any(|item| match item {
+        DiffItem::Add(_, check) | DiffItem::Remove(_, check) => is_alias(&check.definition.probe),
+        DiffItem::Update { old, new } => is_alias(&old.1.definition.probe) || is_alias(&new.1.definition.probe),
+    });
+    checks || before.services.diff(&now.services).any(|item| matches!(item, DiffItem::Update { old, new } if old.1.token != new.1.token))
+}
+
 impl<R: Runtime> RegistrationDriver<R> {
     /// Keeps every alias check of another node as its target stands.
     pub(super) async fn follow_aliases(&self) {
         loop {
-            let nodes = followed(&self.local.view(), &self.router.config().node_name);
+            let mut view = self.local.view();
+            let nodes = followed(&view, &self.router.config().node_name);
             let following = nodes.iter().map(|((node, token), followers)| self.follow(node, token.as_ref(), followers).boxed());
             let mut following: FuturesUnordered<BoxFuture<'_, ()>> = following.collect();
             // Most changes are of no concern here.
             let changed = async {
                 loop {
                     self.local.0.aliases.notified().await;
-                    if followed(&self.local.view(), &self.router.config().node_name) != nodes {
+                    let before = std::mem::replace(&mut view, self.local.view());
+                    let own = &self.router.config().node_name;
+                    if may_follow_others(&before, &view, own) && followed(&view, own) != nodes {
                         return;
                     }
                 }
@@ -102,7 +116,7 @@ impl<R: Runtime> LocalAgent<R> {
 
 /// How a target stands by what the catalog has of its node.
 fn verdict(node: &str, service: &str, answer: &Answer) -> CheckResult {
-    match &answer.rows {
+    match &*answer.rows {
         Rows::WholeNode(Some(whole)) => verdict_of_rows(node, service, whole.services.iter().map(|row| row.id()), &whole.checks),
         _ => CheckResult { status: CheckStatus::Critical, output: format!("Node {node} is not registered") },
     }
