@@ -37,6 +37,7 @@ mod production;
 mod raft_admin;
 mod reload;
 mod requests;
+mod shared_work;
 mod start;
 mod subscriptions;
 mod watches;

@@ -54,8 +54,13 @@ impl<R: Runtime> Agent<R> {
         match request {
             AgentRequest::Read { query, options, relay } => {
                 let answered = router.read(&query, &ReadOptions { requester, ..options }, Some(relay)).await?;
-                Ok(if answered.answer.filtered { AgentResponse::Filtered(answered) } else { AgentResponse::Answered(answered) })
+                Ok(answered.into())
             }
+            AgentRequest::ReadOrOffer { query, options, relay } => {
+                let answered = router.read(&query, &ReadOptions { requester, ..options }, Some(relay)).await?;
+                Box::pin(router.offer(answered)).await
+            }
+            AgentRequest::OfferedRows(number) => router.offered_rows(number),
             AgentRequest::Write { command, relay } => {
                 let written = router.write(&requester, command, Some(relay)).await;
                 written.map(|(index, reply)| AgentResponse::Written { index, reply })

@@ -6,7 +6,7 @@ use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, Serv
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::config::LONGEST_VALUE;
 use crate::logic::expiry::RenewalResult;
-use crate::logic::query::{Answer, Query};
+use crate::logic::query::{Answer, Query, SharedRows};
 use crate::logic::subscriptions::{self, SubscriptionReply, SubscriptionRequest};
 use crate::model::codec::{self, CodecError};
 use crate::model::{FormatLevel, Index, NodeId, Requester, octets};
@@ -91,6 +91,14 @@ pub(super) enum AgentRequest {
         id: u64,
         offset: u64,
     },
+    /// Like [`AgentRequest::Read`], but a long list may come as [`AgentResponse::Offered`].
+    ReadOrOffer {
+        query: Query,
+        options: ReadOptions,
+        relay: Relay,
+    },
+    /// The rows of the offer with this number.
+    OfferedRows(u128),
 }
 
 impl AgentRequest {
@@ -100,6 +108,8 @@ impl AgentRequest {
         match self {
             AgentRequest::Write { command, .. } => command.needs(),
             AgentRequest::Read { query, .. } => query.needs(),
+            AgentRequest::ReadOrOffer { query, .. } => query.needs().max(FormatLevel::SHARED_ANSWERS),
+            AgentRequest::OfferedRows(_) => FormatLevel::SHARED_ANSWERS,
             AgentRequest::Subscribe(ask) | AgentRequest::ChangeSubscription(ask) => {
                 ask.changes.add.iter().map(|wanted| wanted.query.needs()).max().unwrap_or(FormatLevel::FIRST)
             }
@@ -162,6 +172,33 @@ pub(super) enum AgentResponse {
     SnapshotPart(#[serde(with = "octets")] Bytes),
     /// An answer without the rows that the request's token may not see.
     Filtered(Answered),
+    /// An answer whose rows are to be fetched.
+    Offered(RowsOffer),
+    /// Made by [`encode_rows`].
+    OfferedRows(#[serde(with = "octets")] Bytes),
+}
+
+/// An answer without its rows. Answers with the same rows have the same number.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct RowsOffer {
+    pub number: u128,
+    pub rows: u64,
+    pub filtered: bool,
+    pub answered: Answered,
+}
+
+impl From<Answered> for AgentResponse {
+    fn from(answered: Answered) -> AgentResponse {
+        if answered.answer.filtered { AgentResponse::Filtered(answered) } else { AgentResponse::Answered(answered) }
+    }
+}
+
+pub(super) fn encode_rows(rows: &SharedRows) -> Bytes {
+    codec::encode(VERSION, rows).into()
+}
+
+pub(super) fn decode_rows(body: &[u8]) -> Result<SharedRows, CodecError> {
+    codec::decode("offered rows", VERSION, body)
 }
 
 /// An answer and what the answering server knew of its own currency.
@@ -379,5 +416,6 @@ mod tests {
         crate::model::codec::samples::every_value_comes_back::<AgentRequest>("agent request");
         crate::model::codec::samples::every_value_comes_back::<(crate::model::Requester, AgentRequest)>("request with a token");
         crate::model::codec::samples::every_value_comes_back::<AgentResponse>("agent response");
+        crate::model::codec::samples::every_value_comes_back::<super::SharedRows>("offered rows");
     }
 }

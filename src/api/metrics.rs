@@ -51,6 +51,13 @@ pub struct Metric {
     pub reading: Reading,
 }
 
+impl Metric {
+    /// A gauge without labels.
+    pub fn gauge(name: &str, value: f64) -> Metric {
+        Metric { name: name.to_owned(), labels: BTreeMap::new(), reading: Reading::Gauge(value) }
+    }
+}
+
 /// What is known of a series.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reading {

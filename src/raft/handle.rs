@@ -2,6 +2,7 @@
 
 use super::config;
 use super::errors::{LeaderHint, ReadError};
+use super::feed::{TopicFeed, TouchedNumbers};
 use super::fence::VoteFence;
 use super::leadership::{Leadership, RaftRole};
 use super::log_disk::{DiskSpace, LogDisk};
@@ -92,6 +93,17 @@ impl<R: Runtime> Raft<R> {
     /// they began to wait. Dropping the future gives the place up.
     pub async fn changed(&self, topics: Vec<Topic>, after: Index) -> Result<(), TooManyWaiters> {
         self.0.published.changed(topics, after).await
+    }
+
+    /// Registers for `topics` now, and gives the next view that touches one. The caller looks at [`Raft::view`] after
+    /// this call, or it misses what came before.
+    pub fn next_change(&self, topics: Vec<Topic>) -> Result<impl Future<Output = Arc<View>>, TooManyWaiters> {
+        self.0.published.next_change(topics)
+    }
+
+    /// A feed that reports to `touched`.
+    pub fn feed(&self, touched: Arc<TouchedNumbers>) -> TopicFeed {
+        TopicFeed::new(self.0.published.clone(), touched)
     }
 
     /// Waits until this server has applied the entry that stands at `index` in the log; [`ReadError::Stopped`] if its

@@ -4,6 +4,7 @@ mod async_runtime;
 mod compaction;
 mod config;
 mod errors;
+mod feed;
 mod fence;
 mod handle;
 mod leadership;
@@ -30,6 +31,7 @@ mod wire;
 
 pub use async_runtime::{RaftInstant, RaftRuntime, RaftWatch, Timeout};
 pub use errors::{BootstrapError, ChangeError, LeaderHint, OpenError, ProposeError, ReadError, Retry, TransferError};
+pub use feed::{TopicFeed, TouchedNumbers};
 pub use handle::{Consistency, Raft};
 pub use leadership::{Leadership, RaftRole};
 pub use log_disk::{DiskSpace, LogDisk};

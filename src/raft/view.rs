@@ -1,5 +1,6 @@
 //! The newest applied state, for readers that never wait, and the door for those who do.
 
+use super::feed::TouchedNumbers;
 use crate::model::simulation::is_planted;
 use crate::model::{Index, Topic, Touched};
 use crate::runtime::watch;
@@ -32,7 +33,9 @@ pub struct TooManyWaiters {
 /// Where the state machine puts each new view, and where waiters stand.
 pub(super) struct PublishedViews {
     view: ArcSwap<View>,
-    waiting: Mutex<Watches<oneshot::Sender<()>>>,
+    waiting: Mutex<Watches<oneshot::Sender<Arc<View>>>>,
+    /// Of [`super::TopicFeed`]s, whose owners bound them. Held while a view is put in place.
+    followers: Mutex<Watches<(Arc<TouchedNumbers>, u64)>>,
     applied: watch::Sender<Index>,
 }
 
@@ -40,7 +43,12 @@ impl PublishedViews {
     /// Room for `limit` waiters.
     pub(super) fn new(view: View, limit: usize) -> PublishedViews {
         let applied = watch::channel(view.log).0;
-        PublishedViews { view: ArcSwap::from_pointee(view), waiting: Mutex::new(Watches::new(limit)), applied }
+        PublishedViews {
+            view: ArcSwap::from_pointee(view),
+            waiting: Mutex::new(Watches::new(limit)),
+            followers: Mutex::new(Watches::new(usize::MAX)),
+            applied,
+        }
     }
 
     /// The newest view.
@@ -55,46 +63,54 @@ impl PublishedViews {
 
     /// Puts a view in place, then wakes whom `touched` concerns.
     pub(super) fn publish(&self, view: View, touched: &Touched) {
-        if touched.is_everything() {
-            if is_planted("silent-restore") {
-                return self.replace(view, |_| Vec::new());
-            }
-            return self.publish_anew(view);
+        if touched.is_everything() && is_planted("silent-restore") {
+            return self.publish(view, &Touched::default());
         }
-        self.replace(view, |waiting| waiting.wake(touched));
+        let (view, followers) = (Arc::new(view), self.followers());
+        let before = self.view.swap(view.clone());
+        followers.concerned(touched).for_each(|(numbers, number)| numbers.add(*number));
+        drop((followers, before));
+        // After the view: whoever registers too late to be found here sees it.
+        let woken = if touched.is_everything() { self.waiting().wake_all() } else { self.waiting().wake(touched) };
+        for waiter in woken {
+            let _ = waiter.send(view.clone());
+        }
+        self.applied.send(view.log);
     }
 
     /// Puts a view in place that has little to do with the last: wakes everyone.
     pub(super) fn publish_anew(&self, view: View) {
-        self.replace(view, Watches::wake_all);
+        let mut touched = Touched::default();
+        touched.add_everything();
+        self.publish(view, &touched);
     }
 
-    fn replace(&self, view: View, wake: impl FnOnce(&mut Watches<oneshot::Sender<()>>) -> Vec<oneshot::Sender<()>>) {
-        let log = view.log;
-        self.view.store(Arc::new(view));
-        // After the view: whoever registers too late to be found here sees it.
-        let woken = wake(&mut self.waiting());
-        for waiter in woken {
-            let _ = waiter.send(());
-        }
-        self.applied.send(log);
+    /// Registers now. The future gives the next view that touches one of `topics`.
+    pub(super) fn next_change(&self, topics: Vec<Topic>) -> Result<impl Future<Output = Arc<View>>, TooManyWaiters> {
+        let (waiter, woken) = oneshot::channel();
+        let ticket = self.waiting().register(topics, waiter).map_err(|TooManyWatchers { limit, .. }| TooManyWaiters { limit })?;
+        let place = WaiterSlot { published: self, ticket };
+        Ok(async move {
+            let _place = place;
+            woken.await.unwrap_or_else(|_| self.view())
+        })
+    }
+
+    pub(super) fn followers(&self) -> MutexGuard<'_, Watches<(Arc<TouchedNumbers>, u64)>> {
+        self.followers.lock().expect("no panic while held")
     }
 
     /// Waits until one of `topics` is touched by an entry after `after`, the index of the view that the caller has
     /// looked at. May return early: if anything at all was applied since, the caller looks again.
     pub(super) async fn changed(&self, topics: Vec<Topic>, after: Index) -> Result<(), TooManyWaiters> {
-        let (waiter, woken) = oneshot::channel();
-        let ticket = self.waiting().register(topics, waiter).map_err(|TooManyWatchers { limit, .. }| TooManyWaiters { limit })?;
-        let _place = WaiterSlot { published: self, ticket };
-        if self.view.load().index > after && !is_planted("lost-wake-up") {
-            return Ok(());
+        let change = self.next_change(topics)?;
+        if self.view.load().index <= after {
+            change.await;
         }
-        // The sender is dropped only when it is woken.
-        let _ = woken.await;
         Ok(())
     }
 
-    fn waiting(&self) -> MutexGuard<'_, Watches<oneshot::Sender<()>>> {
+    fn waiting(&self) -> MutexGuard<'_, Watches<oneshot::Sender<Arc<View>>>> {
         self.waiting.lock().expect("no panic while held")
     }
 }

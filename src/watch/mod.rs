@@ -86,16 +86,28 @@ impl<W> Watches<W> {
 
     /// Takes out everyone whose topics were touched, in the order of registration.
     pub fn wake(&mut self, touched: &Touched) -> Vec<W> {
-        if self.waiting.is_empty() {
-            return Vec::new();
-        }
+        self.tickets_of(touched).into_iter().filter_map(|ticket| self.cancel(ticket)).collect()
+    }
+
+    /// Everyone whose topics were touched, in the order of registration. They stay registered.
+    pub fn concerned(&self, touched: &Touched) -> impl Iterator<Item = &W> {
+        let tickets = if touched.is_everything() { self.waiting.keys().copied().collect() } else { self.tickets_of(touched) };
+        tickets.into_iter().filter_map(|ticket| Some(&self.waiting.get(&ticket)?.waiter))
+    }
+
+    /// Whether `ticket` is registered for exactly these topics.
+    pub fn waits_for(&self, ticket: WaiterId, topics: &[Topic]) -> bool {
+        self.waiting.get(&ticket).is_some_and(|waiting| waiting.topics.iter().eq(topics.iter().collect::<BTreeSet<_>>()))
+    }
+
+    fn tickets_of(&self, touched: &Touched) -> Vec<WaiterId> {
         let mut tickets = Vec::new();
-        for topic in touched.topics() {
-            self.index.find(topic, &mut tickets);
+        if !self.waiting.is_empty() {
+            touched.topics().iter().for_each(|topic| self.index.find(topic, &mut tickets));
         }
         tickets.sort_unstable();
         tickets.dedup();
-        tickets.into_iter().filter_map(|ticket| self.cancel(ticket)).collect()
+        tickets
     }
 
     /// Takes out everyone, in the order of registration: the state was replaced as a whole.
@@ -169,18 +181,16 @@ impl TopicIndex {
 
 /// The tickets on one topic, ascending.
 #[derive(Debug, Default)]
-struct Tickets(Vec<WaiterId>);
+struct Tickets(BTreeSet<WaiterId>);
 
 impl Tickets {
     fn add(&mut self, ticket: WaiterId) {
         debug_assert!(self.0.last() < Some(&ticket), "tickets grow");
-        self.0.push(ticket);
+        self.0.insert(ticket);
     }
 
     fn remove(&mut self, ticket: WaiterId) {
-        if let Ok(at) = self.0.binary_search(&ticket) {
-            self.0.remove(at);
-        }
+        self.0.remove(&ticket);
     }
 }
 

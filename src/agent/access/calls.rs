@@ -27,7 +27,10 @@ impl AgentRequest {
                 Operation::RemoveServer(_) | Operation::TransferLeader(_) => CallAccess::Needs(Resource::Operator.write(), ""),
                 Operation::Locate(located) => CallAccess::Needs(Resource::Node.write(), located.node.as_str()),
             },
+            // Its number was told only to those who may see the rows.
+            AgentRequest::OfferedRows(_) => CallAccess::Open,
             AgentRequest::Read { .. }
+            | AgentRequest::ReadOrOffer { .. }
             | AgentRequest::Write { .. }
             | AgentRequest::Renew { .. }
             | AgentRequest::Subscribe(_)

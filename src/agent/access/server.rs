@@ -5,13 +5,11 @@ use crate::acl::{Denial, Rights, UnknownWords, parse_rules};
 use crate::agent::requests::Router;
 use crate::agent::wire::Refusal;
 use crate::api::acl::DISABLED;
-use crate::logic::access::{AccessContext, answer_for};
-use crate::logic::query::{Answer, Query};
+use crate::logic::access::AccessContext;
 use crate::model::simulation::is_planted;
 use crate::model::{Index, Requester, Secret, Table, Topic, decode_text};
 use crate::raft::Raft;
 use crate::runtime::{Disk, Runtime, timeout};
-use crate::state::State;
 use crate::state::acl::AclCommand;
 use std::io;
 use std::time::Duration;
@@ -20,11 +18,6 @@ use std::time::Duration;
 const RESET_FILE: &str = "acl-bootstrap-reset";
 
 impl<R: Runtime> Router<R> {
-    /// Answers `query` from `state` as far as `requester` may see it.
-    pub(in crate::agent) fn answer_as(&self, requester: &Requester, query: &Query, state: &State) -> Result<Answer, Refusal> {
-        Ok(answer_for(query, state, &self.access().rights_in(state, requester)?, self.access())?)
-    }
-
     /// What `requester` may do, if this server can tell without asking the leader.
     pub(in crate::agent) fn rights_at_hand(&self, raft: &Raft<R>, requester: &Requester) -> Option<Result<Rights, Refusal>> {
         let access = self.access();

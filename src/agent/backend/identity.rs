@@ -5,7 +5,7 @@ use crate::agent::Agent;
 use crate::agent::gossip::GossipPool;
 use crate::api::agent::{AgentSelf, SelfConfig};
 use crate::api::coordinate::CoordinateShape;
-use crate::api::metrics::{Metric, Reading};
+use crate::api::metrics::Metric;
 use crate::logic::antientropy::node_meta;
 use crate::model::Probe;
 use crate::raft::RaftRole;
@@ -152,50 +152,50 @@ impl<R: Runtime> Agent<R> {
         let (running, waiting) = self.local().run_counts();
         let sync = self.local().sync_status();
         [
-            gauge("agent.services", view.services.len() as f64),
-            gauge("agent.checks", view.checks.len() as f64),
-            gauge("agent.checks.running", running as f64),
-            gauge("agent.checks.waiting", waiting as f64),
-            gauge("agent.sync.full", sync.full as f64),
-            gauge("agent.sync.failed", sync.failed as f64),
-            gauge("agent.sync.writes", sync.writes as f64),
-            gauge("agent.sync.waiting", (sync.waiting + sync.under_way) as f64),
-            gauge("agent.sync.refused", sync.refused as f64),
-            gauge("cache.entries_count", self.subscriptions().held() as f64),
-            gauge("views.subscriptions", self.subscriptions().subscribers() as f64),
+            Metric::gauge("agent.services", view.services.len() as f64),
+            Metric::gauge("agent.checks", view.checks.len() as f64),
+            Metric::gauge("agent.checks.running", running as f64),
+            Metric::gauge("agent.checks.waiting", waiting as f64),
+            Metric::gauge("agent.sync.full", sync.full as f64),
+            Metric::gauge("agent.sync.failed", sync.failed as f64),
+            Metric::gauge("agent.sync.writes", sync.writes as f64),
+            Metric::gauge("agent.sync.waiting", (sync.waiting + sync.under_way) as f64),
+            Metric::gauge("agent.sync.refused", sync.refused as f64),
+            Metric::gauge("cache.entries_count", self.subscriptions().held() as f64),
+            Metric::gauge("views.subscriptions", self.subscriptions().subscribers() as f64),
         ]
     }
 
     /// Numbers of everything but the HTTP server.
     pub(super) fn gauges(&self) -> Vec<Metric> {
-        let mut gauges = vec![gauge("serf.lan.members", self.lan().members().len() as f64)];
+        let mut gauges = vec![Metric::gauge("serf.lan.members", self.lan().members().len() as f64)];
         let (made, served) = (self.router().rpc_pool().tally(), self.0.rpc_served.tally());
-        gauges.push(gauge("rpc.client.abandoned", made.abandoned as f64));
-        gauges.push(gauge("rpc.server.malformed", served.malformed as f64));
-        gauges.push(gauge("rpc.server.refused", served.refused as f64));
+        gauges.push(Metric::gauge("rpc.client.abandoned", made.abandoned as f64));
+        gauges.push(Metric::gauge("rpc.server.malformed", served.malformed as f64));
+        gauges.push(Metric::gauge("rpc.server.refused", served.refused as f64));
         let pooled = self.lan().stats();
-        gauges.push(gauge("serf.lan.malformed", pooled.malformed as f64));
-        gauges.push(gauge("serf.lan.refused", pooled.refused as f64));
-        gauges.push(gauge("serf.lan.dropped", pooled.datagrams_dropped as f64));
-        gauges.push(gauge("serf.events", pooled.events as f64));
-        gauges.push(gauge("serf.events.unheard", pooled.unheard as f64));
-        gauges.push(gauge("serf.events.early", pooled.events_early as f64));
-        gauges.push(gauge("serf.events.sought", pooled.events_sought as f64));
-        gauges.push(gauge("serf.queries", pooled.questions as f64));
-        gauges.push(gauge("serf.queries.words_lost", pooled.words_lost as f64));
-        gauges.push(gauge("serf.lan.streams_overrun", pooled.streams_overrun as f64));
-        gauges.push(gauge("serf.queue.Event", pooled.shout_queue as f64));
-        gauges.push(gauge("serf.queue.Event.dropped", pooled.shouts_dropped as f64));
+        gauges.push(Metric::gauge("serf.lan.malformed", pooled.malformed as f64));
+        gauges.push(Metric::gauge("serf.lan.refused", pooled.refused as f64));
+        gauges.push(Metric::gauge("serf.lan.dropped", pooled.datagrams_dropped as f64));
+        gauges.push(Metric::gauge("serf.events", pooled.events as f64));
+        gauges.push(Metric::gauge("serf.events.unheard", pooled.unheard as f64));
+        gauges.push(Metric::gauge("serf.events.early", pooled.events_early as f64));
+        gauges.push(Metric::gauge("serf.events.sought", pooled.events_sought as f64));
+        gauges.push(Metric::gauge("serf.queries", pooled.questions as f64));
+        gauges.push(Metric::gauge("serf.queries.words_lost", pooled.words_lost as f64));
+        gauges.push(Metric::gauge("serf.lan.streams_overrun", pooled.streams_overrun as f64));
+        gauges.push(Metric::gauge("serf.queue.Event", pooled.shout_queue as f64));
+        gauges.push(Metric::gauge("serf.queue.Event.dropped", pooled.shouts_dropped as f64));
         gauges.extend(self.registration_gauges());
         gauges.extend(self.footprint_gauges());
         if let Some(raft) = self.raft() {
             let stats = raft.stats();
-            gauges.push(gauge("raft.applied_index", stats.applied_index as f64));
-            gauges.push(gauge("raft.commit_index", stats.commit_index as f64));
-            gauges.push(gauge("raft.last_index", stats.last_log_index as f64));
-            gauges.push(gauge("raft.term", stats.term as f64));
-            gauges.push(gauge("raft.peers", stats.configuration.voters() as f64));
-            gauges.push(gauge("server.isLeader", if raft.leadership().is_us() { 1.0 } else { 0.0 }));
+            gauges.push(Metric::gauge("raft.applied_index", stats.applied_index as f64));
+            gauges.push(Metric::gauge("raft.commit_index", stats.commit_index as f64));
+            gauges.push(Metric::gauge("raft.last_index", stats.last_log_index as f64));
+            gauges.push(Metric::gauge("raft.term", stats.term as f64));
+            gauges.push(Metric::gauge("raft.peers", stats.configuration.voters() as f64));
+            gauges.push(Metric::gauge("server.isLeader", if raft.leadership().is_us() { 1.0 } else { 0.0 }));
             gauges.extend(self.state_gauges(&raft.view().state));
         }
         gauges
@@ -205,9 +205,9 @@ impl<R: Runtime> Agent<R> {
     fn footprint_gauges(&self) -> [Metric; 3] {
         let process = (self.0.hooks.process)();
         [
-            gauge("runtime.alloc_bytes", process.resident as f64),
-            gauge("runtime.sys_bytes", process.mapped as f64),
-            gauge("runtime.num_threads", process.threads as f64),
+            Metric::gauge("runtime.alloc_bytes", process.resident as f64),
+            Metric::gauge("runtime.sys_bytes", process.mapped as f64),
+            Metric::gauge("runtime.num_threads", process.threads as f64),
         ]
     }
 
@@ -222,12 +222,8 @@ impl<R: Runtime> Agent<R> {
             ("state.sessions", state.sessions().len()),
             ("session_ttl.active", state.sessions().iter().filter(|session| session.spec.ttl.is_some()).count()),
         ];
-        held.map(|(name, value)| Metric { labels: labels.clone(), ..gauge(name, value as f64) })
+        held.map(|(name, value)| Metric { labels: labels.clone(), ..Metric::gauge(name, value as f64) })
     }
-}
-
-fn gauge(name: &str, value: f64) -> Metric {
-    Metric { name: name.to_owned(), labels: BTreeMap::new(), reading: Reading::Gauge(value) }
 }
 
 fn numbers<T: ToString, const N: usize>(pairs: [(&str, T); N]) -> StatNumbers {

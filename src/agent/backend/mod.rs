@@ -58,7 +58,7 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn read(&self, query: Query, options: ReadOptions) -> Result<QueryAnswer, RequestError> {
-        Ok(self.subscriptions().read_for_client(query, options).await?)
+        Ok(self.subscriptions().read_for_client(&query, &options).await?)
     }
 
     async fn write(&self, requester: &Requester, command: Command, dc: Option<String>) -> Result<(Index, Reply), RequestError> {
@@ -272,6 +272,7 @@ impl<R: Runtime> Backend for Agent<R> {
     fn metrics(&self) -> Vec<Metric> {
         let mut metrics = self.gauges();
         metrics.extend(self.0.dns.metrics());
+        metrics.push(Metric::gauge("work.rows_visited", self.subscriptions().rows_visited() as f64));
         metrics
     }
 }

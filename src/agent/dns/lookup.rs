@@ -104,7 +104,7 @@ impl<R: Runtime> Dns<R> {
 
     /// Asks the servers, for as long as requests are held.
     async fn ask(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
-        match self.subscriptions.read_for_client(query.clone(), ReadOptions { requester: self.requester(), ..freshness.options() }).await {
+        match self.subscriptions.read_for_client(query, &ReadOptions { requester: self.requester(), ..freshness.options() }).await {
             Ok(answered) => {
                 let answer = Arc::new(answered.answer);
                 let age = if answered.known_leader { Duration::ZERO } else { answered.last_contact };

@@ -24,7 +24,7 @@ impl PreparedOutcome {
 
     /// The same, as an answer is made of it.
     pub(super) fn found(&self) -> LookupResult<'_> {
-        match &self.looked.answer.rows {
+        match &*self.looked.answer.rows {
             Rows::Executed(Ok(executed)) => LookupResult::Executed {
                 instances: &executed.instances,
                 service: &executed.query.service,

@@ -94,7 +94,7 @@ pub(super) async fn compress<R: Runtime>(reply: HttpReply) -> HttpReply {
     HttpReply::from_parts(parts, AnswerBody::Whole(Full::new(body)))
 }
 
-fn gzip(plain: &[u8]) -> Bytes {
+pub(super) fn gzip(plain: &[u8]) -> Bytes {
     let mut packer = GzEncoder::new(Vec::with_capacity(plain.len() / 2), Compression::fast());
     packer.write_all(plain).expect("a Vec takes every byte");
     packer.finish().expect("a Vec takes every byte").into()

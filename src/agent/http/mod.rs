@@ -8,6 +8,7 @@ mod answer;
 mod authorize;
 mod backend;
 mod body;
+mod documents;
 mod endpoints;
 mod finish;
 mod parking;
@@ -69,6 +70,9 @@ struct SharedHttp<B> {
     turn_away: TurnAway,
     telemetry: Telemetry,
     date: DateHeader,
+    documents: Arc<documents::Documents>,
+    /// See [`WatchedStream`].
+    long_writes: Arc<tokio::sync::Semaphore>,
     wire: http1::Builder,
 }
 
@@ -96,6 +100,8 @@ impl<R: Runtime, B: Backend> Http<R, B> {
             turn_away: TurnAway::new(R::open_files()),
             telemetry: Telemetry::new(R::now()),
             date: DateHeader::new(),
+            documents: Arc::new(documents::Documents::new::<R>()),
+            long_writes: Arc::new(tokio::sync::Semaphore::new(2 * R::cores())),
             wire,
             settings,
         };
@@ -162,7 +168,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
 
     /// Agrees on TLS before anything else.
     async fn secure(self, tls: Arc<AgentTls>, stream: R::TcpStream, client: SocketAddr, guest: AdmittedConnection) {
-        match timeout::<R, _>(self.shared.settings.tls_handshake, tls.accept_client(stream)).await {
+        match Box::pin(timeout::<R, _>(self.shared.settings.tls_handshake, tls.accept_client(stream))).await {
             Ok(Ok(stream @ MaybeTls::Tls(_))) => self.converse(stream, client, guest).await,
             Ok(Ok(stream @ MaybeTls::Plain(_))) => self.shared.turn_away.answer::<R>(stream, TurnAwayReason::PlainToHttps),
             Ok(Err(why)) => tracing::debug!(%client, %why, "https: no handshake"),
@@ -173,7 +179,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
     async fn converse(self, stream: ClientStream<R>, client: SocketAddr, guest: AdmittedConnection) {
         let (shared, activity) = (&*self.shared, &guest.activity);
         let place = ParkingSlot::new();
-        let mut stream = WatchedStream::<R>::new(stream, guest.activity.clone());
+        let mut stream = WatchedStream::<R>::new(stream, guest.activity.clone(), shared.long_writes.clone());
         loop {
             let service = service_fn(|request| answer_at::<R, B>(&place, shared, activity, client.ip(), request));
             // In a box, for while it is parked there is none.

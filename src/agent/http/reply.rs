@@ -55,7 +55,7 @@ pub(super) fn of_type(content_type: &'static str, body: Bytes) -> HttpReply {
 }
 
 /// A JSON document that is written already.
-pub(super) fn document(status: StatusCode, document: Vec<u8>) -> HttpReply {
+pub(super) fn document(status: StatusCode, document: impl Into<Bytes>) -> HttpReply {
     with_body(status, Some(JSON), document.into())
 }
 

@@ -160,6 +160,8 @@ async fn serve<R: Runtime, B: Backend>(
         backend: &shared.backend,
         settings: &shared.settings,
         telemetry: &shared.telemetry,
+        documents: &shared.documents,
+        route: route.path,
         connections: &shared.connections,
         activity,
         verb,

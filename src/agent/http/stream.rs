@@ -4,29 +4,68 @@ use crate::agent::connections::{ConnectionActivity, ConnectionPhase, WriteProgre
 use crate::runtime::Runtime;
 use crate::tls::{MaybeTls, PeekedStream};
 use bytes::{Buf, Bytes};
+use futures_util::future::BoxFuture;
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// What is read at once from a connection nobody reads but to see whether it ends, in bytes.
 const GLANCE: usize = 256;
+
+/// A longer write waits for its turn.
+const SHORT_WRITE: usize = 128 << 10;
+/// What is written in one turn.
+const TURN_BYTES: usize = 256 << 10;
 
 /// The connection of a client: of the HTTP port, or in TLS of the HTTPS port.
 pub(super) type ClientStream<R> = MaybeTls<PeekedStream<<R as Runtime>::TcpStream>>;
 
 /// A stream that tells its [`ConnectionActivity`] what it carries. What was read too early can be put back.
+///
+/// Long answers are sent in turns, a few connections at a time. Otherwise 200 watchers with 10 MB each would all be
+/// ready to copy megabytes, and a short request would queue behind all of them.
 pub(super) struct WatchedStream<R: Runtime> {
     stream: ClientStream<R>,
     activity: Arc<ConnectionActivity>,
     ahead: Bytes,
+    turns: Arc<Semaphore>,
+    turn: WriteTurn,
+}
+
+enum WriteTurn {
+    None,
+    Awaited(BoxFuture<'static, Option<OwnedSemaphorePermit>>),
+    Held(Option<OwnedSemaphorePermit>),
 }
 
 impl<R: Runtime> WatchedStream<R> {
-    pub(super) fn new(stream: ClientStream<R>, activity: Arc<ConnectionActivity>) -> WatchedStream<R> {
-        WatchedStream { stream, activity, ahead: Bytes::new() }
+    pub(super) fn new(stream: ClientStream<R>, activity: Arc<ConnectionActivity>, turns: Arc<Semaphore>) -> WatchedStream<R> {
+        WatchedStream { stream, activity, ahead: Bytes::new(), turns, turn: WriteTurn::None }
+    }
+
+    /// A turn ends with one attempt to write, so a client that takes nothing holds none.
+    fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Option<OwnedSemaphorePermit>> {
+        let mut awaited = match std::mem::replace(&mut self.turn, WriteTurn::None) {
+            WriteTurn::Held(turn) => return Poll::Ready(turn),
+            WriteTurn::Awaited(awaited) => awaited,
+            WriteTurn::None => {
+                let turns = self.turns.clone();
+                Box::pin(async move { turns.acquire_owned().await.ok() })
+            }
+        };
+        self.turn = match awaited.as_mut().poll(cx) {
+            Poll::Pending => WriteTurn::Awaited(awaited),
+            Poll::Ready(turn) => {
+                // All other tasks that are ready come first.
+                cx.waker().wake_by_ref();
+                WriteTurn::Held(turn)
+            }
+        };
+        Poll::Pending
     }
 
     /// Has `bytes` read again before anything else. They are copied, so that nothing keeps the buffer they came in.
@@ -83,16 +122,20 @@ impl<R: Runtime> AsyncRead for WatchedStream<R> {
 }
 
 impl<R: Runtime> AsyncWrite for WatchedStream<R> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        self.activity.sends(WriteProgress::Begun);
-        let count = ready!(Pin::new(&mut self.stream).poll_write(cx, buf))?;
-        self.sent(count);
-        Poll::Ready(Ok(count))
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[io::IoSlice::new(buf)])
     }
 
     fn poll_write_vectored(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bufs: &[io::IoSlice<'_>]) -> Poll<io::Result<usize>> {
         self.activity.sends(WriteProgress::Begun);
-        let count = ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, bufs))?;
+        let count = match bufs.iter().position(|buf| buf.len() > SHORT_WRITE) {
+            None => ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, bufs))?,
+            Some(long) => {
+                let _turn = ready!(self.poll_turn(cx));
+                let part = io::IoSlice::new(&bufs[long][..bufs[long].len().min(TURN_BYTES)]);
+                ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, &[&bufs[..long], &[part]].concat()))?
+            }
+        };
         self.sent(count);
         Poll::Ready(Ok(count))
     }

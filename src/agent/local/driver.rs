@@ -222,7 +222,7 @@ impl<R: Runtime> RegistrationDriver<R> {
         if let Ok(answered) = &answered {
             self.tokens.lock().expect("no panic while held").note_filtered(answered.answer.filtered);
         }
-        match answered.map(|answered| answered.answer.rows) {
+        match answered.map(|answered| answered.answer.rows.into_rows()) {
             Ok(Rows::WholeNode(found)) => Some(found),
             Ok(_) => None,
             // Like a token that sees nothing: all is written again, and the log says what is denied.

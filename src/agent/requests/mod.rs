@@ -8,6 +8,7 @@ mod read;
 mod refusing_servers;
 mod renew;
 mod route;
+mod shared_answers;
 mod unreached_index;
 mod write;
 
@@ -74,6 +75,7 @@ pub(super) struct Router<R: Runtime> {
     refusing: RefusingServers,
     majority: majority::MajorityWatch,
     access: AccessControl<R>,
+    shared: Arc<shared_answers::SharedAnswers>,
 }
 
 impl<R: Runtime> Router<R> {
@@ -95,6 +97,7 @@ impl<R: Runtime> Router<R> {
             lifecycle,
             refusing: RefusingServers::default(),
             majority: Default::default(),
+            shared: shared_answers::SharedAnswers::new::<R>(),
             access,
         }
     }

@@ -7,9 +7,9 @@ use crate::agent::wire::{AgentRequest, AgentResponse, Answered, Refusal, Relay};
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::logic::query::{Answer, BlockingDecision, Query, ReadSource, ReaderRole, Wait, patience, topics_of_holder};
 use crate::model::simulation::{is_planted, takes_rare_turn};
-use crate::model::{Instant, Requester};
+use crate::model::{FormatLevel, Instant, Requester, Topic};
 use crate::raft::{Consistency, Raft, ReadError, Retry, View};
-use crate::runtime::{Elapsed, Runtime, sleep, timeout};
+use crate::runtime::{Runtime, sleep, timeout};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,14 +84,32 @@ impl<R: Runtime> Router<R> {
         options: &ReadOptions,
         hold: &LeaderWait,
     ) -> AttemptEnd<Answered> {
-        let request = AgentRequest::Read { query: query.clone(), options: options.clone(), relay };
-        let patience = self.patience(relay, hold) + self.longest_wait(options);
-        let asked = match (relay, options.min_index) {
-            (Relay::Server, 0) => self.ask_leader(&options.requester, addr, &request, Repeat::Always, patience).await,
-            // A wait goes on at a server that no longer leads: it hears of changes as well.
-            (Relay::Server | Relay::Client, _) => self.ask_as(&options.requester, addr, &request, Repeat::Always, patience).await,
-        };
-        answered(asked)
+        // Only blocking queries are answered many at once. The others would just lose a round trip.
+        let mut takes_offer = options.min_index > 0
+            && self.directory().format_at(addr) >= Some(FormatLevel::SHARED_ANSWERS)
+            && self.format_in_force() >= FormatLevel::SHARED_ANSWERS;
+        let mut min_index = options.min_index;
+        loop {
+            let request = Box::new(match (query.clone(), ReadOptions { min_index, ..options.clone() }) {
+                (query, options) if takes_offer => AgentRequest::ReadOrOffer { query, options, relay },
+                (query, options) => AgentRequest::Read { query, options, relay },
+            });
+            let patience = self.patience(relay, hold) + self.longest_wait(options);
+            let asked = match (relay, min_index) {
+                (Relay::Server, 0) => Box::pin(self.ask_leader(&options.requester, addr, &request, Repeat::Always, patience)).await,
+                // A wait goes on at a server that no longer leads: it hears of changes as well.
+                (Relay::Server | Relay::Client, _) => self.ask_as(&options.requester, addr, &request, Repeat::Always, patience).await,
+            };
+            let fetching = match asked {
+                AttemptEnd::Done(Ok(AgentResponse::Offered(offer))) if takes_offer => Box::pin(self.fetch_offer(addr, offer)),
+                asked => return answered(asked),
+            };
+            if let Some(whole) = fetching.await {
+                return AttemptEnd::Done(Ok(whole));
+            }
+            // The wait is over, only its rows are missing.
+            (takes_offer, min_index) = (false, 0);
+        }
     }
 
     async fn read_proven(&self, raft: &Raft<R>, query: &Query, options: &ReadOptions) -> AttemptEnd<Answered> {
@@ -151,78 +169,81 @@ impl<R: Runtime> Router<R> {
         query: &Query,
         options: &ReadOptions,
     ) -> Result<Answer, Refusal> {
-        let mut wait = Wait::new(options.min_index);
-        let answer = self.answer_as(&options.requester, query, &view.state)?;
-        match wait.look(view.index, &answer) {
-            BlockingDecision::Send => Ok(answer),
-            BlockingDecision::Wait if is_beyond(options.min_index, &view) => match proof {
-                ViewProof::OfLeader => Box::pin(self.answer_after_pause(raft, query, options)).await,
-                ViewProof::None => Box::pin(self.look_for_index(raft, query, options)).await,
-            },
-            BlockingDecision::Wait => {
-                let until = R::now() + self.wait_of(options);
-                Box::pin(self.wait_for_news(raft, view, query, &options.requester, wait, until)).await
-            }
+        if options.min_index == 0 {
+            return self.answer_as(&options.requester, query, &view).await;
+        }
+        if !is_beyond(options.min_index, &view) {
+            return Box::pin(self.answer_or_wait_until(raft, view, query, options, R::now() + self.wait_of(options))).await;
+        }
+        // A refusal does not wait.
+        self.answer_as(&options.requester, query, &view).await?;
+        drop(view);
+        match proof {
+            ViewProof::OfLeader => Box::pin(self.answer_after_pause(raft, query, options)).await,
+            ViewProof::None => Box::pin(self.look_for_index(raft, query, options)).await,
         }
     }
 
-    /// The same for a view that has reached the client's index, until then at most.
+    /// The same for a view that has reached the client's index, until then at most. While it waits it holds neither a
+    /// view nor an answer: they would keep alive all that is deleted meanwhile.
     pub(super) async fn answer_or_wait_until(
-        &self,
-        raft: &Raft<R>,
-        view: Arc<View>,
-        query: &Query,
-        options: &ReadOptions,
-        until: Instant,
-    ) -> Result<Answer, Refusal> {
-        let mut wait = Wait::new(options.min_index);
-        let answer = self.answer_as(&options.requester, query, &view.state)?;
-        match wait.look(view.index, &answer) {
-            BlockingDecision::Send => Ok(answer),
-            BlockingDecision::Wait => self.wait_for_news(raft, view, query, &options.requester, wait, until).await,
-        }
-    }
-
-    async fn wait_for_news(
         &self,
         raft: &Raft<R>,
         mut view: Arc<View>,
         query: &Query,
-        requester: &Requester,
-        mut wait: Wait,
+        options: &ReadOptions,
         until: Instant,
     ) -> Result<Answer, Refusal> {
-        let restored_before = view.state.restored_at();
+        let (requester, restored_before) = (&options.requester, view.state.restored_at());
+        let (mut wait, mut is_over, mut registered, mut planted_rows) = (Wait::new(options.min_index), false, None, None);
         loop {
-            let mut topics = query.topics(&view.state);
-            if let Err(secret) = self.access().fixed_rights(requester) {
-                topics.extend(topics_of_holder(secret, &view.state));
+            {
+                let mut answer = self.answer_as(requester, query, &view).await?;
+                if is_planted("index-newer-than-body") {
+                    answer.rows = planted_rows.replace(answer.rows.clone()).unwrap_or(answer.rows);
+                }
+                // Rows of another past are not told by their indexes.
+                if is_over || view.state.restored_at() != restored_before || wait.look(view.index, &answer) == BlockingDecision::Send {
+                    return Ok(answer);
+                }
             }
+            let (topics, looked_at) = (self.topics_of(requester, query, &view), view.index);
+            drop(view);
             // As when this thread is descheduled between its look and its wait.
             if takes_rare_turn("late-watch", 2) {
                 Box::pin(sleep::<R>(Duration::from_millis(100))).await;
             }
-            let changed = raft.changed(topics, view.index);
-            let woken = tokio::select! {
-                biased;
-                woken = timeout::<R, _>(until.since(R::now()), changed) => match woken {
-                    Ok(Ok(())) => true,
-                    Ok(Err(full)) => return Err(Refusal::Full(full.to_string())),
-                    Err(Elapsed) => false,
-                },
-                () = self.stopping() => false,
+            let change = match registered.take() {
+                Some((before, change)) if before == topics => change,
+                Some(_) | None => {
+                    let change = raft.next_change(topics.clone()).map_err(|full| Refusal::Full(full.to_string()))?;
+                    // The registration stands during the second look, so there is no third, however busy the log is.
+                    if raft.view().index > looked_at && !is_planted("lost-wake-up") {
+                        (view, registered) = (raft.view(), Some((topics, change)));
+                        continue;
+                    }
+                    change
+                }
             };
-            let before = std::mem::replace(&mut view, raft.view());
-            let mut answer = self.answer_as(requester, query, &view.state)?;
-            if is_planted("index-newer-than-body") {
-                answer.rows = self.answer_as(requester, query, &before.state)?.rows;
-            }
-            // Rows of another past are not told by their indexes.
-            let restored = view.state.restored_at() != restored_before;
-            if !woken || restored || wait.look(view.index, &answer) == BlockingDecision::Send {
-                return Ok(answer);
-            }
+            drop(topics);
+            let woken_by = tokio::select! {
+                    biased;
+                    () = R::sleep_until(until) => None,
+                    view = change => Some(view),
+                    () = self.stopping() => None,
+            };
+            is_over = woken_by.is_none();
+            // All whom one change wakes look at the same view, and so share their answer.
+            view = woken_by.filter(|view| view.index > looked_at && query.extent(&view.state).is_some()).unwrap_or_else(|| raft.view());
         }
+    }
+
+    fn topics_of(&self, requester: &Requester, query: &Query, view: &View) -> Vec<Topic> {
+        let mut topics = query.topics(&view.state);
+        if let Err(secret) = self.access().fixed_rights(requester) {
+            topics.extend(topics_of_holder(secret, &view.state));
+        }
+        topics
     }
 
     pub(in crate::agent) fn wait_of(&self, options: &ReadOptions) -> Duration {

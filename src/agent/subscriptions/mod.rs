@@ -72,4 +72,9 @@ impl<R: Runtime> Subscriptions<R> {
     pub fn subscribers(&self) -> usize {
         self.served.len()
     }
+
+    /// Rows that this agent has gone through for lists and subscriptions.
+    pub fn rows_visited(&self) -> u64 {
+        self.served.rows_visited() + self.router.rows_visited()
+    }
 }

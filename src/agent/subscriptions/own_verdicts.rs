@@ -58,26 +58,26 @@ impl<R: Runtime> Subscriptions<R> {
     }
 
     /// A read that may be old. One that waits also ends when a verdict changes its answer, with the same index.
-    pub(super) async fn read_with_verdicts(&self, query: Query, options: ReadOptions) -> Result<QueryAnswer, Refusal> {
+    pub(super) async fn read_with_verdicts(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
         let mut verdicts = self.own_verdicts.subscribe();
         let before = verdicts.borrow_and_update().clone();
         if before.is_some() && options.min_index == 0 {
-            return Ok(Box::pin(self.read_overlaid(&query, &options, None)).await?.0);
+            return Ok(Box::pin(self.read_overlaid(query, options, None)).await?.0);
         }
-        let mut reading = pin!(self.read_catalog(&query, &options));
+        let mut reading = pin!(self.read_catalog(query, options));
         let mut maybe_unseen = before.as_deref().filter(|_| self.lacks_leader());
         loop {
             let mut unseen = None;
             tokio::select! {
                 biased;
                 answered = &mut reading => return match answered? {
-                    answered if options.min_index == 0 || self.own_verdicts(&query).is_none() => Ok(answered),
-                    _ => Ok(Box::pin(self.read_overlaid(&query, &options, None)).await?.0),
+                    answered if options.min_index == 0 || self.own_verdicts(query).is_none() => Ok(answered),
+                    _ => Ok(Box::pin(self.read_overlaid(query, options, None)).await?.0),
                 },
                 Ok(()) = verdicts.changed(), if options.min_index > 0 => {}
                 () = async { sleep::<R>(OUTAGE_WAIT).await }, if maybe_unseen.is_some() => unseen = maybe_unseen.take(),
             }
-            if let Ok((answered, is_news)) = Box::pin(self.read_overlaid(&query, &options, before.as_deref())).await
+            if let Ok((answered, is_news)) = Box::pin(self.read_overlaid(query, options, before.as_deref())).await
                 && (is_news || unseen.is_some_and(|own| own.is_revised || answered.has_own_verdicts))
             {
                 return Ok(QueryAnswer { has_own_verdicts: true, ..answered });

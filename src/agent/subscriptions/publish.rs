@@ -7,7 +7,7 @@ use crate::logic::subscriptions::{
     HEARTBEAT, HistoryMatch, LEAST_PAUSE, PublishedChange, SUBSCRIPTION_LIFE, SubscriptionReply, SubscriptionRequest, UpdateBatch,
 };
 use crate::model::{Index, Instant};
-use crate::raft::{Consistency, Raft, View};
+use crate::raft::{Consistency, Raft};
 use crate::runtime::{Runtime, sleep, timeout};
 use std::time::Duration;
 
@@ -21,8 +21,8 @@ enum WakeReason {
     ByChange,
     /// Nothing did, for as long as an agent is left without a word.
     ByTime,
-    /// As many wait here as this server holds, or it stops: the agent asks another.
-    Full,
+    /// This server stops: the agent asks another.
+    Stopping,
 }
 
 impl<R: Runtime> Subscriptions<R> {
@@ -92,8 +92,7 @@ impl<R: Runtime> Subscriptions<R> {
         }
     }
 
-    /// The news, and for how long the leader has not confirmed them if that is too long. `None` if there is no room to
-    /// wait.
+    /// The news, and for how long the leader has not confirmed them if that is too long. `None` if this server stops.
     async fn await_news(
         &self,
         raft: &Raft<R>,
@@ -106,35 +105,33 @@ impl<R: Runtime> Subscriptions<R> {
         loop {
             // Before the view is taken, which is then at least as new.
             let unconfirmed = self.router.unconfirmed_for();
-            let view = raft.view();
-            let found = served.look(&poll.subscription, view.index, &view.state, self.router.access());
+            let found = served.look(&poll.subscription, raft, self.router.access());
             if poll.subscription.note_unconfirmed(unconfirmed.is_some()) || !found.news.is_empty() || timing == BatchTiming::Now {
                 return Some((found, unconfirmed));
             }
             let reason = tokio::select! {
                 biased;
                 _ = access_news.changed() => WakeReason::ByChange,
-                reason = self.await_change(raft, poll, &view, until) => reason,
+                reason = self.await_change(poll, until) => reason,
             };
             match reason {
                 WakeReason::ByChange => {}
                 WakeReason::ByTime if self.router.access().is_enabled() => timing = BatchTiming::Now,
                 WakeReason::ByTime => return Some((found, None)),
-                WakeReason::Full => return None,
+                WakeReason::Stopping => return None,
             }
         }
     }
 
     /// Waits for a change, and then for others that come with it.
-    async fn await_change(&self, raft: &Raft<R>, poll: &WaitingPoll<'_>, looked_at: &View, until: Instant) -> WakeReason {
-        let changed = raft.changed(poll.subscription.topics(&looked_at.state), looked_at.index);
+    async fn await_change(&self, poll: &WaitingPoll<'_>, until: Instant) -> WakeReason {
         tokio::select! {
-            biased;
-            changed = changed => if changed.is_err() { return WakeReason::Full },
-            () = poll.subscription.changed() => return WakeReason::ByChange,
-            () = R::sleep_until(until) => return WakeReason::ByTime,
-            () = self.router.stopping() => return WakeReason::Full,
-        }
+                    biased;
+                    () = R::sleep_until(until) => return WakeReason::ByTime,
+        () = poll.subscription.touched.any() => {}
+                    () = poll.subscription.changed() => return WakeReason::ByChange,
+                    () = self.router.stopping() => return WakeReason::Stopping,
+                }
         // Example: a deployment turns 50 checks within 8 ms. After this pause they are one batch instead of 50.
         let pause = LEAST_PAUSE.saturating_sub(R::now().since(poll.subscription.answered()));
         if !pause.is_zero() {

@@ -34,12 +34,12 @@ const FILL: Duration = Duration::from_secs(1);
 
 impl<R: Runtime> Subscriptions<R> {
     /// Answers a client of this agent: from what it holds if the client allows it, else from the servers.
-    pub(in crate::agent) async fn read_for_client(&self, query: Query, options: ReadOptions) -> Result<QueryAnswer, Refusal> {
+    pub(in crate::agent) async fn read_for_client(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
         let may_be_old = options.cached.is_some() || matches!(options.mode, ReadMode::Stale { .. });
-        if may_be_old && OwnVerdicts::concern(&query) {
+        if may_be_old && OwnVerdicts::concern(query) {
             return Box::pin(self.read_with_verdicts(query, options)).await;
         }
-        self.read_catalog(&query, &options).await
+        self.read_catalog(query, options).await
     }
 
     /// The same without this agent's own verdicts.
@@ -165,7 +165,7 @@ impl<R: Runtime> Subscriptions<R> {
             return Ok(answered);
         }
         let Some(answer) = self.news_of_copy(query, options, answer, &mut watched).await else { return Ok(None) };
-        Ok(Some(self.answer_from_copy(copies, query, options, &answer, awaited)))
+        Ok(Some(self.answer_from_copy(copies, query, options, answer, awaited)))
     }
 
     /// The view that shows `requester` what it may see. Servers without ACLs know one view for all.
@@ -194,12 +194,12 @@ impl<R: Runtime> Subscriptions<R> {
         copies: &SubscriptionCache,
         query: &Query,
         options: &ReadOptions,
-        answer: &Answer,
+        answer: Answer,
         awaited: bool,
     ) -> QueryAnswer {
         let CacheFreshness { age, contact, .. } = copies.currency(CopyTime::read::<R>());
         let origin = if awaited { CacheStatus::Fetched } else { CacheStatus::Held { age } };
-        let answer = query.narrow(answer);
+
         let last_contact = contact.last_contact + age;
         // Whoever vouched once knows nothing of a leader since.
         let known_leader = contact.known_leader && age.is_zero();
@@ -238,31 +238,33 @@ impl<R: Runtime> Subscriptions<R> {
         &self,
         query: &Query,
         options: &ReadOptions,
-        answer: Arc<Answer>,
+        mut copy: Arc<Answer>,
         watched: &mut watch::Receiver<CachedView>,
-    ) -> Option<Arc<Answer>> {
-        let (begun, mut wait) = (answer.marks.index, Wait::new(options.min_index));
-        let mut is_news = |answer: &Answer| {
+    ) -> Option<Answer> {
+        let (begun, mut wait) = (copy.marks.index, Wait::new(options.min_index));
+        let (mut until, mut is_over) = (None, false);
+        loop {
+            let answer = self.router.narrow(query, &copy).await;
             // A smaller index than before: the state was replaced, and every wait ends. An answer is surely right as of
             // the index it tells.
-            answer.marks.index < begun || wait.look(answer.marks.index, &query.narrow(answer)) == BlockingDecision::Send
-        };
-        if is_news(&answer) {
-            return Some(answer);
-        }
-        let changed = watched.wait_for(|copy| match copy {
-            CachedView::Held(answer) => is_news(answer),
-            CachedView::Awaited => false,
-            CachedView::Refused => true,
-        });
-        let changed = tokio::select! {
-            biased;
-            changed = timeout::<R, _>(self.router.wait_of(options), changed) => changed.ok(),
-            () = self.router.stopping() => None,
-        };
-        match changed {
-            Some(changed) => held(changed.ok()?),
-            None => held(watched.borrow().clone()),
+            if is_over || answer.marks.index < begun || wait.look(answer.marks.index, &answer) == BlockingDecision::Send {
+                return Some(answer);
+            }
+            drop(answer);
+            let until = *until.get_or_insert_with(|| R::now() + self.router.wait_of(options));
+            let changed = watched.wait_for(|now| match now {
+                CachedView::Held(newer) => !Arc::ptr_eq(newer, &copy),
+                CachedView::Awaited => false,
+                CachedView::Refused => true,
+            });
+            let changed = tokio::select! {
+                        biased;
+                        () = R::sleep_until(until) => None,
+                        changed = changed => Some(changed.ok()?),
+                        () = self.router.stopping() => None,
+            };
+            is_over = changed.is_none();
+            copy = held(changed.unwrap_or_else(|| watched.borrow().clone()))?;
         }
     }
 }

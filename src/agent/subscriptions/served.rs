@@ -1,9 +1,11 @@
 //! The subscriptions a server keeps.
 
-use crate::logic::access::AccessContext;
-use crate::logic::subscriptions::{AnswerCache, PublishedChange, Publisher, SUBSCRIPTION_LIFE, SubscriptionChanges};
-use crate::model::{Index, Instant, Topic};
-use crate::state::State;
+use crate::agent::access::AccessControl;
+use crate::logic::subscriptions::{AnswerCache, HEARTBEAT, PublishedChange, Publisher, SUBSCRIPTION_LIFE, SubscriptionChanges};
+use crate::model::Instant;
+use crate::raft::{Raft, TopicFeed, TouchedNumbers};
+use crate::runtime::{Runtime, watch};
+use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -25,11 +27,23 @@ pub(super) struct ServedSubscriptions {
 #[derive(Default)]
 pub(super) struct Subscription {
     publisher: Mutex<Publisher>,
+    /// From its first look on.
+    tracking: Mutex<Option<ChangeTracking>>,
+    pub(super) touched: Arc<TouchedNumbers>,
     /// It wants something else.
     changed: Notify,
     last_heard: Mutex<LastHeard>,
     /// Whether its agent was told that the leader does not confirm this server's state.
     told_unconfirmed: AtomicBool,
+}
+
+/// What tells which views of a subscription have to be looked at.
+struct ChangeTracking {
+    feed: TopicFeed,
+    /// A reload changes rights without a change of the state.
+    access_news: watch::Receiver<()>,
+    /// When all were last due. No topic tells that a token has expired, or that the index of an absent service rose.
+    all_due: Instant,
 }
 
 /// When a subscription was last heard of.
@@ -79,16 +93,13 @@ impl ServedSubscriptions {
 
     /// Ends those whose agents take nothing any more.
     pub(super) fn expire(&self, now: Instant) {
-        let before = self.len();
         self.kept().retain(|_, subscription| {
             let last_heard = *subscription.last_heard();
             // An agent whose question waits here is there, however long nothing has changed.
             last_heard.asked || now.since(last_heard.answered) < SUBSCRIPTION_LIFE
         });
-        if self.len() < before {
-            // Answers that only the ended subscriptions showed are of no use to anybody now.
-            self.answers().tidy();
-        }
+        // Views and tokens come and go, also while their subscription stays.
+        self.answers().tidy();
     }
 
     /// Completes when there is one.
@@ -98,10 +109,24 @@ impl ServedSubscriptions {
         }
     }
 
-    /// What `subscription` does not have of `state`, which has applied `index`.
-    pub(super) fn look(&self, subscription: &Subscription, index: Index, state: &State, access: &dyn AccessContext) -> PublishedChange {
-        let mut publisher = subscription.publisher();
-        publisher.look(&mut self.answers(), index, state, access)
+    /// What `subscription` does not have of this server's newest view.
+    pub(super) fn look<R: Runtime>(&self, subscription: &Subscription, raft: &Raft<R>, access: &AccessControl<R>) -> PublishedChange {
+        let (mut publisher, mut tracking) = (subscription.publisher(), subscription.tracking.lock().expect("no panic while held"));
+        let begin = || ChangeTracking { feed: raft.feed(subscription.touched.clone()), access_news: access.news(), all_due: R::now() };
+        let ChangeTracking { feed, access_news, all_due } = tracking.get_or_insert_with(begin);
+        if access_news.changed().now_or_never().is_some() || R::now().since(*all_due) >= HEARTBEAT {
+            *all_due = R::now();
+            publisher.touch_all();
+        }
+        let (view, touched) = feed.take();
+        publisher.touch(touched);
+        let mut found = publisher.look(&mut self.answers(), view.index, &view.state, access);
+        std::mem::take(&mut found.topics).into_iter().for_each(|(number, topics)| feed.follow(number, topics, view.index));
+        found
+    }
+
+    pub(super) fn rows_visited(&self) -> u64 {
+        self.answers().rows_visited()
     }
 
     fn kept(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Subscription>>> {
@@ -125,10 +150,6 @@ impl Subscription {
     /// Completes when it wants something else.
     pub(super) async fn changed(&self) {
         self.changed.notified().await;
-    }
-
-    pub(super) fn topics(&self, state: &State) -> Vec<Topic> {
-        self.publisher().topics(state)
     }
 
     /// Notes whether this server's state is unconfirmed; whether that is news to the subscription's agent.
@@ -201,7 +222,10 @@ mod tests {
         let poll = WaitingPoll::take(served, id, subscription).unwrap();
         let query = Query::HealthService { service: "web".to_owned(), choice: RowFilter::default() };
         poll.subscription.change(SubscriptionChanges { add: vec![WantedView { number: 1, query, holding: None }], remove: vec![] });
-        assert_eq!(served.look(&poll.subscription, 1, &State::default(), &crate::logic::access::Unprotected).news.len(), 1);
+        assert_eq!(
+            poll.subscription.publisher().look(&mut served.answers(), 1, &State::default(), &crate::logic::access::Unprotected).news.len(),
+            1
+        );
         poll.answer(start());
     }
 

@@ -117,7 +117,7 @@ impl<R: Runtime> Subscriptions<R> {
         let (query, asked) = (self.view_of(secret), R::boot_time());
         let options = ReadOptions { mode, requester: Requester::Token(secret.clone()), ..ReadOptions::default() };
         let answer = self.router.read(&query, &options, None).await?.answer;
-        let Rows::Grant(grant) = answer.rows else { return Err(Refusal::Unknown("answer of another kind".to_owned())) };
+        let Rows::Grant(grant) = answer.rows.into_rows() else { return Err(Refusal::Unknown("answer of another kind".to_owned())) };
         let grant = grant.map_err(Refusal::Refused)?;
         // The server of the subscription may not have the token yet. It catches up before it looks for it.
         self.cache.saw(answer.marks.index);
@@ -147,7 +147,7 @@ impl<R: Runtime> Subscriptions<R> {
         let pushed = match &*token.view.borrow() {
             // It was revoked, or the subscription has no room to tell of that. Either way it is not extended.
             CachedView::Refused => return TokenKnowledge::Nothing,
-            CachedView::Held(answer) => match &answer.rows {
+            CachedView::Held(answer) => match &*answer.rows {
                 Rows::Grant(Ok(grant)) if answer.marks.index >= told_index => Some(grant.clone()),
                 _ => None,
             },

@@ -151,7 +151,7 @@ impl<R: Runtime> ConfiguredWatches<R> {
         let (mut index, mut last_text, mut failures) = (0, None, 0u32);
         loop {
             let options = ReadOptions { mode, min_index: index, requester: self.requester(watch), ..ReadOptions::default() };
-            let found = match self.subscriptions.read_for_client(query.clone(), options).await.map_err(RequestError::from) {
+            let found = match self.subscriptions.read_for_client(&query, &options).await.map_err(RequestError::from) {
                 Ok(answered) => document(&watch.target, &answered.answer.rows, &self.config().datacenter)
                     .map(|text| (answered.answer.marks.index, text)),
                 Err(error @ (RequestError::NoServers | RequestError::NoLeader)) => {

@@ -139,7 +139,7 @@ fn a_prepared_query_answers_with_what_it_chose_in_its_order() {
     let plan = QuestionPlan::of(request.name, request.kind, &world.settings);
     assert_eq!(plan, QuestionPlan::PreparedQuery { name: "q".to_owned() });
     let query = crate::logic::query::Query::HealthService { service: "web".to_owned(), choice: Default::default() };
-    let Rows::Instances(instances) = query.answer(&world.state).rows else { panic!("instances") };
+    let Rows::Instances(instances) = query.answer(&world.state).rows.into_rows() else { panic!("instances") };
     let executed = |ttl| LookupResult::Executed {
         instances: &instances,
         service: "web",

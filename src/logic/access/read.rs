@@ -91,7 +91,7 @@ impl RestrictedRead<'_> {
             Query::PreparedBelow { .. } => {
                 // Anybody may execute a query, so DNS may know that there is one. What it says stays hidden.
                 let mut answer = query.answer(state);
-                if let Rows::PreparedQueries(found) = &mut answer.rows {
+                if let Rows::PreparedQueries(found) = &mut *answer.rows {
                     found.fill(Arc::new(PreparedQuery::default()));
                 }
                 answer
@@ -139,7 +139,7 @@ impl RestrictedRead<'_> {
     fn changes(&self, query: &Query) -> Answer {
         let mut answer = self.filtered(query);
         // A full page is sent even if all of it is hidden: the client must get past it to see what follows.
-        if let Rows::Changes { window, changes, through } = &answer.rows
+        if let Rows::Changes { window, changes, through } = &*answer.rows
             && *through == window.newest
         {
             answer.marks.changed = changes.last().map_or(0, |change| change.index);
@@ -150,7 +150,7 @@ impl RestrictedRead<'_> {
     /// One prepared query as it is stored. To know the ID of one without a name is enough.
     fn definition(&self, query: &Query) -> Result<Answer, Denial> {
         let mut answer = query.answer(self.state);
-        let spec: Option<&mut QuerySpec> = match &mut answer.rows {
+        let spec: Option<&mut QuerySpec> = match &mut *answer.rows {
             Rows::PreparedQueries(found) => found.first_mut().map(|row| &mut Arc::make_mut(row).spec),
             Rows::Explained(found) => found.as_mut().ok().map(|row| &mut row.spec),
             _ => None,
@@ -173,7 +173,7 @@ impl RestrictedRead<'_> {
         let rights = stored.map_or_else(|| Ok(self.rights.clone()), |secret| self.context.rights_of(self.state, &secret))?;
         let unlimited = Query::ExecutePrepared { name: name.to_owned(), execution: Execution { limit: 0, ..execution.clone() } };
         let mut answer = RestrictedRead { rights: &rights, ..*self }.filtered(&unlimited);
-        if let (Rows::Executed(Ok(found)), Ok(limit @ 1..)) = (&mut answer.rows, usize::try_from(execution.limit)) {
+        if let (Rows::Executed(Ok(found)), Ok(limit @ 1..)) = (&mut *answer.rows, usize::try_from(execution.limit)) {
             found.instances.truncate(limit);
         }
         Ok(answer)

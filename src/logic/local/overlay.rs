@@ -54,7 +54,7 @@ impl OwnVerdicts {
     /// The answer to `query`, made of the answer to the [wider](OwnVerdicts::widen) one. Its index stays.
     pub fn answer(&self, query: &Query, wide: &Answer) -> Answer {
         let mut wide = wide.clone();
-        match &mut wide.rows {
+        match &mut *wide.rows {
             Rows::Instances(instances) => instances.retain_mut(|instance| self.correct_instance(instance)),
             Rows::Checks(checks) => checks.retain_mut(|check| self.correct_check(check)),
             Rows::Executed(Ok(found)) => found.instances.retain_mut(|one| self.correct_instance(one) && found.query.accepts(&one.checks)),

@@ -1,7 +1,7 @@
 //! Answers: rows shared with the view they come from, and how current they are.
 
 use super::prepared::{self, NotExecuted, PreparedResult, ResolvedQuery};
-use super::{Query, catalog, health, kv, near, past};
+use super::{Query, SharedRows, catalog, health, kv, near, past};
 use crate::acl::Grant;
 use crate::model::{Index, Key};
 use crate::state::acl::AclRow;
@@ -23,7 +23,7 @@ pub struct Answer {
     /// How current it is.
     pub marks: IndexMarks,
     /// What was found.
-    pub rows: Rows,
+    pub rows: SharedRows,
     /// Whether rows were left out that the token may not see. Between agents the kind of the message says so, because
     /// older releases read this struct.
     #[serde(skip)]
@@ -32,8 +32,8 @@ pub struct Answer {
 
 impl Answer {
     /// One from which nothing was left out.
-    pub const fn new(marks: IndexMarks, rows: Rows) -> Answer {
-        Answer { marks, rows, filtered: false }
+    pub fn new(marks: IndexMarks, rows: impl Into<SharedRows>) -> Answer {
+        Answer { marks, rows: rows.into(), filtered: false }
     }
 }
 

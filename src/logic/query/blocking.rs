@@ -61,11 +61,11 @@ impl Wait {
         match judge(self.min_index, answer) {
             BlockingDecision::Wait => {
                 if as_of >= self.min_index {
-                    self.seen = Fingerprint::of(&answer.rows);
+                    self.seen = answer.rows.fingerprint();
                 }
                 BlockingDecision::Wait
             }
-            BlockingDecision::Send if self.seen.is_some() && self.seen == Fingerprint::of(&answer.rows) => BlockingDecision::Wait,
+            BlockingDecision::Send if self.seen.is_some() && self.seen == answer.rows.fingerprint() => BlockingDecision::Wait,
             BlockingDecision::Send => BlockingDecision::Send,
         }
     }

@@ -15,7 +15,7 @@ pub(in crate::logic) fn list(kv: &Kv, prefix: &Key, is_visible: impl Fn(&Key) ->
     let mut filtered = false;
     let entries: Vec<Arc<Entry>> = visible(kv, prefix, &is_visible, &mut filtered).cloned().collect();
     let latest = entries.iter().map(|entry| entry.modify_index).max().unwrap_or(0);
-    Answer { marks: kv.marks_among(prefix, latest, is_visible), rows: Rows::Entries(entries), filtered }
+    Answer { marks: kv.marks_among(prefix, latest, is_visible), rows: Rows::Entries(entries).into(), filtered }
 }
 
 /// The visible names below a prefix. A folder is listed if a key in it is visible.
@@ -30,7 +30,7 @@ pub(in crate::logic) fn keys(kv: &Kv, prefix: &Key, separator: &Key, is_visible:
             Some(length) => keys.push(Key::new(&entry.key[..length])),
         }
     }
-    Answer { marks: kv.marks_among(prefix, latest, is_visible), rows: Rows::Keys(keys), filtered }
+    Answer { marks: kv.marks_among(prefix, latest, is_visible), rows: Rows::Keys(keys).into(), filtered }
 }
 
 /// Sets `filtered` when it passes over an entry.

@@ -14,6 +14,7 @@ mod near;
 mod past;
 mod prepared;
 mod records;
+mod sharing;
 mod source;
 
 pub use crate::api::read::{CacheControl, ReadMode, ReadOptions};
@@ -24,6 +25,7 @@ pub use choice::{HealthFilter, PreparedFilter, RowFilter, RowShape};
 pub use near::sort_by_distance;
 pub use prepared::{Execution, NotExecuted, PreparedResult, ResolvedQuery};
 pub use records::CheckRecord;
+pub use sharing::{ListExtent, RowsIdentity, SharedRows, is_long, is_worth_sharing};
 pub use source::{CacheDecision, CachePolicy, ClientIndex, HeldFreshness, ReadSource, ReaderRole, RefreshAttempt, RefreshFailure};
 
 use crate::model::{Index, Key, Secret, SessionId, Table, Topic};

@@ -29,7 +29,7 @@ fn store(keys: &[&str]) -> State {
 
 fn names(state: &State, prefix: &str, separator: &str) -> Vec<String> {
     let query = Query::KvKeys { prefix: Key::from(prefix), separator: Key::from(separator) };
-    let Rows::Keys(keys) = query.answer(state).rows else { panic!("keys were asked") };
+    let Rows::Keys(keys) = query.answer(state).rows.into_rows() else { panic!("keys were asked") };
     keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect()
 }
 

@@ -16,6 +16,8 @@ pub struct AnswerCache {
     entries: BTreeMap<Query, CacheEntry>,
     /// Highest serial number given out.
     serial: u64,
+    /// Views that were looked at, and rows of those that were read again.
+    rows_visited: u64,
 }
 
 #[derive(Debug)]
@@ -65,6 +67,7 @@ impl AnswerCache {
         state: &State,
         access: &dyn AccessContext,
     ) -> Option<(Arc<AnswerVersion>, Index)> {
+        self.rows_visited += 1;
         let rights = access.rights_of(state, view.viewer()).ok()?;
         let Some(entry) = self.entries.get_mut(view) else {
             self.serial += 1;
@@ -89,6 +92,7 @@ impl AnswerCache {
             Some(marks) if marks.changed == old.answer.marks.changed => Answer { marks, ..old.answer.clone() },
             Some(_) | None => answer_for(view, state, &rights, access).ok()?,
         };
+        self.rows_visited += answer.rows.count() as u64;
         let delta = Delta::between(&old.answer, &answer);
         if answer.filtered != old.answer.filtered || delta.as_ref().is_none_or(|delta| !delta.is_idle(&old.answer)) {
             self.serial += 1;
@@ -96,6 +100,11 @@ impl AnswerCache {
             entry.version = Arc::new(AnswerVersion { serial: self.serial, answer, step, whole: OnceLock::new() });
         }
         Some((entry.version.clone(), index))
+    }
+
+    /// The work of keeping views current so far.
+    pub fn rows_visited(&self) -> u64 {
+        self.rows_visited
     }
 
     /// Takes down what nobody holds any more.

@@ -11,8 +11,7 @@ use crate::model::simulation::is_at_bound;
 use crate::model::{Index, Topic};
 use crate::state::State;
 use bytes::Bytes;
-use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A server's account of one subscription: what it was sent, hence what to send.
@@ -23,6 +22,8 @@ pub struct Publisher {
     refused: Vec<u64>,
     /// The view that is looked at first next time: after a batch that was full, those that did not get into it.
     next: u64,
+    /// Views that may have changed, came or went since they were last looked at.
+    due: BTreeSet<u64>,
 }
 
 #[derive(Debug)]
@@ -49,17 +50,20 @@ pub struct PublishedChange {
     pub index: Index,
     /// Whether everything was looked at: if not, there may be more at once.
     pub all: bool,
+    /// The views that were looked at, each with what makes it due again: nothing, if it is gone.
+    pub topics: Vec<(u64, Vec<Topic>)>,
 }
 
 impl Publisher {
     /// Takes views in and out. Those beyond [`MOST_VIEWS`], and what is no view, are refused with the next batch.
     pub fn change(&mut self, changes: SubscriptionChanges) {
         for number in changes.remove {
-            self.views.remove(&number);
+            self.due.extend(self.views.remove(&number).map(|_| number));
         }
         for WantedView { number, query, holding } in changes.add {
             if query.is_view() && self.views.len() < MOST_VIEWS {
                 self.views.insert(number, PublishedQuery { query, last: LastSent::Held(holding) });
+                self.due.insert(number);
             } else if self.refused.len() < MOST_VIEWS {
                 self.refused.push(number);
             }
@@ -76,50 +80,57 @@ impl Publisher {
         self.views.is_empty()
     }
 
-    /// What changes when something is to be sent beyond `state`.
-    pub fn topics(&self, state: &State) -> Vec<Topic> {
-        self.views.values().flat_map(|shown| shown.query.topics(state)).chain(Topic::of_rights(ANONYMOUS_TOKEN)).collect()
+    /// The topics of these views were touched.
+    pub fn touch(&mut self, numbers: impl IntoIterator<Item = u64>) {
+        self.due.extend(numbers);
     }
 
-    /// What the subscriber does not have yet of `state`, which has applied `index`; it counts as sent. A batch that is
-    /// lost ends the subscription.
+    /// Any view may have changed.
+    pub fn touch_all(&mut self) -> &mut Publisher {
+        self.due.extend(self.views.keys());
+        self
+    }
+
+    /// What the subscriber does not have yet of the views that are due, in `state`, which has applied `index`. It counts
+    /// as sent: a batch that is lost ends the subscription.
     pub fn look(&mut self, answers: &mut AnswerCache, index: Index, state: &State, access: &dyn AccessContext) -> PublishedChange {
         let refused = std::mem::take(&mut self.refused).into_iter();
-        let mut found =
-            PublishedChange { news: refused.map(|number| ViewUpdate { number, verdict: ViewState::Refused }).collect(), index, all: true };
-        let (mut bytes, mut gone) = (0, Vec::new());
+        let mut found = PublishedChange {
+            news: refused.map(|number| ViewUpdate { number, verdict: ViewState::Refused }).collect(),
+            index,
+            all: true,
+            topics: Vec::new(),
+        };
+        let mut bytes = 0;
         // From where the last full batch stopped to the end, then from the start: otherwise views with low numbers that
         // change all the time would keep the others from ever being sent.
-        let turns = [(Bound::Included(self.next), Bound::Unbounded), (Bound::Unbounded, Bound::Excluded(self.next))];
-        'turns: for turn in turns {
-            for (number, shown) in self.views.range_mut(turn) {
-                if is_at_bound("view-batch", bytes, BATCH_BYTES, 1) {
-                    (found.all, self.next) = (false, *number);
-                    break 'turns;
-                }
-                let Some((version, shows)) = answers.version(&shown.query, index, state, access) else {
-                    gone.push(*number);
-                    continue;
-                };
-                let verdict = if version.answer.filtered { ViewState::Filtered } else { ViewState::Changed };
-                found.index = found.index.max(shows);
-                match shown.step_to(version) {
+        while let Some(&number) = self.due.range(self.next..).next().or(self.due.first()) {
+            if is_at_bound("view-batch", bytes, BATCH_BYTES, 1) {
+                (found.all, self.next) = (false, number);
+                break;
+            }
+            self.due.remove(&number);
+            let mut topics = Vec::new();
+            if let Some(shown) = self.views.get_mut(&number) {
+                let version = answers.version(&shown.query, index, state, access);
+                let is_filtered = version.as_ref().is_some_and(|(version, _)| version.answer.filtered);
+                found.index = found.index.max(version.as_ref().map_or(0, |(_, shows)| *shows));
+                topics.extend(shown.query.topics(state).into_iter().chain(Topic::of_rights(ANONYMOUS_TOKEN)));
+                match version.map_or(PublishStep::Impossible, |(version, _)| shown.step_to(version)) {
                     PublishStep::None => {}
                     PublishStep::Delta(delta) => {
                         bytes += delta.len();
-                        found.news.push(ViewUpdate { number: *number, verdict: verdict(delta) });
+                        let verdict = if is_filtered { ViewState::Filtered(delta) } else { ViewState::Changed(delta) };
+                        found.news.push(ViewUpdate { number, verdict });
                     }
-                    PublishStep::Impossible => gone.push(*number),
+                    PublishStep::Impossible => {
+                        topics.clear();
+                        self.views.remove(&number);
+                        found.news.push(ViewUpdate { number, verdict: ViewState::Refused });
+                    }
                 }
             }
-        }
-        for number in &gone {
-            self.views.remove(number);
-            found.news.push(ViewUpdate { number: *number, verdict: ViewState::Refused });
-        }
-        if !gone.is_empty() {
-            // Tokens come and go while a subscription stays.
-            answers.tidy();
+            found.topics.push((number, topics));
         }
         found
     }
@@ -130,7 +141,7 @@ enum PublishStep {
     /// Nothing: it is there.
     None,
     Delta(Bytes),
-    /// The version's rows are of a kind that no view has.
+    /// Its token is refused, or the version's rows are of a kind that no view has.
     Impossible,
 }
 

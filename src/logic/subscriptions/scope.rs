@@ -130,6 +130,11 @@ impl Query {
         }
     }
 
+    /// Whether it leaves out rows of its view.
+    pub fn narrows(&self) -> bool {
+        matches!(self.shown(), Some(ViewScope::Health { choice, .. } | ViewScope::Rows { choice, .. }) if !choice.takes_all())
+    }
+
     /// Answers from the answer of its view.
     pub fn narrow(&self, wide: &Answer) -> Answer {
         let (choice, subject) = match self.shown() {
@@ -137,12 +142,12 @@ impl Query {
             Some(ViewScope::Rows { choice, .. }) => (choice, RowShape::CatalogServices),
             Some(ViewScope::Names { .. }) | None => return wide.clone(),
         };
-        let Rows::Instances(instances) = &wide.rows else { return wide.clone() };
+        let Rows::Instances(instances) = &*wide.rows else { return wide.clone() };
         if choice.takes_all() {
             return wide.clone();
         }
         let chooser = choice.ready(subject);
         let rows = instances.iter().filter(|instance| chooser.takes_instance(instance)).cloned().collect();
-        Answer { rows: Rows::Instances(rows), ..*wide }
+        Answer { rows: Rows::Instances(rows).into(), ..*wide }
     }
 }

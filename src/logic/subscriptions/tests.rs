@@ -31,14 +31,14 @@ fn one_check_of_many_instances_costs_as_much_as_one_check() {
     let (mut state, mut index) = state_of(40, "a");
     let (mut answers, mut publisher) = (AnswerCache::default(), Publisher::default());
     publisher.change(SubscriptionChanges { add: vec![wanted(1, health("a"))], remove: vec![] });
-    let whole = delta_bytes(&publisher.look(&mut answers, index, &state, &Unprotected), 1).unwrap();
+    let whole = delta_bytes(&publisher.touch_all().look(&mut answers, index, &state, &Unprotected), 1).unwrap();
     index += 1;
     Change::Check { node: 17, service: 0, status: CheckStatus::Critical }.apply(&mut state, index);
-    let step = delta_bytes(&publisher.look(&mut answers, index, &state, &Unprotected), 1).unwrap();
+    let step = delta_bytes(&publisher.touch_all().look(&mut answers, index, &state, &Unprotected), 1).unwrap();
     assert!(whole > 3_000 && step < 100, "{whole} bytes for all, {step} for a change");
     index += 1;
     Change::Key.apply(&mut state, index);
-    assert!(publisher.look(&mut answers, index, &state, &Unprotected).news.is_empty(), "what it does not show is no news");
+    assert!(publisher.touch_all().look(&mut answers, index, &state, &Unprotected).news.is_empty(), "what it does not show is no news");
 }
 
 #[test]
@@ -50,7 +50,8 @@ fn everyone_who_has_the_same_is_sent_the_same_bytes() {
         publisher.change(SubscriptionChanges { add: vec![wanted(1, health("a"))], remove: vec![] });
     }
     for _ in 0..2 {
-        let sent: Vec<_> = publishers.iter_mut().map(|publisher| publisher.look(&mut answers, index, &state, &Unprotected).news).collect();
+        let sent: Vec<_> =
+            publishers.iter_mut().map(|publisher| publisher.touch_all().look(&mut answers, index, &state, &Unprotected).news).collect();
         let [ViewState::Changed(one), ViewState::Changed(other)] = [&sent[0][0].verdict, &sent[1][0].verdict] else { panic!("{sent:?}") };
         assert_eq!(one.as_ptr(), other.as_ptr(), "encoded once");
         index += 1;
@@ -120,7 +121,7 @@ fn a_batch_that_is_full_leaves_the_rest_to_the_next_which_begins_there() {
     publisher.change(SubscriptionChanges { add, remove: vec![] });
     let mut order = Vec::new();
     loop {
-        let found = publisher.look(&mut answers, index, &state, &Unprotected);
+        let found = publisher.touch_all().look(&mut answers, index, &state, &Unprotected);
         order.extend(found.news.iter().map(|news| news.number));
         // The first view changes all the time: the others come all the same.
         index += 1;
@@ -156,7 +157,7 @@ fn a_choice_is_made_from_the_wide_view_as_a_server_makes_it() {
         let query = Query::HealthService { service: "a".to_owned(), choice };
         let answer = query.narrow(&query.view().unwrap().answer(&state));
         assert_eq!(answer, query.answer(&state));
-        let Rows::Instances(rows) = answer.rows else { panic!("instances were asked") };
+        let Rows::Instances(rows) = answer.rows.into_rows() else { panic!("instances were asked") };
         counts.push(rows.len());
     }
     assert_eq!(counts, [6, 5, 1, 1, 3]);

@@ -1,7 +1,6 @@
 //! `/v1/catalog/`.
 
 use super::RequestContext;
-use super::rows::{RowContext, strange, write};
 use crate::agent::http::backend::{Backend, CacheStatus};
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Catalog;
@@ -25,8 +24,8 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
     body: Incoming,
 ) -> Result<HttpReply, ApiError> {
     match endpoint {
-        Catalog::Register => register::<R, B>(call, body).await,
-        Catalog::Deregister => deregister::<R, B>(call, body).await,
+        Catalog::Register => Box::pin(register::<R, B>(call, body)).await,
+        Catalog::Deregister => Box::pin(deregister::<R, B>(call, body)).await,
         Catalog::Datacenters => datacenters(call).await,
         Catalog::Nodes => nodes::<R, B>(call).await,
         Catalog::Services => services::<R, B>(call).await,
@@ -70,11 +69,12 @@ async fn datacenters<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpRep
 async fn nodes<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let options = call.catalog_options()?;
     let choice = call.choice(RowShape::Nodes)?;
-    let (Rows::Nodes(mut nodes), told) = call.ask(Query::CatalogNodes { choice }, options).await? else { return Err(strange()) };
-    call.nearest_first(&mut nodes, |node| &node.spec.name).await?;
-    let sheet = RowContext::of(call);
-    let reply = write::<R>(nodes.len(), move || sheet.list(&nodes, NODE, |to, node, datacenter| write_node(to, node, datacenter))).await?;
-    Ok(told.mark(reply))
+    let (rows, told) = call.ask_list::<R>(Query::CatalogNodes { choice }, options).await?;
+    let reply = call.write_list::<R>(rows, |rows, sheet| {
+        let Rows::Nodes(nodes) = rows else { return None };
+        Some(sheet.list(nodes, NODE, |to, node, datacenter| write_node(to, node, datacenter)))
+    });
+    Ok(told.mark(reply.await?))
 }
 
 async fn services<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
@@ -83,12 +83,12 @@ async fn services<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Resul
     if call.params.has("stream") {
         return Box::pin(super::list_stream::follow::<R, B>(call, Query::CatalogServices { choice }, options)).await;
     }
-    let (Rows::ServiceNames(services), told) = call.ask(Query::CatalogServices { choice }, options).await? else { return Err(strange()) };
-    let sheet = RowContext::of(call);
-    let reply = write::<R>(services.len(), move || {
-        sheet.document(services.len() * 32, |to| {
+    let (rows, told) = call.ask_list::<R>(Query::CatalogServices { choice }, options).await?;
+    let reply = call.write_list::<R>(rows, |rows, sheet| {
+        let Rows::ServiceNames(services) = rows else { return None };
+        Some(sheet.document(services.len() * 32, |to| {
             to.object(services.iter().map(|(name, tags)| (&**name, tags)), |to, tags| to.texts(tags.iter().map(|tag| &**tag)));
-        })
+        }))
     });
     Ok(told.mark(reply.await?))
 }
@@ -97,13 +97,10 @@ async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result
     let options = call.catalog_options()?;
     let choice = call.tagged_choice(RowShape::CatalogServices)?;
     let service = call.needed("Missing service name")?;
-    let (Rows::Instances(mut instances), told) = call.ask(Query::CatalogService { service, choice }, options).await? else {
-        return Err(strange());
-    };
-    call.nearest_first(&mut instances, |one| &one.node.spec.name).await?;
-    let sheet = RowContext::of(call);
-    let reply = write::<R>(instances.len(), move || {
-        sheet.list(&instances, INSTANCE, |to, one, datacenter| write_catalog_service(to, &one.node, &one.service, datacenter))
+    let (rows, told) = call.ask_list::<R>(Query::CatalogService { service, choice }, options).await?;
+    let reply = call.write_list::<R>(rows, |rows, sheet| {
+        let Rows::Instances(instances) = rows else { return None };
+        Some(sheet.list(instances, INSTANCE, |to, one, datacenter| write_catalog_service(to, &one.node, &one.service, datacenter)))
     });
     Ok(told.mark(reply.await?))
 }
@@ -127,11 +124,11 @@ async fn node<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
     let options = call.catalog_options()?;
     let choice = call.choice(RowShape::Services)?;
     let node = call.needed("Missing node name")?;
-    let (Rows::NodeServices(found), told) = call.ask(Query::CatalogNode { node, choice }, options).await? else { return Err(strange()) };
-    let Some(found) = found else { return Ok(told.mark(reply::json(call.layout, &()))) };
-    let sheet = RowContext::of(call);
-    let reply = write::<R>(found.services.len(), move || {
-        sheet.document(NODE + found.services.len() * INSTANCE, |to| {
+    let (rows, told) = call.ask_list::<R>(Query::CatalogNode { node, choice }, options).await?;
+    let reply = call.write_list::<R>(rows, |rows, sheet| {
+        let Rows::NodeServices(found) = rows else { return None };
+        Some(sheet.document(NODE + rows.count() * INSTANCE, |to| {
+            let Some(found) = found else { return to.raw("null") };
             to.raw("{\"Node\":");
             write_node(to, &found.node, &sheet.datacenter);
             to.raw(",\"Services\":");
@@ -139,7 +136,7 @@ async fn node<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
                 write_service(to, service, EmptyList::List)
             });
             to.raw("}");
-        })
+        }))
     });
     Ok(told.mark(reply.await?))
 }
@@ -148,18 +145,17 @@ async fn node_services<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> 
     let options = call.catalog_options()?;
     let choice = call.choice(RowShape::Services)?;
     let node = call.needed("Missing node name")?;
-    let (Rows::NodeServices(found), told) = call.ask(Query::CatalogNode { node, choice }, options).await? else { return Err(strange()) };
-    let sheet = RowContext::of(call);
-    let rows = found.as_ref().map_or(0, |found| found.services.len());
-    let reply = write::<R>(rows, move || {
-        sheet.document(NODE + rows * INSTANCE, |to| {
+    let (rows, told) = call.ask_list::<R>(Query::CatalogNode { node, choice }, options).await?;
+    let reply = call.write_list::<R>(rows, |rows, sheet| {
+        let Rows::NodeServices(found) = rows else { return None };
+        Some(sheet.document(NODE + rows.count() * INSTANCE, |to| {
             let Some(found) = &found else { return to.raw("{\"Node\":null,\"Services\":null}") };
             to.raw("{\"Node\":");
             write_node(to, &found.node, &sheet.datacenter);
             to.raw(",\"Services\":");
             to.list(&found.services, |to, service| write_service(to, service, EmptyList::List));
             to.raw("}");
-        })
+        }))
     });
     Ok(told.mark(reply.await?))
 }

@@ -2,7 +2,6 @@
 
 use super::RequestContext;
 use super::catalog::no_proxies;
-use super::rows::{RowContext, strange, write};
 use crate::agent::http::backend::Backend;
 use crate::agent::http::reply::HttpReply;
 use crate::agent::http::routes::HealthRoute;
@@ -50,12 +49,12 @@ async fn in_state<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Resul
 }
 
 async fn checks<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, query: Query, options: ReadOptions) -> Result<HttpReply, ApiError> {
-    let (Rows::Checks(mut checks), told) = call.ask(query, options).await? else { return Err(strange()) };
-    call.nearest_first(&mut checks, |check| check.node()).await?;
-    let sheet = RowContext::of(call);
-    let reply =
-        write::<R>(checks.len(), move || sheet.list(&checks, CHECK, |to, check, _| write_check(to, check, EmptyList::List))).await?;
-    Ok(told.mark(reply))
+    let (rows, told) = call.ask_list::<R>(query, options).await?;
+    let reply = call.write_list::<R>(rows, |rows, sheet| {
+        let Rows::Checks(checks) = rows else { return None };
+        Some(sheet.list(checks, CHECK, |to, check, _| write_check(to, check, EmptyList::List)))
+    });
+    Ok(told.mark(reply.await?))
 }
 
 async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
@@ -65,18 +64,15 @@ async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result
     if call.params.has("stream") {
         return Box::pin(super::list_stream::follow::<R, B>(call, Query::HealthService { service, choice }, options)).await;
     }
-    let (Rows::Instances(mut instances), told) = call.ask(Query::HealthService { service, choice }, options).await? else {
-        return Err(strange());
-    };
-    call.nearest_first(&mut instances, |one| &one.node.spec.name).await?;
+    let (rows, told) = call.ask_list::<R>(Query::HealthService { service, choice }, options).await?;
     let told = if call.params.value("near").is_some() { told.asked_anew() } else { told };
-    let sheet = RowContext::of(call);
-    // Instances of one service have about as many checks each as the first has.
-    let size = INSTANCE + instances.first().map_or(0, |first| first.checks.len() * CHECK);
-    let reply = write::<R>(instances.len(), move || {
-        sheet.list(&instances, size, |to, one, datacenter| {
+    let reply = call.write_list::<R>(rows, |rows, sheet| {
+        let Rows::Instances(instances) = rows else { return None };
+        // Instances of one service have about as many checks each as the first has.
+        let size = INSTANCE + instances.first().map_or(0, |first| first.checks.len() * CHECK);
+        Some(sheet.list(instances, size, |to, one, datacenter| {
             write_instance(to, &one.node, &one.service, &one.checks, datacenter, EmptyList::List)
-        })
+        }))
     });
     Ok(told.mark(reply.await?))
 }

@@ -44,12 +44,12 @@ async fn entries<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, at: Index
         KvRead::Keys { .. } => return Err(ApiError::bad_request("at= tells what keys held: give recurse instead of keys")),
     };
     let answered = call.read(query, options).await?;
-    if let Rows::OutsideWindow(window) = &answered.answer.rows {
+    if let Rows::OutsideWindow(window) = &*answered.answer.rows {
         return Err(history::outside(at, window));
     }
     let reply = match lookup {
         KvRead::Entry { form } => one(call.layout, form, &answered),
-        KvRead::Entries | KvRead::Keys { .. } => list::<R>(call.layout, &answered).await?,
+        KvRead::Entries | KvRead::Keys { .. } => list::<R, B>(call, &answered).await?,
     };
     Ok(reply::mark(reply, &answered))
 }
@@ -59,7 +59,7 @@ async fn changes<B: Backend>(call: &RequestContext<'_, B>, options: ReadOptions)
         return Err(ApiError::bad_request("Missing key name"));
     }
     let answered = call.read(Query::KvHistory { key: Key::new(call.segment) }, options).await?;
-    let Rows::Changes { window, changes, .. } = &answered.answer.rows else { return Err(strange()) };
+    let Rows::Changes { window, changes, .. } = &*answered.answer.rows else { return Err(strange()) };
     let document = history::document(call.layout, window, changes);
     Ok(reply::mark(reply::document(StatusCode::OK, document), &answered))
 }
@@ -126,7 +126,7 @@ impl<B: Backend> ChangeFollower<B> {
         }
         let query = Query::KvChanges { prefix: self.prefix.clone(), after: self.cursor };
         let options = ReadOptions { min_index: self.cursor.max(1), ..self.options.clone() };
-        let part = match self.backend.read(query, options).await.map(|answered| answered.answer.rows) {
+        let part = match self.backend.read(query, options).await.map(|answered| answered.answer.rows.into_rows()) {
             Ok(Rows::Changes { window, .. }) if window.newest < self.cursor => self.behind().await,
             Ok(Rows::Changes { changes, through, .. }) => {
                 self.cursor = self.cursor.max(through);

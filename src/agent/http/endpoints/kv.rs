@@ -1,6 +1,5 @@
 //! `/v1/kv/`.
 
-use super::rows::write;
 use super::{RequestContext, history};
 use crate::agent::http::backend::{Backend, QueryAnswer};
 use crate::agent::http::reply::{self, HttpReply};
@@ -27,8 +26,8 @@ use std::sync::Arc;
 pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
     match call.verb {
         Verb::Get => lookup::<R, B>(call).await,
-        Verb::Put => put::<R, B>(call, body).await,
-        Verb::Delete | Verb::Post => delete(call).await,
+        Verb::Put => Box::pin(put::<R, B>(call, body)).await,
+        Verb::Delete | Verb::Post => Box::pin(delete(call)).await,
     }
 }
 
@@ -45,12 +44,12 @@ async fn lookup<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<
         }
         KvRead::Entries => {
             let answered = read(call, Query::KvList { prefix: Key::new(call.segment) }, options).await?;
-            let reply = list::<R>(call.layout, &answered).await?;
+            let reply = list::<R, B>(call, &answered).await?;
             Ok(reply::mark(reply, &answered))
         }
         KvRead::Keys { separator } => {
             let answered = read(call, Query::KvKeys { prefix: Key::new(call.segment), separator }, options).await?;
-            let reply = keys::<R>(call.layout, call.segment, &answered).await?;
+            let reply = list::<R, B>(call, &answered).await?;
             Ok(reply::mark(reply, &answered))
         }
     }
@@ -61,7 +60,7 @@ async fn read<B: Backend>(call: &RequestContext<'_, B>, query: Query, options: R
 }
 
 pub(super) fn one(layout: Layout, form: EntryForm, answered: &QueryAnswer) -> HttpReply {
-    let Rows::Entry(Some(entry)) = &answered.answer.rows else { return reply::empty(StatusCode::NOT_FOUND) };
+    let Rows::Entry(Some(entry)) = &*answered.answer.rows else { return reply::empty(StatusCode::NOT_FOUND) };
     match form {
         EntryForm::Json => reply::json(layout, &[EntryShape::from(&**entry)]),
         EntryForm::Raw => raw(entry.clone()),
@@ -82,29 +81,18 @@ fn raw(entry: Arc<Entry>) -> HttpReply {
     reply
 }
 
-pub(super) async fn list<R: Runtime>(layout: Layout, answered: &QueryAnswer) -> Result<HttpReply, ApiError> {
-    let entries = match &answered.answer.rows {
-        Rows::Entries(entries) if !entries.is_empty() => entries.clone(),
-        _ => return Ok(reply::empty(StatusCode::NOT_FOUND)),
-    };
-    write::<R>(entries.len(), move || {
-        let shapes: Vec<EntryShape<'_>> = entries.iter().map(|entry| EntryShape::from(&**entry)).collect();
-        to_vec(layout, &shapes)
-    })
-    .await
-}
-
-async fn keys<R: Runtime>(layout: Layout, prefix: &[u8], answered: &QueryAnswer) -> Result<HttpReply, ApiError> {
-    let keys = match &answered.answer.rows {
-        // At the root an empty list is a list.
-        Rows::Keys(keys) if !keys.is_empty() || prefix.is_empty() => keys.clone(),
-        _ => return Ok(reply::empty(StatusCode::NOT_FOUND)),
-    };
-    write::<R>(keys.len(), move || {
-        let shapes: Vec<KeyShape<'_>> = keys.iter().map(|key| KeyShape(key)).collect();
-        to_vec(layout, &shapes)
-    })
-    .await
+pub(super) async fn list<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, answered: &QueryAnswer) -> Result<HttpReply, ApiError> {
+    let rows = &answered.answer.rows;
+    // At the root an empty list of keys is a list.
+    if rows.count() == 0 && !(matches!(**rows, Rows::Keys(_)) && call.segment.is_empty()) {
+        return Ok(reply::empty(StatusCode::NOT_FOUND));
+    }
+    let reply = call.write_list::<R>(rows.clone(), |rows, sheet| match rows {
+        Rows::Entries(entries) => Some(to_vec(sheet.layout, &entries.iter().map(|entry| EntryShape::from(&**entry)).collect::<Vec<_>>())),
+        Rows::Keys(keys) => Some(to_vec(sheet.layout, &keys.iter().map(|key| KeyShape(key)).collect::<Vec<_>>())),
+        _ => None,
+    });
+    reply.await
 }
 
 async fn put<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {

@@ -5,16 +5,17 @@
 
 use super::RequestContext;
 use super::history::{AGAIN, ALIVE, event_stream, never_reached};
-use super::rows::{RowContext, WRITE_APART_FROM};
+use super::rows::RowContext;
 use crate::acl::Denial;
 use crate::agent::http::backend::{Backend, QueryAnswer};
+use crate::agent::http::documents::{DocumentForm, Documents};
 use crate::agent::http::reply::{self, HttpReply};
 use crate::api::ApiError;
 use crate::api::catalog::EmptyList;
 use crate::api::health::write_instance;
 use crate::api::history::{self, HistoryRequest};
 use crate::api::json::Layout;
-use crate::logic::query::{Query, ReadMode, ReadOptions, Rows};
+use crate::logic::query::{Query, ReadMode, ReadOptions, Rows, SharedRows};
 use crate::model::Index;
 use crate::runtime::{Runtime, sleep};
 use crate::state::kv::HistoryWindow;
@@ -24,12 +25,13 @@ use std::sync::Arc;
 
 struct ListFollower<B> {
     backend: B,
+    documents: Arc<Documents>,
     query: Query,
     options: ReadOptions,
     /// The client has the list as of this index; 0 if it has none.
     cursor: Index,
     /// That list, once it is known here. The rows are shared with the state.
-    sent: Option<Arc<Rows>>,
+    sent: Option<SharedRows>,
     /// The answer that the stream begins with.
     first: Option<QueryAnswer>,
 }
@@ -50,14 +52,22 @@ pub(super) async fn follow<R: Runtime, B: Backend>(
     let options = ReadOptions { min_index: 0, wait: Some(ALIVE), requester: call.requester.clone(), ..options };
     // Should nobody be able to answer, that is better said now.
     let first = call.read(query.clone(), options.clone()).await?;
-    let follower = ListFollower { backend: call.backend.clone(), query, options, cursor, sent: None, first: Some(first.clone()) };
-    let parts = stream::unfold(follower, |mut follower| async move { Some((Bytes::from(follower.next::<R>().await?), follower)) });
+    let follower = ListFollower {
+        backend: call.backend.clone(),
+        documents: call.documents.clone(),
+        query,
+        options,
+        cursor,
+        sent: None,
+        first: Some(first.clone()),
+    };
+    let parts = stream::unfold(follower, |mut follower| async move { Some((follower.next::<R>().await?, follower)) });
     Ok(reply::mark(event_stream::<R, B>(call, parts), &first))
 }
 
 impl<B: Backend> ListFollower<B> {
     /// What is sent next; `None` ends the stream.
-    async fn next<R: Runtime>(&mut self) -> Option<Vec<u8>> {
+    async fn next<R: Runtime>(&mut self) -> Option<Bytes> {
         let read = match self.first.take() {
             Some(first) => Ok(first),
             None => self.backend.read(self.query.clone(), ReadOptions { min_index: self.cursor, ..self.options.clone() }).await,
@@ -67,37 +77,36 @@ impl<B: Backend> ListFollower<B> {
             Err(denial) if Denial::is_text_of(&denial) => return None,
             Err(why) => {
                 sleep::<R>(AGAIN).await;
-                return Some(history::waiting(&why));
+                return Some(history::waiting(&why).into());
             }
         };
         let (index, mut part) = (answer.marks.index.max(1), Vec::new());
         if index < self.cursor {
             // Either this answer is from a server that lags, or the client's index is from another cluster.
-            let Some(newest) = never_reached(&self.backend, self.cursor).await else { return Some(history::alive(self.cursor)) };
+            let Some(newest) = never_reached(&self.backend, self.cursor).await else { return Some(history::alive(self.cursor).into()) };
             part = history::gap(self.cursor, &HistoryWindow { oldest: newest, newest });
             (self.cursor, self.sent) = (0, None);
         }
-        let rows = Arc::new(answer.rows);
+        let rows = answer.rows;
         // The client's list may have had this agent's own verdicts in it, which its index does not tell.
         let may_be_old = self.options.cached.is_some() || matches!(self.options.mode, ReadMode::Stale { .. });
         let is_news = match self.sent.replace(rows.clone()) {
-            Some(sent) => sent != rows,
+            Some(sent) => sent.fingerprint_differs(&rows) || sent != rows,
             None => self.cursor == 0 || answer.marks.changed > self.cursor || may_be_old,
         };
         self.cursor = index;
         if !is_news {
-            return Some(history::alive(index));
+            return Some(history::alive(index).into());
         }
-        let is_long = match &*rows {
-            Rows::Instances(instances) => instances.len() >= WRITE_APART_FROM,
-            Rows::ServiceNames(names) => names.len() >= WRITE_APART_FROM,
-            _ => return None,
-        };
+
         let sheet = RowContext { layout: Layout::Compact, datacenter: self.backend.datacenter().clone() };
-        let write = move || document(&sheet, index, &rows);
-        let list = if is_long { R::spawn_blocking(write).await.ok()? } else { write() };
-        history::event(&mut part, "change", index, &list);
-        Some(part)
+        let written = self.documents.write::<R>(rows, DocumentForm::Event(index), move |rows| {
+            let mut event = Vec::new();
+            history::event(&mut event, "change", index, &document(&sheet, index, rows));
+            Some(event)
+        });
+        let event = written.await.ok()?;
+        Some(if part.is_empty() { event } else { [&part[..], &event].concat().into() })
     }
 }
 

@@ -12,16 +12,15 @@ use crate::model::CheckStatus;
 use crate::runtime::Runtime;
 use hyper::header::ACCEPT;
 use hyper::{HeaderMap, StatusCode};
-use std::collections::BTreeMap;
 
 pub(super) fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, rights: &Rights) -> Result<HttpReply, ApiError> {
     let prometheus = call.params.value("format") == Some("prometheus") || accepts_prometheus(call.headers);
     if prometheus && !call.settings.telemetry.prometheus {
         return Err(ApiError::new(415, "Prometheus is not enabled since its retention time is not positive"));
     }
-    let connections = Reading::Gauge(call.connections.count() as f64);
     let mut metrics = call.backend.metrics();
-    metrics.push(Metric { name: "http.connections".to_owned(), labels: BTreeMap::new(), reading: connections });
+    metrics.push(Metric::gauge("http.connections", call.connections.count() as f64));
+    metrics.push(Metric::gauge("work.bytes_encoded", call.documents.bytes_encoded() as f64));
     metrics.extend(call.telemetry.metrics(R::now()));
     metrics.extend(check_gauges(call.backend, rights));
     let TelemetryTuning { prefix, hostname, .. } = &call.settings.telemetry;

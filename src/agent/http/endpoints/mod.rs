@@ -26,7 +26,10 @@ mod status;
 mod txn;
 mod ui;
 
+pub(super) use rows::strange;
+
 use super::backend::{Backend, QueryAnswer, RequestError};
+use super::documents::Documents;
 use super::reply::{self, HttpReply};
 use super::routes::{Endpoint, Verb};
 use super::settings::HttpSettings;
@@ -66,6 +69,9 @@ pub(super) struct RequestContext<'a, B> {
     pub(super) backend: &'a B,
     pub(super) settings: &'a HttpSettings,
     pub(super) telemetry: &'a Telemetry,
+    pub(super) documents: &'a Arc<Documents>,
+    /// The path of the route.
+    pub(super) route: &'static str,
     pub(super) connections: &'a Connections,
     pub(super) activity: &'a Arc<ConnectionActivity>,
     pub(super) verb: Verb,
@@ -212,7 +218,8 @@ impl<B: Backend> RequestContext<'_, B> {
     async fn read(&self, query: Query, mut options: ReadOptions) -> Result<QueryAnswer, RequestError> {
         options.requester = self.requester.clone();
         if options.min_index == 0 {
-            return self.backend.read(query, options).await;
+            // In a box, or every request that waits would keep room for it.
+            return Box::pin(self.backend.read(query, options)).await;
         }
         let mut waiting = Box::pin(self.backend.read(query.clone(), options.clone()));
         let answered = tokio::select! {

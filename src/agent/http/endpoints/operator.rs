@@ -33,7 +33,7 @@ pub(super) async fn autopilot_configuration<B: Backend>(call: &RequestContext<'_
     let mode = if call.params.has("stale") { ReadMode::Stale { max_age: None } } else { ReadMode::Default };
     let options = ReadOptions { mode, dc: call.dc(), ..ReadOptions::default() };
     let answered = call.read(Query::AutopilotConfiguration, options).await?;
-    match &answered.answer.rows {
+    match &*answered.answer.rows {
         Rows::Autopilot(Some(row)) => Ok(reply::json(call.layout, &AutopilotShape::from(row))),
         // The first leader is about to write it.
         Rows::Autopilot(None) => Err(ApiError::internal("autopilot config has not been initialized")),

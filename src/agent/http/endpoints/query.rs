@@ -64,7 +64,7 @@ async fn list<B: Backend>(call: &RequestContext<'_, B>, id: Option<String>) -> R
     let options = call.read_options()?;
     let single = id.is_some();
     let answered = call.read(Query::PreparedQueries { id }, options).await?;
-    let Rows::PreparedQueries(found) = &answered.answer.rows else { return Err(strange()) };
+    let Rows::PreparedQueries(found) = &*answered.answer.rows else { return Err(strange()) };
     if single && found.is_empty() {
         return Err(ApiError::new(404, "Query not found"));
     }
@@ -112,7 +112,7 @@ fn options_of<B: Backend>(call: &RequestContext<'_, B>) -> Result<ReadOptions, A
 async fn explain<B: Backend>(call: &RequestContext<'_, B>, name: &str) -> Result<HttpReply, ApiError> {
     let options = options_of(call)?;
     let answered = call.read(Query::ExplainPrepared { name: name.to_owned(), segment: String::new() }, options).await?;
-    let explained = match &answered.answer.rows {
+    let explained = match &*answered.answer.rows {
         Rows::Explained(explained) => explained.as_deref().map_err(refused)?,
         _ => return Err(strange()),
     };
@@ -174,7 +174,7 @@ async fn execute<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, name: &st
 }
 
 fn executed(answered: &mut QueryAnswer) -> Result<PreparedResult, ApiError> {
-    match std::mem::replace(&mut answered.answer.rows, Rows::Absent) {
+    match std::mem::replace(&mut *answered.answer.rows, Rows::Absent) {
         Rows::Executed(executed) => executed.map(|executed| *executed).map_err(|e| refused(&e)),
         _ => Err(strange()),
     }

@@ -2,23 +2,22 @@
 
 use super::RequestContext;
 use crate::agent::http::backend::{Backend, QueryAnswer, QueryBackend};
+use crate::agent::http::documents::DocumentForm;
+use crate::agent::http::finish::takes_gzip;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::api::ApiError;
 use crate::api::document::Document;
 use crate::api::json::Layout;
-use crate::logic::query::{HealthFilter, Query, ReadMode, ReadOptions, RowFilter, RowShape, Rows, sort_by_distance};
-use crate::model::simulation::is_at_bound;
+use crate::logic::query::{HealthFilter, Query, ReadMode, ReadOptions, RowFilter, RowShape, Rows, SharedRows, is_long, sort_by_distance};
 use crate::model::{Datacenter, NodeName};
 use crate::runtime::Runtime;
+use http::header::{CONTENT_ENCODING, HeaderValue};
 use hyper::StatusCode;
 use std::collections::BTreeSet;
 
-/// An answer of more rows is written where it keeps nobody waiting.
-pub(super) const WRITE_APART_FROM: usize = 512;
-
 /// Writes a document of `rows` rows, apart if they are many.
 pub(super) async fn write<R: Runtime>(rows: usize, document: impl FnOnce() -> Vec<u8> + Send + 'static) -> Result<HttpReply, ApiError> {
-    let document = if !is_at_bound("long-answer", rows, WRITE_APART_FROM, 2) {
+    let document = if !is_long(rows) {
         document()
     } else {
         R::spawn_blocking(document).await.map_err(|error| ApiError::internal(error.to_string()))?
@@ -56,6 +55,10 @@ pub(super) struct PreparedAnswer {
 }
 
 impl PreparedAnswer {
+    fn split(mut answered: QueryAnswer) -> (SharedRows, PreparedAnswer) {
+        (std::mem::replace(&mut answered.answer.rows, Rows::Absent.into()), PreparedAnswer { answered })
+    }
+
     /// That Consul's agent, too, would have asked the servers anew instead of being told by a stream.
     pub(super) fn asked_anew(self) -> PreparedAnswer {
         PreparedAnswer { answered: QueryAnswer { query_backend: QueryBackend::BlockingQuery, ..self.answered } }
@@ -120,20 +123,64 @@ impl<B: Backend> RequestContext<'_, B> {
         let nodes = Some(names.into_iter().map(str::to_owned).collect());
         let options = ReadOptions { mode: ReadMode::Stale { max_age: None }, dc: self.dc(), ..ReadOptions::default() };
         let answered = Box::pin(self.read(Query::Coordinates { nodes }, options)).await?;
-        let Rows::Located(located) = &answered.answer.rows else { return Err(strange()) };
+        let Rows::Located(located) = &*answered.answer.rows else { return Err(strange()) };
         sort_by_distance(rows, from, located, |row| node(row).as_str());
         Ok(())
     }
 
     /// Asks, and takes the rows out of the answer.
     pub(super) async fn ask(&self, query: Query, options: ReadOptions) -> Result<(Rows, PreparedAnswer), ApiError> {
-        let mut answered = self.read(query, options).await?;
-        let rows = std::mem::replace(&mut answered.answer.rows, Rows::Keys(Vec::new()));
-        Ok((rows, PreparedAnswer { answered }))
+        let (rows, told) = PreparedAnswer::split(self.read(query, options).await?);
+        Ok((rows.into_rows(), told))
+    }
+
+    /// Asks for a list of nodes, instances or checks, and puts the nearest first if `near` says so.
+    pub(super) async fn ask_list<R: Runtime>(&self, query: Query, options: ReadOptions) -> Result<(SharedRows, PreparedAnswer), ApiError> {
+        let waits = options.min_index > 0;
+        let (rows, told) = PreparedAnswer::split(self.read(query, options).await?);
+        let Some(near) = self.params.value("near") else { return Ok((rows, told)) };
+        let identity = rows.identity().filter(|_| waits);
+        let sorting = Box::pin(self.sorted(rows));
+        let rows = match identity {
+            // Watchers that one change wakes go by the same coordinates.
+            Some(identity) => {
+                Box::pin(self.documents.sorted.once::<R, _>((identity, near.to_owned(), self.requester.clone()), sorting)).await?
+            }
+            None => sorting.await?.0,
+        };
+        Ok((rows, told))
+    }
+
+    /// With their size in bytes.
+    async fn sorted(&self, mut rows: SharedRows) -> Result<(SharedRows, usize), ApiError> {
+        match &mut *rows {
+            Rows::Nodes(nodes) => self.nearest_first(nodes, |node| &node.spec.name).await?,
+            Rows::Instances(instances) => self.nearest_first(instances, |one| &one.node.spec.name).await?,
+            Rows::Checks(checks) => self.nearest_first(checks, |check| check.node()).await?,
+            _ => {}
+        }
+        let bytes = rows.count() * 96;
+        Ok((rows, bytes))
+    }
+
+    /// Answers with what `document` makes of `rows`, or has made of them for another request to this route.
+    pub(super) async fn write_list<R: Runtime>(
+        &self,
+        rows: SharedRows,
+        document: impl FnOnce(&Rows, &RowContext) -> Option<Vec<u8>> + Send + 'static,
+    ) -> Result<HttpReply, ApiError> {
+        let (sheet, is_compressed) = (RowContext::of(self), rows.identity().is_some() && takes_gzip(self.headers));
+        let form = DocumentForm::Body { route: self.route, layout: self.layout, is_compressed };
+        let body = Box::pin(self.documents.write::<R>(rows, form, move |rows| document(rows, &sheet))).await?;
+        let mut reply = reply::document(StatusCode::OK, body);
+        if is_compressed {
+            reply.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        }
+        Ok(reply)
     }
 }
 
 /// The server that answered is of another mind about what was asked.
-pub(super) fn strange() -> ApiError {
+pub(in crate::agent::http) fn strange() -> ApiError {
     ApiError::internal("rpc error making call: answer of another kind")
 }

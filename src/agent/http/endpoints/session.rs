@@ -67,10 +67,9 @@ async fn renew<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, Ap
 
 async fn list<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, query: Query) -> Result<HttpReply, ApiError> {
     let answered = call.read(query, call.read_options()?).await?;
-    let Rows::Sessions(sessions) = answered.answer.rows.clone() else { return Err(strange()) };
-    let layout = call.layout;
-    let document = super::rows::write::<R>(sessions.len(), move || {
-        to_vec(layout, &sessions.iter().map(|session| SessionShape::from(&**session)).collect::<Vec<_>>())
+    let document = call.write_list::<R>(answered.answer.rows.clone(), |rows, sheet| {
+        let Rows::Sessions(sessions) = rows else { return None };
+        Some(to_vec(sheet.layout, &sessions.iter().map(|session| SessionShape::from(&**session)).collect::<Vec<_>>()))
     });
     Ok(reply::mark(document.await?, &answered))
 }

@@ -42,7 +42,7 @@ async fn change<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, command: C
 async fn read<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, reads: Vec<TxnRead>) -> Result<HttpReply, ApiError> {
     let options = ReadOptions { min_index: 0, cached: None, ..call.read_options()? };
     let mut answered = call.read(Query::Txn { reads }, options).await?;
-    let Rows::Txn(done) = std::mem::replace(&mut answered.answer.rows, Rows::Absent) else { return Err(strange()) };
+    let Rows::Txn(done) = std::mem::replace(&mut *answered.answer.rows, Rows::Absent) else { return Err(strange()) };
     let currency =
         TxnFreshness { index: answered.answer.marks.index, last_contact: answered.last_contact, known_leader: answered.known_leader };
     let reply = document::<R, B>(call, done, Some(currency)).await?;

@@ -46,7 +46,7 @@ impl World {
 
     fn execute(&self, name: &str, execution: Execution) -> Result<PreparedResult, NotExecuted> {
         let query = Query::ExecutePrepared { name: name.to_owned(), execution };
-        let Rows::Executed(executed) = query.answer(&self.state).rows else { panic!("an execution was asked") };
+        let Rows::Executed(executed) = query.answer(&self.state).rows.into_rows() else { panic!("an execution was asked") };
         executed.map(|executed| *executed)
     }
 
@@ -121,7 +121,7 @@ fn a_template_is_filled_in_from_the_name_and_explained_with_it() {
     let found = world.execute("geo-web", Execution::default()).unwrap();
     assert_eq!((found.query.service.as_str(), found.dns_ttl.as_str(), found.instances.len()), ("web", "3s", 1));
     let query = Query::ExplainPrepared { name: "geo-db".to_owned(), segment: String::new() };
-    let Rows::Explained(Ok(explained)) = query.answer(&world.state).rows else { panic!("it is there") };
+    let Rows::Explained(Ok(explained)) = query.answer(&world.state).rows.into_rows() else { panic!("it is there") };
     assert_eq!((explained.spec.name.as_str(), explained.spec.service.service.as_str()), ("geo-", "db"));
     assert_eq!(world.execute("web", Execution::default()), Err(NotExecuted::NotFound));
     assert_eq!(world.execute(&NodeId::from_u128(1).to_string(), Execution::default()), Err(NotExecuted::TemplateById));

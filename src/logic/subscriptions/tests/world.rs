@@ -300,7 +300,7 @@ impl World {
         // The question may have to wait: its changes are taken, and not taken again.
         self.question =
             Some(SubscriptionRequest { subscription: ask.subscription, seen: ask.seen, changes: SubscriptionChanges::default() });
-        let found = publisher.look(&mut server.answers, server.index, &server.state, &Unprotected);
+        let found = publisher.touch_all().look(&mut server.answers, server.index, &server.state, &Unprotected);
         if found.news.is_empty() && ask.subscription.is_some() && history == HistoryMatch::Same {
             return;
         }

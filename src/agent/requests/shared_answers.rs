@@ -1,0 +1,156 @@
+//! Long answers are made once for all who ask the same, and travel once to each agent.
+//!
+//! Example: 200 clients of a follower watch a service of 10,000 instances. Each query goes to the leader by itself, so
+//! each has its own proof. When an instance changes, the leader makes the list once and answers all 200 with the number
+//! of an *offer*. The follower fetches that offer once.
+
+use super::{AttemptEnd, Repeat, Router};
+use crate::acl::{Denial, Rights};
+use crate::agent::shared_work::{SharedWork, SideThreads};
+use crate::agent::wire::{self, AgentRequest, AgentResponse, Answered, Refusal, RowsOffer};
+use crate::logic::access::{AccessContext, answer_for};
+use crate::logic::query::{Answer, ListExtent, Query, Rows, RowsIdentity, SharedRows, is_long};
+use crate::model::{Requester, Secret};
+use crate::raft::View;
+use crate::runtime::Runtime;
+use crate::state::State;
+use bytes::Bytes;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// What a row of an answer is reckoned: the pointers to what the state holds anyway.
+const ROW_BYTES: usize = 96;
+
+/// The long answers that this agent made, offered or fetched lately.
+pub(super) struct SharedAnswers {
+    made: SharedWork<(ListExtent, ListReader, Query), Answer>,
+    narrowed: SharedWork<(RowsIdentity, Query), SharedRows>,
+    offered: SharedWork<RowsIdentity, (u128, Bytes)>,
+    fetched: SharedWork<u128, SharedRows>,
+    threads: SideThreads,
+    rows_visited: AtomicU64,
+}
+
+/// All that decides which rows of a list somebody sees.
+#[derive(Clone)]
+struct ListReader {
+    rights: Rights,
+    key_list_policy: bool,
+}
+
+impl PartialEq for ListReader {
+    fn eq(&self, other: &ListReader) -> bool {
+        self.rights.is_same_as(&other.rights) && self.key_list_policy == other.key_list_policy
+    }
+}
+
+impl AccessContext for ListReader {
+    /// No list is read with a token other than the reader's.
+    fn rights_of(&self, _: &State, _: &Secret) -> Result<Rights, Denial> {
+        Err(Denial::NotFound)
+    }
+
+    fn key_list_policy(&self) -> bool {
+        self.key_list_policy
+    }
+}
+
+impl SharedAnswers {
+    pub fn new<R: Runtime>() -> Arc<SharedAnswers> {
+        let (made, narrowed, offered, fetched, rows_visited) = Default::default();
+        Arc::new(SharedAnswers { made, narrowed, offered, fetched, threads: SideThreads::new::<R>(), rows_visited })
+    }
+
+    fn count(&self, rows: usize) {
+        if rows > 0 {
+            self.rows_visited.fetch_add(rows as u64, Ordering::Relaxed);
+        }
+    }
+
+    fn make(&self, (extent, reader, query): &(ListExtent, ListReader, Query), state: &State) -> Result<(Answer, usize), Refusal> {
+        let answer = answer_for(query, state, &reader.rights, reader)?;
+        let rows = answer.rows.count();
+        self.count(rows.max(extent.rows));
+        // Many tokens see the same rows. With one pointer to them they share the document, too.
+        match self.made.find(|(_, _, asked), _| asked == query).filter(|other| other.marks == answer.marks && other.rows == answer.rows) {
+            Some(other) => return Ok((Answer { rows: other.rows, ..answer }, rows * ROW_BYTES / 16)),
+            None if is_long(rows) => answer.rows.prepare_for_waiting(),
+            None => {}
+        }
+        Ok((answer, rows * ROW_BYTES))
+    }
+}
+
+impl<R: Runtime> Router<R> {
+    /// Answers `query` from `view` with what `requester` may see.
+    pub(super) async fn answer_as(&self, requester: &Requester, query: &Query, view: &Arc<View>) -> Result<Answer, Refusal> {
+        let rights = self.access().rights_in(&view.state, requester)?;
+        match query.extent(&view.state) {
+            Some(extent) => Box::pin(self.answer_once(extent, rights, query, view.clone())).await,
+            None => Ok(answer_for(query, &view.state, &rights, self.access()).inspect(|answer| self.shared.count(answer.rows.count()))?),
+        }
+    }
+
+    async fn answer_once(&self, extent: ListExtent, rights: Rights, query: &Query, view: Arc<View>) -> Result<Answer, Refusal> {
+        let (key, shared) =
+            ((extent, ListReader { rights, key_list_policy: self.access().key_list_policy() }, query.clone()), self.shared.clone());
+        self.shared.made.once::<R, _>(key.clone(), async { self.apart(extent.rows, move || shared.make(&key, &view.state)).await? }).await
+    }
+
+    async fn apart<T: Send + 'static>(&self, rows: usize, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
+        self.shared.threads.run::<R, T>(is_long(rows), work).await.map_err(Refusal::Refused)
+    }
+
+    /// [`Query::narrow`], once for all readers of a long copy.
+    pub(in crate::agent) async fn narrow(&self, query: &Query, wide: &Answer) -> Answer {
+        let own = wide.clone();
+        let Some(identity) = own.rows.identity().filter(|_| query.narrows()) else { return query.narrow(wide) };
+        let work = async {
+            let (query, count) = (query.clone(), own.rows.count());
+            self.shared.count(count);
+            self.apart(count, move || query.narrow(&own).rows).await.map(|rows| (rows.clone(), rows.count() * ROW_BYTES))
+        };
+        let narrowed = Box::pin(self.shared.narrowed.once::<R, _>((identity, query.clone()), work)).await;
+        narrowed.map_or_else(|_| query.narrow(wide), |rows| Answer { rows, ..*wide })
+    }
+
+    /// The response for an agent that fetches long answers by itself.
+    pub(in crate::agent) async fn offer(&self, mut answered: Answered) -> Result<AgentResponse, Refusal> {
+        let Some(identity) = answered.answer.rows.identity() else { return Ok(answered.into()) };
+        let rows = std::mem::replace(&mut answered.answer.rows, Rows::Absent.into());
+        let count = rows.count();
+        let work = async {
+            let encoded = self.apart(count, move || wire::encode_rows(&rows)).await?;
+            // Whoever knows the number gets the rows, so it must not be guessed.
+            let (number, bytes) = (u128::from(R::random()) << 64 | u128::from(R::random()), encoded.len());
+            Ok::<_, Refusal>(((number, encoded), bytes))
+        };
+        let (number, _) = self.shared.offered.once::<R, _>(identity, work).await?;
+        Ok(AgentResponse::Offered(RowsOffer { number, rows: count as u64, filtered: answered.answer.filtered, answered }))
+    }
+
+    /// The encoded rows of an offer, unless it was forgotten.
+    pub(in crate::agent) fn offered_rows(&self, number: u128) -> Result<AgentResponse, Refusal> {
+        let found = self.shared.offered.find(|_, (offered, _)| *offered == number);
+        found.map(|(_, rows)| AgentResponse::OfferedRows(rows)).ok_or_else(|| Refusal::Refused("the offer has expired".to_owned()))
+    }
+
+    /// Completes the answer that the server at `from` offered; `None` if its rows cannot be had.
+    pub(in crate::agent) async fn fetch_offer(&self, from: SocketAddr, offer: RowsOffer) -> Option<Answered> {
+        let work = async {
+            let asked = self.ask(from, &AgentRequest::OfferedRows(offer.number), Repeat::Always, self.config().rpc_hold_timeout).await;
+            let AttemptEnd::Done(Ok(AgentResponse::OfferedRows(encoded))) = asked else { return Err(()) };
+            let bytes = encoded.len() * 3;
+            let rows = self.apart(offer.rows as usize, move || wire::decode_rows(&encoded)).await.map_err(drop)?;
+            Ok((rows.map_err(drop)?, bytes))
+        };
+        let rows = self.shared.fetched.once::<R, _>(offer.number, work).await.ok()?;
+        Some(Answered { answer: Answer { rows, filtered: offer.filtered, marks: offer.answered.answer.marks }, ..offer.answered })
+    }
+
+    /// Rows that this agent has gone through to make lists.
+    pub(in crate::agent) fn rows_visited(&self) -> u64 {
+        self.shared.rows_visited.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,164 @@
+//! What lets many readers share one answer: rows behind one pointer, and a way to tell that they are still current.
+
+use super::fingerprint::Fingerprint;
+use super::{Query, Rows};
+use crate::model::Index;
+use crate::model::simulation::is_at_bound;
+use crate::state::State;
+use crate::state::nodes::fold;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::ops::{Deref, DerefMut};
+use std::sync::{Arc, OnceLock, Weak};
+
+/// Fewer rows are made again about as quickly as they are found among the shared ones.
+const SHARED_FROM: usize = 32;
+/// So many rows take about a millisecond, for which no other request should wait.
+const LONG_FROM: usize = 512;
+
+/// Whether an answer of so many rows is made once for all who want it.
+pub fn is_worth_sharing(rows: usize) -> bool {
+    is_at_bound("shared-answer", rows, SHARED_FROM, 1)
+}
+
+/// Whether so many rows are worked on apart from the tasks that serve requests.
+pub fn is_long(rows: usize) -> bool {
+    is_at_bound("long-answer", rows, LONG_FROM, 2)
+}
+
+/// The rows of an answer. Clones share them, and whoever changes them gets a copy.
+#[derive(Debug, Clone)]
+pub struct SharedRows(Arc<FingerprintedRows>);
+
+#[derive(Debug, Clone)]
+struct FingerprintedRows {
+    rows: Rows,
+    fingerprint: OnceLock<Option<Fingerprint>>,
+}
+
+/// Equal for clones of one [`SharedRows`]. It does not keep the rows alive.
+#[derive(Debug, Clone)]
+pub struct RowsIdentity(Weak<FingerprintedRows>);
+
+impl PartialEq for RowsIdentity {
+    fn eq(&self, other: &RowsIdentity) -> bool {
+        self.0.ptr_eq(&other.0)
+    }
+}
+
+impl SharedRows {
+    /// The key for what is made of these rows, if they are worth sharing and somebody else holds them too.
+    pub fn identity(&self) -> Option<RowsIdentity> {
+        (Arc::strong_count(&self.0) > 1 && is_worth_sharing(self.count())).then(|| RowsIdentity(Arc::downgrade(&self.0)))
+    }
+
+    /// The rows themselves, copied if they are shared.
+    pub fn into_rows(self) -> Rows {
+        Arc::unwrap_or_clone(self.0).rows
+    }
+
+    pub(super) fn fingerprint(&self) -> Option<Fingerprint> {
+        *self.0.fingerprint.get_or_init(|| Fingerprint::of(self))
+    }
+
+    /// A quick proof that two shared lists differ.
+    pub fn fingerprint_differs(&self, other: &SharedRows) -> bool {
+        self.fingerprint() != other.fingerprint()
+    }
+
+    /// Works out now what a blocking query will compare, so that it need not.
+    pub fn prepare_for_waiting(&self) {
+        self.fingerprint();
+    }
+}
+
+impl From<Rows> for SharedRows {
+    fn from(rows: Rows) -> SharedRows {
+        SharedRows(Arc::new(FingerprintedRows { rows, fingerprint: OnceLock::new() }))
+    }
+}
+
+impl Deref for SharedRows {
+    type Target = Rows;
+
+    fn deref(&self) -> &Rows {
+        &self.0.rows
+    }
+}
+
+impl DerefMut for SharedRows {
+    fn deref_mut(&mut self) -> &mut Rows {
+        let own = Arc::make_mut(&mut self.0);
+        own.fingerprint.take();
+        &mut own.rows
+    }
+}
+
+impl PartialEq for SharedRows {
+    fn eq(&self, other: &SharedRows) -> bool {
+        Arc::ptr_eq(&self.0, &other.0) || self.0.rows == other.0.rows
+    }
+}
+
+impl Serialize for SharedRows {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        self.0.rows.serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for SharedRows {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<SharedRows, D::Error> {
+        Rows::deserialize(from).map(SharedRows::from)
+    }
+}
+
+impl Rows {
+    /// How many rows a list of keys, of the catalog or of sessions has. Other answers count as none.
+    pub fn count(&self) -> usize {
+        match self {
+            Rows::Entries(rows) => rows.len(),
+            Rows::Keys(rows) => rows.len(),
+            Rows::Nodes(rows) => rows.len(),
+            Rows::Checks(rows) => rows.len(),
+            Rows::ServiceNames(rows) => rows.len(),
+            Rows::Instances(rows) => rows.len(),
+            Rows::Sessions(rows) => rows.len(),
+            Rows::NodeServices(Some(found)) => found.services.len(),
+            _ => 0,
+        }
+    }
+}
+
+/// What is known of a list before it is made.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ListExtent {
+    /// The rows that it looks at. Where they have to be counted, counting stops once the list [`is_long`].
+    pub rows: usize,
+    /// Two states of one cluster with the same version give the same answer, with the same index.
+    version: (Index, Index),
+    restored_at: Index,
+}
+
+impl Query {
+    /// `None` unless the answer is a list that is worth sharing.
+    pub fn extent(&self, state: &State) -> Option<ListExtent> {
+        let (nodes, services, checks) = (state.nodes(), state.services(), state.checks());
+        let catalog = (nodes.index().max(services.index()), checks.index());
+        let (rows, version) = match self {
+            Query::KvList { prefix } | Query::KvKeys { prefix, .. } => {
+                (state.kv().below(prefix).take(LONG_FROM).count(), state.kv().version())
+            }
+            Query::HealthService { service, .. } | Query::CatalogService { service, .. } => {
+                (services.count_named(service), (services.marks_of_health(service).index, 0))
+            }
+            Query::HealthChecks { service, .. } => (services.count_named(service), catalog),
+            Query::HealthState { .. } => (checks.len(), catalog),
+            Query::HealthNode { node, .. } => (checks.on(&fold(node)).take(LONG_FROM).count(), catalog),
+            Query::CatalogNode { node, .. } => (services.on(&fold(node)).take(LONG_FROM).count(), catalog),
+            Query::CatalogNodes { .. } => (nodes.len(), (nodes.index(), 0)),
+            Query::CatalogServices { .. } => (services.len(), (catalog.0, 0)),
+            Query::Sessions => (state.sessions().len(), (state.sessions().marks().index, 0)),
+            _ => return None,
+        };
+        is_worth_sharing(rows).then(|| ListExtent { rows, version, restored_at: state.restored_at() })
+    }
+}
