@@ -1,0 +1,207 @@
+//! Real agents on loopback addresses of their own, a plain HTTP client, and what the agents have used so far.
+
+use serde_json::Value;
+use std::fs;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::{Duration, Instant};
+
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// A running agent. It is killed when dropped.
+pub struct Agent {
+    process: Child,
+    address: String,
+    folder: PathBuf,
+}
+
+/// What an agent has used and done since its start.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Usage {
+    pub micros: f64,
+    pub rows: f64,
+    pub bytes: f64,
+    pub entries: f64,
+}
+
+impl Usage {
+    /// What each of `count` steps took since `before`.
+    pub fn each_since(self, before: Usage, count: usize) -> Usage {
+        let each = |of: fn(Usage) -> f64| (of(self) - of(before)) / count as f64;
+        Usage { micros: each(|it| it.micros), rows: each(|it| it.rows), bytes: each(|it| it.bytes), entries: each(|it| it.entries) }
+    }
+}
+
+impl Agent {
+    pub fn server() -> Agent {
+        Agent::start(&["-server", "-bootstrap"])
+    }
+
+    pub fn client_of(server: &Agent) -> Agent {
+        Agent::start(&["-retry-join", &server.address])
+    }
+
+    /// Starts the binary that `AGENT_BIN` names, or else this build.
+    fn start(flags: &[&str]) -> Agent {
+        static NEXT: AtomicU8 = AtomicU8::new(1);
+        let address = format!("127.230.{}.{}", std::process::id() % 250, NEXT.fetch_add(1, Ordering::Relaxed));
+        let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("growth-{address}-{}", std::process::id()));
+        let mut command = Command::new(std::env::var_os("AGENT_BIN").unwrap_or(env!("CARGO_BIN_EXE_muster").into()));
+        command.args(["agent", "-log-level=err", "-node", &address.replace('.', "-"), "-bind", &address, "-client", &address]);
+        command.args(["-hcl", "limits { http_max_conns_per_client = 20000 }"]).arg("-data-dir").arg(&folder).args(flags);
+        let agent = Agent { process: command.stdout(Stdio::null()).spawn().expect("the binary runs"), address, folder };
+        wait_until("the agent listens", || TcpStream::connect((agent.address.as_str(), 8500)).is_ok());
+        wait_until("the agent takes writes", || agent.connect().call("PUT", "/v1/kv/bystander", "here").status == 200);
+        agent
+    }
+
+    pub fn connect(&self) -> Connection {
+        let stream = TcpStream::connect((self.address.as_str(), 8500)).expect("the agent listens");
+        stream.set_nodelay(true).and_then(|()| stream.set_read_timeout(Some(PATIENCE))).expect("an open socket");
+        Connection(BufReader::new(stream))
+    }
+
+    /// Puts `count` bodies to their paths, over several connections so that they share syncs.
+    pub fn put_all(&self, count: usize, request: impl Fn(usize) -> (String, Value)) {
+        let mut connections: Vec<Connection> = (0..8).map(|_| self.connect()).collect();
+        for first in (0..count).step_by(8) {
+            let connections = &mut connections[..(count - first).min(8)];
+            for (number, connection) in (first..).zip(connections.iter_mut()) {
+                let (path, body) = request(number);
+                connection.send("PUT", &path, &body.to_string());
+            }
+            connections.iter_mut().for_each(|connection| drop(connection.receive().ok()));
+        }
+    }
+
+    /// Anonymous memory in bytes.
+    pub fn memory(&self) -> f64 {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.process.id())).expect("a running agent");
+        first_number(status.split_once("RssAnon:").expect("Linux tells it").1) * 1024.0
+    }
+
+    /// Processor time of the threads that still run.
+    fn micros(&self) -> f64 {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.process.id())).expect("a running agent").flatten();
+        threads.filter_map(|thread| fs::read_to_string(thread.path().join("schedstat")).ok()).map(|line| first_number(&line) / 1e3).sum()
+    }
+
+    fn counts(&self) -> Usage {
+        let metrics: Value = serde_json::from_slice(&self.connect().get("/v1/agent/metrics").body).expect("JSON");
+        let gauge = |name: &str| {
+            let mut gauges = metrics["Gauges"].as_array().into_iter().flatten();
+            gauges.find(|gauge| gauge["Name"].as_str().is_some_and(|full| full.ends_with(name))).and_then(|gauge| gauge["Value"].as_f64())
+        };
+        let [rows, bytes] = ["work.rows_visited", "work.bytes_encoded"].map(|name| gauge(name).expect("agents count their work"));
+        Usage { micros: 0.0, rows, bytes, entries: gauge("raft.last_index").unwrap_or(0.0) }
+    }
+
+    /// What one of `count` steps takes: the mean of the counts, and the median of the processor time.
+    pub fn cost_of(&self, count: usize, mut step: impl FnMut(usize)) -> Usage {
+        let before = self.counts();
+        let mut times = Vec::new();
+        for number in 0..count {
+            let start = self.micros();
+            step(number);
+            times.push(self.micros() - start);
+        }
+        times.sort_by(f64::total_cmp);
+        Usage { micros: times[count / 2], ..self.counts().each_since(before, count) }
+    }
+
+    /// Waits until the agent has worked off what was sent to it.
+    pub fn settle(&self) {
+        let mut last = 0.0;
+        wait_until("the agent is idle", || {
+            self.connect().get("/v1/kv/bystander");
+            let before = std::mem::replace(&mut last, self.micros());
+            last - before < 5_000.0
+        });
+    }
+}
+
+impl Drop for Agent {
+    fn drop(&mut self) {
+        let _ = (self.process.kill(), self.process.wait(), fs::remove_dir_all(&self.folder));
+    }
+}
+
+fn first_number(text: &str) -> f64 {
+    text.split_whitespace().next().and_then(|word| word.parse().ok()).unwrap_or(0.0)
+}
+
+fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !holds() {
+        assert!(start.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// One connection that is kept alive.
+pub struct Connection(BufReader<TcpStream>);
+
+#[derive(Default)]
+pub struct Answer {
+    pub status: u16,
+    pub index: u64,
+    pub length: u64,
+    pub body: Vec<u8>,
+}
+
+impl Answer {
+    pub fn ok(self) -> Answer {
+        assert_eq!(self.status, 200, "{}", String::from_utf8_lossy(&self.body));
+        self
+    }
+}
+
+impl Connection {
+    pub fn send(&mut self, method: &str, path: &str, body: &str) {
+        let request = format!("{method} {path} HTTP/1.1\r\nHost: agent\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        self.0.get_mut().write_all(request.as_bytes()).expect("the agent takes it");
+    }
+
+    fn head(&mut self) -> Answer {
+        let mut answer = Answer::default();
+        for line in self.0.by_ref().lines().map(|line| line.expect("the agent answers")).take_while(|line| !line.is_empty()) {
+            match line.split_once(' ') {
+                Some(("HTTP/1.1", rest)) => answer.status = first_number(rest) as u16,
+                Some(("X-Consul-Index:", rest)) => answer.index = first_number(rest) as u64,
+                Some(("Content-Length:", rest)) => answer.length = first_number(rest) as u64,
+                _ => {}
+            }
+        }
+        answer
+    }
+
+    pub fn receive(&mut self) -> Answer {
+        let mut answer = self.head();
+        self.0.by_ref().take(answer.length).read_to_end(&mut answer.body).expect("a whole body");
+        answer
+    }
+
+    /// The same without keeping the body.
+    pub fn skim(&mut self) -> Answer {
+        let answer = self.head();
+        let mut body = BufReader::with_capacity(answer.length.clamp(1, 1 << 18) as usize, self.0.by_ref().take(answer.length));
+        assert_eq!(io::copy(&mut body, &mut io::sink()).ok(), Some(answer.length));
+        answer
+    }
+
+    pub fn call(&mut self, method: &str, path: &str, body: &str) -> Answer {
+        self.send(method, path, body);
+        self.receive()
+    }
+
+    pub fn get(&mut self, path: &str) -> Answer {
+        self.call("GET", path, "").ok()
+    }
+
+    pub fn put(&mut self, (path, body): (String, Value)) -> Answer {
+        self.call("PUT", &path, &body.to_string()).ok()
+    }
+}

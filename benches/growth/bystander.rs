@@ -1,0 +1,75 @@
+//! One client does something large while another reads a key every 10 ms.
+
+use super::agent::{Agent, Usage};
+use super::dimensions::{fill_keys, instance, open_watchers};
+use serde_json::json;
+use std::time::{Duration, Instant};
+
+/// What the large thing took.
+#[derive(Debug)]
+pub struct Disturbance {
+    pub longest_wait: Duration,
+    pub cost: Usage,
+    /// Bytes of one answer.
+    pub answer: u64,
+}
+
+fn beside_a_reader(agent: &Agent, large: impl Fn() -> u64 + Sync) -> Disturbance {
+    let (mut bystander, mut longest_wait, mut answer) = (agent.connect(), Duration::ZERO, 0);
+    let cost = agent.cost_of(1, |_| {
+        std::thread::scope(|scope| {
+            let large = scope.spawn(&large);
+            while !large.is_finished() {
+                let start = Instant::now();
+                assert_eq!(bystander.get("/v1/kv/bystander?raw").body, b"here");
+                longest_wait = longest_wait.max(start.elapsed());
+                std::thread::sleep(Duration::from_millis(10));
+            }
+            answer = large.join().expect("it went well");
+        });
+    });
+    Disturbance { longest_wait, cost, answer }
+}
+
+/// Deletes a prefix that somebody watches. The reader goes on for `afterwards`, while the rows are cleared.
+pub fn delete_prefix(keys: usize, afterwards: Duration) -> Disturbance {
+    let agent = Agent::server();
+    fill_keys(&agent, keys);
+    beside_a_reader(&agent, || {
+        let (mut writer, mut watcher) = (agent.connect(), agent.connect());
+        let index = writer.get("/v1/kv/app/0000007").index;
+        watcher.send("GET", &format!("/v1/kv/app/0000007?index={index}"), "");
+        let answer = writer.call("DELETE", "/v1/kv/app/?recurse", "").ok();
+        let (woken, list) = (watcher.receive(), writer.call("GET", "/v1/kv/app/?keys", ""));
+        assert_eq!((woken.status, list.status, woken.index), (404, 404, list.index), "all keys go at one index");
+        std::thread::sleep(afterwards);
+        answer.length
+    })
+}
+
+/// Changes one instance of a service whose `path` is watched at the server, or at a client agent.
+pub fn change_watched(instances: usize, watchers: usize, path: &str, at_client: bool) -> Disturbance {
+    let server = Agent::server();
+    server.put_all(instances, |number| instance("web", number, 1));
+    let client = at_client.then(|| Agent::client_of(&server));
+    let agent = client.as_ref().unwrap_or(&server);
+    // A client agent has its copy before the watchers come.
+    let index = agent.connect().get(&format!("{path}?cached")).index;
+    let open = std::sync::Mutex::new(open_watchers(agent, watchers, |_| format!("{path}?passing&index={index}")));
+    [agent, &server].into_iter().for_each(Agent::settle);
+    beside_a_reader(agent, || {
+        server.connect().put(instance("web", 7, 2));
+        let answers: Vec<_> = open.lock().expect("one user").iter_mut().map(|watcher| watcher.skim().ok()).collect();
+        assert!(answers.iter().all(|answer| answer.index > index && answer.length == answers[0].length));
+        answers[0].length
+    })
+}
+
+/// Asks a template that repeats its name 3,000 times for a name of `bytes`.
+pub fn ask_template(bytes: usize) -> Disturbance {
+    let agent = Agent::server();
+    let template = json!({"Type": "name_prefix_match", "Regexp": "^g(.*)$"});
+    let query = json!({"Name": "g", "Template": template, "Service": {"Service": "${match(1)}".repeat(3_000)}});
+    agent.connect().call("POST", "/v1/query", &query.to_string()).ok();
+    beside_a_reader(&agent, || agent.connect().call("GET", &format!("/v1/query/g{}/execute", "a".repeat(bytes)), "").length)
+}

@@ -1,0 +1,47 @@
+//! Cost follows the change: the trials of `benches/growth/` at small sizes, judged by memory and counted work alone.
+#![allow(clippy::disallowed_methods, reason = "real processes live on the real clock")]
+
+#[path = "../benches/growth/agent.rs"]
+mod agent;
+#[path = "../benches/growth/bystander.rs"]
+#[expect(dead_code, reason = "no test judges a time")]
+mod bystander;
+#[path = "../benches/growth/dimensions.rs"]
+mod dimensions;
+
+use std::time::Duration;
+
+#[test]
+fn ten_times_as_much_takes_no_more_for_each_unit_or_change() {
+    for dimension in dimensions::DIMENSIONS {
+        let [small, large] = [1, 10].map(|factor| (dimension.measure)(dimension.base.min(2_000) * factor, 100));
+        let report = format!("{}: {small:?} at 1x, {large:?} at 10x", dimension.name);
+        // Few units may fit into memory that the process had already.
+        assert!(large.memory <= 1.3 * small.memory.max(4_096.0), "{report}");
+        // Every 10 s a server looks at all that a client agent follows, which may fall into the trial twice.
+        assert!(large.change.rows <= 1.3 * small.change.rows + 10.0, "{report}");
+        assert!(large.change.bytes <= 1.3 * small.change.bytes && large.change.entries <= 1.3 * small.change.entries, "{report}");
+        assert!(dimension.name != "watchers" || large.memory <= 12.0 * 1_024.0, "{report}");
+    }
+}
+
+#[test]
+fn a_large_prefix_goes_at_once_beside_a_reader() {
+    let found = bystander::delete_prefix(20_000, Duration::ZERO);
+    assert!(found.cost.rows == 0.0 && found.cost.entries < 10.0, "{found:?}");
+}
+
+#[test]
+fn watchers_share_one_answer_wherever_they_ask() {
+    for (path, at_client) in [("/v1/health/service/web", false), ("/v1/health/service/web", true), ("/v1/catalog/service/web", true)] {
+        let found = bystander::change_watched(600, 100, path, at_client);
+        assert!(found.answer > 600 * 300, "{path}: {found:?}");
+        assert!(found.cost.rows <= 3.0 * 600.0 && found.cost.bytes <= 3.0 * found.answer as f64, "{path}: {found:?}");
+    }
+}
+
+#[test]
+fn a_template_does_not_multiply_a_long_name() {
+    let found = bystander::ask_template(60_000);
+    assert!((1..100_000).contains(&found.answer), "{found:?}");
+}
