@@ -89,7 +89,7 @@ struct AppendStream<'s, R: Runtime, P, S> {
     carrying: bool,
     /// A request without entries that is sent only if no entries follow soon.
     lingering: Option<AppendEntriesRequest<Types<R>>>,
-    /// Until when entries count as following the last such request soon, and how often in a row they did.
+    /// Until when entries count as following soon, and how often in a row they did.
     soon: Instant,
     followed: u32,
 }
@@ -191,7 +191,7 @@ where
     fn replied(&mut self, load: AppendContent, reply: Appended<R>, next: AfterReply) -> Appended<R> {
         self.ends.pop_front();
         if load == AppendContent::Entries {
-            self.carrying = false;
+            (self.carrying, self.soon) = (false, R::now() + COMMIT_LINGER);
         }
         match next {
             AfterReply::GoOn => {}
