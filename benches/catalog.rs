@@ -151,7 +151,7 @@ impl Catalog {
         let spent = seconds(|| {
             for _ in 0..rounds {
                 let answer = black_box(query.answer(&self.state));
-                assert!(matches!(answer.rows, Rows::Instances(rows) if rows.len() == size));
+                assert!(matches!(answer.rows.into_rows(), Rows::Instances(rows) if rows.len() == size));
             }
         });
         tell(&format!("health of a service with {size} instances"), spent / rounds as f64);

@@ -55,6 +55,8 @@ impl Agent {
         let agent = Agent { process: command.stdout(Stdio::null()).spawn().expect("the binary runs"), address, folder };
         wait_until("the agent listens", || TcpStream::connect((agent.address.as_str(), 8500)).is_ok());
         wait_until("the agent takes writes", || agent.connect().call("PUT", "/v1/kv/bystander", "here").status == 200);
+        let checks = format!("/v1/health/node/{}", agent.address.replace('.', "-"));
+        wait_until("the catalog has the agent", || agent.connect().get(&checks).length > 3);
         agent
     }
 
