@@ -5,6 +5,7 @@ use super::bootstrap::Bootstrap;
 use super::changes_under_way::ChangesUnderWay;
 use super::dns;
 use super::events::UserEventStore;
+use super::federation::WanMemory;
 use super::hooks::{AgentHooks, StartError};
 use super::lifecycle::{AgentPhase, Lifecycle};
 use super::local::LocalAgent;
@@ -50,6 +51,7 @@ pub(super) struct AgentInner<R: Runtime> {
     pub lifecycle: Lifecycle,
     pub lan: GossipPool<R>,
     pub wan: Option<GossipPool<R>>,
+    pub wan_memory: WanMemory<R>,
     /// Carries requests out, here or through another server.
     pub router: Arc<Router<R>>,
     /// Answers reads from what this agent holds, and keeps that current.
@@ -75,7 +77,7 @@ pub(super) struct AgentInner<R: Runtime> {
     /// Whether a task says when certificates expire.
     pub watches_expiry: AtomicBool,
     /// Attempts to join after which the agent gave up; unset while it has not.
-    pub gave_up: OnceLock<u32>,
+    pub gave_up: OnceLock<(u32, &'static str)>,
     /// The HTTP and DNS servers, which end when they have drained.
     pub servers: Mutex<Vec<R::JoinHandle<()>>>,
     /// Everything that ends with the agent.
@@ -145,7 +147,7 @@ impl<R: Runtime> Agent<R> {
     /// Why it stopped by itself, if it did.
     pub fn failure(&self) -> Result<(), StartError> {
         match self.0.gave_up.get() {
-            Some(attempts) => Err(StartError::GaveUp { attempts: *attempts }),
+            Some(&(attempts, suffix)) => Err(StartError::GaveUp { attempts, suffix }),
             None => Ok(()),
         }
     }

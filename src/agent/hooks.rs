@@ -94,10 +94,12 @@ pub enum StartError {
     #[error("start_join failed: {0}")]
     Join(String),
     /// None of `retry_join` answered, as often as `retry_max` allows.
-    #[error("retry_join failed {attempts} times, as often as retry_max allows: check the addresses, or raise it")]
+    #[error("retry_join{suffix} failed {attempts} times, as often as retry_max{suffix} allows: check the addresses, or raise it")]
     GaveUp {
         /// How often joining was tried.
         attempts: u32,
+        /// `_wan` for the WAN pool.
+        suffix: &'static str,
     },
     /// A second signal came before the agent had stopped.
     #[error("stopped at once by a second signal")]
@@ -157,6 +159,9 @@ pub enum StartError {
     /// Node name and datacenter together are no name for the WAN pool.
     #[error("the name in the WAN pool: {0}")]
     WanName(IdError),
+    /// `primary_datacenter` is not what it was.
+    #[error("{0}")]
+    Primary(String),
     /// Nowhere to keep anything.
     #[error("data_dir cannot be empty")]
     NoDataDir,

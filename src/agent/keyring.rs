@@ -4,13 +4,12 @@
 //! `encrypt_verify_outgoing` is off and everything else is said in clear.
 
 use super::events::ask_everybody;
-use super::gossip::{GossipPool, PublicPool};
+use super::gossip::GossipPool;
 use crate::api::keyring::{KeyringCall, KeyringRequest, RingReport};
 use crate::gossip::{Keyring, KeyringChange, MemberStatus, Question, QuestionReply, QuestionSpec, Scope};
 use crate::model::GossipKey;
 use crate::runtime::Runtime;
 use std::sync::Arc;
-use tokio::sync::mpsc;
 
 /// The name of the question.
 pub(super) const QUESTION: &str = "_keyring";
@@ -70,23 +69,12 @@ pub(super) async fn answer<R: Runtime>(pool: &GossipPool<R>, question: Arc<Quest
     pool.say(question, word).await;
 }
 
-/// Answers the questions about keys in a pool that nothing else is asked in.
-pub(super) async fn answer_all<R: Runtime>(pool: GossipPool<R>, mut incoming: mpsc::Receiver<PublicPool>) {
-    while let Some(heard) = incoming.recv().await {
-        match heard {
-            PublicPool::Question(question) if question.name == QUESTION => answer(&pool, question).await,
-            PublicPool::Question(question) => pool.say(question, QuestionReply::Nothing).await,
-            PublicPool::Event(_) => {}
-        }
-    }
-}
-
 fn list(ring: &Keyring) -> String {
     let keys = ring.keys().map(GossipKey::reveal);
     [DONE.to_owned()].into_iter().chain(keys).collect::<Vec<_>>().join("\n")
 }
 
-fn in_words(request: &KeyringRequest) -> String {
+pub(super) fn in_words(request: &KeyringRequest) -> String {
     match request {
         KeyringRequest::List => "list".to_owned(),
         KeyringRequest::Change(KeyringChange::Install(key)) => format!("install {}", key.reveal()),
@@ -95,7 +83,7 @@ fn in_words(request: &KeyringRequest) -> String {
     }
 }
 
-fn parse(text: &str) -> Option<KeyringRequest> {
+pub(super) fn parse(text: &str) -> Option<KeyringRequest> {
     let Some((verb, key)) = text.split_once(' ') else { return (text == "list").then_some(KeyringRequest::List) };
     let key = GossipKey::parse(key).ok()?;
     let change = match verb {

@@ -46,8 +46,9 @@ impl<R: Runtime> Agent<R> {
     async fn announce_tags(&self, member_tags: &MemberTags) {
         let acl = AclSettings::clone(&self.router().access().settings());
         let tags = Agent::<R>::tags(&Config { acl, member_tags: member_tags.clone(), ..self.config().clone() }, self.node_id());
-        for pool in [self.lan()].into_iter().chain(self.wan()) {
-            pool.set_tags(tags.clone()).await;
+        self.lan().set_tags(tags.clone()).await;
+        if let Some(wan) = self.wan() {
+            wan.set_tags(self.wan_tags(&tags)).await;
         }
     }
 }

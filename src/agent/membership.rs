@@ -2,11 +2,14 @@
 
 use super::Agent;
 use super::directory::ServerEntry;
+use super::gossip::GossipPool;
+use super::http::PoolKind;
 use super::wire::Operation;
 use crate::api::operator::PeerSelector;
 use crate::gossip::{IdentityConflict, Member, MemberStatus};
 use crate::model::simulation::is_planted;
 use crate::runtime::{Runtime, sleep, timeout};
+use futures_util::future::OptionFuture;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -35,14 +38,6 @@ impl<R: Runtime> Agent<R> {
         join::<R>(self.lan(), hosts, port).await
     }
 
-    /// Joins the WAN pool.
-    pub async fn join_wan(&self, hosts: &[String]) -> Result<usize, JoinRefused> {
-        match (self.wan(), self.config().listen.serf_wan) {
-            (Some(pool), Some(own)) => join::<R>(pool, hosts, own.port()).await,
-            (Some(_) | None, _) => Err(JoinRefused("WAN pool is off here: only servers with ports.serf_wan have one".to_owned())),
-        }
-    }
-
     /// Joins `start_join`: one attempt, unless our name is taken. If that is by the dead node whose place we take, the
     /// pool finds out within seconds.
     pub(super) async fn join_at_start(&self) -> Result<usize, JoinRefused> {
@@ -56,15 +51,25 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    /// Joins `retry_join` until it works; `retry_max` attempts if that is not 0.
+    /// Joins `retry_join` until it works; `retry_max` attempts if that is not 0. For the WAN pool the keys end in `_wan`.
     ///
     /// The first attempts follow soon upon each other: agents that are started together should not wait
     /// `retry_interval` for the one that was a moment late. Up to the first whole interval they count as one.
-    pub(super) async fn join_until_it_works(&self) {
-        let (hosts, interval, most) = (&self.config().retry_join, self.config().retry_interval, self.config().retry_max);
+    pub(super) async fn join_until_it_works(&self, pool: PoolKind) {
+        let (lan, wan) = (self.config(), &self.config().federation);
+        let (hosts, interval, most, suffix) = match pool {
+            PoolKind::Lan => (&lan.retry_join, lan.retry_interval, lan.retry_max, ""),
+            PoolKind::Wan => (&wan.retry_join, wan.retry_interval, wan.retry_max, "_wan"),
+        };
         let (mut attempt, mut pause) = (1, FIRST_RETRY.min(interval));
         loop {
-            match self.join_lan(hosts).await {
+            let joined = if pool == PoolKind::Lan { self.join_lan(hosts).await } else { self.join_wan(hosts).await };
+            match joined {
+                Ok(reached) if pool == PoolKind::Wan => {
+                    tracing::info!(number_of_nodes = reached, "(WAN) joined");
+                    return self.warn_if_still_alone();
+                }
+                Err(why) if pool == PoolKind::Wan => tracing::warn!(%why, attempt, again_in = ?pause, "(WAN) couldn't join"),
                 Ok(reached) => {
                     tracing::info!(reached, "joined the cluster");
                     return self.join_when_stranded().await;
@@ -73,8 +78,8 @@ impl<R: Runtime> Agent<R> {
             }
             if pause == interval {
                 if most > 0 && attempt >= most {
-                    tracing::error!(attempt, "no more attempts to join (retry_max): stopping");
-                    let _ = self.0.gave_up.set(attempt);
+                    tracing::error!(attempt, "no more attempts to join (retry_max{suffix}): stopping");
+                    let _ = self.0.gave_up.set((attempt, suffix));
                     return Box::pin(self.shutdown(super::ShutdownMode::Vanish)).await;
                 }
                 attempt += 1;
@@ -103,13 +108,14 @@ impl<R: Runtime> Agent<R> {
         if self.raft().is_some() && timeout::<R, _>(HAND_OVER, self.give_up_seat()).await.is_err() {
             tracing::warn!("left without being taken out of the configuration: the leader will do it (autopilot)");
         }
-        if let Some(wan) = self.wan() {
-            wan.leave().await;
-        }
         if self.raft().is_some() {
-            self.lan().leave().await;
-            // Client agents that have not heard of it yet still ask this server.
-            return sleep::<R>(self.config().leave_drain_time).await;
+            let lan = async {
+                self.lan().leave().await;
+                // Client agents that have not heard of it yet still ask this server.
+                sleep::<R>(self.config().leave_drain_time).await;
+            };
+            tokio::join!(lan, OptionFuture::from(self.wan().map(GossipPool::leave)));
+            return;
         }
         // Nobody asks a client agent. The news of it travels on without it: everybody knows already that it is leaving.
         tokio::select! {
@@ -162,7 +168,7 @@ impl<R: Runtime> Agent<R> {
     }
 }
 
-async fn join<R: Runtime>(pool: &crate::agent::gossip::GossipPool<R>, hosts: &[String], port: u16) -> Result<usize, JoinRefused> {
+pub(super) async fn join<R: Runtime>(pool: &GossipPool<R>, hosts: &[String], port: u16) -> Result<usize, JoinRefused> {
     let (mut addrs, mut failures) = (Vec::new(), Vec::new());
     for host in hosts {
         match addresses_of::<R>(host, port).await {

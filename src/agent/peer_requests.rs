@@ -16,12 +16,13 @@ const SERVERS_ONLY: &str = "only servers take part in Raft";
 impl<R: Runtime> Handler for Agent<R> {
     async fn handle(&self, caller: Caller, asked: Method, body: Bytes) -> Result<Bytes, String> {
         match asked {
-            wire::AGENT | wire::AGENT_WITH_TOKEN => {
+            wire::AGENT | wire::AGENT_WITH_TOKEN | wire::AGENT_FOR_DATACENTER => {
                 let decoded = match asked {
-                    wire::AGENT => wire::decode_request(&body).map(|request| (Requester::Anonymous, request)),
-                    _ => wire::decode_with_token(&body),
+                    wire::AGENT => wire::decode_request(&body).map(|request| (None, Requester::Anonymous, request)),
+                    wire::AGENT_WITH_TOKEN => wire::decode_with_token(&body).map(|(requester, request)| (None, requester, request)),
+                    _ => wire::decode_for_datacenter(&body).map(|(dc, requester, request)| (Some(dc), requester, request)),
                 };
-                let (requester, request) = decoded.map_err(|e| e.to_string())?;
+                let (dc, requester, request) = decoded.map_err(|e| e.to_string())?;
                 if (request.access() == CallAccess::Servers || requester == Requester::Server) && caller.role != PeerRole::Server {
                     return Err(SERVERS_ONLY.to_owned());
                 }
@@ -31,7 +32,11 @@ impl<R: Runtime> Handler for Agent<R> {
                 if changes && self.0.lifecycle.is_draining() {
                     return Ok(wire::encode_response(&AgentResponse::Refused(Refusal::NotLeader(None))));
                 }
-                Ok(wire::encode_response(&self.respond(requester, request).await.unwrap_or_else(AgentResponse::Refused)))
+                let response = match self.router().other_datacenter(dc.as_deref()) {
+                    Some(datacenter) => self.router().ask_datacenter(datacenter, &requester, request).await,
+                    None => self.respond(requester, request).await,
+                };
+                Ok(wire::encode_response(&response.unwrap_or_else(AgentResponse::Refused)))
             }
             method::APPEND | method::VOTE | method::PRE_VOTE | method::SNAPSHOT | method::TRANSFER if caller.role != PeerRole::Server => {
                 Err(SERVERS_ONLY.to_owned())
@@ -59,6 +64,9 @@ impl<R: Runtime> Agent<R> {
             AgentRequest::ReadOrOffer { query, options, relay } => {
                 let answered = router.read(&query, &ReadOptions { requester, ..options }, Some(relay)).await?;
                 Box::pin(router.offer(answered)).await
+            }
+            AgentRequest::Federation(request) => {
+                Box::pin(self.respond_for_federation(&requester, request)).await.map(AgentResponse::Federation)
             }
             AgentRequest::OfferedRows(number) => router.offered_rows(number),
             AgentRequest::Write { command, relay } => {

@@ -1,5 +1,6 @@
 //! What only the leader can do for an operator.
 
+use super::federation::FederationResponse;
 use super::leader_wait::LeaderWait;
 use super::requests::{AttemptEnd, Repeat, RouteTarget, Router, strange};
 use super::wire::{AgentRequest, AgentResponse, Operation, RaftPeers, Refusal, Relay};
@@ -66,6 +67,9 @@ impl<R: Runtime> Router<R> {
             Operation::Locate(located) => {
                 self.leader().coordinates.take(located.clone());
                 AttemptEnd::Done(Ok(AgentResponse::Operated))
+            }
+            Operation::Replication => {
+                AttemptEnd::Done(Ok(AgentResponse::Federation(FederationResponse::Replication(self.replication_status(raft)))))
             }
             Operation::Health => AttemptEnd::Done(Ok(AgentResponse::Health(self.leader().servers_health::<R>()))),
             Operation::State => match self.leader().autopilot_state::<R>() {

@@ -6,6 +6,7 @@ use super::handle::Agent;
 use super::hooks::AgentNotice;
 use crate::config::{Config, ScriptChecks, SourceLocation};
 use crate::logic::local::LocalError;
+use crate::model::quote;
 use crate::runtime::Runtime;
 use crate::tls::TlsFileError;
 
@@ -106,6 +107,12 @@ impl<R: Runtime> Agent<R> {
         let reread = self.0.hooks.reread.clone();
         let read = R::spawn_blocking(move || reread()).await.unwrap_or_else(|error| Err(error.to_string()));
         let config = read.map_err(ReloadError::Unreadable)?;
+        if config.server && config.federation.primary != self.config().federation.primary {
+            return Err(ReloadError::Unreadable(super::federation::primary_changed(
+                &quote(self.config().primary_datacenter().as_str()),
+                &config,
+            )));
+        }
         check_scripts(&config, self.config().check_tuning.scripts)?;
         let tls = load_certificates::<R>(&config, &self.0.hooks).await?;
         let applied = self.local().apply_definitions(config.services.clone(), config.checks.clone()).await;

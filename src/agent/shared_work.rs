@@ -113,7 +113,7 @@ impl SideThreads {
 #[cfg(test)]
 mod tests {
     use super::{MOST_BYTES, SharedWork};
-    use crate::runtime::{Runtime, Tokio};
+    use crate::runtime::{Runtime, tokio::Tokio};
     use futures_util::FutureExt;
     use std::future::{pending, ready};
 

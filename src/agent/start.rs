@@ -14,11 +14,13 @@ use super::directory::Directory;
 use super::dns::{self, ContainerDns, Dns, DnsSockets};
 use super::docker::USUAL_SOCKET;
 use super::events::{EventReceiver, UserEventStore};
+use super::federation::WanMemory;
 use super::gossip::{self, PoolEncryption, RejoinAfterLeave};
 use super::handle::{Agent, AgentInner, ShutdownMode};
 use super::hooks::{AgentHooks, StartError};
-use super::http::{Http, HttpSettings};
-use super::keyring::answer_all;
+use super::http::{Http, HttpSettings, PoolKind};
+use futures_util::TryFutureExt;
+
 use super::leader::{LeaderDuties, LeaderState};
 use super::lifecycle::Lifecycle;
 use super::local::{LocalAgent, RegistrationDriver};
@@ -47,8 +49,8 @@ use tokio::sync::mpsc;
 /// How long requests under way may take once the agent stops.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// Questions about the keys of the WAN pool that wait; further ones are not answered.
-const KEY_QUESTIONS: usize = 16;
+/// Events and questions of the WAN pool that wait.
+const WAN_EVENTS: usize = 16;
 
 /// Starts an agent and returns once it serves.
 pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agent<R>, StartError> {
@@ -56,6 +58,7 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
     let settings = HttpSettings::from_config(&config)?;
     let DataDir { disk, node_id } = data_dir::open::<R>(path.clone(), &config).await?;
     check_claim(&disk)?;
+    super::federation::check_primary(&config, &disk).await?;
     check_scripts(&config, config.check_tuning.scripts)?;
     let scratches = TemporaryFiles::open(disk.clone()).map_err(|source| DataDirError::Io { path: path.clone(), source })?;
     let local = LocalAgent::open(&config, node_id, disk.clone(), ProbeSetting::at(docker_socket(&config, &hooks))).await?;
@@ -72,8 +75,8 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
         true => Some(open_raft::<R>(&config, node_id, &path, &calls, &directory, &hooks).await?),
         false => None,
     };
-    let (public, events) = UserEventStore::new();
-    let (lan, wan) = match start_gossip::<R>(&config, node_id, &disk, public).await {
+    let ((public, events), (of_wan, heard_in_wan)) = (UserEventStore::new(), mpsc::channel(WAN_EVENTS));
+    let (lan, wan) = match start_gossip::<R>(&config, node_id, &disk, [public, of_wan]).await {
         Ok(pools) => pools,
         Err(e) => return Err(give_up(raft, e).await),
     };
@@ -90,6 +93,7 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
         lifecycle,
         lan,
         wan,
+        wan_memory: WanMemory::open(disk.clone()),
         subscriptions,
         local,
         events,
@@ -111,7 +115,7 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
     agent.watch_expiry();
     agent.start_access_control();
     agent.open_to_clients(settings, listeners, hello);
-    if let Err(e) = agent.enter_cluster(leader).await {
+    if let Err(e) = agent.enter_cluster(leader).and_then(|()| agent.enter_wan(heard_in_wan)).await {
         agent.shutdown(ShutdownMode::Vanish).await;
         return Err(e);
     }
@@ -201,7 +205,7 @@ impl<R: Runtime> Agent<R> {
         }
         if !self.config().retry_join.is_empty() {
             let agent = self.clone();
-            self.keep(async move { agent.join_until_it_works().await });
+            self.keep(async move { agent.join_until_it_works(PoolKind::Lan).await });
         }
         Ok(())
     }
@@ -319,7 +323,7 @@ async fn start_gossip<R: Runtime>(
     config: &Config,
     node_id: NodeId,
     disk: &R::Disk,
-    public: mpsc::Sender<gossip::PublicPool>,
+    [public, of_wan]: [mpsc::Sender<gossip::PublicPool>; 2],
 ) -> Result<GossipPools<R>, StartError> {
     let rejoin_after_leave = if config.rejoin_after_leave { RejoinAfterLeave::Yes } else { RejoinAfterLeave::No };
     let tags = Agent::<R>::tags(config, node_id);
@@ -346,7 +350,7 @@ async fn start_gossip<R: Runtime>(
     let lan = gossip::start(lan).await;
     let lan =
         lan.map_err(|source| StartError::Port { addr: bind, what: "LAN gossip", setting: "-serf-lan-port or ports.serf_lan", source })?;
-    match start_wan::<R>(config, disk, |name, bind, keys| setup(name, tags, bind, "serf/remote.snapshot", keys)).await {
+    match start_wan::<R>(config, disk, of_wan, |name, bind, keys| setup(name, tags, bind, "serf/remote.snapshot", keys)).await {
         Ok(wan) => Ok((lan, wan)),
         Err(error) => {
             lan.shutdown().await;
@@ -359,22 +363,18 @@ async fn start_gossip<R: Runtime>(
 async fn start_wan<R: Runtime>(
     config: &Config,
     disk: &R::Disk,
+    public: mpsc::Sender<gossip::PublicPool>,
     setup: impl FnOnce(NodeName, SocketAddr, PoolEncryption<R>) -> gossip::PoolSetup<R>,
 ) -> Result<Option<gossip::GossipPool<R>>, StartError> {
     let Some(bind) = config.listen.serf_wan.filter(|_| config.server) else { return Ok(None) };
     let keys = keyring::<R>(config, disk, "serf/remote.keyring").await?;
-    let is_encrypted = keys.keyring().is_some();
+
     let mut wan = setup(wan_name(config)?, bind, keys);
     wan.advertise = SocketAddr::new(config.advertise_addr_wan, bind.port());
     (wan.datacenter, wan.tuning) = (None, config.gossip_wan.clone());
-    let (public, questions) = mpsc::channel(KEY_QUESTIONS);
-    wan.public = is_encrypted.then_some(public);
+    (wan.public, wan.reconnect_timeout) = (Some(public), config.federation.reconnect_timeout);
     let refused = |source| StartError::Port { addr: bind, what: "WAN gossip", setting: "-serf-wan-port or ports.serf_wan", source };
-    let wan = gossip::start(wan).await.map_err(refused)?;
-    if is_encrypted {
-        drop(R::spawn(answer_all(wan.clone(), questions)));
-    }
-    Ok(Some(wan))
+    gossip::start(wan).await.map(Some).map_err(refused)
 }
 
 /// The keys of one pool, which are kept in `file`.

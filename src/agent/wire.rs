@@ -1,6 +1,7 @@
 //! What agents ask of servers, beside Raft: one enum of requests, one of responses.
 
 use super::archives::ArchiveOffer;
+use super::federation::{FederationRequest, FederationResponse};
 use crate::acl::Denial;
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
 use crate::api::read::{ReadMode, ReadOptions};
@@ -23,6 +24,8 @@ use std::time::Duration;
 pub(super) const AGENT: Method = Method(100);
 /// The method of those that begin with their [`Requester`].
 pub(super) const AGENT_WITH_TOKEN: Method = Method(101);
+/// A request with its token and the datacenter that is to answer it.
+pub(super) const AGENT_FOR_DATACENTER: Method = Method(102);
 /// The newest version of requests: [`AgentRequest::needs`] tells which one each is written in.
 const REQUEST_VERSION: u8 = FormatLevel::NEWEST.version();
 /// The newest version of responses. They are as new as what they answer: only a new request may have a new kind of
@@ -99,6 +102,7 @@ pub(super) enum AgentRequest {
     },
     /// The rows of the offer with this number.
     OfferedRows(u128),
+    Federation(FederationRequest),
 }
 
 impl AgentRequest {
@@ -110,6 +114,7 @@ impl AgentRequest {
             AgentRequest::Read { query, .. } => query.needs(),
             AgentRequest::ReadOrOffer { query, .. } => query.needs().max(FormatLevel::SHARED_ANSWERS),
             AgentRequest::OfferedRows(_) => FormatLevel::SHARED_ANSWERS,
+            AgentRequest::Federation(_) | AgentRequest::Operate { operation: Operation::Replication, .. } => FormatLevel::FEDERATION,
             AgentRequest::Subscribe(ask) | AgentRequest::ChangeSubscription(ask) => {
                 ask.changes.add.iter().map(|wanted| wanted.query.needs()).max().unwrap_or(FormatLevel::FIRST)
             }
@@ -149,6 +154,8 @@ pub(super) enum Operation {
     Configuration,
     /// Notes where a node lies, soon.
     Locate(Located),
+    /// How the replication of ACLs fares.
+    Replication,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -176,6 +183,32 @@ pub(super) enum AgentResponse {
     Offered(RowsOffer),
     /// Made by [`encode_rows`].
     OfferedRows(#[serde(with = "octets")] Bytes),
+    Federation(FederationResponse),
+}
+
+impl AgentResponse {
+    /// The answer to a read.
+    pub(super) fn into_answered(self) -> Result<Answered, Refusal> {
+        match self {
+            AgentResponse::Answered(answered) => Ok(answered),
+            AgentResponse::Filtered(answered) => Ok(Answered { answer: Answer { filtered: true, ..answered.answer }, ..answered }),
+            other => Err(other.unexpected()),
+        }
+    }
+
+    /// It is of a kind that the request cannot have: the peer's bug, not ours to crash on.
+    pub(super) fn unexpected(&self) -> Refusal {
+        tracing::error!(response = ?self, "a server answered with a response of another kind");
+        Refusal::Unknown("rpc error making call: response of another kind".to_owned())
+    }
+}
+
+pub(super) fn encode_for_datacenter(datacenter: &str, requester: &Requester, request: &AgentRequest) -> Bytes {
+    codec::encode(request.needs().max(FormatLevel::FEDERATION).version(), &(datacenter, requester, request)).into()
+}
+
+pub(super) fn decode_for_datacenter(body: &[u8]) -> Result<(String, Requester, AgentRequest), CodecError> {
+    codec::decode("request for a datacenter", REQUEST_VERSION, body)
 }
 
 /// An answer without its rows. Answers with the same rows have the same number.
@@ -417,5 +450,6 @@ mod tests {
         crate::model::codec::samples::every_value_comes_back::<(crate::model::Requester, AgentRequest)>("request with a token");
         crate::model::codec::samples::every_value_comes_back::<AgentResponse>("agent response");
         crate::model::codec::samples::every_value_comes_back::<super::SharedRows>("offered rows");
+        crate::model::codec::samples::every_value_comes_back::<(String, crate::model::Requester, AgentRequest)>("request for a datacenter");
     }
 }

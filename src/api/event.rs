@@ -7,8 +7,8 @@ use super::params::Params;
 use crate::gossip::{MAX_SAID, QuestionReply, QuestionSpec, Scope, UserEvent};
 use crate::model::{MemberTags, NodeId, NodeName, TagSelector, duration};
 use bytes::Bytes;
-use serde::Serialize;
 use serde::ser::Serializer;
+use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
 
 /// What an event may take as Consul sends it, in bytes.
@@ -123,16 +123,25 @@ pub fn question(name: &str, params: &Params<'_>, body: Vec<u8>) -> Result<Questi
 }
 
 /// What came back to a question.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GossipAnswers {
     /// Members that lived when it was asked.
     pub members: usize,
     /// Whom it concerned, by name.
     pub concerned: Vec<NodeName>,
     /// What they answered.
+    #[serde(serialize_with = "write_answers", deserialize_with = "read_answers")]
     pub answers: BTreeMap<NodeName, Bytes>,
     /// Who never said a last word, by name.
     pub silent: Vec<NodeName>,
+}
+
+fn write_answers<S: Serializer>(answers: &BTreeMap<NodeName, Bytes>, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_map(answers.iter().map(|(node, answer)| (node, &answer[..])))
+}
+
+fn read_answers<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<NodeName, Bytes>, D::Error> {
+    Ok(BTreeMap::<NodeName, Vec<u8>>::deserialize(from)?.into_iter().map(|(node, answer)| (node, answer.into())).collect())
 }
 
 impl GossipAnswers {

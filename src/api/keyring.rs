@@ -31,7 +31,7 @@ pub struct KeyringCall {
 pub type ChangeOfKey = fn(GossipKey) -> KeyringChange;
 
 /// What one pool answered.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RingReport {
     /// Whether it is the pool of all datacenters' servers.
     pub wan: bool,

@@ -3,8 +3,9 @@
 use super::ApiError;
 use super::document::Document;
 use crate::config::definition::{self as bodies, DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape, field};
-use crate::model::{Index, duration};
+use crate::model::{Index, duration, quote};
 use crate::state::queries::{QuerySpec, ServiceQuery, TemplateSpec};
+use std::collections::BTreeSet;
 
 /// Stands for a token that is not shown; nobody means to keep it.
 const HIDDEN: &str = crate::model::Secret::HIDDEN;
@@ -153,6 +154,10 @@ pub fn check(sent: &SentQuery) -> Result<(), ApiError> {
     }
     if sent.nearest_n < 0 || sent.nearest_n > i64::from(u32::MAX) {
         return refused(format!("Bad NearestN '{}', must be >= 0", sent.nearest_n));
+    }
+    let mut listed = BTreeSet::new();
+    if let Some(twice) = spec.service.datacenters.iter().find(|name| !listed.insert(*name)) {
+        return refused(format!("Bad Failover.Datacenters, {} is listed twice: name each datacenter once", quote(twice)));
     }
     match duration::parse(&spec.dns_ttl) {
         _ if spec.dns_ttl.is_empty() => Ok(()),

@@ -267,7 +267,7 @@ const COMMANDS: &[CliCommand] = &[
         name: "query",
         arguments: "NAME [PAYLOAD]",
         about: "Asks every agent; ends when all have answered.",
-        flags: || [&event::query_flags(), CLIENT_FLAGS].concat(),
+        flags: || [&event::query_flags(), CLIENT_FLAGS, DATACENTER].concat(),
         action: Action::Report(event::query),
     },
     CliCommand {

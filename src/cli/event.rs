@@ -87,7 +87,9 @@ pub(super) fn query(call: &Invocation<'_>) -> CommandResult {
         other => return Err(format!("query takes a name and perhaps a payload, not {} arguments", other.len())),
     };
     let own = ["relay-factor", "timeout", "until"];
-    let query = own.into_iter().fold(scoped(call), |query, name| query.with_some(name, call.args.value(name)));
+    let query = own
+        .into_iter()
+        .fold(scoped(call).with_some("dc", call.args.value("datacenter")), |query, name| query.with_some(name, call.args.value(name)));
     let answer = call.client()?.succeed("PUT", &format!("/v1/event/query/{}", path(name)), query, payload);
     let answers: AnswerList = decoded(&answer.map_err(|e| format!("Error asking: {e}"))?)?;
     let code = if answers.silent.is_empty() { 0 } else { 2 };

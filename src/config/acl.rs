@@ -112,7 +112,7 @@ impl AgentTokenKind {
     }
 }
 
-pub(super) fn acl(reader: &mut SettingsReader<'_>) -> AclSettings {
+pub(super) fn acl(reader: &mut SettingsReader<'_>, is_primary: bool) -> AclSettings {
     let old_form = first_text(reader, &["acl_datacenter"]).is_some();
     if old_form {
         reader.warnings.push("The 'acl_datacenter' field is deprecated. Use 'primary_datacenter' and 'acl.enabled' instead.".to_owned());
@@ -142,7 +142,8 @@ pub(super) fn acl(reader: &mut SettingsReader<'_>) -> AclSettings {
         key_list_policy: reader.switch("acl.enable_key_list_policy", reader.switch("acl_enable_key_list_policy", false)),
         persist_tokens: reader.switch("acl.enable_token_persistence", false),
         lenient_rules: reader.switch("acl.lenient_rules", false),
-        initial_management,
+        // A secondary gets it from the primary, like every global token.
+        initial_management: initial_management.filter(|_| is_primary),
         tokens,
     }
 }

@@ -36,7 +36,8 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
     let Addresses { mut listen, advertise, advertise_wan } = addresses::read(reader, role);
     let tls = tls(reader, server, datacenter.as_ref(), &mut listen);
 
-    refuse_conflicts_with(reader, datacenter.as_ref());
+    refuse_reserved_alt_domain(reader, datacenter.as_ref());
+    let federation = super::federation::federation(reader, datacenter.as_ref());
     let max_query_time = reader.span("max_query_time", Duration::from_secs(600), Duration::from_secs(1));
     let default_query_time = reader.span("default_query_time", Duration::from_secs(300), Duration::from_millis(1));
     let Definitions { services, checks, places } = registration::definitions(reader);
@@ -45,6 +46,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         node_id,
         member_tags: member_tags(reader),
         node_meta: node_meta(reader),
+
         datacenter: datacenter?,
         data_dir,
         dev: profile == DefaultsProfile::Dev,
@@ -53,7 +55,8 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         read_replica: read_replica(reader, role),
         listen,
         tls,
-        acl: super::acl::acl(reader),
+        acl: super::acl::acl(reader, federation.primary.is_none()),
+        federation,
         advertise_addr: advertise,
         advertise_addr_wan: advertise_wan,
         retry_join: cluster::join_addresses(reader, "retry_join"),
@@ -95,12 +98,6 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         ignored_keys: Vec::new(),
         warnings: Vec::new(),
     })
-}
-
-/// Keys whose values do not go with the datacenter's name.
-fn refuse_conflicts_with(reader: &mut SettingsReader<'_>, datacenter: Option<&Datacenter>) {
-    refuse_reserved_alt_domain(reader, datacenter);
-    ["primary_datacenter", "acl_datacenter"].into_iter().for_each(|key| refuse_other_primary(reader, key, datacenter));
 }
 
 /// TLS; without a certificate nothing listens for HTTPS.
@@ -214,16 +211,6 @@ fn refuse_reserved_alt_domain(reader: &mut SettingsReader<'_>, datacenter: Optio
     let first = reader.settings.text("alt_domain").and_then(|domain| domain.split('.').next()).unwrap_or("");
     if ["service", "connect", "node", "query", "addr", dc].contains(&first) {
         reader.broken(format!("alt_domain cannot start with {{service,connect,node,query,addr,{dc}}}"));
-    }
-}
-
-fn refuse_other_primary(reader: &mut SettingsReader<'_>, key: &str, datacenter: Option<&Datacenter>) {
-    let primary = reader.settings.text(key).map(str::to_ascii_lowercase).filter(|name| !name.is_empty());
-    if let (Some(primary), Some(own)) = (primary, datacenter)
-        && primary != own.as_str()
-    {
-        let rule = format!("must be our own datacenter {:?}: this version does not federate datacenters", own.as_str());
-        reader.problems.push(Problem::value(key, format!("{primary:?}"), rule));
     }
 }
 

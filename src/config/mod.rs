@@ -10,6 +10,7 @@ pub mod definition;
 mod dns;
 mod docker;
 mod error;
+mod federation;
 mod flags;
 mod gossip;
 mod hcl;
@@ -39,6 +40,7 @@ pub use acl::{AclSettings, AgentTokenKind, DefaultPolicy, DownPolicy};
 pub use changed_keys::{ChangedKeys, MergedSettings};
 pub use docker::{ContainerRules, DeregisterMode, DockerTuning};
 pub use error::{ConfigError, Problem};
+pub use federation::FederationSettings;
 pub use flags::Flag;
 pub use gossip::{GossipEncryption, GossipTuning};
 pub(crate) use hcl::{parse_hcl_or_json, place_of_words};
@@ -115,6 +117,8 @@ pub struct Config {
     pub gossip_lan: GossipTuning,
     /// `gossip_wan`.
     pub gossip_wan: GossipTuning,
+    /// Other datacenters.
+    pub federation: FederationSettings,
     /// Raft's timing and log bounds.
     pub raft: RaftTuning,
     /// `autopilot`: the first values; afterwards the replicated ones win.

@@ -3,7 +3,7 @@
 
 use super::definition::{DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape, field};
 use super::tree::ConfigTree;
-use crate::model::{CertificateTrust, HttpProbe, Redirects, Secret, TlsProbe};
+use crate::model::{CertificateTrust, Datacenter, HttpProbe, Redirects, Secret, TlsProbe};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -182,6 +182,8 @@ pub struct WatchConfig {
     pub initial: bool,
     /// The token that it reads with; the agent's default token if it has none.
     pub token: Option<Secret>,
+    /// Where it looks, if not in the agent's own datacenter.
+    pub datacenter: Option<Datacenter>,
 }
 
 static WATCH: ObjectShape = ObjectShape { name: "Watch", fields: &[TARGET_FIELDS, HANDLER_FIELDS] };
@@ -236,7 +238,8 @@ pub(super) fn watch_from_file(block: &ConfigTree) -> Result<WatchConfig, Definit
     let target = target.map_err(|text| fields.broken("Type", text))?;
     let (stale, initial) = (fields.switch("Stale")?.unwrap_or(false), fields.switch("Initial")?.unwrap_or(true));
     let handler = handler(&fields, &target)?;
-    Ok(WatchConfig { target, handler, stale, initial, token: Secret::given(&fields.text("Token")?) })
+    let datacenter = Datacenter::parse(&fields.text("Datacenter")?).ok();
+    Ok(WatchConfig { target, datacenter, handler, stale, initial, token: Secret::given(&fields.text("Token")?) })
 }
 
 fn handler(fields: &Fields<'_>, target: &WatchTarget) -> Result<WatchHandler, DefinitionError> {

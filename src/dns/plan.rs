@@ -5,6 +5,7 @@ use super::kind::RecordType;
 use super::name::Name;
 use super::settings::{DnsSettings, Recursion};
 use crate::logic::query::{Query, RowFilter, Rows};
+use crate::model::Datacenter;
 use std::net::IpAddr;
 
 /// The service that the servers themselves are.
@@ -93,6 +94,12 @@ pub fn found_nothing(rows: &Rows) -> bool {
 }
 
 impl QuestionPlan {
+    /// The other datacenter that the name lies in, should there be one of that name.
+    pub fn other_datacenter(&self) -> Option<Datacenter> {
+        let QuestionPlan::Settled(KnownAnswer::NoName(NoSuchName::Datacenter(name))) = self else { return None };
+        Datacenter::parse(name).ok()
+    }
+
     /// What has to be asked about `name`.
     pub fn of(name: Name<'_>, kind: RecordType, settings: &DnsSettings) -> QuestionPlan {
         let subject = match settings.zone_of(name) {

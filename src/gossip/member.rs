@@ -258,6 +258,37 @@ impl IdentityConflict {
 /// Why a member is not let in.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum JoinRefusal {
+    /// A client agent met the WAN pool.
+    #[error("Member '{name}' is not a server: a client agent cannot be in the WAN pool")]
+    NoServer {
+        /// The client agent.
+        name: NodeName,
+    },
+    /// A member of the WAN pool called a server's LAN port.
+    #[error("this is the LAN port of server '{name}': its WAN port is {wan_port}")]
+    LanPort {
+        /// The server that was called.
+        name: NodeName,
+        /// Its `ports.serf_wan`.
+        wan_port: String,
+    },
+    /// A member of a LAN pool called a WAN port.
+    #[error("Member '{name}' called a WAN port to join its LAN pool: use the LAN port, or join with -wan")]
+    WanPort {
+        /// The caller.
+        name: NodeName,
+    },
+    /// Two clusters have one datacenter name.
+    #[error(
+        "Member '{name}' and member '{holder}' belong to two clusters with the same datacenter name: give one another name, or remove \
+         the servers of the old one with `muster force-leave -wan -prune`"
+    )]
+    OtherCluster {
+        /// The newcomer.
+        name: NodeName,
+        /// A member of the cluster that was there first.
+        holder: NodeName,
+    },
     /// It belongs to another datacenter.
     #[error("Member '{name}' part of wrong datacenter '{datacenter}'")]
     Datacenter {

@@ -65,6 +65,7 @@ impl Gossip {
 
     /// The rules of the pool, apart from what the table says.
     pub(super) fn vet(&self, profile: &Profile) -> Result<(), JoinRefusal> {
+        self.vet_pool(profile)?;
         let name = || profile.name.clone();
         if let Some(ours) = &self.setup.datacenter {
             let theirs = profile.tags.get("dc").unwrap_or("");

@@ -38,6 +38,7 @@ mod table;
 mod tests;
 mod user_event;
 mod vivaldi;
+mod wan;
 
 pub use envelope::EnvelopeError;
 pub use keyring::{Keyring, KeyringChange, KeyringError, MAX_KEYS, SealNonce, UnopenedError, is_sealed};
@@ -52,3 +53,4 @@ pub use stats::Stats;
 pub use sync::{MAX_ACCEPTED, MAX_FRAMES_AT_ONCE};
 pub use table::MAX_MEMBERS;
 pub use user_event::{MAX_SAID, Scope, UserEvent};
+pub use wan::CLUSTER_TAG;

@@ -88,11 +88,12 @@ pub struct RelayedReply {
 }
 
 /// What is to be asked.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuestionSpec {
     /// What is asked.
     pub name: String,
     /// More about it. With the name and the scope at most [`MAX_SAID`] bytes.
+    #[serde(with = "octets")]
     pub payload: Bytes,
     /// Whom it concerns.
     pub scope: Scope,

@@ -325,6 +325,10 @@ impl Gossip {
             (SyncStage::Asked { .. }, SyncFrame::Buckets { from, sums }) if sums.len() == BUCKETS => self.compare_buckets(id, from, &sums),
             (SyncStage::Offered { peer }, SyncFrame::Digests { buckets }) => self.compare_digests(now, id, peer, &buckets),
             (SyncStage::Compared { peer, spoken }, SyncFrame::Rows { rows, wanted, more }) => {
+                // The listener may let us in although we cannot take it.
+                if let Some(Err(refusal)) = rows.iter().find(|row| row.profile.name == peer).map(|row| self.vet_pool(&row.profile)) {
+                    return self.abandon_stream(id, &refusal.to_string());
+                }
                 self.hear_rows(now, rows, &peer);
                 // Rows come in several frames; only the last one says what the listener wants in return.
                 if more == 0 {

@@ -5,6 +5,7 @@ pub mod antientropy;
 pub mod autopilot;
 pub mod events;
 pub mod expiry;
+pub mod federation;
 pub mod local;
 pub mod query;
 pub mod reconcile;

@@ -13,7 +13,7 @@ use std::fmt;
 /// |---|---|---|
 /// | 1 | 0.2.0 | the command that raises the level and its section of a snapshot; questions for names below another |
 /// | 2 | 0.2.0 | ACLs and calls that bring a token; keys of a sequence; the history of checks |
-/// | 3 | 0.2.0 | tombstones of prefixes, and reaping in slices; long answers that travel once |
+/// | 3 | 0.2.0 | tombstones of prefixes, and reaping in slices; long answers that travel once; federation |
 ///
 /// Once a build has announced a level, nothing is added to that level: what is new gets the next one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -28,6 +28,8 @@ impl FormatLevel {
     pub const SLICED_DELETES: FormatLevel = FormatLevel(3);
     /// What is needed to fetch a long answer once for many blocking queries.
     pub const SHARED_ANSWERS: FormatLevel = FormatLevel(3);
+    /// What a cluster's ID, the replication of ACLs and the calls for other datacenters need.
+    pub const FEDERATION: FormatLevel = FormatLevel(3);
     /// The newest level that this release reads.
     pub const NEWEST: FormatLevel = FormatLevel(3);
     /// The gossip tag in which a server tells the newest level that it reads. Who has none reads the first alone.

@@ -129,7 +129,8 @@ impl<R: Runtime> Raft<R> {
         self.view_when(|view| view.index >= index).await.map(drop)
     }
 
-    async fn view_when(&self, holds: impl Fn(&View) -> bool) -> Result<Arc<View>, ReadError> {
+    /// The first view from now on of which `holds` is true.
+    pub async fn view_when(&self, holds: impl Fn(&View) -> bool) -> Result<Arc<View>, ReadError> {
         let mut applied = self.0.published.applied();
         loop {
             let at = *applied.borrow_and_update();

@@ -58,7 +58,7 @@ pub(super) async fn run<R: Runtime>(queue: Arc<Queue>, side: Arc<PoolSide>, peer
 /// Connects, in TLS if calls are to be, and meets the peer.
 async fn open<R: Runtime>(side: &PoolSide, peer: SocketAddr) -> Result<FrameStream<MaybeTls<R::TcpStream>>, Cause> {
     let stream = R::tcp_connect(peer).await.map_err(|e| Cause::Dial(e.to_string()))?;
-    let stream = side.tls.call(stream, peer.ip()).await.map_err(Cause::Tls)?;
+    let stream = side.tls.call(stream, peer.ip(), side.hello.datacenter.as_str()).await.map_err(Cause::Tls)?;
     let mut wire = FrameStream::new(stream, hello::LONGEST);
     // A server that refuses our certificate says so only after the handshake.
     let lost = |e: std::io::Error| match is_of_tls(&e) {

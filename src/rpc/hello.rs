@@ -25,7 +25,7 @@ pub enum PeerRole {
 pub struct Hello {
     /// Server or client.
     pub role: PeerRole,
-    /// Its datacenter; a connection stays within one.
+    /// The datacenter that the connection is for. A server calls another one as that one's client agent.
     pub datacenter: Datacenter,
     /// Its name.
     pub node: NodeName,

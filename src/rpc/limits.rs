@@ -55,7 +55,7 @@ impl Default for RpcLimits {
             queue_bytes: 32 << 20,
             in_flight: 1_024,
             in_flight_bytes: 32 << 20,
-            waiting: 8_192,
+            waiting: 16_000,
             long_wait: Duration::from_secs(10),
             connections_per_address: 100,
             handshake: Duration::from_secs(5),

@@ -3,7 +3,8 @@
 use super::conn::{self, PoolSide};
 use super::counters::{CounterValues, count};
 use super::queue::Queue;
-use super::{CallError, Cause, Hello, Method, RpcLimits};
+use super::{CallError, Cause, Hello, Method, PeerRole, RpcLimits};
+use crate::model::Datacenter;
 use crate::runtime::{Runtime, timeout};
 use crate::tls::AgentTls;
 use bytes::Bytes;
@@ -46,6 +47,12 @@ impl<R: Runtime> RpcPool<R> {
     pub fn new(hello: Hello, limits: RpcLimits, tls: Arc<AgentTls>) -> RpcPool<R> {
         let side = Arc::new(PoolSide { hello, limits, tls, counters: super::Counters::default() });
         RpcPool { shared: Arc::new(SharedPool { side, connections: Mutex::default() }), runtime: PhantomData }
+    }
+
+    /// A pool for the servers of another datacenter, to which this agent is a client agent whatever it is at home.
+    pub fn to_datacenter(&self, datacenter: Datacenter, limits: RpcLimits) -> RpcPool<R> {
+        let side = &self.shared.side;
+        RpcPool::new(Hello { role: PeerRole::Client, datacenter, node: side.hello.node.clone() }, limits, side.tls.clone())
     }
 
     /// Calls `method` at `to` and waits up to `patience` for the reply, the time to connect included.

@@ -97,7 +97,7 @@ fn a_query_command() -> impl Strategy<Value = QueryCommand> {
     ]
 }
 
-fn an_acl_command() -> impl Strategy<Value = AclCommand> {
+pub(crate) fn an_acl_command() -> impl Strategy<Value = AclCommand> {
     (0..9, 1u128..5, 1u128..5, "[pPq]", any::<bool>()).prop_map(|(kind, id, other, name, is_new)| {
         let (id, other) = (AclId::from_u128(id), AclId::from_u128(other));
         let (ids, links) =

@@ -78,6 +78,8 @@ pub enum Command {
         /// The write, whose key is the prefix of the new one.
         write: KvCommand,
     },
+    /// Gives the cluster an ID unless it has one: the leader's own. Answered [`Reply::Done`].
+    NameCluster(u64),
 }
 
 /// The place of a write among all that one agent ever sends.

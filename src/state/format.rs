@@ -45,6 +45,7 @@ impl Command {
                 | AclCommand::SetRole(..)
                 | AclCommand::DeleteRole(_),
             ) => FormatLevel::ACL,
+            Command::NameCluster(_) | Command::Acl(AclCommand::Replicate(_)) => FormatLevel::FEDERATION,
             // Whoever does not read the level must not take part any more.
             Command::RaiseFormat(level) => *level,
         }

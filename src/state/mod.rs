@@ -66,6 +66,7 @@ pub struct State {
     /// Behind one pointer: the state is cloned for every batch, and these seldom change.
     acl: Arc<acl::AclTables>,
     lineage: restore::Lineage,
+    cluster: Option<u64>,
     format: FormatLevel,
     /// Apart, since it is there only while one is under way.
     restoring: Option<Box<restore::RestoreInProgress>>,
@@ -136,6 +137,10 @@ impl State {
             Command::Restore(command) => self.restore(log, stamped.at, command, &mut touched),
             Command::Query(command) => queries::apply(self, index, command, &mut touched),
             Command::Acl(command) => Arc::make_mut(&mut self.acl).apply(at, command, &mut touched),
+            Command::NameCluster(id) => {
+                self.cluster.get_or_insert(*id);
+                Reply::Done
+            }
             Command::RaiseFormat(level) => {
                 self.format = self.format.max(*level);
                 Reply::Done
@@ -198,6 +203,11 @@ impl State {
             .max(self.sessions.index)
             .max(self.coordinates.index)
             .max(self.restored_at())
+    }
+
+    /// What tells this cluster from another with the same datacenter name. A restore does not change it.
+    pub fn cluster(&self) -> Option<u64> {
+        self.cluster
     }
 
     /// Tokens, policies and roles.

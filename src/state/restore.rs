@@ -165,6 +165,7 @@ impl State {
         state.timers.begin_anew_at(at);
         // It says what this cluster's servers read, whatever is restored.
         state.format = self.format;
+        state.cluster = self.cluster;
         *self = state;
         touched.add_everything();
         Reply::Took(true)

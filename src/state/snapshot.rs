@@ -12,7 +12,7 @@ pub(super) mod tally;
 pub(super) use loader::{Loader, SnapshotOrigin};
 
 use super::State;
-use super::acl::AclSection;
+use super::acl::{AclSection, ReplicationSection};
 use super::autopilot::AutopilotRow;
 use super::checks::StoredHistory;
 use super::coordinates::Located;
@@ -68,6 +68,9 @@ enum SnapshotSection {
     CheckHistories(Vec<StoredHistory>),
     /// Not in archives either: a restore raises every index, so they need no tombstones.
     TreeTombstones(Arc<Vec<TreeTombstone>>),
+    /// These two belong to a cluster and not to its data, so archives do not have them.
+    Cluster(u64),
+    AclReplication(ReplicationSection),
 }
 
 impl SnapshotSection {
@@ -91,6 +94,7 @@ impl SnapshotSection {
             SnapshotSection::Format(level) => *level,
             SnapshotSection::Acl(_) | SnapshotSection::CheckHistories(_) => FormatLevel::ACL,
             SnapshotSection::TreeTombstones(_) => FormatLevel::SLICED_DELETES,
+            SnapshotSection::Cluster(_) | SnapshotSection::AclReplication(_) => FormatLevel::FEDERATION,
         }
     }
 }
@@ -113,7 +117,19 @@ impl State {
         let format = (self.format > FormatLevel::FIRST).then_some(SnapshotSection::Format(self.format));
         let histories = self.histories.sections().map(SnapshotSection::CheckHistories);
         let trees = (!self.kv.tree_tombstones.is_empty()).then(|| SnapshotSection::TreeTombstones(self.kv.tree_tombstones.clone()));
-        framed(format.into_iter().chain(self.tables()).chain(trees).chain(histories).chain(lineage).chain(begun).chain(pieces))
+        let federation =
+            self.acl.replication_sections().map(SnapshotSection::AclReplication).chain(self.cluster.map(SnapshotSection::Cluster));
+        framed(
+            format
+                .into_iter()
+                .chain(self.tables())
+                .chain(trees)
+                .chain(federation)
+                .chain(histories)
+                .chain(lineage)
+                .chain(begun)
+                .chain(pieces),
+        )
     }
 
     /// The tables alone, as an archive has them: nothing of what this cluster went through.
@@ -158,6 +174,8 @@ impl State {
                 let is_first = std::mem::replace(&mut self.kv.tree_tombstones, trees.clone()).is_empty();
                 in_order(is_first && trees.is_sorted_by_key(|tree| tree.index))
             }
+            SnapshotSection::Cluster(id) => in_order(self.cluster.replace(id).is_none()),
+            SnapshotSection::AclReplication(section) => in_order(Arc::make_mut(&mut self.acl).add_replication(section)),
             SnapshotSection::Autopilot(row) => in_order(self.autopilot.row.replace(row).is_none()),
             SnapshotSection::Catalog(section) => in_order(catalog::add(self, section)),
             SnapshotSection::Sessions(section) => in_order(sessions::add(self, section)),

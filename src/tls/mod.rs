@@ -87,10 +87,16 @@ impl AgentTls {
     }
 
     /// Agrees with a server at `ip` on how `stream` is secured. The error is in words.
-    pub async fn call<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S, ip: IpAddr) -> Result<MaybeTls<S>, String> {
+    pub async fn call<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S, ip: IpAddr, datacenter: &str) -> Result<MaybeTls<S>, String> {
         let setup = self.setup.load_full();
         let Some(config) = setup.calls.clone() else { return Ok(MaybeTls::Plain(stream)) };
-        let name = setup.server_name.clone().unwrap_or_else(|| ServerName::from(ip));
+        let name = match &setup.server_name {
+            Some(own) => {
+                let name = format!("server.{datacenter}.{}", own.to_str().splitn(3, '.').last().unwrap_or_default());
+                ServerName::try_from(name).map_err(|_| format!("no certificate can name datacenter {datacenter:?}"))?
+            }
+            None => ServerName::from(ip),
+        };
         let secured = TlsConnector::from(config).connect(name, stream).await;
         secured.map(|stream| MaybeTls::Tls(Box::new(stream.into()))).map_err(|error| handshake_text(&error))
     }

@@ -56,7 +56,7 @@ fn call(caller: &TlsSettings, server: &TlsSettings) -> Result<(PeerAdmission, bo
         let (near, far) = tokio::io::duplex(64 << 10);
         let (caller, server) = (tls(caller), tls(server));
         let calling = async {
-            let mut stream = caller.call(near, "10.0.0.1".parse().unwrap()).await?;
+            let mut stream = caller.call(near, "10.0.0.1".parse().unwrap(), "dc1").await?;
             stream.write_all(b"a word").await.map_err(|e| e.to_string())?;
             stream.flush().await.map_err(|e| e.to_string())?;
             // In TLS 1.3 a client learns only now that its certificate is refused.
@@ -176,7 +176,8 @@ fn a_trusted_certificate_that_signed_itself_serves_as_both() {
     let (caller, server) = (AgentTls::new(setup.clone()), AgentTls::new(setup));
     Tokio::block_on(async {
         let (near, far) = tokio::io::duplex(64 << 10);
-        let (called, answered) = futures_util::future::join(caller.call(near, "10.0.0.1".parse().unwrap()), server.accept_agent(far)).await;
+        let (called, answered) =
+            futures_util::future::join(caller.call(near, "10.0.0.1".parse().unwrap(), "dc1"), server.accept_agent(far)).await;
         assert!(matches!(called, Ok(MaybeTls::Tls(_))));
         assert_eq!(answered.map(|(_, admission)| admission).map_err(|refused| refused.to_string()), Ok(PeerAdmission::Everybody));
     });

@@ -23,7 +23,7 @@ pub(super) fn register(agent: &Agent, id: &str, service: &str, port: u16) {
     eventually("it is registered", LONG, put, || agent.said());
 }
 
-fn question(id: u16, name: &str, kind: u16) -> Vec<u8> {
+pub(super) fn question(id: u16, name: &str, kind: u16) -> Vec<u8> {
     let mut bytes = [&id.to_be_bytes()[..], &[1, 0, 0, 1, 0, 0, 0, 0, 0, 0]].concat();
     for label in name.split('.') {
         bytes.push(label.len() as u8);
@@ -35,11 +35,11 @@ fn question(id: u16, name: &str, kind: u16) -> Vec<u8> {
 }
 
 /// Code and number of answers of a reply.
-fn answers(reply: &[u8]) -> (u8, u16) {
+pub(super) fn answers(reply: &[u8]) -> (u8, u16) {
     if reply.len() < 12 { (255, 0) } else { (reply[3] & 0xf, u16::from_be_bytes([reply[6], reply[7]])) }
 }
 
-fn ask_udp(agent: &Agent, query: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn ask_udp(agent: &Agent, query: &[u8]) -> Option<Vec<u8>> {
     let socket = UdpSocket::bind((agent.address.as_str(), 0)).expect("a port");
     socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     socket.send_to(query, (agent.address.as_str(), 8600)).expect("sent");

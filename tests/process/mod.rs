@@ -12,6 +12,7 @@ mod encryption;
 mod engines;
 mod events;
 mod failover;
+mod federation;
 mod follower;
 mod garbage;
 mod hosts;

@@ -22,7 +22,9 @@ impl AgentRequest {
             AgentRequest::Peers | AgentRequest::WanCoordinates => CallAccess::Open,
             AgentRequest::Claim { .. } | AgentRequest::ClaimStands { .. } => CallAccess::Servers,
             AgentRequest::SaveSnapshot { .. } | AgentRequest::SnapshotPart { .. } => CallAccess::Needs(Resource::Acl.write(), ""),
+            AgentRequest::Federation(request) => request.access(),
             AgentRequest::Operate { operation, .. } => match operation {
+                Operation::Replication => CallAccess::Open,
                 Operation::Health | Operation::State | Operation::Configuration => CallAccess::Needs(Resource::Operator.read(), ""),
                 Operation::RemoveServer(_) | Operation::TransferLeader(_) => CallAccess::Needs(Resource::Operator.write(), ""),
                 Operation::Locate(located) => CallAccess::Needs(Resource::Node.write(), located.node.as_str()),

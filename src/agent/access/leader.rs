@@ -38,7 +38,7 @@ impl<R: Runtime> Router<R> {
             let occasion = Some((view.state.restored_at(), settings.initial_management.clone()));
             let next_expiry = view.state.acl().next_expiry().map(|at| at.since(R::wall()));
             let done = if settings.enabled && initialized_for != occasion {
-                let done = initialize(raft, &view.state, &settings).await;
+                let done = initialize(raft, &view.state, &settings, self.config().federation.primary.is_none()).await;
                 initialized_for = occasion.filter(|_| done);
                 done
             } else if next_expiry == Some(Duration::ZERO) {
@@ -63,7 +63,7 @@ impl<R: Runtime> Router<R> {
 }
 
 /// Makes what is missing; whether all is there now.
-async fn initialize<R: Runtime>(raft: &Raft<R>, state: &State, settings: &AclSettings) -> bool {
+async fn initialize<R: Runtime>(raft: &Raft<R>, state: &State, settings: &AclSettings, is_primary: bool) -> bool {
     let missing = settings.initial_management.clone().filter(|secret| state.acl().token_of(secret).is_none());
     if missing.is_some() || !state.acl().is_initialized() {
         let ids = missing.map(|secret| TokenIds { accessor: AclId::from_random(RuntimeRng::<R>::new().random()), secret });
@@ -75,7 +75,7 @@ async fn initialize<R: Runtime>(raft: &Raft<R>, state: &State, settings: &AclSet
             tracing::error!(why, "acl.tokens.initial_management cannot be made: give it another secret");
         }
     }
-    if !raft.view().state.acl().is_bootstrapped() {
+    if !raft.view().state.acl().is_bootstrapped() && is_primary {
         tracing::warn!("ACLs have no management token yet, and the first to ask gets one: run `muster acl bootstrap` now");
     }
     if settings.default_policy == DefaultPolicy::Allow {

@@ -146,7 +146,9 @@ impl<R: Runtime> Agent<R> {
         } else if !access.has_tasks.swap(true, Ordering::Relaxed) {
             let (confirming, leading) = (self.0.router.clone(), self.0.router.clone());
             self.keep(async move { confirming.keep_confirmed().await });
-            self.keep(async move { leading.look_after_tokens().await });
+            self.keep(async move {
+                tokio::join!(leading.look_after_tokens(), leading.replicate_acls());
+            });
         }
     }
 

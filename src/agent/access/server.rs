@@ -50,6 +50,11 @@ impl<R: Runtime> Router<R> {
         if let Err(why) = confirmed {
             return self.by_own_state(raft, secret).unwrap_or_else(|| Err(unresolved(&why)));
         }
+        if secret != Secret::anonymous()
+            && let Some(rights) = Box::pin(self.rights_from_primary(raft, secret)).await
+        {
+            return Ok(rights.unexpired(R::wall)?);
+        }
         if self.awaits_first_token(raft, requester) {
             self.acls_ready(raft).await?;
         }

@@ -28,13 +28,15 @@ impl<R: Runtime> SnapshotArchives<R> {
     /// Puts the state of an archive in the place of the cluster's, at once on all servers, or changes nothing.
     pub(in crate::agent) async fn restore_snapshot(
         &self,
+        dc: Option<&str>,
         requester: &Requester,
         body: impl Stream<Item = Result<Bytes, String>> + Send,
     ) -> Result<(), Refusal> {
         let scratch = self.scratches.create::<R>().map_err(|e| Refusal::Full(format!("cannot restore a snapshot: {e}")))?;
         take_in(&scratch, body).await?;
         let meta = check::<R>(scratch.clone()).await?;
-        let (needed, in_force) = (meta.needs(), self.router.format_in_force());
+        let there = self.router.other_datacenter(dc).and_then(|name| self.router.links().routes().choose(R::now(), name, |_| true).ok());
+        let (needed, in_force) = (meta.needs(), there.map_or(self.router.format_in_force(), |server| server.format));
         if needed > in_force {
             let why = format!(
                 "the snapshot needs format level {needed}, and not every server reads more than {in_force}: upgrade all servers first"
@@ -43,14 +45,14 @@ impl<R: Runtime> SnapshotArchives<R> {
         }
         let restore = u128::from(R::random()) << 64 | u128::from(R::random() | 1);
         tracing::info!(id = meta.id, bytes = meta.size, "restoring a snapshot");
-        match self.send_state(requester, scratch, restore, meta.size).await {
+        match self.send_state(dc, requester, scratch, restore, meta.size).await {
             Ok(index) => {
                 tracing::info!(id = meta.id, index, "the snapshot is restored");
                 Ok(())
             }
             Err(refusal) => {
                 // Should this not come through either, the leader forgets it after a while.
-                let _ = self.router.write(requester, Command::Restore(RestoreCommand::Forget { restore }), None).await;
+                let _ = self.router.write_in(dc, requester, Command::Restore(RestoreCommand::Forget { restore })).await;
                 Err(refusal)
             }
         }
@@ -58,12 +60,13 @@ impl<R: Runtime> SnapshotArchives<R> {
 
     async fn send_state(
         &self,
+        dc: Option<&str>,
         requester: &Requester,
         scratch: Arc<TemporaryFile<R::Disk>>,
         restore: u128,
         bytes: u64,
     ) -> Result<Index, Refusal> {
-        self.restore_step(requester, RestoreCommand::Begin { restore, bytes }).await?;
+        self.restore_step(dc, requester, RestoreCommand::Begin { restore, bytes }).await?;
         let mut reader = begin::<R>(scratch).await?;
         let mut offset = 0;
         loop {
@@ -71,16 +74,16 @@ impl<R: Runtime> SnapshotArchives<R> {
             reader = next;
             let Some(piece) = piece else { break };
             let length = piece.len() as u64;
-            self.restore_step(requester, RestoreCommand::Piece { restore, offset, bytes: piece.into() }).await?;
+            self.restore_step(dc, requester, RestoreCommand::Piece { restore, offset, bytes: piece.into() }).await?;
             offset += length;
         }
-        self.restore_step(requester, RestoreCommand::Commit { restore }).await
+        self.restore_step(dc, requester, RestoreCommand::Commit { restore }).await
     }
 
-    async fn restore_step(&self, requester: &Requester, step: RestoreCommand) -> Result<Index, Refusal> {
+    async fn restore_step(&self, dc: Option<&str>, requester: &Requester, step: RestoreCommand) -> Result<Index, Refusal> {
         let mut attempts = 1;
         loop {
-            match self.router.write(requester, Command::Restore(step.clone()), None).await {
+            match self.router.write_in(dc, requester, Command::Restore(step.clone())).await {
                 Ok((index, reply)) => {
                     let settled = reply.settled().map_err(|why| Refusal::Refused(format!("failed to restore snapshot: {why}")));
                     return settled.map(|_| index);

@@ -27,9 +27,30 @@ struct SavedArchive<R: Runtime> {
     offer: ArchiveOffer,
 }
 
+/// Who offered an archive.
+#[derive(Debug)]
+enum ArchiveHolder {
+    Server(SocketAddr),
+    Datacenter(String),
+}
+
 impl<R: Runtime> SnapshotArchives<R> {
     /// The archive of everything acknowledged before, or with [`ReadMode::Stale`] of what a server happens to have.
-    pub(in crate::agent) async fn save_snapshot(&self, requester: Requester, mode: ReadMode) -> Result<SavedSnapshot, Refusal> {
+    pub(in crate::agent) async fn save_snapshot(
+        &self,
+        requester: Requester,
+        mode: ReadMode,
+        dc: Option<&str>,
+    ) -> Result<SavedSnapshot, Refusal> {
+        if let Some(datacenter) = self.router.other_datacenter(dc) {
+            return match self.router.ask_datacenter(datacenter, &requester, AgentRequest::SaveSnapshot { mode }).await? {
+                AgentResponse::Snapshot(offer) => Ok(saved(
+                    offer,
+                    Box::pin(parts_from(self.router.clone(), requester, ArchiveHolder::Datacenter(datacenter.to_owned()), offer)),
+                )),
+                other => Err(other.unexpected()),
+            };
+        }
         match self.router.route_to_any()? {
             RouteTarget::Here(_) => {
                 let SavedArchive { scratch, offer } = self.make_archive(mode).await?;
@@ -40,7 +61,7 @@ impl<R: Runtime> SnapshotArchives<R> {
                     AttemptEnd::Done(Ok(AgentResponse::Snapshot(offer))) => offer,
                     other => return unexpected(other),
                 };
-                Ok(saved(offer, Box::pin(parts_from(self.router.clone(), requester, addr, offer))))
+                Ok(saved(offer, Box::pin(parts_from(self.router.clone(), requester, ArchiveHolder::Server(addr), offer))))
             }
             RouteTarget::Nobody => Err(Refusal::NoServers),
         }
@@ -100,19 +121,23 @@ impl<R: Runtime> SnapshotArchives<R> {
 fn parts_from<R: Runtime>(
     router: Arc<Router<R>>,
     requester: Requester,
-    addr: SocketAddr,
+    holder: ArchiveHolder,
     offer: ArchiveOffer,
 ) -> impl futures_util::Stream<Item = Bytes> + Send {
-    stream::unfold((router, requester, 0), move |(router, requester, offset)| async move {
+    stream::unfold((router, requester, holder, 0), move |(router, requester, holder, offset)| async move {
         let request = AgentRequest::SnapshotPart { id: offer.id, offset };
-        match router.ask_as(&requester, addr, &request, Repeat::Always, PART_PATIENCE).await {
+        let asked = match &holder {
+            ArchiveHolder::Server(addr) => router.ask_as(&requester, *addr, &request, Repeat::Always, PART_PATIENCE).await,
+            ArchiveHolder::Datacenter(name) => AttemptEnd::Done(router.ask_datacenter(name, &requester, request).await),
+        };
+        match asked {
             AttemptEnd::Done(Ok(AgentResponse::SnapshotPart(part))) if !part.is_empty() => {
                 let next = offset + part.len() as u64;
-                Some((part, (router, requester, next)))
+                Some((part, (router, requester, holder, next)))
             }
             AttemptEnd::Done(Ok(AgentResponse::SnapshotPart(_))) => None,
             AttemptEnd::Done(Ok(_) | Err(_)) | AttemptEnd::Again => {
-                tracing::warn!(%addr, offset, "a server broke off sending a snapshot");
+                tracing::warn!(?holder, offset, "a server broke off sending a snapshot");
                 None
             }
         }

@@ -38,7 +38,7 @@ impl<R: Runtime> Agent<R> {
         AgentSelf {
             config: SelfConfig {
                 datacenter: config.datacenter.to_string(),
-                primary_datacenter: config.datacenter.to_string(),
+                primary_datacenter: config.primary_datacenter().to_string(),
                 node_name: config.node_name.to_string(),
                 node_id: self.node_id().to_string(),
                 revision: String::new(),
@@ -101,7 +101,8 @@ impl<R: Runtime> Agent<R> {
             return numbers([("known_servers", known)]).into_iter().chain(text([("server", "false"), ("acl", acl)])).collect();
         };
         let leadership = raft.leadership();
-        let mut stats = text([("acl", acl), ("known_datacenters", "1"), ("server", "true")]);
+        let known = (1 + self.router().links().routes().nearest_first().iter().filter(|other| other.is_listed).count()).to_string();
+        let mut stats = text([("acl", acl), ("known_datacenters", &known), ("server", "true")]);
         stats.insert("bootstrap".to_owned(), (self.config().bootstrap_expect == 1).to_string());
         stats.insert("leader".to_owned(), leadership.is_us().to_string());
         stats.insert("leader_addr".to_owned(), self.router().known_leader(raft).map(|leader| leader.addr.to_string()).unwrap_or_default());

@@ -35,11 +35,13 @@ impl<R: Runtime> Agent<R> {
             LeaveTrace::Kept => Prune::Keep,
             LeaveTrace::Pruned => Prune::Forget,
         };
-        let done = match (pool, self.wan()) {
-            (PoolKind::Lan, _) => self.lan().force_leave(&name, prune).await,
-            (PoolKind::Wan, Some(wan)) => wan.force_leave(&name, prune).await,
-            (PoolKind::Wan, None) => return Err("this agent has no WAN pool".to_owned()),
-        };
+        if pool == PoolKind::Wan {
+            return self.force_leave_wan(&name, prune).await.map_err(|e| format!("agent: {e}"));
+        }
+        let in_lan = self.lan().force_leave(&name, prune).await;
+        // A server of this datacenter is in both pools, and a name that the LAN pool lacks may be one of the other.
+        let long_name = NodeName::parse(&format!("{name}.{}", self.config().datacenter)).ok().filter(|_| in_lan.is_ok());
+        let done = self.force_leave_wan(&long_name.unwrap_or(name), prune).await.or(in_lan);
         done.map_err(|e| format!("agent: {e}"))
     }
 }

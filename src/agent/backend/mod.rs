@@ -3,14 +3,15 @@
 mod identity;
 mod members;
 
-use super::Agent;
 use super::events::ask_everybody;
-use super::keyring::ask_ring;
-use super::wire::{AgentResponse, Operation, RaftPeers, Refusal};
+use super::federation::{FederationRequest, FederationResponse};
+use super::wire::{AgentRequest, AgentResponse, Operation, RaftPeers, Refusal, Relay};
+use super::{Agent, FailoverResult};
 use crate::acl::Rights;
 use crate::agent::archives::SavedSnapshot;
 use crate::agent::http::{AnswerSource, Backend, LeaveTrace, PoolKind, QueryAnswer, RequestError};
 use crate::agent::log_stream::LogLines;
+use crate::api::acl::ReplicationShape;
 use crate::api::agent::{AgentSelf, HostShape, MemberShape, Version};
 use crate::api::coordinate::{DatacenterMap, datacenter_maps};
 use crate::api::event::GossipAnswers;
@@ -24,8 +25,8 @@ use crate::gossip::{QuestionSpec, UserEvent};
 use crate::logic::events::EventRing;
 use crate::logic::expiry::RenewalResult;
 use crate::logic::local::{LocalChange, LocalError, LocalView};
-use crate::logic::query::Query;
-use crate::model::{Datacenter, Index, MemberTags, NodeName, Requester, Secret, TagEdit};
+use crate::logic::query::{Execution, Query};
+use crate::model::{Datacenter, FormatLevel, Index, MemberTags, NodeName, Requester, Secret, TagEdit};
 use crate::runtime::{Runtime, watch};
 use crate::state::coordinates::Located;
 use crate::state::timers::Timer;
@@ -62,7 +63,9 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn write(&self, requester: &Requester, command: Command, dc: Option<String>) -> Result<(Index, Reply), RequestError> {
-        self.router().check_datacenter(dc.as_deref())?;
+        if self.router().other_datacenter(dc.as_deref()).is_some() {
+            return Ok(Box::pin(self.router().write_in(dc.as_deref(), requester, command)).await?);
+        }
         let changes_acls = matches!(command, Command::Acl(_));
         let (index, reply) = self.router().write(requester, command, None).await?;
         if changes_acls {
@@ -73,13 +76,17 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn renew(&self, requester: &Requester, timer: Timer, dc: Option<String>) -> Result<RenewalResult, RequestError> {
-        self.router().check_datacenter(dc.as_deref())?;
-        Ok(self.router().renew(requester, &timer, None).await?)
+        let Some(datacenter) = self.router().other_datacenter(dc.as_deref()) else {
+            return Ok(self.router().renew(requester, &timer, None).await?);
+        };
+        match self.router().ask_datacenter(datacenter, requester, AgentRequest::Renew { timer, relay: Relay::Client }).await? {
+            AgentResponse::Renewed(renewed) => Ok(renewed),
+            other => Err(unlike(&other)),
+        }
     }
 
     async fn leader(&self, dc: Option<String>) -> Result<Option<SocketAddr>, RequestError> {
-        self.router().check_datacenter(dc.as_deref())?;
-        Ok(self.router().peers_anywhere().await?.leader.map(|leader| leader.addr))
+        Ok(self.router().peers_in(dc.as_deref()).await?.leader.map(|leader| leader.addr))
     }
 
     async fn explain_no_leader(&self) -> Option<String> {
@@ -87,8 +94,7 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn peers(&self, dc: Option<String>) -> Result<Vec<SocketAddr>, RequestError> {
-        self.router().check_datacenter(dc.as_deref())?;
-        let peers = self.router().peers_anywhere().await?;
+        let peers = self.router().peers_in(dc.as_deref()).await?;
         let known = peers.leader.is_some();
         Ok(peers.voters.into_iter().chain(peers.non_voters).filter(|_| known).map(|(_, server)| server.addr).collect())
     }
@@ -99,48 +105,42 @@ impl<R: Runtime> Backend for Agent<R> {
         source: AnswerSource,
         dc: Option<String>,
     ) -> Result<RaftConfiguration, RequestError> {
-        self.router().check_datacenter(dc.as_deref())?;
-        if let (AnswerSource::Any, Some(raft)) = (source, self.raft()) {
+        if let (AnswerSource::Any, Some(raft), None) = (source, self.raft(), self.router().other_datacenter(dc.as_deref())) {
             return Ok(self.router().raft_configuration_here(raft));
         }
         if source == AnswerSource::Any {
-            return Ok(shown_configuration(self.router().peers_anywhere().await?));
+            return Ok(shown_configuration(self.router().peers_in(dc.as_deref()).await?));
         }
-        match self.router().operate(requester, Operation::Configuration, None).await? {
+        match self.router().operate_in(dc.as_deref(), requester, Operation::Configuration).await? {
             AgentResponse::Configuration(configuration) => Ok(configuration),
             other => Err(unlike(&other)),
         }
     }
 
     async fn remove_peer(&self, requester: &Requester, peer: PeerSelector, dc: Option<String>) -> Result<(), RequestError> {
-        self.router().check_datacenter(dc.as_deref())?;
-        Ok(self.router().operate(requester, Operation::RemoveServer(peer), None).await.map(drop)?)
+        Ok(self.router().operate_in(dc.as_deref(), requester, Operation::RemoveServer(peer)).await.map(drop)?)
     }
 
     async fn transfer_leader(&self, requester: &Requester, to: Option<String>, dc: Option<String>) -> Result<(), RequestError> {
-        self.router().check_datacenter(dc.as_deref())?;
-        Ok(self.router().operate(requester, Operation::TransferLeader(to), None).await.map(drop)?)
+        Ok(self.router().operate_in(dc.as_deref(), requester, Operation::TransferLeader(to)).await.map(drop)?)
     }
 
     async fn autopilot_health(&self, requester: &Requester, dc: Option<String>) -> Result<ServersHealth, RequestError> {
-        self.router().check_datacenter(dc.as_deref())?;
-        match self.router().operate(requester, Operation::Health, None).await? {
+        match self.router().operate_in(dc.as_deref(), requester, Operation::Health).await? {
             AgentResponse::Health(health) => Ok(health),
             other => Err(unlike(&other)),
         }
     }
 
     async fn autopilot_state(&self, requester: &Requester, dc: Option<String>) -> Result<AutopilotState, RequestError> {
-        self.router().check_datacenter(dc.as_deref())?;
-        match self.router().operate(requester, Operation::State, None).await? {
+        match self.router().operate_in(dc.as_deref(), requester, Operation::State).await? {
             AgentResponse::State(state) => Ok(state),
             other => Err(unlike(&other)),
         }
     }
 
     async fn save_snapshot(&self, requester: &Requester, mode: ReadMode, dc: Option<String>) -> Result<SavedSnapshot, RequestError> {
-        self.router().check_datacenter(dc.as_deref())?;
-        Ok(self.0.archives.save_snapshot(requester.clone(), mode).await?)
+        Ok(self.0.archives.save_snapshot(requester.clone(), mode, dc.as_deref()).await?)
     }
 
     async fn restore_snapshot(
@@ -149,12 +149,36 @@ impl<R: Runtime> Backend for Agent<R> {
         body: impl Stream<Item = Result<Bytes, String>> + Send,
         dc: Option<String>,
     ) -> Result<(), RequestError> {
-        self.router().check_datacenter(dc.as_deref())?;
-        Ok(self.0.archives.restore_snapshot(requester, body).await?)
+        Ok(self.0.archives.restore_snapshot(dc.as_deref(), requester, body).await?)
     }
 
     async fn datacenters(&self) -> Result<Vec<String>, RequestError> {
-        Ok(vec![self.config().datacenter.to_string()])
+        let others = self.router().other_datacenters().await?.into_iter().filter(|other| other.is_listed).map(|other| other.name);
+        Ok([self.config().datacenter.to_string()].into_iter().chain(others).collect())
+    }
+
+    async fn fail_over(&self, name: String, execution: Execution, options: ReadOptions) -> Result<FailoverResult, RequestError> {
+        let mut found = self.router().fail_over(name, execution, &options).await?;
+        if self.config().federation.translate_addresses && self.router().other_datacenter(found.datacenter.as_deref()).is_some() {
+            crate::logic::federation::translate_instances(&mut found.instances);
+        }
+        Ok(found)
+    }
+
+    async fn acl_replication(&self, dc: Option<String>) -> Result<ReplicationShape, RequestError> {
+        // A client agent need not be told the primary, so it asks, unless its servers are too old to have one.
+        let may_copy = if self.config().server {
+            self.config().federation.primary.is_some()
+        } else {
+            self.router().format_in_force() >= FormatLevel::FEDERATION
+        };
+        if !may_copy && self.router().other_datacenter(dc.as_deref()).is_none() {
+            return Ok(ReplicationShape::of_primary());
+        }
+        match self.router().operate_in(dc.as_deref(), &Requester::Anonymous, Operation::Replication).await? {
+            AgentResponse::Federation(FederationResponse::Replication(status)) => Ok(status),
+            other => Err(unlike(&other)),
+        }
     }
 
     fn datacenter(&self) -> &Datacenter {
@@ -189,9 +213,11 @@ impl<R: Runtime> Backend for Agent<R> {
         self.apply_tag_edit(edit).await
     }
 
-    async fn fire(&self, event: UserEvent, dc: Option<String>) -> Result<(), RequestError> {
-        self.router().check_datacenter(dc.as_deref())?;
-        self.lan().fire(event).await;
+    async fn fire(&self, requester: &Requester, event: UserEvent, dc: Option<String>) -> Result<(), RequestError> {
+        match self.router().other_datacenter(dc.as_deref()) {
+            Some(datacenter) => drop(self.router().ask_datacenter(datacenter, requester, FederationRequest::Fire(event).into()).await?),
+            None => self.lan().fire(event).await,
+        }
         Ok(())
     }
 
@@ -199,28 +225,23 @@ impl<R: Runtime> Backend for Agent<R> {
         self.0.events.watch()
     }
 
-    async fn ask_everybody(&self, ask: QuestionSpec, dc: Option<String>) -> Result<GossipAnswers, RequestError> {
-        self.router().check_datacenter(dc.as_deref())?;
-        Ok(ask_everybody(self.lan(), ask).await)
+    async fn ask_everybody(&self, requester: &Requester, ask: QuestionSpec, dc: Option<String>) -> Result<GossipAnswers, RequestError> {
+        let Some(datacenter) = self.router().other_datacenter(dc.as_deref()) else { return Ok(ask_everybody(self.lan(), ask).await) };
+        match self.router().ask_datacenter(datacenter, requester, FederationRequest::AskEverybody(ask).into()).await? {
+            AgentResponse::Federation(FederationResponse::Answers(answers)) => Ok(answers),
+            other => Err(unlike(&other)),
+        }
     }
 
-    async fn keyring(&self, call: KeyringCall, dc: Option<String>) -> Result<Vec<RingReport>, RequestError> {
-        self.router().check_datacenter(dc.as_deref())?;
+    async fn keyring(&self, requester: &Requester, call: KeyringCall) -> Result<Vec<RingReport>, RequestError> {
         if !self.config().server {
             return Err(RequestError::Refused("keyring operations must run against a server node".to_owned()));
         }
-        let datacenter = self.config().datacenter.to_string();
-        let mut rings = Vec::new();
-        if let Some(wan) = self.wan().filter(|_| !call.local_only) {
-            rings.push(RingReport { wan: true, datacenter: datacenter.clone(), ..ask_ring(wan, &call).await });
-        }
-        rings.push(RingReport { datacenter, ..ask_ring(self.lan(), &call).await });
-        Ok(rings)
+        Ok(self.ask_all_rings(requester, &call).await)
     }
 
     async fn locate(&self, requester: &Requester, located: Located, dc: Option<String>) -> Result<(), RequestError> {
-        self.router().check_datacenter(dc.as_deref())?;
-        Ok(self.router().locate(requester, located).await?)
+        Ok(self.router().operate_in(dc.as_deref(), requester, Operation::Locate(located)).await.map(drop)?)
     }
 
     async fn servers_in_wan(&self) -> Result<Vec<DatacenterMap>, RequestError> {
@@ -272,6 +293,10 @@ impl<R: Runtime> Backend for Agent<R> {
     fn metrics(&self) -> Vec<Metric> {
         let mut metrics = self.gauges();
         metrics.extend(self.0.dns.metrics());
+        metrics.extend(self.router().links().routes().nearest_first().into_iter().map(|other| Metric {
+            labels: [("datacenter".to_owned(), other.name)].into(),
+            ..Metric::gauge("federation.reachable", f64::from(other.is_reachable))
+        }));
         metrics.push(Metric::gauge("work.rows_visited", self.subscriptions().rows_visited() as f64));
         metrics
     }

@@ -78,6 +78,7 @@ impl<R: Runtime> Dns<R> {
         let plan = QuestionPlan::of(request.name, request.kind, &current.answers);
         let looked;
         let found = match &plan {
+            QuestionPlan::Settled(_) if self.may_lie_elsewhere(&plan) => return MessageAction::Wait(AwaitedSource::Servers),
             QuestionPlan::Settled(_) => LookupResult::Nothing,
             QuestionPlan::PreparedQuery { .. } => return MessageAction::Wait(AwaitedSource::Servers),
             QuestionPlan::Ask(ask) => {
@@ -116,10 +117,10 @@ impl<R: Runtime> Dns<R> {
         let Ok(mut request) = DnsRequest::read(message, asker.transport) else { return MessageAction::Silence };
         let current = self.shared.current.load_full();
         let standing = self.give_cookie(&mut request, asker.address);
-        let plan = QuestionPlan::of(request.name, request.kind, &current.answers);
-        let learned = self.learn_for(&plan, &current, asker.address).await;
+        let (dns, settings, plan) = self.plan_anywhere(&request, &current.answers).await;
+        let learned = dns.learn_for(&plan, &current, asker.address).await;
         let found = learned.found();
-        let mut inquiry = QuestionContext { settings: &current.answers, request: &request, plan: &plan, found };
+        let mut inquiry = QuestionContext { settings: &settings, request: &request, plan: &plan, found };
         if is_passed_on(&inquiry) {
             // Who takes no more than everyone does comes back over TCP.
             let long = if request.limit() > PLAIN_UDP { LongAnswer::Fetch } else { LongAnswer::Leave };
@@ -133,7 +134,7 @@ impl<R: Runtime> Dns<R> {
             Some(NamesBelow::Certain) => true,
             // Servers that are away would be waited for.
             Some(NamesBelow::Ask(query)) if learned.is_of_now() => {
-                self.look(&query, &current.freshness).await.is_some_and(|below| inquiry.has_below(&below.answer.rows))
+                dns.look(&query, &current.freshness).await.is_some_and(|below| inquiry.has_below(&below.answer.rows))
             }
             Some(NamesBelow::Ask(_)) | None => false,
         };
@@ -237,10 +238,10 @@ impl<R: Runtime> Dns<R> {
 
     /// What the catalog has under a name of ours.
     async fn own_records(&self, current: &ConfiguredDns, request: &DnsRequest<'_>, asker: IpAddr) -> Vec<LookedUpRecord> {
-        let plan = QuestionPlan::of(request.name, request.kind, &current.answers);
-        let learned = self.learn_for(&plan, current, asker).await;
+        let (dns, settings, plan) = self.plan_anywhere(request, &current.answers).await;
+        let learned = dns.learn_for(&plan, current, asker).await;
         let found = learned.found();
-        QuestionContext { settings: &current.answers, request, plan: &plan, found }.records(&mut RuntimeRng::<R>::new())
+        QuestionContext { settings: &settings, request, plan: &plan, found }.records(&mut RuntimeRng::<R>::new())
     }
 
     /// Gives an asker that brought its cookie one of ours, and says whether it had one.

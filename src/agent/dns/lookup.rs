@@ -17,7 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 
 /// How long servers are waited for by a question that nothing is known about. An election is over before, and askers
 /// that are told to try again are better off than those who hear nothing: most give up after five seconds.
-const LONGEST: Duration = Duration::from_secs(4);
+pub(super) const LONGEST: Duration = Duration::from_secs(4);
 
 /// What the catalog said.
 #[derive(Debug, Clone)]
@@ -47,7 +47,7 @@ fn whoever_asks(query: &Query) -> Query {
 
 impl<R: Runtime> Dns<R> {
     /// Whose rights all questions have. They are asked as queries, and need what those need over HTTP.
-    fn requester(&self) -> Requester {
+    pub(super) fn requester(&self) -> Requester {
         let access = self.subscriptions.router().access();
         access.or_default(access.token(AgentTokenKind::Dns))
     }
@@ -66,6 +66,9 @@ impl<R: Runtime> Dns<R> {
 
     /// What can be learned. `None` if nobody can tell.
     pub(super) async fn look(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
+        if self.elsewhere.is_some() {
+            return Box::pin(self.look_elsewhere(query, freshness)).await;
+        }
         let Some(verdicts) = self.subscriptions.own_verdicts(query) else { return self.catalog(query, freshness).await };
         let wide = self.catalog(&OwnVerdicts::widen(query), freshness).await?;
         Some(CatalogAnswer { answer: Arc::new(verdicts.answer(query, &wide.answer)), ..wide })

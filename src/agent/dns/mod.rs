@@ -7,6 +7,7 @@ mod counters;
 mod last_known;
 mod limiter;
 mod lookup;
+mod other_datacenter;
 mod prepared;
 mod recursor;
 mod settings;
@@ -18,6 +19,7 @@ use super::subscriptions::Subscriptions;
 use crate::api::metrics::Metric;
 use crate::config::Config;
 use crate::dns::{CookieSecret, DomainError};
+use crate::model::Datacenter;
 use crate::runtime::Runtime;
 use answer::AwaitedSource;
 use arc_swap::ArcSwap;
@@ -114,11 +116,13 @@ impl SharedDns {
 pub(super) struct Dns<R: Runtime> {
     subscriptions: Arc<Subscriptions<R>>,
     shared: Arc<SharedDns>,
+    /// Set in the handle that answers one question about another datacenter.
+    elsewhere: Option<Datacenter>,
 }
 
 impl<R: Runtime> Clone for Dns<R> {
     fn clone(&self) -> Dns<R> {
-        Dns { subscriptions: self.subscriptions.clone(), shared: self.shared.clone() }
+        Dns { subscriptions: self.subscriptions.clone(), shared: self.shared.clone(), elsewhere: self.elsewhere.clone() }
     }
 }
 
@@ -144,7 +148,7 @@ impl<R: Runtime> Dns<R> {
         sockets: Vec<DnsSockets<R>>,
         containers: Option<ContainerDns>,
     ) -> R::JoinHandle<()> {
-        let dns = Dns { subscriptions, shared };
+        let dns = Dns { subscriptions, shared, elsewhere: None };
         let mut workers: Vec<R::JoinHandle<()>> =
             sockets.into_iter().enumerate().flat_map(|(seat, sockets)| dns.serve(sockets, seat)).collect();
         workers.extend(containers.map(|containers| R::spawn(dns.clone().serve_containers(containers))));

@@ -53,8 +53,13 @@ impl<R: Runtime> Dns<R> {
             seed: R::random(),
             ..Execution::default()
         };
-        let query = Query::ExecutePrepared { name: name.to_owned(), execution };
+        let query = Query::ExecutePrepared { name: name.to_owned(), execution: execution.clone() };
         let looked = self.look(&query, freshness).await?;
-        Some(PreparedOutcome { looked, datacenter: config.datacenter.as_str().to_owned() })
+        let home = self.elsewhere.as_ref().unwrap_or(&config.datacenter).to_string();
+        let (looked, datacenter) = match &*looked.answer.rows {
+            Rows::Executed(Ok(found)) if found.wants_failover() => self.fail_over(name, execution, found, freshness).await?,
+            _ => (looked, None),
+        };
+        Some(PreparedOutcome { looked, datacenter: datacenter.unwrap_or(home) })
     }
 }

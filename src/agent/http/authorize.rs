@@ -2,7 +2,7 @@
 
 use super::backend::Backend;
 use super::endpoints::RequestContext;
-use super::routes::ROUTES;
+use super::routes::{ROUTES, Verb};
 use crate::acl::Permission;
 use crate::api::ApiError;
 use crate::api::params::Params;
@@ -51,10 +51,25 @@ pub(super) fn header_token(headers: &HeaderMap) -> Option<&str> {
 pub(super) async fn authorize<B: Backend>(call: &RequestContext<'_, B>, guard: Guard) -> Result<(), ApiError> {
     let (permission, name) = match guard {
         Guard::Open | Guard::PerRow(_) => return Ok(()),
+        _ if is_checked_elsewhere(call) => return Ok(()),
         Guard::First(permission) => (permission, call.backend.node_name().as_str().as_bytes()),
         Guard::OnPath(permission) => (permission, call.segment),
     };
     Ok(call.rights().await?.require(permission, name)?)
+}
+
+/// Whether the request goes to another datacenter that checks the same permission, by the policies that hold there.
+fn is_checked_elsewhere<B: Backend>(call: &RequestContext<'_, B>) -> bool {
+    let is_passed_on = match call.route {
+        // Any server lists its peers for anybody.
+        "/v1/operator/raft/configuration" => !call.params.has("stale"),
+        // An archive that is restored fills this agent's disk first.
+        "/v1/snapshot" => call.verb == Verb::Get,
+        route => ["/v1/operator/raft/", "/v1/operator/autopilot/", "/v1/event/fire/", "/v1/event/query/"]
+            .iter()
+            .any(|start| route.starts_with(start)),
+    };
+    is_passed_on && call.dc().is_some_and(|name| name != call.backend.datacenter().as_str())
 }
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
 //! What the HTTP server asks of the agent behind it.
 
 use crate::acl::Rights;
+use crate::agent::FailoverResult;
 use crate::agent::archives::SavedSnapshot;
 use crate::agent::log_stream::LogLines;
 use crate::api::ApiError;
+use crate::api::acl::ReplicationShape;
 use crate::api::agent::{AgentSelf, HostShape, MemberShape, Version};
 use crate::api::coordinate::DatacenterMap;
 use crate::api::event::GossipAnswers;
@@ -16,7 +18,7 @@ use crate::gossip::{QuestionSpec, UserEvent};
 use crate::logic::events::EventRing;
 use crate::logic::expiry::RenewalResult;
 use crate::logic::local::{LocalChange, LocalError, LocalView};
-use crate::logic::query::{Answer, Query, ReadMode, ReadOptions};
+use crate::logic::query::{Answer, Execution, Query, ReadMode, ReadOptions};
 use crate::model::{Datacenter, Index, MemberTags, NodeName, Requester, Secret, TagEdit};
 use crate::runtime::watch;
 use crate::state::coordinates::Located;
@@ -129,6 +131,17 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// The known datacenters, nearest first.
     fn datacenters(&self) -> impl Future<Output = Result<Vec<String>, RequestError>> + Send;
 
+    /// Asks the datacenters on which the prepared query `name` falls back.
+    fn fail_over(
+        &self,
+        name: String,
+        execution: Execution,
+        options: ReadOptions,
+    ) -> impl Future<Output = Result<FailoverResult, RequestError>> + Send;
+
+    /// How far a datacenter has copied the primary's ACLs.
+    fn acl_replication(&self, dc: Option<String>) -> impl Future<Output = Result<ReplicationShape, RequestError>> + Send;
+
     /// The agent's own datacenter.
     fn datacenter(&self) -> &Datacenter;
 
@@ -158,16 +171,21 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn edit_member_tags(&self, edit: TagEdit) -> impl Future<Output = Result<MemberTags, String>> + Send;
 
     /// Fires an event at every agent of the datacenter.
-    fn fire(&self, event: UserEvent, dc: Option<String>) -> impl Future<Output = Result<(), RequestError>> + Send;
+    fn fire(&self, requester: &Requester, event: UserEvent, dc: Option<String>) -> impl Future<Output = Result<(), RequestError>> + Send;
 
     /// The events that concerned this agent, now and whenever there is a new one.
     fn events(&self) -> watch::Receiver<Arc<EventRing>>;
 
     /// Asks every agent of the datacenter, and returns when enough have answered or the patience is over.
-    fn ask_everybody(&self, ask: QuestionSpec, dc: Option<String>) -> impl Future<Output = Result<GossipAnswers, RequestError>> + Send;
+    fn ask_everybody(
+        &self,
+        requester: &Requester,
+        ask: QuestionSpec,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<GossipAnswers, RequestError>> + Send;
 
     /// Asks for the gossip keys of all agents, or changes them; one report for each pool.
-    fn keyring(&self, call: KeyringCall, dc: Option<String>) -> impl Future<Output = Result<Vec<RingReport>, RequestError>> + Send;
+    fn keyring(&self, requester: &Requester, call: KeyringCall) -> impl Future<Output = Result<Vec<RingReport>, RequestError>> + Send;
 
     /// Has it noted where a node lies, with the leader's next batch.
     fn locate(&self, requester: &Requester, located: Located, dc: Option<String>) -> impl Future<Output = Result<(), RequestError>> + Send;

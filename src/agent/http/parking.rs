@@ -233,7 +233,11 @@ mod tests {
                 arrival: Duration::from_secs(10),
             });
             let Admission::Admitted(guest) = connections.admit(here, Tokio::now()) else { panic!("there is room") };
-            let mut stream = WatchedStream::<Tokio>::new(MaybeTls::Plain(PeekedStream::new(stream)), guest.activity.clone());
+            let mut stream = WatchedStream::<Tokio>::new(
+                MaybeTls::Plain(PeekedStream::new(stream)),
+                guest.activity.clone(),
+                tokio::sync::Semaphore::new(1).into(),
+            );
             let waiting = ParkedRequest { head: Bytes::new(), answer: Box::pin(pending()) };
             let mut answer = pin!(waiting.answer(&mut stream, &guest.activity));
             connections.order_all(ConnectionSignal::Finish);

@@ -67,7 +67,14 @@ impl HttpSettings {
             tls_handshake: config.limits.https_handshake_timeout,
             max_header_bytes: config.http.max_header_bytes,
             blocked: config.http.block_endpoints.clone(),
-            response_headers: headers.collect::<Result<_, _>>()?,
+            response_headers: headers
+                .chain(
+                    config
+                        .federation
+                        .translate_addresses
+                        .then_some(Ok((HeaderName::from_static("x-consul-translate-addresses"), HeaderValue::from_static("true")))),
+                )
+                .collect::<Result<_, _>>()?,
             writers: config.http.allow_write_http_from.clone(),
             discovery_max_stale: Some(config.discovery_max_stale).filter(|age| !age.is_zero()),
             coordinates: !config.disable_coordinates,

@@ -13,11 +13,11 @@ use crate::logic::autopilot::{
 };
 use crate::logic::reconcile::{DeathDoubt, LeaderNode, PoolView, Reconciler};
 use crate::model::simulation::is_planted;
-use crate::model::{Instant, NodeName, VoterSets};
+use crate::model::{FormatLevel, Instant, NodeName, VoterSets};
 use crate::raft::{ChangeError, Server};
 use crate::runtime::Runtime;
 use crate::state::autopilot::AutopilotSettings;
-use crate::state::{Command, Condition, KvCommand, RestoreCommand};
+use crate::state::{Command, Condition, KvCommand, RestoreCommand, State};
 use futures_util::{FutureExt, StreamExt, stream};
 use std::collections::BTreeMap;
 use std::sync::MutexGuard;
@@ -119,6 +119,7 @@ impl<R: Runtime> TermDuties<'_, R> {
             if R::now() >= next_look {
                 self.look().await;
                 self.raise_format().await;
+                self.name_cluster().await;
                 self.sweep().await;
                 next_look = R::now() + LOOK_INTERVAL;
             }
@@ -157,6 +158,14 @@ impl<R: Runtime> TermDuties<'_, R> {
             let settings = self.configured();
             // Should it fail, the configured settings go on counting, and the next leader tries.
             let _ = self.propose_all([Command::Autopilot { settings, condition: Condition::Absent }]).await;
+        }
+    }
+
+    /// Gives the cluster the ID by which the WAN pool tells it from others.
+    async fn name_cluster(&self) {
+        let lacks_id = |state: &State| state.cluster().is_none() && state.format() >= FormatLevel::FEDERATION;
+        if lacks_id(&self.leader.raft.view().state) {
+            let _ = self.propose_all([Command::NameCluster(R::random())]).await;
         }
     }
 

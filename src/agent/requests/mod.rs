@@ -16,6 +16,7 @@ pub(super) use lock_delay::HeldForLocks;
 pub(super) use route::RouteTarget;
 
 use super::access::AccessControl;
+use super::federation::{DatacenterLinks, ReplicationProgress};
 use super::wire::{self, AgentRequest, AgentResponse, Refusal};
 use super::{directory::Directory, leader::LeaderState, leader_wait::LeaderWait, lifecycle::Lifecycle};
 use crate::config::Config;
@@ -23,10 +24,11 @@ use crate::model::Requester;
 use crate::raft::Raft;
 use crate::rpc::{CallError, Cause, RpcPool};
 use crate::runtime::{Runtime, sleep};
+use bytes::Bytes;
 use refusing_servers::RefusingServers;
 use std::future::Future;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// How long a leader that was replaced may take to answer what it was asked before.
@@ -76,6 +78,8 @@ pub(super) struct Router<R: Runtime> {
     majority: majority::MajorityWatch,
     access: AccessControl<R>,
     shared: Arc<shared_answers::SharedAnswers>,
+    links: DatacenterLinks<R>,
+    replication: Mutex<ReplicationProgress>,
 }
 
 impl<R: Runtime> Router<R> {
@@ -89,6 +93,8 @@ impl<R: Runtime> Router<R> {
         lifecycle: Lifecycle,
     ) -> Router<R> {
         Router {
+            links: DatacenterLinks::new(rpc_pool.clone()),
+            replication: Mutex::default(),
             config,
             raft,
             rpc_pool,
@@ -104,6 +110,14 @@ impl<R: Runtime> Router<R> {
 
     pub fn access(&self) -> &AccessControl<R> {
         &self.access
+    }
+
+    pub fn links(&self) -> &DatacenterLinks<R> {
+        &self.links
+    }
+
+    pub fn replication(&self) -> MutexGuard<'_, ReplicationProgress> {
+        self.replication.lock().expect("no panic while held")
     }
 
     pub fn config(&self) -> &Config {
@@ -175,10 +189,19 @@ impl<R: Runtime> Router<R> {
         repeat: Repeat,
         patience: Duration,
     ) -> AttemptEnd<AgentResponse> {
-        let (method, body) = match self.call_for(to, requester, request) {
-            Ok(call) => call,
-            Err(refusal) => return AttemptEnd::refused(refusal),
-        };
+        match self.call_for(to, requester, request) {
+            Ok(call) => self.ask_encoded(to, call, repeat, patience).await,
+            Err(refusal) => AttemptEnd::refused(refusal),
+        }
+    }
+
+    pub(super) async fn ask_encoded(
+        &self,
+        to: SocketAddr,
+        (method, body): (crate::rpc::Method, Bytes),
+        repeat: Repeat,
+        patience: Duration,
+    ) -> AttemptEnd<AgentResponse> {
         match self.rpc_pool.call(to, method, body, patience).await {
             Ok(body) => match wire::decode_response(&body) {
                 Ok(AgentResponse::Refused(Refusal::NotLeader(None))) => {
@@ -258,6 +281,5 @@ impl<R: Runtime> Router<R> {
 
 /// An answer of a kind that the request cannot have: the peer's bug, not ours to crash on.
 pub(super) fn strange<T>(response: &AgentResponse) -> AttemptEnd<T> {
-    tracing::error!(?response, "a server answered with a response of another kind");
-    AttemptEnd::refused(Refusal::Unknown("rpc error making call: response of another kind".to_owned()))
+    AttemptEnd::refused(response.unexpected())
 }

@@ -1,7 +1,7 @@
 //! Reads: from the leader's proven view, or from any server's with `stale`; now, or when the answer has changed.
 
 use super::unreached_index::is_beyond;
-use super::{AttemptEnd, Repeat, RouteTarget, Router, strange};
+use super::{AttemptEnd, Repeat, RouteTarget, Router};
 use crate::agent::leader_wait::LeaderWait;
 use crate::agent::wire::{AgentRequest, AgentResponse, Answered, Refusal, Relay};
 use crate::api::read::{ReadMode, ReadOptions};
@@ -33,7 +33,14 @@ impl<R: Runtime> Router<R> {
     /// Whoever waits for long keeps the whole of this future in memory, thousands of times over: what is not on the way
     /// of a read that is answered here and now stands in a box.
     pub(in crate::agent) async fn read(&self, query: &Query, options: &ReadOptions, relay: Option<Relay>) -> Result<Answered, Refusal> {
-        self.check_datacenter(options.dc.as_deref())?;
+        if let Some(datacenter) = self.other_datacenter(options.dc.as_deref()).filter(|_| self.raft().is_some()) {
+            return match Box::pin(self.read_elsewhere(datacenter, query, options)).await {
+                Err(_) if is_planted("own-answer-for-another") => {
+                    Box::pin(self.read(query, &ReadOptions { dc: None, ..options.clone() }, relay)).await
+                }
+                answered => answered,
+            };
+        }
         if let Some(raft) = self.raft().filter(|raft| self.awaits_first_token(raft, &options.requester)) {
             Box::pin(self.acls_ready(raft)).await?;
         }
@@ -101,7 +108,15 @@ impl<R: Runtime> Router<R> {
                 (Relay::Server | Relay::Client, _) => self.ask_as(&options.requester, addr, &request, Repeat::Always, patience).await,
             };
             let fetching = match asked {
-                AttemptEnd::Done(Ok(AgentResponse::Offered(offer))) if takes_offer => Box::pin(self.fetch_offer(addr, offer)),
+                AttemptEnd::Done(Ok(AgentResponse::Offered(offer))) if takes_offer => {
+                    let request = AgentRequest::OfferedRows(offer.number);
+                    Box::pin(self.fetch_offer(offer, async move {
+                        let AttemptEnd::Done(done) = self.ask(addr, &request, Repeat::Always, self.config().rpc_hold_timeout).await else {
+                            return None;
+                        };
+                        done.ok()
+                    }))
+                }
                 asked => return answered(asked),
             };
             if let Some(whole) = fetching.await {
@@ -251,7 +266,7 @@ impl<R: Runtime> Router<R> {
     }
 
     /// The most that the wait of a blocking query can take on the server that answers it.
-    fn longest_wait(&self, options: &ReadOptions) -> Duration {
+    pub(in crate::agent) fn longest_wait(&self, options: &ReadOptions) -> Duration {
         match options.min_index {
             0 => Duration::ZERO,
             _ => patience(options.wait, self.config().default_query_time, self.config().max_query_time, u64::MAX),
@@ -266,23 +281,11 @@ impl<R: Runtime> Router<R> {
             Relay::Server => hold.left::<R>() + SLACK,
         }
     }
-
-    pub(in crate::agent) fn check_datacenter(&self, dc: Option<&str>) -> Result<(), Refusal> {
-        match dc {
-            Some(dc) if dc != self.config().datacenter.as_str() => Err(Refusal::NoPath),
-            Some(_) | None => Ok(()),
-        }
-    }
 }
 
 fn answered(asked: AttemptEnd<AgentResponse>) -> AttemptEnd<Answered> {
     match asked {
-        AttemptEnd::Done(Ok(AgentResponse::Answered(answered))) => AttemptEnd::Done(Ok(answered)),
-        AttemptEnd::Done(Ok(AgentResponse::Filtered(answered))) => {
-            AttemptEnd::Done(Ok(Answered { answer: Answer { filtered: true, ..answered.answer }, ..answered }))
-        }
-        AttemptEnd::Done(Ok(other)) => strange(&other),
-        AttemptEnd::Done(Err(refusal)) => AttemptEnd::Done(Err(refusal)),
+        AttemptEnd::Done(done) => AttemptEnd::Done(done.and_then(AgentResponse::into_answered)),
         AttemptEnd::Again => AttemptEnd::Again,
     }
 }
@@ -310,9 +313,7 @@ mod tests {
     #[test]
     fn a_read_that_waits_takes_little_memory() {
         let read = size(|router: &'static Router<Tokio>, query, options| router.read(query, options, None));
-        let for_client = size(|subscriptions: &'static Subscriptions<Tokio>, query, options| {
-            subscriptions.read_for_client(query.clone(), options.clone())
-        });
+        let for_client = size(|subscriptions: &'static Subscriptions<Tokio>, query, options| subscriptions.read_for_client(query, options));
         assert!(read < 2_048 && for_client < 4_096, "read: {read} bytes, read_for_client: {for_client} bytes");
     }
 }

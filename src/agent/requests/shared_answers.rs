@@ -4,10 +4,10 @@
 //! each has its own proof. When an instance changes, the leader makes the list once and answers all 200 with the number
 //! of an *offer*. The follower fetches that offer once.
 
-use super::{AttemptEnd, Repeat, Router};
+use super::Router;
 use crate::acl::{Denial, Rights};
 use crate::agent::shared_work::{SharedWork, SideThreads};
-use crate::agent::wire::{self, AgentRequest, AgentResponse, Answered, Refusal, RowsOffer};
+use crate::agent::wire::{self, AgentResponse, Answered, Refusal, RowsOffer};
 use crate::logic::access::{AccessContext, answer_for};
 use crate::logic::query::{Answer, ListExtent, Query, Rows, RowsIdentity, SharedRows, is_long};
 use crate::model::{Requester, Secret};
@@ -15,7 +15,6 @@ use crate::raft::View;
 use crate::runtime::Runtime;
 use crate::state::State;
 use bytes::Bytes;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -26,6 +25,7 @@ const ROW_BYTES: usize = 96;
 pub(super) struct SharedAnswers {
     made: SharedWork<(ListExtent, ListReader, Query), Answer>,
     narrowed: SharedWork<(RowsIdentity, Query), SharedRows>,
+    translated: SharedWork<RowsIdentity, SharedRows>,
     offered: SharedWork<RowsIdentity, (u128, Bytes)>,
     fetched: SharedWork<u128, SharedRows>,
     threads: SideThreads,
@@ -58,8 +58,8 @@ impl AccessContext for ListReader {
 
 impl SharedAnswers {
     pub fn new<R: Runtime>() -> Arc<SharedAnswers> {
-        let (made, narrowed, offered, fetched, rows_visited) = Default::default();
-        Arc::new(SharedAnswers { made, narrowed, offered, fetched, threads: SideThreads::new::<R>(), rows_visited })
+        let (made, narrowed, translated, offered, fetched, rows_visited) = Default::default();
+        Arc::new(SharedAnswers { made, narrowed, translated, offered, fetched, threads: SideThreads::new::<R>(), rows_visited })
     }
 
     fn count(&self, rows: usize) {
@@ -115,6 +115,19 @@ impl<R: Runtime> Router<R> {
         narrowed.map_or_else(|_| query.narrow(wide), |rows| Answer { rows, ..*wide })
     }
 
+    /// Rows of another datacenter with their `wan` addresses, once for all who have the same.
+    pub(in crate::agent) async fn translated(&self, mut rows: SharedRows) -> Result<SharedRows, Refusal> {
+        let (identity, count) = (rows.identity(), rows.count());
+        let work = self.apart(count, move || {
+            crate::logic::federation::translate(&mut rows);
+            (rows, count * ROW_BYTES * 4)
+        });
+        match identity {
+            Some(identity) => self.shared.translated.once::<R, _>(identity, work).await,
+            None => Ok(work.await?.0),
+        }
+    }
+
     /// The response for an agent that fetches long answers by itself.
     pub(in crate::agent) async fn offer(&self, mut answered: Answered) -> Result<AgentResponse, Refusal> {
         let Some(identity) = answered.answer.rows.identity() else { return Ok(answered.into()) };
@@ -136,11 +149,14 @@ impl<R: Runtime> Router<R> {
         found.map(|(_, rows)| AgentResponse::OfferedRows(rows)).ok_or_else(|| Refusal::Refused("the offer has expired".to_owned()))
     }
 
-    /// Completes the answer that the server at `from` offered; `None` if its rows cannot be had.
-    pub(in crate::agent) async fn fetch_offer(&self, from: SocketAddr, offer: RowsOffer) -> Option<Answered> {
+    /// Completes an offered answer; `None` if its rows cannot be had. `fetch` asks for them, unless another reader does.
+    pub(in crate::agent) async fn fetch_offer(
+        &self,
+        offer: RowsOffer,
+        fetch: impl Future<Output = Option<AgentResponse>>,
+    ) -> Option<Answered> {
         let work = async {
-            let asked = self.ask(from, &AgentRequest::OfferedRows(offer.number), Repeat::Always, self.config().rpc_hold_timeout).await;
-            let AttemptEnd::Done(Ok(AgentResponse::OfferedRows(encoded))) = asked else { return Err(()) };
+            let Some(AgentResponse::OfferedRows(encoded)) = fetch.await else { return Err(()) };
             let bytes = encoded.len() * 3;
             let rows = self.apart(offer.rows as usize, move || wire::decode_rows(&encoded)).await.map_err(drop)?;
             Ok((rows.map_err(drop)?, bytes))

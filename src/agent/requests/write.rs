@@ -66,6 +66,11 @@ impl<R: Runtime> Router<R> {
         let Ok(Ok(view)) = timeout::<R, _>(self.config().rpc_hold_timeout, raft.read_view(Consistency::Default)).await else {
             return AttemptEnd::Again;
         };
+        if let Command::Acl(change) = &command
+            && let Some(done) = Box::pin(self.write_in_primary(raft, &view, requester, change)).await
+        {
+            return AttemptEnd::Done(done);
+        }
         let rights = self.access().rights_in(&view.state, requester).map_err(WriteDenial::Whole);
         let (index, allowed) = (view.index, rights.and_then(|rights| authorize_write(&command, &view.state, &rights).map(|()| rights)));
         drop(view);

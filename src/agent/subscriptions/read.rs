@@ -35,6 +35,9 @@ const FILL: Duration = Duration::from_secs(1);
 impl<R: Runtime> Subscriptions<R> {
     /// Answers a client of this agent: from what it holds if the client allows it, else from the servers.
     pub(in crate::agent) async fn read_for_client(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
+        if self.router.other_datacenter(options.dc.as_deref()).is_some() {
+            return Box::pin(self.read_other_datacenter(query, options)).await;
+        }
         let may_be_old = options.cached.is_some() || matches!(options.mode, ReadMode::Stale { .. });
         if may_be_old && OwnVerdicts::concern(query) {
             return Box::pin(self.read_with_verdicts(query, options)).await;
@@ -42,9 +45,18 @@ impl<R: Runtime> Subscriptions<R> {
         self.read_catalog(query, options).await
     }
 
-    /// The same without this agent's own verdicts.
+    /// No agent holds anything of another datacenter, and the indexes from there mean nothing here.
+    async fn read_other_datacenter(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
+        let mut answered = self.router.read(query, options, None).await?;
+        if self.router.config().federation.translate_addresses {
+            answered.answer.rows = self.router.translated(answered.answer.rows).await?;
+        }
+        let origin = if options.cached.is_some() && query.view().is_some() { CacheStatus::Fetched } else { CacheStatus::Servers };
+        Ok(shown(answered, origin, self.query_backend(query, options)))
+    }
+
+    /// Answers about this datacenter, without this agent's own verdicts.
     pub(super) async fn read_catalog(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
-        self.router.check_datacenter(options.dc.as_deref())?;
         let Some(policy) = CachePolicy::of(query, options, self.router.reader_role(), &self.router.config().cache) else {
             return match self.read_servers(query, options).await {
                 // Any age will do for a stale read, so a copy that nobody vouches for is better than no answer.

@@ -150,10 +150,13 @@ impl<R: Runtime> ConfiguredWatches<R> {
         let mode = if watch.stale { ReadMode::Stale { max_age: None } } else { ReadMode::Default };
         let (mut index, mut last_text, mut failures) = (0, None, 0u32);
         loop {
-            let options = ReadOptions { mode, min_index: index, requester: self.requester(watch), ..ReadOptions::default() };
+            let dc = watch.datacenter.as_ref().map(ToString::to_string);
+            let options = ReadOptions { mode, dc, min_index: index, requester: self.requester(watch), ..ReadOptions::default() };
             let found = match self.subscriptions.read_for_client(&query, &options).await.map_err(RequestError::from) {
-                Ok(answered) => document(&watch.target, &answered.answer.rows, &self.config().datacenter)
-                    .map(|text| (answered.answer.marks.index, text)),
+                Ok(answered) => {
+                    document(&watch.target, &answered.answer.rows, watch.datacenter.as_ref().unwrap_or(&self.config().datacenter))
+                        .map(|text| (answered.answer.marks.index, text))
+                }
                 Err(error @ (RequestError::NoServers | RequestError::NoLeader)) => {
                     if std::mem::replace(&mut failures, 1) == 0 {
                         tracing::warn!(watch = watch.target.label(), %error, "watch failed: it goes on when a server answers");

@@ -131,25 +131,45 @@ impl From<PolicyTemplate> for TemplateShape {
 }
 
 /// `/v1/acl/replication`.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ReplicationShape {
-    enabled: bool,
-    running: bool,
-    source_datacenter: String,
-    replication_type: String,
-    replicated_index: u64,
-    replicated_role_index: u64,
-    replicated_token_index: u64,
-    last_success: &'static str,
-    last_error: &'static str,
+    /// Whether this is a secondary with ACLs.
+    pub enabled: bool,
+    /// Whether its leader copies, or tries to.
+    pub running: bool,
+    /// The primary.
+    pub source_datacenter: String,
+    /// `tokens`, which includes policies and roles.
+    pub replication_type: String,
+    /// The primary's index of the policies that are here.
+    pub replicated_index: u64,
+    /// The same of roles.
+    pub replicated_role_index: u64,
+    /// The same of tokens.
+    pub replicated_token_index: u64,
+    /// When the primary last confirmed them.
+    pub last_success: String,
+    /// When an attempt last failed.
+    pub last_error: String,
+    /// Why, until one succeeds.
+    pub last_error_message: Option<String>,
+    /// The time since the last success.
+    pub lag_seconds: Option<u64>,
 }
 
 impl ReplicationShape {
     /// That of a datacenter which copies from no other.
     pub fn of_primary() -> ReplicationShape {
         let never = "0001-01-01T00:00:00Z";
-        ReplicationShape { last_success: never, last_error: never, ..ReplicationShape::default() }
+        ReplicationShape { last_success: never.to_owned(), last_error: never.to_owned(), ..ReplicationShape::default() }
+    }
+
+    /// Without the fields that have no value. The shape itself cannot skip them: it also travels between agents.
+    pub fn to_json(&self) -> serde_json::Value {
+        let mut fields = serde_json::to_value(self).unwrap_or_default();
+        fields.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, value| !value.is_null()));
+        fields
     }
 }
 

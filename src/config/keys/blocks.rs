@@ -9,7 +9,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     live("acl.down_policy", Text),
     live("acl.enable_key_list_policy", Bool),
     live("acl.enable_token_persistence", Bool),
-    later("acl.enable_token_replication", Bool),
+    used("acl.enable_token_replication", Bool),
     later("acl.disabled_ttl", Span),
     live("acl.lenient_rules", Bool),
     later("acl.msp_disable_bootstrap", Bool),

@@ -113,7 +113,7 @@ fn a_filter_expression_learns_nothing_about_hidden_rows() {
     apply(&mut state, register("hidden", r#""NodeMeta":{"pin":"7"}"#));
     let guess = |pin| Query::CatalogNodes { choice: RowFilter { filter: format!("Meta.pin == \"{pin}\""), ..RowFilter::default() } };
     let [right, wrong] = [7, 8].map(|pin| read(&guess(pin), &state, &rights("")));
-    assert!(right == wrong && right.filtered && right.rows == Rows::Nodes(Vec::new()));
+    assert!(right == wrong && right.filtered && *right.rows == Rows::Nodes(Vec::new()));
 }
 
 #[test]
@@ -126,7 +126,9 @@ fn a_prepared_query_uses_its_token_without_showing_it_and_its_limit_counts_visib
         let query = QuerySpec { name: name.clone(), token: token.to_owned(), service, ..QuerySpec::default() };
         apply(&mut state, Command::Query(QueryCommand::Create { id: id.clone(), query }));
         let execute = Query::ExecutePrepared { name: name.clone(), execution: Execution { limit: 2, ..Execution::default() } };
-        assert!(matches!(read(&execute, &state, &rights).rows, Rows::Executed(Ok(found)) if found.instances.len() == instances));
+        assert!(
+            matches!(read(&execute, &state, &rights).rows.into_rows(), Rows::Executed(Ok(found)) if found.instances.len() == instances)
+        );
         for query in [
             Query::PreparedQueries { id: None },
             Query::PreparedQueries { id: Some(id) },

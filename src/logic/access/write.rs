@@ -72,7 +72,8 @@ pub fn authorize_write(command: &Command, state: &State, rights: &Rights) -> Res
         | Command::Expire(_)
         | Command::Locate(_)
         | Command::RaiseFormat(_)
-        | Command::Acl(AclCommand::Initialize(_) | AclCommand::DeleteExpired) => servers_only(rights),
+        | Command::NameCluster(_)
+        | Command::Acl(AclCommand::Initialize(_) | AclCommand::Replicate(_) | AclCommand::DeleteExpired) => servers_only(rights),
     };
     allowed.map_err(WriteDenial::Whole)
 }

@@ -41,6 +41,13 @@ pub struct PreparedResult {
     pub instances: Vec<Instance>,
 }
 
+impl PreparedResult {
+    /// Whether other datacenters are to be asked.
+    pub fn wants_failover(&self) -> bool {
+        self.instances.is_empty() && (self.query.nearest_n > 0 || !self.query.datacenters.is_empty())
+    }
+}
+
 /// Why a prepared query was not carried out.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum NotExecuted {

@@ -49,7 +49,7 @@ fn a_list_has_the_index_of_its_latest_entry() {
     let state = store(&["a/1", "a/2", "b"]);
     let answer = Query::KvList { prefix: Key::from("a/") }.answer(&state);
     assert_eq!(answer.marks, IndexMarks::at(2));
-    assert!(matches!(answer.rows, Rows::Entries(entries) if entries.len() == 2));
+    assert!(matches!(answer.rows.into_rows(), Rows::Entries(entries) if entries.len() == 2));
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn a_nodes_health_is_found_without_regard_to_case_and_has_the_nodes_index() {
     let query = Query::HealthNode { node: "n1".to_owned(), choice: RowFilter::default() };
     let answer = query.answer(&state);
     assert_eq!(answer.marks, IndexMarks::at(7));
-    assert!(matches!(answer.rows, Rows::Checks(checks) if checks.len() == 1));
+    assert!(matches!(answer.rows.into_rows(), Rows::Checks(checks) if checks.len() == 1));
     let unknown = Query::HealthNode { node: "n".to_owned(), choice: RowFilter::default() }.answer(&state);
     assert_eq!(unknown, Answer::new(IndexMarks { index: 7, changed: 0 }, Rows::Checks(vec![])));
 }
@@ -191,7 +191,7 @@ struct Client {
 impl Client {
     fn new(query: Query, state: &State) -> Client {
         let answer = query.answer(state);
-        let mut client = Client { query, told: 0, rows: answer.rows.clone(), wait: Wait::new(0) };
+        let mut client = Client { query, told: 0, rows: Rows::clone(&answer.rows), wait: Wait::new(0) };
         // The first index of a log is its first leader's: no command has it.
         client.take(1, answer);
         client
@@ -200,7 +200,7 @@ impl Client {
     fn take(&mut self, as_of: Index, answer: Answer) {
         assert!(answer.marks.index >= self.told, "an index went back");
         self.told = answer.marks.index;
-        self.rows = answer.rows.clone();
+        self.rows = Rows::clone(&answer.rows);
         self.wait = Wait::new(self.told.max(1));
         assert_eq!(self.wait.look(as_of, &answer), BlockingDecision::Wait, "asked again at once, it would be answered at once");
     }
@@ -222,18 +222,21 @@ proptest! {
     #[test]
     fn an_answer_changes_only_with_its_topics_and_is_sent_then(query in a_query(), commands in proptest::collection::vec(a_command(), 1..40)) {
         let mut state = State::default();
+        crate::model::simulation::switches(|run| run.rare.insert("shared-answer"));
         let mut watches = crate::watch::Watches::new(1);
         let mut client = Client::new(query.clone(), &state);
         let mut before = query.answer(&state);
         for (index, command) in (2..).zip(commands) {
             watches.register(query.topics(&state), ()).unwrap();
+            let extent = query.extent(&state);
             let (_, touched) = state.apply(index, &Stamped { at: Timestamp::default(), command });
             let woken = !watches.wake(&touched).is_empty();
             let after = query.answer(&state);
             assert!(after.marks.index >= before.marks.index, "an index went back");
             assert!(after.marks.changed <= after.marks.index);
+            assert!(extent.is_none() || extent != query.extent(&state) || after == before, "a shared answer would be out of date");
             assert!(after.marks.index <= state.last_change(), "a client that was told more would be taken for another cluster's");
-            let differs = after.rows != client.rows;
+            let differs = *after.rows != client.rows;
             if woken {
                 let sent = client.look(index, &state);
                 assert_eq!(sent, differs || !sleeps_through_equal_rows(&query));
@@ -259,7 +262,7 @@ proptest! {
             let node = state.nodes().iter().find(|node| node.spec.address == address);
             let service = state.services().iter().find(|service| service.address() == address);
             let found = Query::AtAddress { address: address.parse().unwrap() }.answer(&state).rows;
-            match (found, node, service) {
+            match (found.into_rows(), node, service) {
                 (Rows::Nodes(found), Some(node), _) => assert_eq!(found, std::slice::from_ref(node)),
                 (Rows::Instances(found), None, service) => {
                     assert_eq!(found.iter().map(|instance| &instance.service).collect::<Vec<_>>(), service.into_iter().collect::<Vec<_>>());
@@ -287,7 +290,7 @@ proptest! {
             let chooser = choice.ready(RowShape::Instances);
             let expected: Vec<Instance> = instances.filter(|instance| chooser.takes_instance(instance)).collect();
             let query = Query::HealthService { service: name.to_owned(), choice: choice.clone() };
-            assert_eq!(query.answer(&state).rows, Rows::Instances(expected));
+            assert_eq!(query.answer(&state).rows.into_rows(), Rows::Instances(expected));
         }
     }
 }

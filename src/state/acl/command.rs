@@ -1,9 +1,9 @@
 //! Changes of tokens, policies and roles. Refusals have Consul's words, which clients look for.
 
-use super::AclTables;
 use super::rows::{AclLinks, AclPolicy, AclRole, AclRow, AclToken, AclVersion, PolicySpec, RoleSpec, TokenSpec, TokenSpelling};
+use super::{AclRowId, AclTables, ReplicationPiece};
 use crate::acl::{ANONYMOUS_TOKEN, Denial, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, PolicyTemplate};
-use crate::model::{AclId, Index, Secret, Table, Timestamp, Topic, Touched, duration, quote};
+use crate::model::{AclId, FormatLevel, Index, Secret, Table, Timestamp, Topic, Touched, duration, quote};
 use crate::state::{AppliedAt, Reply};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -83,11 +83,13 @@ pub enum AclCommand {
     SetRole(AclWrite, RoleSpec),
     /// Deletes a role.
     DeleteRole(AclId),
+    /// Takes over changes of the primary datacenter: the leader's own.
+    Replicate(Arc<ReplicationPiece>),
 }
 
 impl AclTables {
     pub(in crate::state) fn apply(&mut self, at: AppliedAt, command: &AclCommand, touched: &mut Touched) -> Reply {
-        let mut edit = AclEdit { tables: self, index: at.index, now: at.at, touched };
+        let mut edit = AclEdit { tables: self, index: at.index, now: at.at, format: at.format, touched };
         edit.add_built_ins();
         let outcome = match command {
             AclCommand::Initialize(Some(ids)) if edit.tables.token_of(&ids.secret).is_none() => {
@@ -110,6 +112,7 @@ impl AclTables {
             AclCommand::DeletePolicy(id) => edit.delete_policy(*id),
             AclCommand::SetRole(write, spec) => edit.set_role(*write, spec),
             AclCommand::DeleteRole(id) => Ok(edit.delete_role(*id)),
+            AclCommand::Replicate(piece) => edit.tables.replicate(at, piece, edit.touched),
         };
         outcome.unwrap_or_else(Reply::Refused)
     }
@@ -120,6 +123,7 @@ struct AclEdit<'a> {
     tables: &'a mut AclTables,
     index: Index,
     now: Timestamp,
+    format: FormatLevel,
     touched: &'a mut Touched,
 }
 
@@ -232,7 +236,19 @@ impl AclEdit<'_> {
     }
 
     fn delete_token(&mut self, accessor: AclId) -> Option<Arc<AclToken>> {
-        self.tables.take_token(accessor).inspect(|_| self.note_token(accessor))
+        let token = self.tables.take_token(accessor)?;
+        self.note_token(accessor);
+        if !token.spec.local {
+            self.note_deletion(AclRowId::Token(accessor));
+        }
+        Some(token)
+    }
+
+    fn note_deletion(&mut self, row: AclRowId) {
+        // Before that level no secondary has a position, and snapshots have no place for it.
+        if self.format >= FormatLevel::FEDERATION {
+            self.tables.replication.note_deletion(self.index, row);
+        }
     }
 
     fn note_token(&mut self, accessor: AclId) {
@@ -284,6 +300,7 @@ impl AclEdit<'_> {
             return Err(format!("Delete operation not permitted on the builtin {name} policy"));
         }
         if self.tables.policies.take(id) {
+            self.note_deletion(AclRowId::Policy(id));
             (self.tables.policies.index, self.tables.marks.unlinked) = (self.index, self.index);
             self.touched.add(Topic::Table(Table::AclPolicies));
         }
@@ -305,6 +322,7 @@ impl AclEdit<'_> {
 
     fn delete_role(&mut self, id: AclId) -> Reply {
         if self.tables.roles.take(id) {
+            self.note_deletion(AclRowId::Role(id));
             (self.tables.roles.index, self.tables.marks.unlinked) = (self.index, self.index);
             self.touched.add(Topic::Table(Table::AclRoles));
         }

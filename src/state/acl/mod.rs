@@ -3,6 +3,7 @@
 mod command;
 mod links;
 mod named;
+mod replication;
 mod rows;
 mod section;
 #[cfg(test)]
@@ -10,6 +11,8 @@ mod tests;
 
 pub use command::{AclCommand, AclWrite, TokenIds};
 pub use named::{NamedRow, NamedTable};
+pub(super) use replication::ReplicationSection;
+pub use replication::{AclChanges, AclRowId, ReplicationPiece, ReplicationPosition};
 pub use rows::{
     AclLink, AclLinks, AclPolicy, AclRole, AclRow, AclToken, AclVersion, PolicySpec, RoleSpec, TemplatedPolicy, TokenSpec, TokenSpelling,
 };
@@ -33,6 +36,7 @@ pub struct AclTables {
     policies: NamedTable<AclPolicy>,
     roles: NamedTable<AclRole>,
     marks: AclMarks,
+    replication: replication::ReplicationLog,
 }
 
 /// The indexes at which things last happened; 0 if never.

@@ -60,6 +60,6 @@ impl AclTables {
     }
 }
 
-fn size<T: Serialize>(row: &T) -> usize {
+pub(super) fn size<T: Serialize>(row: &T) -> usize {
     bincode::serialized_size(row).map_or(0, |bytes| bytes as usize)
 }

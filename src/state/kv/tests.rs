@@ -281,7 +281,7 @@ proptest! {
             assert_eq!(reply, naive.apply(store.index, Duration::from_secs(store.seconds), &command));
             let kv = store.state.kv();
             let changed = |key: &[u8]| before.get(key) != kv.get(key);
-            let mut names: Vec<&[u8]> = before.entries.keys().chain(kv.entries.keys()).map(|key| &**key).filter(|key| changed(key)).collect();
+            let mut names: Vec<&[u8]> = before.entries.values().chain(kv.entries.values()).map(|entry| &*entry.key).filter(|key| changed(key)).collect();
             names.sort_unstable();
             names.dedup();
             assert_eq!(touched, names.iter().map(|name| Topic::Key(Key::new(name))).collect::<Vec<_>>());

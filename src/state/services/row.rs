@@ -105,6 +105,12 @@ impl Service {
         Service { home, modify_index: index, ..self.clone() }
     }
 
+    /// The same with another address and port, for an answer.
+    #[must_use]
+    pub fn reached_at(&self, address: &str, port: i64) -> Service {
+        Service { address: address.into(), port, ..self.clone() }
+    }
+
     /// Gives back what [`Service::pooled`] took.
     pub(in crate::state) fn release(&self, pools: &mut RowInterner) {
         pools.release_label(&self.shape.label);

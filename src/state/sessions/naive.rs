@@ -211,6 +211,7 @@ impl Naive {
             | Command::Query(_)
             | Command::Ordered { .. }
             | Command::RaiseFormat(_)
+            | Command::NameCluster(_)
             | Command::Acl(_)
             | Command::Sequence { .. } => unreachable!("not among the commands"),
         }

@@ -67,6 +67,8 @@ impl Loader {
                 | SnapshotSection::Format(_)
                 | SnapshotSection::CheckHistories(_)
                 | SnapshotSection::TreeTombstones(_)
+                | SnapshotSection::Cluster(_)
+                | SnapshotSection::AclReplication(_)
                     if self.origin == SnapshotOrigin::Archive =>
                 {
                     return Err(malformed("an archive holds no history of its cluster"));

@@ -56,6 +56,8 @@ impl Tally {
                 SnapshotSection::Marks { .. }
                 | SnapshotSection::CoordinateMark(_)
                 | SnapshotSection::Lineage(_)
+                | SnapshotSection::Cluster(_)
+                | SnapshotSection::AclReplication(_)
                 | SnapshotSection::Format(_) => ("Index", 1),
                 SnapshotSection::Restoring(..) | SnapshotSection::Piece(_) => ("Restore", 1),
                 SnapshotSection::End { .. } => {

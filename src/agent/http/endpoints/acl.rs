@@ -7,7 +7,7 @@ use crate::agent::http::backend::{Backend, QueryAnswer};
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::{AclRoute, Verb};
 use crate::api::ApiError;
-use crate::api::acl::{self, AclShape, DISABLED, Explanation, ReplicationShape, SentToken, TemplateShape};
+use crate::api::acl::{self, AclShape, DISABLED, Explanation, SentToken, TemplateShape};
 use crate::api::json::to_vec;
 use crate::api::limit::BodyLimit;
 use crate::config::AgentTokenKind;
@@ -69,7 +69,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
             Ok(reply::json(call.layout, &TemplateShape::from(PolicyTemplate::parse(&name).map_err(bad_request)?)))
         }
         (AclRoute::Template, _) => Ok(reply::json(call.layout, &AclShape::Whole(&preview(&name, &body)?))),
-        (AclRoute::Replication, _) => Ok(reply::json(call.layout, &ReplicationShape::of_primary())),
+        (AclRoute::Replication, _) => Ok(reply::json(call.layout, &call.backend.acl_replication(call.dc()).await?.to_json())),
         (AclRoute::AuthMethods | AclRoute::AuthMethod, Verb::Get) => {
             // Clients read the headers of a blocking query, also from an answer that is always empty.
             let answered = call.read(Query::Acl(AclQuery::Role(AclLink::default())), call.read_options()?).await?;
@@ -219,7 +219,7 @@ async fn why<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Htt
     let (resource, access) =
         asked.split_once(':').ok_or_else(|| bad_request(format!("permission {} must have the form key:write", quote(asked))))?;
     let permission = Permission::parse(resource, access).map_err(bad_request)?;
-    let datacenter = call.backend.datacenter().clone();
+    let datacenter = call.asked_datacenter();
     let query = match call.params.value("accessor") {
         Some(accessor) => AclQuery::Grant(path_id("token", accessor)?, datacenter),
         None => AclQuery::GrantOf(call.requester.secret().unwrap_or(Secret::anonymous()).clone(), datacenter),

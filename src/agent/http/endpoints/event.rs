@@ -35,7 +35,7 @@ pub(super) async fn fire<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, b
     let body = call.body::<R>(body, event::LONGEST).await?;
     check(&event::scope(call.params)?)?;
     let event = event::event(&name, call.params, body, id)?;
-    call.backend.fire(event.clone(), call.dc()).await?;
+    call.backend.fire(call.requester, event.clone(), call.dc()).await?;
     Ok(reply::json(call.layout, &EventShape::from(&event)))
 }
 
@@ -77,6 +77,6 @@ pub(super) async fn query<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, 
     let body = call.body::<R>(body, event::LONGEST).await?;
     check(&event::scope(call.params)?)?;
     let ask = event::question(&name, call.params, body)?;
-    let answers = call.backend.ask_everybody(ask, call.dc()).await?;
+    let answers = call.backend.ask_everybody(call.requester, ask, call.dc()).await?;
     Ok(reply::json(call.layout, &AnswersShape::from(&answers)))
 }

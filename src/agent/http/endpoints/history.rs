@@ -66,8 +66,8 @@ async fn changes<B: Backend>(call: &RequestContext<'_, B>, options: ReadOptions)
 
 /// How far the cluster is, if it never came to `index`; `None` if it did, or if nobody can tell. A server that lags may
 /// know less than a client has seen, so the leader is asked.
-pub(super) async fn never_reached<B: Backend>(backend: &B, index: Index) -> Option<Index> {
-    let answered = backend.read(Query::LastChange, ReadOptions::default()).await.ok()?;
+pub(super) async fn never_reached<B: Backend>(backend: &B, dc: Option<String>, index: Index) -> Option<Index> {
+    let answered = backend.read(Query::LastChange, ReadOptions { dc, ..ReadOptions::default() }).await.ok()?;
     Some(answered.answer.marks.index).filter(|newest| *newest < index)
 }
 
@@ -94,7 +94,7 @@ async fn follow<R: Runtime, B: Backend>(
     }
     let newest = answered.answer.marks.index;
     if let Some(after) = after.filter(|after| *after > newest)
-        && let Some(newest) = never_reached(call.backend, after).await
+        && let Some(newest) = never_reached(call.backend, call.dc(), after).await
     {
         return Err(history::outside(after, &HistoryWindow { oldest: newest, newest }));
     }
@@ -154,7 +154,7 @@ impl<B: Backend> ChangeFollower<B> {
     /// What is sent when a server has not seen what this client has: it lags, or it is another cluster's, whose changes
     /// the client would miss.
     async fn behind(&mut self) -> Vec<u8> {
-        match never_reached(&self.backend, self.cursor).await {
+        match never_reached(&self.backend, self.options.dc.clone(), self.cursor).await {
             Some(newest) => {
                 self.ended = true;
                 history::gap(self.cursor, &HistoryWindow { oldest: newest, newest })

@@ -25,7 +25,7 @@ pub(super) async fn keyring<R: Runtime, B: Backend>(
     };
     let body = call.body::<R>(body, MOST_JSON).await?;
     let asked = keyring::parse(call.params, change.map(|change| (change, &body[..])), call.backend.datacenter().as_str())?;
-    let rings = call.backend.keyring(asked.clone(), call.dc()).await?;
+    let rings = call.backend.keyring(call.requester, asked.clone()).await?;
     if let Some(complaint) = keyring::complaint(&rings) {
         return Err(ApiError::internal(complaint));
     }

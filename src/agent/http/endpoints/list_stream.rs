@@ -16,7 +16,7 @@ use crate::api::health::write_instance;
 use crate::api::history::{self, HistoryRequest};
 use crate::api::json::Layout;
 use crate::logic::query::{Query, ReadMode, ReadOptions, Rows, SharedRows};
-use crate::model::Index;
+use crate::model::{Datacenter, Index};
 use crate::runtime::{Runtime, sleep};
 use crate::state::kv::HistoryWindow;
 use bytes::Bytes;
@@ -25,6 +25,7 @@ use std::sync::Arc;
 
 struct ListFollower<B> {
     backend: B,
+    datacenter: Datacenter,
     documents: Arc<Documents>,
     query: Query,
     options: ReadOptions,
@@ -54,6 +55,7 @@ pub(super) async fn follow<R: Runtime, B: Backend>(
     let first = call.read(query.clone(), options.clone()).await?;
     let follower = ListFollower {
         backend: call.backend.clone(),
+        datacenter: call.asked_datacenter(),
         documents: call.documents.clone(),
         query,
         options,
@@ -83,7 +85,9 @@ impl<B: Backend> ListFollower<B> {
         let (index, mut part) = (answer.marks.index.max(1), Vec::new());
         if index < self.cursor {
             // Either this answer is from a server that lags, or the client's index is from another cluster.
-            let Some(newest) = never_reached(&self.backend, self.cursor).await else { return Some(history::alive(self.cursor).into()) };
+            let Some(newest) = never_reached(&self.backend, self.options.dc.clone(), self.cursor).await else {
+                return Some(history::alive(self.cursor).into());
+            };
             part = history::gap(self.cursor, &HistoryWindow { oldest: newest, newest });
             (self.cursor, self.sent) = (0, None);
         }
@@ -99,7 +103,7 @@ impl<B: Backend> ListFollower<B> {
             return Some(history::alive(index).into());
         }
 
-        let sheet = RowContext { layout: Layout::Compact, datacenter: self.backend.datacenter().clone() };
+        let sheet = RowContext { layout: Layout::Compact, datacenter: self.datacenter.clone() };
         let written = self.documents.write::<R>(rows, DocumentForm::Event(index), move |rows| {
             let mut event = Vec::new();
             history::event(&mut event, "change", index, &document(&sheet, index, rows));

@@ -43,7 +43,7 @@ use crate::api::limit::BodyLimit;
 use crate::api::params::Params;
 use crate::api::read::{CacheControl, check_namespace};
 use crate::logic::query::{Query, ReadOptions};
-use crate::model::{CheckStatus, Requester};
+use crate::model::{CheckStatus, Datacenter, Requester};
 use crate::runtime::{Runtime, sleep};
 use hyper::body::Incoming;
 use hyper::header::CACHE_CONTROL;
@@ -205,8 +205,13 @@ impl<B: Backend> RequestContext<'_, B> {
     }
 
     /// The datacenter the request names.
-    fn dc(&self) -> Option<String> {
+    pub(super) fn dc(&self) -> Option<String> {
         crate::api::read::datacenter(self.params)
+    }
+
+    /// The datacenter that the answer is about.
+    pub(super) fn asked_datacenter(&self) -> Datacenter {
+        self.dc().and_then(|name| Datacenter::parse(&name).ok()).unwrap_or_else(|| self.backend.datacenter().clone())
     }
 
     /// The segment as text.

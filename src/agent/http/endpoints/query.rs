@@ -139,19 +139,11 @@ async fn execute<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, name: &st
     let mut found = executed(&mut answered)?;
     let mut datacenter = options.dc.clone().unwrap_or_else(|| call.backend.datacenter().as_str().to_owned());
     let mut failovers = 0;
-    if found.instances.is_empty() {
-        for other in others(call, &found, &datacenter).await? {
-            failovers += 1;
-            let elsewhere = Query::ExecuteForOther { query: Box::new(found.query.clone()), execution: execution.clone() };
-            // One that does not answer is passed over.
-            let Ok(mut answer) = call.read(elsewhere, ReadOptions { dc: Some(other.clone()), ..options.clone() }).await else { continue };
-            let instances = executed(&mut answer)?.instances;
-            datacenter = other;
-            if !instances.is_empty() {
-                found.instances = instances;
-                break;
-            }
-        }
+    if found.wants_failover() {
+        let elsewhere =
+            call.backend.fail_over(name.to_owned(), execution, ReadOptions { requester: call.requester.clone(), ..options }).await?;
+        (found.instances, datacenter, failovers) =
+            (elsewhere.instances, elsewhere.datacenter.unwrap_or(datacenter), elsewhere.asked.into());
     }
     let sheet = RowContext {
         datacenter: Datacenter::parse(&datacenter).unwrap_or_else(|_| call.backend.datacenter().clone()),
@@ -185,24 +177,6 @@ fn refused(error: &NotExecuted) -> ApiError {
         NotExecuted::NotFound => ApiError::new(404, error.to_string()),
         NotExecuted::TemplateById | NotExecuted::Unreadable(_) => ApiError::internal(error.to_string()),
     }
-}
-
-/// The datacenters a query falls back on, in order, once each: the nearest it asks for, then those it names. Unknown
-/// ones are passed over.
-async fn others<B: Backend>(call: &RequestContext<'_, B>, found: &PreparedResult, here: &str) -> Result<Vec<String>, ApiError> {
-    if found.query.nearest_n == 0 && found.query.datacenters.is_empty() {
-        return Ok(Vec::new());
-    }
-    let known: Vec<String> = call.backend.datacenters().await?.into_iter().filter(|name| name != here).collect();
-    let mut others: Vec<String> = known.iter().take(found.query.nearest_n as usize).cloned().collect();
-    for name in &found.query.datacenters {
-        if !known.contains(name) {
-            tracing::debug!(datacenter = name, "a prepared query falls back on a datacenter that is not known");
-        } else if !others.contains(name) {
-            others.push(name.clone());
-        }
-    }
-    Ok(others)
 }
 
 fn limit<B: Backend>(call: &RequestContext<'_, B>) -> Result<u64, ApiError> {

@@ -33,7 +33,7 @@ pub(super) struct RowContext {
 
 impl RowContext {
     pub(super) fn of<B: Backend>(call: &RequestContext<'_, B>) -> RowContext {
-        RowContext { layout: call.layout, datacenter: call.backend.datacenter().clone() }
+        RowContext { layout: call.layout, datacenter: call.asked_datacenter() }
     }
 
     /// A list of rows of about `size` bytes each.
@@ -96,7 +96,7 @@ impl<B: Backend> RequestContext<'_, B> {
             node_meta.retain(|(earlier, _)| earlier != key);
             node_meta.push((key.to_owned(), value.to_owned()));
         }
-        let datacenter = self.backend.datacenter().as_str().to_owned();
+        let datacenter = self.asked_datacenter().to_string();
         Ok(RowFilter { node_meta, filter: filter.to_owned(), datacenter, ..RowFilter::default() })
     }
 
@@ -118,6 +118,9 @@ impl<B: Backend> RequestContext<'_, B> {
         T: Sync + Send,
     {
         let Some(near) = self.params.value("near").filter(|_| rows.len() > 1 && self.settings.coordinates) else { return Ok(()) };
+        if near == "_agent" && self.asked_datacenter() != *self.backend.datacenter() {
+            return Ok(());
+        }
         let from = if near == "_agent" { self.backend.node_name().as_str() } else { near };
         let names: BTreeSet<&str> = rows.iter().map(|row| node(row).as_str()).chain([from]).collect();
         let nodes = Some(names.into_iter().map(str::to_owned).collect());

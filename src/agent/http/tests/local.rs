@@ -1,9 +1,11 @@
 //! A backend without Raft: a state behind a lock, with watches as the running agent has them.
 
 use crate::acl::Rights;
+use crate::agent::FailoverResult;
 use crate::agent::archives::SavedSnapshot;
 use crate::agent::http::{AnswerSource, Backend, CacheStatus, LeaveTrace, PoolKind, QueryAnswer, QueryBackend, RequestError};
 use crate::agent::log_stream::{LogLines, LogStream};
+use crate::api::acl::ReplicationShape;
 use crate::api::agent::{AgentSelf, HostShape, MemberShape, MemberStatusCode, MemoryShape, SelfConfig, Version};
 use crate::api::coordinate::DatacenterMap;
 use crate::api::event::GossipAnswers;
@@ -16,7 +18,7 @@ use crate::gossip::{QuestionSpec, UserEvent};
 use crate::logic::events::EventRing;
 use crate::logic::expiry::RenewalResult;
 use crate::logic::local::{LocalChange, LocalError, LocalView};
-use crate::logic::query::{Answer, BlockingDecision, Query, ReadMode, ReadOptions, judge, patience};
+use crate::logic::query::{Answer, BlockingDecision, Execution, Query, ReadMode, ReadOptions, judge, patience};
 use crate::model::{Datacenter, Index, MemberTags, NodeName, Requester, Secret, TagEdit, Timestamp};
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{timeout, watch};
@@ -312,6 +314,14 @@ impl Backend for Local {
         Ok(())
     }
 
+    async fn fail_over(&self, _: String, _: Execution, _: ReadOptions) -> Result<FailoverResult, RequestError> {
+        Ok(FailoverResult::default())
+    }
+
+    async fn acl_replication(&self, _: Option<String>) -> Result<ReplicationShape, RequestError> {
+        Ok(ReplicationShape::of_primary())
+    }
+
     async fn datacenters(&self) -> Result<Vec<String>, RequestError> {
         Ok(vec!["dc1".to_owned()])
     }
@@ -352,7 +362,7 @@ impl Backend for Local {
         MemberTags::default().edited(edit)
     }
 
-    async fn fire(&self, event: UserEvent, dc: Option<String>) -> Result<(), RequestError> {
+    async fn fire(&self, _: &Requester, event: UserEvent, dc: Option<String>) -> Result<(), RequestError> {
         self.check(dc.as_deref())?;
         self.0.rings.send_if_modified(|ring| {
             Arc::make_mut(ring).push(UserEvent { at: 7, ..event }.into());
@@ -367,7 +377,7 @@ impl Backend for Local {
         watching
     }
 
-    async fn ask_everybody(&self, ask: QuestionSpec, dc: Option<String>) -> Result<GossipAnswers, RequestError> {
+    async fn ask_everybody(&self, _: &Requester, ask: QuestionSpec, dc: Option<String>) -> Result<GossipAnswers, RequestError> {
         self.check(dc.as_deref())?;
         self.note(format!("ask {} until {}", ask.name, ask.until));
         Ok(GossipAnswers { members: 1, silent: vec![self.0.node.clone()], ..GossipAnswers::default() })
@@ -383,7 +393,7 @@ impl Backend for Local {
         Ok(vec![])
     }
 
-    async fn keyring(&self, _: KeyringCall, _: Option<String>) -> Result<Vec<RingReport>, RequestError> {
+    async fn keyring(&self, _: &Requester, _: KeyringCall) -> Result<Vec<RingReport>, RequestError> {
         Ok(vec![])
     }
 

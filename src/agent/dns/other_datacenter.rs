@@ -1,0 +1,87 @@
+//! Names such as `web.service.dc2.consul`: they are read and answered as dc2 would, with rows from there.
+
+use super::Dns;
+use super::lookup::{AnswerOrigin, CatalogAnswer, LONGEST};
+use super::settings::Freshness;
+use crate::agent::FailoverResult;
+use crate::dns::{DnsRequest, DnsSettings, QuestionPlan};
+use crate::logic::federation::{NoRoute, translate_for_dns};
+use crate::logic::query::{Answer, Execution, PreparedResult, Query, ReadOptions, Rows};
+use crate::model::Datacenter;
+use crate::runtime::{Runtime, timeout};
+use crate::state::IndexMarks;
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a client agent waits for the list of datacenters.
+const LIST_PATIENCE: Duration = Duration::from_millis(500);
+
+impl<R: Runtime> Dns<R> {
+    /// Whether the name may lie in a known datacenter. Only a server can rule that out at once.
+    pub(super) fn may_lie_elsewhere(&self, plan: &QuestionPlan) -> bool {
+        let router = self.subscriptions.router();
+        let is_known = |name: Datacenter| router.links().routes().choose(R::now(), name.as_str(), |_| true) != Err(NoRoute::Unknown);
+        plan.other_datacenter().is_some_and(|name| router.raft().is_none() || is_known(name))
+    }
+
+    /// The plan for a question, with the handle and the settings of the datacenter that it is about.
+    pub(super) async fn plan_anywhere<'a>(
+        &self,
+        request: &DnsRequest<'_>,
+        own: &'a DnsSettings,
+    ) -> (Dns<R>, Cow<'a, DnsSettings>, QuestionPlan) {
+        let plan = QuestionPlan::of(request.name, request.kind, own);
+        if let Some(datacenter) = plan.other_datacenter() {
+            let known = timeout::<R, _>(LIST_PATIENCE, self.subscriptions.router().other_datacenters()).await;
+            // Without the list, nothing says that the name does not exist.
+            if !matches!(known, Ok(Ok(known)) if known.iter().all(|other| other.name != datacenter.as_str())) {
+                let mut settings = own.clone();
+                settings.datacenter = datacenter.clone();
+                let plan = QuestionPlan::of(request.name, request.kind, &settings);
+                return (Dns { elsewhere: Some(datacenter), ..self.clone() }, Cow::Owned(settings), plan);
+            }
+        }
+        (self.clone(), Cow::Borrowed(own), plan)
+    }
+
+    pub(super) async fn look_elsewhere(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
+        let options = self.options_elsewhere(freshness);
+        let answered = timeout::<R, _>(LONGEST, self.subscriptions.router().read(query, &options, None)).await.ok()?.ok()?;
+        let age = if answered.known_leader { Duration::ZERO } else { answered.last_contact };
+        Some(CatalogAnswer { age, ..self.as_seen_from_here(answered.answer, options.dc.as_deref()) })
+    }
+
+    /// The instances that other datacenters have for a prepared query, and which one had them. `None` if there are none
+    /// but a datacenter did not answer: a resolver would remember "no such name".
+    pub(super) async fn fail_over(
+        &self,
+        name: &str,
+        execution: Execution,
+        at_home: &PreparedResult,
+        freshness: &Freshness,
+    ) -> Option<(CatalogAnswer, Option<String>)> {
+        let options = self.options_elsewhere(freshness);
+        let found = timeout::<R, _>(LONGEST, self.subscriptions.router().fail_over(name.to_owned(), execution, &options)).await.ok()?;
+        let FailoverResult { instances, datacenter, .. } = found.ok().filter(|found| found.silent == 0 || !found.instances.is_empty())?;
+        let rows = Rows::Executed(Ok(Box::new(PreparedResult { instances, ..at_home.clone() })));
+        Some((self.as_seen_from_here(Answer::new(IndexMarks::at(1), rows), datacenter.as_deref()), datacenter))
+    }
+
+    fn options_elsewhere(&self, freshness: &Freshness) -> ReadOptions {
+        ReadOptions {
+            dc: self.elsewhere.as_ref().map(ToString::to_string),
+            requester: self.requester(),
+            cached: None,
+            ..freshness.options()
+        }
+    }
+
+    fn as_seen_from_here(&self, mut answer: Answer, from: Option<&str>) -> CatalogAnswer {
+        let router = self.subscriptions.router();
+        if router.config().federation.translate_addresses && router.other_datacenter(from).is_some() {
+            translate_for_dns(&mut answer.rows);
+        }
+        CatalogAnswer { answer: Arc::new(answer), origin: AnswerOrigin::Learned, age: Duration::ZERO }
+    }
+}

@@ -1,0 +1,272 @@
+//! A server's calls to the servers of other datacenters.
+
+use crate::agent::wire::{AgentRequest, AgentResponse, RaftPeers};
+use crate::agent::{Refusal, wire};
+use crate::logic::federation::{DatacenterRoutes, NoRoute, RouteChoice, ServerStanding, WanServer};
+use crate::model::simulation::is_planted;
+use crate::model::{Datacenter, FormatLevel, Instant, Requester, Timestamp};
+use crate::rpc::{CallError, Cause, Method, RpcLimits, RpcPool};
+use crate::runtime::{Runtime, sleep, timeout, watch};
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// With the 100 ms after which a slow call has all servers pinged, a cut link is known within a second.
+const SILENCE: Duration = Duration::from_millis(850);
+/// A dial takes three round trips with TLS. Nobody waits for it longer than a ping does.
+const DIAL: Duration = Duration::from_secs(2);
+const PING_PATIENCE: Duration = Duration::from_millis(880);
+/// Archives that are being fetched from other datacenters.
+const MOST_ARCHIVES: usize = 64;
+
+/// How a request may be sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Delivery {
+    /// It changes nothing and is answered at once: a second server is asked if the first is slow.
+    Hedged,
+    /// It changes nothing, but may take long: another server is asked only if the first fails.
+    InTurn,
+    /// It changes something, so it is never sent twice.
+    Once,
+    /// Only this server can answer it.
+    Pinned(SocketAddr),
+}
+
+/// A request on its way to another datacenter.
+pub(super) struct RemoteCall<'a> {
+    pub datacenter: &'a str,
+    pub requester: &'a Requester,
+    /// Makes the request for each attempt, for a server that reads this level.
+    pub request: &'a (dyn Fn(FormatLevel) -> AgentRequest + Sync),
+    pub delivery: Delivery,
+    pub until: Instant,
+}
+
+/// Why a server gave no answer.
+enum CallMiss {
+    /// The request had no effect.
+    NotTaken(Refusal),
+    /// It may have had one.
+    Lost(String),
+}
+
+/// The routes to other datacenters, and a pool of connections for each.
+pub(in crate::agent) struct DatacenterLinks<R: Runtime> {
+    routes: Mutex<DatacenterRoutes>,
+    own_pool: RpcPool<R>,
+    pools: ArcSwap<BTreeMap<String, RpcPool<R>>>,
+    /// A server has failed.
+    failures: watch::Sender<()>,
+    pings_due: Notify,
+    /// A datacenter answers again.
+    pub(super) healed: Notify,
+    /// The servers that offered archives, by the offers' IDs.
+    archives: Mutex<VecDeque<(u64, SocketAddr)>>,
+}
+
+impl<R: Runtime> DatacenterLinks<R> {
+    pub fn new(own_pool: RpcPool<R>) -> DatacenterLinks<R> {
+        let (routes, pools, pings_due, healed, archives) = Default::default();
+        DatacenterLinks { routes, own_pool, pools, failures: watch::channel(()).0, pings_due, healed, archives }
+    }
+
+    pub fn routes(&self) -> MutexGuard<'_, DatacenterRoutes> {
+        self.routes.lock().expect("no panic while held")
+    }
+
+    pub(super) fn learn(&self, members: &[WanServer], known: &BTreeMap<Datacenter, Option<Timestamp>>) {
+        let (before, limits) = (self.pools.load(), RpcLimits { silence: SILENCE, dial: DIAL, calls: 20_000, ..RpcLimits::default() });
+        let pool = |name: &Datacenter| {
+            before.get(name.as_str()).cloned().unwrap_or_else(|| self.own_pool.to_datacenter(name.clone(), limits.clone()))
+        };
+        self.pools.store(Arc::new(known.keys().map(|name| (name.to_string(), pool(name))).collect()));
+        self.routes().learn(R::wall(), members, known);
+        self.pings_due.notify_one();
+    }
+
+    /// Carries a call out; says which server answered.
+    pub(super) async fn call(&self, call: &RemoteCall<'_>) -> Result<(SocketAddr, AgentResponse), Refusal> {
+        if call.delivery != Delivery::Once || is_planted("repeated-remote-writes") {
+            return self.ask_until_answered(call, Vec::new()).await;
+        }
+        let (mut tried, mut last) = (Vec::new(), Refusal::NoLeader);
+        loop {
+            let mut server = self.choose(call, &tried).map_err(|why| no_route(call.datacenter, why, last))?;
+            if !server.is_fresh {
+                let ping =
+                    RemoteCall { requester: &Requester::Anonymous, request: &|_| AgentRequest::Peers, delivery: Delivery::Hedged, ..*call };
+                let (addr, _) = Box::pin(self.ask_until_answered(&ping, tried.clone())).await?;
+                let chosen = self.routes().choose(R::now(), call.datacenter, |other| other == addr);
+                server = chosen.map_err(|why| no_route(call.datacenter, why, Refusal::NoLeader))?;
+            }
+            tried.push(server.addr);
+            last = match self.attempt(call, server).await {
+                Ok((_, AgentResponse::Refused(refusal))) => return Err(refusal),
+                Ok(answered) => return Ok(answered),
+                Err(CallMiss::NotTaken(refusal)) => refusal,
+                Err(CallMiss::Lost(why)) => {
+                    return Err(Refusal::Unknown(format!("{why}; the outcome is unknown, it may still take effect")));
+                }
+            };
+        }
+    }
+
+    async fn ask_until_answered(&self, call: &RemoteCall<'_>, mut tried: Vec<SocketAddr>) -> Result<(SocketAddr, AgentResponse), Refusal> {
+        let (mut attempts, mut last, mut began) = (FuturesUnordered::new(), Refusal::NoLeader, R::now());
+        loop {
+            let mut hedge_after = None;
+            match self.choose(call, &tried) {
+                Ok(server) if attempts.is_empty() || self.routes().take_hedge(call.datacenter) => {
+                    tried.push(server.addr);
+                    attempts.push(self.attempt(call, server));
+                    hedge_after = Some(server.slow_after).filter(|_| call.delivery == Delivery::Hedged && !is_planted("no-second-server"));
+                }
+                Err(why) if attempts.is_empty() => return Err(no_route(call.datacenter, why, last)),
+                Ok(_) | Err(_) => {}
+            }
+            let ended = match hedge_after {
+                Some(after) => timeout::<R, _>(after, attempts.next()).await.ok().flatten(),
+                None => attempts.next().await,
+            };
+            last = match ended {
+                Some(Ok((_, AgentResponse::Refused(refusal)))) => return Err(refusal),
+                Some(Ok(answered)) => return Ok(answered),
+                Some(Err(CallMiss::NotTaken(refusal))) => refusal,
+                Some(Err(CallMiss::Lost(why))) => Refusal::Refused(why),
+                None => last,
+            };
+            if R::now() >= call.until {
+                return Err(last);
+            }
+            // One blocking query may see every server restart in turn.
+            if attempts.is_empty() && R::now().since(std::mem::replace(&mut began, R::now())) > DIAL {
+                tried.drain(..tried.len() - 1);
+            }
+        }
+    }
+
+    fn choose(&self, call: &RemoteCall<'_>, tried: &[SocketAddr]) -> Result<RouteChoice, NoRoute> {
+        let fits = |addr| !tried.contains(&addr) && !matches!(call.delivery, Delivery::Pinned(only) if only != addr);
+        self.routes().choose(R::now(), call.datacenter, fits)
+    }
+
+    /// Sends a call to one server, and waits until that answers or has failed.
+    async fn attempt(&self, call: &RemoteCall<'_>, server: RouteChoice) -> Result<(SocketAddr, AgentResponse), CallMiss> {
+        let (datacenter, addr, sent) = (call.datacenter, server.addr, R::now());
+        let (method, body) = encode(call, server.format).map_err(CallMiss::NotTaken)?;
+        let found_failed = async {
+            sleep::<R>(server.slow_after).await;
+            self.routes().slow(sent, datacenter, addr);
+            self.pings_due.notify_one();
+            let mut failures = self.failures.subscribe();
+            // One that has left the pool is still heard out.
+            while !self.routes().has_failed(datacenter, addr) && failures.changed().await.is_ok() {}
+        };
+        let reply = tokio::select! {
+            biased;
+            reply = self.send(datacenter, addr, method, body, call.until.since(sent)) => reply,
+            () = found_failed => Err(CallError::Unknown(Cause::Silent)),
+        };
+        let text = |why: &dyn std::fmt::Display| format!("rpc error making call: server {addr} of datacenter {datacenter}: {why}");
+        match reply.map(|body| wire::decode_response(&body)) {
+            Ok(Ok(AgentResponse::Refused(Refusal::NotLeader(_)))) => Err(CallMiss::NotTaken(Refusal::NoLeader)),
+            Ok(Ok(response)) => Ok((addr, response)),
+            Ok(Err(why)) => Err(CallMiss::Lost(text(&why))),
+            Err(CallError::Refused(why)) => Ok((addr, AgentResponse::Refused(Refusal::Refused(text(&why))))),
+            Err(CallError::NotSent(why)) => Err(CallMiss::NotTaken(Refusal::Refused(text(&why)))),
+            Err(CallError::Unknown(why)) => Err(CallMiss::Lost(text(&why))),
+        }
+    }
+
+    /// Calls, and tells the routes what that showed of the server.
+    async fn send(&self, datacenter: &str, addr: SocketAddr, method: Method, body: Bytes, patience: Duration) -> Result<Bytes, CallError> {
+        let pool = self.pools.load().get(datacenter).cloned().ok_or(CallError::NotSent(Cause::Closed))?;
+        let reply = pool.call(addr, method, body, patience).await;
+        match &reply {
+            Ok(_) | Err(CallError::Refused(_)) => {
+                if self.routes().answered(R::now(), datacenter, addr) {
+                    tracing::info!(datacenter, "a datacenter is reachable again");
+                    self.healed.notify_one();
+                }
+            }
+            // The connection lives. A ping, for one, may be waiting behind a long answer.
+            Err(CallError::Unknown(Cause::Patience) | CallError::NotSent(Cause::TooLong { .. } | Cause::QueueFull | Cause::Busy)) => {}
+            Err(CallError::NotSent(why) | CallError::Unknown(why)) => {
+                if self.routes().failed((R::now(), R::wall()), datacenter, addr, &why.to_string()) {
+                    tracing::warn!(datacenter, server = %addr, %why, "RPC failed to server in DC");
+                    self.failures.send(());
+                    self.pings_due.notify_one();
+                }
+            }
+        }
+        reply
+    }
+
+    /// Sends the pings that the routes ask for, as long as the agent runs.
+    pub(super) async fn keep_pinging(&self) {
+        let mut pings = FuturesUnordered::new();
+        loop {
+            pings.extend(self.routes().take_due_pings(R::now()).into_iter().map(|server| self.ping(server)));
+            let next = self.routes().next_ping();
+            tokio::select! {
+                biased;
+                Some(()) = pings.next() => {}
+                () = self.pings_due.notified() => {}
+                () = async { R::sleep_until(next.unwrap_or_default()).await }, if next.is_some() => {}
+            }
+        }
+    }
+
+    async fn ping(&self, server: WanServer) {
+        let (sent, body) = (R::now(), wire::encode_request(&AgentRequest::Peers));
+        let reply = self.send(server.datacenter.as_str(), server.addr, wire::AGENT, body, PING_PATIENCE).await;
+        let standing = reply.ok().map(|body| match wire::decode_response(&body) {
+            Ok(AgentResponse::Peers(RaftPeers { leader: Some(leader), .. })) if leader.id == server.id => ServerStanding::Leads,
+            Ok(AgentResponse::Peers(RaftPeers { leader: Some(_), .. })) => ServerStanding::Follows,
+            _ => ServerStanding::Leaderless,
+        });
+        self.routes().pinged(R::now(), sent, &server, standing);
+    }
+
+    pub(super) fn note_archive(&self, id: u64, server: SocketAddr) {
+        let mut archives = self.archives.lock().expect("no panic while held");
+        archives.push_front((id, server));
+        archives.truncate(MOST_ARCHIVES);
+    }
+
+    pub(super) fn server_of_archive(&self, id: u64) -> Option<SocketAddr> {
+        self.archives.lock().expect("no panic while held").iter().find(|(known, _)| *known == id).map(|(_, server)| *server)
+    }
+}
+
+fn encode(call: &RemoteCall<'_>, format: FormatLevel) -> Result<(Method, Bytes), Refusal> {
+    let request = (call.request)(format);
+    if request.needs() > format {
+        let (needed, datacenter) = (request.needs(), call.datacenter);
+        return Err(Refusal::Refused(format!("this takes format level {needed}: upgrade the servers of datacenter {datacenter} first")));
+    }
+    Ok(match call.requester {
+        Requester::Token(_) if format >= FormatLevel::ACL => (wire::AGENT_WITH_TOKEN, wire::encode_with_token(call.requester, &request)),
+        Requester::Token(_) | Requester::Anonymous | Requester::Server => (wire::AGENT, wire::encode_request(&request)),
+    })
+}
+
+/// `last` is what the last server that was tried led to.
+fn no_route(datacenter: &str, why: NoRoute, last: Refusal) -> Refusal {
+    Refusal::Refused(match why {
+        NoRoute::Unknown => return Refusal::NoPath,
+        NoRoute::AllTried => return last,
+        NoRoute::Down(since, why) => {
+            format!("Remote DC has no server currently reachable: {datacenter} has not answered since {} ({why})", since.rfc3339())
+        }
+        NoRoute::TwoClusters => format!(
+            "two clusters call themselves datacenter {datacenter}: stop one, and remove its servers with `muster force-leave -wan -prune`"
+        ),
+    })
+}

@@ -1,0 +1,111 @@
+//! The servers that were ever in the WAN pool and have not left it. Gossip forgets a failed member after 72 hours, but a
+//! link may be cut for longer.
+
+use crate::gossip::{CLUSTER_TAG, Member, MemberStatus};
+use crate::logic::server_tags::ServerTags;
+use crate::model::{Datacenter, FormatLevel, NodeId, NodeName, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// The tag of servers that take their ACLs from another datacenter.
+pub const SECONDARY_TAG: &str = "dc_secondary";
+/// Beyond this, the server that has been missing longest is forgotten.
+const MOST_SERVERS: usize = 1_024;
+
+/// A member of the WAN pool, as far as calls to it are concerned.
+#[derive(Debug, Clone, PartialEq)]
+pub struct WanServer {
+    /// Its node ID.
+    pub id: NodeId,
+    /// Its datacenter.
+    pub datacenter: Datacenter,
+    /// Where it takes calls.
+    pub addr: SocketAddr,
+    /// Its cluster, once it knows it.
+    pub cluster: Option<String>,
+    /// What gossip thinks.
+    pub is_alive: bool,
+    /// Whether it takes its ACLs from another datacenter.
+    pub is_secondary: bool,
+    /// The newest level that it reads.
+    pub format: FormatLevel,
+    /// The round trip by coordinates.
+    pub distance: Option<Duration>,
+}
+
+impl WanServer {
+    /// `None` for one that has left.
+    pub fn of(member: &Member, distance: Option<Duration>) -> Option<WanServer> {
+        let datacenter = member.profile.datacenter().filter(|_| member.status != MemberStatus::Left)?;
+        let tags = ServerTags::of(member, &datacenter)?;
+        Some(WanServer {
+            id: member.profile.id()?,
+            addr: SocketAddr::new(member.addr().ip(), tags.port),
+            cluster: member.tag(CLUSTER_TAG).map(str::to_owned),
+            is_alive: member.status == MemberStatus::Alive,
+            is_secondary: member.tag(SECONDARY_TAG).is_some(),
+            format: tags.format,
+            datacenter,
+            distance,
+        })
+    }
+}
+
+/// What a server keeps on its disk about the WAN pool, as JSON.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct KnownServers {
+    /// By node ID.
+    servers: BTreeMap<String, KnownServer>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct KnownServer {
+    name: NodeName,
+    datacenter: Datacenter,
+    gossip: SocketAddr,
+    missing_since: Option<Timestamp>,
+}
+
+impl KnownServers {
+    /// Takes in the pool as it is at `now`. Servers of the datacenter `own` are found through its LAN pool instead.
+    pub fn learn(&mut self, now: Timestamp, members: &[Member], own: &Datacenter) {
+        self.servers.values_mut().for_each(|server| _ = server.missing_since.get_or_insert(now));
+        for member in members {
+            let since = self.servers.values().find(|server| server.name == *member.name()).and_then(|server| server.missing_since);
+            self.forget(member.name().as_str());
+            if let Some(WanServer { id, datacenter, is_alive, .. }) = WanServer::of(member, None).filter(|it| it.datacenter != *own) {
+                let missing_since = (!is_alive).then(|| since.unwrap_or(now));
+                self.servers
+                    .insert(id.to_string(), KnownServer { name: member.name().clone(), datacenter, gossip: member.addr(), missing_since });
+            }
+        }
+        while self.servers.len() > MOST_SERVERS {
+            let oldest = self.servers.iter().min_by_key(|(_, server)| server.missing_since.unwrap_or(now)).map(|(id, _)| id.clone());
+            self.servers.remove(&oldest.unwrap_or_default());
+        }
+    }
+
+    /// Whether there was a server of this name.
+    pub fn forget(&mut self, name: &str) -> bool {
+        let before = self.servers.len();
+        self.servers.retain(|_, server| server.name.as_str() != name);
+        self.servers.len() < before
+    }
+
+    /// Where those gossiped last who are not alive in the pool.
+    pub fn missing(&self) -> Vec<SocketAddr> {
+        self.servers.values().filter(|server| server.missing_since.is_some()).map(|server| server.gossip).collect()
+    }
+
+    /// Their datacenters, each with the time since which all its servers are missing.
+    pub fn datacenters(&self) -> BTreeMap<Datacenter, Option<Timestamp>> {
+        let mut found = BTreeMap::new();
+        for server in self.servers.values() {
+            let since = found.entry(server.datacenter.clone()).or_insert(server.missing_since);
+            *since = since.zip(server.missing_since).map(|(one, other)| one.max(other));
+        }
+        found
+    }
+}

@@ -1,0 +1,11 @@
+//! Other datacenters, without input or output: which servers they have, whom to ask, and how their answers are shown.
+
+mod known_servers;
+mod routes;
+#[cfg(test)]
+mod tests;
+mod translate;
+
+pub use known_servers::{KnownServers, SECONDARY_TAG, WanServer};
+pub use routes::{DatacenterRoutes, KnownDatacenter, NoRoute, RouteChoice, ServerStanding, failover_order};
+pub use translate::{translate, translate_for_dns, translate_instances};

@@ -1,0 +1,64 @@
+//! `translate_wan_addrs`: rows of another datacenter with the addresses by which it is reached from outside.
+
+use crate::logic::query::{Instance, Rows};
+use crate::state::nodes::Node;
+use crate::state::services::Service;
+use std::sync::Arc;
+
+const WAN: &str = "wan";
+
+/// Puts the tagged address `wan` in place of the address of each node and instance that has one.
+pub fn translate(rows: &mut Rows) {
+    match rows {
+        Rows::Nodes(nodes) => nodes.iter_mut().for_each(translate_node),
+        Rows::NodeServices(Some(found)) => {
+            translate_node(&mut found.node);
+            found.services.iter_mut().for_each(translate_service);
+        }
+        rows => translate_instances(instances_of(rows)),
+    }
+}
+
+/// The same for instances.
+pub fn translate_instances(instances: &mut [Instance]) {
+    for instance in instances {
+        translate_node(&mut instance.node);
+        translate_service(&mut instance.service);
+    }
+}
+
+/// The same, and an instance without an address gets its node's. An SRV record then names that address: the node's name
+/// might be resolved by an agent that does not translate.
+pub fn translate_for_dns(rows: &mut Rows) {
+    for Instance { node, service, .. } in instances_of(rows).iter_mut().filter(|instance| instance.service.address().is_empty()) {
+        if let Some(address) = wan_address(node) {
+            *service = Arc::new(service.reached_at(address, service.port()));
+        }
+    }
+    translate(rows);
+}
+
+fn instances_of(rows: &mut Rows) -> &mut [Instance] {
+    match rows {
+        Rows::Instances(instances) => instances,
+        Rows::Executed(Ok(found)) => &mut found.instances,
+        _ => &mut [],
+    }
+}
+
+fn wan_address(node: &Node) -> Option<&String> {
+    node.spec.tagged_addresses.get(WAN).filter(|address| !address.is_empty() && **address != node.spec.address)
+}
+
+fn translate_node(node: &mut Arc<Node>) {
+    if let Some(address) = wan_address(node).cloned() {
+        Arc::make_mut(node).spec.address = address;
+    }
+}
+
+fn translate_service(service: &mut Arc<Service>) {
+    if let Some(wan) = service.tagged_addresses().iter().find(|tagged| &*tagged.tag == WAN) {
+        let address = if wan.address.is_empty() { service.address() } else { &wan.address };
+        *service = Arc::new(service.reached_at(address, if wan.port == 0 { service.port() } else { wan.port }));
+    }
+}

@@ -1,0 +1,265 @@
+//! Policies, roles and global tokens, copied from the primary datacenter.
+//!
+//! The primary tells what changed between two of its indexes, deletions by name. A secondary applies that in one entry
+//! together with the new position, so it always has what the primary had at some index, and any leader goes on from
+//! there. Changes too large for one entry are staged in pieces and applied with the last.
+
+use super::section::size;
+use super::{AclCommand, AclLink, AclPolicy, AclRole, AclRow, AclTables, AclToken, AclVersion};
+use crate::model::simulation::is_planted;
+use crate::model::{AclId, Index, Table, Timestamp, Topic, Touched};
+use crate::state::snapshot::batches;
+use crate::state::{AppliedAt, Reply, State};
+use imbl::OrdSet;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Deletions that are remembered. A secondary that missed more gets a whole copy.
+const MOST_DELETIONS: usize = 16_384;
+
+/// A point in the history of the primary's ACLs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicationPosition {
+    /// The primary's cluster: indexes of another one mean nothing.
+    pub cluster: u64,
+    /// Its last change of any ACL table.
+    pub index: Index,
+    /// Its last change of policies, of roles, and of tokens.
+    pub tables: [Index; 3],
+}
+
+/// What takes a secondary from one position to another.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AclChanges {
+    /// Where the secondary must stand.
+    pub from: Option<ReplicationPosition>,
+    /// Where it stands afterwards.
+    pub to: ReplicationPosition,
+    /// What was written.
+    pub rows: Vec<AclRow>,
+    /// What was deleted; `None` if `rows` are all there is.
+    pub deleted: Option<Vec<AclRowId>>,
+}
+
+/// Names a row. Clients choose accessors, so one may equal the ID of a policy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum AclRowId {
+    /// By its accessor.
+    Token(AclId),
+    /// A policy.
+    Policy(AclId),
+    /// A role.
+    Role(AclId),
+}
+
+/// Changes with as many of their rows as fit into one entry.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicationPiece {
+    changes: AclChanges,
+    number: u64,
+    is_last: bool,
+}
+
+/// What replication keeps, on either side. Archives have none of it.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct ReplicationLog {
+    deletions: OrdSet<(Index, AclRowId)>,
+    /// The last deletion that is not among them.
+    forgotten: Index,
+    position: Option<(ReplicationPosition, Timestamp)>,
+    staged: Vec<Arc<ReplicationPiece>>,
+}
+
+/// [`ReplicationLog`] in a snapshot.
+#[derive(Serialize, Deserialize)]
+pub(in crate::state) enum ReplicationSection {
+    Deletions(Index, Vec<(Index, AclRowId)>),
+    Position(ReplicationPosition, Timestamp),
+    Staged(Arc<ReplicationPiece>),
+}
+
+impl ReplicationLog {
+    pub(super) fn note_deletion(&mut self, index: Index, row: AclRowId) {
+        self.deletions.insert((index, row));
+        if self.deletions.len() > MOST_DELETIONS {
+            self.forgotten = self.deletions.remove_min().map_or(0, |(index, _)| index);
+        }
+    }
+}
+
+impl AclRow {
+    /// Its name.
+    pub fn id(&self) -> AclRowId {
+        match self {
+            AclRow::Token(row) => AclRowId::Token(row.accessor),
+            AclRow::Policy(row) => AclRowId::Policy(row.id),
+            AclRow::Role(row) => AclRowId::Role(row.id),
+        }
+    }
+
+    fn version(&self) -> AclVersion {
+        match self {
+            AclRow::Token(row) => row.version,
+            AclRow::Policy(row) => row.version,
+            AclRow::Role(row) => row.version,
+        }
+    }
+
+    /// The same with indexes of another datacenter.
+    #[must_use]
+    pub fn with_indexes(&self, create_index: Index, modify_index: Index) -> AclRow {
+        let version = AclVersion { create_index, modify_index, ..self.version() };
+        match self {
+            AclRow::Token(row) => AclRow::Token(Arc::new(AclToken { version, ..AclToken::clone(row) })),
+            AclRow::Policy(row) => AclRow::Policy(Arc::new(AclPolicy { version, ..AclPolicy::clone(row) })),
+            AclRow::Role(row) => AclRow::Role(Arc::new(AclRole { version, ..AclRole::clone(row) })),
+        }
+    }
+}
+
+impl AclChanges {
+    /// The commands that apply them, in order.
+    pub fn into_commands(mut self) -> Vec<AclCommand> {
+        let mut runs: Vec<Vec<AclRow>> = batches(std::mem::take(&mut self.rows).into_iter(), size).collect();
+        let last = AclChanges { rows: runs.pop().unwrap_or_default(), deleted: self.deleted.take(), ..self };
+        let count = runs.len() as u64;
+        let pieces = runs.into_iter().map(|rows| AclChanges { rows, deleted: None, from: self.from, to: self.to }).chain([last]);
+        (0..)
+            .zip(pieces)
+            .map(|(number, changes)| AclCommand::Replicate(Arc::new(ReplicationPiece { changes, number, is_last: number == count })))
+            .collect()
+    }
+}
+
+impl State {
+    /// What a secondary at `from` lacks of this state, which must be the primary's and proven to be current.
+    ///
+    /// # Errors
+    /// This state is no evidence of what the secondary should have.
+    pub fn acl_changes(&self, from: Option<ReplicationPosition>) -> Result<AclChanges, String> {
+        let acl = self.acl();
+        let cluster = self.cluster().filter(|_| acl.is_initialized()).ok_or("the primary datacenter has not set up its ACLs yet")?;
+        let tables = [acl.policies.index, acl.roles.index, acl.marks.tokens].map(|index| index.max(self.restored_at()));
+        let to = ReplicationPosition { cluster, index: acl.index().max(self.restored_at()), tables };
+        let is_ours = |from: &ReplicationPosition| from.cluster == cluster && from.index <= to.index;
+        if from.is_some_and(|from| !is_ours(&from)) && self.restored_at() == 0 {
+            return Err("the primary datacenter is not the cluster that these ACLs came from, so they are kept: restore its snapshot \
+                        there, or save and restore one here to take its ACLs as they are"
+                .to_owned());
+        }
+        let after = from.filter(is_ours).map(|from| from.index).filter(|index| *index >= acl.replication.forgotten.max(self.restored_at()));
+        let rows =
+            acl.global_rows().take_while(|_| after != Some(to.index)).filter(|row| Some(row.version().modify_index) > after).collect();
+        let deletions = acl.replication.deletions.iter().rev().filter(|_| !is_planted("unreplicated-deletes"));
+        let deleted = after.map(|after| deletions.take_while(|(index, _)| *index > after).map(|(_, row)| *row).collect());
+        Ok(AclChanges { from, to, rows, deleted })
+    }
+}
+
+impl AclTables {
+    /// How far this datacenter has copied the primary's ACLs, and when it came there.
+    pub fn replicated(&self) -> Option<(ReplicationPosition, Timestamp)> {
+        self.replication.position
+    }
+
+    /// All that is the same in every datacenter.
+    pub fn global_rows(&self) -> impl Iterator<Item = AclRow> {
+        let tokens = self.tokens().filter(|token| !token.spec.local).cloned().map(AclRow::Token);
+        self.policies.iter().cloned().map(AclRow::Policy).chain(self.roles.iter().cloned().map(AclRow::Role)).chain(tokens)
+    }
+
+    /// One of [`AclTables::global_rows`].
+    pub fn global_row(&self, id: AclRowId) -> Option<AclRow> {
+        match id {
+            AclRowId::Token(id) => self.token(id).filter(|token| !token.spec.local).cloned().map(AclRow::Token),
+            AclRowId::Policy(id) => self.policies.find(&id.into()).cloned().map(AclRow::Policy),
+            AclRowId::Role(id) => self.roles.find(&id.into()).cloned().map(AclRow::Role),
+        }
+    }
+
+    pub(super) fn replicate(&mut self, at: AppliedAt, piece: &Arc<ReplicationPiece>, touched: &mut Touched) -> Result<Reply, String> {
+        let (changes, log) = (&piece.changes, &mut self.replication);
+        let continues = log.staged.last().is_some_and(|last| last.changes.to == changes.to && last.number + 1 == piece.number);
+        if changes.from != log.position.map(|(position, _)| position) || !(piece.number == 0 || continues) {
+            return Err("these changes do not follow the ones before".to_owned());
+        }
+        log.staged.truncate(piece.number as usize);
+        log.staged.push(piece.clone());
+        if piece.is_last {
+            log.position = Some((changes.to, at.at));
+            let pieces = std::mem::take(&mut log.staged);
+            let rows = pieces.iter().flat_map(|piece| &piece.changes.rows).map(|row| (row.id(), row)).collect();
+            self.take_over(at.index, &rows, changes.deleted.as_deref(), touched);
+            self.marks.bootstrap = at.index;
+            touched.add(Topic::Table(Table::AclTokens));
+        }
+        Ok(Reply::Done)
+    }
+
+    fn take_over(&mut self, index: Index, rows: &BTreeMap<AclRowId, &AclRow>, deleted: Option<&[AclRowId]>, touched: &mut Touched) {
+        let deleted = deleted.map_or_else(|| self.global_rows().map(|row| row.id()).collect(), <[AclRowId]>::to_vec);
+        for id in deleted {
+            if !rows.contains_key(&id) && self.global_row(id).is_some() {
+                self.remove_row(index, id, touched);
+                self.marks.unlinked = if matches!(id, AclRowId::Token(_)) { self.marks.unlinked } else { index };
+            }
+        }
+        let stamp = |row: &&AclRow| match self.global_row(row.id()) {
+            Some(old) if old.with_indexes(0, 0) == row.with_indexes(0, 0) => None,
+            old => Some(row.with_indexes(old.map_or(index, |old| old.version().create_index), index)),
+        };
+        for row in rows.values().filter_map(stamp).collect::<Vec<_>>() {
+            // Whoever has its name was renamed too, and comes later. A local token with its secret has to go.
+            let named = |name: &String| AclLink { id: None, name: name.clone() };
+            let rival = match &row {
+                AclRow::Token(token) => self.token_of(&token.secret).map(|old| AclRowId::Token(old.accessor)),
+                AclRow::Policy(policy) => self.policies.find(&named(&policy.spec.name)).map(|old| AclRowId::Policy(old.id)),
+                AclRow::Role(role) => self.roles.find(&named(&role.spec.name)).map(|old| AclRowId::Role(old.id)),
+            };
+            rival.into_iter().chain([row.id()]).for_each(|id| self.remove_row(index, id, touched));
+            match row {
+                AclRow::Token(token) => self.put_token(token),
+                AclRow::Policy(policy) => self.policies.put(policy),
+                AclRow::Role(role) => self.roles.put(role),
+            };
+        }
+    }
+
+    /// Marks its table as changed, whether it was there or not.
+    fn remove_row(&mut self, index: Index, id: AclRowId, touched: &mut Touched) {
+        let (_, table_index, topic) = match id {
+            AclRowId::Token(id) => (self.take_token(id).is_some(), &mut self.marks.tokens, Topic::Token(id)),
+            AclRowId::Policy(id) => (self.policies.take(id), &mut self.policies.index, Topic::Table(Table::AclPolicies)),
+            AclRowId::Role(id) => (self.roles.take(id), &mut self.roles.index, Topic::Table(Table::AclRoles)),
+        };
+        *table_index = index;
+        touched.add(topic);
+    }
+
+    pub(in crate::state) fn replication_sections(&self) -> impl Iterator<Item = ReplicationSection> {
+        let log = &self.replication;
+        let deletions = batches(log.deletions.iter().copied(), size).map(|rows| ReplicationSection::Deletions(log.forgotten, rows));
+        let position = log.position.map(|(position, at)| ReplicationSection::Position(position, at));
+        deletions.chain(position).chain(log.staged.iter().cloned().map(ReplicationSection::Staged))
+    }
+
+    /// Whether the section is in order.
+    pub(in crate::state) fn add_replication(&mut self, section: ReplicationSection) -> bool {
+        let log = &mut self.replication;
+        match section {
+            ReplicationSection::Deletions(forgotten, rows) => {
+                log.forgotten = forgotten;
+                !rows.is_empty() && rows.into_iter().all(|row| log.deletions.insert(row).is_none())
+            }
+            ReplicationSection::Position(position, at) => log.position.replace((position, at)).is_none(),
+            ReplicationSection::Staged(piece) => {
+                log.staged.push(piece.clone());
+                piece.number == log.staged.len() as u64 - 1
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

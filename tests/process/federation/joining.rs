@@ -1,0 +1,77 @@
+//! Who gets into the WAN pool, how it is protected, and how a datacenter leaves it.
+
+use super::{has, join, led, printed, read, server, until_answer_has, until_pool_has};
+use crate::process::{LONG, Site, eventually, muster};
+use serde_json::json;
+
+#[test]
+fn wrong_joins_are_refused_with_their_reason() {
+    let site = Site::new("wan-refusals");
+    let [home, far, twin] = [(1, "dc1"), (2, "dc2"), (3, "dc2")].map(|(host, name)| server(&site, host, name, &[]));
+    let client = led(site.agent(4, &["-retry-join", &home.address, "-retry-join-wan", &far.address]).started());
+    join(&far, &home);
+    let attempts = [
+        (&client, &far, 8302, "Must be a server"),
+        (&far, &client, 8302, "a client agent, which has no WAN port"),
+        (&far, &client, 8301, "'n4' is not a server"),
+        (&far, &home, 8301, "LAN port of server 'n1'"),
+        (&twin, &home, 8302, "two clusters with the same datacenter name"),
+        (&home, &twin, 8302, "two clusters with the same datacenter name"),
+    ];
+    for (caller, called, port, reason) in attempts {
+        has(&printed(caller, "join", &["-wan", &format!("{}:{port}", called.address)]), reason);
+    }
+    has(&printed(&client, "join", &[&format!("{}:8302", home.address)]), "'n4' is not a server");
+    until_pool_has(&home, 2);
+    has(&client.said(), "retry_join_wan and start_join_wan have no effect here");
+    let lonely = server(&site, 5, "dc5", &["-retry-join-wan", &site.address(5)]);
+    eventually("the log says it", LONG, || lonely.said().contains("only this server itself"), || lonely.said());
+}
+
+#[test]
+fn a_datacenter_is_remembered_at_any_address_until_it_is_pruned() {
+    let site = Site::new("wan-memory");
+    let (mut home, mut far) = (server(&site, 1, "dc1", &[]), server(&site, 2, "dc2", &[]));
+    join(&far, &home);
+    far.kill();
+    far.flags.push(format!("-bind={}", site.address(7)));
+    far.start();
+    until_answer_has(&home, "/v1/agent/members?wan=1", &site.address(7));
+    until_answer_has(&home, "/v1/catalog/nodes?dc=dc2", "n2");
+    far.kill();
+    home.kill();
+    home.start();
+    until_answer_has(&home, "/v1/kv/k?dc=dc2", "dc2 has not answered since");
+    assert_eq!(read(&home, "/v1/catalog/datacenters"), json!(["dc1"]));
+    assert_eq!(printed(&home, "force-leave", &["-wan", "-prune", "n2.dc2"]), "");
+    until_answer_has(&home, "/v1/kv/k?dc=dc2", "No path to datacenter");
+}
+
+#[test]
+fn keys_change_in_all_datacenters_over_calls_in_tls() {
+    const KEYS: [&str; 2] = ["MDEyMzQ1Njc4OWFiY2RlZg==", "ZmVkY2JhOTg3NjU0MzIxMA=="];
+    let site = Site::new("wan-keys");
+    let tls = |line: &str| assert!(muster().args(line.split(' ')).current_dir(&site.folder).output().unwrap().status.success());
+    tls("tls ca create");
+    let [home, mut far] = [1, 2].map(|host| {
+        tls(&format!("tls cert create -server -dc=dc{host}"));
+        let own = format!("{}/dc{host}-server-consul-0", site.folder.display());
+        let files = format!("ca_file=\"{}/consul-agent-ca.pem\" cert_file=\"{own}.pem\" key_file=\"{own}-key.pem\"", site.folder.display());
+        server(
+            &site,
+            host,
+            &format!("dc{host}"),
+            &["-encrypt", KEYS[0], "-hcl", &files, "-hcl=verify_incoming=true verify_server_hostname=true"],
+        )
+    });
+    join(&home, &far);
+    for step in [["-install", KEYS[1]], ["-use", KEYS[1]], ["-remove", KEYS[0]]] {
+        let done = home.command(&["keyring"], &step);
+        assert!(done.status.success(), "{done:?}");
+    }
+    let rings = read(&far, "/v1/operator/keyring");
+    assert_eq!([0, 1, 2].map(|at| rings[at]["Keys"].clone()), [2, 1, 1].map(|members| json!({KEYS[1]: members})));
+    assert_eq!(rings[2]["Datacenter"], "dc1");
+    far.kill();
+    has(&printed(&home, "keyring", &["-list"]), "dc2 (LAN) error");
+}
