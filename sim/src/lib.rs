@@ -20,6 +20,7 @@ pub mod draws;
 pub mod etcd;
 pub mod explain;
 pub mod fault;
+pub mod federation;
 pub mod findings;
 pub mod gossip_heap;
 pub mod hello;

@@ -20,7 +20,7 @@ use crate::world::{self, Who};
 use muster::agent::http::Backend;
 use muster::api::keyring::{KeyringCall, KeyringRequest, complaint};
 use muster::gossip::KeyringChange;
-use muster::model::GossipKey;
+use muster::model::{GossipKey, Requester};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -101,7 +101,7 @@ async fn everywhere(cluster: &Cluster<WholeAgent>, plan: &Plan, draws: &mut Draw
         let server = *draws.pick(&plan.servers);
         if let Some(agent) = cluster.agent(server) {
             let call = KeyringCall { request: KeyringRequest::Change(change.clone()), relays: 2, local_only: true };
-            let asked = cluster.nodes.spawn(server, async move { agent.0.keyring(call, None).await }).await;
+            let asked = cluster.nodes.spawn(server, async move { agent.0.keyring(&Requester::Server, call).await }).await;
             if let Ok(Ok(rings)) = asked
                 && complaint(&rings).is_none()
                 && rings.iter().all(|ring| ring.members == plan.agents().len())

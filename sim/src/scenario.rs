@@ -2,6 +2,7 @@
 
 use crate::checker::{self, Action, History, Operation, rounds::Budget};
 use crate::fault::Kind;
+use crate::federation::{WanFault, federation};
 use crate::findings::Findings;
 use crate::invariants::Violation;
 use crate::overrides::{Logs, Slant};
@@ -94,6 +95,8 @@ pub const ALL: &[Scenario] = &[
         .about("gossip keys are changed while agents die and are cut off: whoever comes back must still be understood"),
     with_script("outage", |_| Box::pin(outage::outage()))
         .about("servers die for a minute: an agent's own checks go on counting, and a watch hears at once when they are back"),
+    with_script("federation", |_| Box::pin(federation(None)))
+        .about("three datacenters: links are cut or flap, one freezes or moves, leaders die while ACLs are copied"),
     with_script("containers", |_| Box::pin(containers::containers()))
         .about("containers come and go at a Docker engine that loses and repeats events and is exchanged: what runs has to be registered"),
     with_script("full-disk", |_| Box::pin(disks::full_disk())).about(
@@ -124,6 +127,10 @@ pub const ALL: &[Scenario] = &[
 pub const STEADY: Scenario = with_storm("steady", &chaos::STEADY, |plan| Box::pin(chaos::chaos(plan)))
     .about("three servers at 100 operations a second, without faults: what speed is measured by");
 
+/// Too long to be among [`ALL`].
+const PRIMARY_GONE: Scenario = with_script("primary-gone", |_| Box::pin(federation(Some(WanFault::PrimaryGone(60)))))
+    .about("a federation whose primary is cut off for an hour");
+
 impl Scenario {
     const fn about(self, about: &'static str) -> Scenario {
         Scenario { about, ..self }
@@ -135,7 +142,7 @@ impl Scenario {
 
     /// The scenario called `name`, unless it is one of etcd's record.
     pub fn named(name: &str) -> Option<Scenario> {
-        ALL.iter().copied().chain([STEADY]).find(|scenario| scenario.name == name)
+        ALL.iter().copied().chain([STEADY, PRIMARY_GONE]).find(|scenario| scenario.name == name)
     }
 
     /// Any scenario by its name.

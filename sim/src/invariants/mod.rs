@@ -15,6 +15,7 @@ mod durable_quorum;
 mod durable_vote;
 mod election;
 mod failed_sync;
+pub mod federation;
 pub mod leftovers;
 mod listing;
 pub mod locks;

@@ -15,6 +15,8 @@ use std::sync::Arc;
 /// Everything that was seen, each list in the order of time.
 #[derive(Debug, Clone, Default)]
 pub struct Record {
+    /// Every state that a server had, with the time and the log index, if the scenario asks for them.
+    pub states: Option<Vec<(Who, u64, Index, muster::state::State)>>,
     /// Servers taking up and laying down leadership.
     pub roles: Vec<RoleChange>,
     /// Votes that were granted.
@@ -140,7 +142,12 @@ impl Applied {
             Command::Catalog(catalog) | Command::Ordered { command: catalog, .. } => Some(catalog),
             Command::Nothing | Command::Kv(_) | Command::Autopilot { .. } | Command::Locate(_) => None,
             Command::Session(_) | Command::Expire(_) | Command::Txn(_) | Command::Fenced { .. } => None,
-            Command::Restore(_) | Command::Query(_) | Command::RaiseFormat(_) | Command::Acl(_) | Command::Sequence { .. } => None,
+            Command::Restore(_)
+            | Command::Query(_)
+            | Command::RaiseFormat(_)
+            | Command::NameCluster(_)
+            | Command::Acl(_)
+            | Command::Sequence { .. } => None,
         }
     }
 

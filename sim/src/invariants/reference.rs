@@ -96,7 +96,12 @@ fn asked(command: &Command) -> impl Iterator<Item = (&Key, Change)> {
         Command::Kv(KvCommand::Lock { .. } | KvCommand::Unlock { .. }) => None,
         Command::Nothing | Command::Catalog(_) | Command::Ordered { .. } | Command::Autopilot { .. } | Command::Locate(_) => None,
         Command::Session(_) | Command::Expire(_) | Command::Txn(_) | Command::Fenced { .. } => None,
-        Command::Restore(_) | Command::Query(_) | Command::RaiseFormat(_) | Command::Acl(_) | Command::Sequence { .. } => None,
+        Command::Restore(_)
+        | Command::Query(_)
+        | Command::RaiseFormat(_)
+        | Command::NameCluster(_)
+        | Command::Acl(_)
+        | Command::Sequence { .. } => None,
     };
     asked.into_iter()
 }
@@ -113,6 +118,7 @@ fn is_judged(command: &Command) -> bool {
         | Command::Fenced { .. }
         | Command::Query(_)
         | Command::RaiseFormat(_)
+        | Command::NameCluster(_)
         | Command::Acl(_)
         | Command::Sequence { .. } => false,
     }

@@ -141,6 +141,8 @@ impl Seat {
 
 impl Observer for Seat {
     fn applied(&self, entry: AppliedEntry<'_>) {
+        let at = world::try_with(|w| w.now()).unwrap_or_default();
+        self.records.with(|r| r.states.iter_mut().for_each(|states| states.push((self.who, at, entry.index, entry.state.clone()))));
         let command = entry.command.map_or(0, |stamped| digest(&codec::encode(1, stamped)));
         let changes = entry.command.filter(|stamped| !matches!(stamped.command, Command::Nothing));
         changes.into_iter().for_each(|stamped| self.judge_rows(entry.index, &stamped.command, entry.state));

@@ -114,13 +114,33 @@ pub const ALL: &[Planted] = &[
         .about("a check's state that a power loss tore is logged as an error"),
     planted("unwritten-state-is-error", "catalog", &["M2-no-errors"], 300).only(&[DiskFull])
         .about("a check's state that a full disk refuses is logged as an error"),
+    planted("no-fast-failure", "federation", &["X6-quick-answers"], 8)
+        .about("each request tries a datacenter again whose servers have all failed"),
+    planted("no-second-server", "federation", &["X6-quick-answers"], 48)
+        .about("a read in another datacenter waits for a frozen server instead of asking a second one"),
+    planted("no-pings", "federation", &["X6-quick-answers"], 8)
+        .about("failed servers of another datacenter are not pinged"),
+    planted("repeated-remote-writes", "federation", &["X2-remote-answers"], 48)
+        .about("a write for another datacenter is sent to the next server when its answer is lost"),
+    planted("own-answer-for-another", "federation", &["X2-remote-answers"], 8)
+        .about("a read for a datacenter that is away is answered from the own one"),
+    planted("failover-ignores-checks", "federation", &["X3-failover-passes"], 8)
+        .about("failover asks for instances whatever their check says"),
+    planted("unreplicated-deletes", "federation", &["X4-acls-are-copies"], 8)
+        .about("the primary does not tell what was deleted"),
+    planted("global-write-in-secondary", "federation", &["X4-acls-are-copies"], 8)
+        .about("a secondary makes policies and global tokens itself"),
+    planted("local-token-in-primary", "federation", &["X1-local-promises"], 8)
+        .about("a secondary sends local tokens to the primary, too"),
+    planted("forgotten-datacenter", "federation", &["X5-wan-converges"], 16)
+        .about("servers that gossip has forgotten are not searched for"),
     planted("patient-follower", "changes", &["W4-arrival"], 200).only(&[PowerLoss])
         .about("a follower of changes does not mind that its stream has fallen silent"),
     planted("removed-leader-changes", "turnover", &["M1-no-panic"], 0).about("a leader that has removed itself goes on to change the servers"),
-planted("recounted-stall", "turnover", &["R12-liveness"], 0).about("gossip counts a freeze again for each datagram that waited, and puts off a leave by as much"),
+    planted("recounted-stall", "turnover", &["R12-liveness"], 0).about("gossip counts a freeze again for each datagram that waited, and puts off a leave by as much"),
 
-planted("stop-is-error", "chaos", &["M2-no-errors"], 0).about("a server that is stopped right after its start logs an error"),
-planted("stranded-client", "turnover", &["J4-everyone-comes-back"], 0).about("a client agent whose servers have all left does not try retry_join again"),
-planted("search-must-finish", "chaos", &["K7-decided"], 0)
+    planted("stop-is-error", "chaos", &["M2-no-errors"], 0).about("a server that is stopped right after its start logs an error"),
+    planted("stranded-client", "turnover", &["J4-everyone-comes-back"], 0).about("a client agent whose servers have all left does not try retry_join again"),
+    planted("search-must-finish", "chaos", &["K7-decided"], 0)
         .about("a run is wrong if the search for an order gives up, although the order of the log is verified"),
 ];

@@ -76,6 +76,8 @@ pub struct Flight {
 pub struct Weather {
     /// What all links do now.
     pub climate: Climate,
+    /// The ways between datacenters, which have a climate of their own.
+    pub long_ways: BTreeMap<(Who, Who), Climate>,
     /// How many faults cut the way from one host to another.
     cuts: BTreeMap<(Who, Who), u32>,
     ways: BTreeMap<(Who, Who), Way>,
@@ -112,7 +114,7 @@ impl Climate {
 impl Weather {
     /// Calm, drawing from `draws`.
     pub fn new(draws: Draws) -> Weather {
-        Weather { climate: Climate::calm(), cuts: BTreeMap::new(), ways: BTreeMap::new(), now: 0, draws }
+        Weather { climate: Climate::calm(), long_ways: BTreeMap::new(), cuts: BTreeMap::new(), ways: BTreeMap::new(), now: 0, draws }
     }
 
     /// Cuts the way `from` one host `to` another, one fault more.
@@ -149,7 +151,7 @@ impl Weather {
         let way = self.ways.entry((from, to)).or_insert_with(|| Way { datagrams: draws(0), segments: draws(1), latest: 0, free_at: 0 });
         way.datagrams.at(self.now);
         way.segments.at(self.now);
-        (way, &self.climate)
+        (way, self.long_ways.get(&(from, to)).unwrap_or(&self.climate))
     }
 
     /// Latency of a TCP segment: one that is lost is sent again, 15 times at most.

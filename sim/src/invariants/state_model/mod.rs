@@ -119,6 +119,7 @@ fn is_known(command: &Command) -> bool {
         | Command::Txn(_)
         | Command::Query(_)
         | Command::RaiseFormat(_)
+        | Command::NameCluster(_)
         | Command::Acl(_)
         | Command::Sequence { .. } => false,
     }
@@ -220,6 +221,7 @@ impl Board {
             | Command::Locate(_)
             | Command::Query(_)
             | Command::RaiseFormat(_)
+            | Command::NameCluster(_)
             | Command::Acl(_)
             | Command::Sequence { .. } => None,
         }

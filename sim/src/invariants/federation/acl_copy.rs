@@ -1,0 +1,33 @@
+//! X4: at every moment a secondary's policies, roles and global tokens are the primary's at the index that it names, and
+//! that index never goes back. Once all is quiet it is the newest.
+
+use super::{BrokenPromise, WanHistory};
+use crate::whole_agent::WholeAgent;
+use crate::world::Who;
+use muster::state::State;
+use muster::state::acl::AclRow;
+use std::collections::BTreeMap;
+
+const ID: &str = "X4-acls-are-copies";
+
+fn global_rows(state: &State) -> Vec<AclRow> {
+    state.acl().global_rows().map(|row| row.with_indexes(0, 0)).collect()
+}
+
+pub(super) fn breach(history: &WanHistory) -> Option<BrokenPromise> {
+    [2, 3].into_iter().find_map(|datacenter| {
+        let mut before = 0;
+        history.states_of(datacenter).find_map(|(_, state)| {
+            let index = state.acl().replicated()?.0.index;
+            let original = history.states.get(&1)?.get(&index).map(|(_, state)| global_rows(state));
+            let is_copy = std::mem::replace(&mut before, index) <= index && original == Some(global_rows(state));
+            (!is_copy).then(|| (ID, format!("at its index {} dc{datacenter} does not have what dc1 had at {index}", state.last_change())))
+        })
+    })
+}
+
+pub(super) fn lag(agents: &BTreeMap<Who, WholeAgent>) -> Option<BrokenPromise> {
+    let mut servers = agents.iter().filter_map(|(who, agent)| Some((who, global_rows(&agent.0.raft()?.view().state))));
+    let (first, newest) = servers.next()?;
+    servers.find(|(_, rows)| rows.is_empty() || *rows != newest).map(|(who, _)| (ID, format!("{who} has not come to the ACLs of {first}")))
+}

@@ -1,0 +1,16 @@
+//! X1: no fault of a link or of another datacenter changes what a datacenter does for its own clients.
+
+use super::{BrokenPromise, WanHistory, WanOp};
+
+/// This promise.
+pub const ID: &str = "X1-local-promises";
+/// Less than it takes to find that another datacenter is away.
+const LONGEST_MILLIS: u64 = 500;
+
+pub(super) fn breach(history: &WanHistory) -> Option<BrokenPromise> {
+    let mut local =
+        history.calls.iter().filter(|call| call.from == call.to && call.op != WanOp::Acl && !history.was_struck(call.from, &call.time));
+    local
+        .find(|call| call.status != 200 || call.millis() > LONGEST_MILLIS)
+        .map(|call| (ID, format!("a local request failed or was slow: {call:?}")))
+}

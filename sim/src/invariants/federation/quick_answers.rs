@@ -1,0 +1,46 @@
+//! X6: nobody waits for a datacenter that is away, or long for one frozen server; and a link that is back is used.
+
+use super::{BrokenPromise, MILLISECOND, WanCall, WanHistory, WanOp, WanTrouble};
+use std::collections::BTreeSet;
+
+/// The first request to find a datacenter away.
+const FIRST_MILLIS: u64 = 1_200;
+/// Later ones: the ways from the user to a server and back.
+const LATER_MILLIS: u64 = 25;
+/// The longest round trip, and what one frozen server may add.
+const HEDGED_MILLIS: u64 = 200 + 250 + LATER_MILLIS;
+/// A dial that began before the heal, the next ping, and a lost segment.
+const BACK_WITHIN: u64 = 5_000 * MILLISECOND;
+/// After a longer cut gossip may have forgotten the other side, which is then searched for once a minute.
+const SHORT_CUT: u64 = 50_000 * MILLISECOND;
+
+pub(super) fn breach(history: &WanHistory) -> Option<BrokenPromise> {
+    let calls: Vec<&WanCall> =
+        history.calls.iter().filter(|call| call.from != call.to && !matches!(call.op, WanOp::Execute | WanOp::Acl)).collect();
+    let mut known_away = BTreeSet::new();
+    for call in calls.iter().filter(|call| !history.was_struck(call.from, &call.time)) {
+        for (trouble, time) in history.troubles.iter().filter(|(_, time)| time.start < call.time.start && call.time.end < time.end) {
+            let longest = match *trouble {
+                WanTrouble::OneFrozen(it) if it == call.to && call.op == WanOp::StaleRead => HEDGED_MILLIS,
+                _ if !parts(*trouble, call) => continue,
+                // What was on its way when the trouble began may still arrive, and count as a sign of life.
+                _ if call.time.start < time.start + 1_000 * MILLISECOND => 2 * FIRST_MILLIS,
+                _ if known_away.contains(&(call.from, call.to, time.start)) => LATER_MILLIS,
+                _ => FIRST_MILLIS,
+            };
+            if call.millis() > longest {
+                return Some(("X6-quick-answers", format!("more than {longest} ms during {trouble:?}: {call:?}")));
+            }
+            if call.body.contains("has not answered since") && longest == FIRST_MILLIS {
+                known_away.insert((call.from, call.to, time.start));
+            }
+        }
+    }
+    let healed = history.troubles.last().filter(|(_, time)| time.end - time.start < SHORT_CUT)?.1.end + BACK_WITHIN;
+    let late = calls.iter().find(|call| call.time.start > healed && call.body.contains("has not answered since"))?;
+    Some(("X6-quick-answers", format!("a datacenter is still away after the heal: {late:?}")))
+}
+
+fn parts(trouble: WanTrouble, call: &WanCall) -> bool {
+    [WanTrouble::Cut(call.from, call.to), WanTrouble::Cut(call.to, call.from), WanTrouble::Away(call.to)].contains(&trouble)
+}
