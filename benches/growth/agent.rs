@@ -1,5 +1,6 @@
 //! Real agents on loopback addresses of their own, a plain HTTP client, and what the agents have used so far.
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -13,8 +14,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A running agent. It is killed when dropped.
 pub struct Agent {
-    process: Child,
-    address: String,
+    pub process: Child,
+    pub address: String,
     folder: PathBuf,
 }
 
@@ -45,7 +46,7 @@ impl Agent {
     }
 
     /// Starts the binary that `AGENT_BIN` names, or else this build.
-    fn start(flags: &[&str]) -> Agent {
+    pub fn start(flags: &[&str]) -> Agent {
         static NEXT: AtomicU8 = AtomicU8::new(1);
         let address = format!("127.230.{}.{}", std::process::id() % 250, NEXT.fetch_add(1, Ordering::Relaxed));
         let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("growth-{address}-{}", std::process::id()));
@@ -77,6 +78,19 @@ impl Agent {
             }
             connections.iter_mut().for_each(|connection| drop(connection.receive().ok()));
         }
+    }
+
+    /// Opens `count` blocking queries.
+    pub fn open_watchers(&self, count: usize, path: impl Fn(usize) -> String) -> Vec<Connection> {
+        raise_open_files();
+        let open = |number: usize| {
+            let mut watcher = self.connect();
+            // An answer first, so that connections are not opened faster than they are accepted.
+            watcher.get("/v1/kv/bystander");
+            watcher.send("GET", &path(number), "");
+            watcher
+        };
+        (0..count).map(open).collect()
     }
 
     /// Anonymous memory in bytes.
@@ -131,11 +145,18 @@ impl Drop for Agent {
     }
 }
 
-fn first_number(text: &str) -> f64 {
+/// Says how many may be open now.
+pub fn raise_open_files() -> u64 {
+    let most = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most }).expect("anybody may go up to the hard limit");
+    most.unwrap_or(u64::MAX)
+}
+
+pub fn first_number(text: &str) -> f64 {
     text.split_whitespace().next().and_then(|word| word.parse().ok()).unwrap_or(0.0)
 }
 
-fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();
     while !holds() {
         assert!(start.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}");

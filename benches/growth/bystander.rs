@@ -1,7 +1,7 @@
 //! One client does something large while another reads a key every 10 ms.
 
 use super::agent::{Agent, Usage};
-use super::dimensions::{fill_keys, instance, open_watchers};
+use super::dimensions::{fill_keys, instance};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -55,7 +55,7 @@ pub fn change_watched(instances: usize, watchers: usize, path: &str, at_client: 
     let agent = client.as_ref().unwrap_or(&server);
     // A client agent has its copy before the watchers come.
     let index = agent.connect().get(&format!("{path}?cached")).index;
-    let open = std::sync::Mutex::new(open_watchers(agent, watchers, |_| format!("{path}?passing&index={index}")));
+    let open = std::sync::Mutex::new(agent.open_watchers(watchers, |_| format!("{path}?passing&index={index}")));
     [agent, &server].into_iter().for_each(Agent::settle);
     beside_a_reader(agent, || {
         server.connect().put(instance("web", 7, 2));

@@ -1,6 +1,6 @@
 //! The ways in which a cluster grows. Each fills a new agent, and then measures one small change.
 
-use super::agent::{Agent, Connection, Usage};
+use super::agent::{Agent, Usage};
 use serde_json::{Value, json};
 
 /// One way to grow.
@@ -100,26 +100,11 @@ fn watched_change(server: &Agent, reader: &Agent, changes: usize) -> Usage {
     })
 }
 
-/// Opens `count` blocking queries.
-pub fn open_watchers(agent: &Agent, count: usize, path: impl Fn(usize) -> String) -> Vec<Connection> {
-    let most = rustix::process::getrlimit(rustix::process::Resource::Nofile).maximum;
-    rustix::process::setrlimit(rustix::process::Resource::Nofile, rustix::process::Rlimit { current: most, maximum: most })
-        .expect("allowed");
-    let open = |number: usize| {
-        let mut watcher = agent.connect();
-        // An answer first, so that connections are not opened faster than they are accepted.
-        watcher.get("/v1/kv/bystander");
-        watcher.send("GET", &path(number), "");
-        watcher
-    };
-    (0..count).map(open).collect()
-}
-
 fn watchers(count: usize, changes: usize) -> Growth {
     let (agent, mut open) = (Agent::server(), Vec::new());
     agent.connect().put(instance("s0", 0, 1));
     let index = agent.connect().get("/v1/health/service/s0").index;
-    let memory = memory_each(&agent, count, || open = open_watchers(&agent, count, |n| format!("/v1/health/service/w{n}?index={index}")));
+    let memory = memory_each(&agent, count, || open = agent.open_watchers(count, |n| format!("/v1/health/service/w{n}?index={index}")));
     Growth { memory, change: watched_change(&agent, &agent, changes) }
 }
 

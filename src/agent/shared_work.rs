@@ -3,9 +3,9 @@
 use crate::model::Instant;
 use crate::runtime::{Runtime, sleep};
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::Semaphore;
 
 /// How long a result is kept after its last use, at least. Watchers that got it come back to wait within this time.
 const KEPT_FOR: Duration = Duration::from_secs(1);
@@ -25,9 +25,15 @@ struct WorkTable<K, V> {
 
 struct WorkSlot<K, V> {
     key: K,
-    /// With its size in bytes.
-    result: Arc<OnceCell<(V, usize)>>,
+    result: Arc<WorkResult<V>>,
     used: Instant,
+}
+
+struct WorkResult<V> {
+    /// With its size in bytes.
+    made: OnceLock<(V, usize)>,
+    /// Held by whoever is making it.
+    turn: tokio::sync::Mutex<()>,
 }
 
 impl<K, V> Default for SharedWork<K, V> {
@@ -41,13 +47,15 @@ impl<K: PartialEq + Send + 'static, V: Clone + Send + Sync + 'static> SharedWork
     /// making it. If that one fails or goes away, the next who waits takes over.
     pub async fn once<R: Runtime, E>(&self, key: K, work: impl Future<Output = Result<(V, usize), E>>) -> Result<V, E> {
         let result = self.slot_of::<R>(key);
-        if let Some((value, _)) = result.get() {
+        let _turn = if result.made.get().is_none() { Some(result.turn.lock().await) } else { None };
+        if let Some((value, _)) = result.made.get() {
             return Ok(value.clone());
         }
-        let value = result.get_or_try_init(|| work).await?.0.clone();
+        let made = work.await?;
+        let value = result.made.get_or_init(|| made).0.clone();
         let (mut bytes, mut is_newest) = (0, true);
         self.table().slots.retain(|slot| {
-            let Some((_, size)) = slot.result.get() else { return true };
+            let Some((_, size)) = slot.result.made.get() else { return true };
             bytes += if std::mem::take(&mut is_newest) { 0 } else { *size };
             bytes <= MOST_BYTES || Arc::strong_count(&slot.result) > 1
         });
@@ -56,13 +64,18 @@ impl<K: PartialEq + Send + 'static, V: Clone + Send + Sync + 'static> SharedWork
 
     /// The finished result that was used last among those that fit.
     pub fn find(&self, fits: impl Fn(&K, &V) -> bool) -> Option<V> {
-        self.table().slots.iter().find_map(|slot| slot.result.get().map(|(value, _)| value).filter(|value| fits(&slot.key, value)).cloned())
+        self.table()
+            .slots
+            .iter()
+            .find_map(|slot| slot.result.made.get().map(|(value, _)| value).filter(|value| fits(&slot.key, value)).cloned())
     }
 
-    fn slot_of<R: Runtime>(&self, key: K) -> Arc<OnceCell<(V, usize)>> {
+    fn slot_of<R: Runtime>(&self, key: K) -> Arc<WorkResult<V>> {
         let mut table = self.table();
         let place = table.slots.iter().position(|slot| slot.key == key);
-        let result = place.and_then(|place| table.slots.remove(place)).map(|slot| slot.result).unwrap_or_default();
+        let result = place
+            .and_then(|place| table.slots.remove(place))
+            .map_or_else(|| Arc::new(WorkResult { made: OnceLock::new(), turn: ().into() }), |slot| slot.result);
         table.slots.push_front(WorkSlot { key, result: result.clone(), used: R::now() });
         table.slots.truncate(MOST_RESULTS);
         if !std::mem::replace(&mut table.is_swept, true) {

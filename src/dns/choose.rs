@@ -4,7 +4,7 @@ use super::grammar::NameMeaning;
 use super::inquiry::{InstanceOrder, LookupResult, QuestionContext};
 use super::plan::QuestionPlan;
 use crate::logic::query::{Instance, Rows};
-use crate::model::{CatalogStatus, CheckStatus};
+use crate::model::CheckStatus;
 use rand::{Rng, RngExt};
 use std::cmp::Ordering;
 use std::net::IpAddr;
@@ -51,11 +51,7 @@ pub(super) fn address_of(instance: &Instance) -> &str {
 /// The worst that the checks of an instance say of it. A word that only the catalog knows is not passing, and not
 /// critical, as in Consul.
 pub(super) fn worst(instance: &Instance) -> CheckStatus {
-    let statuses = instance.checks.iter().map(|check| match check.status() {
-        CatalogStatus::Known(status) => *status,
-        CatalogStatus::Word(_) => CheckStatus::Warning,
-    });
-    statuses.max().unwrap_or(CheckStatus::Passing)
+    crate::logic::proxy::worst_status(instance.checks.iter().map(|check| check.status()))
 }
 
 impl<'a> QuestionContext<'a> {

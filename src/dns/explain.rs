@@ -49,7 +49,9 @@ fn told(why: &mut String, code: ExtendedError, text: std::fmt::Arguments<'_>) ->
 fn of_settled(settled: &KnownAnswer, why: &mut String) -> Option<ExtendedError> {
     match settled {
         KnownAnswer::NotOurs => told(why, ExtendedError::NotAuthoritative, format_args!("not a name of ours, and there are no recursors")),
-        KnownAnswer::NoName(NoSuchName::Form) => told(why, ExtendedError::Other, format_args!("no name of ours has this form")),
+        KnownAnswer::NoName(NoSuchName::Form | NoSuchName::Label(_)) => {
+            told(why, ExtendedError::Other, format_args!("no name of ours has this form"))
+        }
         KnownAnswer::NoName(NoSuchName::Datacenter(name)) => told(why, ExtendedError::Other, format_args!("no datacenter {name} is known")),
         KnownAnswer::NoName(NoSuchName::Mesh) => told(why, ExtendedError::Other, format_args!("there is no service mesh")),
         KnownAnswer::Apex | KnownAnswer::Between | KnownAnswer::Address(_) | KnownAnswer::Domains => None,

@@ -126,7 +126,7 @@ fn datacenter(labels: &[String], ours: &Datacenter) -> NameMeaning {
     match labels {
         [datacenter] if datacenter == ours.as_str() || datacenter == "dc" => NameMeaning::Between,
         [datacenter, word] if word == "dc" && datacenter == ours.as_str() => NameMeaning::Between,
-        [datacenter] => NameMeaning::NoName(NoSuchName::Datacenter(datacenter.clone())),
+        [label] if Datacenter::parse(label).is_ok() => NameMeaning::NoName(NoSuchName::Label(label.clone())),
         [datacenter, word] if word == "dc" => NameMeaning::NoName(NoSuchName::Datacenter(datacenter.clone())),
         _ => FORM,
     }

@@ -51,6 +51,8 @@ pub enum NoSuchName {
     Form,
     /// It is of a datacenter that is not known.
     Datacenter(String),
+    /// One label before the domain, which means nothing unless it is another datacenter.
+    Label(String),
     /// It is of the service mesh, which is off.
     Mesh,
 }
@@ -96,7 +98,7 @@ pub fn found_nothing(rows: &Rows) -> bool {
 impl QuestionPlan {
     /// The other datacenter that the name lies in, should there be one of that name.
     pub fn other_datacenter(&self) -> Option<Datacenter> {
-        let QuestionPlan::Settled(KnownAnswer::NoName(NoSuchName::Datacenter(name))) = self else { return None };
+        let QuestionPlan::Settled(KnownAnswer::NoName(NoSuchName::Datacenter(name) | NoSuchName::Label(name))) = self else { return None };
         Datacenter::parse(name).ok()
     }
 

@@ -117,11 +117,21 @@ impl Action {
     }
 }
 
+/// With `CONFORMANCE_DC=dc1`, every request that names no datacenter names that one.
+fn with_datacenter(path: String) -> String {
+    match std::env::var("CONFORMANCE_DC") {
+        Ok(name) if path.starts_with("/v1/") && !path.contains("dc=") => {
+            format!("{path}{}dc={name}", if path.contains('?') { '&' } else { '?' })
+        }
+        Ok(_) | Err(_) => path,
+    }
+}
+
 fn request(step: &Map<String, Value>, path: String, variables: &Variables, patience: Patience) -> Result<Request, Failure> {
     let header = |(name, value): (&String, &Value)| (name.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned));
     Ok(Request {
         method: step.get("method").and_then(Value::as_str).unwrap_or("GET").to_owned(),
-        path,
+        path: with_datacenter(path),
         headers: step.get("headers").and_then(Value::as_object).into_iter().flatten().map(header).collect(),
         body: body(step, variables)?,
         patience: patience.request(millis(step, "timeout_ms", 30_000)),

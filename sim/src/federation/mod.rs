@@ -1,5 +1,5 @@
-//! Three datacenters of three servers and a client agent each, with round trips of 20 to 200 ms, jitter and loss between
-//! them. Users work in their own datacenter and across the links while one of [`WanFault`] strikes.
+//! Three datacenters of three servers and a client agent each, with round trips of 20 to 200 ms, jitter and loss
+//! between them. Users work in their own datacenter and across the links while one of [`WanFault`] strikes.
 
 mod faults;
 mod users;

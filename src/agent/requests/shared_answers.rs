@@ -149,7 +149,8 @@ impl<R: Runtime> Router<R> {
         found.map(|(_, rows)| AgentResponse::OfferedRows(rows)).ok_or_else(|| Refusal::Refused("the offer has expired".to_owned()))
     }
 
-    /// Completes an offered answer; `None` if its rows cannot be had. `fetch` asks for them, unless another reader does.
+    /// Completes an offered answer; `None` if its rows cannot be had. `fetch` asks for them, unless another reader
+    /// does.
     pub(in crate::agent) async fn fetch_offer(
         &self,
         offer: RowsOffer,

@@ -42,7 +42,7 @@ fn services_nodes_and_queries_have_their_forms() {
         ("consul", NameMeaning::Apex),
         ("_services._dns-sd._udp.consul", NameMeaning::ServiceList),
         ("b._dns-sd._udp.consul", NameMeaning::Domains),
-        ("web.consul", FORM),
+        ("web.consul", NameMeaning::NoName(NoSuchName::Label("web".to_owned()))),
         ("dc1.consul", NameMeaning::Between),
         ("service.dc1.consul", NameMeaning::Between),
         ("web.service.dc1.x.consul", FORM),

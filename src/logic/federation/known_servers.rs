@@ -1,5 +1,5 @@
-//! The servers that were ever in the WAN pool and have not left it. Gossip forgets a failed member after 72 hours, but a
-//! link may be cut for longer.
+//! The servers that were ever in the WAN pool and have not left it. Gossip forgets a failed member after 72 hours, but
+//! a link may be cut for longer.
 
 use crate::gossip::{CLUSTER_TAG, Member, MemberStatus};
 use crate::logic::server_tags::ServerTags;
@@ -57,11 +57,11 @@ impl WanServer {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct KnownServers {
     /// By node ID.
-    servers: BTreeMap<String, KnownServer>,
+    servers: BTreeMap<String, RememberedServer>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct KnownServer {
+struct RememberedServer {
     name: NodeName,
     datacenter: Datacenter,
     gossip: SocketAddr,
@@ -77,8 +77,10 @@ impl KnownServers {
             self.forget(member.name().as_str());
             if let Some(WanServer { id, datacenter, is_alive, .. }) = WanServer::of(member, None).filter(|it| it.datacenter != *own) {
                 let missing_since = (!is_alive).then(|| since.unwrap_or(now));
-                self.servers
-                    .insert(id.to_string(), KnownServer { name: member.name().clone(), datacenter, gossip: member.addr(), missing_since });
+                self.servers.insert(
+                    id.to_string(),
+                    RememberedServer { name: member.name().clone(), datacenter, gossip: member.addr(), missing_since },
+                );
             }
         }
         while self.servers.len() > MOST_SERVERS {

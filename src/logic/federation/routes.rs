@@ -57,6 +57,7 @@ struct CallRecord {
     is_slow: bool,
     standing: ServerStanding,
     round_trip: Option<Duration>,
+    last_ping: Instant,
     next_ping: Instant,
     is_pinged: bool,
 }
@@ -168,13 +169,15 @@ impl DatacenterRoutes {
         servers.any(|server| server.member.addr == addr && server.calls.has_failed)
     }
 
-    /// A call that was sent at `sent` is slow. Unless the server answered another one since, it goes last and all are
+    /// A call that was sent at `sent` is slow. The server goes last, unless it answered another one since. All are
     /// pinged, so that a whole datacenter is found frozen in the time that it takes for one server.
     pub fn slow(&mut self, sent: Instant, datacenter: &str, addr: SocketAddr) {
         let Some(found) = self.0.get_mut(datacenter) else { return };
         if let Some(calls) = found.calls_of(addr).filter(|calls| calls.answered <= Some(sent)) {
             calls.is_slow = true;
-            found.servers.iter_mut().filter(|server| !server.calls.has_failed).for_each(|server| server.calls.next_ping = sent);
+        }
+        for RemoteServer { calls, .. } in found.servers.iter_mut().filter(|server| !server.calls.has_failed) {
+            calls.next_ping = calls.next_ping.min(calls.last_ping + SLOW_AT_LEAST);
         }
     }
 
@@ -189,7 +192,7 @@ impl DatacenterRoutes {
         let servers = self.0.values_mut().flat_map(|datacenter| &mut datacenter.servers);
         let due = servers.filter(|server| !server.calls.is_pinged && server.calls.next_ping <= now);
         let take = |server: &mut RemoteServer| {
-            server.calls.is_pinged = true;
+            (server.calls.is_pinged, server.calls.last_ping) = (true, now);
             server.member.clone()
         };
         due.map(take).collect()
@@ -255,7 +258,9 @@ impl RemoteDatacenter {
         members.sort_by_key(|member| (member.addr, !member.is_alive));
         members.dedup_by_key(|member| member.addr);
         for member in members {
-            let calls = before.iter().find(|server| server.member.addr == member.addr).map(|server| server.calls).unwrap_or_default();
+            let calls = before.iter().find(|server| server.member.addr == member.addr).map(|server| server.calls);
+            // Gossip may bring back a server that it had forgotten. That is no sign of life.
+            let calls = calls.unwrap_or(CallRecord { has_failed: self.down.is_some(), ..CallRecord::default() });
             self.servers.push(RemoteServer { member: member.clone(), calls });
         }
     }

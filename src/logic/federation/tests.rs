@@ -85,3 +85,14 @@ fn failover_goes_by_measured_round_trips_then_by_the_list() {
         ServiceQuery { nearest_n: 1, datacenters: ["nope", "dc3", "dc4", "dc2"].map(String::from).into(), ..ServiceQuery::default() };
     assert_eq!(failover_order(&query, &routes.nearest_first()), ["dc4", "dc3", "dc2"]);
 }
+
+/// Seed 23 of the scenario `federation` found it.
+#[test]
+fn a_datacenter_stays_down_while_gossip_forgets_and_relearns_its_servers() {
+    let mut routes = routes_to(&[server(21)]);
+    routes.failed((START, WALL), "dc2", server(21).addr, "silent");
+    for members in [Vec::new(), vec![server(21)]] {
+        routes.learn(Timestamp::from_unix_nanos(99), &members, &[(server(21).datacenter, None)].into());
+        assert!(matches!(first(&routes), Err(NoRoute::Down(WALL, _))));
+    }
+}

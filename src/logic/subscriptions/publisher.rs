@@ -91,8 +91,8 @@ impl Publisher {
         self
     }
 
-    /// What the subscriber does not have yet of the views that are due, in `state`, which has applied `index`. It counts
-    /// as sent: a batch that is lost ends the subscription.
+    /// What the subscriber does not have yet of the views that are due, in `state`, which has applied `index`. It
+    /// counts as sent: a batch that is lost ends the subscription.
     pub fn look(&mut self, answers: &mut AnswerCache, index: Index, state: &State, access: &dyn AccessContext) -> PublishedChange {
         let refused = std::mem::take(&mut self.refused).into_iter();
         let mut found = PublishedChange {

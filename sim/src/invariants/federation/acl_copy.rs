@@ -1,5 +1,5 @@
-//! X4: at every moment a secondary's policies, roles and global tokens are the primary's at the index that it names, and
-//! that index never goes back. Once all is quiet it is the newest.
+//! X4: at every moment a secondary's policies, roles and global tokens are the primary's at the index that it names,
+//! and that index never goes back. Once all is quiet it is the newest.
 
 use super::{BrokenPromise, WanHistory};
 use crate::whole_agent::WholeAgent;

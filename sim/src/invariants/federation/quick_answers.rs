@@ -1,7 +1,7 @@
 //! X6: nobody waits for a datacenter that is away, or long for one frozen server; and a link that is back is used.
 
 use super::{BrokenPromise, MILLISECOND, WanCall, WanHistory, WanOp, WanTrouble};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 /// The first request to find a datacenter away.
 const FIRST_MILLIS: u64 = 1_200;
@@ -17,22 +17,21 @@ const SHORT_CUT: u64 = 50_000 * MILLISECOND;
 pub(super) fn breach(history: &WanHistory) -> Option<BrokenPromise> {
     let calls: Vec<&WanCall> =
         history.calls.iter().filter(|call| call.from != call.to && !matches!(call.op, WanOp::Execute | WanOp::Acl)).collect();
-    let mut known_away = BTreeSet::new();
+    let mut known_away = BTreeMap::new();
     for call in calls.iter().filter(|call| !history.was_struck(call.from, &call.time)) {
         for (trouble, time) in history.troubles.iter().filter(|(_, time)| time.start < call.time.start && call.time.end < time.end) {
             let longest = match *trouble {
                 WanTrouble::OneFrozen(it) if it == call.to && call.op == WanOp::StaleRead => HEDGED_MILLIS,
                 _ if !parts(*trouble, call) => continue,
-                // What was on its way when the trouble began may still arrive, and count as a sign of life.
-                _ if call.time.start < time.start + 1_000 * MILLISECOND => 2 * FIRST_MILLIS,
-                _ if known_away.contains(&(call.from, call.to, time.start)) => LATER_MILLIS,
+                _ if known_away.get(&(call.from, call.to, time.start)).is_some_and(|since| *since < call.time.start) => LATER_MILLIS,
                 _ => FIRST_MILLIS,
             };
             if call.millis() > longest {
                 return Some(("X6-quick-answers", format!("more than {longest} ms during {trouble:?}: {call:?}")));
             }
-            if call.body.contains("has not answered since") && longest == FIRST_MILLIS {
-                known_away.insert((call.from, call.to, time.start));
+            // What was on its way when the trouble began may still arrive, and count as a sign of life.
+            if call.body.contains("has not answered since") && call.time.start > time.start + 1_000 * MILLISECOND {
+                known_away.entry((call.from, call.to, time.start)).or_insert(call.time.end);
             }
         }
     }
