@@ -36,6 +36,7 @@ pub mod parallel;
 pub mod plan;
 pub mod planted;
 pub mod play;
+pub mod proxy;
 pub mod rare;
 pub mod recovery;
 pub mod regressions;

@@ -97,6 +97,8 @@ pub const ALL: &[Scenario] = &[
         .about("servers die for a minute: an agent's own checks go on counting, and a watch hears at once when they are back"),
     with_script("federation", |_| Box::pin(federation(None)))
         .about("three datacenters: links are cut or flap, one freezes or moves, leaders die while ACLs are copied"),
+    with_script("proxy", |_| Box::pin(crate::proxy::proxy()))
+        .about("a program connects through a proxy while checks flap and links are cut: never to a critical instance past its bound"),
     with_script("containers", |_| Box::pin(containers::containers()))
         .about("containers come and go at a Docker engine that loses and repeats events and is exchanged: what runs has to be registered"),
     with_script("full-disk", |_| Box::pin(disks::full_disk())).about(

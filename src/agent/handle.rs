@@ -10,6 +10,7 @@ use super::hooks::{AgentHooks, StartError};
 use super::lifecycle::{AgentPhase, Lifecycle};
 use super::local::LocalAgent;
 use super::member_tags::MemberTagState;
+use super::proxy::ConfiguredProxies;
 use super::requests::Router;
 use super::subscriptions::Subscriptions;
 use super::watches::ConfiguredWatches;
@@ -52,6 +53,7 @@ pub(super) struct AgentInner<R: Runtime> {
     pub lan: GossipPool<R>,
     pub wan: Option<GossipPool<R>>,
     pub wan_memory: WanMemory<R>,
+    pub proxies: ConfiguredProxies,
     /// Carries requests out, here or through another server.
     pub router: Arc<Router<R>>,
     /// Answers reads from what this agent holds, and keeps that current.
@@ -168,6 +170,7 @@ impl<R: Runtime> Agent<R> {
             ShutdownMode::Vanish => self.hand_over().await,
         }
         self.0.watches.end();
+        self.0.proxies.apply(Vec::new(), &self.0.subscriptions);
         self.0.lifecycle.enter(AgentPhase::Left);
         self.0.lifecycle.enter(AgentPhase::Draining);
         let servers = std::mem::take(&mut *self.0.servers.lock().expect("no panic while held"));

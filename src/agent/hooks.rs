@@ -162,6 +162,9 @@ pub enum StartError {
     /// `primary_datacenter` is not what it was.
     #[error("{0}")]
     Primary(String),
+    /// A proxy cannot listen.
+    #[error("{0}")]
+    Proxy(String),
     /// Nowhere to keep anything.
     #[error("data_dir cannot be empty")]
     NoDataDir,

@@ -51,7 +51,8 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    /// Joins `retry_join` until it works; `retry_max` attempts if that is not 0. For the WAN pool the keys end in `_wan`.
+    /// Joins `retry_join` until it works; `retry_max` attempts if that is not 0. For the WAN pool the keys end in
+    /// `_wan`.
     ///
     /// The first attempts follow soon upon each other: agents that are started together should not wait
     /// `retry_interval` for the one that was a moment late. Up to the first whole interval they count as one.

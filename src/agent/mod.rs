@@ -35,6 +35,7 @@ mod member_tags;
 mod membership;
 mod peer_requests;
 mod production;
+pub mod proxy;
 mod raft_admin;
 mod reload;
 mod requests;

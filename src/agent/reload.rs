@@ -115,6 +115,7 @@ impl<R: Runtime> Agent<R> {
         }
         check_scripts(&config, self.config().check_tuning.scripts)?;
         let tls = load_certificates::<R>(&config, &self.0.hooks).await?;
+        let proxies = self.0.proxies.bind::<R>(&config.proxies).await.map_err(ReloadError::Unreadable)?;
         let applied = self.local().apply_definitions(config.services.clone(), config.checks.clone()).await;
         applied.map_err(|why| DefinitionRefused::of(&config, why))?;
         tls.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
@@ -124,6 +125,7 @@ impl<R: Runtime> Agent<R> {
         self.reload_tags(&config.member_tags).await;
         self.local().keep_output(&config.check_tuning);
         self.0.watches.apply(&config.watches);
+        self.0.proxies.apply(proxies, &self.0.subscriptions);
         self.0.dns.reload(self.config(), &config);
         self.0.hooks.log.set_level(&config.log_level);
         self.say_what_changed(&config);

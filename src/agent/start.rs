@@ -19,6 +19,8 @@ use super::gossip::{self, PoolEncryption, RejoinAfterLeave};
 use super::handle::{Agent, AgentInner, ShutdownMode};
 use super::hooks::{AgentHooks, StartError};
 use super::http::{Http, HttpSettings, PoolKind};
+use super::proxy::{ConfiguredProxies, ProxyListener};
+use crate::config::{Config, ProxySettings, ScriptChecks};
 use futures_util::TryFutureExt;
 
 use super::leader::{LeaderDuties, LeaderState};
@@ -29,7 +31,6 @@ use super::reload::check_scripts;
 use super::requests::Router;
 use super::subscriptions::Subscriptions;
 use super::watches::ConfiguredWatches;
-use crate::config::{Config, ScriptChecks};
 use crate::gossip::Tags;
 use crate::logic::registrar::{HostScripts, RegistrarOptions};
 use crate::model::simulation::is_planted;
@@ -93,6 +94,7 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
         lifecycle,
         lan,
         wan,
+        proxies: ConfiguredProxies::default(),
         wan_memory: WanMemory::open(disk.clone()),
         subscriptions,
         local,
@@ -129,6 +131,7 @@ impl<R: Runtime> Agent<R> {
             let served = self.0.rpc_served.clone();
             self.keep(rpc::serve::<R, _>(listener, hello, self.clone(), (rpc_limits(self.config()), self.0.tls.clone()), served));
         }
+        self.0.proxies.apply(listeners.proxies, &self.0.subscriptions);
         let http = Http::<R, Agent<R>>::new(settings, self.clone());
         let config = self.config();
         let engine = docker_socket(config, &self.0.hooks).unwrap_or_else(|| USUAL_SOCKET.into());
@@ -277,6 +280,7 @@ struct Listeners<R: Runtime> {
     http: Vec<R::TcpListener>,
     https: Vec<R::TcpListener>,
     dns: Vec<DnsSockets<R>>,
+    proxies: Vec<(ProxySettings, ProxyListener)>,
 }
 
 impl<R: Runtime> Listeners<R> {
@@ -288,7 +292,9 @@ impl<R: Runtime> Listeners<R> {
         };
         let http = listen_for_clients::<R>(&config.listen.http, "HTTP", "-http-port or ports.http").await?;
         let https = listen_for_clients::<R>(&config.listen.https, "HTTPS", "-https-port or ports.https").await?;
-        Ok(Listeners { rpc, http, https, dns: listen_for_dns::<R>(config).await? })
+        let dns = listen_for_dns::<R>(config).await?;
+        let proxies = ConfiguredProxies::default().bind::<R>(&config.proxies).await.map_err(StartError::Proxy)?;
+        Ok(Listeners { rpc, http, https, dns, proxies })
     }
 }
 

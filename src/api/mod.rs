@@ -25,6 +25,7 @@ pub mod number;
 pub mod operator;
 pub mod params;
 pub mod path;
+pub mod proxy;
 pub mod query;
 pub mod read;
 pub mod registration;

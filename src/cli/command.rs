@@ -264,6 +264,13 @@ const COMMANDS: &[CliCommand] = &[
         action: Action::Report(operator::raft::transfer_leader),
     },
     CliCommand {
+        name: "proxy",
+        arguments: "",
+        about: "Leads a fixed local port to the healthy instances of a service.",
+        flags: || [super::proxy::FLAGS, CLIENT_FLAGS, DATACENTER].concat(),
+        action: Action::Report(super::proxy::run),
+    },
+    CliCommand {
         name: "query",
         arguments: "NAME [PAYLOAD]",
         about: "Asks every agent; ends when all have answered.",

@@ -22,6 +22,7 @@ mod maint;
 mod members;
 mod monitor;
 mod operator;
+mod proxy;
 mod registrator;
 mod reload;
 mod remote;

@@ -28,18 +28,15 @@ pub(super) fn config(settings: &Settings, host: &Host, profile: DefaultsProfile)
 }
 
 fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Config> {
-    let server = reader.switch("server", false);
-    let role = if server { AgentRole::Server } else { AgentRole::Client };
+    let role = if reader.switch("server", false) { AgentRole::Server } else { AgentRole::Client };
     let (datacenter, node_name) = (datacenter(reader), node_name(reader));
     let (node_id, data_dir) = (node_id(reader), data_dir(reader, profile));
     let bootstrap_expect = cluster::bootstrap_expect(reader, role, profile);
     let Addresses { mut listen, advertise, advertise_wan } = addresses::read(reader, role);
-    let tls = tls(reader, server, datacenter.as_ref(), &mut listen);
-
+    let tls = tls(reader, role == AgentRole::Server, datacenter.as_ref(), &mut listen);
     refuse_reserved_alt_domain(reader, datacenter.as_ref());
     let federation = super::federation::federation(reader, datacenter.as_ref());
-    let max_query_time = reader.span("max_query_time", Duration::from_secs(600), Duration::from_secs(1));
-    let default_query_time = reader.span("default_query_time", Duration::from_secs(300), Duration::from_millis(1));
+    let (default_query_time, max_query_time) = query_times(reader);
     let Definitions { services, checks, places } = registration::definitions(reader);
     Some(Config {
         node_name: node_name?,
@@ -50,7 +47,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         datacenter: datacenter?,
         data_dir,
         dev: profile == DefaultsProfile::Dev,
-        server,
+        server: role == AgentRole::Server,
         bootstrap_expect,
         read_replica: read_replica(reader, role),
         listen,
@@ -64,8 +61,8 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         retry_max: reader.count("retry_max", 0, 0),
         start_join: cluster::join_addresses(reader, "start_join"),
         rejoin_after_leave: reader.switch("rejoin_after_leave", false),
-        leave_on_terminate: reader.switch("leave_on_terminate", !server),
-        skip_leave_on_interrupt: reader.switch("skip_leave_on_interrupt", server),
+        leave_on_terminate: reader.switch("leave_on_terminate", role == AgentRole::Client),
+        skip_leave_on_interrupt: reader.switch("skip_leave_on_interrupt", role == AgentRole::Server),
         reconnect_timeout: reconnect_timeout(reader),
         encryption: gossip::encryption(reader),
         gossip_lan: tuning::gossip_lan(reader, profile),
@@ -78,13 +75,14 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         http: tuning::http(reader),
         dns: dns::dns(reader),
         discovery_max_stale: reader.span("discovery_max_stale", Duration::ZERO, Duration::ZERO),
-        default_query_time: default_query_time.min(max_query_time),
+        default_query_time,
         max_query_time,
         leave_drain_time: reader.span("performance.leave_drain_time", Duration::from_secs(5), Duration::ZERO),
         rpc_hold_timeout: reader.span("performance.rpc_hold_timeout", Duration::from_secs(7), Duration::ZERO),
         log_level: log_level(reader),
         log_json: reader.switch("log_json", false),
         services,
+        proxies: super::proxy::proxies(reader),
         watches: reader.settings.watches("watches").to_vec(),
         checks,
         places,
@@ -98,6 +96,12 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         ignored_keys: Vec::new(),
         warnings: Vec::new(),
     })
+}
+
+/// How long a blocking query waits unless it says so, and at most.
+fn query_times(reader: &mut SettingsReader<'_>) -> (Duration, Duration) {
+    let longest = reader.span("max_query_time", Duration::from_secs(600), Duration::from_secs(1));
+    (reader.span("default_query_time", Duration::from_secs(300), Duration::from_millis(1)).min(longest), longest)
 }
 
 /// TLS; without a certificate nothing listens for HTTPS.

@@ -74,6 +74,7 @@ mod tests {
                 "discard_check_output",
                 "log_level",
                 "member_tags",
+                "proxy",
                 "recursors",
                 "service",
                 "services",

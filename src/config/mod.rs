@@ -20,6 +20,7 @@ mod keys;
 mod load;
 mod nearest;
 mod network;
+mod proxy;
 mod reader;
 mod registration;
 mod settings;
@@ -47,6 +48,7 @@ pub(crate) use hcl::{parse_hcl_or_json, place_of_words};
 pub use host::{Host, HostAddress};
 pub use load::{ConfigSource, DefaultsProfile, SourceFormat, Sources, load};
 pub use nearest::nearest;
+pub use proxy::{ListenAddress, ProxyProblem, ProxyProtocol, ProxySettings};
 pub use registration::{CheckTuning, ScriptChecks, runs_programs};
 pub use source_location::{SourceLocation, SourceLocations};
 pub use tls::{TlsFiles, TlsSettings};
@@ -152,6 +154,8 @@ pub struct Config {
     pub services: Vec<ServiceDefinition>,
     /// `watches`: what files define, in the order of the sources.
     pub watches: Vec<WatchConfig>,
+    /// The `proxy` blocks.
+    pub proxies: Vec<ProxySettings>,
     /// `check`, `checks`: the checks that stand outside a service's definition.
     pub checks: Vec<CheckDefinition>,
     /// Where those definitions stand.

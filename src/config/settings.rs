@@ -1,5 +1,6 @@
 //! One source's settings, checked against the table of keys; and how sources add up.
 
+use super::ProxySettings;
 use super::definition::{self, DefinitionError};
 use super::error::{ConfigError, Problem};
 use super::keys::{self, ConfigKey, KeyEffect, KeyLookup, ValueType};
@@ -23,6 +24,7 @@ pub(super) enum SettingValue {
     Services(Vec<Placed<ServiceDefinition>>),
     Checks(Vec<Placed<CheckDefinition>>),
     Watches(Vec<WatchConfig>),
+    Proxies(Vec<ProxySettings>),
     Open(Vec<ConfigTree>),
 }
 
@@ -40,6 +42,7 @@ impl SettingValue {
             SettingValue::Services(services) => !services.is_empty(),
             SettingValue::Checks(checks) => !checks.is_empty(),
             SettingValue::Watches(watches) => !watches.is_empty(),
+            SettingValue::Proxies(proxies) => !proxies.is_empty(),
             SettingValue::Open(trees) => !trees.iter().all(ConfigTree::is_blank),
         }
     }
@@ -70,6 +73,10 @@ impl Settings {
                 (KeyLookup::Key(key), tree) if key.kind == ValueType::Checks => {
                     let checks = definitions(source, key, tree, definition::check_from_file, problems);
                     self.add(key, SettingValue::Checks(checks));
+                }
+                (KeyLookup::Key(key), tree) if key.kind == ValueType::Proxies => {
+                    let proxies = definitions(source, key, tree, super::proxy::proxy_from_file, problems);
+                    self.add(key, SettingValue::Proxies(proxies.into_iter().map(|proxy| proxy.definition).collect()));
                 }
                 (KeyLookup::Key(key), tree) if key.kind == ValueType::Watches => {
                     let watches = definitions(source, key, tree, watch_from_file, problems);
@@ -102,9 +109,13 @@ impl Settings {
             },
             ValueType::Int => text.parse().map_or_else(|_| ConfigTree::Text(text.to_owned()), ConfigTree::Int),
             ValueType::Float => text.parse().map_or_else(|_| ConfigTree::Text(text.to_owned()), ConfigTree::Float),
-            ValueType::Text | ValueType::Span | ValueType::Services | ValueType::Checks | ValueType::Watches | ValueType::Open => {
-                ConfigTree::Text(text.to_owned())
-            }
+            ValueType::Text
+            | ValueType::Span
+            | ValueType::Services
+            | ValueType::Checks
+            | ValueType::Watches
+            | ValueType::Proxies
+            | ValueType::Open => ConfigTree::Text(text.to_owned()),
             ValueType::Texts => ConfigTree::List(vec![ConfigTree::Text(text.to_owned())]),
             ValueType::TextMap => {
                 // `-tag` is Serf's flag, the others are Consul's.
@@ -137,6 +148,7 @@ impl Settings {
             (Some(SettingValue::Services(services)), SettingValue::Services(more)) => services.extend(more),
             (Some(SettingValue::Checks(checks)), SettingValue::Checks(more)) => checks.extend(more),
             (Some(SettingValue::Watches(watches)), SettingValue::Watches(more)) => watches.extend(more),
+            (Some(SettingValue::Proxies(proxies)), SettingValue::Proxies(more)) => proxies.extend(more),
             (Some(SettingValue::Open(trees)), SettingValue::Open(more)) => trees.extend(more),
             (Some(_) | None, setting) => drop(self.0.insert(path, setting)),
         }
@@ -162,8 +174,9 @@ impl Settings {
 
     /// Whether something is set beside definitions, which any agent may have.
     pub(super) fn is_for_an_agent(&self) -> bool {
-        let is_definition =
-            |setting: &SettingValue| matches!(setting, SettingValue::Services(_) | SettingValue::Checks(_) | SettingValue::Watches(_));
+        let is_definition = |setting: &SettingValue| {
+            matches!(setting, SettingValue::Services(_) | SettingValue::Checks(_) | SettingValue::Watches(_) | SettingValue::Proxies(_))
+        };
         !self.0.values().all(is_definition)
     }
 
@@ -208,6 +221,15 @@ impl Settings {
         match self.at(path) {
             None => &[],
             Some(SettingValue::Checks(checks)) => checks,
+            Some(other) => wrong_kind(path, other),
+        }
+    }
+
+    /// The proxies under a key.
+    pub(super) fn proxies(&self, path: &str) -> &[ProxySettings] {
+        match self.at(path) {
+            None => &[],
+            Some(SettingValue::Proxies(proxies)) => proxies,
             Some(other) => wrong_kind(path, other),
         }
     }
@@ -280,7 +302,7 @@ fn object_of(tree: &ConfigTree) -> Option<&Object> {
 fn setting(key: &'static ConfigKey, tree: &ConfigTree) -> Result<SettingValue, Problem> {
     let wrong = |rule: &str| Err(Problem::value(key.path, tree, format!("must be {rule}, not {}", tree.kind())));
     match (key.kind, tree) {
-        (ValueType::Services | ValueType::Checks | ValueType::Watches, _) => wrong("a block in a file or fragment"),
+        (ValueType::Services | ValueType::Checks | ValueType::Watches | ValueType::Proxies, _) => wrong("a block in a file or fragment"),
         (ValueType::Open, ConfigTree::List(items)) => Ok(SettingValue::Open(items.clone())),
         (ValueType::Open, tree) => Ok(SettingValue::Open(vec![tree.clone()])),
         (ValueType::Texts, ConfigTree::List(items)) => {

@@ -173,11 +173,7 @@ fn a_refusal_says_the_key_the_value_and_the_rule() {
             which this version cannot: list hosts, or a DNS name that has them all",
         ),
         ("retry_join = [\"a:99999\"]", "retry_join \"a:99999\" must have a port from 1 to 65535, or none"),
-        (
-            "primary_datacenter = \"dc2\"",
-            "primary_datacenter \"dc2\" must be our own datacenter \"dc1\": \
-            this version does not federate datacenters",
-        ),
+        ("primary_datacenter = \"dc 2\"", "primary_datacenter \"dc 2\" must consist of letters, digits, '-' and '_'"),
         ("reconnect_timeout = \"0s\"", "reconnect_timeout 0s must be at least 1s"),
         ("node_name = \"\"", "node_name cannot be empty"),
         ("node_id = \"x\"", "node_id \"x\" must be a UUID such as adf4238a-882b-9ddc-4a9d-5b6758e4159e"),

@@ -7,6 +7,7 @@ pub mod events;
 pub mod expiry;
 pub mod federation;
 pub mod local;
+pub mod proxy;
 pub mod query;
 pub mod reconcile;
 pub mod registrar;

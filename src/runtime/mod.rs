@@ -111,6 +111,8 @@ pub trait Runtime: Debug + Default + Copy + Ord + Send + Sync + Unpin + UnwindSa
     /// Connects. Silence on the way is not refused at once: it lasts until the SYN retries end, so callers add a
     /// [`timeout`].
     fn tcp_connect(addr: SocketAddr) -> impl Future<Output = io::Result<Self::TcpStream>> + Send;
+    /// Listens on a Unix socket until the stream of its connections is dropped. Each comes with its file descriptor.
+    fn unix_listen(path: &Path) -> impl Future<Output = io::Result<UnixConnections<Self::UnixStream>>> + Send;
     /// Connects to the Unix socket at `path`.
     fn unix_connect(path: &Path) -> impl Future<Output = io::Result<Self::UnixStream>> + Send;
     /// The addresses of a host name, in the resolver's order; an IP address is its own.
@@ -161,3 +163,6 @@ impl<R: Runtime> rand::TryRng for RuntimeRng<R> {
         Ok(())
     }
 }
+
+/// See [`Runtime::unix_listen`].
+pub type UnixConnections<S> = futures_util::stream::BoxStream<'static, io::Result<(S, usize)>>;

@@ -4,8 +4,9 @@ mod command;
 pub mod descendants;
 mod descriptors;
 mod udp;
+mod unix;
 
-use super::{Disk, DiskFile, OpenFiles, ProgramOutcome, ProgramSpec, Runtime, TcpListener, TcpStream};
+use super::{Disk, DiskFile, OpenFiles, ProgramOutcome, ProgramSpec, Runtime, TcpListener, TcpStream, UnixConnections};
 use crate::model::{Instant, Timestamp};
 use descriptors::opened;
 use rustix::fs::{FallocateFlags, FlockOperation};
@@ -144,6 +145,10 @@ impl Runtime for Tokio {
     async fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
         let found = tokio::net::lookup_host((host, 0)).await?;
         Ok(found.map(|addr| addr.ip()).collect())
+    }
+
+    async fn unix_listen(path: &Path) -> io::Result<UnixConnections<tokio::net::UnixStream>> {
+        unix::listen(path).await
     }
 
     async fn unix_connect(path: &Path) -> io::Result<tokio::net::UnixStream> {

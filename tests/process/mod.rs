@@ -28,6 +28,7 @@ mod mixed;
 mod open_files;
 mod partition;
 mod patroni;
+mod proxy;
 mod rebuilt;
 mod refusals;
 mod registrations;

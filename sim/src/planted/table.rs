@@ -134,6 +134,8 @@ pub const ALL: &[Planted] = &[
         .about("a secondary sends local tokens to the primary, too"),
     planted("forgotten-datacenter", "federation", &["X5-wan-converges"], 16)
         .about("servers that gossip has forgotten are not searched for"),
+    planted("proxy-keeps-its-list", "proxy", &["P1-healthy-instances"], 5)
+        .about("a proxy does not take up changes of the instances"),
     planted("patient-follower", "changes", &["W4-arrival"], 200).only(&[PowerLoss])
         .about("a follower of changes does not mind that its stream has fallen silent"),
     planted("removed-leader-changes", "turnover", &["M1-no-panic"], 0).about("a leader that has removed itself goes on to change the servers"),

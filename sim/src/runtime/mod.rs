@@ -27,9 +27,9 @@ pub use unix::UnixStream;
 use crate::world::{self, World};
 use muster::model::simulation::is_planted;
 use muster::model::{Instant, Timestamp};
+use muster::runtime::{ProgramOutcome, ProgramSpec, Runtime, UnixConnections};
 use std::cell::Cell;
 
-use muster::runtime::{ProgramOutcome, ProgramSpec, Runtime};
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -146,6 +146,11 @@ impl Runtime for Sim {
 
     async fn tcp_connect(addr: SocketAddr) -> io::Result<tcp::Stream> {
         tcp::connect(addr).await
+    }
+
+    async fn unix_listen(path: &Path) -> io::Result<UnixConnections<UnixStream>> {
+        let mut incoming = unix::listen(world::me(), path);
+        Ok(Box::pin(futures_util::stream::poll_fn(move |cx| incoming.poll_recv(cx).map(|stream| Some(Ok((stream?, 0)))))))
     }
 
     async fn unix_connect(path: &Path) -> io::Result<UnixStream> {

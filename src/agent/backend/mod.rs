@@ -19,6 +19,7 @@ use crate::api::keyring::{KeyringCall, RingReport};
 use crate::api::metrics::Metric;
 use crate::api::monitor::Monitor;
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, RaftServer, ServersHealth};
+use crate::api::proxy::ProxyStatus;
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::config::{AclSettings, AgentTokenKind};
 use crate::gossip::{QuestionSpec, UserEvent};
@@ -150,6 +151,14 @@ impl<R: Runtime> Backend for Agent<R> {
         dc: Option<String>,
     ) -> Result<(), RequestError> {
         Ok(self.0.archives.restore_snapshot(dc.as_deref(), requester, body).await?)
+    }
+
+    fn proxies(&self) -> Vec<ProxyStatus> {
+        self.0.proxies.statuses(R::now())
+    }
+
+    fn report_proxy(&self, status: ProxyStatus) -> bool {
+        self.0.proxies.report(R::now(), status)
     }
 
     async fn datacenters(&self) -> Result<Vec<String>, RequestError> {

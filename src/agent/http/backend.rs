@@ -13,6 +13,7 @@ use crate::api::keyring::{KeyringCall, RingReport};
 use crate::api::metrics::Metric;
 use crate::api::monitor::Monitor;
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
+use crate::api::proxy::ProxyStatus;
 use crate::config::{AclSettings, AgentTokenKind};
 use crate::gossip::{QuestionSpec, UserEvent};
 use crate::logic::events::EventRing;
@@ -141,6 +142,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
 
     /// How far a datacenter has copied the primary's ACLs.
     fn acl_replication(&self, dc: Option<String>) -> impl Future<Output = Result<ReplicationShape, RequestError>> + Send;
+
+    /// The agent's proxies, and those that report to it.
+    fn proxies(&self) -> Vec<ProxyStatus>;
+
+    /// Notes the status of a proxy in another process; `false` if there is no room.
+    fn report_proxy(&self, status: ProxyStatus) -> bool;
 
     /// The agent's own datacenter.
     fn datacenter(&self) -> &Datacenter;

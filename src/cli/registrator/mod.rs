@@ -7,7 +7,7 @@ use super::call::Invocation;
 use super::client::CommandEnvironment;
 use super::remote::RemoteAgent;
 use super::report::{CommandResult, Report};
-use super::supervise::{Notices, SignalNotice, pause, say};
+use super::supervise::{Notices, say};
 use crate::agent::containers::ContainerRegistrar;
 use crate::agent::docker::USUAL_SOCKET;
 use crate::agent::log_to_stderr;
@@ -132,18 +132,10 @@ fn rules(args: &Args) -> Result<ContainerRules, String> {
 /// Registers containers until a signal ends it. What is registered stays.
 async fn serve(plan: RegistratorPlan) -> CommandResult {
     let mut notices = Notices::take().map_err(|e| format!("Error catching signals: {e}"))?;
-    let ended = async {
-        loop {
-            match notices.next().await {
-                SignalNotice::End(_) => return,
-                SignalNotice::Pause => pause(),
-                SignalNotice::Forward(_) => {}
-            }
-        }
-    };
+
     tokio::select! {
         biased;
-        () = ended => Ok(Report::default()),
+        () = notices.until_end() => Ok(Report::default()),
         failed = work(plan) => Err(failed),
     }
 }

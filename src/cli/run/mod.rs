@@ -4,6 +4,7 @@
 //! running; it is registered when the agent is. A service does not outlive us: should we be killed, its guard ends it,
 //! with all that it started.
 
+mod connect;
 mod detect;
 mod registration;
 mod serve;
@@ -37,6 +38,10 @@ pub(super) const FLAGS: &[FlagSpec] = &[
         "The service is critical when we are silent for so long; 15s unless set, if no other check is asked for. If set, no check is detected.",
     ),
     value(
+        "connect",
+        "SERVICE=PORT: while the command runs, this local port leads to that service, and SERVICE_ADDR names it; may be repeated.",
+    ),
+    value(
         "deregister-after",
         "The agent deregisters the service when it is critical for so long, such as after we were killed; at least 1m.",
     ),
@@ -59,7 +64,8 @@ const LONGEST_DRAIN: Duration = Duration::from_secs(3600);
 /// What was asked for.
 struct RunPlan {
     agent: RemoteAgent,
-    registration: Registration,
+    /// `None` for a program that only connects to others.
+    registration: Option<Registration>,
     command: Vec<String>,
     /// How long the service goes on after it has left the catalog.
     drain: Duration,
@@ -85,7 +91,9 @@ fn time(args: &Args, flag: &str) -> Result<Option<Duration>, String> {
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let args = &call.args;
-    if args.value("service").is_none_or(str::is_empty) {
+    let proxies = connect::wanted(args)?;
+    let only_connects = !proxies.is_empty() && FLAGS.iter().all(|flag| flag.name == "connect" || args.value(flag.name).is_none());
+    if args.value("service").is_none_or(str::is_empty) && !only_connects {
         return Err("Give -service, the name under which it is found".to_owned());
     }
     if args.words.is_empty() {
@@ -93,12 +101,13 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     }
     let plan = RunPlan {
         agent: call.client()?.remote(args),
-        registration: registration(args, |line| call.in_shell(&[line]))?,
+        registration: if only_connects { None } else { Some(registration(args, |line| call.in_shell(&[line]))?) },
         command: args.words.clone(),
         drain: drain(args)?,
     };
     Tokio::block_on(async {
         let notices = Notices::take().map_err(|e| format!("Error catching signals: {e}"))?;
-        serve::serve(plan, notices).await
+        let variables = connect::open(&plan.agent, &proxies).await?;
+        serve::serve(plan, &variables, notices).await
     })
 }

@@ -13,6 +13,7 @@ use crate::model::{Instant, duration};
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{ProgramEnd, ProgramSpec, Runtime, timeout};
 use bytes::Bytes;
+use futures_util::FutureExt;
 use rustix::process::Signal;
 use serde_json::json;
 use std::io;
@@ -29,26 +30,32 @@ const OUTPUT: usize = 4096;
 
 /// Runs the service. What the agent refuses is refused before anything is started; one that does not answer is asked
 /// again later.
-pub(super) async fn serve(plan: RunPlan, mut notices: Notices) -> CommandResult {
+pub(super) async fn serve(plan: RunPlan, variables: &[(&str, String)], mut notices: Notices) -> CommandResult {
     let RunPlan { agent, registration, command, drain } = plan;
-    let mut pulse = Heartbeats { agent: &agent, registration: &registration, known: RegistrationState::No };
-    match pulse.register().await {
-        Ok(()) => {}
-        Err(RemoteError::Lasting(why)) => return Err(format!("Error registering service {:?}: {why}", registration.id)),
-        Err(trouble) => say(format_args!("The service is not registered yet: {trouble}")),
+    let registration = registration.as_ref();
+    let mut pulse = registration.map(|registration| Heartbeats { agent: &agent, registration, known: RegistrationState::No });
+    if let Some(pulse) = &mut pulse {
+        match pulse.register().await {
+            Ok(()) => {}
+            Err(RemoteError::Lasting(why)) => return Err(format!("Error registering service {:?}: {why}", pulse.registration.id)),
+            Err(trouble) => say(format_args!("The service is not registered yet: {trouble}")),
+        }
     }
     let mut guarded = match our_stdin().and_then(|stdin| GuardedCommand::start(&command, Some(stdin), GRACE)) {
         Ok(guarded) => guarded,
         Err(error) => {
-            deregister(&agent, &registration.id).await;
+            deregister(&agent, registration).await;
             return Err(format!("Error executing command: {error}"));
         }
     };
-    if registration.is_unchecked {
+    if registration.is_some_and(|registration| registration.is_unchecked) {
         announce("heartbeats only, as there is no -port; a frozen process still passes");
     }
-    let ended = tend(&mut pulse, &mut guarded, &mut notices, drain).await;
-    deregister(&agent, &registration.id).await;
+    let ended = match guarded.run(variables) {
+        Ok(()) => tend(&agent, pulse, &mut guarded, &mut notices, drain).await,
+        Err(error) => Err(error),
+    };
+    deregister(&agent, registration).await;
     // What a service that ended by itself left behind goes on.
     guarded.dismiss();
     let end = ended.map_err(|e| format!("Error running the command: {e}"))?;
@@ -57,9 +64,14 @@ pub(super) async fn serve(plan: RunPlan, mut notices: Notices) -> CommandResult 
 
 /// Beats, and passes signals on, until the command has ended: how. If a signal ended it, nothing that it started is
 /// left either.
-async fn tend(pulse: &mut Heartbeats<'_>, guarded: &mut GuardedCommand, notices: &mut Notices, drain: Duration) -> io::Result<ChildExit> {
-    guarded.run(&[])?;
-    let (alarm, registration, agent) = (BoottimeTimer::new()?, pulse.registration, pulse.agent);
+async fn tend(
+    agent: &RemoteAgent,
+    mut pulse: Option<Heartbeats<'_>>,
+    guarded: &mut GuardedCommand,
+    notices: &mut Notices,
+    drain: Duration,
+) -> io::Result<ChildExit> {
+    let (alarm, registration) = (BoottimeTimer::new()?, pulse.as_ref().map(|pulse| pulse.registration));
     let (mut next, mut beating): (Instant, Option<futures_util::future::LocalBoxFuture<'_, Result<(), RemoteError>>>) = (now(), None);
     let (mut leaving, mut ended) = (false, None);
     // The signal that is held back until `next`, while the service drains.
@@ -73,7 +85,7 @@ async fn tend(pulse: &mut Heartbeats<'_>, guarded: &mut GuardedCommand, notices:
                 (CommandEvent::Ended(end), _) => {
                     if !std::mem::replace(&mut leaving, true) {
                         beating = None;
-                        deregister(agent, &registration.id).await;
+                        deregister(agent, registration).await;
                     }
                     ended = Some(end);
                     guarded.finish();
@@ -92,7 +104,7 @@ async fn tend(pulse: &mut Heartbeats<'_>, guarded: &mut GuardedCommand, notices:
                         // The drain counts from the signal, as does the stop timeout of whoever sent it.
                         let drained = now() + drain;
                         beating = None;
-                        deregister(agent, &registration.id).await;
+                        deregister(agent, registration).await;
                         if !drain.is_zero() {
                             say(format_args!("Draining for {}; a second signal ends the service at once", duration::format(drain)));
                             (next, held_back) = (drained, Some(signal));
@@ -108,12 +120,12 @@ async fn tend(pulse: &mut Heartbeats<'_>, guarded: &mut GuardedCommand, notices:
                     guarded.pass(Signal::CONT);
                 }
             },
-            beat = finished(&mut beating) => next = pulse.heard(beat),
-            rang = alarm.at(next), if held_back.is_some() || beating.is_none() && !leaving => {
+            beat = finished(&mut beating) => next = pulse.as_mut().map_or(next, |pulse| pulse.heard(beat)),
+            rang = alarm.at(next), if held_back.is_some() || beating.is_none() && !leaving && pulse.is_some() => {
                 rang?;
                 match held_back.take() {
                     Some(signal) => guarded.pass(signal),
-                    None => beating = Some(Box::pin(beat(agent, registration, pulse.known))),
+                    None => beating = pulse.as_ref().map(|pulse| beat(agent, pulse.registration, pulse.known).boxed_local()),
                 }
             }
         }
@@ -211,7 +223,8 @@ fn taken(response: crate::cli::http::HttpResponse) -> Result<(), RemoteError> {
     if response.status == 200 { Ok(()) } else { Err(RemoteError::Passing(unexpected(&response))) }
 }
 
-async fn deregister(agent: &RemoteAgent, id: &str) {
+async fn deregister(agent: &RemoteAgent, registration: Option<&Registration>) {
+    let Some(Registration { id, .. }) = registration else { return };
     let target = format!("/v1/agent/service/deregister/{}", path(id));
     let asked = agent.ask("PUT", &target, QueryParams::default(), Vec::new());
     match timeout::<Tokio, _>(FAREWELL, asked).await {

@@ -23,6 +23,17 @@ pub(in crate::cli) struct Notices {
 }
 
 impl Notices {
+    /// Completes when the process is told to end.
+    pub(in crate::cli) async fn until_end(&mut self) {
+        loop {
+            match self.next().await {
+                SignalNotice::End(_) => return,
+                SignalNotice::Pause => pause(),
+                SignalNotice::Forward(_) => {}
+            }
+        }
+    }
+
     /// Takes signals from now on. Errors are the operating system's.
     pub(in crate::cli) fn take() -> io::Result<Notices> {
         let named = |kind: SignalKind, name: Signal| signal(kind).map(|stream| (stream, name));

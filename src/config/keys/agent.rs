@@ -1,6 +1,6 @@
 //! Keys at the top level.
 
-use super::ValueType::{Bool, Checks, Float, Int, Services, Span, Text, TextMap, Texts, Watches};
+use super::ValueType::{Bool, Checks, Float, Int, Proxies, Services, Span, Text, TextMap, Texts, Watches};
 use super::{CIDRS, ConfigKey, guard, later, live, used};
 
 pub(super) const KEYS: &[ConfigKey] = &[
@@ -63,6 +63,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     used("pid_file", Text),
     used("primary_datacenter", Text),
     later("protocol", Int),
+    live("proxy", Proxies),
     later("raft_prevote_disabled", Bool),
     later("raft_protocol", Int),
     used("raft_snapshot_interval", Span),

@@ -32,6 +32,8 @@ pub(super) enum ValueType {
     Checks,
     /// A watch, or a list of them.
     Watches,
+    /// A proxy, or a list of them.
+    Proxies,
     /// A block, or list of blocks, that is not looked into.
     Open,
 }

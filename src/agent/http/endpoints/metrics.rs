@@ -6,6 +6,7 @@ use crate::agent::http::backend::Backend;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::api::ApiError;
 use crate::api::metrics::{Metric, Names, Reading, to_json, to_prometheus};
+use crate::api::proxy::ProxyStatus;
 use crate::config::TelemetryTuning;
 use crate::logic::access::sees_local_check;
 use crate::model::CheckStatus;
@@ -23,6 +24,7 @@ pub(super) fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, right
     metrics.push(Metric::gauge("work.bytes_encoded", call.documents.bytes_encoded() as f64));
     metrics.extend(call.telemetry.metrics(R::now()));
     metrics.extend(check_gauges(call.backend, rights));
+    metrics.extend(super::proxy::visible(call.backend, rights).iter().flat_map(ProxyStatus::metrics));
     let TelemetryTuning { prefix, hostname, .. } = &call.settings.telemetry;
     let names = Names { prefix, hostname: hostname.as_deref() };
     if prometheus {

@@ -17,6 +17,7 @@ mod lock;
 mod member_tags;
 mod metrics;
 mod operator;
+mod proxy;
 mod query;
 mod registration;
 mod rows;
@@ -126,6 +127,7 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::AgentJoin => agent::join(call).await,
         Endpoint::AgentLeave => agent::leave(call).await,
         Endpoint::AgentForceLeave => agent::force_leave(call).await,
+        Endpoint::AgentProxies => proxy::answer::<R, B>(call, body).await,
         Endpoint::AgentReload => agent::reload(call).await,
         Endpoint::AgentServices => local::services(call, &call.rights().await?),
         Endpoint::AgentService => local::service::<R, B>(call).await,

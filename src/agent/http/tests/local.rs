@@ -13,6 +13,7 @@ use crate::api::keyring::{KeyringCall, RingReport};
 use crate::api::metrics::{Metric, Reading};
 use crate::api::monitor::Monitor;
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
+use crate::api::proxy::ProxyStatus;
 use crate::config::{AclSettings, AgentTokenKind};
 use crate::gossip::{QuestionSpec, UserEvent};
 use crate::logic::events::EventRing;
@@ -320,6 +321,14 @@ impl Backend for Local {
 
     async fn acl_replication(&self, _: Option<String>) -> Result<ReplicationShape, RequestError> {
         Ok(ReplicationShape::of_primary())
+    }
+
+    fn proxies(&self) -> Vec<ProxyStatus> {
+        Vec::new()
+    }
+
+    fn report_proxy(&self, _: ProxyStatus) -> bool {
+        false
     }
 
     async fn datacenters(&self) -> Result<Vec<String>, RequestError> {

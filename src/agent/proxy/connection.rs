@@ -1,0 +1,206 @@
+//! One client's connection, from the choice of an instance to its end.
+
+use super::listener::{ByteStream, ProxyClient};
+use super::relay::ByteFlow;
+use super::{AGAIN, ProxyPhase, ServiceProxy, TrafficCounts, UpstreamList, UpstreamRecord};
+use crate::config::ProxySettings;
+use crate::logic::proxy::{UpstreamAddress, UpstreamLoad, choose, protocol_header};
+use crate::model::Instant;
+use crate::runtime::{Runtime, timeout};
+use std::future::poll_fn;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
+use std::time::Duration;
+use tokio::io::{AsyncWrite, AsyncWriteExt};
+
+/// How long an instance that failed goes last.
+const AVOIDED_FOR: Duration = Duration::from_secs(3);
+/// How long a connection waits for a proxy that has just started to read the instances.
+const FIRST_LIST: Duration = Duration::from_secs(5);
+
+/// Counts a connection as open until it is dropped.
+struct OpenConnection<'a>(&'a TrafficCounts);
+
+impl TrafficCounts {
+    fn begin(&self) -> OpenConnection<'_> {
+        self.connections.fetch_add(1, Ordering::Relaxed);
+        self.open.fetch_add(1, Ordering::Relaxed);
+        OpenConnection(self)
+    }
+}
+
+impl Drop for OpenConnection<'_> {
+    fn drop(&mut self) {
+        self.0.open.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+struct ProxiedConnection<'a> {
+    proxy: &'a ServiceProxy,
+    client: ProxyClient,
+    request: ByteFlow,
+    began: Instant,
+    tried: Vec<UpstreamAddress>,
+}
+
+impl ServiceProxy {
+    pub(super) async fn carry<R: Runtime>(self: Arc<Self>, client: ProxyClient) {
+        let (_open, mut phase) = (self.traffic.begin(), self.phase.subscribe());
+        let (what, why) = if self.traffic.read().open > self.settings.max_connections as u64 {
+            ("a connection was closed at the limit", format!("max_connections is {}", self.settings.max_connections))
+        } else if !self.open_files.has_room_for_client(client.descriptor) {
+            ("a connection was closed at the limit", "too few files may be open: raise `ulimit -n`".to_owned())
+        } else {
+            let mut connection =
+                ProxiedConnection { proxy: &self, client, request: ByteFlow::default(), began: R::now(), tried: Vec::new() };
+            connection.request.copy = self.settings.resend.then(Vec::new);
+            let ended = tokio::select! {
+                biased;
+                ended = connection.run::<R>() => ended,
+                _ = phase.wait_for(|phase| *phase == ProxyPhase::Closed) => Ok(()),
+            };
+            let Err(why) = ended else { return };
+            return self.refuse::<R>("no healthy instance, a connection was closed", &why);
+        };
+        self.refuse::<R>(what, &why);
+    }
+
+    fn refuse<R: Runtime>(&self, what: &'static str, why: &str) {
+        self.refused.fetch_add(1, Ordering::Relaxed);
+        self.complain::<R>(what, &why);
+    }
+}
+
+impl ProxiedConnection<'_> {
+    /// The error says why no instance took it.
+    async fn run<R: Runtime>(&mut self) -> Result<(), String> {
+        let (proxy, mut last_failure) = (self.proxy, None);
+        let mut lists = proxy.upstreams.subscribe();
+        loop {
+            while let Some((address, record)) = self.next_instance::<R>() {
+                self.tried.push(address.clone());
+                let Err(why) = self.attempt::<R>(&address, &record).await else { return Ok(()) };
+                record.avoided_until.store((R::now() + AVOIDED_FOR).as_nanos(), Ordering::Relaxed);
+                [&proxy.traffic, &record.traffic].iter().for_each(|counts| _ = counts.failures.fetch_add(1, Ordering::Relaxed));
+                last_failure = Some(format!("{address}: {why}"));
+                self.request.rewind();
+            }
+            let list = lists.borrow_and_update().clone();
+            let patience = if list.is_none() { proxy.settings.wait.max(FIRST_LIST) } else { proxy.settings.wait };
+            let left = (self.began + patience).since(R::now());
+            // The list may have changed since the choice.
+            if self.next_instance::<R>().is_none() {
+                if left.is_zero() {
+                    return Err(last_failure.unwrap_or_else(|| why_none(list.as_deref(), &proxy.settings)));
+                }
+                let _ = timeout::<R, _>(if self.tried.is_empty() { left } else { left.min(AGAIN) }, lists.changed()).await;
+                self.tried.clear();
+            }
+        }
+    }
+
+    fn next_instance<R: Runtime>(&self) -> Option<(UpstreamAddress, Arc<UpstreamRecord>)> {
+        let list = self.proxy.upstreams.borrow().clone().filter(|_| self.tried.len() < self.proxy.settings.attempts)?;
+        let now = R::now().as_nanos();
+        let loads = list.iter().filter(|(upstream, _)| !self.tried.contains(&upstream.address)).map(|(upstream, record)| {
+            let (open, has_failed) = (record.traffic.open.load(Ordering::Relaxed), record.avoided_until.load(Ordering::Relaxed) > now);
+            ((upstream, record), UpstreamLoad { upstream, open, has_failed })
+        });
+        choose(loads, R::random()).map(|(upstream, record)| (upstream.address.clone(), record.clone()))
+    }
+
+    /// Carries the connection to one instance. After an error another one may be tried.
+    async fn attempt<R: Runtime>(&mut self, address: &UpstreamAddress, record: &UpstreamRecord) -> io::Result<()> {
+        let (settings, _open, mut is_usable) = (&self.proxy.settings, record.traffic.begin(), record.is_usable.subscribe());
+        let header = settings.proxy_protocol.map(|version| protocol_header(version, self.client.ends)).unwrap_or_default();
+        let mut upstream = tokio::select! {
+            biased;
+            _ = is_usable.wait_for(|is| !is) => return Err(io::Error::other("it turned critical")),
+            dialled = Box::pin(timeout::<R, _>(settings.connect_timeout, dial::<R>(address, header))) => dialled.map_err(io::Error::other)??,
+        };
+        let active = AtomicU64::new(R::now().as_nanos());
+        let (began, relay) = (self.began, self.relay::<R>(&mut *upstream, record, &active));
+        tokio::select! {
+            biased;
+            _ = is_usable.wait_for(|is| !is), if settings.cut_on_critical => Ok(()),
+            () = past_limits::<R>(settings, began, &active) => Ok(()),
+            ended = relay => ended,
+        }
+    }
+
+    /// Copies both ways until both have ended. The end of one way is passed on, and the other goes on.
+    async fn relay<R: Runtime>(&mut self, upstream: &mut dyn ByteStream, record: &UpstreamRecord, active: &AtomicU64) -> io::Result<()> {
+        let (mut response, mut is_open) = (ByteFlow::default(), [true, true]);
+        poll_fn(|cx| {
+            let (before, client) = ((self.request.written, response.written), &mut *self.client.stream);
+            // The instance first: if it has closed already, no byte of the client is lost to it.
+            let answered = if is_open[1] { response.poll_copy(cx, upstream, client) } else { Poll::Pending };
+            self.request.copy.take_if(|_| response.read > 0);
+            let is_unharmed = if self.request.read == 0 { is_open[0] } else { self.request.copy.is_some() };
+            if answered.is_ready() && response.read == 0 && is_unharmed && self.next_instance::<R>().is_some() {
+                return Poll::Ready(Err(io::Error::other("it closed the connection before its first byte")));
+            }
+            let client = &mut *self.client.stream;
+            let asked = if is_open[0] { self.request.poll_copy(cx, client, upstream) } else { Poll::Pending };
+            if before != (self.request.written, response.written) {
+                active.store(R::now().as_nanos(), Ordering::Relaxed);
+                for counts in [&self.proxy.traffic, &record.traffic] {
+                    counts.sent.fetch_add(self.request.written - before.0, Ordering::Relaxed);
+                    counts.received.fetch_add(response.written - before.1, Ordering::Relaxed);
+                }
+            }
+            let mut pass_on = |way: usize, copied: Poll<io::Result<()>>, to: &mut dyn ByteStream| match copied {
+                Poll::Pending => {}
+                // A socket's shutdown never waits.
+                Poll::Ready(Ok(())) => (is_open[way], _) = (false, Pin::new(to).poll_shutdown(cx)),
+                Poll::Ready(Err(_)) => is_open = [false, false],
+            };
+            pass_on(0, asked, upstream);
+            pass_on(1, answered, client);
+            if is_open == [false, false] { Poll::Ready(Ok(())) } else { Poll::Pending }
+        })
+        .await
+    }
+}
+
+async fn dial<R: Runtime>(address: &UpstreamAddress, header: Vec<u8>) -> io::Result<Box<dyn ByteStream>> {
+    let mut stream: Box<dyn ByteStream> = match address {
+        UpstreamAddress::Unix(path) => Box::new(R::unix_connect(path).await?),
+        UpstreamAddress::Tcp(host, port) => {
+            let mut dialled = Err(io::Error::other("the name has no address"));
+            for ip in R::resolve(host).await? {
+                if dialled.is_err() {
+                    dialled = R::tcp_connect(SocketAddr::new(ip, *port)).await;
+                }
+            }
+            Box::new(dialled?)
+        }
+    };
+    stream.write_all(&header).await?;
+    Ok(stream)
+}
+
+/// Completes when a connection has been idle, or has lived, for too long.
+async fn past_limits<R: Runtime>(settings: &ProxySettings, began: Instant, active: &AtomicU64) {
+    loop {
+        let limits = [(Instant::from_nanos(active.load(Ordering::Relaxed)), settings.idle_timeout), (began, settings.max_lifetime)];
+        match limits.into_iter().filter(|(_, limit)| !limit.is_zero()).map(|(since, limit)| since + limit).min() {
+            Some(end) if end <= R::now() => return,
+            Some(end) => R::sleep_until(end).await,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+fn why_none(list: Option<&UpstreamList>, settings: &ProxySettings) -> String {
+    match list.map(Vec::len) {
+        None => "the instances could not be read yet".to_owned(),
+        Some(0) if settings.tags.is_empty() => "none with a port is registered, or the token may not read it".to_owned(),
+        Some(0) => format!("none with a port has the tags {:?}, or the token may not read it", settings.tags),
+        Some(count) => format!("{count} of {count} are critical"),
+    }
+}

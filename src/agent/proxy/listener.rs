@@ -1,0 +1,53 @@
+//! The port or the Unix socket of a proxy.
+
+use crate::config::ListenAddress;
+use crate::runtime::{Runtime, TcpListener, TcpStream};
+use futures_util::stream::{BoxStream, unfold};
+use futures_util::{StreamExt, TryStreamExt};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// A TCP connection, or one to a Unix socket.
+pub(super) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
+
+pub(super) struct ProxyClient {
+    pub stream: Box<dyn ByteStream>,
+    /// The client's address and the one that it dialled.
+    pub ends: Option<[SocketAddr; 2]>,
+    pub descriptor: usize,
+}
+
+/// It listens until its last clone is dropped, so a reload hands it from one proxy to the next without a gap.
+#[derive(Clone)]
+pub struct ProxyListener {
+    /// With the port that the system chose, if 0 was asked for.
+    pub address: ListenAddress,
+    pub(super) clients: Arc<tokio::sync::Mutex<BoxStream<'static, io::Result<ProxyClient>>>>,
+}
+
+impl ProxyListener {
+    /// Takes the address.
+    pub async fn bind<R: Runtime>(address: &ListenAddress) -> io::Result<ProxyListener> {
+        let (address, clients) = match address {
+            ListenAddress::Unix(path) => {
+                let client = |(stream, descriptor)| ProxyClient { stream: Box::new(stream), ends: None, descriptor };
+                (address.clone(), R::unix_listen(path).await?.map_ok(client).boxed())
+            }
+            ListenAddress::Tcp(addr) => {
+                let listener = R::tcp_listen(*addr).await?;
+                let address = ListenAddress::Tcp(listener.local_addr()?);
+                let client = |(stream, from): (R::TcpStream, _)| ProxyClient {
+                    ends: stream.local_addr().ok().map(|to| [from, to]),
+                    descriptor: stream.descriptor(),
+                    stream: Box::new(stream),
+                };
+                (address, unfold(listener, |listener| async { Some((listener.accept().await, listener)) }).map_ok(client).boxed())
+            }
+        };
+        Ok(ProxyListener { address, clients: Arc::new(clients.into()) })
+    }
+}

@@ -1,0 +1,98 @@
+//! A proxy in a command's own process. It asks an agent for the instances, and tells it how it fares.
+
+use crate::agent::proxy::{InstanceSource, ProxyListener, ServiceProxy};
+use crate::cli::HttpResponse;
+use crate::cli::client::{QueryParams, decoded, path, unexpected};
+use crate::cli::remote::{RemoteAgent, RemoteError};
+use crate::config::{ListenAddress, ProxySettings};
+use crate::logic::proxy::{ProxiedInstance, Upstream, upstreams, worst_status};
+use crate::model::{CatalogStatus, Index, Weights};
+use crate::runtime::tokio::Tokio;
+use crate::runtime::{OpenFiles, Runtime, sleep};
+use serde_json::Value;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+pub(super) const PROXIES: &str = "/v1/agent/proxies";
+const WAIT: Duration = Duration::from_secs(30);
+const REPORT_EVERY: Duration = Duration::from_millis(500);
+/// After the agent has refused a report: the token may not write to it, or it is of an older release.
+const REPORT_AGAIN: Duration = Duration::from_secs(60);
+/// Instances in a report, which keeps it within what an agent takes.
+const MOST_REPORTED: usize = 500;
+
+/// Starts a proxy that runs until the process ends, and says where it listens. `flag` is what named that address.
+pub(in crate::cli) async fn start(agent: &RemoteAgent, settings: ProxySettings, flag: &str) -> Result<ListenAddress, String> {
+    let listener = ProxyListener::bind::<Tokio>(&settings.listen).await;
+    let listener = listener.map_err(|error| format!("Cannot listen on {}: {error}; change {flag}", settings.listen))?;
+    let listen = listener.address.clone();
+    let proxy = ServiceProxy::new(ProxySettings { listen: listen.clone(), ..settings }, OpenFiles::UNLIMITED);
+    drop(Tokio::spawn(proxy.clone().serve::<Tokio>(listener, InstancesOverHttp { agent: agent.clone(), config: OnceLock::new() })));
+    drop(Tokio::spawn(keep_reporting(agent.clone(), proxy)));
+    Ok(listen)
+}
+
+async fn keep_reporting(agent: RemoteAgent, proxy: Arc<ServiceProxy>) {
+    loop {
+        let mut status = proxy.status();
+        status.instances.truncate(MOST_REPORTED);
+        let sent = agent.ask("PUT", PROXIES, QueryParams::default(), serde_json::to_vec(&status).unwrap_or_default()).await;
+        let is_refused = matches!(sent, Err(RemoteError::Lasting(_)) | Ok(HttpResponse { status: 404, .. }));
+        sleep::<Tokio>(if is_refused { REPORT_AGAIN } else { REPORT_EVERY }).await;
+    }
+}
+
+struct InstancesOverHttp {
+    agent: RemoteAgent,
+    /// The agent's node and datacenter, or null if the token may not read them.
+    config: OnceLock<Value>,
+}
+
+impl InstancesOverHttp {
+    async fn own_node(&self, settings: &ProxySettings) -> Option<&str> {
+        if self.config.get().is_none() {
+            let config = match self.agent.ask("GET", "/v1/agent/self", QueryParams::default(), Vec::new()).await {
+                Ok(answer) => decoded::<Value>(&answer.body).unwrap_or_default()["Config"].clone(),
+                Err(RemoteError::Lasting(_)) => Value::Null,
+                Err(_) => return None,
+            };
+            let _ = self.config.set(config);
+        }
+        let config = self.config.get()?;
+        config["NodeName"].as_str().filter(|_| settings.datacenter.as_deref().is_none_or(|name| config["Datacenter"] == name))
+    }
+}
+
+impl InstanceSource for InstancesOverHttp {
+    async fn instances(&self, settings: &ProxySettings, index: Index) -> Result<(Index, Vec<Upstream>), String> {
+        let own = self.own_node(settings).await;
+        let query = QueryParams::default().with("cached", true).with("index", index).with("wait", format!("{}s", WAIT.as_secs()));
+        let query = settings.tags.iter().fold(query, |query, tag| query.with("tag", tag));
+        let target = format!("/v1/health/service/{}", path(&settings.service));
+        let near = query.clone().with_some("near", settings.near.as_ref());
+        let answer = match self.agent.wait("GET", &target, near, Vec::new(), WAIT).await {
+            // Distances need a server. Health does not.
+            Err(_) if settings.near.is_some() => self.agent.wait("GET", &target, query, Vec::new(), WAIT).await,
+            answer => answer,
+        };
+        let answer = answer.map_err(|error| error.to_string())?;
+        let rows: Vec<Value> = decoded(&answer.body).map_err(|_| unexpected(&answer))?;
+        Ok((answer.index.unwrap_or(0), upstreams(&rows.iter().map(listed).collect::<Vec<_>>(), settings, own)))
+    }
+}
+
+fn listed(row: &Value) -> ProxiedInstance {
+    let (node, service, text) = (&row["Node"], &row["Service"], |value: &Value| value.as_str().unwrap_or_default().to_owned());
+    let statuses: Vec<_> =
+        row["Checks"].as_array().into_iter().flatten().map(|check| CatalogStatus::parse(&text(&check["Status"]))).collect();
+    let [passing, warning] = ["Passing", "Warning"].map(|status| service["Weights"][status].as_i64().unwrap_or(1));
+    ProxiedInstance {
+        node: text(&node["Node"]),
+        id: text(&service["ID"]),
+        host: Some(text(&service["Address"])).filter(|own| !own.is_empty()).unwrap_or_else(|| text(&node["Address"])),
+        port: service["Port"].as_i64().unwrap_or(0),
+        socket_path: text(&service["SocketPath"]),
+        status: worst_status(statuses.iter()),
+        weights: Weights { passing, warning },
+    }
+}
