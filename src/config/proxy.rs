@@ -69,7 +69,8 @@ pub type ProxyProblem = (&'static str, String);
 
 impl ListenAddress {
     fn parse(text: &str) -> Option<ListenAddress> {
-        if let Some(path) = text.strip_prefix("unix://").or(text.strip_prefix("unix:")).or(text.contains('/').then_some(text)) {
+        let is_path = text.contains('/') && !text.contains("://");
+        if let Some(path) = text.strip_prefix("unix://").or(text.strip_prefix("unix:")).or(is_path.then_some(text)) {
             return (!path.is_empty()).then(|| ListenAddress::Unix(path.into()));
         }
         let port = text.strip_prefix("localhost:").unwrap_or(text).parse();
@@ -113,7 +114,7 @@ impl ProxySettings {
         Ok(ProxySettings {
             listen: listen.ok_or_else(|| wrong("listen", "a port, an address such as 127.0.0.1:5432, or unix:///path"))?,
             service: given("service").ok_or_else(|| wrong("service", "the name of a service"))?,
-            tags,
+            tags: tags.into_iter().filter(|tag| !tag.is_empty()).collect(),
             datacenter: given("datacenter"),
             token: given("token").and_then(|text| Secret::given(&text)),
             near: given("near"),
@@ -150,7 +151,7 @@ static PROXY: ObjectShape = ObjectShape {
 pub(super) fn proxy_from_file(block: &ConfigTree) -> Result<ProxySettings, DefinitionError> {
     let value = DefinitionValue::from(block);
     let fields = Fields::open(&value, &PROXY, Dialect::File, String::new())?;
-    let tags = fields.texts("tags")?.into_iter().chain(Some(fields.text("tag")?).filter(|tag| !tag.is_empty())).collect();
+    let tags = fields.texts("tags")?.into_iter().chain([fields.text("tag")?]).collect();
     let unreadable = std::cell::Cell::new(None);
     let given = |key| {
         let other = || {

@@ -89,8 +89,6 @@ pub fn upstreams(listed: &[ProxiedInstance], settings: &ProxySettings, own: Opti
             _ if is_here && !instance.socket_path.is_empty() => UpstreamAddress::Unix(instance.socket_path.clone().into()),
             _ => return None,
         };
-        let is_on_all =
-            matches!(settings.listen, ListenAddress::Tcp(at) if at.ip().is_unspecified() && i64::from(at.port()) == instance.port);
         let (status, weight) = match instance.status {
             CheckStatus::Passing => (CheckStatus::Passing, instance.weights.passing),
             CheckStatus::Warning if !settings.only_passing => (CheckStatus::Warning, instance.weights.warning),
@@ -99,11 +97,17 @@ pub fn upstreams(listed: &[ProxiedInstance], settings: &ProxySettings, own: Opti
         let next = if settings.near.is_some() { places.len() } else { 0 };
         let (name, distance) = (format!("{}/{}", instance.node, instance.id), *places.entry(&instance.node).or_insert(next));
         // A proxy that dials itself would go on until its limit.
-        let is_proxy =
-            address.to_string() == listen || is_here && is_on_all && instance.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-        (!is_proxy).then_some(Upstream { name, address, status, weight: weight.clamp(0, 65_535) as u64, distance })
+        (address.to_string() != listen).then_some(Upstream { name, address, status, weight: weight.clamp(0, 65_535) as u64, distance })
     });
     found.collect()
+}
+
+/// Whether a connection that a proxy has dialled has arrived at its own port. To an address of its own, a machine dials
+/// from that address.
+pub fn leads_to_itself(listen: &ListenAddress, from: SocketAddr, to: SocketAddr) -> bool {
+    let (ListenAddress::Tcp(own), ip) = (listen, to.ip().to_canonical()) else { return false };
+    let is_on_all = own.ip().is_unspecified() && (own.is_ipv6() || ip.is_ipv4());
+    own.port() == to.port() && (own.ip() == ip || is_on_all && (ip.is_loopback() || from.ip() == to.ip()))
 }
 
 /// The key of the instance for the next connection: never a critical one. Those that have just failed or have no weight
@@ -128,7 +132,7 @@ pub fn choose<'a, K>(loads: impl Iterator<Item = (K, UpstreamLoad<'a>)>, chance:
 
 /// The header of the PROXY protocol for a connection from a client to the proxy; `None` stands for a Unix socket.
 pub fn protocol_header(version: ProxyProtocol, ends: Option<[SocketAddr; 2]>) -> Vec<u8> {
-    const SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x21";
+    const SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
     let ends =
         ends.map(|ends| ends.map(|end| (end.ip().to_canonical(), end.port()))).filter(|[from, to]| from.0.is_ipv4() == to.0.is_ipv4());
     let octets = |ip: IpAddr| match ip {
@@ -137,13 +141,14 @@ pub fn protocol_header(version: ProxyProtocol, ends: Option<[SocketAddr; 2]>) ->
     };
     match (version, ends) {
         (ProxyProtocol::V1, None) => b"PROXY UNKNOWN\r\n".to_vec(),
-        (ProxyProtocol::V2, None) => [SIGNATURE, &[0, 0, 0]].concat(),
+        // The command LOCAL: HAProxy refuses PROXY without addresses.
+        (ProxyProtocol::V2, None) => [SIGNATURE, &[0x20, 0, 0, 0]].concat(),
         (ProxyProtocol::V1, Some([from, to])) => {
             format!("PROXY TCP{} {} {} {} {}\r\n", if from.0.is_ipv4() { 4 } else { 6 }, from.0, to.0, from.1, to.1).into_bytes()
         }
         (ProxyProtocol::V2, Some([from, to])) => {
             let family_and_length = if from.0.is_ipv4() { [0x11, 0, 12] } else { [0x21, 0, 36] };
-            [SIGNATURE, &family_and_length, &octets(from.0), &octets(to.0), &from.1.to_be_bytes(), &to.1.to_be_bytes()].concat()
+            [SIGNATURE, &[0x21], &family_and_length, &octets(from.0), &octets(to.0), &from.1.to_be_bytes(), &to.1.to_be_bytes()].concat()
         }
     }
 }
@@ -194,5 +199,6 @@ mod tests {
         let ends = Some(["[::ffff:1.2.3.4]:258", "5.6.7.8:9"].map(|end| end.parse().unwrap()));
         assert_eq!(protocol_header(ProxyProtocol::V1, ends), b"PROXY TCP4 1.2.3.4 5.6.7.8 258 9\r\n");
         assert_eq!(protocol_header(ProxyProtocol::V2, ends)[12..], [0x21, 0x11, 0, 12, 1, 2, 3, 4, 5, 6, 7, 8, 1, 2, 0, 9]);
+        assert_eq!(protocol_header(ProxyProtocol::V2, None)[12..], [0x20, 0, 0, 0]);
     }
 }

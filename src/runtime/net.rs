@@ -49,6 +49,8 @@ pub trait TcpStream: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {
     fn descriptor(&self) -> usize {
         0
     }
+    /// Has the other end see an error instead of a clean end once this one is dropped.
+    fn reset_on_close(&self) {}
 }
 
 /// A listening TCP socket.

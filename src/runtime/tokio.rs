@@ -189,6 +189,10 @@ impl TcpStream for tokio::net::TcpStream {
     fn descriptor(&self) -> usize {
         descriptors::number(self)
     }
+
+    fn reset_on_close(&self) {
+        let _ = self.set_zero_linger();
+    }
 }
 
 impl TcpListener for tokio::net::TcpListener {

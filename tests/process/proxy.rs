@@ -91,10 +91,10 @@ fn connections_follow_health_and_outlive_a_reload() {
         assert!(text(&agent.command(&["reload"], &[]).stderr).contains(said), "{said}");
         assert!(TcpStream::connect((agent.address.as_str(), 7003)).is_err(), "a reload that fails changes nothing");
     }
-    write_blocks(&site, &[(7001, "max_connections = 1\n idle_timeout = \"3s\""), (7003, "max_lifetime = \"1s\"")]);
+    write_blocks(&site, &[(7001, "max_connections = 2\n idle_timeout = \"3s\""), (7003, "max_lifetime = \"1s\"")]);
     assert!(agent.command(&["reload"], &[]).status.success());
     eventually("the port is given up", LONG, || TcpStream::connect((agent.address.as_str(), 7002)).is_err(), || agent.said());
-    until_status(&agent, |proxy| proxy["Instances"][1].is_object());
+    until_status(&agent, |proxy| proxy["Instances"][1].is_object() && proxy["Traffic"]["Open"].as_u64() <= Some(1));
     let (idle, old) = (dial(&agent, 7001), dial(&agent, 7003));
     assert_eq!([next(&idle), next(dial(&agent, 7001)), next(&old), next(&old), next(&idle)], ["b", "", "b", "", ""]);
     kept.write_all(b"k").unwrap();
@@ -143,6 +143,38 @@ fn a_client_that_reads_nothing_holds_the_sender_back_and_loses_nothing() {
     stream.read_to_end(&mut received).unwrap();
     assert!(received == expected, "{} of {} bytes", received.len(), expected.len());
     until_status(&agent, |proxy| proxy["Traffic"]["BytesReceived"] == expected.len() && proxy["Traffic"]["Open"] == 0);
+}
+
+fn reset(stream: TcpStream) {
+    rustix::net::sockopt::set_socket_linger(&stream, Some(Duration::ZERO)).unwrap();
+}
+
+#[test]
+fn a_reset_frees_a_waiting_connection_and_is_passed_on() {
+    let site = Site::new("proxy-resets");
+    let agent = agent_with(&site, &[(7001, "wait = \"10m\"")]);
+    let [mut gone, mut patient] = [(); 2].map(|()| dial(&agent, 7001));
+    gone.write_all(b"g").and(patient.write_all(b"p")).unwrap();
+    until_status(&agent, |proxy| proxy["Traffic"]["Open"] == 2);
+    reset(gone);
+    until_status(&agent, |proxy| proxy["Traffic"]["Open"] == 1);
+    backend(&agent, "a", |_, mut stream| {
+        stream.write_all(next(&stream).as_bytes()).and(stream.read_exact(&mut [0])).map(|()| reset(stream))
+    });
+    assert_eq!(next(&patient), "p");
+    patient.write_all(b"q").unwrap();
+    assert_eq!(patient.read(&mut [0]).map_err(|error| error.kind()), Err(io::ErrorKind::ConnectionReset));
+}
+
+#[test]
+fn a_proxy_that_is_its_own_instance_under_another_name_stops_dialling() {
+    let site = Site::new("proxy-loop");
+    let agent = agent_with(&site, &[(7001, "max_connections = 100")]);
+    let row = json!({"Node": "x", "Address": format!("::ffff:{}", agent.address), "Service": {"Service": "db", "Port": 7001}});
+    assert_eq!(agent.call("PUT", "/v1/catalog/register", Some(&row.to_string()), LONG).unwrap().status, 200);
+    until_status(&agent, |proxy| proxy["Instances"][0].is_object());
+    assert_eq!(next(dial(&agent, 7001)), "");
+    until_status(&agent, |proxy| proxy["Traffic"]["Open"] == 0 && proxy["Traffic"]["Connections"].as_u64() < Some(100));
 }
 
 struct KilledAtTheEnd(Child);

@@ -32,7 +32,9 @@ impl ConfiguredProxies {
             let ours =
                 self.running().iter().find(|(proxy, _)| proxy.settings.listen == settings.listen).map(|(_, listener)| listener.clone());
             let refused = |error| {
-                format!("the proxy of {} cannot listen on {}: {error}; change proxy.listen", quote(&settings.service), settings.listen)
+                let is_held = self.running().iter().any(|(proxy, _)| proxy.settings.listen.overlaps(&settings.listen));
+                let advice = if is_held { "reload once without the proxy that has this port" } else { "change proxy.listen" };
+                format!("the proxy of {} cannot listen on {}: {error}; {advice}", quote(&settings.service), settings.listen)
             };
             let listener = match ours {
                 Some(listener) => listener,
@@ -46,11 +48,14 @@ impl ConfiguredProxies {
     /// From now on these proxies take connections. Open ones stay as they are until the agent stops.
     pub fn apply<R: Runtime>(&self, bound: Vec<(ProxySettings, ProxyListener)>, subscriptions: &Arc<Subscriptions<R>>) {
         let mut running = self.running();
-        let outdated = running.extract_if(.., |(proxy, _)| bound.iter().all(|(settings, _)| *settings != proxy.settings));
-        outdated.for_each(|(proxy, _)| proxy.phase.send(ProxyPhase::Retired));
+        let outdated: Vec<_> = running.extract_if(.., |(proxy, _)| bound.iter().all(|(settings, _)| *settings != proxy.settings)).collect();
+        outdated.iter().for_each(|(proxy, _)| proxy.phase.send(ProxyPhase::Retired));
         for (settings, listener) in bound {
             if running.iter().all(|(proxy, _)| proxy.settings != settings) {
-                let (proxy, subscriptions) = (ServiceProxy::new(settings, R::open_files()), subscriptions.clone());
+                let replaced =
+                    outdated.iter().find(|(old, _)| old.settings.listen == settings.listen && old.settings.service == settings.service);
+                let traffic = replaced.map(|(old, _)| old.traffic.clone()).unwrap_or_default();
+                let (proxy, subscriptions) = (ServiceProxy::counting_on(settings, R::open_files(), traffic), subscriptions.clone());
                 running.push((proxy.clone(), listener.clone()));
                 drop(R::spawn(async move {
                     tokio::select! {
@@ -74,7 +79,7 @@ impl ConfiguredProxies {
     pub fn statuses(&self, now: Instant) -> Vec<ProxyStatus> {
         self.running()
             .iter()
-            .map(|(proxy, _)| proxy.status())
+            .map(|(proxy, listener)| ProxyStatus { listen: listener.address.to_string(), ..proxy.status() })
             .chain(self.reported(now).values().map(|(_, status)| status.clone()))
             .collect()
     }

@@ -1,12 +1,13 @@
 //! One client's connection, from the choice of an instance to its end.
 
-use super::listener::{ByteStream, ProxyClient};
+use super::listener::ProxyClient;
 use super::relay::ByteFlow;
+use super::socket::{ByteStream, ProxySocket, TcpSide, UnixSide};
 use super::{AGAIN, ProxyPhase, ServiceProxy, TrafficCounts, UpstreamList, UpstreamRecord};
-use crate::config::ProxySettings;
-use crate::logic::proxy::{UpstreamAddress, UpstreamLoad, choose, protocol_header};
+use crate::config::{ListenAddress, ProxySettings};
+use crate::logic::proxy::{UpstreamAddress, UpstreamLoad, choose, leads_to_itself, protocol_header};
 use crate::model::Instant;
-use crate::runtime::{Runtime, timeout};
+use crate::runtime::{Runtime, TcpStream, timeout};
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
-use tokio::io::{AsyncWrite, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 
 /// How long an instance that failed goes last.
 const AVOIDED_FOR: Duration = Duration::from_secs(3);
@@ -49,7 +50,7 @@ struct ProxiedConnection<'a> {
 
 impl ServiceProxy {
     pub(super) async fn carry<R: Runtime>(self: Arc<Self>, client: ProxyClient) {
-        let (_open, mut phase) = (self.traffic.begin(), self.phase.subscribe());
+        let (_open, mut phase) = ([self.traffic.begin(), self.own_traffic.begin()], self.phase.subscribe());
         let (what, why) = if self.traffic.read().open > self.settings.max_connections as u64 {
             ("a connection was closed at the limit", format!("max_connections is {}", self.settings.max_connections))
         } else if !self.open_files.has_room_for_client(client.descriptor) {
@@ -61,12 +62,18 @@ impl ServiceProxy {
             let ended = tokio::select! {
                 biased;
                 ended = connection.run::<R>() => ended,
-                _ = phase.wait_for(|phase| *phase == ProxyPhase::Closed) => Ok(()),
+                _ = phase.wait_for(|phase| *phase == ProxyPhase::Closed) => return connection.client.stream.reset_on_close(),
             };
             let Err(why) = ended else { return };
             return self.refuse::<R>("no healthy instance, a connection was closed", &why);
         };
         self.refuse::<R>(what, &why);
+    }
+
+    fn note_failure<R: Runtime>(&self, record: &UpstreamRecord, why: &io::Error) {
+        let until = if why.kind() == io::ErrorKind::Deadlock { &record.excluded_until } else { &record.avoided_until };
+        until.store((R::now() + AVOIDED_FOR).as_nanos(), Ordering::Relaxed);
+        [&*self.traffic, &record.traffic].iter().for_each(|counts| _ = counts.failures.fetch_add(1, Ordering::Relaxed));
     }
 
     fn refuse<R: Runtime>(&self, what: &'static str, why: &str) {
@@ -84,8 +91,7 @@ impl ProxiedConnection<'_> {
             while let Some((address, record)) = self.next_instance::<R>() {
                 self.tried.push(address.clone());
                 let Err(why) = self.attempt::<R>(&address, &record).await else { return Ok(()) };
-                record.avoided_until.store((R::now() + AVOIDED_FOR).as_nanos(), Ordering::Relaxed);
-                [&proxy.traffic, &record.traffic].iter().for_each(|counts| _ = counts.failures.fetch_add(1, Ordering::Relaxed));
+                proxy.note_failure::<R>(&record, &why);
                 last_failure = Some(format!("{address}: {why}"));
                 self.request.rewind();
             }
@@ -97,8 +103,12 @@ impl ProxiedConnection<'_> {
                 if left.is_zero() {
                     return Err(last_failure.unwrap_or_else(|| why_none(list.as_deref(), &proxy.settings)));
                 }
-                let _ = timeout::<R, _>(if self.tried.is_empty() { left } else { left.min(AGAIN) }, lists.changed()).await;
-                self.tried.clear();
+                let pause = if self.tried.is_empty() { left } else { left.min(AGAIN) };
+                tokio::select! {
+                    biased;
+                    () = poll_fn(|cx| self.request.poll_reset(cx, self.client.stream.bytes())) => return Ok(()),
+                    _ = timeout::<R, _>(pause, lists.changed()) => self.tried.clear(),
+                }
             }
         }
     }
@@ -106,7 +116,8 @@ impl ProxiedConnection<'_> {
     fn next_instance<R: Runtime>(&self) -> Option<(UpstreamAddress, Arc<UpstreamRecord>)> {
         let list = self.proxy.upstreams.borrow().clone().filter(|_| self.tried.len() < self.proxy.settings.attempts)?;
         let now = R::now().as_nanos();
-        let loads = list.iter().filter(|(upstream, _)| !self.tried.contains(&upstream.address)).map(|(upstream, record)| {
+        let untried = list.iter().filter(|(upstream, _)| !self.tried.contains(&upstream.address));
+        let loads = untried.filter(|(_, record)| record.excluded_until.load(Ordering::Relaxed) <= now).map(|(upstream, record)| {
             let (open, has_failed) = (record.traffic.open.load(Ordering::Relaxed), record.avoided_until.load(Ordering::Relaxed) > now);
             ((upstream, record), UpstreamLoad { upstream, open, has_failed })
         });
@@ -117,59 +128,73 @@ impl ProxiedConnection<'_> {
     async fn attempt<R: Runtime>(&mut self, address: &UpstreamAddress, record: &UpstreamRecord) -> io::Result<()> {
         let (settings, _open, mut is_usable) = (&self.proxy.settings, record.traffic.begin(), record.is_usable.subscribe());
         let header = settings.proxy_protocol.map(|version| protocol_header(version, self.client.ends)).unwrap_or_default();
+        let dialling = Box::pin(timeout::<R, _>(settings.connect_timeout, dial::<R>(address, &settings.listen, header)));
         let mut upstream = tokio::select! {
             biased;
             _ = is_usable.wait_for(|is| !is) => return Err(io::Error::other("it turned critical")),
-            dialled = Box::pin(timeout::<R, _>(settings.connect_timeout, dial::<R>(address, header))) => dialled.map_err(io::Error::other)??,
+            dialled = dialling => dialled.map_err(io::Error::other)??,
         };
         let active = AtomicU64::new(R::now().as_nanos());
-        let (began, relay) = (self.began, self.relay::<R>(&mut *upstream, record, &active));
-        tokio::select! {
+        let (began, relay) = (self.began, self.relay::<R>(upstream.bytes(), record, &active));
+        let is_whole = tokio::select! {
             biased;
-            _ = is_usable.wait_for(|is| !is), if settings.cut_on_critical => Ok(()),
-            () = past_limits::<R>(settings, began, &active) => Ok(()),
-            ended = relay => ended,
+            _ = is_usable.wait_for(|is| !is), if settings.cut_on_critical => false,
+            () = past_limits::<R>(settings, began, &active) => false,
+            ended = relay => ended?,
+        };
+        if !is_whole {
+            [&upstream, &self.client.stream].iter().for_each(|socket| socket.reset_on_close());
         }
+        Ok(())
     }
 
-    /// Copies both ways until both have ended. The end of one way is passed on, and the other goes on.
-    async fn relay<R: Runtime>(&mut self, upstream: &mut dyn ByteStream, record: &UpstreamRecord, active: &AtomicU64) -> io::Result<()> {
+    /// Copies both ways until both have ended. The end of one way is passed on, and the other goes on. `false`
+    /// if a side has reset its connection.
+    async fn relay<R: Runtime>(&mut self, upstream: &mut dyn ByteStream, record: &UpstreamRecord, active: &AtomicU64) -> io::Result<bool> {
         let (mut response, mut is_open) = (ByteFlow::default(), [true, true]);
         poll_fn(|cx| {
-            let (before, client) = ((self.request.written, response.written), &mut *self.client.stream);
+            let (before, client) = ((self.request.written, response.written), self.client.stream.bytes());
             // The instance first: if it has closed already, no byte of the client is lost to it.
             let answered = if is_open[1] { response.poll_copy(cx, upstream, client) } else { Poll::Pending };
             self.request.copy.take_if(|_| response.read > 0);
-            let is_unharmed = if self.request.read == 0 { is_open[0] } else { self.request.copy.is_some() };
-            if answered.is_ready() && response.read == 0 && is_unharmed && self.next_instance::<R>().is_some() {
-                return Poll::Ready(Err(io::Error::other("it closed the connection before its first byte")));
+            let is_untouched = self.request.written == 0 && is_open[0];
+            if answered.is_ready() && response.read == 0 && (is_untouched || self.request.read > 0 && self.request.copy.is_some()) {
+                let why = io::Error::other("it closed the connection before its first byte");
+                if self.next_instance::<R>().is_some() || is_untouched && R::now() < self.began + self.proxy.settings.wait {
+                    return Poll::Ready(Err(why));
+                }
+                // The last one keeps the connection: it may only have closed its own way.
+                self.proxy.note_failure::<R>(record, &why);
+                self.proxy.complain::<R>("the last instance that a connection tried has failed", &why);
             }
-            let client = &mut *self.client.stream;
+            let client = self.client.stream.bytes();
             let asked = if is_open[0] { self.request.poll_copy(cx, client, upstream) } else { Poll::Pending };
             if before != (self.request.written, response.written) {
                 active.store(R::now().as_nanos(), Ordering::Relaxed);
-                for counts in [&self.proxy.traffic, &record.traffic] {
+                for counts in [&*self.proxy.traffic, &record.traffic] {
                     counts.sent.fetch_add(self.request.written - before.0, Ordering::Relaxed);
                     counts.received.fetch_add(response.written - before.1, Ordering::Relaxed);
                 }
             }
-            let mut pass_on = |way: usize, copied: Poll<io::Result<()>>, to: &mut dyn ByteStream| match copied {
-                Poll::Pending => {}
-                // A socket's shutdown never waits.
-                Poll::Ready(Ok(())) => (is_open[way], _) = (false, Pin::new(to).poll_shutdown(cx)),
-                Poll::Ready(Err(_)) => is_open = [false, false],
-            };
-            pass_on(0, asked, upstream);
-            pass_on(1, answered, client);
-            if is_open == [false, false] { Poll::Ready(Ok(())) } else { Poll::Pending }
+            let ways: [(_, _, &mut dyn ByteStream); 2] =
+                [(asked, response.receiver_has_reset, upstream), (answered, self.request.receiver_has_reset, client)];
+            for (is_open, (copied, sender_has_reset, to)) in is_open.iter_mut().zip(ways) {
+                match copied {
+                    Poll::Pending => {}
+                    // A socket's shutdown never waits.
+                    Poll::Ready(Ok(())) if !sender_has_reset => (*is_open, _) = (false, Pin::new(to).poll_shutdown(cx)),
+                    Poll::Ready(_) => return Poll::Ready(Ok(false)),
+                }
+            }
+            if is_open == [false, false] { Poll::Ready(Ok(true)) } else { Poll::Pending }
         })
         .await
     }
 }
 
-async fn dial<R: Runtime>(address: &UpstreamAddress, header: Vec<u8>) -> io::Result<Box<dyn ByteStream>> {
-    let mut stream: Box<dyn ByteStream> = match address {
-        UpstreamAddress::Unix(path) => Box::new(R::unix_connect(path).await?),
+async fn dial<R: Runtime>(address: &UpstreamAddress, listen: &ListenAddress, header: Vec<u8>) -> io::Result<Box<dyn ProxySocket>> {
+    let mut stream: Box<dyn ProxySocket> = match address {
+        UpstreamAddress::Unix(path) => Box::new(UnixSide(R::unix_connect(path).await?)),
         UpstreamAddress::Tcp(host, port) => {
             let mut dialled = Err(io::Error::other("the name has no address"));
             for ip in R::resolve(host).await? {
@@ -177,10 +202,17 @@ async fn dial<R: Runtime>(address: &UpstreamAddress, header: Vec<u8>) -> io::Res
                     dialled = R::tcp_connect(SocketAddr::new(ip, *port)).await;
                 }
             }
-            Box::new(dialled?)
+            let stream = dialled?;
+            if let (Ok(from), Ok(to)) = (stream.local_addr(), stream.peer_addr())
+                && leads_to_itself(listen, from, to)
+            {
+                stream.reset_on_close();
+                return Err(io::Error::new(io::ErrorKind::Deadlock, "that is this proxy's own port"));
+            }
+            Box::new(TcpSide(stream))
         }
     };
-    stream.write_all(&header).await?;
+    stream.bytes().write_all(&header).await?;
     Ok(stream)
 }
 
@@ -201,6 +233,9 @@ fn why_none(list: Option<&UpstreamList>, settings: &ProxySettings) -> String {
         None => "the instances could not be read yet".to_owned(),
         Some(0) if settings.tags.is_empty() => "none with a port is registered, or the token may not read it".to_owned(),
         Some(0) => format!("none with a port has the tags {:?}, or the token may not read it", settings.tags),
+        Some(_) if list.into_iter().flatten().any(|(_, record)| *record.is_usable.borrow()) => {
+            "the healthy ones have this proxy's own port".to_owned()
+        }
         Some(count) => format!("{count} of {count} are critical"),
     }
 }

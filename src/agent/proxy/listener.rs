@@ -1,5 +1,6 @@
 //! The port or the Unix socket of a proxy.
 
+use super::socket::{ProxySocket, TcpSide, UnixSide};
 use crate::config::ListenAddress;
 use crate::runtime::{Runtime, TcpListener, TcpStream};
 use futures_util::stream::{BoxStream, unfold};
@@ -7,15 +8,9 @@ use futures_util::{StreamExt, TryStreamExt};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::io::{AsyncRead, AsyncWrite};
-
-/// A TCP connection, or one to a Unix socket.
-pub(super) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
 
 pub(super) struct ProxyClient {
-    pub stream: Box<dyn ByteStream>,
+    pub stream: Box<dyn ProxySocket>,
     /// The client's address and the one that it dialled.
     pub ends: Option<[SocketAddr; 2]>,
     pub descriptor: usize,
@@ -34,7 +29,7 @@ impl ProxyListener {
     pub async fn bind<R: Runtime>(address: &ListenAddress) -> io::Result<ProxyListener> {
         let (address, clients) = match address {
             ListenAddress::Unix(path) => {
-                let client = |(stream, descriptor)| ProxyClient { stream: Box::new(stream), ends: None, descriptor };
+                let client = |(stream, descriptor)| ProxyClient { stream: Box::new(UnixSide(stream)), ends: None, descriptor };
                 (address.clone(), R::unix_listen(path).await?.map_ok(client).boxed())
             }
             ListenAddress::Tcp(addr) => {
@@ -43,7 +38,7 @@ impl ProxyListener {
                 let client = |(stream, from): (R::TcpStream, _)| ProxyClient {
                     ends: stream.local_addr().ok().map(|to| [from, to]),
                     descriptor: stream.descriptor(),
-                    stream: Box::new(stream),
+                    stream: Box::new(TcpSide(stream)),
                 };
                 (address, unfold(listener, |listener| async { Some((listener.accept().await, listener)) }).map_ok(client).boxed())
             }

@@ -5,6 +5,7 @@ mod configured;
 mod connection;
 mod listener;
 mod relay;
+mod socket;
 
 pub(super) use configured::ConfiguredProxies;
 pub use listener::ProxyListener;
@@ -39,7 +40,9 @@ pub struct ServiceProxy {
     open_files: OpenFiles,
     /// `None` until they were read once.
     upstreams: watch::Sender<Option<Arc<UpstreamList>>>,
-    traffic: TrafficCounts,
+    /// With that of the proxies which it has replaced on reloads.
+    traffic: Arc<TrafficCounts>,
+    own_traffic: TrafficCounts,
     refused: AtomicU64,
     error: Mutex<String>,
     logged: Mutex<BTreeMap<&'static str, Instant>>,
@@ -61,6 +64,8 @@ struct UpstreamRecord {
     traffic: TrafficCounts,
     /// Until when it counts as having just failed, in nanoseconds.
     avoided_until: AtomicU64,
+    /// Until when it is not dialled at all, since it turned out to be this proxy.
+    excluded_until: AtomicU64,
     is_usable: watch::Sender<bool>,
 }
 
@@ -84,9 +89,13 @@ impl TrafficCounts {
 impl ServiceProxy {
     /// One that serves nothing yet. `open_files` says how many it has to leave to the rest of its process.
     pub fn new(settings: ProxySettings, open_files: OpenFiles) -> Arc<ServiceProxy> {
-        let (traffic, refused, error, logged) = Default::default();
+        ServiceProxy::counting_on(settings, open_files, Arc::default())
+    }
+
+    fn counting_on(settings: ProxySettings, open_files: OpenFiles, traffic: Arc<TrafficCounts>) -> Arc<ServiceProxy> {
+        let (own_traffic, refused, error, logged) = Default::default();
         let (upstreams, phase) = (watch::channel(None).0, watch::channel(ProxyPhase::Accepting).0);
-        Arc::new(ServiceProxy { settings, open_files, upstreams, traffic, refused, error, logged, phase })
+        Arc::new(ServiceProxy { settings, open_files, upstreams, traffic, own_traffic, refused, error, logged, phase })
     }
 
     /// Serves until it is retired and its last connection has ended.
@@ -100,7 +109,7 @@ impl ServiceProxy {
                 () = self.accept::<R>(listener) => {}
             }
             sleep::<R>(AGAIN).await;
-            while self.traffic.read().open > 0 {
+            while self.own_traffic.read().open > 0 {
                 sleep::<R>(AGAIN * 4).await;
             }
         };
@@ -149,6 +158,7 @@ impl ServiceProxy {
             Arc::new(UpstreamRecord {
                 traffic: TrafficCounts::default(),
                 avoided_until: AtomicU64::new(0),
+                excluded_until: AtomicU64::new(0),
                 is_usable: watch::channel(true).0,
             })
         };

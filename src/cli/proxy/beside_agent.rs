@@ -8,13 +8,15 @@ use crate::config::{ListenAddress, ProxySettings};
 use crate::logic::proxy::{ProxiedInstance, Upstream, upstreams, worst_status};
 use crate::model::{CatalogStatus, Index, Weights};
 use crate::runtime::tokio::Tokio;
-use crate::runtime::{OpenFiles, Runtime, sleep};
+use crate::runtime::{OpenFiles, Runtime, sleep, timeout};
 use serde_json::Value;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 pub(super) const PROXIES: &str = "/v1/agent/proxies";
 const WAIT: Duration = Duration::from_secs(30);
+/// Distances need a server, and health does not wait longer than this for them.
+const DISTANCES_WITHIN: Duration = Duration::from_millis(250);
 const REPORT_EVERY: Duration = Duration::from_millis(500);
 /// After the agent has refused a report: the token may not write to it, or it is of an older release.
 const REPORT_AGAIN: Duration = Duration::from_secs(60);
@@ -66,16 +68,16 @@ impl InstancesOverHttp {
 impl InstanceSource for InstancesOverHttp {
     async fn instances(&self, settings: &ProxySettings, index: Index) -> Result<(Index, Vec<Upstream>), String> {
         let own = self.own_node(settings).await;
-        let query = QueryParams::default().with("cached", true).with("index", index).with("wait", format!("{}s", WAIT.as_secs()));
-        let query = settings.tags.iter().fold(query, |query, tag| query.with("tag", tag));
+        let query = settings.tags.iter().fold(QueryParams::default().with("cached", true), |query, tag| query.with("tag", tag));
         let target = format!("/v1/health/service/{}", path(&settings.service));
-        let near = query.clone().with_some("near", settings.near.as_ref());
-        let answer = match self.agent.wait("GET", &target, near, Vec::new(), WAIT).await {
-            // Distances need a server. Health does not.
-            Err(_) if settings.near.is_some() => self.agent.wait("GET", &target, query, Vec::new(), WAIT).await,
-            answer => answer,
-        };
-        let answer = answer.map_err(|error| error.to_string())?;
+        let waiting = query.clone().with("index", index).with("wait", format!("{}s", WAIT.as_secs()));
+        let mut answer = self.agent.wait("GET", &target, waiting, Vec::new(), WAIT).await.map_err(|error| error.to_string())?;
+        if let Some(near) = &settings.near
+            && let Ok(Ok(sorted)) =
+                timeout::<Tokio, _>(DISTANCES_WITHIN, self.agent.ask("GET", &target, query.with("near", near), Vec::new())).await
+        {
+            answer = sorted;
+        }
         let rows: Vec<Value> = decoded(&answer.body).map_err(|_| unexpected(&answer))?;
         Ok((answer.index.unwrap_or(0), upstreams(&rows.iter().map(listed).collect::<Vec<_>>(), settings, own)))
     }

@@ -41,6 +41,9 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     if args.is_on("status") {
         return status(call);
     }
+    if let Some(flag) = ["listen", "service"].into_iter().find(|flag| args.values(flag).count() > 1) {
+        return Err(format!("flag -{flag} is given twice: start one proxy for each service, or use proxy blocks"));
+    }
     let given = |key: &str| match key.replace('_', "-").as_str() {
         flag @ ("only-passing" | "resend") => Some(args.is_on(flag).to_string()),
         flag => args.value(flag).map(str::to_owned),

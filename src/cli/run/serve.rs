@@ -48,6 +48,8 @@ pub(super) async fn serve(plan: RunPlan, variables: &[(&str, String)], mut notic
             return Err(format!("Error executing command: {error}"));
         }
     };
+    // For the connections of `-connect`. Only now, so that the program keeps the limit that it was given.
+    crate::cli::agent::raise_open_files();
     if registration.is_some_and(|registration| registration.is_unchecked) {
         announce("heartbeats only, as there is no -port; a frozen process still passes");
     }
