@@ -132,6 +132,8 @@ pub enum GossipInput {
         /// See [`Prune`].
         prune: Prune,
     },
+    /// These servers hold their datacenters' names in the WAN pool, also while they are no members.
+    KnownClusters(super::ClustersByServer),
     /// We have new tags.
     SetTags {
         /// All of them.

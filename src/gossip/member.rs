@@ -234,6 +234,17 @@ pub enum IdentityConflict {
         /// The address that is refused.
         claimant: SocketAddr,
     },
+    /// Two clusters have one datacenter name.
+    #[error(
+        "Member '{claimant}' and member '{holder}' belong to two clusters with the same datacenter name: give one another name, or remove \
+         the servers of the old one with `muster force-leave -wan -prune`"
+    )]
+    Datacenter {
+        /// The newcomer.
+        claimant: NodeName,
+        /// A member of the cluster that was there first.
+        holder: NodeName,
+    },
     /// One node id, two names.
     #[error(
         "Member '{claimant}' has conflicting node ID '{id}' with member '{holder}': remove node-id from one data directory and restart it"
@@ -277,17 +288,6 @@ pub enum JoinRefusal {
     WanPort {
         /// The caller.
         name: NodeName,
-    },
-    /// Two clusters have one datacenter name.
-    #[error(
-        "Member '{name}' and member '{holder}' belong to two clusters with the same datacenter name: give one another name, or remove \
-         the servers of the old one with `muster force-leave -wan -prune`"
-    )]
-    OtherCluster {
-        /// The newcomer.
-        name: NodeName,
-        /// A member of the cluster that was there first.
-        holder: NodeName,
     },
     /// It belongs to another datacenter.
     #[error("Member '{name}' part of wrong datacenter '{datacenter}'")]

@@ -53,4 +53,4 @@ pub use stats::Stats;
 pub use sync::{MAX_ACCEPTED, MAX_FRAMES_AT_ONCE};
 pub use table::MAX_MEMBERS;
 pub use user_event::{MAX_SAID, Scope, UserEvent};
-pub use wan::CLUSTER_TAG;
+pub use wan::{CLUSTER_TAG, ClustersByServer};

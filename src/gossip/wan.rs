@@ -1,18 +1,27 @@
 //! Who belongs in the WAN pool: servers, by their WAN port, and of one cluster for each datacenter.
 
 use super::frame::LastingCondition;
-use super::member::JoinRefusal;
+use super::member::{IdentityConflict, JoinRefusal};
 use super::{Gossip, Profile};
 use crate::model::NodeName;
+use std::collections::BTreeMap;
 
 /// The tag in which a member of the WAN pool names its cluster. It has none until that cluster has had a leader.
 pub const CLUSTER_TAG: &str = "dc_id";
+
+/// The cluster of each server, by its name in the WAN pool.
+pub type ClustersByServer = BTreeMap<NodeName, String>;
+
+/// The datacenter in a name of the WAN pool.
+fn datacenter_in(name: &NodeName) -> Option<&str> {
+    name.as_str().rsplit_once('.').map(|(_, datacenter)| datacenter)
+}
 
 impl Profile {
     /// Whether this is a server's profile in the WAN pool, and not in its LAN pool.
     fn is_of_wan(&self) -> bool {
         let has_port = self.tags.get("wan_join_port").and_then(|port| port.parse().ok()) == Some(self.addr.port());
-        has_port && self.name.as_str().rsplit_once('.').map(|(_, datacenter)| datacenter) == self.tags.get("dc")
+        has_port && datacenter_in(&self.name) == self.tags.get("dc")
     }
 }
 
@@ -27,23 +36,26 @@ impl Gossip {
             }),
             (false, Some("node")) => Err(JoinRefusal::NoServer { name: name() }),
             (false, Some(_)) if own.is_of_wan() && !profile.is_of_wan() => Err(JoinRefusal::WanPort { name: name() }),
-            (false, _) => self.rival_of(profile).map_or(Ok(()), |holder| Err(JoinRefusal::OtherCluster { name: name(), holder })),
+            (false, _) => {
+                self.rival_of(profile).map_or(Ok(()), |holder| Err(IdentityConflict::Datacenter { claimant: name(), holder }.into()))
+            }
         }
     }
 
-    /// A member of another cluster that has the name of `profile`'s datacenter. A failed one counts: it may only be cut
-    /// off. A cluster that was built anew gets in by taking over the name of one of the old servers.
+    /// A member of another cluster that has the name of `profile`'s datacenter. A failed or remembered one counts: it
+    /// may only be cut off. A cluster that was built anew gets in by taking over the name of one of the old servers.
     fn rival_of(&self, profile: &Profile) -> Option<NodeName> {
         let cluster = profile.tags.get(CLUSTER_TAG)?;
         let staying = self.table.iter().filter(|slot| slot.mark() != LastingCondition::Left).map(|slot| &slot.profile);
+        let listed = staying.filter_map(|other| Some((&other.name, other.tags.get(CLUSTER_TAG)?)));
+        let known = listed.chain(self.known_clusters.iter().map(|(name, cluster)| (name, cluster.as_str())));
         let mut rival = None;
-        for other in staying.filter(|other| other.tags.get("dc") == profile.tags.get("dc")) {
-            match other.tags.get(CLUSTER_TAG) {
-                Some(theirs) if theirs == cluster || other.name == profile.name => return None,
-                Some(_) => rival = Some(other.name.clone()),
-                None => {}
+        for (name, theirs) in known.filter(|(name, _)| datacenter_in(name) == datacenter_in(&profile.name)) {
+            if theirs == cluster || *name == profile.name {
+                return None;
             }
+            rival = Some(name);
         }
-        rival
+        rival.cloned()
     }
 }

@@ -114,27 +114,27 @@ pub const ALL: &[Planted] = &[
         .about("a check's state that a power loss tore is logged as an error"),
     planted("unwritten-state-is-error", "catalog", &["M2-no-errors"], 300).only(&[DiskFull])
         .about("a check's state that a full disk refuses is logged as an error"),
-    planted("no-fast-failure", "federation", &["X6-quick-answers"], 8)
+    planted("no-fast-failure", "federation", &["X6-quick-answers"], 48)
         .about("each request tries a datacenter again whose servers have all failed"),
     planted("no-second-server", "federation", &["X6-quick-answers"], 48)
         .about("a read in another datacenter waits for a frozen server instead of asking a second one"),
-    planted("no-pings", "federation", &["X6-quick-answers"], 8)
+    planted("no-pings", "federation", &["X6-quick-answers"], 48)
         .about("failed servers of another datacenter are not pinged"),
     planted("repeated-remote-writes", "federation", &["X2-remote-answers"], 48)
         .about("a write for another datacenter is sent to the next server when its answer is lost"),
-    planted("own-answer-for-another", "federation", &["X2-remote-answers"], 8)
+    planted("own-answer-for-another", "federation", &["X2-remote-answers"], 48)
         .about("a read for a datacenter that is away is answered from the own one"),
-    planted("failover-ignores-checks", "federation", &["X3-failover-passes"], 8)
+    planted("failover-ignores-checks", "federation", &["X3-failover-passes"], 48)
         .about("failover asks for instances whatever their check says"),
-    planted("unreplicated-deletes", "federation", &["X4-acls-are-copies"], 8)
+    planted("unreplicated-deletes", "federation", &["X4-acls-are-copies"], 48)
         .about("the primary does not tell what was deleted"),
-    planted("global-write-in-secondary", "federation", &["X4-acls-are-copies"], 8)
+    planted("global-write-in-secondary", "federation", &["X4-acls-are-copies"], 48)
         .about("a secondary makes policies and global tokens itself"),
-    planted("local-token-in-primary", "federation", &["X1-local-promises"], 8)
+    planted("local-token-in-primary", "federation", &["X1-local-promises"], 48)
         .about("a secondary sends local tokens to the primary, too"),
-    planted("forgotten-datacenter", "federation", &["X5-wan-converges"], 16)
+    planted("forgotten-datacenter", "federation", &["X5-wan-converges"], 48)
         .about("servers that gossip has forgotten are not searched for"),
-    planted("proxy-keeps-its-list", "proxy", &["P1-healthy-instances"], 5)
+    planted("proxy-keeps-its-list", "proxy", &["P1-healthy-instances"], 48)
         .about("a proxy does not take up changes of the instances"),
     planted("patient-follower", "changes", &["W4-arrival"], 200).only(&[PowerLoss])
         .about("a follower of changes does not mind that its stream has fallen silent"),

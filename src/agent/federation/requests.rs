@@ -113,7 +113,7 @@ impl<R: Runtime> Agent<R> {
         let datacenter = self.config().datacenter.to_string();
         let lan = async { RingReport { datacenter: datacenter.clone(), ..ask_ring(self.lan(), call).await } };
         let Some(wan) = self.wan().filter(|_| !call.local_only) else { return vec![lan.await] };
-        let others = self.router().links().routes().nearest_first().into_iter().filter(|other| other.is_listed);
+        let others = self.router().links().routes().nearest_first().into_iter();
         let others = others.map(|KnownDatacenter { name, .. }| async move {
             let failed = |why: Refusal| RingReport {
                 members: 1,

@@ -90,9 +90,13 @@ impl<R: Runtime> Agent<R> {
         if !settings.start_join.is_empty() {
             self.join_wan(&settings.start_join).await.map_err(|why| StartError::Join(format!("start_join_wan: {why}")))?;
         }
-        if !settings.retry_join.is_empty() {
+        if let Some(wan) = self.wan().cloned().filter(|_| !settings.retry_join.is_empty()) {
             let agent = self.clone();
-            self.keep(async move { agent.join_until_it_works(PoolKind::Wan).await });
+            self.keep(async move {
+                // Without its cluster's ID, a second cluster of a datacenter's name could not be refused.
+                agent.name_cluster(&wan).await;
+                agent.join_until_it_works(PoolKind::Wan).await;
+            });
         }
         Ok(())
     }
@@ -154,12 +158,15 @@ impl<R: Runtime> Agent<R> {
     async fn learn_wan(&self, wan: &GossipPool<R>) {
         let (coordinates, own) = (wan.coordinates().await, wan.local());
         let distance = |member: &Member| Some(coordinates.get(own.name())?.distance(coordinates.get(member.name())?));
-        {
+        let clusters = {
             let (mut known, members) = (self.0.wan_memory.known(), wan.members());
             known.learn(R::wall(), &members, &self.config().datacenter);
-            let servers: Vec<WanServer> = members.iter().filter_map(|member| WanServer::of(member, distance(member))).collect();
+            let servers: Vec<WanServer> =
+                members.iter().filter_map(|member| WanServer::of(member, distance(member))).filter(|server| known.has(server)).collect();
             self.router().links().learn(&servers, &known.datacenters());
-        }
+            known.clusters()
+        };
+        wan.set_known_clusters(clusters).await;
         self.0.wan_memory.save(own.status == MemberStatus::Alive || self.config().rejoin_after_leave).await;
     }
 
@@ -238,7 +245,7 @@ impl<R: Runtime> Agent<R> {
     async fn search(&self, wan: &GossipPool<R>) {
         let missing = self.0.wan_memory.known().missing();
         let stay_away = !missing.is_empty() && !is_planted("forgotten-datacenter") && wan.join(&missing).await.is_err();
-        let is_alone = self.0.wan_memory.known().datacenters().is_empty();
+        let is_alone = wan.local().tag(CLUSTER_TAG).is_some() && self.0.wan_memory.known().datacenters().is_empty();
         if (stay_away || is_alone) && !self.config().federation.retry_join.is_empty() {
             // The names may lead to new addresses by now, or have led only to this datacenter so far.
             let _ = self.join_wan(&self.config().federation.retry_join).await;
@@ -253,6 +260,14 @@ fn wan_address(member: &Member) -> Option<SocketAddr> {
 }
 
 fn with_hint(JoinRefused(why): JoinRefused) -> JoinRefused {
-    let hint = "nothing listens there: the server is down, or it is a client agent, which has no WAN port";
-    JoinRefused(if why.to_lowercase().contains("connection refused") { why + hint } else { why })
+    let hint = match why.to_lowercase() {
+        said if said.contains("connection refused") => {
+            "nothing listens there: the server is down, or it is a client agent, which has no WAN port"
+        }
+        said if said.contains("a frame of") || said.contains("closed by the other side") => {
+            "that may be no WAN port: give the server's ports.serf_wan, 8302 unless set"
+        }
+        _ => "",
+    };
+    JoinRefused(why + hint)
 }

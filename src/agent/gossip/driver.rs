@@ -171,6 +171,10 @@ impl<R: Runtime> Driver<R> {
                 }
                 let _nobody_waits = reply.send(if known { Ok(()) } else { Err(UnknownMember { name }) });
             }
+            PoolCommand::KnownClusters { clusters, reply } => {
+                self.feed(GossipInput::KnownClusters(clusters)).await;
+                let _nobody_waits = reply.send(());
+            }
             PoolCommand::SetTags { tags, reply } => {
                 self.feed(GossipInput::SetTags { tags }).await;
                 self.publish();

@@ -3,7 +3,7 @@
 use super::encryption::PoolEncryption;
 use super::events::{EventReader, Subscribers};
 use super::query_replies::{QueryReplies, ReplySender, asker};
-use crate::gossip::{Member, Question, QuestionReply, QuestionSpec, Stats, Tags, UserEvent};
+use crate::gossip::{ClustersByServer, Member, Question, QuestionReply, QuestionSpec, Stats, Tags, UserEvent};
 use crate::model::{Coordinate, NodeName};
 use crate::runtime::Runtime;
 use arc_swap::ArcSwap;
@@ -21,6 +21,7 @@ pub(super) enum PoolCommand {
     Join { addrs: Vec<SocketAddr>, reply: oneshot::Sender<Result<usize, JoinError>> },
     Leave { reply: oneshot::Sender<()> },
     ForceLeave { name: NodeName, prune: Prune, reply: oneshot::Sender<Result<(), UnknownMember>> },
+    KnownClusters { clusters: ClustersByServer, reply: oneshot::Sender<()> },
     SetTags { tags: Tags, reply: oneshot::Sender<()> },
     Fire { event: UserEvent, reply: oneshot::Sender<()> },
     Ask { ask: QuestionSpec, asker: ReplySender },
@@ -154,6 +155,11 @@ impl<R: Runtime> GossipPool<R> {
     pub async fn force_leave(&self, name: &NodeName, prune: Prune) -> Result<(), UnknownMember> {
         let asked = self.ask(|reply| PoolCommand::ForceLeave { name: name.clone(), prune, reply }).await;
         asked.unwrap_or_else(|PoolStopped| Err(UnknownMember { name: name.clone() }))
+    }
+
+    /// Keeps other clusters from taking the datacenter names of these servers.
+    pub async fn set_known_clusters(&self, clusters: ClustersByServer) {
+        let _moot_if_stopped = self.ask(|reply| PoolCommand::KnownClusters { clusters, reply }).await;
     }
 
     /// Replaces our tags and tells the pool.

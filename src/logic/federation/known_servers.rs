@@ -1,7 +1,7 @@
 //! The servers that were ever in the WAN pool and have not left it. Gossip forgets a failed member after 72 hours, but
 //! a link may be cut for longer.
 
-use crate::gossip::{CLUSTER_TAG, Member, MemberStatus};
+use crate::gossip::{CLUSTER_TAG, ClustersByServer, Member, MemberStatus};
 use crate::logic::server_tags::ServerTags;
 use crate::model::{Datacenter, FormatLevel, NodeId, NodeName, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -64,6 +64,7 @@ pub struct KnownServers {
 struct RememberedServer {
     name: NodeName,
     datacenter: Datacenter,
+    cluster: Option<String>,
     gossip: SocketAddr,
     missing_since: Option<Timestamp>,
 }
@@ -72,21 +73,42 @@ impl KnownServers {
     /// Takes in the pool as it is at `now`. Servers of the datacenter `own` are found through its LAN pool instead.
     pub fn learn(&mut self, now: Timestamp, members: &[Member], own: &Datacenter) {
         self.servers.values_mut().for_each(|server| _ = server.missing_since.get_or_insert(now));
-        for member in members {
-            let since = self.servers.values().find(|server| server.name == *member.name()).and_then(|server| server.missing_since);
-            self.forget(member.name().as_str());
-            if let Some(WanServer { id, datacenter, is_alive, .. }) = WanServer::of(member, None).filter(|it| it.datacenter != *own) {
-                let missing_since = (!is_alive).then(|| since.unwrap_or(now));
-                self.servers.insert(
-                    id.to_string(),
-                    RememberedServer { name: member.name().clone(), datacenter, gossip: member.addr(), missing_since },
-                );
+        members.iter().filter(|member| member.status == MemberStatus::Left).for_each(|member| _ = self.forget(member.name().as_str()));
+        let mut servers: Vec<_> = members.iter().filter_map(|member| Some((member, WanServer::of(member, None)?))).collect();
+        // One with a known name may bring in a new cluster, and one with a cluster keeps out those without.
+        servers.sort_by_cached_key(|(member, server)| (server.cluster.is_none(), self.named(member.name()).is_none()));
+        for (member, server) in servers.into_iter().filter(|(_, server)| server.datacenter != *own) {
+            let (id, name) = (server.id.to_string(), member.name().clone());
+            // After a restart a server names its cluster only once it has applied its log.
+            let cluster = server.cluster.or_else(|| self.servers.get(&id)?.cluster.clone());
+            let mut holders = self.servers.values().filter(|old| old.datacenter == server.datacenter && old.cluster.is_some()).peekable();
+            if holders.peek().is_none() || cluster.is_some() && holders.any(|old| old.cluster == cluster || old.name == name) {
+                let missing_since = (!server.is_alive).then(|| self.named(&name).and_then(|old| old.missing_since).unwrap_or(now));
+                self.forget(name.as_str());
+                self.servers
+                    .insert(id, RememberedServer { name, datacenter: server.datacenter, cluster, gossip: member.addr(), missing_since });
+            } else {
+                self.servers.remove(&id);
             }
         }
         while self.servers.len() > MOST_SERVERS {
             let oldest = self.servers.iter().min_by_key(|(_, server)| server.missing_since.unwrap_or(now)).map(|(id, _)| id.clone());
             self.servers.remove(&oldest.unwrap_or_default());
         }
+    }
+
+    fn named(&self, name: &NodeName) -> Option<&RememberedServer> {
+        self.servers.values().find(|server| server.name == *name)
+    }
+
+    /// Whether this member is of the cluster that holds its datacenter's name. No other is ever called.
+    pub fn has(&self, server: &WanServer) -> bool {
+        self.servers.contains_key(&server.id.to_string())
+    }
+
+    /// Their clusters, as far as they have named them.
+    pub fn clusters(&self) -> ClustersByServer {
+        self.servers.values().filter_map(|server| Some((server.name.clone(), server.cluster.clone()?))).collect()
     }
 
     /// Whether there was a server of this name.

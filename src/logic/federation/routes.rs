@@ -266,7 +266,8 @@ impl RemoteDatacenter {
     }
 
     fn judge(&mut self, wall: Timestamp, why: Option<String>) {
-        let (since, before) = self.down.take().unwrap_or_else(|| (wall, "none of its servers is in the WAN pool".to_owned()));
+        let (since, before) =
+            self.down.take().unwrap_or_else(|| (wall, "none of its servers is in the WAN pool; serf/remote.servers names them".to_owned()));
         self.down = self.servers.iter().all(|server| server.calls.has_failed).then(|| (since, why.unwrap_or(before)));
     }
 
@@ -283,7 +284,7 @@ impl RemoteServer {
 
 /// The datacenters that `query` falls back on: the nearest, then the listed ones. Unknown names are left out.
 pub fn failover_order<'a>(query: &ServiceQuery, nearest_first: &'a [KnownDatacenter]) -> Vec<&'a str> {
-    let known = || nearest_first.iter().filter(|datacenter| datacenter.is_listed).map(|datacenter| datacenter.name.as_str());
+    let known = || nearest_first.iter().map(|datacenter| datacenter.name.as_str());
     let listed = query.datacenters.iter().filter_map(|name| known().find(|known| known == name));
     let mut seen = BTreeSet::new();
     known().take(query.nearest_n as usize).chain(listed).filter(|name| seen.insert(*name)).collect()

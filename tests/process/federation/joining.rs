@@ -15,6 +15,7 @@ fn wrong_joins_are_refused_with_their_reason() {
         (&far, &client, 8302, "a client agent, which has no WAN port"),
         (&far, &client, 8301, "'n4' is not a server"),
         (&far, &home, 8301, "LAN port of server 'n1'"),
+        (&far, &home, 8500, "no WAN port"),
         (&twin, &home, 8302, "two clusters with the same datacenter name"),
         (&home, &twin, 8302, "two clusters with the same datacenter name"),
     ];
@@ -43,8 +44,17 @@ fn a_datacenter_is_remembered_at_any_address_until_it_is_pruned() {
     home.start();
     until_answer_has(&home, "/v1/kv/k?dc=dc2", "dc2 has not answered since");
     assert_eq!(read(&home, "/v1/catalog/datacenters"), json!(["dc1"]));
+    let twin = server(&site, 3, "dc2", &[]);
+    has(&printed(&twin, "join", &["-wan", &home.address]), "two clusters with the same datacenter name");
+    // Before its first election a cluster has no ID to be refused for. It gets no request either.
+    let unformed = site.agent(4, &["-server", "-bootstrap-expect=3", "-datacenter=dc2"]).started();
+    until_pool_has(&unformed, 1);
+    join(&home, &unformed);
+    has(&printed(&home, "kv get", &["-stale", "-datacenter=dc2", "k"]), "dc2 has not answered since");
+    printed(&unformed, "leave", &[]);
     assert_eq!(printed(&home, "force-leave", &["-wan", "-prune", "n2.dc2"]), "");
     until_answer_has(&home, "/v1/kv/k?dc=dc2", "No path to datacenter");
+    join(&twin, &home);
 }
 
 #[test]
