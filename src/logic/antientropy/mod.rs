@@ -5,8 +5,8 @@
 //! Everything is compared now and then, so that whatever was lost, or done by hand, is put right (a full sync). What
 //! the catalog is known to hold is not written again.
 //!
-//! While writes fail, what failed waits for the next full sync, which is tried again every 15 to 30 seconds, and within
-//! three seconds of a server being found; only what is new is tried at once, one at a time.
+//! While writes fail, what failed waits for the next full sync, which is tried four times soon, then every 15 to 30
+//! seconds, and within three seconds of a server being found; only what is new is tried at once, one at a time.
 
 mod belief;
 mod compare;

@@ -16,6 +16,10 @@ pub const RETRY_INTERVAL: Duration = Duration::from_secs(15);
 /// together.
 pub const FOUND_STAGGER: Duration = Duration::from_secs(3);
 
+/// So many failures are tried again within [`FOUND_STAGGER`]. Most are one server that went away, and meanwhile the
+/// catalog may call a broken instance healthy. A full sync that succeeds renews them, once a minute at most.
+const QUICK_RETRIES: u32 = 4;
+
 /// Time before a name that the catalog refuses is tried for the second time; doubled each time, up to
 /// [`FULL_INTERVAL`].
 const NAME_AGAIN: Duration = Duration::from_secs(1);
@@ -44,12 +48,14 @@ pub(super) struct SyncPace {
     members: usize,
     /// How often in a row the node's name was refused.
     refusals: u32,
+    /// What is left of [`QUICK_RETRIES`], and from when on they are renewed.
+    quick_retries: (u32, Instant),
 }
 
 impl SyncPace {
     /// The first full sync is due at once.
     pub fn new(now: Instant) -> SyncPace {
-        SyncPace { due: Some(now), fetching: None, last_fetch: 0, members: 1, refusals: 0 }
+        SyncPace { due: Some(now), fetching: None, last_fetch: 0, members: 1, refusals: 0, quick_retries: (0, now) }
     }
 
     /// When the next full sync is due; none is while one is under way.
@@ -88,12 +94,19 @@ impl SyncPace {
 
     /// The next full sync comes at its usual time, unless one comes earlier anyway.
     pub fn usual(&mut self, now: Instant, rng: &mut ChaCha8Rng) {
+        if now >= self.quick_retries.1 {
+            self.quick_retries = (QUICK_RETRIES, now + FULL_INTERVAL);
+        }
         let interval = full_interval(self.members);
         self.by(now + interval + part(interval, rng));
     }
 
     /// Something failed.
     pub fn retry(&mut self, now: Instant, rng: &mut ChaCha8Rng) {
+        if self.quick_retries.0 > 0 && self.due.is_none_or(|due| due > now + FOUND_STAGGER) {
+            self.quick_retries.0 -= 1;
+            return self.found(now, rng);
+        }
         self.by(now + RETRY_INTERVAL + part(RETRY_INTERVAL, rng));
     }
 

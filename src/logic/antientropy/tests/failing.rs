@@ -67,3 +67,14 @@ fn ten_minutes_without_servers_cost_few_requests_and_nothing_is_forgotten() {
     world.run_for(RETRY_INTERVAL * 2);
     assert_eq!(world.catalog, world.wanted());
 }
+
+/// Seed 166 of the scenario `proxy` found it.
+#[test]
+fn a_write_that_went_down_with_one_server_is_made_up_for_within_seconds() {
+    let mut world = World::settled();
+    world.servers = Servers::Fail;
+    world.register_with("web", &["c1"]);
+    world.servers = Servers::Answer;
+    world.run_for(FOUND_STAGGER);
+    assert_eq!(world.catalog, world.wanted());
+}
