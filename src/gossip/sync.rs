@@ -42,6 +42,11 @@ const SYNC_UNSCALED: usize = 32;
 /// A change is compared after this share of the interval between syncs.
 const COMPARE_AFTER: Range<f64> = 0.15..0.3;
 
+/// The same in the WAN pool, where a join merges whole datacenters: a rumor may be spent before the newcomers are
+/// known, and then all of them lack it. So it is compared sooner, and with several members.
+const WAN_COMPARE_AFTER: Range<f64> = 0.03..0.05;
+const WAN_SYNC_PEERS: usize = 3;
+
 /// About how many bytes of rows go into one frame, far below [`frame::MAX_FRAME`].
 const ROWS_FRAME: usize = 192 * 1024;
 
@@ -162,7 +167,8 @@ impl Gossip {
         }
         self.compared = self.table.lasting();
         if self.timers.compare.is_none() && !self.table.live().is_empty() {
-            let pause = self.setup.tuning.push_pull_interval.mul_f64(self.rng.random_range(COMPARE_AFTER));
+            let share = if self.table.own().profile.is_of_wan() { WAN_COMPARE_AFTER } else { COMPARE_AFTER };
+            let pause = self.setup.tuning.push_pull_interval.mul_f64(self.rng.random_range(share));
             self.timers.compare = Some(now + pause);
         }
     }
@@ -171,8 +177,8 @@ impl Gossip {
         if !self.departure.takes_part() {
             return;
         }
-        if let Some(peer) = self.random_live(1, None).first() {
-            self.dial(self.table[*peer].profile.addr, StreamPurpose::Sync);
+        for peer in self.random_live(if self.table.own().profile.is_of_wan() { WAN_SYNC_PEERS } else { 1 }, None) {
+            self.dial(self.table[peer].profile.addr, StreamPurpose::Sync);
         }
     }
 

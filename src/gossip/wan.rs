@@ -19,7 +19,7 @@ fn datacenter_in(name: &NodeName) -> Option<&str> {
 
 impl Profile {
     /// Whether this is a server's profile in the WAN pool, and not in its LAN pool.
-    fn is_of_wan(&self) -> bool {
+    pub(super) fn is_of_wan(&self) -> bool {
         let has_port = self.tags.get("wan_join_port").and_then(|port| port.parse().ok()) == Some(self.addr.port());
         has_port && datacenter_in(&self.name) == self.tags.get("dc")
     }

@@ -1,9 +1,9 @@
-use super::net::{Net, addr, alive, claim, name, profile, tags, tell};
-use super::net::{drain, setup, start};
+use super::net::{Net, addr, alive, claim, drain, name, pass, profile, setup, start, tags, tell};
+use crate::config::GossipTuning;
 use crate::gossip::frame::{self, SyncFrame};
 use crate::gossip::packet::ClaimKind;
-use crate::gossip::{EventKind, Gossip, GossipInput, GossipOutput, GossipSetup, MemberStatus, StreamEvent, StreamId};
-use crate::model::{Datacenter, Machine};
+use crate::gossip::{EventKind, Gossip, GossipInput, GossipOutput, GossipSetup, MemberStatus, StreamEvent, StreamId, Tags};
+use crate::model::{Datacenter, Machine, NodeName};
 use std::time::Duration;
 
 fn joined(net: &Net, n: usize) -> Option<(usize, Vec<String>)> {
@@ -243,4 +243,16 @@ fn a_member_of_an_earlier_life_is_dialled_until_it_answers() {
     net.heal();
     net.run_for(Duration::from_secs(11));
     assert_eq!((net.status(1, 2), net.status(2, 1)), (MemberStatus::Alive, MemberStatus::Alive));
+}
+
+/// Seed 1046 of the scenario `federation` left a datacenter without one server of another for 30 s.
+#[test]
+fn the_wan_pool_compares_a_change_with_three_members_within_three_seconds() {
+    let tags = Tags::parse([("dc".to_owned(), "dc1".to_owned()), ("wan_join_port".to_owned(), addr(1).port().to_string())].into()).unwrap();
+    let (own, tuning) = (NodeName::parse("n1.dc1").unwrap(), GossipTuning::wan());
+    let mut machine = Gossip::new(start(), GossipSetup { name: own, tags, datacenter: None, tuning, ..setup(1) });
+    machine.acquaint(start(), (2..9).map(|n| (profile(n), 0)));
+    tell(&mut machine, start(), 2, vec![claim(ClaimKind::Left, 8, 0, 8)]);
+    let said = pass(&mut machine, start() + Duration::from_secs(3));
+    assert!(said.iter().filter(|output| matches!(output, GossipOutput::Dial { .. })).count() >= 3, "{said:?}");
 }
