@@ -192,7 +192,7 @@ impl DatacenterRoutes {
         let servers = self.0.values_mut().flat_map(|datacenter| &mut datacenter.servers);
         let due = servers.filter(|server| !server.calls.is_pinged && server.calls.next_ping <= now);
         let take = |server: &mut RemoteServer| {
-            (server.calls.is_pinged, server.calls.last_ping) = (true, now);
+            (server.calls.is_pinged, server.calls.last_ping, server.calls.next_ping) = (true, now, now + PING_IDLE);
             server.member.clone()
         };
         due.map(take).collect()
@@ -209,11 +209,13 @@ impl DatacenterRoutes {
         let Some(calls) = self.0.get_mut(server.datacenter.as_str()).and_then(|found| found.calls_of(server.addr)) else { return };
         calls.is_pinged = false;
         calls.next_ping = match standing {
-            // The first one also paid for the connection.
-            Some(_) if calls.round_trip.is_none() => now,
-            Some(ServerStanding::Leads | ServerStanding::Follows) if !calls.has_failed => sent + PING_IDLE,
+            // A first or a late one may have paid for a connection. Taken at its word, it would put off finding a cut.
+            Some(_) if calls.round_trip.is_none_or(|known| now.since(sent) > known + SLOW_MARGIN) => now,
+            // One that was asked for meanwhile stays due: this answer may have left before the trouble began.
+            Some(ServerStanding::Leads | ServerStanding::Follows) if !calls.has_failed => calls.next_ping,
+            Some(_) => calls.next_ping.min(sent + PING_FAILED),
             None if is_planted("no-pings") => sent + PING_IDLE * 60,
-            Some(_) | None => sent + PING_FAILED,
+            None => sent + PING_FAILED,
         };
         if let Some(standing) = standing {
             // A round trip is often measured too long and never too short, so it falls at once and rises slowly.

@@ -96,3 +96,19 @@ fn a_datacenter_stays_down_while_gossip_forgets_and_relearns_its_servers() {
         assert!(matches!(first(&routes), Err(NoRoute::Down(WALL, _))));
     }
 }
+
+/// Seed 1033 of the scenario `federation` found a cut too late.
+#[test]
+fn a_ping_is_repeated_if_it_was_late_or_a_call_turned_slow_meanwhile() {
+    let mut routes = routes_to(&[server(21)]);
+    let rounds = [(1, 90, false), (2, 30, false), (3, 90, false), (4, 30, true), (5, 30, false)].map(|(round, took, is_slow)| {
+        let sent = START + millis(round * 100_000);
+        assert_eq!(routes.take_due_pings(sent).len(), 1);
+        if is_slow {
+            routes.slow(sent, "dc2", server(21).addr);
+        }
+        routes.pinged(sent + millis(took), sent, &server(21), Some(ServerStanding::Leads));
+        routes.next_ping() <= Some(sent + millis(100))
+    });
+    assert_eq!(rounds, [true, false, true, true, false]);
+}
