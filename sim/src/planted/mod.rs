@@ -87,7 +87,10 @@ mod tests {
         let unlisted = &names(&["is_planted", "is_planted_every"]) - &ALL.iter().map(|planted| planted.switch).collect();
         assert_eq!(unlisted, BTreeSet::new());
         assert_eq!(names(&[" bound", "is_at_bound", "takes_rare_turn"]), TURNS.iter().map(|(name, _)| *name).collect());
-        assert_eq!(names(&[" reached", "is_at_bound", "takes_rare_turn"]), TURNS.iter().chain(PLACES).map(|(name, _)| *name).collect());
+        assert_eq!(
+            names(&[" reached", "!reached", "is_at_bound", "takes_rare_turn"]),
+            TURNS.iter().chain(PLACES).map(|(name, _)| *name).collect()
+        );
         assert!(ALL.iter().all(|planted| Scenario::find(planted.scenario).is_ok()));
     }
 }
