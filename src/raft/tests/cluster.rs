@@ -150,7 +150,9 @@ impl Cluster {
             cluster.start(n).await;
         }
         for node in cluster.nodes.values() {
-            node.raft.bootstrap(servers.clone()).await.unwrap();
+            // The first one may have asked the others for their votes already.
+            let formed = node.raft.bootstrap(servers.clone()).await;
+            assert!(matches!(formed, Ok(()) | Err(crate::raft::BootstrapError::AlreadyMember)), "{formed:?}");
         }
         cluster.leader().await;
         cluster

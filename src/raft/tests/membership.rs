@@ -9,6 +9,7 @@ use crate::runtime::{Runtime, sleep, timeout};
 use futures_util::poll;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
+use std::task::Poll;
 
 #[test]
 fn a_server_is_added_without_a_vote_and_then_given_one() {
@@ -133,9 +134,10 @@ fn a_change_goes_on_when_its_caller_gives_up() {
         let cluster = Cluster::of(3).await;
         let (leader, gone) = (cluster.leader().await, cluster.follower().await);
         let raft = cluster.raft(leader);
-        {
-            let mut removal = pin!(raft.remove_server(NodeId::from(gone)));
-            assert!(poll!(&mut removal).is_pending());
+        // One poll starts the change. It runs on other threads over wires that take no time, so on a busy machine it
+        // can be over before that poll returns. A change that needed its caller could not be.
+        if let Poll::Ready(removed) = poll!(pin!(raft.remove_server(NodeId::from(gone)))) {
+            removed.unwrap();
         }
         let made = async {
             while raft.configuration().servers.len() != 2 {
