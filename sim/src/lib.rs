@@ -3,19 +3,22 @@
 //! A run is a function of its seed. [`world`] is what the nodes share, [`runtime`] the door they see it through.
 
 #[cfg(not(madsim))]
-compile_error!("--cfg madsim is missing: RUSTFLAGS or a [target.*] rustflags line has replaced [build] rustflags in .cargo/config.toml");
+compile_error!(
+    r#"--cfg madsim is missing. To install, add to `cargo install`: --config 'build.rustflags=["--cfg","madsim"]'
+In a checkout .cargo/config.toml gives it. RUSTFLAGS, or a [target.*] rustflags line, replaces both: unset it, or add --cfg madsim there."#
+);
 
 pub mod book;
 pub mod catalog;
 mod certificates;
 pub mod changes;
 pub mod chaos;
-pub mod checker;
 pub mod cli;
 pub mod cluster;
 pub mod containers;
 pub mod disks;
 pub mod dns;
+pub mod drawing;
 pub mod draws;
 pub mod etcd;
 pub mod explain;
@@ -27,6 +30,7 @@ pub mod hello;
 pub mod http;
 pub mod invariants;
 pub mod joining;
+pub mod live;
 pub mod locks;
 pub mod log;
 pub mod nodes;
@@ -51,10 +55,13 @@ pub mod storm;
 pub mod tokens;
 pub mod trace;
 pub mod voters;
+pub mod what_if;
 pub mod whole_agent;
 pub mod words;
 pub mod workload;
 pub mod world;
+
+pub use muster_checker as checker;
 
 #[cfg(test)]
 mod runtime_tests;

@@ -1,5 +1,6 @@
 //! One run: a seed, a fresh thread, a world, and what came of it.
 
+use crate::drawing::Drawing;
 use crate::fault::Struck;
 use crate::invariants::Violation;
 use crate::log::Capture;
@@ -38,6 +39,8 @@ pub struct Footprint {
     pub reached: BTreeMap<&'static str, u64>,
     /// Operations that were overdue: the place of the program in the plan, and theirs in it.
     pub left_out: BTreeSet<(usize, usize)>,
+    /// What a page of it shows, if the viewer asked for one.
+    pub drawing: Option<Drawing>,
 }
 
 /// What somebody wants to see of a run. None of it changes the run.
@@ -51,6 +54,8 @@ pub struct Viewer {
     pub logs: Capture,
     /// Whether the journal has the requests of programs.
     pub requests: bool,
+    /// Whether what a page shows is kept.
+    pub draws: bool,
     /// When the run is broken off.
     pub until: Option<Duration>,
 }
@@ -59,7 +64,7 @@ impl Viewer {
     /// Everything, if there is a `text` to write it to.
     pub fn of_all(text: Option<Box<dyn Write + Send>>) -> Viewer {
         let logs = Capture(text.iter().map(|_| (None, tracing::Level::DEBUG)).collect());
-        Viewer { traces: text.is_some(), requests: text.is_some(), logs, text, until: None }
+        Viewer { traces: text.is_some(), requests: text.is_some(), logs, text, ..Viewer::default() }
     }
 }
 
@@ -143,6 +148,7 @@ where
             runtime.block_on(async {
                 world::begin(seed, viewer.text);
                 world::with(|w| (w.trace.is_full, w.tells_requests) = (viewer.traces, viewer.requests));
+                world::with(|w| w.drawing = viewer.draws.then(Drawing::default));
                 scenario().await
             })
         }));
@@ -180,6 +186,7 @@ fn footprint(world: &World) -> Footprint {
         journal: world.journal.clone(),
         reached: switches(|run| run.reached.clone()),
         left_out: world.left_out.clone(),
+        drawing: world.drawing.clone(),
     }
 }
 

@@ -14,6 +14,11 @@ pub const DEFAULT_SCENARIO: &str = "chaos";
 /// Violations that people are shown. Later ones mostly follow from the first.
 const SHOWN: usize = 5;
 
+/// How commands begin: `cargo sim` in a checkout, else with the name under which the simulator is installed.
+pub fn invocation() -> &'static str {
+    if std::env::args_os().next().is_some_and(|program| Path::new(&program).ends_with("muster-sim")) { "muster-sim" } else { "cargo sim" }
+}
+
 /// A judged run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Report {
@@ -88,7 +93,8 @@ impl Report {
         faults
     }
 
-    fn verdict(&self) -> &'static str {
+    /// What it comes to, in a word.
+    pub fn verdict(&self) -> &'static str {
         match (self.is_right(), self.is_broken_off) {
             (false, _) => "WRONG",
             (true, true) => "unfinished",
@@ -108,7 +114,12 @@ impl Report {
     pub fn explanation(&self) -> String {
         let mut lines: Vec<String> = self.violations.iter().take(SHOWN).map(|it| format!("  seed {}: {it}\n", self.plan.seed)).collect();
         lines.extend((self.violations.len() > SHOWN).then(|| format!("  and {} more\n", self.violations.len() - SHOWN)));
-        format!("{}  repeat: cargo sim replay {run}\n  next:   cargo sim shrink {run}\n", lines.concat(), run = self.arguments())
+        format!(
+            "{}  repeat: {sim} replay {run}\n  next:   {sim} shrink {run}\n",
+            lines.concat(),
+            sim = invocation(),
+            run = self.arguments()
+        )
     }
 
     /// One JSON object for programs.
@@ -128,7 +139,7 @@ impl Report {
             "faults": self.faults(),
             "rare": self.footprint.reached,
             "plan": self.file.as_ref().map(|file| file.display().to_string()),
-            "repeat": format!("cargo sim replay {} --trace", self.arguments()),
+            "repeat": format!("{} replay {} --trace", invocation(), self.arguments()),
         })
     }
 }

@@ -215,7 +215,9 @@ async fn suspended() -> Findings {
 
 /// Judges what users saw while a leader that did not know of it had a successor.
 fn second_leaders(history: &History) -> Findings {
-    let violations = Violation::of_history(&checker::check(history, None, Budget::default())).into_iter().collect();
+    let report = checker::check(history, None, Budget::default());
+    crate::drawing::history(history, &report);
+    let violations = Violation::of_history(&report).into_iter().collect();
     let after = |o: &&Operation| matches!(&o.action, Action::Put { value } if value.starts_with("after")) && o.returned().is_some();
     let (all, second) = (history.operations.len() as u64, history.operations.iter().filter(after).count() as u64);
     Findings { violations, counts: BTreeMap::from([("operations", all), ("requests", all), ("second-leader-writes", second)]) }

@@ -121,7 +121,11 @@ fn configure(member: &Member) -> Result<Config, ConfigError> {
     }
     let settings = world::with(|w| [w.plan.settings.clone(), w.settings.get(&who).cloned().unwrap_or_default()]);
     settings.into_iter().flatten().for_each(|(key, value)| text[key] = value);
-    load(who, &text)
+    let config = load(who, &text)?;
+    Ok(match world::with(|w| w.tuned.get(&who).cloned()) {
+        Some(users) => crate::what_if::tune(config, &users),
+        None => config,
+    })
 }
 
 /// Whether an agent would take these keys of a plan.
@@ -133,6 +137,11 @@ pub fn check_settings(settings: &Map<String, Value>) -> Result<(), String> {
 
 fn load(who: Who, text: &Value) -> Result<Config, ConfigError> {
     let file = ConfigSource { name: "agent.json".to_owned(), format: SourceFormat::Json, text: text.to_string() };
+    config::load(&Sources { files: vec![file], ..Sources::default() }, &host_of(who))
+}
+
+/// What an agent finds out about its simulated machine.
+pub fn host_of(who: Who) -> Host {
     let addresses = vec![HostAddress {
         interface: "eth0".to_owned(),
         ip: who.ip(),
@@ -141,7 +150,7 @@ fn load(who: Who, text: &Value) -> Result<Config, ConfigError> {
         on_default_route: true,
         interface_flags: None,
     }];
-    config::load(&Sources { files: vec![file], ..Sources::default() }, &Host { name: who.to_string(), addresses, ..Host::default() })
+    Host { name: who.to_string(), addresses, ..Host::default() }
 }
 
 /// A simulated machine tells nothing of itself.

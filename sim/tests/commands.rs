@@ -112,3 +112,42 @@ fn ctrl_c_ends_a_run_with_what_it_has_found() {
 fn runs_repeat_from_their_plan_files_and_in_another_process() {
     assert_eq!(sim("determinism --scenario hello,events --seeds 0..6", 0).matches("6 of 6 seeds identical").count(), 2);
 }
+
+#[test]
+fn a_history_is_judged_by_either_command_and_its_exit_code_is_the_verdict() {
+    let log = "INFO  jepsen.util - 0\t:invoke\t:write\t1\nINFO  jepsen.util - 0\t:ok\t:write\t1\n\
+               INFO  jepsen.util - 1\t:invoke\t:read\tnil\nINFO  jepsen.util - 1\t:ok\t:read\t";
+    for (name, end) in [("right.log", "1"), ("wrong.log", "nil"), ("broken.log", "[")] {
+        std::fs::write(format!("{FOLDER}/{name}"), format!("{log}{end}\n")).unwrap();
+    }
+    assert!(sim("check history right.log", 0).contains("Right: "));
+    assert!(sim("check right.log wrong.log --html wrong.html", 1).contains("b has no place: get: nothing"));
+    assert!(std::fs::read_to_string(format!("{FOLDER}/wrong.html")).unwrap().contains("wrong.log: WRONG"));
+    assert!(sim("check history wrong.log --budget 1", 6).contains("Try --budget 4"));
+    assert!(sim("check history broken.log", 2).starts_with("broken.log: line 4: [ must be closed by ]"));
+}
+
+#[test]
+fn a_replay_is_drawn_with_roles_messages_and_its_violation_and_plays_the_same() {
+    write_example("drawn.plan", "");
+    assert_eq!(json("replay drawn.plan --html drawn.html", 1)["trace_hash"], json("replay drawn.plan", 1)["trace_hash"]);
+    let page = std::fs::read_to_string(format!("{FOLDER}/drawn.html")).unwrap();
+    for part in ["leader, term 2", "Raft or a call", "gossip, ", "block n", "\"violation\",\"get: nothing", "K2-real-time-order"] {
+        assert!(page.contains(part), "{part}");
+    }
+}
+
+#[test]
+fn a_scenario_is_played_with_the_users_configuration_and_held_against_its_expectations() {
+    let story = "duration = \"6s\"\nseeds = 1\n[config]\nservers = [\"slow.hcl\"]\n[workload]\nrequests = [\"write\", \"dns\"]\n\
+                 [[zone]]\nname = \"a\"\nservers = 3\nclients = 1\n[[fault]]\nat = \"1s\"\nfor = \"5s\"\nwhat = \"freeze leader\"\n";
+    std::fs::write(format!("{FOLDER}/story.toml"), format!("{story}[expect]\nnew_leader = \"1.2s\"")).unwrap();
+    let new_leader = |multiplier: u8, code| {
+        let config = format!("bind_addr = \"192.0.2.1\"\nretry_join = [\"elsewhere\"]\nperformance {{ raft_multiplier = {multiplier} }}");
+        std::fs::write(format!("{FOLDER}/slow.hcl"), config).unwrap();
+        let played = json("play story.toml", code);
+        assert!(played["requests"][0]["unavailable"]["max"].as_f64() > Some(0.4) && played["elections"]["max"] == 1.0, "{played}");
+        played["new_leader"]["median"].as_f64().unwrap()
+    };
+    assert!(new_leader(10, 1) > new_leader(5, 0));
+}

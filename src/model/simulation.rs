@@ -29,10 +29,22 @@ impl RunSwitches {
     }
 }
 
+#[cfg(any(test, feature = "simulation"))]
+static PLANTED_EVERYWHERE: std::sync::OnceLock<&'static str> = std::sync::OnceLock::new();
+
+/// Plants a fault in all threads of an agent that runs for real. Call it once, before the agent starts.
+#[cfg(feature = "simulation")]
+pub fn plant_everywhere(name: &'static str) {
+    PLANTED_EVERYWHERE.get_or_init(|| name);
+}
+
 /// Reads or changes the switches of this thread.
 #[cfg(any(test, feature = "simulation"))]
 pub fn switches<T: Default>(look: impl FnOnce(&mut RunSwitches) -> T) -> T {
-    thread_local!(static SWITCHES: std::cell::RefCell<RunSwitches> = Default::default());
+    thread_local! {
+        static SWITCHES: std::cell::RefCell<RunSwitches> =
+            RunSwitches { planted: PLANTED_EVERYWHERE.get().copied(), ..RunSwitches::default() }.into();
+    }
     SWITCHES.with_borrow_mut(look)
 }
 

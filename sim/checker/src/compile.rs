@@ -1,146 +1,323 @@
-//! From the operations on one key to the steps of a search.
+//! From operations to the steps of searches. Keys that no transaction and no session ties together are searched apart.
 
-use super::history::{Action, Nanos, Operation, Outcome};
-use super::register::{Effect, Need};
-use std::collections::BTreeMap;
+use crate::Table;
+use crate::history::{Action, Found, History, Nanos, Operation, Outcome, SessionRules, Verb};
+use crate::store::{ABSENT, ANY, Cell, Effect, NAMELESS, NOBODY};
 use std::sync::Arc;
+
+/// Whether a step has to find a place in the order, and when.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Need {
+    /// Between its request and its answer.
+    Required,
+    /// Between its request and its answer, or never: a write that a counterexample can do without.
+    Possible,
+    /// At any time after its request, or never: its outcome is unknown.
+    Unanswered,
+}
 
 /// One operation, ready to be searched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Step {
-    /// Which of the operations it was made from.
+    /// Its operation's position in the history.
     pub source: usize,
-    /// What it does.
-    pub effect: Effect,
+    /// What it does, as a position in [`Problem::deeds`]. Steps with the same deed can stand for each other.
+    pub deed: u32,
     /// Whether it must find a place.
     pub need: Need,
     /// It takes its place after this time.
     pub invoked: Nanos,
-    /// And before this one; the end of time if it is optional.
+    /// And before this one.
     pub returned: Nanos,
-    /// What is known about its time.
-    pub standing: Standing,
-    /// The group of optional steps in which each can stand for any other that was requested before.
-    pub alike: Option<Alike>,
 }
 
-/// What is known about when an operation took its place.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
-    /// Between its request and its answer.
-    Timed,
-    /// At any time after its request, or never: it was not answered.
-    Unanswered,
-    /// At any time or never: even that freedom does not help.
-    Free,
+/// What a step does.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Deed {
+    /// Cells, and what it asks of them or does to them.
+    pub effects: Vec<(u32, Effect)>,
+    /// Whether one of its conditions failed.
+    pub is_refused: bool,
 }
 
-/// Optional writes that only differ in when they were requested.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Alike {
-    /// Puts of a value that nobody read.
-    Nameless,
-    /// Deletes.
-    Gone,
-}
-
-/// The steps of operations on one key. Left out is what says nothing: failed requests, unanswered reads, stale reads.
-pub fn steps(operations: &[&Operation]) -> Vec<Step> {
-    let mut values = Values::default();
-    for operation in operations {
-        values.learn(operation);
+impl Deed {
+    /// Whether it can change the store.
+    pub fn writes(&self) -> bool {
+        !self.is_refused && self.effects.iter().any(|(_, effect)| effect.writes())
     }
-    let step = |(source, operation): (usize, &&Operation)| {
-        let (effect, need) = values.effect(operation)?;
-        let (invoked, returned) = (operation.invoked, operation.returned().unwrap_or(Nanos::MAX));
-        let standing = if need == Need::Required { Standing::Timed } else { Standing::Unanswered };
-        Some(Step { source, effect, need, invoked, returned, standing, alike: None })
-    };
-    operations.iter().enumerate().filter_map(step).collect()
 }
 
-/// The values of one key as numbers, and the version each was seen to have.
+/// Keys and sessions that have to be searched together.
 #[derive(Debug, Default)]
-struct Values {
-    known: BTreeMap<Arc<str>, Value>,
+pub struct Problem {
+    /// The keys, sorted.
+    pub keys: Vec<Arc<str>>,
+    /// The cells before the first operation.
+    pub start: Vec<Cell>,
+    /// Whether some cells are sessions.
+    pub has_sessions: bool,
+    /// The cell that each value belongs to, by the value's number.
+    pub cell_of: Vec<u32>,
+    /// What steps do.
+    pub deeds: Vec<Deed>,
+    /// The steps by the time of their answer; those without one by the time of their request.
+    pub steps: Vec<Step>,
 }
 
-#[derive(Debug, Clone, Copy, Default)]
+impl Problem {
+    /// What a step does.
+    pub fn deed(&self, step: &Step) -> &Deed {
+        &self.deeds[step.deed as usize]
+    }
+
+    /// What reports call it.
+    pub fn name(&self) -> Arc<str> {
+        const NAMED: usize = 4;
+        let more = if self.keys.len() > NAMED { format!(" and {} more", self.keys.len() - NAMED) } else { String::new() };
+        (self.keys[..self.keys.len().min(NAMED)].join(", ") + &more).into()
+    }
+}
+
+/// The problems of a history. Left out is what says nothing: failed requests, unanswered reads, stale reads.
+pub fn problems(history: &History) -> Vec<Problem> {
+    let mut ties = Ties::default();
+    let firsts: Vec<(usize, usize)> =
+        history.operations.iter().enumerate().filter(|(_, it)| is_judged(it)).map(|(at, it)| (at, ties.tie(it))).collect();
+    let mut sources = vec![Vec::new(); ties.parents.len()];
+    for (at, first) in firsts {
+        sources[ties.root(first)].push(at);
+    }
+    sources.iter().filter(|all| !all.is_empty()).map(|all| Compiler::default().compile(history, all)).collect()
+}
+
+/// Whether the search has to give it a place, or may.
+pub fn is_judged(operation: &Operation) -> bool {
+    match operation.outcome {
+        Outcome::Failed => false,
+        Outcome::Unknown => operation.action.writes(),
+        Outcome::Wrote { .. } | Outcome::Read { .. } => operation.is_linearizable(),
+    }
+}
+
+/// What has a cell.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Subject<'a> {
+    Key(&'a Arc<str>),
+    Session(&'a Arc<str>),
+}
+
+fn subjects(operation: &Operation) -> impl Iterator<Item = Subject<'_>> {
+    let clauses = operation.action.clauses();
+    let of_clauses = clauses.iter().flat_map(|clause| match &clause.verb {
+        Verb::CreateSession(_) | Verb::DestroySession => [Some(Subject::Session(&clause.key)), None],
+        Verb::Acquire(id) | Verb::Release(id) | Verb::ReadHolder(Some(id)) => [Some(Subject::Key(&clause.key)), Some(Subject::Session(id))],
+        _ => [Some(Subject::Key(&clause.key)), None],
+    });
+    clauses.is_empty().then_some(Subject::Key(&operation.key)).into_iter().chain(of_clauses.flatten())
+}
+
+/// Which subjects belong together (union-find).
+#[derive(Default)]
+struct Ties<'a> {
+    numbers: Table<Subject<'a>, usize>,
+    parents: Vec<usize>,
+}
+
+impl<'a> Ties<'a> {
+    /// Ties the subjects of an operation together, and returns one of them.
+    fn tie(&mut self, operation: &'a Operation) -> usize {
+        let mut common = None;
+        for subject in subjects(operation) {
+            let number = *self.numbers.entry(subject).or_insert(self.parents.len());
+            self.parents.extend((number == self.parents.len()).then_some(number));
+            let root = self.root(number);
+            self.parents[root] = *common.get_or_insert(root);
+        }
+        common.expect("an operation has a key")
+    }
+
+    fn root(&mut self, mut number: usize) -> usize {
+        while self.parents[number] != number {
+            self.parents[number] = self.parents[self.parents[number]];
+            number = self.parents[number];
+        }
+        number
+    }
+}
+
+/// A value that somebody compares.
+#[derive(Debug, Clone, Copy)]
 struct Value {
     number: u32,
     writers: u32,
-    version: u64,
-    disputed: bool,
+    /// The version that readers saw it with: 0 if none did, `None` if they saw several.
+    version: Option<u64>,
 }
 
-impl Values {
-    fn entry(&mut self, text: &Arc<str>) -> &mut Value {
-        let number = self.known.len() as u32 + 1;
-        self.known.entry(text.clone()).or_insert(Value { number, ..Value::default() })
+#[derive(Default)]
+struct Compiler<'a> {
+    problem: Problem,
+    cells: Table<Subject<'a>, u32>,
+    values: Table<(u32, &'a str), Value>,
+    /// The value that each version of a cell was read with.
+    versions: Table<(u32, u64), u32>,
+    /// The rules of each session, and the keys that it tried to lock.
+    sessions: Table<u32, (SessionRules, Vec<u32>)>,
+    deeds: Table<Deed, u32>,
+}
+
+impl<'a> Compiler<'a> {
+    fn compile(mut self, history: &'a History, sources: &[usize]) -> Problem {
+        let operations = || sources.iter().map(|at| (*at, &history.operations[*at]));
+        self.problem.cell_of = vec![0; NAMELESS as usize + 1];
+        operations().for_each(|(_, operation)| self.learn(operation));
+        for (key, value) in operations().filter(|(_, it)| !it.is_refused()).flat_map(|(_, it)| it.puts()) {
+            let cell = self.cell(Subject::Key(key));
+            self.values.entry((cell, value)).and_modify(|value| value.writers += 1);
+        }
+        operations().for_each(|(source, operation)| self.add(source, operation));
+        self.problem.steps.sort_by_key(|step| (step.returned, step.invoked));
+        self.problem.keys.sort();
+        self.problem
     }
 
-    fn learn(&mut self, operation: &Operation) {
-        if let Some(written) = operation.action.value() {
-            self.entry(written).writers += u32::from(operation.outcome != Outcome::Failed);
-        }
-        if !operation.is_linearizable() {
-            return;
-        }
+    fn cell(&mut self, subject: Subject<'a>) -> u32 {
+        *self.cells.entry(subject).or_insert_with(|| {
+            let problem = &mut self.problem;
+            match subject {
+                Subject::Key(key) => problem.keys.push(key.clone()),
+                Subject::Session(_) => problem.has_sessions = true,
+            }
+            // A session whose creation is not in the history was there before.
+            problem.start.push(Cell { value: if matches!(subject, Subject::Key(_)) { ABSENT } else { NAMELESS }, ..Cell::EMPTY });
+            problem.start.len() as u32 - 1
+        })
+    }
+
+    fn learn(&mut self, operation: &'a Operation) {
         if let Outcome::Read { found: Some(found), .. } = &operation.outcome {
-            let modify = found.modify;
-            let value = self.entry(&found.value);
-            value.disputed |= value.version != 0 && modify != 0 && value.version != modify;
-            value.version = value.version.max(modify);
+            self.name(&operation.key, &found.value, found.modify);
         }
-    }
-
-    /// The value's number and, if it was written once and all readers agree, its version.
-    fn number(&self, text: &Arc<str>) -> (u32, u64) {
-        let value = self.known.get(text).copied().unwrap_or_default();
-        let version = if value.writers == 1 && !value.disputed { value.version } else { 0 };
-        (value.number, version)
-    }
-
-    fn effect(&self, operation: &Operation) -> Option<(Effect, Need)> {
-        if !operation.is_linearizable() {
-            return None;
-        }
-        match &operation.outcome {
-            Outcome::Failed => None,
-            Outcome::Unknown => Some((self.write(&operation.action, Took::Yes)?, Need::Optional)),
-            Outcome::Wrote { took, .. } => {
-                let took = if *took { Took::Yes } else { Took::No };
-                Some((self.write(&operation.action, took)?, Need::Required))
-            }
-            Outcome::Read { found: None, .. } => Some((Effect::ReadAbsent, Need::Required)),
-            Outcome::Read { found: Some(found), .. } => {
-                let (value, _) = self.number(&found.value);
-                Some((Effect::Read { value, version: found.modify }, Need::Required))
+        for clause in operation.action.clauses() {
+            match &clause.verb {
+                Verb::Read(Some(found)) if has_results(operation) => self.name(&clause.key, &found.value, found.modify),
+                Verb::CheckValue(Some(value)) => self.name(&clause.key, value, 0),
+                Verb::CreateSession(rules) => {
+                    let session = self.cell(Subject::Session(&clause.key));
+                    self.problem.start[session as usize] = Cell::EMPTY;
+                    self.sessions.entry(session).or_default().0 = *rules;
+                }
+                Verb::Acquire(id) => {
+                    let (key, session) = (self.cell(Subject::Key(&clause.key)), self.cell(Subject::Session(id)));
+                    let locks = &mut self.sessions.entry(session).or_default().1;
+                    locks.extend((!locks.contains(&key)).then_some(key));
+                }
+                _ => {}
             }
         }
     }
 
-    fn write(&self, action: &Action, took: Took) -> Option<Effect> {
-        match (action, took) {
-            (Action::Get { .. }, _) => None,
-            (Action::Put { value }, _) => {
-                let (value, version) = self.number(value);
-                Some(Effect::Put { value, version })
+    fn name(&mut self, key: &'a Arc<str>, text: &'a str, version: u64) {
+        let cell = self.cell(Subject::Key(key));
+        let value = self.values.entry((cell, text)).or_insert_with(|| {
+            self.problem.cell_of.push(cell);
+            Value { number: self.problem.cell_of.len() as u32 - 1, writers: 0, version: Some(0) }
+        });
+        if version != 0 {
+            value.version = value.version.filter(|known| *known == 0 || *known == version).map(|_| version);
+            let owner = self.versions.entry((cell, version)).or_insert(value.number);
+            *owner = if *owner == value.number { *owner } else { ANY };
+        }
+    }
+
+    fn add(&mut self, source: usize, operation: &'a Operation) {
+        let deed = Deed { effects: self.effects(operation), is_refused: operation.is_refused() };
+        let (invoked, returned) = (operation.invoked, operation.returned());
+        self.push(source, deed, invoked, returned);
+        for clause in operation.action.clauses() {
+            if let Verb::CreateSession(SessionRules { expires: true, .. }) = clause.verb {
+                // Its expiry is a request to destroy it that was never answered.
+                let effects = self.end_of(&clause.key);
+                self.push(source, Deed { effects, is_refused: false }, invoked, None);
             }
-            (Action::Cas { value, expect }, Took::Yes) => {
-                let (value, version) = self.number(value);
-                Some(Effect::Cas { expect: *expect, value, version })
-            }
-            (Action::Cas { expect, .. }, Took::No) => Some(Effect::CasRefused { expect: *expect }),
-            (Action::Delete, _) => Some(Effect::Delete),
-            (Action::DeleteCas { expect }, Took::Yes) => Some(Effect::DeleteCas { expect: *expect }),
-            (Action::DeleteCas { expect }, Took::No) => Some(Effect::DeleteCasRefused { expect: *expect }),
+        }
+    }
+
+    fn push(&mut self, source: usize, deed: Deed, invoked: Nanos, returned: Option<Nanos>) {
+        let deed = *self.deeds.entry(deed).or_insert_with_key(|deed| {
+            self.problem.deeds.push(deed.clone());
+            self.problem.deeds.len() as u32 - 1
+        });
+        let need = if returned.is_some() { Need::Required } else { Need::Unanswered };
+        self.problem.steps.push(Step { source, deed, need, invoked, returned: returned.unwrap_or(Nanos::MAX) });
+    }
+
+    fn effects(&mut self, operation: &'a Operation) -> Vec<(u32, Effect)> {
+        if let Action::Transaction(clauses) = &operation.action {
+            let is_told = |verb: &Verb| has_results(operation) || !matches!(verb, Verb::Read(_) | Verb::ReadHolder(_));
+            return clauses.iter().filter(|it| is_told(&it.verb)).flat_map(|it| self.of_clause(&it.key, &it.verb)).collect();
+        }
+        let cell = self.cell(Subject::Key(&operation.key));
+        match (&operation.action, &operation.outcome) {
+            (Action::Put { value }, _) => vec![(cell, self.write(cell, value))],
+            (Action::Cas { value, expect }, _) => vec![(cell, self.has_version(cell, *expect, false)), (cell, self.write(cell, value))],
+            (Action::Delete, _) => vec![(cell, Effect::Delete)],
+            (Action::DeleteCas { expect }, _) => vec![(cell, self.has_version(cell, *expect, true)), (cell, Effect::Delete)],
+            (_, Outcome::Read { found, .. }) => vec![(cell, self.shows(cell, found.as_ref()))],
+            (Action::Get { .. } | Action::Transaction(_), _) => Vec::new(),
+        }
+    }
+
+    fn of_clause(&mut self, key: &'a Arc<str>, verb: &'a Verb) -> Vec<(u32, Effect)> {
+        let is_of_session = matches!(verb, Verb::CreateSession(_) | Verb::DestroySession);
+        let cell = self.cell(if is_of_session { Subject::Session(key) } else { Subject::Key(key) });
+        let effect = match verb {
+            Verb::Put(value) => self.write(cell, value),
+            Verb::Delete => Effect::Delete,
+            Verb::Read(found) => self.shows(cell, found.as_ref()),
+            Verb::ReadHolder(id) => Effect::HeldBy(id.as_ref().map_or(NOBODY, |id| self.cell(Subject::Session(id)))),
+            Verb::CheckValue(value) => Effect::Holds { value: value.as_ref().map_or(ABSENT, |it| self.number(cell, it)), version: 0 },
+            Verb::CheckIndex(index) => self.has_version(cell, *index, false),
+            Verb::Acquire(id) => Effect::Acquire(self.cell(Subject::Session(id))),
+            Verb::Release(id) => Effect::Release(self.cell(Subject::Session(id))),
+            Verb::CreateSession(_) => Effect::Write { value: NAMELESS, version: 0 },
+            Verb::DestroySession => return self.end_of(key),
+        };
+        vec![(cell, effect)]
+    }
+
+    fn end_of(&mut self, id: &'a Arc<str>) -> Vec<(u32, Effect)> {
+        let session = self.cell(Subject::Session(id));
+        let (rules, locks) = self.sessions.entry(session).or_default();
+        let abandoned = locks.iter().map(|key| (*key, Effect::Abandon { session, deletes: rules.deletes }));
+        abandoned.chain([(session, Effect::Delete)]).collect()
+    }
+
+    fn number(&self, cell: u32, text: &str) -> u32 {
+        self.values.get(&(cell, text)).map_or(NAMELESS, |value| value.number)
+    }
+
+    fn shows(&self, cell: u32, found: Option<&Found>) -> Effect {
+        let (value, version) = found.map_or((ABSENT, 0), |found| (self.number(cell, &found.value), found.modify));
+        Effect::Holds { value, version }
+    }
+
+    fn write(&self, cell: u32, text: &str) -> Effect {
+        let Some(value) = self.values.get(&(cell, text)) else { return Effect::Write { value: NAMELESS, version: 0 } };
+        // The end of a session gives its keys new versions with their old values.
+        let is_own = value.writers == 1 && !self.problem.has_sessions;
+        Effect::Write { value: value.number, version: value.version.filter(|_| is_own).unwrap_or(0) }
+    }
+
+    fn has_version(&self, cell: u32, version: u64, or_is_absent: bool) -> Effect {
+        match version {
+            0 => Effect::Holds { value: ABSENT, version: 0 },
+            _ => Effect::HasVersion { version, value: self.versions.get(&(cell, version)).copied().unwrap_or(ANY), or_is_absent },
         }
     }
 }
 
-#[derive(Debug, Clone, Copy)]
-enum Took {
-    Yes,
-    No,
+/// Whether a transaction's reads were answered.
+fn has_results(operation: &Operation) -> bool {
+    matches!(operation.outcome, Outcome::Wrote { took: true, .. })
 }

@@ -1,13 +1,12 @@
-//! A few operations on one key that no order explains, and how far one gets.
+//! A few operations that no order explains, and how far one gets.
 
-use super::compile::{Standing, Step, steps};
-use super::history::Operation;
-use super::register::{Effect, Need, Register};
-use super::search::{Progress, Search};
-use super::seen::Exact;
-use super::settle::settle;
-use super::shrink::shrink;
-use std::collections::BTreeMap;
+use crate::compile::{Need, Problem, Step};
+use crate::history::{Clock, History, Operation};
+use crate::rounds::Budget;
+use crate::search::{Deepest, Progress, Search, Start};
+use crate::seen::Exact;
+use crate::shrink::{Excerpt, shrink};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// One operation of a counterexample.
@@ -15,116 +14,84 @@ use std::sync::Arc;
 pub struct Part {
     /// The operation as it was recorded.
     pub operation: Operation,
-    /// Whether its time matters.
-    pub standing: Standing,
+    /// Its position in the history.
+    pub at: usize,
 }
 
-/// The state of a key, readable: value and version (0 if not known), or no entry.
-pub type Shown = Option<(Arc<str>, u64)>;
-
-/// Operations on one key without a legal order, as few as could be found.
+/// Operations without a legal order, as few as could be found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Counterexample {
-    /// The key.
+    /// Their key, or keys.
     pub key: Arc<str>,
-    /// Timed operations by their request's time, then the free ones.
+    /// The operations by the time of their requests.
     pub parts: Vec<Part>,
-    /// How many more writes were allowed at any time or never, and do not help.
+    /// How many more writes could have happened in between, and do not help.
     pub useless: usize,
-    /// The longest legal order, as positions in `parts`, with the state after each.
-    pub longest: Vec<(usize, Shown)>,
+    /// The longest legal order, as positions in `parts`.
+    pub longest: Vec<usize>,
     /// The operation that had to be placed next and cannot be, as a position in `parts`.
     pub stuck: usize,
+    /// What the times count.
+    pub clock: Clock,
 }
 
-/// Why there is no counterexample.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Withdrawn {
-    /// Exact memory found a legal order: two fingerprints collided.
-    Legal,
-    /// Exact memory ran out of budget.
-    OutOfBudget,
+/// The counterexample in an excerpt that a search by fingerprints found illegal. `None` if exact memory does not
+/// confirm it: two fingerprints collided, or the budget ran out.
+pub(crate) fn explain(history: &History, problem: &Problem, found: Excerpt, budget: Budget) -> Option<Counterexample> {
+    let is_confirmed = |excerpt: &Excerpt| {
+        Search::<Exact>::new(problem, excerpt.steps(problem), excerpt.start, budget.room).run(&mut { budget.steps }) == Progress::Illegal
+    };
+    let excerpt = [shrink(problem, found.clone(), budget.steps), found].into_iter().find(is_confirmed)?;
+    let steps: Vec<Step> = with_writers(problem, &excerpt.kept).into_iter().map(|at| problem.steps[at]).collect();
+    let deepest = longest_order(problem, &steps, budget);
+    let mut sources: Vec<usize> = steps.iter().map(|step| step.source).collect();
+    sources.sort_by_key(|at| (history.operations[*at].invoked, *at));
+    let place = |step: u32| sources.iter().position(|at| *at == steps[step as usize].source).expect("each step is a part");
+    Some(Counterexample {
+        key: problem.name(),
+        useless: excerpt.steps(problem).iter().filter(|step| !sources.contains(&step.source)).count(),
+        longest: deepest.placed.iter().copied().map(place).collect(),
+        stuck: place(deepest.stuck),
+        parts: sources.iter().map(|at| Part { operation: history.operations[*at].clone(), at: *at }).collect(),
+        clock: Clock::Time,
+    })
 }
 
-const EXACT_STEPS: u64 = 20_000_000;
-const EXACT_ROOM: usize = 2_000_000;
-
-/// The counterexample in `operations`, all on one key, which a search by fingerprints found illegal; confirmed with
-/// exact memory.
-pub fn explain(operations: &[&Operation], budget: u64) -> Result<Counterexample, Withdrawn> {
-    let all = steps(operations);
-    let short = shrink(&all, |step| operations[step.source].client, budget);
-    let confirmed = confirm(short).or_else(|_| confirm(settle(all)))?;
-    Ok(confirmed.show(operations))
-}
-
-struct Confirmed {
-    steps: Vec<Step>,
-    longest: Vec<u32>,
-    stuck: u32,
-}
-
-fn confirm(steps: Vec<Step>) -> Result<Confirmed, Withdrawn> {
-    let mut search = Search::<Exact>::explaining(steps.clone(), EXACT_ROOM);
-    match search.run(EXACT_STEPS) {
-        Progress::Illegal => {
-            let deepest = search.deepest().cloned().unwrap_or_default();
-            Ok(Confirmed { steps, longest: deepest.placed, stuck: deepest.stuck })
-        }
-        Progress::Linearizable => Err(Withdrawn::Legal),
-        Progress::Going | Progress::OutOfRoom => Err(Withdrawn::OutOfBudget),
-    }
-}
-
-impl Confirmed {
-    /// Free writes that could not even be placed are counted, not shown.
-    fn show(&self, operations: &[&Operation]) -> Counterexample {
-        let mut names: BTreeMap<u32, Arc<str>> = BTreeMap::new();
-        for step in &self.steps {
-            name(&mut names, step.effect, operations[step.source]);
-        }
-        let is_shown = |at: &usize| {
-            let step = &self.steps[*at];
-            step.standing != Standing::Free || step.need == Need::Required || self.longest.contains(&(*at as u32))
-        };
-        let shown: Vec<usize> = (0..self.steps.len()).filter(is_shown).collect();
-        let place = |at: u32| shown.iter().position(|s| *s == at as usize).expect("what is placed or required is shown");
-        let mut state = Register::default();
-        let mut longest = Vec::new();
-        for at in &self.longest {
-            let step = self.steps[*at as usize];
-            state = state.step(step.effect, step.need).expect("the search placed it");
-            longest.push((place(*at), names.get(&state.value).map(|value| (value.clone(), state.version))));
-        }
-        let part = |at: &usize| {
-            let step = &self.steps[*at];
-            Part { operation: operations[step.source].clone(), standing: step.standing }
-        };
-        Counterexample {
-            key: operations.first().map(|o| o.key.clone()).unwrap_or_default(),
-            parts: shown.iter().map(part).collect(),
-            useless: self.steps.len() - shown.len(),
-            longest,
-            stuck: place(self.stuck),
+/// The kept steps, and the write that each of them saw. The proof does not need it, but whoever reads it does.
+fn with_writers(problem: &Problem, kept: &[usize]) -> BTreeSet<usize> {
+    /// A longer list is no help to anybody.
+    const EXPLAINED: usize = 50;
+    let mut shown: BTreeSet<usize> = kept.iter().copied().collect();
+    for reader in kept.iter().map(|at| &problem.steps[*at]).filter(|step| !problem.deed(step).is_refused && kept.len() <= EXPLAINED) {
+        for value in problem.deed(reader).effects.iter().filter_map(|(_, effect)| effect.needs()) {
+            let provides = |at: &usize| {
+                let deed = problem.deed(&problem.steps[*at]);
+                deed.writes() && deed.effects.iter().any(|(_, effect)| effect.provides() == Some(value))
+            };
+            // The last one before it; else the first one, which came too late.
+            let writer = (0..problem.steps.len()).filter(provides).min_by_key(|at| {
+                let invoked = problem.steps[*at].invoked;
+                (invoked > reader.returned, invoked.abs_diff(reader.returned))
+            });
+            shown.extend(writer);
         }
     }
+    shown
 }
 
-fn name(names: &mut BTreeMap<u32, Arc<str>>, effect: Effect, operation: &Operation) {
-    match effect {
-        Effect::Put { value, .. } | Effect::Cas { value, .. } => {
-            if let Some(text) = operation.action.value() {
-                names.insert(value, text.clone());
-            }
-        }
-        Effect::CasRefused { .. } | Effect::Delete | Effect::DeleteCas { .. } => {}
-        Effect::DeleteCasRefused { .. } | Effect::Read { .. } | Effect::ReadAbsent => {}
-    }
+/// How far these steps alone get. A start that is not known tells the better story, if it is enough to stop them.
+fn longest_order(problem: &Problem, steps: &[Step], budget: Budget) -> Deepest {
+    let ends = [Start::Unknown, Start::Empty].into_iter().filter_map(|start| {
+        let mut search = Search::<Exact>::new(problem, steps.to_vec(), start, budget.room).explaining();
+        (search.run(&mut (budget.steps / 10)) != Progress::Linearizable).then(|| search.deepest().cloned())?
+    });
+    let last = steps.iter().rposition(|step| step.need == Need::Required).unwrap_or(0) as u32;
+    { ends }.next().unwrap_or(Deepest { placed: Vec::new(), stuck: last })
 }
 
 /// As lanes of text.
 impl std::fmt::Display for Counterexample {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&super::lanes::render(self))
+        f.write_str(&crate::lanes::render(self))
     }
 }

@@ -1,10 +1,24 @@
 //! What clients did and what they were told.
 
-use muster::model::Index;
 use std::sync::Arc;
 
-/// Virtual time since the start of the run, in nanoseconds. True time: no client's clock.
+/// A position in the store's log: Consul's index, etcd's revision.
+pub type Index = u64;
+
+/// Time since the start of the run, in nanoseconds, by one clock for all clients.
 pub type Nanos = u64;
+
+/// What the times of a history count.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Clock {
+    /// Nanoseconds.
+    #[default]
+    Time,
+    /// The lines of a file that has no times.
+    Lines,
+    /// The entries of a file that has no times, and several entries on a line.
+    Entries,
+}
 
 /// How fresh a read had to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,22 +58,91 @@ pub enum Action {
         /// The index asked for.
         expect: Index,
     },
+    /// These clauses take effect one after the other at one moment, or none does. Compare-and-set by value, locks and
+    /// sessions are written as transactions, too. Its outcome is [`Outcome::Wrote`], even if it only reads.
+    Transaction(Arc<[Clause]>),
+}
+
+/// One part of a transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Clause {
+    /// The key; the session's ID for [`Verb::CreateSession`] and [`Verb::DestroySession`].
+    pub key: Arc<str>,
+    /// What is done with it.
+    pub verb: Verb,
+}
+
+/// What a clause does. A transaction is refused if a check, an acquire or a release in it fails.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verb {
+    /// Writes a value. Whoever holds the key keeps it.
+    Put(Arc<str>),
+    /// Removes the key, and with it its lock.
+    Delete,
+    /// Showed this entry, or that there is none.
+    Read(Option<Found>),
+    /// Showed that this session holds the key, or that none does.
+    ReadHolder(Option<Arc<str>>),
+    /// The key has to have this value, or not to exist.
+    CheckValue(Option<Arc<str>>),
+    /// The key has to have this `ModifyIndex`; 0: not to exist.
+    CheckIndex(Index),
+    /// Locks the key for this session, which has to be alive. No other may hold the key.
+    Acquire(Arc<str>),
+    /// Unlocks the key, which this session has to hold.
+    Release(Arc<str>),
+    /// The session begins.
+    CreateSession(SessionRules),
+    /// The session ends, and loses its locks.
+    DestroySession,
+}
+
+/// How a session ends.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct SessionRules {
+    /// Whether it may end by itself, at any time: it has a TTL or health checks.
+    pub expires: bool,
+    /// Whether the keys that it holds are deleted when it ends.
+    pub deletes: bool,
+}
+
+impl Verb {
+    /// Whether it may change the state.
+    pub fn writes(&self) -> bool {
+        !matches!(self, Verb::Read(_) | Verb::ReadHolder(_) | Verb::CheckValue(_) | Verb::CheckIndex(_))
+    }
+
+    /// Whether it can be the reason for a refusal.
+    pub fn is_condition(&self) -> bool {
+        matches!(self, Verb::CheckValue(_) | Verb::CheckIndex(_) | Verb::Acquire(_) | Verb::Release(_))
+    }
 }
 
 impl Action {
+    /// A transaction whose clauses are all about one key.
+    pub fn on_key(key: &Arc<str>, verbs: impl IntoIterator<Item = Verb>) -> Action {
+        Action::Transaction(verbs.into_iter().map(|verb| Clause { key: key.clone(), verb }).collect())
+    }
+
+    /// Its clauses, if it is a transaction.
+    pub fn clauses(&self) -> &[Clause] {
+        if let Action::Transaction(clauses) = self { clauses } else { &[] }
+    }
+
     /// Whether it may change the state.
     pub fn writes(&self) -> bool {
         match self {
             Action::Put { .. } | Action::Cas { .. } | Action::Delete | Action::DeleteCas { .. } => true,
             Action::Get { .. } => false,
+            Action::Transaction(clauses) => clauses.iter().any(|clause| clause.verb.writes()),
         }
     }
 
-    /// The value it writes, if it writes one.
+    /// The value it writes, if it writes one and is no transaction.
     pub fn value(&self) -> Option<&Arc<str>> {
         match self {
             Action::Put { value } | Action::Cas { value, .. } => Some(value),
-            Action::Get { .. } | Action::Delete | Action::DeleteCas { .. } => None,
+            Action::Get { .. } | Action::Delete | Action::DeleteCas { .. } | Action::Transaction(_) => None,
         }
     }
 }
@@ -69,7 +152,7 @@ impl Action {
 pub struct Found {
     /// The value.
     pub value: Arc<str>,
-    /// `ModifyIndex`.
+    /// `ModifyIndex`; 0 if it was not told.
     pub modify: Index,
     /// `CreateIndex`.
     pub create: Index,
@@ -111,14 +194,14 @@ pub enum Outcome {
     Unknown,
 }
 
-/// One request of one client about one key.
+/// One request of one client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
     /// Who asked. A client has one request under way at a time.
     pub client: u32,
     /// The agent that was asked.
     pub asked: Arc<str>,
-    /// The key.
+    /// The key; the first one of a transaction.
     pub key: Arc<str>,
     /// The request.
     pub action: Action,
@@ -135,6 +218,18 @@ impl Operation {
             Outcome::Wrote { at, .. } | Outcome::Read { at, .. } => Some(at),
             Outcome::Failed | Outcome::Unknown => None,
         }
+    }
+
+    /// The keys and values that it asks to write.
+    pub fn puts(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<str>)> {
+        let clauses = self.action.clauses().iter();
+        let put = clauses.filter_map(|clause| if let Verb::Put(value) = &clause.verb { Some((&clause.key, value)) } else { None });
+        self.action.value().map(|value| (&self.key, value)).into_iter().chain(put)
+    }
+
+    /// Whether it was answered that it had no effect, because a condition failed.
+    pub fn is_refused(&self) -> bool {
+        matches!(self.outcome, Outcome::Wrote { took: false, .. })
     }
 
     /// Whether linearizability is claimed for it: everything but stale reads.

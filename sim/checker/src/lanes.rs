@@ -1,10 +1,10 @@
 //! A counterexample as text: a lane for each client, time from left to right.
 
-use super::compile::Standing;
-use super::counterexample::{Counterexample, Shown};
-use super::history::{Action, Mode, Operation, Outcome};
-use std::collections::BTreeMap;
+use crate::counterexample::Counterexample;
+use crate::history::{Action, Clause, Clock, Found, Mode, Nanos, Operation, Outcome, Verb};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
+use std::sync::Arc;
 
 /// The operation and its answer in a few words, such as `put 1-7` or `get: 1-7 @12`.
 pub fn label(operation: &Operation) -> String {
@@ -16,15 +16,52 @@ pub fn label(operation: &Operation) -> String {
         Action::Get { mode: Mode::Stale } => "get?stale".to_owned(),
         Action::Delete => "delete".to_owned(),
         Action::DeleteCas { expect } => format!("delete @{expect}"),
+        Action::Transaction(clauses) => transaction(clauses),
     };
-    match &operation.outcome {
+    let text = match &operation.outcome {
         Outcome::Wrote { took: true, .. } => asked,
         Outcome::Wrote { took: false, .. } => format!("{asked}: refused"),
-        Outcome::Read { found: Some(found), .. } if found.modify > 0 => format!("{asked}: {} @{}", found.value, found.modify),
-        Outcome::Read { found: Some(found), .. } => format!("{asked}: {}", found.value),
-        Outcome::Read { found: None, .. } => format!("{asked}: nothing"),
+        Outcome::Read { found, .. } => format!("{asked}: {}", entry(found.as_ref())),
         Outcome::Failed => format!("{asked}: failed"),
         Outcome::Unknown => format!("{asked}: no answer"),
+    };
+    printable(&text)
+}
+
+/// A text from a history, safe to show in a terminal and not endless.
+pub fn printable(text: &str) -> String {
+    const LONGEST: usize = 200;
+    let shown: String = text.chars().take(LONGEST).map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect();
+    if text.chars().nth(LONGEST).is_some() { shown + "..." } else { shown }
+}
+
+fn entry(found: Option<&Found>) -> String {
+    match found {
+        Some(found) if found.modify > 0 => format!("{} @{}", found.value, found.modify),
+        Some(found) => found.value.to_string(),
+        None => "nothing".to_owned(),
+    }
+}
+
+fn transaction(clauses: &[Clause]) -> String {
+    let or = |text: &Option<Arc<str>>, none: &str| text.as_deref().unwrap_or(none).to_owned();
+    let words = |Clause { key, verb }: &Clause| match verb {
+        Verb::Put(value) => format!("put {key}={value}"),
+        Verb::Delete => format!("delete {key}"),
+        Verb::Read(found) => format!("get {key}: {}", entry(found.as_ref())),
+        Verb::ReadHolder(session) => format!("held by {}", or(session, "nobody")),
+        Verb::CheckValue(value) => format!("if {key} is {}", or(value, "nothing")),
+        Verb::CheckIndex(index) => format!("if {key} is @{index}"),
+        Verb::Acquire(session) => format!("acquire {key} for {session}"),
+        Verb::Release(session) => format!("release {key} for {session}"),
+        Verb::CreateSession(_) => format!("create session {key}"),
+        Verb::DestroySession => format!("destroy session {key}"),
+    };
+    match clauses {
+        [Clause { key, verb: Verb::CheckValue(from) }, Clause { key: same, verb: Verb::Put(to) }] if key == same => {
+            format!("cas {to} over {}", or(from, "nothing"))
+        }
+        _ => clauses.iter().map(words).collect::<Vec<_>>().join(", "),
     }
 }
 
@@ -34,77 +71,48 @@ pub fn letter(part: usize) -> String {
     if part < 26 { last.to_string() } else { letter(part / 26 - 1) + &last.to_string() }
 }
 
-/// The state in words.
-pub fn state(shown: &Shown) -> String {
-    match shown {
-        None => "nothing".to_owned(),
-        Some((value, 0)) => value.to_string(),
-        Some((value, version)) => format!("{value} @{version}"),
-    }
-}
-
-/// The place of every time among all times of the timed parts, so that lanes show order, not length.
-pub fn columns(counterexample: &Counterexample) -> BTreeMap<u64, usize> {
-    let mut times: BTreeMap<u64, usize> = BTreeMap::new();
-    for part in counterexample.parts.iter().filter(|p| p.standing != Standing::Free) {
-        times.insert(part.operation.invoked, 0);
-        times.extend(part.operation.returned().map(|at| (at, 0)));
-    }
-    for (column, at) in times.values_mut().enumerate() {
-        *at = column;
-    }
-    times
-}
-
 const COLUMN: usize = 4;
+/// More parts than this are listed, and not drawn.
+const DRAWN: usize = 20;
+/// Of more than this, the last ones are listed.
+const LISTED: usize = 100;
 
 /// The counterexample as text.
 pub fn render(counterexample: &Counterexample) -> String {
-    let mut out = String::new();
-    let _ = writeln!(out, "key {}: no order of these {} operations explains every answer", counterexample.key, counterexample.parts.len());
-    let columns = columns(counterexample);
-    let mut clients: Vec<u32> = counterexample.parts.iter().filter(|p| p.standing != Standing::Free).map(|p| p.operation.client).collect();
-    clients.sort_unstable();
-    clients.dedup();
+    let Counterexample { key, parts, useless, longest, stuck, clock } = counterexample;
+    let mut out = format!("key {}: no order of these {} operations explains every answer\n", printable(key), parts.len());
+    let clients: BTreeSet<u32> = parts.iter().filter(|_| parts.len() <= DRAWN).map(|part| part.operation.client).collect();
     for client in clients {
-        let _ = writeln!(out, "  client {client:<4} {}", lane(counterexample, client, &columns).trim_end());
+        let _ = writeln!(out, "  client {client:<4} {}", lane(counterexample, client).trim_end());
     }
-    for (at, part) in counterexample.parts.iter().enumerate() {
-        let when = match part.standing {
-            Standing::Timed => {
-                format!("{} .. {}", seconds(part.operation.invoked), part.operation.returned().map_or_else(String::new, seconds))
-            }
-            Standing::Unanswered => format!("{} ..", seconds(part.operation.invoked)),
-            Standing::Free => "at any time or never".to_owned(),
-        };
-        let asked = if part.operation.asked.is_empty() { String::new() } else { format!(" at {}", part.operation.asked) };
-        let _ = writeln!(out, "  {:>2}  {:<34} client {}{asked}, {when}", letter(at), label(&part.operation), part.operation.client);
+    for (at, part) in parts.iter().enumerate().skip(parts.len().saturating_sub(LISTED)) {
+        let Operation { client, asked, invoked, .. } = &part.operation;
+        let until = part.operation.returned().map_or_else(String::new, |at| format!(" {}", moment(at, *clock)));
+        let asked = if asked.is_empty() { String::new() } else { format!(" at {}", printable(asked)) };
+        let _ = writeln!(
+            out,
+            "  {:>2}  {:<34} client {client}{asked}, {} ..{until}",
+            letter(at),
+            label(&part.operation),
+            moment(*invoked, *clock)
+        );
     }
-    if counterexample.useless > 0 {
-        let _ = writeln!(out, "  and {} more writes, allowed at any time or never, do not help", counterexample.useless);
+    if *useless > 0 {
+        let _ = writeln!(out, "  other writes that could come in between do not help ({useless})");
     }
-    explain(&mut out, counterexample);
+    let order: Vec<String> = longest.iter().skip(longest.len().saturating_sub(LISTED)).map(|part| letter(*part)).collect();
+    let order = if order.is_empty() { "empty".to_owned() } else { order.join(", ") };
+    let _ =
+        writeln!(out, "  the longest legal order is {order}; then {} has no place: {}", letter(*stuck), label(&parts[*stuck].operation));
     out
 }
 
-fn explain(out: &mut String, counterexample: &Counterexample) {
-    let order: Vec<String> = counterexample.longest.iter().map(|(part, shown)| format!("{} ({})", letter(*part), state(shown))).collect();
-    let order = if order.is_empty() { "nothing".to_owned() } else { order.join(", ") };
-    let stuck = &counterexample.parts[counterexample.stuck];
-    let _ = writeln!(
-        out,
-        "  the longest legal order is {order}; then {} has no place: {}",
-        letter(counterexample.stuck),
-        label(&stuck.operation)
-    );
-}
-
-fn lane(counterexample: &Counterexample, client: u32, columns: &BTreeMap<u64, usize>) -> String {
+/// A lane shows the order of requests and answers, not their length.
+fn lane(counterexample: &Counterexample, client: u32) -> String {
+    let times = counterexample.parts.iter().flat_map(|part| [Some(part.operation.invoked), part.operation.returned()]).flatten();
+    let columns: BTreeMap<Nanos, usize> = times.collect::<BTreeSet<_>>().into_iter().zip(0..).collect();
     let mut cells = vec![' '; (columns.len() + 2) * COLUMN];
-    for (at, part) in counterexample.parts.iter().enumerate() {
-        if part.operation.client != client || part.standing == Standing::Free {
-            continue;
-        }
+    for (at, part) in counterexample.parts.iter().enumerate().filter(|(_, part)| part.operation.client == client) {
         let from = columns[&part.operation.invoked] * COLUMN;
         let until = part.operation.returned().map_or(cells.len() - 1, |at| columns[&at] * COLUMN + COLUMN - 2);
         cells[from..until].fill('-');
@@ -117,7 +125,11 @@ fn lane(counterexample: &Counterexample, client: u32, columns: &BTreeMap<u64, us
     cells.into_iter().collect()
 }
 
-/// Virtual seconds with microseconds.
-pub fn seconds(nanos: u64) -> String {
-    format!("{}.{:06}s", nanos / 1_000_000_000, nanos / 1_000 % 1_000_000)
+/// Seconds with microseconds, or a place in the file.
+fn moment(at: Nanos, clock: Clock) -> String {
+    match clock {
+        Clock::Time => format!("{}.{:06}s", at / 1_000_000_000, at / 1_000 % 1_000_000),
+        Clock::Lines => format!("line {at}"),
+        Clock::Entries => format!("entry {at}"),
+    }
 }

@@ -2,37 +2,44 @@
 //!
 //! - [`witness`] trusts the indexes in the answers: they propose an order, which only needs to be verified, over all
 //!   keys at once and in `O(n log n)`.
-//! - [`search`] ignores the order of the indexes and looks for any legal order of one key (Wing and Gong 1993, Lowe
-//!   2017, with the memory of Horn and Kroening 2015); [`rounds`] shares a budget of steps fairly between the keys.
+//! - The black-box search ignores the order of the indexes and looks for any legal order (Wing and Gong 1993, Lowe
+//!   2017, with the memory of Horn and Kroening 2015). [`rounds`] shares a budget of steps fairly between the keys.
 //!
 //! A verdict of [`Verdict::Illegal`] is never given on a spent budget, nor on the word of a hash: the counterexample
 //! itself has been searched with exact memory. Nothing here reads a clock or draws chance: the same history gives the
 //! same report.
+//!
+//! ```
+//! let log = "0 :invoke :write 1\n0 :ok :write 1\n1 :invoke :read nil\n1 :ok :read nil";
+//! let report = muster_checker::Recording::parse(log).unwrap().check(Default::default());
+//! assert_eq!(report.verdict(), muster_checker::Verdict::Illegal);
+//! ```
 
 mod compile;
 mod counterexample;
-mod file;
+mod demand;
+mod formats;
 mod history;
-mod jsonl;
 mod lanes;
 #[cfg(test)]
 mod oracle;
-mod page;
-mod register;
+pub mod page;
 mod report;
 pub mod rounds;
-pub mod search;
+mod search;
 mod seen;
-mod settle;
 mod shrink;
+mod stale;
+mod store;
 #[cfg(test)]
 mod tests;
 pub mod witness;
 
-pub use compile::{Alike, Standing, Step};
-pub use counterexample::{Counterexample, Part, Shown};
-pub use file::{CheckError, check_file};
-pub use history::{Action, Found, Headers, History, Mode, Nanos, Operation, Outcome};
-pub use jsonl::{LineError, read_lines, write_lines};
-pub use register::{Effect, Need, Register};
+pub use counterexample::{Counterexample, Part};
+pub use formats::{FailedCas, FaultSpan, FileError, LineError, Recording, read_lines, write_lines};
+pub use history::{Action, Clause, Clock, Found, Headers, History, Index, Mode, Nanos, Operation, Outcome, SessionRules, Verb};
 pub use report::{Report, Verdict, check, check_apart_from_indexes};
+
+/// For looking up only: nothing may depend on its order.
+#[expect(clippy::disallowed_types, reason = "its hasher has a fixed seed, and a tree is five times slower for a million values")]
+type Table<K, V> = std::collections::HashMap<K, V, foldhash::fast::FixedState>;

@@ -1,169 +1,179 @@
-//! The definition of linearizability, tried literally: every order of a few operations. Slow, and too simple to be
-//! wrong.
+//! The definition of linearizability, tried literally: every order of a few operations on a plain store. Slow, too
+//! simple to be wrong, and sharing no code with the search.
 
-use super::compile::steps;
-use super::history::{Action, Found, Headers, History, Mode, Operation, Outcome};
-use super::register::{Effect, Need};
-use proptest::prelude::{Just, Strategy, prop_oneof};
+use crate::history::{Action, Clause, Found, Headers, History, Mode, Operation, Outcome, SessionRules, Verb};
+use proptest::prelude::{Just, Strategy, any, prop_oneof};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Whether some order of all required and any of the optional operations is legal. For one key.
-pub fn is_linearizable(history: &History) -> bool {
-    let operations: Vec<&Operation> = history.operations.iter().collect();
-    has_legal_order(&steps(&operations))
+/// A store that knows everything.
+#[derive(Debug, Clone, Default)]
+struct Plain {
+    entries: BTreeMap<Arc<str>, Found>,
+    holders: BTreeMap<Arc<str>, Arc<str>>,
+    ended: BTreeSet<Arc<str>>,
+    delayed: BTreeSet<Arc<str>>,
 }
 
-/// The same of steps.
-pub fn has_legal_order(steps: &[super::Step]) -> bool {
-    place(steps, &mut vec![false; steps.len()], &mut Vec::new())
-}
+/// Sessions whose ID begins so delete their keys when they end.
+const DELETING: &str = "deleting";
 
-fn place(steps: &[super::Step], placed: &mut Vec<bool>, order: &mut Vec<Effect>) -> bool {
-    let open = |at: usize, placed: &[bool]| !placed[at] && steps[at].need == Need::Required;
-    if (0..steps.len()).all(|at| !open(at, placed)) {
-        return true;
-    }
-    for at in 0..steps.len() {
-        let overtakes = (0..steps.len()).any(|other| open(other, placed) && steps[other].returned < steps[at].invoked);
-        if placed[at] || overtakes {
-            continue;
-        }
-        placed[at] = true;
-        order.push(steps[at].effect);
-        let found = is_legal(order) && place(steps, placed, order);
-        order.pop();
-        placed[at] = false;
-        if found {
-            return true;
-        }
-    }
-    false
-}
-
-/// Replays an order on a plain cell, without any of the shortcuts of [`super::register`].
-fn is_legal(order: &[Effect]) -> bool {
-    let (mut value, mut version) = (0, 0);
-    let agree = |a: u64, b: u64| a == 0 || b == 0 || a == b;
-    for effect in order {
-        let holds = match *effect {
-            Effect::Put { .. } | Effect::Delete => true,
-            Effect::Cas { expect: 0, .. } | Effect::ReadAbsent => value == 0,
-            Effect::Cas { expect, .. } => value != 0 && agree(version, expect),
-            Effect::DeleteCas { expect } => value == 0 || agree(version, expect),
-            Effect::CasRefused { expect: 0 } => value != 0,
-            Effect::CasRefused { expect } => value == 0 || version == 0 || version != expect,
-            Effect::DeleteCasRefused { expect } => value != 0 && (version == 0 || version != expect),
-            Effect::Read { value: seen, version: at } => value == seen && agree(version, at),
-        };
-        if !holds {
-            return false;
-        }
-        match *effect {
-            Effect::Put { value: new, version: made } | Effect::Cas { value: new, version: made, .. } if new != value => {
-                (value, version) = (new, made);
+impl Plain {
+    /// Carries out clauses at `index`, and fills in what they read. `None` if a condition fails.
+    fn run(&self, clauses: &[Clause], index: u64) -> Option<(Plain, Vec<Clause>)> {
+        let (mut next, mut told) = (self.clone(), Vec::new());
+        for Clause { key, verb } in clauses {
+            let (entry, holder) = (next.entries.get(key).cloned(), next.holders.get(key).cloned());
+            let mut verb = verb.clone();
+            match &mut verb {
+                Verb::Put(value) => {
+                    let create = entry.map_or(index, |it| it.create);
+                    next.entries.insert(key.clone(), Found { value: value.clone(), modify: index, create });
+                }
+                Verb::Delete => drop((next.entries.remove(key), next.holders.remove(key))),
+                Verb::Read(found) => *found = entry,
+                Verb::ReadHolder(session) => *session = holder,
+                Verb::CheckValue(value) => (entry.map(|it| it.value) == *value).then_some(())?,
+                Verb::CheckIndex(index) => (entry.map_or(0, |it| it.modify) == *index).then_some(())?,
+                Verb::Acquire(id) if next.ended.contains(id) || holder.as_ref().is_some_and(|it| it != id) => return None,
+                Verb::Acquire(id) => drop(next.holders.insert(key.clone(), id.clone())),
+                Verb::Release(id) => drop(next.holders.remove(key).filter(|it| it == id)?),
+                Verb::CreateSession(_) => {}
+                Verb::DestroySession => next.end(key),
             }
-            Effect::Delete | Effect::DeleteCas { .. } => (value, version) = (0, 0),
-            Effect::Read { version: at, .. } => version = version.max(at),
-            Effect::Put { .. } | Effect::Cas { .. } | Effect::CasRefused { .. } => {}
-            Effect::DeleteCasRefused { .. } | Effect::ReadAbsent => {}
+            told.push(Clause { key: key.clone(), verb });
+        }
+        Some((next, told))
+    }
+
+    fn end(&mut self, id: &Arc<str>) {
+        self.ended.insert(id.clone());
+        for (key, _) in self.holders.extract_if(.., |_, holder| holder == id) {
+            self.entries.retain(|other, _| *other != key || !id.starts_with(DELETING));
+            self.delayed.insert(key);
         }
     }
-    true
+
+    /// The store after an operation that has its recorded outcome here. Indexes are not compared.
+    fn after(&self, operation: &Operation) -> Option<Plain> {
+        let (ran, clauses) = (self.run(operation.action.clauses(), 0), operation.action.clauses());
+        let is_delayed = |clause: &Clause| matches!(clause.verb, Verb::Acquire(_)) && self.delayed.contains(&clause.key);
+        match operation.outcome {
+            Outcome::Wrote { took: false, .. } => (ran.is_none() || clauses.iter().any(is_delayed)).then(|| self.clone()),
+            Outcome::Wrote { took: true, .. } => ran.filter(|(_, told)| told == clauses).map(|(next, _)| next),
+            _ => ran.map(|(next, _)| next),
+        }
+    }
 }
 
-/// One request of a generated run: who, what, how long before and after its turn it is under way, and whether the
-/// answer arrives.
+/// Whether some order of all answered transactions and any of the others is legal.
+pub fn is_linearizable(history: &History) -> bool {
+    place(&Plain::default(), history.operations.iter().filter(|it| it.outcome != Outcome::Failed).collect())
+}
+
+fn place(store: &Plain, left: Vec<&Operation>) -> bool {
+    let Some(due) = left.iter().filter_map(|it| it.returned()).min() else { return true };
+    (0..left.len()).filter(|at| left[*at].invoked <= due).any(|at| {
+        let rest = [&left[..at], &left[at + 1..]].concat();
+        store.after(left[at]).is_some_and(|next| place(&next, rest))
+    })
+}
+
+/// One request of a generated run: what, how long before and after its turn it is under way, and what becomes of it.
 #[derive(Debug, Clone)]
-pub struct Ask {
-    client: u32,
-    what: What,
+pub struct Ask<T> {
+    what: T,
     before: u64,
     after: u64,
-    answered: bool,
+    is_answered: bool,
+    /// Whether one that is not answered happens.
+    arrives: bool,
 }
 
-#[derive(Debug, Clone, Copy)]
-enum What {
-    Put,
-    Get,
-    Delete,
-    /// Over the current version, or over one that is not.
-    Cas {
-        fits: bool,
-    },
-    DeleteCas {
-        fits: bool,
-    },
-}
-
-/// Requests of a run with up to `most` operations.
-pub fn asks(most: usize) -> impl Strategy<Value = Vec<Ask>> {
-    let fits = proptest::bool::ANY;
-    let what = prop_oneof![
-        3 => Just(What::Put),
-        4 => Just(What::Get),
-        1 => Just(What::Delete),
-        2 => fits.prop_map(|fits| What::Cas { fits }),
-        1 => fits.prop_map(|fits| What::DeleteCas { fits }),
-    ];
-    let ask = (0..4u32, what, 0..60u64, 0..60u64, proptest::bool::weighted(0.85));
-    let ask = ask.prop_map(|(client, what, before, after, answered)| Ask { client, what, before, after, answered });
+/// Requests of a run with fewer than `most` operations.
+pub fn asks<T: std::fmt::Debug>(what: impl Strategy<Value = T>, most: usize) -> impl Strategy<Value = Vec<Ask<T>>> {
+    let ask = (what, 0..60u64, 0..60u64, proptest::bool::weighted(0.8), any::<bool>());
+    let ask = ask.prop_map(|(what, before, after, is_answered, arrives)| Ask { what, before, after, is_answered, arrives });
     proptest::collection::vec(ask, 1..most)
 }
 
-/// A run against a real register: each request takes effect at its turn, somewhere between request and answer.
-pub fn linearizable_run(asks: &[Ask]) -> History {
-    let mut cell: Option<Found> = None;
-    let mut operations = Vec::new();
-    for (turn, ask) in (1u64..).zip(asks) {
-        let now = 100 + turn * 20;
-        let (current, index) = (cell.as_ref().map_or(0, |c| c.modify), turn * 2 + 8);
-        let value: Arc<str> = format!("v{turn}").into();
-        let write = |value: &Arc<str>| {
-            let create = cell.as_ref().map_or(index, |c| c.create);
-            Some(Found { value: value.clone(), modify: index, create })
-        };
-        let wrong = current + 1;
-        let at = now + ask.after;
-        let (action, next, outcome) = match ask.what {
-            What::Put => (Action::Put { value: value.clone() }, write(&value), Outcome::Wrote { at, took: true }),
-            What::Get => {
-                let headers = Headers { index: if current == 0 { index } else { current }, ..Headers::default() };
-                (Action::Get { mode: Mode::Default }, cell.clone(), Outcome::Read { at, found: cell.clone(), headers })
-            }
-            What::Delete => (Action::Delete, None, Outcome::Wrote { at, took: true }),
-            What::Cas { fits: true } => {
-                (Action::Cas { value: value.clone(), expect: current }, write(&value), Outcome::Wrote { at, took: true })
-            }
-            What::Cas { fits: false } => (Action::Cas { value, expect: wrong }, cell.clone(), Outcome::Wrote { at, took: false }),
-            What::DeleteCas { fits: true } => (Action::DeleteCas { expect: current.max(1) }, None, Outcome::Wrote { at, took: true }),
-            What::DeleteCas { fits: false } => {
-                (Action::DeleteCas { expect: wrong }, cell.clone(), Outcome::Wrote { at, took: cell.is_none() })
-            }
-        };
-        cell = next;
-        let outcome = if ask.answered { outcome } else { Outcome::Unknown };
-        let key: Arc<str> = "k".into();
-        operations.push(Operation { client: ask.client, asked: "".into(), key, action, invoked: now - ask.before, outcome });
+/// Transactions on so many keys with few values, which are written again and again; with `locks` also on two sessions.
+pub fn transaction(keys: usize, locks: bool) -> impl Strategy<Value = Vec<Clause>> {
+    let value = || (0..3u8).prop_map(|n| Arc::<str>::from(n.to_string()));
+    let session = || prop_oneof![Just(Arc::<str>::from("s")), Just(DELETING.into())];
+    let plain = prop_oneof![
+        3 => value().prop_map(|it| vec![Verb::Put(it)]),
+        4 => Just(vec![Verb::Read(None)]),
+        1 => Just(vec![Verb::Delete]),
+        3 => (proptest::option::of(value()), value()).prop_map(|(from, to)| vec![Verb::CheckValue(from), Verb::Put(to)]),
+    ];
+    let locking = prop_oneof![
+        3 => (session(), value()).prop_map(|(id, it)| vec![Verb::Acquire(id), Verb::Put(it)]),
+        2 => session().prop_map(|id| vec![Verb::Release(id)]),
+        2 => Just(vec![Verb::ReadHolder(None)]),
+    ];
+    let verbs = if locks { prop_oneof![plain, locking].boxed() } else { plain.boxed() };
+    let part = (0..keys, verbs).prop_map(|(key, verbs)| Action::on_key(&format!("k{key}").into(), verbs).clauses().to_vec());
+    let parts = proptest::collection::vec(part, 1..=keys).prop_map(|parts| parts.concat());
+    let end = session().prop_map(|key| vec![Clause { key, verb: Verb::DestroySession }]);
+    if locks { prop_oneof![7 => parts, 1 => end].boxed() } else { parts.boxed() }
+}
+
+fn operation<T>(turn: u64, ask: &Ask<T>, key: Arc<str>, action: Action, outcome: impl FnOnce(u64) -> Outcome) -> Operation {
+    let now = 100 + turn * 20;
+    let outcome = if ask.is_answered { outcome(now + ask.after) } else { Outcome::Unknown };
+    Operation { client: turn as u32, asked: "".into(), key, action, invoked: now - ask.before, outcome }
+}
+
+/// A run against a real store: each transaction takes effect at its turn, somewhere between request and answer.
+pub fn run_of_transactions(asks: &[Ask<Vec<Clause>>]) -> History {
+    let create = Action::on_key(&DELETING.into(), [Verb::CreateSession(SessionRules { expires: false, deletes: true })]);
+    let outcome = Outcome::Wrote { at: 1, took: true };
+    let mut operations = vec![Operation { client: 0, asked: "".into(), key: DELETING.into(), action: create, invoked: 0, outcome }];
+    let mut store = Plain::default();
+    for (turn, ask) in (1..).zip(asks) {
+        let ran = store.run(&ask.what, 0).filter(|_| ask.is_answered || ask.arrives);
+        let (took, (next, told)) = (ran.is_some(), ran.unwrap_or((store, ask.what.clone())));
+        store = next;
+        let (key, action) = (told[0].key.clone(), Action::Transaction(told.into()));
+        operations.push(operation(turn, ask, key, action, |at| Outcome::Wrote { at, took }));
     }
     History { operations }
 }
 
-/// Gives the answer of one read to another: what a stale or invented answer looks like. `None` if there are no two
-/// different reads.
-pub fn swap_answers(history: &History, one: usize, other: usize) -> Option<History> {
-    let reads: Vec<usize> =
-        (0..history.operations.len()).filter(|at| matches!(history.operations[*at].outcome, Outcome::Read { .. })).collect();
-    let (one, other) = (*reads.get(one % reads.len().max(1))?, *reads.get(other % reads.len())?);
-    let mut swapped = history.clone();
-    let answer = |at: usize| match &history.operations[at].outcome {
-        Outcome::Read { found, headers, .. } => (found.clone(), *headers),
-        Outcome::Wrote { .. } | Outcome::Failed | Outcome::Unknown => (None, Headers::default()),
-    };
-    for (to, from) in [(one, other), (other, one)] {
-        let at = history.operations[to].returned()?;
-        let (found, headers) = answer(from);
-        swapped.operations[to].outcome = Outcome::Read { at, found, headers };
+/// The same of single requests with indexes. Each is a number for its kind, and whether its condition is to hold.
+pub fn run_with_indexes(asks: &[Ask<(u8, bool)>]) -> History {
+    let (key, mut store, mut operations): (Arc<str>, _, _) = ("k".into(), Plain::default(), Vec::new());
+    for (turn, ask) in (1..).zip(asks) {
+        let (found, index, value) = (store.entries.get(&key).cloned(), turn * 2 + 8, Arc::<str>::from(format!("v{turn}")));
+        let expect = found.as_ref().map_or(0, |it| it.modify) + u64::from(!ask.what.1);
+        let (action, verbs) = match ask.what.0 % 11 {
+            0..3 => (Action::Put { value: value.clone() }, vec![Verb::Put(value)]),
+            3..5 => (Action::Cas { value: value.clone(), expect }, vec![Verb::CheckIndex(expect), Verb::Put(value)]),
+            5 => (Action::Delete, vec![Verb::Delete]),
+            6 if found.is_none() => (Action::DeleteCas { expect: 1 }, Vec::new()),
+            6 => (Action::DeleteCas { expect }, vec![Verb::CheckIndex(expect), Verb::Delete]),
+            _ => (Action::Get { mode: Mode::Default }, Vec::new()),
+        };
+        let ran = store.run(Action::on_key(&key, verbs).clauses(), index).filter(|_| ask.is_answered || ask.arrives);
+        let (took, writes) = (ran.is_some(), action.writes());
+        store = ran.map_or(store, |(next, _)| next);
+        let headers = Headers { index: found.as_ref().map_or(index, |it| it.modify), ..Headers::default() };
+        let outcome = |at| if writes { Outcome::Wrote { at, took } } else { Outcome::Read { at, found, headers } };
+        operations.push(operation(turn, ask, key.clone(), action, outcome));
     }
-    (swapped != *history).then_some(swapped)
+    History { operations }
+}
+
+/// Lets two operations change places in time: what stale answers and lost writes look like.
+pub fn swap_times(history: &mut History, one: usize, other: usize) {
+    let count = history.operations.len() - 1;
+    let [one, other] = [one, other].map(|at| 1 + at % count);
+    let times = [other, one].map(|at| (history.operations[at].invoked, history.operations[at].returned()));
+    for (at, (invoked, returned)) in [one, other].into_iter().zip(times) {
+        history.operations[at].invoked = invoked;
+        if let Outcome::Wrote { at, .. } = &mut history.operations[at].outcome {
+            *at = returned.unwrap_or(invoked + 30);
+        }
+    }
 }

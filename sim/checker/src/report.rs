@@ -1,13 +1,10 @@
 //! Both judges, one verdict.
 
-use super::compile::{Step, steps};
-use super::counterexample::{Counterexample, Withdrawn, explain};
-use super::history::{History, Operation};
-use super::rounds::{Budget, search_fairly};
-use super::settle::settle;
-use super::witness::{self, Broken, Log};
-use super::{lanes, page};
-use std::collections::BTreeMap;
+use crate::compile::{is_judged, problems};
+use crate::counterexample::{Counterexample, explain};
+use crate::history::History;
+use crate::rounds::{Budget, search_fairly};
+use crate::witness::{self, Broken, Log};
 use std::fmt;
 use std::sync::Arc;
 
@@ -51,34 +48,22 @@ pub fn check(history: &History, log: Option<&Log>, budget: Budget) -> Report {
 
 /// Judges the history by the search alone: where a restore brought older indexes back, they propose no order.
 pub fn check_apart_from_indexes(history: &History, budget: Budget) -> Report {
-    let keys = by_key(history);
-    let compiled: Vec<Vec<Step>> = keys.values().map(|operations| settle(steps(operations))).collect();
-    let outcomes = search_fairly(&compiled, budget);
+    let problems = problems(history);
+    let outcomes = search_fairly(&problems, budget);
     let mut undecided = outcomes.undecided;
-    let mut counterexample = None;
-    if let Some(illegal) = outcomes.illegal {
-        let operations = keys.values().nth(illegal).map_or(&[][..], Vec::as_slice);
-        match explain(operations, budget.steps) {
-            Ok(found) => counterexample = Some(found),
-            Err(Withdrawn::Legal | Withdrawn::OutOfBudget) => undecided.push(illegal),
-        }
-    }
+    let counterexample = outcomes.illegal.and_then(|(at, excerpt)| {
+        let explained = explain(history, &problems[at], excerpt, budget);
+        undecided.extend(explained.is_none().then_some(at));
+        explained
+    });
     Report {
-        operations: compiled.iter().map(Vec::len).sum(),
-        keys: keys.len(),
+        operations: history.operations.iter().filter(|operation| is_judged(operation)).count(),
+        keys: problems.iter().map(|problem| problem.keys.len()).sum(),
         steps: outcomes.spent,
         broken: None,
         counterexample,
-        undecided: keys.keys().enumerate().filter(|(at, _)| undecided.contains(at)).map(|(_, key)| (*key).clone()).collect(),
+        undecided: undecided.into_iter().map(|at| problems[at].name()).collect(),
     }
-}
-
-fn by_key(history: &History) -> BTreeMap<&Arc<str>, Vec<&Operation>> {
-    let mut keys: BTreeMap<&Arc<str>, Vec<&Operation>> = BTreeMap::new();
-    for operation in &history.operations {
-        keys.entry(&operation.key).or_default().push(operation);
-    }
-    keys
 }
 
 impl Report {
@@ -102,9 +87,19 @@ impl Report {
         }
     }
 
-    /// The counterexample as one HTML page that needs nothing else; `None` without one.
-    pub fn page(&self) -> Option<String> {
-        self.counterexample.as_ref().map(page::render)
+    /// The verdict in a sentence.
+    pub fn in_plain_words(&self) -> &'static str {
+        match self.verdict() {
+            Verdict::Linearizable => "Right: one order of the operations explains every answer, as if there were a single copy.",
+            Verdict::Illegal => "Wrong: clients got answers that a single copy of the data could not have given.",
+            Verdict::Unknown => "Undecided: nothing wrong was found, but the search did not end.",
+        }
+    }
+
+    /// The position in the history of the operation that shows it wrong.
+    pub fn culprit(&self) -> Option<usize> {
+        let stuck = self.counterexample.as_ref().map(|example| example.parts[example.stuck].at);
+        stuck.or(self.broken.as_ref().map(|broken| broken.operation))
     }
 }
 
@@ -116,6 +111,7 @@ impl fmt::Display for Report {
             Verdict::Unknown => "unknown: the budget was spent",
         };
         writeln!(f, "{verdict}: {} operations on {} keys, {} search steps", self.operations, self.keys, self.steps)?;
+        writeln!(f, "{}", self.in_plain_words())?;
         if let Some(broken) = &self.broken {
             writeln!(f, "{broken}")?;
         }
@@ -123,7 +119,7 @@ impl fmt::Display for Report {
             writeln!(f, "undecided: key {key}")?;
         }
         match &self.counterexample {
-            Some(counterexample) => f.write_str(&lanes::render(counterexample)),
+            Some(counterexample) => counterexample.fmt(f),
             None => Ok(()),
         }
     }

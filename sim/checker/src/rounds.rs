@@ -1,8 +1,9 @@
 //! Many keys, one budget: each key gets its portion in turn, and portions double, so that one hard key starves nobody.
 
-use super::compile::Step;
-use super::search::{Progress, Search};
-use super::seen::Fingerprints;
+use crate::compile::Problem;
+use crate::search::{Progress, Search, Start};
+use crate::seen::Fingerprints;
+use crate::shrink::{Excerpt, locate};
 
 /// What a check may spend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,16 +17,29 @@ pub struct Budget {
 impl Default for Budget {
     /// A few seconds and at most about 200 MB.
     fn default() -> Budget {
-        Budget { steps: 50_000_000, room: 4_000_000 }
+        Budget::of(50_000_000)
     }
 }
 
-/// What came of all keys.
+impl Budget {
+    /// So many steps, and the memory that they usually need.
+    pub fn of(steps: u64) -> Budget {
+        Budget { steps, room: (steps / 12).clamp(100_000, 100_000_000) as usize }
+    }
+
+    /// What somebody who waits for the verdict on so many operations can afford: half a minute and 1 GB, unless they
+    /// are very many.
+    pub fn for_recording(operations: usize) -> Budget {
+        Budget::of(250_000_000 + 200 * operations as u64)
+    }
+}
+
+/// What came of all problems.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Outcomes {
-    /// The first key found without a legal order; the search stops there.
-    pub illegal: Option<usize>,
-    /// Keys for which the budget ran out.
+pub(crate) struct Outcomes {
+    /// The first problem found without a legal order, and the part of it that shows so. The search stops there.
+    pub illegal: Option<(usize, Excerpt)>,
+    /// Problems for which the budget ran out.
     pub undecided: Vec<usize>,
     /// Steps taken.
     pub spent: u64,
@@ -33,30 +47,42 @@ pub struct Outcomes {
 
 const FIRST_PORTION: u64 = 1_024;
 
-/// Searches all keys until one is illegal, all are decided, or the budget is spent.
-pub fn search_fairly(keys: &[Vec<Step>], budget: Budget) -> Outcomes {
-    let room = budget.room / keys.len().max(1);
-    let mut going: Vec<(usize, Search<Fingerprints>)> =
-        keys.iter().enumerate().map(|(key, steps)| (key, Search::new(steps.clone(), room))).collect();
-    let mut outcomes = Outcomes::default();
-    let mut portion = FIRST_PORTION;
+/// Searches all problems until one is illegal, all are decided, or the budget is spent.
+pub(crate) fn search_fairly(problems: &[Problem], budget: Budget) -> Outcomes {
+    let steps: usize = problems.iter().map(|problem| problem.steps.len()).sum();
+    let search = |(at, problem)| {
+        let problem: &Problem = problem;
+        let room = (budget.room as u128 * problem.steps.len() as u128 / steps as u128) as usize;
+        (at, Search::<Fingerprints>::new(problem, problem.steps.clone(), Start::Empty, room))
+    };
+    let mut going: Vec<_> = problems.iter().enumerate().map(search).collect();
+    let (mut outcomes, mut portion) = (Outcomes::default(), FIRST_PORTION);
     while !going.is_empty() && outcomes.spent < budget.steps {
-        let mut still = Vec::new();
-        for (key, mut search) in going {
-            let allowed = portion.min(budget.steps - outcomes.spent);
-            let progress = search.run(allowed);
-            outcomes.spent += search.take_spent();
+        for (at, mut search) in std::mem::take(&mut going) {
+            let (allowed, before) = (portion.min(budget.steps - outcomes.spent), search.furthest());
+            let mut left = allowed;
+            let progress = search.run(&mut left);
+            outcomes.spent += allowed - left;
+            let is_stuck = progress == Progress::OutOfRoom || (progress == Progress::Going && search.furthest() == before);
+            if progress == Progress::Illegal {
+                let located = locate(&problems[at], search.furthest(), &mut (budget.steps / 4));
+                return Outcomes { illegal: Some((at, located.unwrap_or_else(|| Excerpt::whole(&problems[at])))), ..outcomes };
+            } else if is_stuck {
+                let allowed = portion.min(budget.steps - outcomes.spent);
+                let mut left = allowed;
+                outcomes.illegal = locate(&problems[at], search.furthest(), &mut left).map(|excerpt| (at, excerpt));
+                outcomes.spent += allowed - left;
+            }
             match progress {
-                Progress::Going => still.push((key, search)),
-                Progress::Linearizable => {}
-                Progress::OutOfRoom => outcomes.undecided.push(key),
-                Progress::Illegal => return Outcomes { illegal: Some(key), ..outcomes },
+                _ if outcomes.illegal.is_some() => return outcomes,
+                Progress::Going => going.push((at, search)),
+                Progress::OutOfRoom => outcomes.undecided.push(at),
+                Progress::Linearizable | Progress::Illegal => {}
             }
         }
-        going = still;
         portion = portion.saturating_mul(2);
     }
-    outcomes.undecided.extend(going.into_iter().map(|(key, _)| key));
+    outcomes.undecided.extend(going.into_iter().map(|(at, _)| at));
     outcomes.undecided.sort_unstable();
     outcomes
 }

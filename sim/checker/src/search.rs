@@ -1,13 +1,21 @@
-//! The search for a legal order of the operations on one key, in portions.
+//! The search for a legal order of steps, in portions.
 //!
-//! Calls and returns stand in one list ordered by time. The search places the first call that fits, takes it and its
-//! return out of the list and starts over; at a return whose call has no place it takes the last placement back. A
-//! configuration (placed set, state) that was left once is not entered again. Lists are vectors of indexes; nothing is
-//! allocated while searching but the memory and the stack.
+//! Calls and returns stand in one list ordered by time. The calls before the first return are *open*: one of them comes
+//! next. The search places one that fits, takes it and its return out of the list and starts over; if none is left to
+//! try, it takes the last placement back. A configuration (placed set, state) that was left once is not entered again.
+//!
+//! Four rules spare it orders that cannot be the only legal ones:
+//!
+//! 1. A step that only looks, and fits, is placed at once, and nothing is tried in its stead.
+//! 2. Of open steps that do the same, only the one that returns first is tried.
+//! 3. An unanswered step comes as late as it can, and only where it matters: see [`Search::is_idle_before`].
+//! 4. No value is lost that is still needed: see [`Demand`].
 
-use super::compile::{Alike, Step};
-use super::register::{Need, Register};
-use super::seen::{Seen, Visit};
+use crate::compile::{Need, Problem, Step};
+use crate::demand::Demand;
+use crate::history::Nanos;
+use crate::seen::{Seen, Visit};
+use crate::store::{Cell, Effect, Store, scatter};
 use std::collections::BTreeMap;
 
 /// How far a search has come.
@@ -23,6 +31,15 @@ pub enum Progress {
     OutOfRoom,
 }
 
+/// What the store holds before the first step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Start {
+    /// Nothing: the steps are those from the beginning of the history.
+    Empty,
+    /// Anything: earlier steps were left out.
+    Unknown,
+}
+
 /// The deepest the search came before it had to turn back.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Deepest {
@@ -32,99 +49,131 @@ pub struct Deepest {
     pub stuck: u32,
 }
 
+/// What is tried next in a configuration, in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Cursor {
+    /// Whether the call of this node only looks, and fits.
+    Looking(u32),
+    /// The call of this node.
+    Open(u32),
+    /// The next step of this queue, if it was requested before the step `due` returns.
+    Unanswered { queue: u32, due: u32 },
+    /// Nothing is left.
+    Spent,
+}
+
+/// A placement, and what is needed to take it back.
+#[derive(Debug, Clone, Copy)]
+struct Placed {
+    step: u32,
+    mark: usize,
+    resume: Cursor,
+}
+
+/// Unanswered steps that do the same, by the time of their request. They are used in that order.
+#[derive(Debug, Default)]
+struct Queue {
+    steps: Vec<u32>,
+    used: usize,
+}
+
 const HEAD: u32 = 0;
 const END: u32 = u32::MAX;
 
 /// A search under way.
 #[derive(Debug)]
-pub struct Search<S> {
+pub struct Search<'a, S> {
+    problem: &'a Problem,
+    /// In the order of [`Problem::steps`].
     steps: Vec<Step>,
-    /// Node 0 is the head, `1..=n` the calls, `n+1..=2n` the returns.
+    /// Node 0 is the head, `1..=n` the calls, `n+1..=2n` the returns. Unanswered steps have queues instead.
     next: Vec<u32>,
     previous: Vec<u32>,
-    at: u32,
-    state: Register,
-    stack: Vec<(u32, Register)>,
-    placed: Vec<bool>,
-    /// For a step of a group, the one of it that was requested just before and has to be placed first.
-    twin: Vec<Option<u32>>,
+    queues: Vec<Queue>,
+    cursor: Cursor,
+    store: Store,
+    demand: Option<Demand>,
+    stack: Vec<Placed>,
+    /// The fingerprint of the set of placed steps.
+    placed: u128,
     required_left: usize,
     seen: S,
+    room: usize,
     progress: Progress,
-    spent: u64,
+    furthest: Nanos,
     deepest: Option<Deepest>,
 }
 
-impl<S: Seen> Search<S> {
+impl<'a, S: Seen> Search<'a, S> {
     /// A search over `steps` that remembers at most `room` configurations.
-    pub fn new(steps: Vec<Step>, room: usize) -> Search<S> {
+    pub fn new(problem: &'a Problem, steps: Vec<Step>, start: Start, room: usize) -> Search<'a, S> {
         let nodes = 2 * steps.len() + 1;
-        assert!(nodes < END as usize, "a history of one key is held in 32-bit indexes");
-        let required_left = steps.iter().filter(|s| s.need == Need::Required).count();
+        assert!(nodes < END as usize, "a history is held in 32-bit indexes");
+        let required_left = steps.iter().filter(|step| step.need == Need::Required).count();
+        let cells = if start == Start::Empty { problem.start.clone() } else { vec![Cell::UNKNOWN; problem.start.len()] };
         let mut search = Search {
+            problem,
             next: vec![END; nodes],
             previous: vec![END; nodes],
-            at: HEAD,
-            state: Register::default(),
+            queues: Vec::new(),
+            cursor: Cursor::Spent,
+            store: Store::new(cells),
+            demand: Some(Demand::new(problem, &steps)),
             stack: Vec::new(),
-            placed: vec![false; steps.len()],
-            twin: vec![None; steps.len()],
+            placed: 0,
             required_left,
-            seen: S::with_room(room),
+            seen: S::default(),
+            room,
             progress: if required_left == 0 { Progress::Linearizable } else { Progress::Going },
-            spent: 0,
+            furthest: 0,
             deepest: None,
             steps,
         };
         search.link();
-        search.at = search.next[HEAD as usize];
+        search.cursor = Cursor::Looking(search.next[HEAD as usize]);
         search
     }
 
-    /// The same, keeping the longest order that was found.
-    pub fn explaining(steps: Vec<Step>, room: usize) -> Search<S> {
-        Search { deepest: Some(Deepest::default()), ..Search::new(steps, room) }
+    /// Keeps the longest order that is found. It does not look ahead, so that it gets as far as a reader would.
+    pub fn explaining(self) -> Search<'a, S> {
+        Search { deepest: Some(Deepest::default()), demand: None, ..self }
     }
 
     /// Calls stand before returns of the same time: operations that touch are concurrent.
     fn link(&mut self) {
         let n = self.steps.len() as u32;
-        let mut order: Vec<(u64, u32)> = Vec::with_capacity(2 * self.steps.len());
-        for (node, step) in (1u32..).zip(&self.steps) {
-            order.push((step.invoked, node));
-            if step.need == Need::Required {
-                order.push((step.returned, node + n));
+        let mut order: Vec<(Nanos, u32)> = Vec::with_capacity(2 * self.steps.len());
+        let mut queues: BTreeMap<u32, usize> = BTreeMap::new();
+        for (at, step) in (0u32..).zip(&self.steps) {
+            if step.need != Need::Unanswered {
+                order.extend([(step.invoked, at + 1), (step.returned, at + 1 + n)]);
+                continue;
             }
+            let queue = *queues.entry(step.deed).or_insert(self.queues.len());
+            self.queues.resize_with(queues.len(), Queue::default);
+            self.queues[queue].steps.push(at);
         }
         order.sort_unstable();
         let mut last = HEAD;
-        let mut groups: BTreeMap<Alike, u32> = BTreeMap::new();
         for (_, node) in order {
-            if node <= n
-                && let Some(alike) = self.steps[node as usize - 1].alike
-            {
-                self.twin[node as usize - 1] = groups.insert(alike, node - 1);
-            }
             self.next[last as usize] = node;
             self.previous[node as usize] = last;
             last = node;
         }
     }
 
-    /// Takes up to `budget` steps. What is decided stays decided.
-    pub fn run(&mut self, budget: u64) -> Progress {
-        let mut left = budget;
-        while self.progress == Progress::Going && left > 0 {
-            left -= 1;
-            self.progress = self.step();
+    /// Takes steps for as long as `budget` lasts, and counts it down. What is decided stays decided.
+    pub fn run(&mut self, budget: &mut u64) -> Progress {
+        while self.progress == Progress::Going && *budget > 0 {
+            *budget -= 1;
+            self.step();
         }
-        self.spent += budget - left;
         self.progress
     }
 
-    /// Steps taken since this was last asked.
-    pub fn take_spent(&mut self) -> u64 {
-        std::mem::take(&mut self.spent)
+    /// The latest time at which it had to turn back.
+    pub fn furthest(&self) -> Nanos {
+        self.furthest
     }
 
     /// The longest order that was found, if it was asked for.
@@ -132,59 +181,176 @@ impl<S: Seen> Search<S> {
         self.deepest.as_ref()
     }
 
-    fn step(&mut self) -> Progress {
+    fn step(&mut self) {
         let n = self.steps.len() as u32;
-        assert_ne!(self.at, END, "a required step that is not placed has its return in the list");
-        if self.at > n {
-            return self.turn_back(self.at - n - 1);
-        }
-        let step = self.steps[self.at as usize - 1];
-        let twin_waits = self.twin[self.at as usize - 1].is_some_and(|twin| !self.placed[twin as usize]);
-        if !twin_waits && let Some(state) = self.state.step(step.effect, step.need) {
-            self.seen.toggle(self.at - 1);
-            match self.seen.visit(state) {
-                Visit::New => return self.place(state, step.need),
-                Visit::Full => return Progress::OutOfRoom,
-                Visit::Known => self.seen.toggle(self.at - 1),
+        match self.cursor {
+            Cursor::Looking(node) if node > n => self.cursor = Cursor::Open(self.next[HEAD as usize]),
+            Cursor::Looking(node) => {
+                self.cursor = Cursor::Looking(self.next[node as usize]);
+                self.look(node - 1);
             }
+            Cursor::Open(node) if node > n => self.cursor = Cursor::Unanswered { queue: 0, due: node - n - 1 },
+            Cursor::Open(node) => {
+                self.cursor = Cursor::Open(self.next[node as usize]);
+                self.attempt(node - 1);
+            }
+            Cursor::Unanswered { queue, due } => {
+                let is_requested = |at: &&u32| self.steps[**at as usize].invoked <= self.steps[due as usize].returned;
+                // Queues stand in the order of their first requests.
+                let Some(waiting) = self.queues.get(queue as usize).filter(|it| it.steps.first().filter(is_requested).is_some()) else {
+                    return self.give_up(due);
+                };
+                self.cursor = Cursor::Unanswered { queue: queue + 1, due };
+                if let Some(at) = waiting.steps.get(waiting.used).filter(is_requested) {
+                    self.attempt(*at);
+                }
+            }
+            Cursor::Spent if self.stack.is_empty() => self.progress = Progress::Illegal,
+            Cursor::Spent => self.take_back(),
         }
-        self.at = self.next[self.at as usize];
-        Progress::Going
     }
 
-    fn place(&mut self, state: Register, need: Need) -> Progress {
-        self.stack.push((self.at, self.state));
-        self.placed[self.at as usize - 1] = true;
-        self.state = state;
-        self.unlink(self.at);
-        if need == Need::Required {
-            self.unlink(self.at + self.steps.len() as u32);
-            self.required_left -= 1;
-            if self.required_left == 0 {
-                return Progress::Linearizable;
-            }
+    /// Rule 1. A step that teaches the store a version or a value does more than look.
+    fn look(&mut self, at: u32) {
+        let mark = self.store.mark();
+        if self.problem.deed(&self.steps[at as usize]).writes() || !self.apply(at) {
+            return;
         }
-        self.at = self.next[HEAD as usize];
-        Progress::Going
+        if self.store.mark() > mark {
+            return self.store.rewind(mark);
+        }
+        self.cursor = Cursor::Spent;
+        self.place(at, mark);
     }
 
-    fn turn_back(&mut self, stuck: u32) -> Progress {
-        if let Some(deepest) = &mut self.deepest
-            && (self.stack.len() > deepest.placed.len() || deepest.placed.is_empty())
-        {
-            *deepest = Deepest { placed: self.stack.iter().map(|(node, _)| node - 1).collect(), stuck };
+    fn attempt(&mut self, at: u32) {
+        let (step, mark) = (self.steps[at as usize], self.store.mark());
+        if !self.apply(at) {
+            return;
         }
-        let Some((node, state)) = self.stack.pop() else { return Progress::Illegal };
-        self.state = state;
-        self.placed[node as usize - 1] = false;
-        self.seen.toggle(node - 1);
-        if self.steps[node as usize - 1].need == Need::Required {
-            self.relink(node + self.steps.len() as u32);
-            self.required_left += 1;
+        let is_needless = match step.need {
+            Need::Unanswered if !self.store.differs_from(mark) => true,
+            _ => self.has_earlier_twin(at) || self.last_unanswered().is_some_and(|last| self.is_idle_before(last, &step)),
+        };
+        if is_needless {
+            return self.store.rewind(mark);
         }
-        self.relink(node);
-        self.at = self.next[node as usize];
-        Progress::Going
+        self.place(at, mark);
+        if self.demand.as_ref().is_some_and(|demand| demand.is_hopeless(&self.store, mark)) {
+            return self.take_back();
+        }
+        self.remember();
+    }
+
+    /// The return of `due` has come, and nothing else fits before it.
+    fn give_up(&mut self, due: u32) {
+        self.cursor = Cursor::Spent;
+        self.furthest = self.furthest.max(self.steps[due as usize].returned);
+        if let Some(deepest) = self.deepest.as_mut().filter(|it| self.stack.len() > it.placed.len() || it.placed.is_empty()) {
+            *deepest = Deepest { placed: self.stack.iter().map(|placed| placed.step).collect(), stuck: due };
+        }
+        if self.steps[due as usize].need == Need::Possible && self.last_unanswered().is_none() {
+            self.place(due, self.store.mark());
+            self.remember();
+        }
+    }
+
+    fn apply(&mut self, at: u32) -> bool {
+        let deed = self.problem.deed(&self.steps[at as usize]);
+        if deed.is_refused { self.store.may_refuse(&deed.effects) } else { self.store.apply(&deed.effects) }
+    }
+
+    /// The steps whose calls stand before the first return.
+    fn open(&self) -> impl Iterator<Item = u32> {
+        let nodes = std::iter::successors(Some(self.next[HEAD as usize]), |node| self.next.get(*node as usize).copied());
+        nodes.take_while(|node| *node <= self.steps.len() as u32).map(|node| node - 1)
+    }
+
+    /// Rule 2. An unanswered step returns last of all.
+    fn has_earlier_twin(&self, at: u32) -> bool {
+        let step = &self.steps[at as usize];
+        let need = if step.need == Need::Unanswered { Need::Required } else { step.need };
+        self.open().any(|other| other < at && self.steps[other as usize].deed == step.deed && self.steps[other as usize].need == need)
+    }
+
+    fn last_unanswered(&self) -> Option<&Step> {
+        self.stack.last().map(|placed| &self.steps[placed.step as usize]).filter(|step| step.need == Need::Unanswered)
+    }
+
+    /// Rule 3: whether `next` makes no use of the `unanswered` step just before it. If it overwrites all that the other
+    /// wrote, the order without that one is as good. If it touches none of its cells, that one can come later.
+    fn is_idle_before(&self, unanswered: &Step, next: &Step) -> bool {
+        let (first, second) = (self.problem.deed(unanswered), self.problem.deed(next));
+        let effects_on = |cell: u32| second.effects.iter().filter(move |(at, _)| *at == cell).map(|(_, effect)| *effect);
+        let is_session = |cell: u32| second.effects.iter().any(|(_, effect)| *effect == Effect::Acquire(cell));
+        let needs_session = |cell: u32| first.effects.iter().any(|(_, effect)| *effect == Effect::Acquire(cell));
+        let are_apart = first.effects.iter().all(|(cell, _)| effects_on(*cell).next().is_none() && !is_session(*cell))
+            && !second.effects.iter().any(|(cell, _)| needs_session(*cell));
+        let is_overwritten = |cell: u32| matches!(effects_on(cell).next(), Some(Effect::Write { .. } | Effect::Delete));
+        // A put leaves the holder as it is.
+        let overwrites = !self.problem.has_sessions
+            && !second.is_refused
+            && first.effects.iter().all(|(cell, effect)| !effect.writes() || is_overwritten(*cell));
+        overwrites || (are_apart && next.need != Need::Unanswered)
+    }
+
+    /// Places a step whose effects have happened since `mark`.
+    fn place(&mut self, at: u32, mark: usize) {
+        self.stack.push(Placed { step: at, mark, resume: self.cursor });
+        self.count(at, -1);
+        match (self.steps[at as usize].need, self.cursor) {
+            (Need::Unanswered, Cursor::Unanswered { queue, .. }) => self.queues[queue as usize - 1].used += 1,
+            _ => [at + 1, at + 1 + self.steps.len() as u32].into_iter().for_each(|node| self.unlink(node)),
+        }
+        self.cursor = Cursor::Looking(self.next[HEAD as usize]);
+        if self.required_left == 0 {
+            self.progress = Progress::Linearizable;
+        }
+    }
+
+    fn take_back(&mut self) {
+        let Placed { step: at, mark, resume } = self.stack.pop().expect("a step is placed");
+        self.store.rewind(mark);
+        self.count(at, 1);
+        match (self.steps[at as usize].need, resume) {
+            (Need::Unanswered, Cursor::Unanswered { queue, .. }) => self.queues[queue as usize - 1].used -= 1,
+            _ => [at + 1 + self.steps.len() as u32, at + 1].into_iter().for_each(|node| self.relink(node)),
+        }
+        self.cursor = resume;
+    }
+
+    fn count(&mut self, at: u32, change: i32) {
+        let step = &self.steps[at as usize];
+        // No cell has this place, so no step is mistaken for one.
+        self.placed ^= scatter([at.into(), 0, u64::MAX]);
+        self.required_left = self.required_left.wrapping_add_signed(if step.need == Need::Required { change as isize } else { 0 });
+        if let Some(demand) = &mut self.demand {
+            demand.count(self.problem, step, change);
+        }
+    }
+
+    /// Turns back if the configuration is known. What rule 3 forbids next is a part of it.
+    fn remember(&mut self) {
+        if self.progress != Progress::Going {
+            return;
+        }
+        let last = self.last_unanswered().map_or(u64::MAX, |step| step.deed.into());
+        let fingerprint = self.placed ^ self.store.fingerprint() ^ scatter([last, 1, u64::MAX]);
+        let mut seen = std::mem::take(&mut self.seen);
+        let visit = seen.visit(fingerprint, || self.configuration(last), self.room);
+        self.seen = seen;
+        match visit {
+            Visit::New => {}
+            Visit::Known => self.take_back(),
+            Visit::Full => self.progress = Progress::OutOfRoom,
+        }
+    }
+
+    /// The open steps tell which are placed: all others that were requested before the first of them returns.
+    fn configuration(&self, last: u64) -> Vec<u64> {
+        let cells = (0..).zip(self.store.cells()).flat_map(|(at, cell)| cell.words(at));
+        let used = self.queues.iter().map(|queue| queue.used as u64);
+        cells.chain(used).chain([last]).chain(self.open().map(u64::from)).collect()
     }
 
     fn unlink(&mut self, node: u32) {

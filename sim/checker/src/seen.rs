@@ -1,6 +1,5 @@
 //! What a search remembers of where it has been: quickly, by 128-bit fingerprints, or exactly.
 
-use super::register::Register;
 use std::collections::BTreeSet;
 
 /// Whether a configuration is new.
@@ -15,46 +14,29 @@ pub enum Visit {
 }
 
 /// A memory of configurations: which steps have been placed, and the state they led to.
-pub trait Seen {
-    /// A memory that holds at most `room` configurations.
-    fn with_room(room: usize) -> Self;
-    /// Step `step` is placed, or taken back.
-    fn toggle(&mut self, step: u32);
-    /// Remembers the placed steps together with `state`.
-    fn visit(&mut self, state: Register) -> Visit;
+pub trait Seen: Default {
+    /// Remembers a configuration by its fingerprint or by the `whole` of it, unless `room` others are remembered.
+    fn visit(&mut self, fingerprint: u128, whole: impl FnOnce() -> Vec<u64>, room: usize) -> Visit;
 }
 
 /// Fingerprints in an open-addressed table of 16-byte cells; the fingerprint is its own hash.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Fingerprints {
     cells: Vec<u128>,
     used: usize,
-    room: usize,
-    placed: u128,
 }
 
 const FIRST_CELLS: usize = 64;
 
 impl Seen for Fingerprints {
-    fn with_room(room: usize) -> Fingerprints {
-        Fingerprints { cells: vec![0; FIRST_CELLS], used: 0, room, placed: 0 }
-    }
-
-    fn toggle(&mut self, step: u32) {
-        let (a, b) = (u64::from(step), u64::from(step) | (1 << 40));
-        let high = super::register::mix(a.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(1));
-        let low = super::register::mix(b.wrapping_mul(0xd1b5_4a32_d192_ed03).wrapping_add(1));
-        self.placed ^= (u128::from(high) << 64) | u128::from(low);
-    }
-
-    fn visit(&mut self, state: Register) -> Visit {
+    fn visit(&mut self, fingerprint: u128, _: impl FnOnce() -> Vec<u64>, room: usize) -> Visit {
         if self.used * 2 >= self.cells.len() {
-            if self.used >= self.room {
+            if self.used >= room {
                 return Visit::Full;
             }
             self.grow();
         }
-        let fingerprint = (self.placed ^ state.fingerprint()).max(1);
+        let fingerprint = fingerprint.max(1);
         let cell = find(&self.cells, fingerprint);
         if self.cells[cell] == fingerprint {
             return Visit::Known;
@@ -68,7 +50,7 @@ impl Seen for Fingerprints {
 impl Fingerprints {
     fn grow(&mut self) {
         let old = std::mem::take(&mut self.cells);
-        self.cells = vec![0; old.len() * 2];
+        self.cells = vec![0; (old.len() * 2).max(FIRST_CELLS)];
         for fingerprint in old.into_iter().filter(|f| *f != 0) {
             let cell = find(&self.cells, fingerprint);
             self.cells[cell] = fingerprint;
@@ -87,75 +69,44 @@ fn find(cells: &[u128], fingerprint: u128) -> usize {
 }
 
 /// Whole configurations: no two are ever taken for one.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Exact {
-    been: BTreeSet<(Vec<u64>, Register)>,
-    room: usize,
-    placed: Vec<u64>,
+    been: BTreeSet<Vec<u64>>,
+    /// How many fingerprints would fit into the same memory.
+    used: usize,
 }
 
 impl Seen for Exact {
-    fn with_room(room: usize) -> Exact {
-        Exact { been: BTreeSet::new(), room, placed: Vec::new() }
-    }
-
-    fn toggle(&mut self, step: u32) {
-        let word = step as usize / 64;
-        if word >= self.placed.len() {
-            self.placed.resize(word + 1, 0);
-        }
-        self.placed[word] ^= 1 << (step % 64);
-        while self.placed.last() == Some(&0) {
-            self.placed.pop();
-        }
-    }
-
-    fn visit(&mut self, state: Register) -> Visit {
-        if self.been.len() >= self.room {
+    fn visit(&mut self, _: u128, whole: impl FnOnce() -> Vec<u64>, room: usize) -> Visit {
+        if self.used >= room {
             return Visit::Full;
         }
-        if self.been.insert((self.placed.clone(), state)) { Visit::New } else { Visit::Known }
+        let whole = whole();
+        let size = 1 + whole.len() / 6;
+        if !self.been.insert(whole) {
+            return Visit::Known;
+        }
+        self.used += size;
+        Visit::New
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::{Exact, Fingerprints, Seen, Visit};
-    use crate::checker::register::Register;
+    use crate::store::scatter;
 
     fn remembers<S: Seen>() {
-        let mut seen = S::with_room(1_000);
-        for step in 0..200 {
-            seen.toggle(step);
-            assert_eq!(seen.visit(Register::default()), Visit::New, "{step}");
-            assert_eq!(seen.visit(Register::default()), Visit::Known, "{step}");
-        }
-        for step in (0..200).rev() {
-            assert_eq!(seen.visit(Register::default()), Visit::Known, "{step}");
-            seen.toggle(step);
-        }
-        assert_eq!(seen.visit(Register { value: 1, ..Register::default() }), Visit::New);
+        let mut seen = S::default();
+        let mut visit = |n: u64| seen.visit(scatter([n, 0, 0]), || vec![n], 1_000);
+        assert!((0..200).all(|n| visit(n) == Visit::New && visit(n) == Visit::Known));
+        assert!((0..200).all(|n| visit(n) == Visit::Known));
+        assert_eq!((200..2_000).map(visit).last(), Some(Visit::Full));
     }
 
     #[test]
-    fn both_memories_know_where_they_have_been_and_only_that() {
+    fn both_memories_know_where_they_have_been_until_they_are_full() {
         remembers::<Fingerprints>();
         remembers::<Exact>();
-    }
-
-    #[test]
-    fn a_full_memory_says_so() {
-        let mut seen = Exact::with_room(1);
-        assert_eq!(seen.visit(Register::default()), Visit::New);
-        seen.toggle(1);
-        assert_eq!(seen.visit(Register::default()), Visit::Full);
-        let mut seen = Fingerprints::with_room(10);
-        let visits: Vec<Visit> = (0..40)
-            .map(|step| {
-                seen.toggle(step);
-                seen.visit(Register::default())
-            })
-            .collect();
-        assert_eq!(visits.last(), Some(&Visit::Full));
     }
 }

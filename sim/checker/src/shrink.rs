@@ -1,123 +1,130 @@
-//! From an illegal history of one key to a few operations that still have no legal order.
+//! From a history without a legal order to a few steps that still have none.
 //!
-//! Leaving a read out, or a write's time, only ever gives more freedom: if what is left has no legal order, the whole
-//! had none. So a write that is not needed is first made free (any time, or never), and goes entirely only when nothing
-//! left could tell. Every candidate is searched; the budget bounds the sum, and at its end the smallest one found so
-//! far stands.
+//! A part of a history is no proof by itself: a read without its write is always wrong. So what is not kept is not
+//! removed but given freedom. A read is left out, a write may happen in its time or never, and before the first kept
+//! step the store may hold anything. If even that has no legal order, the whole has none.
 
-use super::compile::{Standing, Step};
-use super::register::{Effect, Need};
-use super::search::{Progress, Search};
-use super::seen::Fingerprints;
-use super::settle::settle;
-use std::collections::BTreeSet;
+use crate::compile::{Need, Problem, Step};
+use crate::history::Nanos;
+use crate::search::{Progress, Search, Start};
+use crate::seen::Fingerprints;
 
-/// Makes `steps`, which have no legal order, few. `client` tells whose step it is.
-pub fn shrink(steps: &[Step], client: impl Fn(&Step) -> u32, budget: u64) -> Vec<Step> {
-    let mut shrinking = Shrinking { steps, left: budget };
-    let mut kept: Vec<usize> = (0..steps.len()).collect();
-    shrinking.cut_tail(&mut kept);
-    let clients: BTreeSet<u32> = kept.iter().map(|s| client(&steps[*s])).collect();
-    for gone in clients {
-        let without: Vec<usize> = kept.iter().copied().filter(|s| client(&steps[*s]) != gone).collect();
-        shrinking.accept(&mut kept, without);
-    }
-    let mut chunk = kept.len().div_ceil(2);
-    while chunk > 0 {
-        let smaller = shrinking.drop_chunks(&mut kept, chunk);
-        chunk = if chunk == 1 && smaller { 1 } else { chunk / 2 };
-    }
-    let mut short = relax(steps, &kept);
-    short.sort_by_key(|s| (s.standing == Standing::Free, s.invoked, s.source));
-    short
+/// The steps that have to find a place, while all others are given freedom.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Excerpt {
+    /// Positions in [`Problem::steps`], ascending.
+    pub kept: Vec<usize>,
+    /// What the store holds when the first of them is requested.
+    pub start: Start,
 }
 
-struct Shrinking<'a> {
-    steps: &'a [Step],
-    left: u64,
-}
+/// Configurations that one try remembers.
+const ROOM: usize = 1_000_000;
 
-impl Shrinking<'_> {
-    /// Legal orders are closed under prefixes, so the shortest illegal prefix is found by halving.
-    fn cut_tail(&mut self, kept: &mut Vec<usize>) {
-        kept.sort_by_key(|s| match self.steps[*s].need {
-            Need::Required => self.steps[*s].returned,
-            Need::Optional => self.steps[*s].invoked,
+impl Excerpt {
+    /// All of the problem.
+    pub fn whole(problem: &Problem) -> Excerpt {
+        Excerpt { kept: (0..answered(problem)).collect(), start: Start::Empty }
+    }
+
+    /// The steps to search.
+    pub fn steps(&self, problem: &Problem) -> Vec<Step> {
+        let kept = || self.kept.iter().map(|at| &problem.steps[*at]);
+        let first = kept().map(|step| step.invoked).min().filter(|_| self.start == Start::Unknown).unwrap_or(0);
+        let last = kept().next_back().map_or(0, |step| step.returned);
+        let from = problem.steps.partition_point(|step| step.returned < first);
+        let mut kept = self.kept.iter().peekable();
+        let relaxed = problem.steps.iter().enumerate().skip(from).filter_map(|(at, step)| match step.need {
+            _ if kept.next_if_eq(&&at).is_some() => Some(*step),
+            _ if step.invoked > last => None,
+            Need::Unanswered => Some(*step),
+            Need::Required | Need::Possible => problem.deed(step).writes().then_some(Step { need: Need::Possible, ..*step }),
         });
-        let (mut legal, mut illegal) = (0, kept.len());
-        while illegal - legal > 1 {
-            let middle = legal.midpoint(illegal);
-            if self.is_illegal(&kept[..middle]) { illegal = middle } else { legal = middle }
-        }
-        kept.truncate(illegal);
-        kept.sort_unstable();
+        relaxed.collect()
     }
 
-    /// Tries to do without each run of `chunk` steps; whether any went.
-    fn drop_chunks(&mut self, kept: &mut Vec<usize>, chunk: usize) -> bool {
-        let (mut from, before) = (0, kept.len());
-        while from < kept.len() {
-            let to = (from + chunk).min(kept.len());
-            let without = [&kept[..from], &kept[to..]].concat();
-            if !self.accept(kept, without) {
-                from = to;
-            }
+    /// Whether it is certain to have no legal order: a search that ends early is not. One try gets a share of `budget`.
+    fn is_illegal(&self, problem: &Problem, budget: &mut u64) -> bool {
+        if *budget == 0 {
+            return false;
         }
-        kept.len() < before
-    }
-
-    fn accept(&mut self, kept: &mut Vec<usize>, without: Vec<usize>) -> bool {
-        let illegal = without.len() < kept.len() && self.is_illegal(&without);
-        if illegal {
-            *kept = without;
-        }
-        illegal
-    }
-
-    /// Whether it is certain: a search that ends early is not.
-    fn is_illegal(&mut self, kept: &[usize]) -> bool {
-        const ROOM: usize = 1_000_000;
-        const PORTION: u64 = 2_000_000;
-        let mut search = Search::<Fingerprints>::new(relax(self.steps, kept), ROOM);
-        let progress = search.run(self.left.min(PORTION));
-        self.left -= search.take_spent();
+        let steps = self.steps(problem);
+        // Setting a search up is work, too.
+        *budget = budget.saturating_sub(steps.len() as u64);
+        let share = *budget / 8;
+        let mut left = share;
+        let progress = Search::<Fingerprints>::new(problem, steps, self.start, ROOM).run(&mut left);
+        *budget -= share - left;
         progress == Progress::Illegal
     }
 }
 
-/// The kept steps as they are, the other writes without their time, everything else left out.
-fn relax(steps: &[Step], kept: &[usize]) -> Vec<Step> {
-    let kept: BTreeSet<usize> = kept.iter().copied().collect();
-    let required = |at: &usize| steps[*at].need == Need::Required;
-    let last = kept.iter().copied().filter(required).map(|at| steps[at].returned).max().unwrap_or(0);
-    let read: BTreeSet<u32> = kept.iter().map(|at| shown(steps[*at].effect)).filter(|value| *value != 0).collect();
-    let mut relaxed: Vec<Step> = Vec::with_capacity(steps.len());
-    for (at, step) in steps.iter().enumerate() {
-        // What was requested after the last answer comes after it in every order.
-        if step.invoked > last && !read.contains(&written(step.effect)) {
-            continue;
-        } else if kept.contains(&at) {
-            relaxed.push(*step);
-        } else if writes(step.effect) {
-            relaxed.push(Step { need: Need::Optional, invoked: 0, returned: u64::MAX, standing: Standing::Free, ..*step });
+fn answered(problem: &Problem) -> usize {
+    problem.steps.partition_point(|step| step.need == Need::Required)
+}
+
+/// Looks for the cause just before `stuck`, where a search could not get past. To prove the whole history illegal takes
+/// every order of all that came before; to prove its end illegal takes only the orders of that end.
+pub fn locate(problem: &Problem, stuck: Nanos, budget: &mut u64) -> Option<Excerpt> {
+    let (at, end) = (problem.steps.partition_point(|step| step.returned < stuck), answered(problem));
+    let firsts = std::iter::successors(Some(8usize), |before| before.checked_mul(4)).take_while(|before| before / 4 <= at);
+    let mut tries = firsts.map(|before| Excerpt { kept: (at.saturating_sub(before)..end).collect(), start: Start::Unknown });
+    tries.find(|excerpt| excerpt.is_illegal(problem, budget))
+}
+
+/// Makes an illegal excerpt small. When the budget ends, the smallest one found so far stands.
+pub fn shrink(problem: &Problem, excerpt: Excerpt, budget: u64) -> Excerpt {
+    let mut shrinking = Shrinking { problem, best: excerpt, budget };
+    shrinking.cut_tail();
+    let mut chunk = shrinking.best.kept.len().div_ceil(2);
+    while chunk > 0 {
+        let is_smaller = shrinking.drop_chunks(chunk);
+        chunk = if chunk == 1 && is_smaller { 1 } else { (chunk / 2).min(shrinking.best.kept.len()) };
+    }
+    // A step may be kept only to say what the store held. The real beginning says that as well.
+    for at in (0..shrinking.best.kept.len()).rev().filter(|_| problem.steps.len() < 1_000) {
+        shrinking.drop(at..at + 1, Start::Empty);
+    }
+    shrinking.best
+}
+
+struct Shrinking<'a> {
+    problem: &'a Problem,
+    best: Excerpt,
+    budget: u64,
+}
+
+impl Shrinking<'_> {
+    /// Legal orders are closed under prefixes, so the shortest illegal prefix is found by doubling and halving.
+    fn cut_tail(&mut self) {
+        let mut legal = 0;
+        while self.best.kept.len() - legal > 1 {
+            let length = legal.midpoint(self.best.kept.len()).min(2 * legal + 16);
+            if !self.drop(length..self.best.kept.len(), self.best.start) {
+                legal = length;
+            }
         }
     }
-    settle(relaxed)
-}
 
-/// The value that a read shows; 0 if it is none.
-fn shown(effect: Effect) -> u32 {
-    if let Effect::Read { value, .. } = effect { value } else { 0 }
-}
+    /// Tries to do without each run of `chunk` steps; whether any went.
+    fn drop_chunks(&mut self, chunk: usize) -> bool {
+        let (mut from, before) = (0, self.best.kept.len());
+        while from < self.best.kept.len() && self.budget > 0 {
+            let to = (from + chunk).min(self.best.kept.len());
+            if !self.drop(from..to, self.best.start) {
+                from = to;
+            }
+        }
+        self.best.kept.len() < before
+    }
 
-/// The value that is written; 0 if it is none.
-fn written(effect: Effect) -> u32 {
-    if let Effect::Put { value, .. } | Effect::Cas { value, .. } = effect { value } else { 0 }
-}
-
-fn writes(effect: Effect) -> bool {
-    match effect {
-        Effect::Put { .. } | Effect::Cas { .. } | Effect::Delete | Effect::DeleteCas { .. } => true,
-        Effect::CasRefused { .. } | Effect::DeleteCasRefused { .. } | Effect::Read { .. } | Effect::ReadAbsent => false,
+    /// Does without these kept steps if the rest is still illegal.
+    fn drop(&mut self, gone: std::ops::Range<usize>, start: Start) -> bool {
+        let rest = Excerpt { kept: [&self.best.kept[..gone.start], &self.best.kept[gone.end..]].concat(), start };
+        let is_illegal = rest.is_illegal(self.problem, &mut self.budget);
+        if is_illegal {
+            self.best = rest;
+        }
+        is_illegal
     }
 }

@@ -1,11 +1,7 @@
-use super::history::{Found, Headers};
-use super::oracle::{asks, has_legal_order, is_linearizable, linearizable_run, swap_answers};
-use super::rounds::Budget;
-use super::settle::settle;
-use super::shrink::shrink;
-use super::{Action, History, Mode, Operation, Outcome, Report, Verdict, check, compile, read_lines};
-use proptest::prelude::{ProptestConfig, prop_assert, prop_assert_eq, proptest};
-use std::sync::Arc;
+use crate::oracle::{asks, is_linearizable, run_of_transactions, run_with_indexes, swap_times, transaction};
+use crate::rounds::Budget;
+use crate::{History, Outcome, Recording, Report, Verdict, check, read_lines};
+use proptest::prelude::{Strategy, any, prop_assert, prop_assert_eq, prop_oneof, proptest};
 
 fn judged(lines: &str) -> Report {
     check(&read_lines(lines.as_bytes()).unwrap(), None, Budget::default())
@@ -38,13 +34,10 @@ fn reads_that_go_back_in_time_are_illegal_and_the_counterexample_is_those_reads_
     assert_eq!(report.verdict(), Verdict::Illegal);
     assert_eq!(report.exit_code(), 1);
     let counterexample = report.counterexample.as_ref().unwrap();
-    assert!(counterexample.parts.len() <= 5, "{report}");
+    assert!(counterexample.parts.len() == 4, "{report}");
     let text = report.to_string();
     assert!(text.contains("operations explains every answer"), "{text}");
     assert!(text.contains("has no place: get: a"), "{text}");
-    let page = report.page().unwrap();
-    assert!(page.starts_with("<!doctype html>") && page.contains("get: a"));
-    assert!(!page.contains("http"), "the page needs no network");
 }
 
 #[test]
@@ -100,81 +93,111 @@ fn stale_reads_are_no_part_of_the_claim() {
     assert_eq!(judged(&[PUT_A, stale].concat()).verdict(), Verdict::Linearizable);
 }
 
+#[test]
+fn a_stale_read_of_a_value_that_nobody_wrote_is_wrong_in_a_recording() {
+    let verdict = |value| {
+        let lines = [PUT_A, PUT_B, &get(2, 70, 80, value).replace("\"get\"", "\"get\",\"mode\":\"stale\"")].concat();
+        Recording::parse(&lines).unwrap().check(Budget::default()).verdict()
+    };
+    assert_eq!([verdict("a"), verdict("z")], [Verdict::Linearizable, Verdict::Illegal]);
+}
+
+/// The verdict on operations that follow each other, each given by the fields that say what it is.
+fn in_turn(fields: &[&str]) -> Verdict {
+    let line = |(n, fields): (u64, &&str)| {
+        let (fields, invoked, returned) = (fields.replace('\'', "\""), n * 10, n * 10 + 5);
+        format!("{{\"client\":1,\"key\":\"k\",{fields},\"invoked\":{invoked},\"outcome\":\"ok\",\"returned\":{returned}}}\n")
+    };
+    judged(&(1..).zip(fields).map(line).collect::<String>()).verdict()
+}
+
+#[test]
+fn an_index_is_good_for_one_compare_and_set_even_if_nobody_reads_in_between() {
+    let (put, get) = ("'op':'put','value':'a'", "'op':'get','found':{'value':'a','modify':5}");
+    let (first, second) = ("'op':'cas','expect':5,'value':'b'", "'op':'cas','expect':5,'value':'c'");
+    assert_eq!(in_turn(&[put, get, first, &format!("{second},'took':false")]), Verdict::Linearizable);
+    assert_eq!(in_turn(&[put, get, first, second]), Verdict::Illegal);
+    assert_eq!(in_turn(&[put, get, &format!("{first},'took':false")]), Verdict::Illegal);
+    assert_eq!(in_turn(&[put, get, "'op':'delete-cas','expect':4"]), Verdict::Illegal);
+}
+
+#[test]
+fn a_lock_has_one_holder_until_it_is_released_or_its_session_ends() {
+    let (create, expiring) = ("'op':'create-session','session':'s'", "'op':'create-session','session':'s','expires':true");
+    let (first, second) = ("'op':'acquire','session':'s','value':'1'", "'op':'acquire','session':'t','value':'2'");
+    let (destroy, refused) = ("'op':'destroy-session','session':'s'", &format!("{second},'took':false"));
+    for right in [
+        &[create, first, "'op':'holder','session':'s'", refused][..],
+        &[create, first, "'op':'release','session':'s'", "'op':'holder'", second],
+        &[create, first, destroy, refused, second],
+        &[expiring, first, second],
+    ] {
+        assert_eq!(in_turn(right), Verdict::Linearizable, "{right:?}");
+    }
+    for wrong in [&[create, first, second][..], &[first, create], &[create, destroy, first], &[refused], &[expiring, first, second, first]]
+    {
+        assert_eq!(in_turn(wrong), Verdict::Illegal, "{wrong:?}");
+    }
+}
+
+#[test]
+fn half_of_a_transaction_is_never_seen() {
+    let write = "'op':'txn','parts':[{'op':'put','key':'x','value':'1'},{'op':'put','key':'y','value':'1'}]";
+    let read = |y: &str| format!("'op':'txn','parts':[{{'op':'get','key':'x','found':{{'value':'1'}}}},{{'op':'get','key':'y'{y}}}]");
+    assert_eq!(in_turn(&[write, &read(",'found':{'value':'1'}")]), Verdict::Linearizable);
+    assert_eq!(in_turn(&[write, &read("")]), Verdict::Illegal);
+}
+
+fn transactions(most: usize) -> impl Strategy<Value = History> {
+    let runs = |keys, locks| asks(transaction(keys, locks), most).prop_map(|asks| run_of_transactions(&asks));
+    prop_oneof![runs(1, false), runs(2, false), runs(1, true), runs(2, true)]
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(proptest::prelude::ProptestConfig { failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn what_a_register_really_did_is_accepted(asks in asks(60)) {
-        let report = check(&linearizable_run(&asks), None, Budget::default());
-        prop_assert_eq!(report.verdict(), Verdict::Linearizable, "{}", report);
-    }
-
-    #[test]
-    fn the_search_agrees_with_trying_every_order(asks in asks(8), one in 0usize..8, other in 0usize..8) {
-        let run = linearizable_run(&asks);
-        let history = swap_answers(&run, one, other).unwrap_or(run);
-        let keyed: Vec<&Operation> = history.operations.iter().collect();
-        let outcomes = super::rounds::search_fairly(&[settle(compile::steps(&keyed))], Budget::default());
-        prop_assert_eq!(outcomes.illegal.is_none(), is_linearizable(&history));
-    }
-
-    #[test]
-    fn a_shrunk_counterexample_is_a_part_of_the_history_and_illegal_by_itself(asks in asks(40), one in 0usize..40, other in 0usize..40) {
-        let Some(history) = swap_answers(&linearizable_run(&asks), one, other) else { return Ok(()) };
-        let report = check(&history, None, Budget::default());
-        if let Some(counterexample) = &report.counterexample {
-            prop_assert!(counterexample.parts.iter().all(|p| history.operations.contains(&p.operation)));
-            let operations: Vec<&Operation> = history.operations.iter().collect();
-            let short = shrink(&compile::steps(&operations), |step| operations[step.source].client, 10_000_000);
-            prop_assert!(short.len() > 8 || !has_legal_order(&short), "{}", report);
+    fn what_a_store_really_did_is_accepted(asks in asks(any::<(u8, bool)>(), 60), history in transactions(60)) {
+        for history in [run_with_indexes(&asks), history] {
+            let report = check(&history, None, Budget::default());
+            prop_assert_eq!(report.verdict(), Verdict::Linearizable, "{}", report);
         }
     }
 
     #[test]
-    fn the_index_guided_judge_never_accuses_what_the_search_accepts_without_naming_an_index(asks in asks(8)) {
-        prop_assert_eq!(super::witness::verify(&linearizable_run(&asks)), Ok(()));
+    fn the_search_agrees_with_trying_every_order(mut history in transactions(10), swaps in any::<[(usize, usize); 2]>()) {
+        swaps.into_iter().for_each(|(one, other)| swap_times(&mut history, one, other));
+        let report = check(&history, None, Budget::default());
+        prop_assert_eq!(report.verdict(), if is_linearizable(&history) { Verdict::Linearizable } else { Verdict::Illegal }, "{}", report);
     }
-}
 
-/// A long run with `clients` clients under way at once, taking effect in order.
-fn long_run(operations: u64, clients: u64, keys: u64, unanswered_every: u64) -> History {
-    let mut cells: Vec<Option<Found>> = vec![None; keys as usize];
-    let mut out = Vec::new();
-    for turn in 0..operations {
-        let key = (turn / clients) % keys;
-        let spread = super::register::mix(turn);
-        let (now, invoked) = ((turn + clients) * 10, (turn + clients) * 10 - spread % (clients * 5));
-        let at = now + (spread >> 20) % (clients * 5);
-        let cell = &mut cells[key as usize];
-        let (action, outcome) = if spread % 5 < 2 {
-            let value: Arc<str> = turn.to_string().into();
-            let create = cell.as_ref().map_or(turn + 1, |c| c.create);
-            *cell = Some(Found { value: value.clone(), modify: turn + 1, create });
-            let lost = unanswered_every > 0 && turn % unanswered_every == 0;
-            (Action::Put { value }, if lost { Outcome::Unknown } else { Outcome::Wrote { at, took: true } })
-        } else {
-            let headers = Headers { index: cell.as_ref().map_or(1, |c| c.modify), ..Headers::default() };
-            (Action::Get { mode: Mode::Default }, Outcome::Read { at, found: cell.clone(), headers })
-        };
-        let (client, key) = ((turn % clients) as u32, format!("k{key}").into());
-        out.push(Operation { client, asked: "".into(), key, action, invoked, outcome });
+    #[test]
+    fn a_counterexample_is_illegal_by_itself(mut history in transactions(30), one: usize, other: usize) {
+        swap_times(&mut history, one, other);
+        if let Some(example) = check(&history, None, Budget::default()).counterexample.filter(|it| it.parts.len() < 9) {
+            prop_assert!(example.parts.iter().all(|part| history.operations[part.at] == part.operation));
+            let operations = [history.operations[0].clone()].into_iter().chain(example.parts.iter().map(|it| it.operation.clone()));
+            prop_assert!(!is_linearizable(&History { operations: operations.collect() }), "{}", example);
+        }
     }
-    History { operations: out }
+
+    #[test]
+    fn no_budget_makes_a_right_history_wrong(history in transactions(40), steps in 0..3_000u64, room in 0..100usize) {
+        let report = check(&history, None, Budget { steps, room });
+ prop_assert!(report.verdict() != Verdict::Illegal, "{}", report);
+    }
 }
 
 #[test]
-fn long_correct_runs_are_accepted_and_the_time_is_printed() {
-    for (operations, clients, keys, unanswered_every) in [(10_000, 5, 1, 0), (10_000, 10, 1, 0), (10_000, 10, 1, 20), (50_000, 10, 8, 50)] {
-        let history = long_run(operations, clients, keys, unanswered_every);
-        let before = cpu_seconds();
-        let report = check(&history, None, Budget::default());
-        let took = cpu_seconds() - before;
-        println!("{operations} operations, {clients} clients, {keys} keys, every {unanswered_every}th unanswered: {took:.3} s, {report}");
-        assert_eq!(report.verdict(), Verdict::Linearizable, "{report}");
-    }
-}
-
-#[expect(clippy::disallowed_methods)] // A measurement for the reader; nothing depends on it.
-fn cpu_seconds() -> f64 {
-    std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0.0, |d| d.as_secs_f64())
+fn an_early_mistake_in_a_long_history_with_many_unknown_outcomes_is_found_and_told_briefly() {
+    let mut runner = proptest::test_runner::TestRunner::deterministic();
+    let runs = asks(transaction(1, false), 3_000).prop_filter("a long one", |asks| asks.len() > 2_000);
+    let mut history = run_of_transactions(&proptest::strategy::ValueTree::current(&runs.new_tree(&mut runner).unwrap()));
+    let right = check(&history, None, Budget::default());
+    assert!(right.verdict() == Verdict::Linearizable && right.steps < 200_000, "{right}");
+    assert!(history.operations.iter().filter(|it| it.outcome == Outcome::Unknown).count() > 300);
+    let at = history.operations[1_500].invoked;
+    history.operations.extend(read_lines(get(9, at, at + 1, "never").replace("\"k\"", "\"k0\"").as_bytes()).unwrap().operations);
+    let wrong = check(&history, None, Budget::default());
+    assert!(wrong.counterexample.as_ref().is_some_and(|it| it.parts.len() <= 3), "{wrong}");
 }

@@ -51,6 +51,7 @@ pub async fn changes(plan: Arc<Plan>) -> Findings {
         true => checker::check(&history, None, Budget::default()),
         false => checker::check_apart_from_indexes(&history, Budget::default()),
     };
+    crate::drawing::history(&history, &writes);
     if writes.verdict() == Verdict::Illegal {
         violations.extend(Violation::of_history(&writes).map(|found| Violation { id: "K1-linearizable", ..found }));
     }

@@ -94,7 +94,7 @@ impl Writer {
             Action::Put { value } => Some(txn::set(key, value)),
             Action::Cas { value, expect } => Some(txn::cas(key, value, *expect)),
             Action::Delete => Some(txn::delete(key)),
-            Action::Get { .. } | Action::DeleteCas { .. } => None,
+            Action::Get { .. } | Action::DeleteCas { .. } | Action::Transaction(_) => None,
         });
         let (invoked, operations) = (now(), operations.collect());
         let came = txn::ask(&mut self.asking.connection, operations, PATIENCE).await;

@@ -1,39 +1,80 @@
-//! `cargo sim check`: judges a recorded history.
+//! `check` and `check history`: judge recorded histories.
 
-use super::{Args, Ending, Failure, json_of};
-use crate::checker::{Verdict, check_file};
+use super::{Args, Ending, Failure, json_of, terminal};
+use crate::checker::page::Page;
+use crate::checker::rounds::Budget;
+use crate::checker::{FailedCas, Recording, Verdict};
 use serde_json::json;
 use std::path::Path;
 
-/// Judges each file; the worst verdict is the ending.
+/// Judges each file; the worst verdict is the ending, and the first file that has it gets the page.
 pub fn run(args: &Args) -> Result<Ending, Failure> {
     if args.words.is_empty() {
         return Err("which file?".into());
     }
-    let json = json_of(args)?;
-    let mut ending = Ending::Fine;
+    let failed_cas = if args.one_of("failed-cas", &["refused", "ignored"])? == "refused" { FailedCas::Refused } else { FailedCas::Ignored };
+    let mut judge = Judge::new(args)?;
     for name in &args.words {
-        let report = check_file(Path::new(name)).map_err(|e| e.to_string())?;
-        let verdict = report.verdict();
-        if json {
-            let text = report.to_string();
-            println!(
-                "{}",
-                json!({"file": name, "verdict": word(verdict), "operations": report.operations, "keys": report.keys, "steps": report.steps, "text": text})
-            );
-        } else {
-            println!("{name}: {report}");
-        }
-        if let (Some(path), Some(page)) = (args.text("html"), report.page()) {
-            std::fs::write(path, page).map_err(|e| format!("{path}: {e}"))?;
-        }
-        ending = match (ending, verdict) {
-            (Ending::Violation, _) | (_, Verdict::Illegal) => Ending::Violation,
-            (_, Verdict::Unknown) => Ending::Undecided,
-            (before, Verdict::Linearizable) => before,
-        };
+        judge.judge(name, &Recording::load(Path::new(name), failed_cas).map_err(|e| Failure::File(e.to_string()))?)?;
     }
-    Ok(ending)
+    Ok(judge.ending())
+}
+
+/// Gives verdicts as the flags ask for them.
+pub struct Judge<'a> {
+    json: bool,
+    html: Option<&'a str>,
+    budget: Option<Budget>,
+    worst: Option<Verdict>,
+}
+
+impl<'a> Judge<'a> {
+    /// By `--format`, `--html` and `--budget`.
+    pub fn new(args: &'a Args) -> Result<Judge<'a>, String> {
+        Ok(Judge { json: json_of(args)?, html: args.text("html"), budget: args.number("budget")?.map(Budget::of), worst: None })
+    }
+
+    /// Judges the recording in the file `name`, and prints the verdict.
+    pub fn judge(&mut self, name: &str, recording: &Recording) -> Result<(), Failure> {
+        let budget = self.budget.unwrap_or(Budget::for_recording(recording.history.operations.len()));
+        terminal::progress(&[format!("judging {} operations of {name}", recording.history.operations.len())]);
+        let report = recording.check(budget);
+        let (verdict, mut text) = (report.verdict(), report.to_string());
+        let shown = || report.counterexample.iter().flat_map(|example| &example.parts);
+        if verdict == Verdict::Unknown {
+            text += &format!("Try --budget {}, or record fewer clients for each key.\n", budget.steps.saturating_mul(4));
+        } else if recording.has_assumed_refusals && shown().any(|part| part.operation.is_refused()) {
+            text += "A :fail of a :cas counts as a failed comparison. If it may mean other failures too, give --failed-cas ignored.\n";
+        }
+        terminal::print(match self.json {
+            false => format!("{name}: {text}"),
+            true => json!({
+                "file": name, "verdict": word(verdict), "operations": report.operations, "keys": report.keys, "steps": report.steps,
+                "counterexample": shown().map(|part| part.at).collect::<Vec<_>>(), "text": text,
+            })
+            .to_string(),
+        });
+        let is_worse = self.worst.is_none_or(|worst| worst != verdict && worst != Verdict::Illegal && verdict != Verdict::Linearizable);
+        if is_worse {
+            self.worst = Some(verdict);
+            self.html.map_or(Ok(()), |path| write_page(path, &Page::of(name, recording, &report)))?;
+        }
+        Ok(())
+    }
+
+    /// The worst verdict so far.
+    pub fn ending(&self) -> Ending {
+        match self.worst {
+            Some(Verdict::Illegal) => Ending::Violation,
+            Some(Verdict::Unknown) => Ending::Undecided,
+            Some(Verdict::Linearizable) | None => Ending::Fine,
+        }
+    }
+}
+
+/// Writes the file of `--html`.
+pub fn write_page(path: &str, page: &Page) -> Result<(), Failure> {
+    std::fs::write(path, page.html()).map_err(|e| Failure::File(format!("--html {path}: {e}")))
 }
 
 fn word(verdict: Verdict) -> &'static str {

@@ -1,7 +1,9 @@
 //! The commands and their flags.
 
 use super::args::{Args, Flag};
-use super::{Ending, Failure, check, determinism, etcd, gossip, planted, rare, regressions, replay, run, shrink, speed, storm};
+use super::{
+    Ending, Failure, check, determinism, etcd, gossip, live, planted, rare, regressions, replay, run, shrink, speed, storm, what_if,
+};
 
 /// One command.
 pub struct Command {
@@ -29,6 +31,41 @@ const FOR: Flag = Flag { name: "for", value: "TIME", about: "stop after so much 
 const UNTIL: Flag = Flag { name: "until", value: "TIME", about: "break off at this simulated time, before the run is judged" };
 const LOG: Flag = Flag { name: "log", value: "NODE=LEVEL", about: "print these nodes' logs, such as node3=debug,all=warn" };
 
+const HTML: Flag = Flag { name: "html", value: "FILE", about: "write a page with the time line, on which a violation is marked" };
+const BUDGET: Flag = Flag { name: "budget", value: "STEPS", about: "how long the search may take; some 250000000 unless given" };
+
+const OF_HISTORY: &[Flag] = &[
+    HTML,
+    BUDGET,
+    Flag { name: "failed-cas", value: "refused|ignored", about: "whether Jepsen's :fail of a :cas says that the comparison failed" },
+    FORMAT,
+];
+
+const OF_LIVE: &[Flag] = &[
+    Flag { name: "http", value: "ADDRESS,...", about: "the agents of a running cluster: host:port, or https://host:port" },
+    Flag { name: "start", value: "N", about: "start a cluster of so many servers instead, and remove it afterwards" },
+    Flag { name: "etcd", value: "", about: "speak to etcd 3" },
+    Flag { about: "how long clients work; 1m unless given", ..FOR },
+    Flag { name: "nemesis", value: "FAULT,...", about: "kill, pause, or with --start partition; several take turns" },
+    Flag { name: "pid", value: "ID,...", about: "with --http: the processes that may be killed or paused" },
+    Flag { name: "binary", value: "PATH", about: "with --start: the servers' program; this one, or etcd, unless given" },
+    Flag { about: "with --start: give the servers a planted fault, such as unproven-reads", ..PLANT },
+    Flag { name: "workload", value: "NAME", about: "keys (unless given), transactions or locks" },
+    Flag { name: "clients", value: "N", about: "12 unless given, or two for each agent" },
+    Flag { name: "keys", value: "N", about: "4 unless given" },
+    Flag { name: "rate", value: "N", about: "requests of all clients in a second; 500 unless given" },
+    Flag { name: "timeout", value: "TIME", about: "how long a client waits for an answer; 2s unless given" },
+    Flag { name: "prefix", value: "KEY", about: "where the keys are, in a new folder; muster-check unless given" },
+    Flag { name: "token", value: "SECRET", about: "an ACL token; CONSUL_HTTP_TOKEN unless given" },
+    Flag { name: "ca-file", value: "FILE", about: "the authority of https addresses; CONSUL_CACERT unless given" },
+    Flag { name: "client-cert", value: "FILE", about: "a certificate to show; CONSUL_CLIENT_CERT unless given" },
+    Flag { name: "client-key", value: "FILE", about: "its key; CONSUL_CLIENT_KEY unless given" },
+    Flag { name: "history", value: "FILE", about: "where the history is kept; history-NUMBER.jsonl unless given" },
+    HTML,
+    BUDGET,
+    FORMAT,
+];
+
 /// All of them.
 pub const COMMANDS: &[Command] = &[
     Command {
@@ -52,7 +89,7 @@ pub const COMMANDS: &[Command] = &[
         words: "FILE|SEED",
         about: "play one plan, and print its faults, elections and requests",
         example: "7 --until 5s --log node3=debug",
-        flags: &[UNTIL, LOG, TRACE, SCENARIO, ONLY, WITHOUT, PLANT, FORMAT],
+        flags: &[UNTIL, LOG, TRACE, HTML, SCENARIO, ONLY, WITHOUT, PLANT, FORMAT],
         run: replay::replay,
     },
     Command {
@@ -120,11 +157,41 @@ pub const COMMANDS: &[Command] = &[
         run: gossip::run,
     },
     Command {
+        name: "play",
+        words: "FILE|NAME",
+        about: "show what happens to a cluster of your zones and configuration when faults strike, over many seeds",
+        example: "zone-cut --seeds 0..50",
+        flags: &[
+            SEEDS,
+            Flag { name: "print", value: "", about: "print the scenario's file, to begin your own with" },
+            Flag { about: "write the run of the first seed as a page", ..HTML },
+            JOBS,
+            FORMAT,
+        ],
+        run: what_if::run,
+    },
+    Command {
+        name: "check live",
+        words: "",
+        about: "let clients work on a cluster that really runs, perhaps under faults, and judge what they were told",
+        example: "--http a:8500,b:8500,c:8500 --for 5m",
+        flags: OF_LIVE,
+        run: live::run,
+    },
+    Command {
+        name: "check history",
+        words: "FILE...",
+        about: "judge recorded histories for linearizability: JSON lines, Jepsen's EDN or Jepsen's log",
+        example: "jepsen.log --html verdict.html",
+        flags: OF_HISTORY,
+        run: check::run,
+    },
+    Command {
         name: "check",
         words: "FILE...",
-        about: "judge recorded histories, one JSON object a line, for linearizability",
-        example: "history.jsonl --html wrong.html",
-        flags: &[Flag { name: "html", value: "FILE", about: "write the counterexample as a page" }, FORMAT],
+        about: "the same as `check history`",
+        example: "history.jsonl --html verdict.html",
+        flags: OF_HISTORY,
         run: check::run,
     },
     Command {

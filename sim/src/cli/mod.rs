@@ -7,6 +7,7 @@ mod commands;
 mod determinism;
 mod etcd;
 mod gossip;
+mod live;
 mod planted;
 mod rare;
 mod regressions;
@@ -17,9 +18,11 @@ mod speed;
 mod storm;
 mod tally;
 mod terminal;
+mod what_if;
 
 use crate::fault::Kind;
-use crate::planted::ALL;
+use crate::planted::{ALL, Planted};
+use crate::report::invocation;
 use crate::scenario::{self};
 use args::Args;
 use choice::{in_turn, jobs_of, json_of, scenarios_of};
@@ -52,7 +55,7 @@ impl Ending {
 enum Failure {
     /// Its flags or words are wrong.
     Usage(String),
-    /// A file could not be read or written.
+    /// A file, a process or a cluster could not be used.
     File(String),
 }
 
@@ -90,10 +93,13 @@ pub fn main(given: Vec<String>) -> ExitCode {
         return Ending::Usage.into();
     };
     if name == "help" || HELP.contains(&name.as_str()) {
-        terminal::print(COMMANDS.iter().find(|command| rest == [command.name]).map_or_else(usage, usage_of));
+        terminal::print(find(rest).map_or_else(usage, |(command, _)| usage_of(command)));
         return Ending::Fine.into();
     }
-    let Some(command) = COMMANDS.iter().find(|command| command.name == name) else {
+    if name == "agent" {
+        return agent(rest);
+    }
+    let Some((command, rest)) = find(given) else {
         eprintln!("unknown command {name:?}\n\n{}", usage());
         return Ending::Usage.into();
     };
@@ -107,17 +113,42 @@ pub fn main(given: Vec<String>) -> ExitCode {
     });
     match ended {
         Ok(ending) => return ending.into(),
-        Err(Failure::Usage(what)) => eprintln!("{name}: {what}\n\n{}", usage_of(command)),
+        Err(Failure::Usage(what)) => eprintln!("{}: {what}\n\n{}", command.name, usage_of(command)),
         Err(Failure::File(what)) => eprintln!("{what}"),
     }
     Ending::Usage.into()
 }
 
-fn usage() -> String {
-    let mut text = "Usage: cargo sim COMMAND [flags]\n\n".to_owned();
-    for command in COMMANDS {
-        text.push_str(&format!("  {:<12} {}\n", command.name, command.about));
+/// The command that the first words name, and the words after them. A history may be called `history` or `live`.
+fn find(given: &[String]) -> Option<(&'static Command, &[String])> {
+    let is_only_a_file = matches!(given, [_, word] if std::path::Path::new(word).is_file());
+    let lengths = if is_only_a_file { 1..=1 } else { 1..=given.len().min(2) };
+    lengths.rev().find_map(|length| Some((COMMANDS.iter().find(|it| it.name == given[..length].join(" "))?, &given[length..])))
+}
+
+/// Runs Muster's agent for real, as `muster agent` does, but with the fault of a leading `--plant NAME`.
+fn agent(mut rest: &[String]) -> ExitCode {
+    if let [flag, name, others @ ..] = rest
+        && flag == "--plant"
+    {
+        match Planted::find(name) {
+            Ok(planted) => muster::model::simulation::plant_everywhere(planted.switch),
+            Err(rule) => {
+                eprintln!("agent: {rule}");
+                return Ending::Usage.into();
+            }
+        }
+        rest = others;
     }
+    muster::cli::run(&[&["agent".to_owned()], rest].concat())
+}
+
+fn usage() -> String {
+    let mut text = format!("Usage: {} COMMAND [flags]\n\n", invocation());
+    for command in COMMANDS {
+        text.push_str(&format!("  {:<14} {}\n", command.name, command.about));
+    }
+    text.push_str("\n`agent [--plant FAULT] FLAGS` runs a real agent, perhaps with a planted fault, for `check live`.\n");
     text.push_str("\nScenarios of run, determinism and speed:\n");
     for scenario in scenario::ALL {
         text.push_str(&format!("  {:<16} {}\n", scenario.name, scenario.about));
@@ -133,13 +164,14 @@ fn usage() -> String {
     for scenario in crate::gossip_heap::scenarios() {
         text.push_str(&format!("  {:<16} {}\n", scenario.name, scenario.goal));
     }
-    format!("{text}\n`cargo sim COMMAND -h` shows its flags and an example.\n{EXIT_CODES}")
+    format!("{text}\n`{} COMMAND -h` shows its flags and an example.\n{EXIT_CODES}", invocation())
 }
 
 fn usage_of(command: &Command) -> String {
-    let mut text = format!("Usage: cargo sim {} {}\n  {}\n\n", command.name, command.words, command.about);
+    let mut text = format!("Usage: {} {} {}\n  {}\n\n", invocation(), command.name, command.words, command.about);
     for flag in command.flags {
         text.push_str(&format!("  --{:<24} {}\n", format!("{} {}", flag.name, flag.value), flag.about));
     }
-    format!("{text}\nExample: cargo sim -- {} {}\n{EXIT_CODES}", command.name, command.example)
+    let program = invocation().replace("cargo sim", "cargo sim --");
+    format!("{text}\nExample: {program} {} {}\n{EXIT_CODES}", command.name, command.example)
 }

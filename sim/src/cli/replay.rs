@@ -1,6 +1,7 @@
 //! `cargo sim plan`, `replay` and `explain`: one run, looked at closely.
 
 use super::args::Args;
+use super::check::write_page;
 use super::choice::{json_of, plan_of};
 use super::{Ending, Failure, terminal};
 use crate::log::Capture;
@@ -31,11 +32,17 @@ pub fn replay(args: &Args) -> Result<Ending, Failure> {
     if traces && logs.0.is_empty() {
         logs.0.insert(None, Level::DEBUG);
     }
-    let report = Report { file, ..play(plan, Viewer { requests: text.is_some(), text, traces, logs, until: args.value("until")? }) };
+    let viewer = Viewer { requests: text.is_some(), text, traces, logs, draws: args.has("html"), until: args.value("until")? };
+    let report = Report { file, ..play(plan, viewer) };
     match (json, report.is_right()) {
         (true, _) => terminal::print(report.json()),
         (false, true) => terminal::print(report.line()),
         (false, false) => terminal::print(format!("{}\n{}", report.line(), report.explanation().trim_end())),
+    }
+    if let Some(path) = args.text("html") {
+        let title = format!("Scenario {}, seed {}: {}", report.plan.scenario, report.plan.seed, report.verdict());
+        let text = report.main_violation().map_or_else(|| report.line(), ToString::to_string);
+        crate::drawing::page(&report.footprint, title, text, report.main_violation()).map_or(Ok(()), |page| write_page(path, &page))?;
     }
     Ok(Ending::of(report.is_right()))
 }

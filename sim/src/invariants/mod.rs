@@ -125,6 +125,7 @@ pub fn judge(record: &Record, history: &History) -> Judgement {
     }
     violations.sort_by_key(|v| v.at);
     let report = checker::check(history, Some(reference.log()), Budget::default());
+    crate::drawing::history(history, &report);
     Judgement { violations, report }
 }
 

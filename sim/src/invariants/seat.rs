@@ -115,6 +115,7 @@ impl Seat {
         if stats.term == 0 {
             return; // not read from the disk yet, or nothing there
         }
+        world::with(|w| crate::drawing::role(w, self.who, stats.role, stats.term));
         let gauge = Gauge {
             at,
             server: self.who,

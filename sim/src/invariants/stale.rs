@@ -42,7 +42,7 @@ fn stale_read(operation: &Operation) -> Option<StaleRead<'_>> {
         (Action::Get { mode: Mode::Stale }, Outcome::Read { at, found, headers }) => {
             Some(StaleRead { operation, at: *at, found: found.as_ref(), headers: *headers })
         }
-        (Action::Get { .. } | Action::Put { .. } | Action::Cas { .. } | Action::Delete | Action::DeleteCas { .. }, _) => None,
+        _ => None,
     }
 }
 

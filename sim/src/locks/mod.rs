@@ -57,6 +57,7 @@ pub async fn locks(plan: Arc<Plan>) -> Findings {
     let mut violations = invariants::judge(&record, &History::default()).violations;
     violations.extend(invariants::locks::judge(&seen));
     let transactions = checker::check(&history, None, Budget::default());
+    crate::drawing::history(&history, &transactions);
     let undecided = u64::from(transactions.verdict() == Verdict::Unknown);
     if transactions.verdict() == Verdict::Illegal {
         violations.extend(Violation::of_history(&transactions).map(|found| Violation { id: "L6-transactions-linearizable", ..found }));

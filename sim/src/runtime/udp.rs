@@ -139,6 +139,7 @@ impl Socket {
         let now = w.now();
         let flight =
             w.weather.queue(now, self.who, to, bytes.len()).map(|leaves| w.weather_now().fly(leaves, self.who, to)).unwrap_or_default();
+        crate::drawing::message(w, (self.who, to), addr.port(), bytes.len(), flight.arrivals.first().copied());
         if flight.arrivals.is_empty() {
             w.record(self.who, Entry::plain("udp.lost", u64::from(to.0), u64::from(addr.port())));
             return;

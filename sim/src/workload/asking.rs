@@ -40,7 +40,7 @@ impl Asking {
         let reply = self.connection.ask(method, &path, body, self.patience).await;
         let (outcome, went) = match &action {
             Action::Get { .. } => self.read(key, reply),
-            Action::Put { .. } | Action::Cas { .. } | Action::Delete | Action::DeleteCas { .. } => self.wrote(reply),
+            _ => self.wrote(reply),
         };
         let asked = self.connection.to().to_string().into();
         self.recorder.operation(Operation { client: self.client, asked, key: key.clone(), action, invoked, outcome });
@@ -161,5 +161,6 @@ fn request(key: &str, action: &Action) -> (Method, String, Bytes) {
         Action::Get { mode: Mode::Stale } => (Method::GET, format!("{path}?stale"), Bytes::new()),
         Action::Delete => (Method::DELETE, path, Bytes::new()),
         Action::DeleteCas { expect } => (Method::DELETE, format!("{path}?cas={expect}"), Bytes::new()),
+        Action::Transaction(_) => unreachable!("a transaction is not a request about one key"),
     }
 }

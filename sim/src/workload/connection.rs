@@ -116,11 +116,15 @@ impl Connection {
         let text = format!("{method} {path}");
         world::record(Entry::with("http.request", u64::from(self.to.0), body.len() as u64, text.as_bytes()));
         let answered = timeout::<Sim, _>(patience, self.exchange(method, path, body.clone())).await.ok().flatten();
-        if world::with(|w| w.tells_requests) {
+        if world::with(|w| w.tells_requests || w.drawing.is_some()) {
             let answer = answered.as_ref().map_or_else(|| "no answer".to_owned(), Reply::in_short);
             let took = (now() - sent) / 1_000_000;
             let line = format!("{} asked {} {text}{}: {answer} after {took} ms", world::me(), self.to, glimpse(&body));
-            world::with(|w| w.tell_since(sent, Topic::Request, line));
+            let (me, status) = (world::me(), answered.as_ref().map(|reply| reply.status));
+            world::with(|w| {
+                crate::drawing::request(w, (me, self.to), sent, status, format!("{text}: {answer}"));
+                w.tell_since(sent, Topic::Request, line);
+            });
         }
         match &answered {
             Some(reply) => {

@@ -17,6 +17,7 @@ pub(crate) use host::{collide, takes};
 pub use journal::{Happening, Topic};
 pub use weather::{Climate, FIRST_RETRANSMISSION, Traffic, Weather};
 
+use crate::drawing::Drawing;
 use crate::draws::Draws;
 use crate::fault::Struck;
 use crate::invariants::{Records, Violation};
@@ -71,6 +72,10 @@ pub struct World {
     pub with_acls: bool,
     /// What is written into the configuration of a host's agent beside the usual.
     pub settings: BTreeMap<Who, serde_json::Map<String, serde_json::Value>>,
+    /// The user's configuration of a host's agent, whose timing it takes over.
+    pub tuned: BTreeMap<Who, Arc<muster::config::Config>>,
+    /// What a page of the run shows, if one is asked for.
+    pub drawing: Option<Drawing>,
     time: TimeHandle,
     events: Events,
     ids: BTreeMap<NodeId, Who>,
@@ -111,6 +116,8 @@ pub fn begin(seed: u64, text: Option<Box<dyn Write + Send>>) {
         with_acls: false,
         in_tls: false,
         settings: BTreeMap::new(),
+        tuned: BTreeMap::new(),
+        drawing: None,
         time: TimeHandle::current(),
         events: Events::default(),
         ids: BTreeMap::new(),

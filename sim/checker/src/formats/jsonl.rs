@@ -1,57 +1,32 @@
-//! A history as text, one JSON object a line, so that a run can be judged later and elsewhere.
+//! A history as text, one JSON object a line. `docs/checker.md` lists the fields.
 //!
 //! ```text
 //! {"client":1,"asked":"s1","key":"k","op":"put","value":"a","invoked":10,"outcome":"ok","returned":20,"took":true}
-//! {"client":2,"asked":"s2","key":"k","op":"get","mode":"default","invoked":30,"outcome":"ok","returned":40,
-//!  "found":{"value":"a","modify":7,"create":7},"index":7}
 //! {"client":1,"asked":"s1","key":"k","op":"delete-cas","expect":7,"invoked":50,"outcome":"unknown"}
 //! ```
-//! Times are nanoseconds from any one start. An absent `found` in an answered get means that there was no such key.
 
-use super::history::{Action, Found, Headers, History, Mode, Operation, Outcome};
-use serde::{Deserialize, Serialize};
-use std::io::{self, BufRead, Write};
+use super::{FaultSpan, LineError, Recording};
+use crate::history::{Action, Clause, Found, Headers, Mode, Operation, Outcome, SessionRules, Verb};
+use serde::{Deserialize, Deserializer, Serialize};
+use std::io::{self, Write};
 use std::sync::Arc;
 
-/// Why a line was refused.
-#[derive(Debug, thiserror::Error)]
-pub enum LineError {
-    /// The file could not be read.
-    #[error("line {line}: {source}")]
-    Unreadable {
-        /// Counted from 1.
-        line: usize,
-        /// The cause.
-        source: io::Error,
-    },
-    /// Not JSON, or an unknown or missing field.
-    #[error("line {line}: {source}")]
-    NotJson {
-        /// Counted from 1.
-        line: usize,
-        /// The cause.
-        source: serde_json::Error,
-    },
-    /// Fields that contradict each other.
-    #[error("line {line}: {field} {rule}")]
-    Contradiction {
-        /// Counted from 1.
-        line: usize,
-        /// The field.
-        field: &'static str,
-        /// The rule it breaks.
-        rule: &'static str,
-    },
-}
-
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Op {
     Put,
     Cas,
+    #[default]
     Get,
     Delete,
     DeleteCas,
+    Check,
+    Holder,
+    Acquire,
+    Release,
+    CreateSession,
+    DestroySession,
+    Txn,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -80,178 +55,207 @@ struct RawFound {
     create: u64,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+/// An operation, or one of the `parts` of a transaction, which has no client, times and outcome of its own.
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Line {
-    client: u32,
-    #[serde(default)]
-    asked: Arc<str>,
-    key: Arc<str>,
+pub struct Line {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    asked: Option<Arc<str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<Arc<str>>,
     op: Op,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<Arc<str>>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     expect: Option<u64>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "even_if_null", skip_serializing_if = "Option::is_none")]
+    expect_value: Option<Option<Arc<str>>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    session: Option<Arc<str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deletes: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    parts: Option<Vec<Line>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     mode: Option<RawMode>,
-    invoked: u64,
-    outcome: RawOutcome,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    invoked: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    outcome: Option<RawOutcome>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     returned: Option<u64>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     took: Option<bool>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     found: Option<RawFound>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     index: Option<u64>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     last_contact_ms: Option<u64>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     known_leader: Option<bool>,
 }
 
-type Rule = (&'static str, &'static str);
+fn even_if_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Option<Arc<str>>>, D::Error> {
+    Option::deserialize(from).map(Some)
+}
+
+fn given<T: Clone>(field: &str, value: &Option<T>) -> Result<T, String> {
+    value.clone().ok_or_else(|| format!("{field} is missing"))
+}
 
 impl Line {
-    fn parse(self) -> Result<Operation, Rule> {
-        let action = self.action()?;
-        let outcome = self.outcome(&action)?;
-        Ok(Operation { client: self.client, asked: self.asked, key: self.key, action, invoked: self.invoked, outcome })
+    fn parse(self) -> Result<Operation, String> {
+        let (action, invoked) = (self.action()?, given("invoked", &self.invoked)?);
+        let key = action.clauses().first().map_or_else(|| given("key", &self.key), |first| Ok(first.key.clone()))?;
+        let outcome = self.outcome(&action, invoked)?;
+        Ok(Operation { client: given("client", &self.client)?, asked: self.asked.unwrap_or_default(), key, action, invoked, outcome })
     }
 
-    fn action(&self) -> Result<Action, Rule> {
-        let value = || self.value.clone().ok_or(("value", "is missing"));
-        let expect = || self.expect.ok_or(("expect", "is missing"));
-        match self.op {
-            Op::Put => Ok(Action::Put { value: value()? }),
-            Op::Cas => Ok(Action::Cas { value: value()?, expect: expect()? }),
-            Op::Delete => Ok(Action::Delete),
-            Op::DeleteCas => match expect()? {
-                0 => Err(("expect", "must be above 0 for delete-cas")),
-                expect => Ok(Action::DeleteCas { expect }),
-            },
-            Op::Get => Ok(Action::Get {
+    fn action(&self) -> Result<Action, String> {
+        Ok(match self.op {
+            Op::Put => Action::Put { value: given("value", &self.value)? },
+            Op::Cas if self.expect_value.is_none() => {
+                Action::Cas { value: given("value", &self.value)?, expect: given("expect", &self.expect)? }
+            }
+            Op::Delete => Action::Delete,
+            Op::DeleteCas if self.expect == Some(0) => return Err("expect must be above 0 for delete-cas".to_owned()),
+            Op::DeleteCas => Action::DeleteCas { expect: given("expect", &self.expect)? },
+            Op::Get => Action::Get {
                 mode: match self.mode {
                     None | Some(RawMode::Default) => Mode::Default,
                     Some(RawMode::Consistent) => Mode::Consistent,
                     Some(RawMode::Stale) => Mode::Stale,
                 },
-            }),
-        }
+            },
+            Op::Txn => {
+                let parts = self.parts.as_ref().filter(|parts| !parts.is_empty()).ok_or("parts must list at least one for txn")?;
+                let clauses = (1..).zip(parts).map(|(n, part)| part.clauses().map_err(|rule| format!("part {n}: {rule}")));
+                Action::Transaction(clauses.collect::<Result<Vec<_>, _>>()?.concat().into())
+            }
+            _ => Action::Transaction(self.clauses()?.into()),
+        })
     }
 
-    fn outcome(&self, action: &Action) -> Result<Outcome, Rule> {
-        match self.outcome {
+    fn clauses(&self) -> Result<Vec<Clause>, String> {
+        let (put, session) = (|| given("value", &self.value).map(Verb::Put), || given("session", &self.session));
+        let check = || match (self.expect, &self.expect_value) {
+            (Some(index), None) => Ok(Verb::CheckIndex(index)),
+            (None, Some(value)) => Ok(Verb::CheckValue(value.clone())),
+            _ => Err("one of expect and expect_value must be given".to_owned()),
+        };
+        let rules = SessionRules { expires: self.expires.unwrap_or(false), deletes: self.deletes.unwrap_or(false) };
+        let verbs = match self.op {
+            Op::Put => vec![put()?],
+            Op::Cas => vec![check()?, put()?],
+            Op::Get => vec![Verb::Read(self.entry())],
+            Op::Delete => vec![Verb::Delete],
+            Op::Check => vec![check()?],
+            Op::Holder => vec![Verb::ReadHolder(self.session.clone())],
+            Op::Acquire => [Verb::Acquire(session()?)].into_iter().chain(put().ok()).collect(),
+            Op::Release => [Verb::Release(session()?)].into_iter().chain(put().ok()).collect(),
+            Op::CreateSession => return Ok(vec![Clause { key: session()?, verb: Verb::CreateSession(rules) }]),
+            Op::DestroySession => return Ok(vec![Clause { key: session()?, verb: Verb::DestroySession }]),
+            Op::DeleteCas | Op::Txn => return Err("op must not be delete-cas or txn within a txn".to_owned()),
+        };
+        let key = given("key", &self.key)?;
+        Ok(verbs.into_iter().map(|verb| Clause { key: key.clone(), verb }).collect())
+    }
+
+    fn entry(&self) -> Option<Found> {
+        self.found.as_ref().map(|raw| Found { value: raw.value.clone(), modify: raw.modify, create: raw.create })
+    }
+
+    fn outcome(&self, action: &Action, invoked: u64) -> Result<Outcome, String> {
+        match given("outcome", &self.outcome)? {
             RawOutcome::Failed => return Ok(Outcome::Failed),
             RawOutcome::Unknown => return Ok(Outcome::Unknown),
             RawOutcome::Ok => {}
         }
-        let at = self.returned.ok_or(("returned", "is missing"))?;
-        if at < self.invoked {
-            return Err(("returned", "must not be before invoked"));
-        }
-        if action.writes() {
-            let took = self.took.unwrap_or(true);
-            if !took && matches!(action, Action::Put { .. } | Action::Delete) {
-                return Err(("took", "must be true for put and delete"));
+        let (at, took) = (given("returned", &self.returned)?, self.took.unwrap_or(true));
+        match action {
+            _ if at < invoked => Err("returned must not be before invoked".to_owned()),
+            Action::Put { .. } | Action::Delete if !took => Err("took must be true for put and delete".to_owned()),
+            Action::Transaction(clauses) if !took && !clauses.iter().any(|clause| clause.verb.is_condition()) => {
+                Err("took must be true for an operation without a condition".to_owned())
             }
-            return Ok(Outcome::Wrote { at, took });
+            Action::Get { .. } => {
+                let (index, last_contact_ms, known_leader) = (self.index.unwrap_or(0), self.last_contact_ms, self.known_leader);
+                Ok(Outcome::Read { at, found: self.entry(), headers: Headers { index, last_contact_ms, known_leader } })
+            }
+            _ => Ok(Outcome::Wrote { at, took }),
         }
-        let found = self.found.as_ref();
-        let found = found.map(|raw| Found { value: raw.value.clone(), modify: raw.modify, create: raw.create });
-        let index = self.index.unwrap_or(0);
-        Ok(Outcome::Read { at, found, headers: Headers { index, last_contact_ms: self.last_contact_ms, known_leader: self.known_leader } })
     }
 
-    fn of(operation: &Operation) -> Line {
-        let (op, expect, mode) = match &operation.action {
-            Action::Put { .. } => (Op::Put, None, None),
-            Action::Cas { expect, .. } => (Op::Cas, Some(*expect), None),
-            Action::Delete => (Op::Delete, None, None),
-            Action::DeleteCas { expect } => (Op::DeleteCas, Some(*expect), None),
-            Action::Get { mode: Mode::Default } => (Op::Get, None, Some(RawMode::Default)),
-            Action::Get { mode: Mode::Consistent } => (Op::Get, None, Some(RawMode::Consistent)),
-            Action::Get { mode: Mode::Stale } => (Op::Get, None, Some(RawMode::Stale)),
+    /// The line of an operation.
+    pub fn of(operation: &Operation) -> Line {
+        let line = Line { key: Some(operation.key.clone()), value: operation.action.value().cloned(), ..Line::default() };
+        let line = match &operation.action {
+            Action::Put { .. } => Line { op: Op::Put, ..line },
+            Action::Cas { expect, .. } => Line { op: Op::Cas, expect: Some(*expect), ..line },
+            Action::Delete => Line { op: Op::Delete, ..line },
+            Action::DeleteCas { expect } => Line { op: Op::DeleteCas, expect: Some(*expect), ..line },
+            Action::Get { mode: Mode::Default } => Line { mode: Some(RawMode::Default), ..line },
+            Action::Get { mode: Mode::Consistent } => Line { mode: Some(RawMode::Consistent), ..line },
+            Action::Get { mode: Mode::Stale } => Line { mode: Some(RawMode::Stale), ..line },
+            Action::Transaction(clauses) => Line { op: Op::Txn, parts: Some(clauses.iter().map(Line::part).collect()), ..Line::default() },
         };
-        let (outcome, took, read) = match &operation.outcome {
-            Outcome::Wrote { took, .. } => (RawOutcome::Ok, Some(*took), None),
-            Outcome::Read { found, headers, .. } => (RawOutcome::Ok, None, Some((found, headers))),
-            Outcome::Failed => (RawOutcome::Failed, None, None),
-            Outcome::Unknown => (RawOutcome::Unknown, None, None),
-        };
-        let raw = |found: &Found| RawFound { value: found.value.clone(), modify: found.modify, create: found.create };
-        Line {
-            client: operation.client,
-            asked: operation.asked.clone(),
-            key: operation.key.clone(),
-            op,
-            value: operation.action.value().cloned(),
-            expect,
-            mode,
-            invoked: operation.invoked,
-            outcome,
-            returned: operation.returned(),
-            took,
-            found: read.and_then(|(found, _)| found.as_ref().map(raw)),
-            index: read.map(|(_, headers)| headers.index),
-            last_contact_ms: read.and_then(|(_, headers)| headers.last_contact_ms),
-            known_leader: read.and_then(|(_, headers)| headers.known_leader),
+        let (client, asked, invoked) = (Some(operation.client), Some(operation.asked.clone()), Some(operation.invoked));
+        let line = Line { client, asked, invoked, returned: operation.returned(), outcome: Some(RawOutcome::Ok), ..line };
+        match &operation.outcome {
+            Outcome::Wrote { took, .. } => Line { took: Some(*took), ..line },
+            Outcome::Read { found, headers: Headers { index, last_contact_ms, known_leader }, .. } => {
+                Line { found: raw(found), index: Some(*index), last_contact_ms: *last_contact_ms, known_leader: *known_leader, ..line }
+            }
+            Outcome::Failed => Line { outcome: Some(RawOutcome::Failed), ..line },
+            Outcome::Unknown => Line { outcome: Some(RawOutcome::Unknown), ..line },
+        }
+    }
+
+    fn part(clause: &Clause) -> Line {
+        let line = Line { key: Some(clause.key.clone()), ..Line::default() };
+        let of_session = Line { session: Some(clause.key.clone()), ..Line::default() };
+        match clause.verb.clone() {
+            Verb::Put(value) => Line { op: Op::Put, value: Some(value), ..line },
+            Verb::Delete => Line { op: Op::Delete, ..line },
+            Verb::Read(found) => Line { op: Op::Get, found: raw(&found), ..line },
+            Verb::ReadHolder(session) => Line { op: Op::Holder, session, ..line },
+            Verb::CheckValue(value) => Line { op: Op::Check, expect_value: Some(value), ..line },
+            Verb::CheckIndex(index) => Line { op: Op::Check, expect: Some(index), ..line },
+            Verb::Acquire(id) => Line { op: Op::Acquire, session: Some(id), ..line },
+            Verb::Release(id) => Line { op: Op::Release, session: Some(id), ..line },
+            Verb::CreateSession(it) => Line { op: Op::CreateSession, expires: Some(it.expires), deletes: Some(it.deletes), ..of_session },
+            Verb::DestroySession => Line { op: Op::DestroySession, ..of_session },
         }
     }
 }
 
-/// Reads a history. Empty lines are skipped; anything not understood is an error that names its line.
-pub fn read_lines(from: impl BufRead) -> Result<History, LineError> {
-    let mut history = History::default();
-    for (at, text) in from.lines().enumerate() {
-        let line = at + 1;
-        let text = text.map_err(|source| LineError::Unreadable { line, source })?;
-        if text.trim().is_empty() {
-            continue;
+fn raw(found: &Option<Found>) -> Option<RawFound> {
+    found.as_ref().map(|found| RawFound { value: found.value.clone(), modify: found.modify, create: found.create })
+}
+
+/// Reads operations and faults.
+pub fn read(text: &str) -> Result<Recording, LineError> {
+    let mut recording = Recording::default();
+    for (line, text) in (1..).zip(text.lines()).filter(|(_, text)| !text.trim().is_empty()) {
+        let refuse = |rule: String| LineError { line, rule };
+        // To the parser each line is its first.
+        let in_words = |e: serde_json::Error| refuse(e.to_string().replace(" at line 1 column ", " at column "));
+        match serde_json::from_str::<Line>(text) {
+            Ok(raw) => recording.history.operations.push(raw.parse().map_err(refuse)?),
+            Err(_) if text.contains("\"fault\"") => recording.faults.push(serde_json::from_str::<FaultSpan>(text).map_err(in_words)?),
+            Err(e) => return Err(in_words(e)),
         }
-        let raw: Line = serde_json::from_str(&text).map_err(|source| LineError::NotJson { line, source })?;
-        let parsed = raw.parse().map_err(|(field, rule)| LineError::Contradiction { line, field, rule })?;
-        history.operations.push(parsed);
     }
-    Ok(history)
+    Ok(recording)
 }
 
-/// Writes a history as [`read_lines`] reads it.
-pub fn write_lines(history: &History, mut to: impl Write) -> io::Result<()> {
-    for operation in &history.operations {
-        serde_json::to_writer(&mut to, &Line::of(operation))?;
-        to.write_all(b"\n")?;
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{read_lines, write_lines};
-
-    const LINES: &str = r#"{"client":1,"asked":"s1","key":"k","op":"put","value":"a","invoked":10,"outcome":"ok","returned":20,"took":true}
-{"client":2,"asked":"s2","key":"k","op":"get","mode":"stale","invoked":30,"outcome":"ok","returned":40,"found":{"value":"a","modify":7,"create":7},"index":7,"last_contact_ms":3,"known_leader":true}
-{"client":2,"asked":"s2","key":"k","op":"get","mode":"consistent","invoked":41,"outcome":"ok","returned":45,"index":1}
-{"client":1,"asked":"s1","key":"k","op":"delete-cas","expect":7,"invoked":50,"outcome":"unknown"}
-{"client":1,"asked":"s1","key":"k","op":"cas","value":"b","expect":0,"invoked":60,"outcome":"failed"}
-"#;
-
-    #[test]
-    fn what_is_written_is_what_was_read() {
-        let history = read_lines(LINES.as_bytes()).unwrap();
-        assert_eq!(history.operations.len(), 5);
-        let mut out = Vec::new();
-        write_lines(&history, &mut out).unwrap();
-        assert_eq!(String::from_utf8(out).unwrap(), LINES);
-    }
-
-    #[test]
-    fn a_refused_line_says_its_number_the_field_and_the_rule() {
-        let bad = "\n{\"client\":1,\"key\":\"k\",\"op\":\"cas\",\"value\":\"b\",\"invoked\":6,\"outcome\":\"unknown\"}";
-        assert_eq!(read_lines(bad.as_bytes()).unwrap_err().to_string(), "line 2: expect is missing");
-        let bad = r#"{"client":1,"key":"k","op":"put","value":"b","invoked":6,"outcome":"ok","returned":5}"#;
-        assert_eq!(read_lines(bad.as_bytes()).unwrap_err().to_string(), "line 1: returned must not be before invoked");
-        let bad = r#"{"client":1,"key":"k","op":"put","valeu":"b","invoked":6,"outcome":"ok"}"#;
-        assert!(read_lines(bad.as_bytes()).unwrap_err().to_string().starts_with("line 1: unknown field `valeu`"));
-    }
+/// Writes one object and the end of its line.
+pub fn write_line(object: &impl Serialize, to: &mut impl Write) -> io::Result<()> {
+    serde_json::to_writer(&mut *to, object)?;
+    to.write_all(b"\n")
 }

@@ -1,47 +1,121 @@
-//! Judging a file of recorded operations.
+//! Histories as files: our JSON lines, and Jepsen's operations as EDN or as the lines of its log.
 
-use super::history::History;
-use super::jsonl::{LineError, read_lines};
-use super::report::{Report, check};
-use super::rounds::Budget;
-use std::fs::File;
-use std::io::{self, BufReader};
+mod edn;
+mod jepsen;
+mod jsonl;
+#[cfg(test)]
+mod tests;
+
+pub use jepsen::FailedCas;
+
+use crate::history::{Clock, History, Nanos};
+use crate::report::{Report, check};
+use crate::rounds::Budget;
+use serde::{Deserialize, Serialize};
+use std::io::{self, BufRead, Read, Write};
 use std::path::{Path, PathBuf};
+
+/// Why a line was refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: {rule}")]
+pub struct LineError {
+    /// Counted from 1.
+    pub line: usize,
+    /// The field, and the rule that it breaks.
+    pub rule: String,
+}
 
 /// Why a file could not be judged.
 #[derive(Debug, thiserror::Error)]
-pub enum CheckError {
-    /// It cannot be opened.
-    #[error("{path}: {source}")]
-    Unopened {
-        /// The file.
-        path: PathBuf,
-        /// The cause.
-        source: io::Error,
-    },
-    /// A line of it is not an operation.
-    #[error("{path}: {source}")]
-    Line {
-        /// The file.
-        path: PathBuf,
-        /// The line and the cause.
-        source: LineError,
-    },
-    /// It holds no operation, so a verdict would say nothing.
-    #[error("{path}: holds no operation")]
-    Empty {
-        /// The file.
-        path: PathBuf,
-    },
+#[error("{path}: {reason}")]
+pub struct FileError {
+    /// The file.
+    pub path: PathBuf,
+    /// What is wrong with it.
+    pub reason: String,
 }
 
-/// Judges the history in `path`, one JSON object a line as [`read_lines`] describes.
-pub fn check_file(path: &Path) -> Result<Report, CheckError> {
-    let file = File::open(path).map_err(|source| CheckError::Unopened { path: path.to_owned(), source })?;
-    let read = read_lines(BufReader::new(file));
-    let history: History = read.map_err(|source| CheckError::Line { path: path.to_owned(), source })?;
-    if history.operations.is_empty() {
-        return Err(CheckError::Empty { path: path.to_owned() });
+/// A fault, and when it was in force. It excuses nothing: it is only drawn.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FaultSpan {
+    /// What was done, in words.
+    pub fault: String,
+    /// When it began.
+    pub from: Nanos,
+    /// When it ended; `None`: it never did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<Nanos>,
+}
+
+/// What a file holds.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Recording {
+    /// The operations.
+    pub history: History,
+    /// The faults meanwhile.
+    pub faults: Vec<FaultSpan>,
+    /// What the times count.
+    pub clock: Clock,
+    /// Whether Jepsen's `:fail` of a `:cas` was taken as a failed comparison.
+    pub has_assumed_refusals: bool,
+}
+
+/// About ten million operations.
+const LARGEST_FILE: u64 = 2 << 30;
+
+impl Recording {
+    /// Reads a text in any of the formats.
+    pub fn parse(text: &str) -> Result<Recording, LineError> {
+        Recording::parse_as(text, FailedCas::Refused)
     }
-    Ok(check(&history, None, Budget::default()))
+
+    /// The same, with this meaning of a `:cas` that failed.
+    pub fn parse_as(text: &str, failed_cas: FailedCas) -> Result<Recording, LineError> {
+        let text = text.trim_start_matches('\u{feff}');
+        let is_json = text.trim_start().strip_prefix('{').is_some_and(|rest| rest.trim_start().starts_with('"'));
+        if is_json { jsonl::read(text) } else { jepsen::read(text, failed_cas) }
+    }
+
+    /// Reads a file. One without an operation is refused, since a verdict on it would say nothing.
+    pub fn load(path: &Path, failed_cas: FailedCas) -> Result<Recording, FileError> {
+        let refuse = |reason: String| FileError { path: path.to_owned(), reason };
+        let mut bytes = Vec::new();
+        std::fs::File::open(path)
+            .and_then(|file| file.take(LARGEST_FILE + 1).read_to_end(&mut bytes))
+            .map_err(|e| refuse(e.to_string()))?;
+        match bytes[..] {
+            _ if bytes.len() as u64 > LARGEST_FILE => return Err(refuse("must not be larger than 2 GiB; split it by key".to_owned())),
+            [0x1f, 0x8b, ..] => return Err(refuse("is compressed; unpack it with gunzip".to_owned())),
+            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => return Err(refuse("is UTF-16; save it as UTF-8".to_owned())),
+            _ => {}
+        }
+        let recording = Recording::parse_as(&String::from_utf8_lossy(&bytes), failed_cas).map_err(|e| refuse(e.to_string()))?;
+        if recording.history.operations.is_empty() { Err(refuse("holds no operation".to_owned())) } else { Ok(recording) }
+    }
+
+    /// Writes it as JSON lines.
+    pub fn write(&self, mut to: impl Write) -> io::Result<()> {
+        write_lines(&self.history, &mut to)?;
+        self.faults.iter().try_for_each(|fault| jsonl::write_line(fault, &mut to))
+    }
+
+    /// Judges it by the indexes and by the search. Of stale reads it asks only that their values were written.
+    pub fn check(&self, budget: Budget) -> Report {
+        let mut report = check(&self.history, None, budget);
+        report.broken = report.broken.or_else(|| crate::stale::invented(&self.history));
+        report.counterexample.iter_mut().for_each(|example| example.clock = self.clock);
+        report
+    }
+}
+
+/// Reads JSON lines. Empty lines are skipped; anything not understood is an error that names its line.
+pub fn read_lines(from: impl BufRead) -> Result<History, LineError> {
+    let text = io::read_to_string(from).map_err(|e| LineError { line: 1, rule: e.to_string() })?;
+    Ok(jsonl::read(&text)?.history)
+}
+
+/// Writes a history as [`read_lines`] reads it.
+pub fn write_lines(history: &History, mut to: impl Write) -> io::Result<()> {
+    history.operations.iter().try_for_each(|operation| jsonl::write_line(&jsonl::Line::of(operation), &mut to))
 }

@@ -1,8 +1,8 @@
 //! The order that indexes propose: what each key was, from index to index.
 
 use super::{Broken, Law, broken};
-use crate::checker::history::{History, Outcome};
-use muster::model::Index;
+use crate::history::{Found, History, Outcome};
+use crate::{Index, Table};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -55,7 +55,8 @@ pub struct Log {
     pub(super) coverage: Coverage,
     versions: BTreeMap<Arc<str>, Vec<Version>>,
     pub(super) deletes: BTreeMap<Arc<str>, Vec<Index>>,
-    pub(super) puts: BTreeMap<(Arc<str>, Arc<str>), Attempts>,
+    /// Where the servers put each value of each key. Empty if they were not watched.
+    pub(super) puts: Table<(Arc<str>, Arc<str>), Attempts>,
 }
 
 /// Where one value was put under one key.
@@ -89,7 +90,7 @@ impl Log {
     }
 
     fn empty(coverage: Coverage) -> Log {
-        Log { coverage, versions: BTreeMap::new(), deletes: BTreeMap::new(), puts: BTreeMap::new() }
+        Log { coverage, versions: BTreeMap::new(), deletes: BTreeMap::new(), puts: Table::default() }
     }
 
     fn push(&mut self, written: &Written) {
@@ -109,32 +110,38 @@ impl Log {
     /// index.
     pub fn observed(history: &History) -> Result<Log, Broken> {
         let mut log = Log::empty(Coverage::Observed);
-        let mut seen: Vec<(&Arc<str>, Version, usize)> = Vec::new();
+        let mut seen: Table<&Arc<str>, Vec<(Index, usize, &Found)>> = Table::default();
         for (at, operation) in history.operations.iter().enumerate() {
             let Outcome::Read { found: Some(found), .. } = &operation.outcome else { continue };
             if operation.is_linearizable() && found.modify > 0 {
-                seen.push((&operation.key, Version { modify: found.modify, create: found.create, value: Some(found.value.clone()) }, at));
+                let reads = seen.entry(&operation.key).or_default();
+                if reads.last().is_none_or(|(_, _, last)| *last != found) {
+                    reads.push((found.modify, at, found));
+                }
             }
         }
-        seen.sort_by(|a, b| (a.0, a.1.modify).cmp(&(b.0, b.1.modify)));
-        for (key, version, at) in seen {
-            let versions = match log.versions.get_mut(key) {
-                Some(versions) => versions,
-                None => log.versions.entry(key.clone()).or_default(),
-            };
-            match versions.last() {
-                Some(last) if last.modify == version.modify && *last == version => continue,
-                Some(last) if last.modify == version.modify => {
-                    let says = format!("{key} has two contents at ModifyIndex {}: {last:?} and {version:?}", version.modify);
-                    return Err(broken(history, at, Law::IndexHonesty, says));
+        for (key, mut reads) in seen.into_iter().collect::<BTreeMap<_, _>>() {
+            reads.sort_by_key(|(modify, ..)| *modify);
+            let mut versions: Vec<Version> = Vec::with_capacity(reads.len());
+            for (modify, at, found) in reads {
+                let version = Version { modify, create: found.create, value: Some(found.value.clone()) };
+                match versions.last().filter(|last| last.modify == modify) {
+                    None => versions.push(version),
+                    Some(last) if *last == version => {}
+                    Some(last) => {
+                        let says = format!("{key} has two contents at ModifyIndex {modify}: {last:?} and {version:?}");
+                        return Err(broken(history, at, Law::IndexHonesty, says));
+                    }
                 }
-                Some(_) | None => {}
             }
-            let value = version.value.clone().unwrap_or_default();
-            log.puts.entry((key.clone(), value)).or_default().took.push(version.modify);
-            versions.push(version);
+            log.versions.insert(key.clone(), versions);
         }
         Ok(log)
+    }
+
+    /// Every version that has a value: its key, the value and its index.
+    pub(super) fn values(&self) -> impl Iterator<Item = (&str, &str, Index)> {
+        self.versions.iter().flat_map(|(key, all)| all.iter().filter_map(move |it| Some((&**key, it.value.as_deref()?, it.modify))))
     }
 
     fn of(&self, key: &str) -> &[Version] {
@@ -156,5 +163,23 @@ impl Log {
     /// Every key that was ever written.
     pub fn keys(&self) -> impl Iterator<Item = &Arc<str>> {
         self.versions.keys()
+    }
+}
+
+/// Looks versions up near the one that it last found of their key, where the next operation's mostly is.
+pub struct Bookmarks<'a>(Table<&'a str, (&'a [Version], usize)>);
+
+impl<'a> Bookmarks<'a> {
+    /// At the beginning of every key.
+    pub fn new(log: &'a Log) -> Bookmarks<'a> {
+        Bookmarks(log.versions.iter().map(|(key, versions)| (&**key, (&versions[..], 0))).collect())
+    }
+
+    /// The version of `key` that `index` made, and the next one.
+    pub fn find(&mut self, key: &str, index: Index) -> Option<(&'a Version, Option<&'a Version>)> {
+        let (versions, last) = self.0.get_mut(key)?;
+        let near = (last.saturating_sub(1)..versions.len().min(*last + 4)).find(|at| versions[*at].modify == index);
+        *last = near.or_else(|| versions.binary_search_by_key(&index, |version| version.modify).ok())?;
+        Some((&versions[*last], versions.get(*last + 1)))
     }
 }

@@ -13,7 +13,7 @@ mod writers;
 pub use log::{Change, Coverage, Log, Written};
 
 use super::history::{History, Nanos, Operation};
-use muster::model::Index;
+use crate::Index;
 use position::{Place, Positions};
 use std::fmt;
 
@@ -72,8 +72,9 @@ pub fn verify(history: &History) -> Result<(), Broken> {
 
 /// Judges the history by the log that the cluster really applied.
 pub fn verify_with(history: &History, log: &Log) -> Result<(), Broken> {
-    writers::check(history, log)?;
-    sweep(history, &Positions::new(history, log)?)
+    let writers = writers::Writers::of(history, log);
+    writers::check(history, log, &writers)?;
+    sweep(history, &Positions::new(history, log, &writers)?)
 }
 
 /// The greatest position answered so far, and by whom.
@@ -83,42 +84,22 @@ struct Floor {
     by: Option<usize>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Edge {
-    Invoked,
-    Returned,
-}
-
 /// Requests come before answers of the same time: operations that touch are concurrent.
 fn sweep(history: &History, positions: &Positions<'_>) -> Result<(), Broken> {
-    let mut edges: Vec<(Nanos, Edge, u32)> = Vec::with_capacity(history.operations.len() * 2);
-    for (at, operation) in (0u32..).zip(&history.operations) {
-        if !operation.is_linearizable() {
-            continue;
-        }
-        edges.push((operation.invoked, Edge::Invoked, at));
-        if let Some(returned) = operation.returned() {
-            edges.push((returned, Edge::Returned, at));
-        }
-    }
-    edges.sort_unstable();
-    let mut floor = Floor::default();
-    let mut floors = vec![Floor::default(); history.operations.len()];
-    for (_, edge, at) in edges {
-        let at = at as usize;
-        match edge {
-            Edge::Invoked => {
-                floors[at] = floor;
-                if history.operations[at].returned().is_none() {
-                    settle(history, positions, at, floor)?;
-                }
-            }
-            Edge::Returned => {
-                let index = settle(history, positions, at, floors[at])?;
-                if index > floor.index {
-                    floor = Floor { index, by: Some(at) };
-                }
-            }
+    let placed = history.operations.iter().enumerate().filter(|(at, _)| positions.place(*at) != Place::Anywhere);
+    // By their answers: whatever was answered before a request comes before it, and recorders write in this order.
+    let mut order: Vec<(Nanos, usize)> = placed.map(|(at, it)| (it.returned().unwrap_or(it.invoked), at)).collect();
+    order.sort();
+    let mut floors: Vec<(Nanos, Floor)> = Vec::new();
+    for (time, at) in order {
+        let operation = &history.operations[at];
+        let is_before = |(since, _): &(Nanos, Floor)| *since < operation.invoked;
+        let recent = floors.len().saturating_sub(16);
+        let among = if floors.get(recent).is_some_and(is_before) { &floors[recent..] } else { &floors[..recent] };
+        let floor = among[..among.partition_point(is_before)].last().map_or(Floor::default(), |(_, floor)| *floor);
+        let index = settle(history, positions, at, floor)?;
+        if operation.returned().is_some() && floors.last().is_none_or(|(_, highest)| index > highest.index) {
+            floors.push((time, Floor { index, by: Some(at) }));
         }
     }
     Ok(())

@@ -1,10 +1,10 @@
 //! Where in the log an operation can stand.
 
-use super::log::{Coverage, Log, Version};
+use super::log::{Bookmarks, Coverage, Log, Version};
 use super::writers::Writers;
 use super::{Broken, Law, broken, told};
-use crate::checker::history::{Action, Found, Headers, History, Operation, Outcome};
-use muster::model::Index;
+use crate::Index;
+use crate::history::{Action, Found, Headers, History, Operation, Outcome};
 
 /// Where an operation can stand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,16 +28,17 @@ pub enum Place {
 pub struct Positions<'a> {
     history: &'a History,
     log: &'a Log,
+    bookmarks: Bookmarks<'a>,
     places: Vec<Place>,
 }
 
 impl<'a> Positions<'a> {
     /// Places all operations, and checks on the way that what they saw is in the log.
-    pub fn new(history: &'a History, log: &'a Log) -> Result<Positions<'a>, Broken> {
-        let writers = Writers::of(history);
-        let mut positions = Positions { history, log, places: Vec::with_capacity(history.operations.len()) };
+    pub fn new(history: &'a History, log: &'a Log, writers: &Writers) -> Result<Positions<'a>, Broken> {
+        let mut positions =
+            Positions { history, log, bookmarks: Bookmarks::new(log), places: Vec::with_capacity(history.operations.len()) };
         for at in 0..history.operations.len() {
-            let place = positions.find(at, &writers)?;
+            let place = positions.find(at, writers)?;
             positions.places.push(place);
         }
         Ok(positions)
@@ -48,38 +49,38 @@ impl<'a> Positions<'a> {
         self.places[at]
     }
 
-    fn find(&self, at: usize, writers: &Writers) -> Result<Place, Broken> {
+    fn find(&mut self, at: usize, writers: &Writers) -> Result<Place, Broken> {
         let operation = &self.history.operations[at];
         if !operation.is_linearizable() {
             return Ok(Place::Anywhere);
         }
         match &operation.outcome {
             Outcome::Failed => Ok(Place::Anywhere),
-            Outcome::Unknown => Ok(self.of_unanswered(operation, writers)),
+            Outcome::Unknown => Ok(self.own_index(at, writers).map_or(Place::Anywhere, Place::At)),
             Outcome::Wrote { took, .. } => self.of_write(at, operation, *took, writers),
             Outcome::Read { found: Some(found), headers, .. } => self.of_read(at, operation, found, *headers),
             Outcome::Read { found: None, headers, .. } => self.of_absence(at, operation, *headers),
         }
     }
 
-    fn of_unanswered(&self, operation: &Operation, writers: &Writers) -> Place {
-        let index = operation.action.value().filter(|value| writers.is_unique(&operation.key, value)).and_then(|value| {
-            let attempts = self.log.puts.get(&(operation.key.clone(), value.clone()))?;
-            attempts.took.first().copied()
-        });
-        index.map_or(Place::Anywhere, Place::At)
+    /// The index at which a write took effect, if its value tells.
+    fn own_index(&mut self, at: usize, writers: &Writers) -> Option<Index> {
+        let operation = &self.history.operations[at];
+        let (version, _) = self.bookmarks.find(&operation.key, writers.index(at)?)?;
+        (version.value.as_ref() == operation.action.value()).then_some(version.modify)
     }
 
-    fn of_write(&self, at: usize, operation: &Operation, took: bool, writers: &Writers) -> Result<Place, Broken> {
+    fn of_write(&mut self, at: usize, operation: &Operation, took: bool, writers: &Writers) -> Result<Place, Broken> {
         let whole = self.log.coverage == Coverage::Whole;
         let (value, expect) = match &operation.action {
-            Action::Get { .. } => return Ok(Place::Anywhere),
+            Action::Get { .. } | Action::Transaction(_) => return Ok(Place::Anywhere),
             Action::Delete | Action::DeleteCas { .. } => return Ok(if whole { Place::Search } else { Place::Anywhere }),
             Action::Put { value } => (value, None),
             Action::Cas { value, expect } => (value, Some(*expect)),
         };
-        let attempts = self.log.puts.get(&(operation.key.clone(), value.clone())).filter(|_| writers.is_unique(&operation.key, value));
-        let index = attempts.and_then(|a| if took { a.took.first() } else { a.refused.first() }).copied();
+        let log = self.log;
+        let refused = || log.puts.get(&(operation.key.clone(), value.clone()))?.refused.first().copied();
+        let index = if took { self.own_index(at, writers) } else { refused().filter(|_| writers.is_unique(at)) };
         let Some(index) = index else {
             return Ok(if whole && !took { Place::Search } else { Place::Anywhere });
         };
@@ -93,16 +94,16 @@ impl<'a> Positions<'a> {
         Ok(Place::At(index))
     }
 
-    fn of_read(&self, at: usize, operation: &Operation, found: &Found, headers: Headers) -> Result<Place, Broken> {
+    fn of_read(&mut self, at: usize, operation: &Operation, found: &Found, headers: Headers) -> Result<Place, Broken> {
         if found.modify == 0 {
             return Ok(Place::Anywhere);
         }
+        let written = self.bookmarks.find(&operation.key, found.modify);
         let fail = |says: String| Err(broken(self.history, at, Law::IndexHonesty, format!("{} {says}", told(operation))));
-        let seen = Version { modify: found.modify, create: found.create, value: Some(found.value.clone()) };
-        if self.log.at(&operation.key, found.modify) != Some(&seen) {
+        let Some((_, next)) = written.filter(|(it, _)| it.create == found.create && it.value.as_ref() == Some(&found.value)) else {
             return fail(format!("shows create {} and modify {}, which was never written", found.create, found.modify));
-        }
-        let until = self.log.after(&operation.key, found.modify).map_or(Index::MAX, |v| v.modify);
+        };
+        let until = next.map_or(Index::MAX, |v| v.modify);
         if headers.index != 0 && !(found.modify..until).contains(&headers.index) {
             return fail(format!("shows ModifyIndex {} under X-Consul-Index {}", found.modify, headers.index));
         }
@@ -135,7 +136,7 @@ impl<'a> Positions<'a> {
             (Action::Get { .. }, _) => present(version) == 0,
             (Action::Cas { expect, .. }, _) => present(version) != *expect,
             (Action::DeleteCas { expect }, Outcome::Wrote { took: false, .. }) => present(version) != 0 && present(version) != *expect,
-            (Action::Put { .. } | Action::Delete | Action::DeleteCas { .. }, _) => true,
+            (Action::Put { .. } | Action::Delete | Action::DeleteCas { .. } | Action::Transaction(_), _) => true,
         };
         let deletes = matches!(
             (&operation.action, &operation.outcome),

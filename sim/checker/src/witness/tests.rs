@@ -1,5 +1,5 @@
 use super::{Change, Law, Log, Written, verify, verify_with};
-use crate::checker::{History, read_lines};
+use crate::{History, read_lines};
 
 fn history(lines: &[String]) -> History {
     read_lines(lines.join("\n").as_bytes()).unwrap()

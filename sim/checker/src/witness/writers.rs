@@ -2,42 +2,62 @@
 
 use super::log::{Attempts, Coverage, Log};
 use super::{Broken, Law, broken, told};
-use crate::checker::history::{History, Operation, Outcome};
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use crate::Index;
+use crate::history::{History, Operation, Outcome, Verb};
+use foldhash::fast::FixedState;
+use std::hash::BuildHasher;
 
-/// How many requests wrote each value under each key.
+/// The requests whose value is their own: no other asked to write it under that key.
 pub struct Writers {
-    count: BTreeMap<(Arc<str>, Arc<str>), u32>,
+    /// By position in the history: `None` if it is no such request, else the index of its write, 0 if the log has none.
+    own: Vec<Option<Index>>,
 }
 
 impl Writers {
-    /// Counts the writers in a history.
-    pub fn of(history: &History) -> Writers {
-        let mut count = BTreeMap::new();
-        for operation in &history.operations {
-            if let Some(value) = operation.action.value() {
-                *count.entry((operation.key.clone(), value.clone())).or_default() += 1;
+    /// Finds them in a history, and their values in the log.
+    pub fn of(history: &History, log: &Log) -> Writers {
+        // Two sorted lists of hashes are matched in a tenth of the time that a table of a million values takes.
+        let hash = |key: &str, value: &str| FixedState::default().hash_one((key, value));
+        let (mut own, mut asked) = (vec![None; history.operations.len()], Vec::new());
+        for (at, operation) in history.operations.iter().enumerate() {
+            // The end of a session gives its keys new versions with their old values, so a value names no write.
+            if operation.action.clauses().iter().any(|clause| matches!(clause.verb, Verb::Acquire(_))) {
+                return Writers { own };
             }
+            asked.extend(operation.puts().map(|(key, value)| (hash(key, value), operation.action.value().map(|_| at as u32))));
         }
-        Writers { count }
+        let mut logged: Vec<(u64, Index)> = log.values().map(|(key, value, index)| (hash(key, value), index)).collect();
+        asked.sort_unstable_by_key(|(hash, _)| *hash);
+        logged.sort_unstable_by_key(|(hash, _)| *hash);
+        let mut logged = logged.chunk_by(|a, b| a.0 == b.0).peekable();
+        for same in asked.chunk_by(|a, b| a.0 == b.0) {
+            let [(hash, Some(at))] = same else { continue };
+            while logged.next_if(|all| all[0].0 < *hash).is_some() {}
+            let indexes = logged.next_if(|all| all[0].0 == *hash).unwrap_or_default();
+            own[*at as usize] = Some(indexes.iter().map(|(_, index)| *index).min().unwrap_or(0));
+        }
+        Writers { own }
     }
 
-    /// Whether one request only wrote this value there.
-    pub fn is_unique(&self, key: &Arc<str>, value: &Arc<str>) -> bool {
-        self.count.get(&(key.clone(), value.clone())) == Some(&1)
+    /// Whether the value of this request is its own.
+    pub fn is_unique(&self, at: usize) -> bool {
+        self.own[at].is_some()
+    }
+
+    /// The index at which it first took effect, if its value tells. This rests on a hash: see what the log has there.
+    pub fn index(&self, at: usize) -> Option<Index> {
+        self.own[at].filter(|index| *index > 0)
     }
 }
 
 /// Holds every request whose value is its own against the log.
-pub fn check(history: &History, log: &Log) -> Result<(), Broken> {
+pub fn check(history: &History, log: &Log, writers: &Writers) -> Result<(), Broken> {
     if log.coverage == Coverage::Observed {
         return Ok(());
     }
-    let writers = Writers::of(history);
     let nothing = Attempts::default();
     for (at, operation) in history.operations.iter().enumerate() {
-        let Some(value) = operation.action.value().filter(|value| writers.is_unique(&operation.key, value)) else { continue };
+        let Some(value) = operation.action.value().filter(|_| writers.is_unique(at)) else { continue };
         let attempts = log.puts.get(&(operation.key.clone(), value.clone())).unwrap_or(&nothing);
         let (law, rule) = match judge(operation, attempts) {
             Ok(()) => continue,

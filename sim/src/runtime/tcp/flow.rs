@@ -38,7 +38,10 @@ fn fly(w: &mut World, id: ConnectionId, from: SideOf, segment: Segment) {
     let Some(connection) = w.connections.find(id) else { return };
     let side = connection.side(from);
     side.latest_arrival = (now + latency).max(side.latest_arrival + 1);
-    let at = side.latest_arrival;
+    let (at, port) = (side.latest_arrival, connection.side(SideOf::Acceptor).addr.port());
+    if let Segment::Content(bytes, _) = &segment {
+        crate::drawing::message(w, (me, peer), port, bytes.len(), Some(at));
+    }
     w.schedule(at, Event::Segment { id, side: from.other(), segment });
 }
 

@@ -1,0 +1,276 @@
+//! Jepsen's operations: an `:invoke`, and later an `:ok`, `:fail` or `:info` of the same process.
+//!
+//! ```text
+//! {:process 3, :type :invoke, :f :cas, :value [1 2], :time 5000}
+//! INFO  jepsen.util - 3 :invoke :cas [1 2]
+//! ```
+
+use super::edn::{Edn, Reader};
+use super::{FaultSpan, LineError, Recording};
+use crate::history::{Action, Clause, Clock, Found, Headers, Mode, Nanos, Operation, Outcome, Verb};
+use crate::lanes::printable;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// What it means if a `:cas` ends in `:fail`, and no error is named.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FailedCas {
+    /// The register had another value.
+    Refused,
+    /// Nothing: it did not happen, for whatever reason.
+    Ignored,
+}
+
+const TYPES: [&str; 4] = [":invoke", ":ok", ":fail", ":info"];
+/// The key of a history that names none.
+const REGISTER: &str = "register";
+
+/// One entry of a history.
+struct Entry<'a> {
+    line: usize,
+    /// A map with Jepsen's keywords.
+    fields: Edn<'a>,
+}
+
+impl<'a> Entry<'a> {
+    fn word(&self, keyword: &str) -> &'a str {
+        if let Edn::Atom(word) = self.fields.at(keyword) { word } else { "" }
+    }
+
+    fn refuse(&self, keyword: &str, rule: &str) -> LineError {
+        LineError { line: self.line, rule: format!("{keyword} {} {rule}", printable(&self.fields.at(keyword).to_string())) }
+    }
+}
+
+/// Reads a log, EDN, or operations without the log's prefix.
+pub fn read(text: &str, failed_cas: FailedCas) -> Result<Recording, LineError> {
+    let numbered = || (1..).zip(text.lines());
+    // A log has other lines too, and may repeat operations without the prefix in its analysis.
+    let logged: Vec<(usize, &str)> = numbered().filter_map(|(line, text)| Some((line, behind_prefix(text)?))).collect();
+    let entries: Result<Vec<Entry<'_>>, LineError> = if !logged.is_empty() {
+        logged.into_iter().map(from_line).collect()
+    } else if text.trim_start().starts_with(['{', '[', '(', '#', ';']) {
+        from_edn(text)
+    } else {
+        numbered().filter(|(_, text)| !text.trim().is_empty()).map(from_line).collect()
+    };
+    Pairing::new(&entries?, failed_cas).pair()
+}
+
+/// The operation in a line of the log.
+fn behind_prefix(line: &str) -> Option<&str> {
+    let (_, rest) = line.split_once("jepsen.util").or_else(|| line.split_once("jepsen.print"))?;
+    let rest = rest.strip_prefix([':', ' ', '\t'])?.trim_start();
+    let rest = rest.strip_prefix("- ").or_else(|| rest.strip_prefix("-\t")).unwrap_or(rest);
+    let mut words = rest.split_whitespace();
+    let process = words.next()?;
+    (process.parse::<u64>().is_ok() || words.next().is_some_and(|word| TYPES.contains(&word))).then_some(rest)
+}
+
+fn from_line((line, text): (usize, &str)) -> Result<Entry<'_>, LineError> {
+    let mut reader = Reader { rest: text, line };
+    let mut fields = Vec::new();
+    for keyword in [":process", ":type", ":f"] {
+        let rule = "must be a JSON object, an EDN map, or process, type, function and value as in `3 :invoke :cas [1 2]`";
+        let value = reader.value().ok().filter(|value| matches!(value, Edn::Atom(word) if keyword == ":process" || word.starts_with(':')));
+        fields.extend([Edn::Atom(keyword), value.ok_or_else(|| LineError { line, rule: format!("{:?} {rule}", printable(text.trim())) })?]);
+    }
+    let (rest, is_exact) = (reader.rest.trim(), fields[1].number().is_some() && matches!(fields[3], Edn::Atom(":invoke" | ":ok")));
+    // A failure or a fault may be told in any words.
+    let value = reader.value().or_else(|e| if is_exact { Err(e) } else { Ok(Edn::Text(rest)) })?;
+    let error = if reader.peek().is_some() { Edn::Text(reader.rest) } else { Edn::Nil };
+    fields.extend([Edn::Atom(":value"), value, Edn::Atom(":error"), error]);
+    Ok(Entry { line, fields: Edn::Map(fields) })
+}
+
+/// Maps one after the other, or one list of them.
+fn from_edn(text: &str) -> Result<Vec<Entry<'_>>, LineError> {
+    let (mut reader, mut entries) = (Reader { rest: text, line: 1 }, Vec::new());
+    let mut closer = reader.peek().and_then(|opener| [(b'[', b']'), (b'(', b')')].into_iter().find(|it| it.0 == opener)).map(|it| it.1);
+    reader.take(usize::from(closer.is_some()));
+    while let Some(next) = reader.peek() {
+        if closer.take_if(|closer| *closer == next).is_some() {
+            reader.take(1);
+            continue;
+        }
+        let (line, fields) = (reader.line, reader.value()?);
+        if *fields.at(":type") == Edn::Nil {
+            return Err(LineError { line, rule: "an operation must be a map with :process, :type, :f and :value".to_owned() });
+        }
+        entries.push(Entry { line, fields });
+    }
+    let unclosed =
+        |closer| LineError { line: reader.line, rule: format!("the list of operations must be closed by {}", char::from(closer)) };
+    closer.map_or(Ok(entries), |closer| Err(unclosed(closer)))
+}
+
+/// Puts requests and their endings together.
+struct Pairing<'e, 'a> {
+    entries: &'e [Entry<'a>],
+    failed_cas: FailedCas,
+    /// Values are `[key value]`: Jepsen's independent registers.
+    has_keys: bool,
+    /// Within that they are `[version value]`. These versions count for each key apart, and are not judged.
+    has_versions: bool,
+    recording: Recording,
+}
+
+impl<'e, 'a> Pairing<'e, 'a> {
+    fn new(entries: &'e [Entry<'a>], failed_cas: FailedCas) -> Pairing<'e, 'a> {
+        let mut pairing = Pairing { entries, failed_cas, has_keys: false, has_versions: false, recording: Recording::default() };
+        // A read is requested with `nil` and a cas with a pair of plain values, so one more pair around them shows.
+        let is_wrapped = |pairing: &Pairing<'_, '_>| {
+            entries.iter().filter(|entry| entry.word(":type") == ":invoke").any(|entry| {
+                match (entry.word(":f"), pairing.value(entry).pair()) {
+                    (":read" | ":get", Some((_, inner))) => *inner == Edn::Nil || inner.pair() == Some((&Edn::Nil, &Edn::Nil)),
+                    (":cas", Some((outer, inner))) => outer.pair().is_none() && inner.pair().is_some(),
+                    _ => false,
+                }
+            })
+        };
+        pairing.has_keys = is_wrapped(&pairing);
+        pairing.has_versions = pairing.has_keys && is_wrapped(&pairing);
+        pairing.recording.clock = match () {
+            () if entries.iter().all(|entry| entry.fields.at(":time").number().is_some()) => Clock::Time,
+            () if entries.windows(2).all(|two| two[0].line < two[1].line) => Clock::Lines,
+            () => Clock::Entries,
+        };
+        pairing
+    }
+
+    /// The order of the entries counts. Their times are only shown.
+    fn pair(mut self) -> Result<Recording, LineError> {
+        let (mut now, mut open): (Nanos, BTreeMap<u32, (&Entry<'_>, Nanos)>) = (0, BTreeMap::new());
+        for entry in self.entries {
+            now = now.saturating_add(1).max(match self.recording.clock {
+                Clock::Time => entry.fields.at(":time").number().unwrap_or(0).min(Nanos::MAX / 2),
+                Clock::Lines => entry.line as u64,
+                Clock::Entries => 0,
+            });
+            if !TYPES.contains(&entry.word(":type")) {
+                return Err(entry.refuse(":type", "must be :invoke, :ok, :fail or :info"));
+            } else if entry.word(":process") == ":nemesis" {
+                self.note_fault(entry, now);
+                continue;
+            }
+            let client = entry.word(":process").parse().map_err(|_| entry.refuse(":process", "must be a whole number or :nemesis"))?;
+            match (entry.word(":type"), open.remove(&client)) {
+                (":invoke", None) => drop(open.insert(client, (entry, now))),
+                (":invoke", Some((first, _))) => {
+                    return Err(
+                        entry.refuse(":process", &format!("must end its operation of line {} before it invokes another", first.line))
+                    );
+                }
+                (_, None) => return Err(entry.refuse(":process", "ends an operation, so it must have invoked one")),
+                (_, Some((first, _))) if first.word(":f") != entry.word(":f") => {
+                    return Err(entry.refuse(":f", &format!("must be {}, which line {} invoked", first.word(":f"), first.line)));
+                }
+                (_, Some(request)) => self.add(client, request, Some((entry, now)))?,
+            }
+        }
+        open.into_iter().try_for_each(|(client, request)| self.add(client, request, None))?;
+        self.recording.history.operations.sort_by_key(|operation| operation.invoked);
+        Ok(self.recording)
+    }
+
+    /// The nemesis logs each action twice: when it begins, and with its result.
+    fn note_fault(&mut self, entry: &Entry<'_>, now: Nanos) {
+        let (action, faults) = (entry.word(":f").trim_start_matches(':'), &mut self.recording.faults);
+        let has = |words: &[&str]| words.iter().any(|word| action.contains(word));
+        let is_open = faults.last().is_some_and(|last| last.to.is_none());
+        let after_kill = action == "start" && is_open && faults.last().is_some_and(|last| last.fault.starts_with("kill"));
+        if has(&["stop", "heal", "resume", "reset", "restart"]) || after_kill {
+            faults.iter_mut().rev().take_while(|fault| fault.to.is_none()).for_each(|fault| fault.to = Some(now));
+            return;
+        }
+        let fault = printable(format!("{action} {}", entry.fields.at(":value")).trim_end_matches(" nil"));
+        match faults.last_mut() {
+            Some(last) if is_open && last.fault.starts_with(action) => last.fault = fault,
+            _ => faults.push(FaultSpan { fault, from: now, to: None }),
+        }
+    }
+
+    /// The value of an entry without its key and version.
+    fn value<'v>(&self, entry: &'v Entry<'v>) -> &'v Edn<'v> {
+        let wraps = usize::from(self.has_keys) + usize::from(self.has_versions);
+        (0..wraps).fold(entry.fields.at(":value"), |value, _| value.pair().map_or(value, |(_, inner)| inner))
+    }
+
+    fn add(&mut self, client: u32, (request, invoked): (&Entry<'_>, Nanos), end: Option<(&Entry<'_>, Nanos)>) -> Result<(), LineError> {
+        let key: Arc<str> = match (request.fields.at(":key"), request.fields.at(":value").pair()) {
+            (Edn::Nil, Some((key, _))) if self.has_keys => key.to_string().into(),
+            (Edn::Nil, _) if self.has_keys => return Err(request.refuse(":value", "must be [key value], like the others")),
+            (Edn::Nil, _) => REGISTER.into(),
+            (key, _) => key.to_string().into(),
+        };
+        let answer = end.filter(|(end, _)| end.word(":type") == ":ok").map(|(end, _)| end);
+        let action = self.action(&key, answer.filter(|_| request.word(":f") == ":txn").unwrap_or(request))?;
+        let outcome = match end.map(|(end, at)| (end.word(":type"), end, at)) {
+            Some((":ok", end, at)) if matches!(action, Action::Get { .. }) => {
+                let modify = end.fields.at(":modify").number().unwrap_or(0);
+                let found = text_of(self.value(end)).map(|value| Found { value, modify, create: 0 });
+                Outcome::Read { at, found, headers: Headers::default() }
+            }
+            Some((":ok", _, at)) => Outcome::Wrote { at, took: true },
+            Some((":fail", end, at)) if self.is_refusal(request, end) => {
+                self.recording.has_assumed_refusals = true;
+                Outcome::Wrote { at, took: false }
+            }
+            Some((":fail", ..)) => Outcome::Failed,
+            Some(_) | None => Outcome::Unknown,
+        };
+        let asked = end.into_iter().map(|(end, _)| end).chain([request]).find_map(|entry| text_of(entry.fields.at(":node")));
+        let key = action.clauses().first().map_or(key, |first| first.key.clone());
+        self.recording.history.operations.push(Operation { client, asked: asked.unwrap_or_default(), key, action, invoked, outcome });
+        Ok(())
+    }
+
+    /// Older clients put their error in the place of the value.
+    fn is_refusal(&self, request: &Entry<'_>, end: &Entry<'_>) -> bool {
+        let names_no_error = [":error", ":exception"].iter().all(|keyword| *end.fields.at(keyword) == Edn::Nil);
+        let is_cas = matches!(request.word(":f"), ":cas" | ":cas-index");
+        self.failed_cas == FailedCas::Refused && is_cas && names_no_error && end.fields.at(":value") == request.fields.at(":value")
+    }
+
+    fn action(&self, key: &Arc<str>, entry: &Entry<'_>) -> Result<Action, LineError> {
+        let value = self.value(entry);
+        let held = || Arc::from("held");
+        Ok(match entry.word(":f") {
+            ":read" | ":get" => Action::Get { mode: Mode::Default },
+            ":write" | ":put" => text_of(value).map_or(Action::Delete, |value| Action::Put { value }),
+            ":delete" => Action::Delete,
+            ":cas" => {
+                let (from, to) = value.pair().ok_or_else(|| entry.refuse(":value", "must be [old new] for :cas"))?;
+                Action::on_key(key, [Verb::CheckValue(text_of(from)), text_of(to).map_or(Verb::Delete, Verb::Put)])
+            }
+            ":cas-index" => {
+                let cas = value.pair().and_then(|(index, to)| Some(Action::Cas { expect: index.number()?, value: text_of(to)? }));
+                cas.ok_or_else(|| entry.refuse(":value", "must be [index new] for :cas-index"))?
+            }
+            // Jepsen's mutex has no owner.
+            ":acquire" => Action::on_key(key, [Verb::CheckValue(None), Verb::Put(held())]),
+            ":release" => Action::on_key(key, [Verb::CheckValue(Some(held())), Verb::Delete]),
+            ":txn" => transaction(value).ok_or_else(|| entry.refuse(":value", "must list [:r key value] and [:w key value] for :txn"))?,
+            _ => return Err(entry.refuse(":f", "must be :read, :write, :delete, :cas, :cas-index, :acquire, :release or :txn")),
+        })
+    }
+}
+
+fn transaction(value: &Edn<'_>) -> Option<Action> {
+    let Edn::List(parts) = value else { return None };
+    let clause = |part: &Edn<'_>| {
+        let Edn::List(words) = part else { return None };
+        let [Edn::Atom(verb), key, value] = &words[..] else { return None };
+        let verb = match *verb {
+            ":r" | ":read" => Verb::Read(text_of(value).map(|value| Found { value, modify: 0, create: 0 })),
+            ":w" | ":write" => text_of(value).map_or(Verb::Delete, Verb::Put),
+            _ => return None,
+        };
+        Some(Clause { key: key.to_string().into(), verb })
+    };
+    parts.iter().map(clause).collect::<Option<Arc<[Clause]>>>().filter(|clauses| !clauses.is_empty()).map(Action::Transaction)
+}
+
+fn text_of(value: &Edn<'_>) -> Option<Arc<str>> {
+    (*value != Edn::Nil).then(|| value.to_string().into())
+}

@@ -1,0 +1,143 @@
+use super::{FailedCas, FaultSpan, Recording};
+use crate::{Clock, Outcome, Verdict};
+use proptest::prelude::proptest;
+
+fn verdict(text: &str) -> Verdict {
+    Recording::parse(text).unwrap().check(Default::default()).verdict()
+}
+
+fn refusal(text: &str) -> String {
+    Recording::parse(text).unwrap_err().to_string()
+}
+
+const LINES: &str = r#"{"client":1,"asked":"s1","key":"k","op":"put","value":"a","invoked":10,"outcome":"ok","returned":20,"took":true}
+{"client":2,"asked":"s2","key":"k","op":"get","mode":"stale","invoked":30,"outcome":"ok","returned":40,"found":{"value":"a","modify":7,"create":7},"index":7,"last_contact_ms":3,"known_leader":true}
+{"client":2,"asked":"s2","key":"k","op":"get","mode":"consistent","invoked":41,"outcome":"ok","returned":45,"index":1}
+{"client":1,"asked":"s1","key":"k","op":"delete-cas","expect":7,"invoked":50,"outcome":"unknown"}
+{"client":1,"asked":"s1","key":"k","op":"cas","value":"b","expect":0,"invoked":60,"outcome":"failed"}
+{"client":3,"asked":"","op":"txn","parts":[{"op":"create-session","session":"s","expires":true,"deletes":false},{"key":"k","op":"acquire","session":"s"},{"key":"k","op":"check","expect_value":null},{"key":"k","op":"check","expect":3},{"key":"k","op":"put","value":"v"},{"key":"k","op":"holder"},{"key":"j","op":"get"},{"key":"j","op":"delete"},{"key":"k","op":"release","session":"s"},{"op":"destroy-session","session":"s"}],"invoked":70,"outcome":"unknown"}
+{"fault":"pause s1","from":5,"to":9}
+"#;
+
+#[test]
+fn what_is_written_is_what_was_read() {
+    let recording = Recording::parse(&format!("\u{feff}{}", LINES.replace('\n', "\r\n"))).unwrap();
+    assert_eq!((recording.history.operations.len(), recording.faults.len()), (6, 1));
+    let mut out = Vec::new();
+    recording.write(&mut out).unwrap();
+    assert_eq!(String::from_utf8(out).unwrap(), LINES);
+}
+
+#[test]
+fn a_refused_line_says_its_number_the_field_and_the_rule() {
+    for (text, expected) in [
+        (
+            "\n{\"client\":1,\"key\":\"k\",\"op\":\"cas\",\"value\":\"b\",\"invoked\":6,\"outcome\":\"unknown\"}",
+            "line 2: expect is missing",
+        ),
+        (r#"{"client":1,"key":"k","op":"put","value":"b","invoked":6,"outcome":"ok","returned":5}"#, "line 1: returned must not be before"),
+        (r#"{"client":1,"key":"k","op":"put","valeu":"b","invoked":6,"outcome":"ok"}"#, "line 1: unknown field `valeu`"),
+        (r#"{"client":1,"op":"txn","parts":[{"op":"put","key":"k"}],"invoked":6,"outcome":"failed"}"#, "line 1: part 1: value is missing"),
+        ("x\nINFO  jepsen.util - 3\t:done\t:read\tnil", "line 2: :type :done must be :invoke"),
+        ("INFO  jepsen.util - 3\t:invoke\t:cas\t[1 2", "line 1: [ must be closed by ]"),
+        ("3 :invoke :cas 1", "line 1: :value 1 must be [old new]"),
+        ("3 :ok :read 1", "line 1: :process 3 ends an operation"),
+        ("3 :invoke :read nil\n3 :invoke :read nil", "line 2: :process 3 must end its operation of line 1"),
+        ("3 :invoke :read nil\n3 :ok :write 1", "line 2: :f :write must be :read"),
+        ("3 :invoke :enqueue 1", "line 1: :f :enqueue must be :read"),
+        ("hello, world", "line 1: \"hello, world\" must be a JSON object"),
+        ("[{:process 0 :type :invoke :f :read}\n {:process 0 :type}]", "line 2: a map must have a value for each key"),
+        ("[{:process 0 :type :invoke :f :read}\n", "line 2: the list of operations must be closed"),
+        (&"[".repeat(100_000), "line 1: values must not be nested"),
+    ] {
+        assert!(refusal(text).starts_with(expected), "{}", refusal(text));
+    }
+}
+
+const LOG: &str = "lein test jepsen.system.etcd-test
+INFO  jepsen.system.etcd - :n1 starting etcd
+INFO  jepsen.util - 0\t:invoke\t:write\t1
+INFO  jepsen.util - 0   :ok     :write  1
+INFO  jepsen.util - :nemesis\t:info\t:start\tnil
+INFO  jepsen.util - :nemesis\t:info\t:start\t\"Cut off {:n1 #{:n2}}\"
+INFO  jepsen.util - 1\t:invoke\t:cas\t[1 2]
+INFO  jepsen.util - 1\t:info\t:cas\t:timed-out
+INFO  jepsen.util - 2\t:invoke\t:read\tnil
+INFO  jepsen.util - 2\t:fail\t:read\t:timed-out
+INFO  jepsen.util - :nemesis\t:info\t:stop\tnil
+INFO [2026-01-01 10:00:00,000] jepsen worker 3 - jepsen.util 3\t:invoke\t:read\tnil
+2026-01-01 10:00:00,001{GMT}\tINFO\t[jepsen worker 3] jepsen.util: 3\t:ok\t:read\t2
+\tat jepsen.util$timeout.invoke(util.clj:1)
+Linearizable prefix was:
+0\t:invoke\t:write\t1
+";
+
+#[test]
+fn a_log_is_read_whatever_else_is_in_it_and_info_is_an_unknown_outcome() {
+    let recording = Recording::parse(LOG).unwrap();
+    let outcomes: Vec<&Outcome> = recording.history.operations.iter().map(|it| &it.outcome).collect();
+    assert!(matches!(
+        outcomes[..],
+        [Outcome::Wrote { at: 4, took: true }, Outcome::Unknown, Outcome::Failed, Outcome::Read { at: 13, .. }]
+    ));
+    assert_eq!(recording.faults, [FaultSpan { fault: "start \"Cut off {:n1 #{:n2}}\"".to_owned(), from: 5, to: Some(11) }]);
+    assert_eq!(verdict(LOG), Verdict::Linearizable);
+    let wrong = Recording::parse(&LOG.replace(":ok\t:read\t2", ":ok\t:read\t3")).unwrap().check(Default::default());
+    assert!(wrong.verdict() == Verdict::Illegal && wrong.to_string().contains("line 12 .. line 13"), "{wrong}");
+}
+
+#[test]
+fn a_failed_cas_is_a_failed_comparison_unless_it_names_an_error_or_is_to_be_ignored() {
+    let text = "0 :invoke :write 1\n0 :ok :write 1\n0 :invoke :cas [1 2]\n0 :fail :cas [1 2]";
+    assert_eq!(verdict(text), Verdict::Illegal);
+    assert_eq!(verdict(&format!("{text}\t:connection-refused")), Verdict::Linearizable);
+    assert_eq!(verdict(&text.replace(":fail :cas [1 2]", ":fail :cas #<no leader")), Verdict::Linearizable);
+    assert_eq!(Recording::parse_as(text, FailedCas::Ignored).unwrap().check(Default::default()).verdict(), Verdict::Linearizable);
+}
+
+/// EDN of operations that follow each other: function, the value requested, and the value answered.
+fn edn(operations: &[(&str, &str, &str)]) -> String {
+    let entry = |kind, f, value| format!("#jepsen.history.Op{{:type {kind}, :f {f},\n :value {value}, :process 0}} ; a comment\n");
+    operations.iter().map(|(f, asked, told)| entry(":invoke", f, asked) + &entry(":ok", f, told)).collect()
+}
+
+#[test]
+fn edn_has_registers_with_keys_and_versions_indexes_mutexes_and_transactions() {
+    let cases: [(&[(&str, &str, &str)], &str, &str); 6] = [
+        (&[(":write", "\"a\\\"\"", "\"a\\\"\""), (":read", "nil", "\"a\\\"\" :x 1")], "\"a\\\"\" :x", "nil :x"),
+        (
+            &[(":write", "[1 5]", "[1 5]"), (":cas", "[1 [5 6]]", "[1 [5 6]]"), (":read", "[2 nil]", "[2 nil] :x 1")],
+            "[2 nil] :x",
+            "[2 6] :x",
+        ),
+        (&[(":write", "[1 [nil 5]]", "[1 [1 5]]"), (":read", "[1 [nil nil]]", "[1 [1 5]] :x 1")], "5]] :x", "6]] :x"),
+        (&[(":write", "1", "1"), (":read", "nil", "1 :modify 7"), (":cas-index", "[7 2]", "[7 2]")], "[7 2]", "[6 2]"),
+        (&[(":acquire", "nil", "nil"), (":release", "nil", "nil"), (":acquire", "nil", "nil")], ":release", ":acquire"),
+        (&[(":txn", "[[:w 1 2] [:r 1 nil]]", "[[:w 1 2] [:r 1 2]]")], "[:r 1 2]", "[:r 1 3]"),
+    ];
+    for (operations, right, wrong) in cases {
+        let text = edn(operations);
+        assert_eq!([verdict(&text), verdict(&format!("[{text}]"))], [Verdict::Linearizable; 2], "{text}");
+        assert_eq!(verdict(&text.replace(right, wrong)), Verdict::Illegal, "{text}");
+    }
+}
+
+#[test]
+fn the_order_of_entries_counts_and_their_times_are_shown() {
+    let text = "({:process 0 :type :invoke :f :write :value 1 :time 50} {:process 0 :type :ok :f :write :value 1 :time 90}
+        {:process 1 :type :invoke :f :read :time 60} {:process 1 :type :ok :f :read :value nil :time 95})";
+    assert_eq!((verdict(text), Recording::parse(text).unwrap().clock), (Verdict::Illegal, Clock::Time));
+    assert_eq!(Recording::parse(&text.replace(":time", ":other")).unwrap().clock, Clock::Entries);
+}
+
+proptest! {
+    #[test]
+    fn no_text_makes_a_reader_or_the_check_panic(at in 0usize..700, cut in 0usize..9, noise in r#"[\[\]{}()#<\\";:é0-9a \n]{0,4}"#) {
+        for text in [LOG, LINES, &edn(&[(":cas", "[1 [5 6]]", "[1 [5 6]]"), (":txn", "[[:w 1 2]]", "[[:w 1 2]]")])] {
+            let at = at % text.len();
+            if let Ok(recording) = Recording::parse(&format!("{}{noise}{}", &text[..at], &text[(at + cut).min(text.len())..])) {
+                let _ = recording.check(Default::default()).to_string();
+            }
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! The sequential specification: keys with values, versions and locks, and the sessions that hold them.
+//!
+//! A version is an opaque token here (Consul's `ModifyIndex`), compared for equality only. Writers are not told the
+//! version they made, so it is learned from whoever reads it. What is not known is never held against anyone.
+
+/// The value of a key that does not exist, and of a session that is not alive.
+pub const ABSENT: u32 = 0;
+/// Any value that nobody compares: all of them are alike. Also that of a session that is alive.
+pub const NAMELESS: u32 = 1;
+/// A value or holder that is not known: it is whatever the next step finds.
+pub const ANY: u32 = u32::MAX;
+/// The holder of a key that is not locked.
+pub const NOBODY: u32 = u32::MAX - 1;
+
+/// The state of a key or a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Cell {
+    /// The number of its value.
+    pub value: u32,
+    /// Its version; 0: not known.
+    pub version: u64,
+    /// The cell of the session that holds it.
+    pub holder: u32,
+    /// A session has ended while it held the key, so a lock-delay may refuse the next ones. How long is not judged.
+    pub is_delayed: bool,
+}
+
+impl Cell {
+    /// Nothing is there.
+    pub const EMPTY: Cell = Cell { value: ABSENT, version: 0, holder: NOBODY, is_delayed: false };
+    /// Anything may be there.
+    pub const UNKNOWN: Cell = Cell { value: ANY, version: 0, holder: ANY, is_delayed: true };
+
+    /// It and its place as three words.
+    pub fn words(self, at: u32) -> [u64; 3] {
+        [u64::from(self.value) << 32 | u64::from(self.holder), self.version, u64::from(at) << 1 | u64::from(self.is_delayed)]
+    }
+}
+
+/// What a step asks of one cell, or does to it. Versions are 0 where they are not known.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Effect {
+    /// It has this value.
+    Holds { value: u32, version: u64 },
+    /// It has this version, which readers saw with `value`; [`ANY`] if none did.
+    HasVersion { version: u64, value: u32, or_is_absent: bool },
+    /// This session holds it.
+    HeldBy(u32),
+    /// It gets this value.
+    Write { value: u32, version: u64 },
+    /// It is removed.
+    Delete,
+    /// This session locks it.
+    Acquire(u32),
+    /// This session unlocks it.
+    Release(u32),
+    /// This session has ended, and may have held it.
+    Abandon { session: u32, deletes: bool },
+}
+
+impl Effect {
+    /// Whether it can change more than what is known of the cell.
+    pub fn writes(self) -> bool {
+        !matches!(self, Effect::Holds { .. } | Effect::HasVersion { .. } | Effect::HeldBy(_))
+    }
+
+    /// The value without which it cannot happen, if that has a name.
+    pub fn needs(self) -> Option<u32> {
+        let (Effect::Holds { value, .. } | Effect::HasVersion { value, or_is_absent: false, .. }) = self else { return None };
+        is_named(value).then_some(value)
+    }
+
+    /// The value that it writes, if that has a name.
+    pub fn provides(self) -> Option<u32> {
+        let Effect::Write { value, .. } = self else { return None };
+        is_named(value).then_some(value)
+    }
+}
+
+/// Whether it is one certain value that somebody compares.
+pub fn is_named(value: u32) -> bool {
+    value > NAMELESS && value != ANY
+}
+
+/// Whether a condition holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fit {
+    No,
+    Maybe,
+    Yes,
+}
+
+impl Fit {
+    fn of(is_so: bool) -> Fit {
+        if is_so { Fit::Yes } else { Fit::No }
+    }
+
+    fn of_number(have: u32, want: u32) -> Fit {
+        if have == ANY || want == ANY { Fit::Maybe } else { Fit::of(have == want) }
+    }
+}
+
+/// All cells of a search, and the way back to every earlier state.
+#[derive(Debug)]
+pub struct Store {
+    cells: Vec<Cell>,
+    /// What each change replaced.
+    undo: Vec<(u32, Cell)>,
+    fingerprint: u128,
+}
+
+impl Store {
+    /// A store that begins with these cells.
+    pub fn new(cells: Vec<Cell>) -> Store {
+        Store { cells, undo: Vec::new(), fingerprint: 0 }
+    }
+
+    /// The cells as they are.
+    pub fn cells(&self) -> &[Cell] {
+        &self.cells
+    }
+
+    /// The state as 128 well-mixed bits.
+    pub fn fingerprint(&self) -> u128 {
+        self.fingerprint
+    }
+
+    /// The present state, for [`Store::rewind`].
+    pub fn mark(&self) -> usize {
+        self.undo.len()
+    }
+
+    /// The cells that were changed since `mark`, perhaps more than once.
+    pub fn changed(&self, mark: usize) -> impl Iterator<Item = u32> {
+        self.undo[mark..].iter().map(|(at, _)| *at)
+    }
+
+    /// Whether the state is another one than at `mark`.
+    pub fn differs_from(&self, mark: usize) -> bool {
+        let changes = &self.undo[mark..];
+        let is_first = |n: usize| changes[..n].iter().all(|(at, _)| *at != changes[n].0);
+        changes.iter().enumerate().any(|(n, (at, before))| is_first(n) && self.cells[*at as usize] != *before)
+    }
+
+    /// Goes back to the state at `mark`.
+    pub fn rewind(&mut self, mark: usize) {
+        while self.undo.len() > mark {
+            let (at, before) = self.undo.pop().expect("it is longer than the mark");
+            self.replace(at, before);
+        }
+    }
+
+    /// Lets all effects happen. If one cannot, nothing is changed.
+    pub fn apply(&mut self, effects: &[(u32, Effect)]) -> bool {
+        let mark = self.mark();
+        let happened = self.apply_while(effects, Fit::Maybe);
+        if !happened {
+            self.rewind(mark);
+        }
+        happened
+    }
+
+    /// Whether one of the conditions may fail.
+    pub fn may_refuse(&mut self, effects: &[(u32, Effect)]) -> bool {
+        let mark = self.mark();
+        let is_certain = self.apply_while(effects, Fit::Yes);
+        self.rewind(mark);
+        !is_certain
+    }
+
+    fn apply_while(&mut self, effects: &[(u32, Effect)], least: Fit) -> bool {
+        effects.iter().all(|(at, effect)| {
+            let cell = self.cells[*at as usize];
+            if self.fit(cell, *effect) < least {
+                return false;
+            }
+            let after = after(cell, *effect);
+            if after != cell {
+                self.undo.push((*at, cell));
+                self.replace(*at, after);
+            }
+            true
+        })
+    }
+
+    fn replace(&mut self, at: u32, cell: Cell) {
+        let before = std::mem::replace(&mut self.cells[at as usize], cell);
+        self.fingerprint ^= scatter(before.words(at)) ^ scatter(cell.words(at));
+    }
+
+    fn fit(&self, cell: Cell, effect: Effect) -> Fit {
+        match effect {
+            Effect::Holds { version, .. } if version != 0 && cell.version != 0 && version != cell.version => Fit::No,
+            Effect::Holds { value, .. } => Fit::of_number(cell.value, value),
+            Effect::HasVersion { or_is_absent, .. } if cell.value == ABSENT => Fit::of(or_is_absent),
+            Effect::HasVersion { version, .. } if cell.version != 0 => Fit::of(cell.version == version),
+            // Nobody read this write. Still it is not the one that was read under `version` with another value.
+            Effect::HasVersion { value, .. } => Fit::of_number(cell.value, value).min(Fit::Maybe),
+            Effect::HeldBy(session) | Effect::Release(session) => Fit::of_number(cell.holder, session),
+            Effect::Acquire(session) => {
+                let is_alive = Fit::of_number(self.cells[session as usize].value, NAMELESS);
+                let is_free = Fit::of_number(cell.holder, NOBODY).max(Fit::of_number(cell.holder, session));
+                is_alive.min(is_free).min(if cell.is_delayed { Fit::Maybe } else { Fit::Yes })
+            }
+            Effect::Write { .. } | Effect::Delete | Effect::Abandon { .. } => Fit::Yes,
+        }
+    }
+}
+
+/// The cell after an effect that fits. A condition teaches what was not known.
+fn after(cell: Cell, effect: Effect) -> Cell {
+    match effect {
+        Effect::Holds { value, version } => Cell { value, version: version.max(cell.version), ..cell },
+        Effect::HasVersion { version, .. } if cell.value != ABSENT && cell.value != ANY => Cell { version, ..cell },
+        Effect::HasVersion { .. } => cell,
+        Effect::HeldBy(holder) | Effect::Acquire(holder) => Cell { holder, ..cell },
+        Effect::Write { value, version } => Cell { value, version, ..cell },
+        Effect::Delete => Cell { is_delayed: cell.is_delayed, ..Cell::EMPTY },
+        Effect::Release(_) => Cell { holder: NOBODY, ..cell },
+        Effect::Abandon { deletes, .. } if cell.holder == ANY => Cell { value: if deletes { ANY } else { cell.value }, ..Cell::UNKNOWN },
+        Effect::Abandon { session, .. } if cell.holder != session => cell,
+        Effect::Abandon { deletes, .. } => Cell { value: if deletes { ABSENT } else { cell.value }, is_delayed: true, ..Cell::EMPTY },
+    }
+}
+
+/// Three words as 128 well-mixed bits.
+pub fn scatter([a, b, c]: [u64; 3]) -> u128 {
+    let high = mix(mix(mix(a ^ 0x9e37_79b9_7f4a_7c15) ^ b) ^ c);
+    let low = mix(mix(mix(c ^ 0xd1b5_4a32_d192_ed03) ^ a) ^ b);
+    u128::from(high) << 64 | u128::from(low)
+}
+
+/// The finaliser of SplitMix64 (Steele, Lea, Flood 2014): every input bit reaches every output bit.
+fn mix(x: u64) -> u64 {
+    let x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    x ^ (x >> 31)
+}

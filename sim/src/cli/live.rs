@@ -1,0 +1,145 @@
+//! `check live`: records what clients of a running cluster are told, and judges it.
+
+use super::check::Judge;
+use super::choice::planted_of;
+use super::{Args, Ending, Failure, terminal};
+use crate::checker::{Outcome, Recording};
+use crate::live::{self, Access, Api, Endpoint, Harm, Launch, News, Process, Settings, Target, Workload};
+use muster::config::TlsFiles;
+use muster::runtime::Runtime;
+use muster::runtime::tokio::Tokio;
+use muster::tls::{ServerTrust, https_client};
+use std::fs::File;
+use std::io::{BufWriter, Write};
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Runs the check, keeps its history and judges it.
+pub fn run(args: &Args) -> Result<Ending, Failure> {
+    let (seed, mut judge) = (terminal::fresh_seed(), Judge::new(args)?);
+    let api = if args.has("etcd") { Api::Etcd } else { Api::Consul };
+    let harms: Vec<Harm> = args.list("nemesis")?;
+    let target = if args.has("start") { own(args, api, &harms, seed)? } else { running(args, api, &harms)? };
+    let settings = settings(args, api, harms, &target, seed)?;
+    if settings.harms.contains(&Harm::Partition) {
+        live::enter_own_network().map_err(Failure::File)?;
+    }
+    // A file that cannot be written is found before the run, and an older one is kept until there is a new history.
+    let path = args.text("history").map_or_else(|| format!("history-{seed}.jsonl"), str::to_owned);
+    let unwritable = |e: std::io::Error| Failure::File(format!("{path}: {e}; name another file with --history"));
+    let is_new = !std::path::Path::new(&path).exists();
+    File::options().create(true).append(true).open(&path).map_err(unwritable)?;
+    let recording = live::record(&settings, target, &tell).map_err(|reason| {
+        is_new.then(|| std::fs::remove_file(&path));
+        Failure::File(reason)
+    })?;
+    let kept = File::create(&path).map(BufWriter::new).and_then(|mut file| recording.write(&mut file).and_then(|()| file.flush()));
+    tell(News::Remark(&summary(&recording)));
+    if recording.history.operations.iter().all(|operation| operation.returned().is_none()) {
+        return Err(Failure::File("no request was answered, so there is nothing to judge".to_owned()));
+    }
+    judge.judge(&path, &recording)?;
+    kept.map_err(unwritable)?;
+    Ok(judge.ending())
+}
+
+fn tell(news: News<'_>) {
+    match news {
+        News::Progress(line) => terminal::progress(&[line.to_owned()]),
+        News::Remark(line) => {
+            terminal::progress(&[]);
+            // A terminal that was closed must not keep the servers from being cleared away.
+            let _ = writeln!(std::io::stderr(), "{line}");
+        }
+    }
+}
+
+fn summary(recording: &Recording) -> String {
+    let operations = &recording.history.operations;
+    let [failed, unknown] = [Outcome::Failed, Outcome::Unknown].map(|it| operations.iter().filter(|other| other.outcome == it).count());
+    let (all, faults) = (operations.len(), recording.faults.len());
+    format!("{all} requests: {} answered, {failed} failed, {unknown} with an unknown outcome. Faults: {faults}", all - failed - unknown)
+}
+
+fn count(args: &Args, flag: &str, usual: u32, allowed: RangeInclusive<u32>) -> Result<u32, String> {
+    let given = args.number(flag)?.unwrap_or(usual);
+    if allowed.contains(&given) {
+        Ok(given)
+    } else {
+        Err(format!("--{flag} {given} must be from {} to {}", allowed.start(), allowed.end()))
+    }
+}
+
+fn own(args: &Args, api: Api, harms: &[Harm], seed: u64) -> Result<Target, String> {
+    if let Some(flag) = ["http", "pid"].into_iter().find(|flag| args.has(flag)) {
+        return Err(format!("--{flag} names a cluster that runs, --start makes a new one; give one of them"));
+    }
+    let are_apart = harms.contains(&Harm::Partition);
+    let count = count(args, "start", 3, if are_apart { 2..=9 } else { 1..=9 })? as u8;
+    let planted = planted_of(args)?.map(|planted| planted.name);
+    let program = match (args.text("binary"), api) {
+        (None, Api::Consul) => std::env::current_exe().map_err(|e| format!("this program was not found: {e}; give --binary"))?,
+        _ if planted.is_some() => return Err("--plant works only in this program's own agent, not with --binary or --etcd".to_owned()),
+        (binary, _) => binary.unwrap_or("etcd").into(),
+    };
+    Ok(Target::Own(Launch { count, program, planted, are_apart, seed }))
+}
+
+fn running(args: &Args, api: Api, harms: &[Harm]) -> Result<Target, Failure> {
+    let port = if api == Api::Etcd { 2379 } else { 8500 };
+    let endpoints: Vec<Endpoint> = args.items("http").map(|text| Endpoint::parse(text, port)).collect::<Result<_, _>>()?;
+    let refusal = match ["binary", "plant"].into_iter().find(|flag| args.has(flag)) {
+        _ if endpoints.is_empty() => "which cluster? Name its agents with --http, or let --start 3 make one".to_owned(),
+        Some(flag) => format!("--{flag} goes with --start"),
+        None if harms.contains(&Harm::Partition) => {
+            "--nemesis partition is refused with --http: it would change the network of a cluster that this command did not start. \
+             Give --start 3 instead"
+                .to_owned()
+        }
+        None if !harms.is_empty() && !args.has("pid") => {
+            "--nemesis touches only processes that this command started or was given; name them with --pid, or give --start 3".to_owned()
+        }
+        None if harms.is_empty() && args.has("pid") => "--pid goes with --nemesis kill or pause".to_owned(),
+        None => {
+            return Ok(Target::Running(endpoints, args.items("pid").map(Process::open).collect::<Result<_, _>>().map_err(Failure::File)?));
+        }
+    };
+    Err(refusal.into())
+}
+
+fn settings(args: &Args, api: Api, harms: Vec<Harm>, target: &Target, seed: u64) -> Result<Settings, String> {
+    let workload = args.value("workload")?.unwrap_or(Workload::Keys);
+    if api == Api::Etcd && workload != Workload::Keys {
+        return Err(format!("--workload {} needs Consul's API; with --etcd it must be keys", workload.word()));
+    }
+    let time = |flag, usual| match args.value::<Duration>(flag)? {
+        Some(Duration::ZERO) => Err(format!("--{flag} must be longer than 0s")),
+        given => Ok(given.unwrap_or(Duration::from_secs(usual))),
+    };
+    let prefix = args.value::<std::sync::Arc<str>>("prefix")?.unwrap_or("muster-check".into());
+    let (endpoints, agents) = match target {
+        Target::Running(endpoints, _) => (&endpoints[..], endpoints.len() as u32),
+        Target::Own(launch) => (&[][..], launch.count.into()),
+    };
+    let given = |flag, variable| args.text(flag).map(str::to_owned).or_else(|| std::env::var(variable).ok().filter(|_| api == Api::Consul));
+    let token = given("token", "CONSUL_HTTP_TOKEN").filter(|token| !token.is_empty() && !endpoints.is_empty());
+    let token = token.map(|token| token.parse().map_err(|_| "--token must be printable ASCII")).transpose()?;
+    let identity =
+        given("client-cert", "CONSUL_CLIENT_CERT").map(PathBuf::from).zip(given("client-key", "CONSUL_CLIENT_KEY").map(PathBuf::from));
+    let files = TlsFiles { ca_file: given("ca-file", "CONSUL_CACERT").map(PathBuf::from), identity, ..TlsFiles::default() };
+    let tls = || Tokio::block_on(https_client::<Tokio>(&files, ServerTrust::Verified, &muster::agent::read_certificates));
+    let tls = endpoints.iter().any(|it| it.is_secure).then(tls).transpose().map_err(|e| e.to_string())?;
+    Ok(Settings {
+        api,
+        access: Access { token, tls, patience: time("timeout", 2)? },
+        workload,
+        clients: count(args, "clients", (2 * agents).clamp(12, 200), 1..=200)?,
+        prefix: format!("{}/{seed}/", prefix.trim_matches('/')).trim_start_matches('/').to_owned(),
+        keys: count(args, "keys", 4, 1..=100)?,
+        rate: count(args, "rate", 500, 1..=100_000)?,
+        duration: time("for", 60)?,
+        harms,
+        seed,
+    })
+}

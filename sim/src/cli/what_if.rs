@@ -1,0 +1,40 @@
+//! `play`: what happens to a cluster, over many seeds.
+
+use super::check::write_page;
+use super::choice::{jobs_of, json_of};
+use super::{Args, Ending, Failure, terminal};
+use crate::parallel;
+use crate::what_if::{self, Figures, SHIPPED, Story};
+use std::path::Path;
+use std::sync::Arc;
+
+/// Plays a file or a shipped scenario, and prints the distributions.
+pub fn run(args: &Args) -> Result<Ending, Failure> {
+    let names = || SHIPPED.map(|(name, _)| name).join(", ");
+    let [word] = &args.words[..] else { return Err(format!("name one file, or one of {}", names()).into()) };
+    let text = match SHIPPED.iter().find(|(name, _)| name == word && !Path::new(word).is_file()) {
+        Some((_, text)) => (*text).to_owned(),
+        None => what_if::read_text(Path::new(word)).map_err(|e| Failure::File(format!("{e}. Shipped scenarios: {}", names())))?,
+    };
+    if args.has("print") {
+        terminal::print(text.trim_end());
+        return Ok(Ending::Fine);
+    }
+    let story = Story::parse(&text, Path::new(word).parent().unwrap_or(Path::new("")));
+    let story = Arc::new(story.map_err(|rule| Failure::File(format!("{word}: {rule}")))?);
+    let (json, seeds) = (json_of(args)?, args.seeds("seeds")?.unwrap_or(0..story.seeds));
+    let (mut figures, mut page) = (Figures::new(&story), None);
+    terminal::catch_interrupt();
+    let play = |seed| what_if::play(&story, seed, args.has("html") && seed == seeds.start);
+    parallel::each(seeds.clone(), jobs_of(args)?, play, |seed, (measured, drawn)| {
+        page = page.take().or(drawn);
+        figures.add(seed, measured);
+        terminal::progress(&[format!("{} of {} seeds", seed + 1 - seeds.start, seeds.end - seeds.start)]);
+        terminal::goes_on()
+    });
+    terminal::print(if json { figures.json().to_string() } else { figures.table() });
+    if let Some((path, page)) = args.text("html").zip(page) {
+        write_page(path, &page)?;
+    }
+    Ok(Ending::of(figures.is_as_expected()))
+}

@@ -1,0 +1,144 @@
+//! What the clients ask. Each stays with one agent, so that one that is cut off keeps its clients.
+
+use super::{Api, Run};
+use crate::checker::{Action, Clause, Found, Mode, Operation, Outcome, SessionRules, Verb};
+use crate::draws::Draws;
+use crate::words::words;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// What clients do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Workload {
+    /// They write, delete, compare-and-set, and read in every mode.
+    Keys,
+    /// The same, and they read and write two keys in one transaction.
+    Transactions,
+    /// They create and destroy sessions, acquire and release keys, and ask who holds them.
+    Locks,
+}
+
+words!(Workload, "a workload"; "keys" => Keys, "transactions" => Transactions, "locks" => Locks);
+
+/// After a request without an answer. Each such write makes the search longer.
+const BACK_OFF: Duration = Duration::from_millis(250);
+
+struct Client<'a> {
+    run: &'a Run<'a>,
+    number: u32,
+    draws: Draws,
+    written: u64,
+    /// What it last read of each key that was there.
+    seen: BTreeMap<Arc<str>, Found>,
+    session: Option<Arc<str>>,
+    /// The key that it holds, or may.
+    locked: Option<Arc<str>>,
+    /// Whether its session is to be destroyed, as it is after any doubt.
+    gives_up: bool,
+}
+
+/// The life of one client.
+pub async fn work(run: &Run<'_>, number: u32) {
+    let draws = Draws::new(run.settings.seed, "client", number.into());
+    let mut client = Client { run, number, draws, written: 0, seen: BTreeMap::new(), session: None, locked: None, gives_up: false };
+    let mut connection = run.connect(number as usize);
+    // All wake at the same moments, so that their requests overlap however fast the cluster is.
+    let period = u64::from(run.settings.clients) * 1_000_000_000 / u64::from(run.settings.rate);
+    while run.pause(Duration::from_nanos(period - run.now() % period)).await {
+        let (key, action) = client.choose();
+        let operation = run.perform(number, &mut connection, key, action).await;
+        client.learn(&operation);
+        if operation.returned().is_none() {
+            run.pause(BACK_OFF).await;
+        }
+    }
+    if let Some(id) = client.session {
+        run.perform(number, &mut connection, id.clone(), Action::on_key(&id, [Verb::DestroySession])).await;
+    }
+}
+
+impl Client<'_> {
+    fn key(&mut self) -> Arc<str> {
+        self.run.key(self.draws.below(self.run.settings.keys.into()))
+    }
+
+    /// A value that nobody else writes.
+    fn value(&mut self) -> Arc<str> {
+        self.written += 1;
+        format!("{}-{}", self.number, self.written).into()
+    }
+
+    fn choose(&mut self) -> (Arc<str>, Action) {
+        let (key, settings) = (self.key(), self.run.settings);
+        // Every other client of an agent only reads. One that writes would spend a partition waiting for its write.
+        let only_reads = (self.number as usize / self.run.endpoints.len()) % 2 == 1;
+        let action = match settings.workload {
+            Workload::Locks if only_reads => Action::on_key(&key, [Verb::Read(None), Verb::ReadHolder(None)]),
+            Workload::Locks => return self.lock(key),
+            Workload::Transactions if self.draws.chance(400_000) => self.transaction(&key, only_reads),
+            _ if only_reads || self.draws.chance(350_000) => {
+                Action::Get { mode: self.draws.weighted([(2, Mode::Default), (1, Mode::Consistent), (1, Mode::Stale)]) }
+            }
+            Workload::Keys | Workload::Transactions => self.write(&key),
+        };
+        (key, action)
+    }
+
+    fn write(&mut self, key: &Arc<str>) -> Action {
+        let (value, seen) = (self.value(), self.seen.get(key));
+        match (self.draws.below(10), seen, self.run.settings.api) {
+            (0, ..) => Action::Delete,
+            (1, Some(seen), Api::Consul) => Action::DeleteCas { expect: seen.modify },
+            (1 | 2, Some(seen), Api::Etcd) => Action::on_key(key, [Verb::CheckValue(Some(seen.value.clone())), Verb::Put(value)]),
+            (..7, ..) => Action::Cas { value, expect: seen.map_or(0, |seen| seen.modify) },
+            _ => Action::Put { value },
+        }
+    }
+
+    fn transaction(&mut self, key: &Arc<str>, only_reads: bool) -> Action {
+        let keys = [Some(key.clone()), Some(self.key()).filter(|other| other != key)].into_iter().flatten();
+        if only_reads || self.draws.chance(300_000) {
+            return Action::Transaction(keys.map(|key| Clause { key, verb: Verb::Read(None) }).collect());
+        }
+        let check = Clause { key: key.clone(), verb: Verb::CheckIndex(self.seen.get(key).map_or(0, |seen| seen.modify)) };
+        let (check, value) = (self.draws.chance(500_000).then_some(check), self.value());
+        Action::Transaction(check.into_iter().chain(keys.map(|key| Clause { key, verb: Verb::Put(value.clone()) })).collect())
+    }
+
+    fn lock(&mut self, key: Arc<str>) -> (Arc<str>, Action) {
+        self.gives_up |= self.draws.chance(3_000);
+        let (key, verbs) = match (self.session.clone(), self.locked.take()) {
+            // A session also ends with its node, which autopilot may remove.
+            (None, _) => ("(new)".into(), vec![Verb::CreateSession(SessionRules { expires: true, deletes: false })]),
+            (Some(id), _) if self.gives_up => (id, vec![Verb::DestroySession]),
+            (Some(id), Some(held)) => (held, vec![Verb::Release(id), Verb::Put(self.value())]),
+            (Some(id), None) if self.draws.chance(100_000) => (key, vec![Verb::Release(id), Verb::Put(self.value())]),
+            (Some(id), None) => (key, vec![Verb::Acquire(id), Verb::Put(self.value())]),
+        };
+        (key.clone(), Action::on_key(&key, verbs))
+    }
+
+    fn learn(&mut self, operation: &Operation) {
+        let mut remember = |key: &Arc<str>, found: &Option<Found>| match found {
+            Some(found) => self.seen.insert(key.clone(), found.clone()),
+            None => self.seen.remove(key),
+        };
+        match &operation.outcome {
+            Outcome::Read { found, .. } if operation.is_linearizable() => drop(remember(&operation.key, found)),
+            Outcome::Wrote { took: true, .. } => {
+                for Clause { key, verb } in operation.action.clauses() {
+                    match verb {
+                        Verb::Read(found) => drop(remember(key, found)),
+                        Verb::CreateSession(_) => (self.session, self.gives_up) = (Some(key.clone()), false),
+                        Verb::DestroySession => self.session = None,
+                        Verb::Acquire(_) => self.locked = Some(key.clone()),
+                        _ => {}
+                    }
+                }
+            }
+            Outcome::Failed | Outcome::Unknown => self.gives_up = true,
+            Outcome::Read { .. } | Outcome::Wrote { .. } => {}
+        }
+    }
+}

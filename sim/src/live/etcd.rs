@@ -1,0 +1,56 @@
+//! Requests in the JSON gateway of etcd 3. Its revisions are the indexes; a serializable read is a stale one.
+
+use super::http::{Connection, in_short};
+use super::{Answer, NoAnswer};
+use crate::checker::{Action, Clause, Found, Headers, Mode, Verb};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use hyper::Method;
+use serde_json::{Value, json};
+
+/// Sends one request.
+pub async fn ask(connection: &mut Connection, key: &str, action: &Action) -> Result<Answer, NoAnswer> {
+    let key = STANDARD.encode(key);
+    let put = |value: &str| json!({"key": key, "value": STANDARD.encode(value)});
+    let (compare, value) = match (action, action.clauses()) {
+        (Action::Put { value }, _) => return send(connection, "kv/put", put(value)).await.map(|_| Answer::Took(true)),
+        (Action::Delete, _) => return send(connection, "kv/deleterange", json!({"key": key})).await.map(|_| Answer::Took(true)),
+        (Action::Get { mode }, _) => {
+            return found(&send(connection, "kv/range", json!({"key": key, "serializable": *mode == Mode::Stale})).await?);
+        }
+        (Action::Cas { value, expect }, _) => (json!({"key": key, "result": "EQUAL", "target": "MOD", "mod_revision": expect}), value),
+        (_, [Clause { verb: Verb::CheckValue(Some(old)), .. }, Clause { verb: Verb::Put(value), .. }]) => {
+            (json!({"key": key, "result": "EQUAL", "target": "VALUE", "value": STANDARD.encode(&**old)}), value)
+        }
+        _ => unreachable!("no client asks etcd for {action:?}"),
+    };
+    let answer = send(connection, "kv/txn", json!({"compare": [compare], "success": [{"request_put": put(value)}]})).await?;
+    Ok(Answer::Took(answer["succeeded"] == true))
+}
+
+/// Whether the server says that it leads.
+pub async fn leads(connection: &mut Connection) -> bool {
+    send(connection, "maintenance/status", json!({})).await.is_ok_and(|status| status["leader"] == status["header"]["member_id"])
+}
+
+/// An error of etcd does not tell whether a write was proposed before it.
+async fn send(connection: &mut Connection, path: &str, body: Value) -> Result<Value, NoAnswer> {
+    let answer = connection.ask(Method::POST, &format!("/v3/{path}"), "authorization", body.to_string()).await?;
+    let document = serde_json::from_slice::<Value>(answer.body()).ok().filter(|it| answer.status() == 200 && it["header"].is_object());
+    document.ok_or_else(|| NoAnswer::unknown(in_short(&answer)))
+}
+
+fn found(answer: &Value) -> Result<Answer, NoAnswer> {
+    // The gateway writes 64-bit numbers as strings.
+    let number = |value: &Value| value.as_str().and_then(|text| text.parse().ok()).unwrap_or(0);
+    let entry = |row: &Value| {
+        let value = STANDARD.decode(row["value"].as_str().unwrap_or_default()).map_err(NoAnswer::unknown)?;
+        Ok(Found {
+            value: String::from_utf8_lossy(&value).into(),
+            modify: number(&row["mod_revision"]),
+            create: number(&row["create_revision"]),
+        })
+    };
+    let headers = Headers { index: number(&answer["header"]["revision"]), ..Headers::default() };
+    Ok(Answer::Found(answer["kvs"].get(0).map(entry).transpose()?, headers))
+}

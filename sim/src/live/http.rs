@@ -1,0 +1,142 @@
+//! One client's connection to one agent. A request is never sent twice.
+
+use super::NoAnswer;
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::header::HeaderValue;
+use hyper::{Method, Request, Response, Uri};
+use hyper_util::rt::TokioIo;
+use muster::tls::MaybeTls;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+const LARGEST_ANSWER: usize = 1 << 20;
+
+/// Where an agent answers.
+#[derive(Debug, Clone)]
+pub struct Endpoint {
+    /// What the history calls it.
+    pub name: Arc<str>,
+    /// Its name or address.
+    pub host: String,
+    /// Its port.
+    pub port: u16,
+    /// Whether it speaks HTTPS.
+    pub is_secure: bool,
+}
+
+impl Endpoint {
+    /// Reads `host`, `host:port`, or either behind `http://` or `https://`.
+    pub fn parse(text: &str, usual_port: u16) -> Result<Endpoint, String> {
+        let rule = || format!("--http {text:?} must be host:port, perhaps behind http:// or https://");
+        let uri: Uri = if text.contains("://") { text.to_owned() } else { format!("http://{text}") }.parse().map_err(|_| rule())?;
+        let (Some(scheme @ ("http" | "https")), Some(authority), "/") = (uri.scheme_str(), uri.authority(), uri.path()) else {
+            return Err(rule());
+        };
+        let port = if authority.as_str() == authority.host() { Some(usual_port) } else { authority.port_u16() };
+        let port = port.filter(|_| !authority.host().is_empty() && !authority.as_str().contains('@')).ok_or_else(rule)?;
+        Ok(Endpoint { name: authority.as_str().into(), host: authority.host().to_owned(), port, is_secure: scheme == "https" })
+    }
+}
+
+/// What every request needs.
+#[derive(Clone)]
+pub struct Access {
+    /// The ACL token.
+    pub token: Option<HeaderValue>,
+    /// Certificates, if an endpoint speaks HTTPS.
+    pub tls: Option<Arc<ClientConfig>>,
+    /// How long an answer is waited for.
+    pub patience: Duration,
+}
+
+/// A connection that is made when it is needed.
+pub struct Connection {
+    to: Endpoint,
+    access: Access,
+    open: Option<SendRequest<Full<Bytes>>>,
+}
+
+impl Connection {
+    /// One to be made to `to`.
+    pub fn new(to: Endpoint, access: Access) -> Connection {
+        Connection { to, access, open: None }
+    }
+
+    /// What the history calls the agent.
+    pub fn name(&self) -> Arc<str> {
+        self.to.name.clone()
+    }
+
+    /// The agent's name or address.
+    pub fn host(&self) -> &str {
+        &self.to.host
+    }
+
+    /// Sends a request with the token in the header `token_in`. Without an answer the connection is closed.
+    pub async fn ask(&mut self, method: Method, path: &str, token_in: &'static str, body: String) -> Result<Response<Bytes>, NoAnswer> {
+        let patience = self.access.patience;
+        let mut request = Request::builder().method(method).uri(path).header("host", format!("{}:{}", self.to.host, self.to.port));
+        if let Some(token) = &self.access.token {
+            request = request.header(token_in, token);
+        }
+        let request = request.body(Full::from(body)).map_err(NoAnswer::failed)?;
+        let mut http = match self.open.take().filter(|http| !http.is_closed()) {
+            Some(http) => http,
+            None => {
+                timeout(patience, self.connect()).await.map_err(|_| NoAnswer::failed(format!("no connection within {patience:?}")))??
+            }
+        };
+        let exchange = async {
+            http.ready().await.map_err(NoAnswer::failed)?;
+            let (head, body) = http.send_request(request).await.map_err(NoAnswer::unknown)?.into_parts();
+            Ok(Response::from_parts(head, Limited::new(body, LARGEST_ANSWER).collect().await.map_err(NoAnswer::unknown)?.to_bytes()))
+        };
+        let answer = timeout(patience, exchange).await.map_err(|_| NoAnswer::unknown(format!("no answer within {patience:?}")))??;
+        self.open = Some(http);
+        Ok(answer)
+    }
+
+    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, NoAnswer> {
+        let host = self.to.host.trim_matches(['[', ']']);
+        let stream = TcpStream::connect((host, self.to.port)).await.map_err(NoAnswer::failed)?;
+        stream.set_nodelay(true).map_err(NoAnswer::failed)?;
+        let stream = match self.access.tls.clone().filter(|_| self.to.is_secure) {
+            None => MaybeTls::Plain(stream),
+            Some(config) => {
+                let name = ServerName::try_from(host.to_owned()).map_err(NoAnswer::failed)?;
+                let secured = TlsConnector::from(config).connect(name, stream).await;
+                MaybeTls::Tls(Box::new(secured.map_err(|e| NoAnswer::failed(muster::tls::handshake_text(&e)))?.into()))
+            }
+        };
+        let (http, connection) = handshake(TokioIo::new(stream)).await.map_err(NoAnswer::failed)?;
+        drop(tokio::spawn(connection));
+        Ok(http)
+    }
+}
+
+/// An answer that was not expected, in a line.
+pub fn in_short(answer: &Response<Bytes>) -> String {
+    format!("{} {}", answer.status().as_u16(), answer.body()[..answer.body().len().min(200)].trim_ascii().escape_ascii())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Endpoint;
+
+    #[test]
+    fn an_address_has_a_host_and_perhaps_a_scheme_and_a_port() {
+        let parse = |text| Endpoint::parse(text, 8500).map(|it| (it.host, it.port, it.is_secure));
+        assert_eq!(parse("a"), Ok(("a".to_owned(), 8500, false)));
+        assert_eq!(parse("https://[::1]:1/"), Ok(("[::1]".to_owned(), 1, true)));
+        for bad in ["", "a:99999", "ftp://a", "a:1/v1", ":1", "me@a:1", "a b"] {
+            assert!(parse(bad).is_err_and(|rule| rule.contains("must be host:port")), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,283 @@
+//! `check live`: clients work on a cluster that really runs, a nemesis harms it, and what they were told is recorded.
+//!
+//! Nothing here is simulated. All clients run on one thread, so their times are those of one clock.
+#![allow(clippy::disallowed_methods, reason = "it lives on the real clock and on real sockets, outside of any run")]
+
+mod clients;
+mod consul;
+mod etcd;
+mod http;
+mod nemesis;
+mod network;
+mod servers;
+
+pub use clients::Workload;
+pub use http::{Access, Endpoint};
+pub use nemesis::{Harm, Process};
+pub use network::enter_own_network;
+pub use servers::Launch;
+
+use crate::checker::{Action, FaultSpan, Mode, Nanos, Operation, Outcome, Recording};
+use futures_util::future::join_all;
+use http::Connection;
+use nemesis::Victims;
+use servers::Servers;
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::sleep;
+
+/// The language of a cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Api {
+    /// Consul's HTTP API.
+    Consul,
+    /// The JSON gateway of etcd 3.
+    Etcd,
+}
+
+impl Api {
+    /// Sends one request. A transaction comes back with what it has read.
+    async fn ask(self, connection: &mut Connection, key: &Arc<str>, action: Action) -> Result<(Action, Answer), NoAnswer> {
+        match self {
+            Api::Consul => consul::ask(connection, key, action).await,
+            Api::Etcd => etcd::ask(connection, key, &action).await.map(|answer| (action, answer)),
+        }
+    }
+}
+
+/// What a request was answered.
+enum Answer {
+    /// Whether a write or a transaction took effect.
+    Took(bool),
+    /// What a read found.
+    Found(Option<crate::checker::Found>, crate::checker::Headers),
+}
+
+/// Why a request was not answered.
+#[derive(Debug)]
+struct NoAnswer {
+    /// Whether it may have had an effect all the same.
+    is_unknown: bool,
+    reason: String,
+}
+
+impl NoAnswer {
+    fn unknown(reason: impl ToString) -> NoAnswer {
+        NoAnswer { is_unknown: true, reason: reason.to_string() }
+    }
+
+    fn failed(reason: impl ToString) -> NoAnswer {
+        NoAnswer { is_unknown: false, reason: reason.to_string() }
+    }
+}
+
+/// The cluster to check.
+pub enum Target {
+    /// It runs already. The nemesis may touch these processes, and no others.
+    Running(Vec<Endpoint>, Vec<Process>),
+    /// It is started for this check, and removed afterwards.
+    Own(Launch),
+}
+
+/// What a check does.
+pub struct Settings {
+    /// The language of the cluster.
+    pub api: Api,
+    /// How its agents are asked.
+    pub access: Access,
+    /// What clients do.
+    pub workload: Workload,
+    /// How many clients there are.
+    pub clients: u32,
+    /// The prefix of all keys, with a slash at its end.
+    pub prefix: String,
+    /// How many keys there are.
+    pub keys: u32,
+    /// Requests of all clients in a second, at most.
+    pub rate: u32,
+    /// How long they work.
+    pub duration: Duration,
+    /// What the nemesis does, in turn.
+    pub harms: Vec<Harm>,
+    /// Decides what is asked and who is harmed, though not the timing.
+    pub seed: u64,
+}
+
+/// More operations than these do not fit into memory with their search.
+const MOST_OPERATIONS: usize = 3_000_000;
+/// After so long without any answer the cluster counts as gone.
+const GONE_AFTER: Duration = Duration::from_secs(30);
+/// How long a cluster that was just started may take to serve.
+const FORMS_WITHIN: Duration = Duration::from_secs(60);
+const TICK: Duration = Duration::from_millis(50);
+
+/// What clients, nemesis and overseer share.
+struct Run<'a> {
+    settings: &'a Settings,
+    endpoints: Vec<Endpoint>,
+    began: Instant,
+    recording: RefCell<Recording>,
+    /// When the last answer came, and how many there were.
+    answers: Cell<(Nanos, u64)>,
+    last_failure: RefCell<String>,
+    is_over: Cell<bool>,
+    tell: &'a dyn Fn(News<'_>),
+}
+
+/// What the person who waits is told.
+pub enum News<'a> {
+    /// Something happened.
+    Remark(&'a str),
+    /// How far it is.
+    Progress(&'a str),
+}
+
+/// Runs the check. An error means that no client has begun; whatever goes wrong later ends the run with a remark.
+pub fn record(settings: &Settings, target: Target, tell: &dyn Fn(News<'_>)) -> Result<Recording, String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
+    runtime.block_on(async {
+        // From here on no signal ends the process, which would leave servers paused or running.
+        let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup(), SignalKind::quit()];
+        let mut signals = kinds.map(signal).into_iter().collect::<Result<Vec<_>, _>>().map_err(|e| e.to_string())?;
+        let mut interrupted = futures_util::future::select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv())));
+        let (endpoints, mut victims) = match target {
+            Target::Running(endpoints, processes) => (endpoints, Victims::given(processes)),
+            Target::Own(launch) => Servers::start(launch, settings.api).map(|own| (own.endpoints(), Victims::Own(own)))?,
+        };
+        let (recording, answers, last_failure, is_over) = Default::default();
+        let mut run = Run { settings, endpoints, began: Instant::now(), recording, answers, last_failure, is_over, tell };
+        tokio::select! {
+            biased;
+            _ = &mut interrupted => return Err("interrupted before any client began".to_owned()),
+            ready = run.wait_for_cluster(&mut victims) => ready?,
+        }
+        run.began = Instant::now();
+        let clients = join_all((0..settings.clients).map(|client| clients::work(&run, client)));
+        tokio::join!(biased; run.oversee(interrupted), nemesis::strike(&run, &mut victims), clients);
+        if matches!(victims, Victims::Given { .. }) {
+            run.remove_keys().await;
+        }
+        Ok(run.recording.into_inner())
+    })
+}
+
+impl Run<'_> {
+    fn now(&self) -> Nanos {
+        self.began.elapsed().as_nanos() as Nanos
+    }
+
+    fn remark(&self, text: &str) {
+        (self.tell)(News::Remark(text));
+    }
+
+    fn connect(&self, to: usize) -> Connection {
+        Connection::new(self.endpoints[to % self.endpoints.len()].clone(), self.settings.access.clone())
+    }
+
+    fn key(&self, number: u64) -> Arc<str> {
+        format!("{}{number}", self.settings.prefix).into()
+    }
+
+    /// Waits for so long, or until the run is over. Whether it goes on.
+    async fn pause(&self, time: Duration) -> bool {
+        let until = Instant::now() + time;
+        while !self.is_over.get() && Instant::now() < until {
+            sleep(TICK.min(until - Instant::now())).await;
+        }
+        !self.is_over.get()
+    }
+
+    /// Sends a request and records it. Returns it as it was recorded.
+    async fn perform(&self, client: u32, connection: &mut Connection, key: Arc<str>, action: Action) -> Operation {
+        let invoked = self.now();
+        let answered = self.settings.api.ask(connection, &key, action.clone()).await;
+        let at = self.now();
+        let (action, outcome) = match answered {
+            Ok((action, Answer::Took(took))) => (action, Outcome::Wrote { at, took }),
+            Ok((action, Answer::Found(found, headers))) => (action, Outcome::Read { at, found, headers }),
+            Err(NoAnswer { is_unknown, reason }) => {
+                self.last_failure.replace(format!("{}: {reason}", connection.name()));
+                let outcome = if is_unknown && action.writes() { Outcome::Unknown } else { Outcome::Failed };
+                (action, outcome)
+            }
+        };
+        let key = action.clauses().first().map_or(key, |first| first.key.clone());
+        let operation = Operation { client, asked: connection.name(), key, action, invoked, outcome };
+        if operation.returned().is_some() && operation.is_linearizable() {
+            self.answers.set((at, self.answers.get().1 + 1));
+        }
+        self.recording.borrow_mut().history.operations.push(operation.clone());
+        operation
+    }
+
+    /// Writes down that a fault begins.
+    fn begin_fault(&self, fault: String) {
+        self.remark(&format!("{:>7.1} s  {fault}", self.began.elapsed().as_secs_f64()));
+        self.recording.borrow_mut().faults.push(FaultSpan { fault, from: self.now(), to: None });
+    }
+
+    /// Waits until every agent has taken a delete and answered a read. Of a running cluster one has to, at once.
+    async fn wait_for_cluster(&self, victims: &mut Victims) -> Result<(), String> {
+        loop {
+            let tries = (0..self.endpoints.len()).map(|to| async move {
+                let (mut connection, key) = (self.connect(to), self.key(0));
+                for action in [Action::Delete, Action::Get { mode: Mode::Consistent }] {
+                    let answered = self.settings.api.ask(&mut connection, &key, action).await;
+                    answered.map_err(|failure| format!("{}: {}", connection.name(), failure.reason))?;
+                }
+                Ok(())
+            });
+            let problems: Vec<String> = join_all(tries).await.into_iter().filter_map(Result::err).collect();
+            let Victims::Own(servers) = victims else {
+                if problems.len() == self.endpoints.len() {
+                    let advice = "Check the addresses of --http, --etcd if it is etcd, and that --token may write the keys of --prefix.";
+                    return Err(format!("the cluster does not serve:\n  {}\n{advice}", problems.join("\n  ")));
+                }
+                problems.iter().for_each(|problem| self.remark(&format!("going on although one does not serve: {problem}")));
+                return Ok(());
+            };
+            servers.all_run()?;
+            match problems.first() {
+                None => return Ok(()),
+                Some(problem) if self.began.elapsed() > FORMS_WITHIN => return Err(format!("the servers formed no cluster: {problem}")),
+                Some(_) => sleep(4 * TICK).await,
+            }
+        }
+    }
+
+    /// Shows the progress, and ends the run.
+    async fn oversee(&self, mut interrupted: impl Future + Unpin) {
+        while !self.is_over.get() && self.began.elapsed() < self.settings.duration {
+            let ((answered_at, answers), operations) = (self.answers.get(), self.recording.borrow().history.operations.len());
+            let (passed, all) = (self.began.elapsed().as_secs(), self.settings.duration.as_secs());
+            (self.tell)(News::Progress(&format!("{passed} of {all} s, {operations} requests, {answers} answers to judge")));
+            let reason = tokio::select! {
+                biased;
+                _ = &mut interrupted => "interrupted".to_owned(),
+                () = sleep(TICK) => match () {
+                    () if operations > MOST_OPERATIONS => format!("{MOST_OPERATIONS} requests are the most; lower --rate for a longer run"),
+                    () if self.now() - answered_at < GONE_AFTER.as_nanos() as Nanos => continue,
+                    () => format!("the cluster has not served for {GONE_AFTER:?} ({})", self.last_failure.borrow()),
+                },
+            };
+            self.remark(&format!("{reason}: the history so far is judged"));
+            break;
+        }
+        self.is_over.set(true);
+    }
+
+    async fn remove_keys(&self) {
+        for to in 0..self.endpoints.len() {
+            let (mut connection, mut left) = (self.connect(to), 0..u64::from(self.settings.keys));
+            while !left.is_empty() && self.settings.api.ask(&mut connection, &self.key(left.start), Action::Delete).await.is_ok() {
+                left.start += 1;
+            }
+            if left.is_empty() {
+                return;
+            }
+        }
+        self.remark(&format!("the keys below {} could not be removed; delete them when the cluster serves", self.settings.prefix));
+    }
+}

@@ -1,0 +1,153 @@
+//! Faults of real processes: one at a time, with a pause between them.
+
+use super::servers::Servers;
+use super::{Api, Run, consul, etcd};
+use crate::draws::Draws;
+use crate::words::words;
+use futures_util::future::join_all;
+use rustix::fd::OwnedFd;
+use rustix::io::Errno;
+use rustix::process::{Pid, PidfdFlags, Signal, getpid, pidfd_open, pidfd_send_signal, test_kill_process};
+use std::ops::Range;
+
+/// A kind of fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Harm {
+    /// `kill -9`, and a new start if the server is our own.
+    Kill,
+    /// `kill -STOP`, and then `kill -CONT`.
+    Pause,
+    /// A minority of the servers reaches the clients, but not the others.
+    Partition,
+}
+
+words!(Harm, "a nemesis"; "kill" => Kill, "pause" => Pause, "partition" => Partition);
+
+const CALM_MS: Range<u64> = 1_500..4_000;
+const FAULT_MS: Range<u64> = 3_000..6_000;
+
+/// A process that the user has named. It is held by a descriptor, so that no signal goes to a later one with its ID.
+pub struct Process {
+    id: Pid,
+    handle: OwnedFd,
+    is_paused: bool,
+}
+
+impl Process {
+    /// Takes hold of a process that may be signalled.
+    pub fn open(text: &str) -> Result<Process, String> {
+        let id = text.parse().ok().filter(|id| *id > 1).and_then(Pid::from_raw).filter(|id| *id != getpid());
+        let id = id.ok_or_else(|| format!("--pid {text:?} must be the ID of a server's process"))?;
+        let handle = test_kill_process(id).and_then(|()| pidfd_open(id, PidfdFlags::empty())).map_err(|e| refusal(id, e))?;
+        Ok(Process { id, handle, is_paused: false })
+    }
+
+    fn signal(&mut self, signal: Signal) -> Result<(), String> {
+        self.is_paused = signal == Signal::STOP;
+        pidfd_send_signal(&self.handle, signal).map_err(|e| refusal(self.id, e))
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        if self.is_paused {
+            // One that cannot be signalled is gone.
+            let _ = self.signal(Signal::CONT);
+        }
+    }
+}
+
+fn refusal(id: Pid, error: Errno) -> String {
+    match error {
+        Errno::PERM => format!("process {id} may not be signalled; run this as the user who owns it"),
+        Errno::SRCH => format!("there is no process {id} on this machine"),
+        other => format!("process {id}: {other}"),
+    }
+}
+
+/// Whom faults may strike.
+pub enum Victims {
+    /// Servers that were started for this check.
+    Own(Servers),
+    /// Processes that the user has named, and how many of them were killed.
+    Given { processes: Vec<Process>, killed: usize },
+}
+
+impl Victims {
+    /// These processes, all alive.
+    pub fn given(processes: Vec<Process>) -> Victims {
+        Victims::Given { processes, killed: 0 }
+    }
+}
+
+/// Lets the faults strike in turn until the run is over. A fault that cannot be made ends the run.
+pub async fn strike(run: &Run<'_>, victims: &mut Victims) {
+    let mut draws = Draws::new(run.settings.seed, "nemesis", 0);
+    for (turn, harm) in run.settings.harms.iter().cycle().enumerate() {
+        if !run.pause(draws.millis(CALM_MS)).await {
+            return;
+        }
+        let struck = match victims {
+            Victims::Own(servers) => strike_own(run, servers, *harm, turn, &mut draws).await,
+            Victims::Given { processes, killed } => strike_given(run, processes, killed, *harm, &mut draws).await,
+        };
+        if let Err(reason) = struck {
+            run.remark(&format!("{reason}: the history so far is judged"));
+            return run.is_over.set(true);
+        }
+    }
+}
+
+/// Lets a fault that has struck last.
+async fn last(run: &Run<'_>, fault: String, draws: &mut Draws) {
+    run.begin_fault(fault);
+    run.pause(draws.millis(FAULT_MS)).await;
+    run.recording.borrow_mut().faults.last_mut().expect("it was begun").to = Some(run.now());
+}
+
+async fn strike_own(run: &Run<'_>, servers: &mut Servers, harm: Harm, turn: usize, draws: &mut Draws) -> Result<(), String> {
+    servers.all_run()?;
+    let count = run.endpoints.len();
+    let leads = join_all((0..count).map(|at| async move {
+        match run.settings.api {
+            Api::Consul => consul::leads(&mut run.connect(at)).await,
+            Api::Etcd => etcd::leads(&mut run.connect(at)).await,
+        }
+    }));
+    let leader = leads.await.iter().position(|leads| *leads);
+    let first = leader.filter(|_| turn == 0 || draws.chance(500_000)).unwrap_or_else(|| draws.below(count as u64) as usize);
+    let minority: Vec<usize> = (first..=first + draws.below((count as u64 - 1).max(2) / 2) as usize).map(|at| at % count).collect();
+    let name = |at: &usize| format!("{}{}", run.endpoints[*at].name, if Some(*at) == leader { " (leader)" } else { "" });
+    servers.harm(harm, &minority)?;
+    last(run, format!("{} {}", harm.word(), minority.iter().map(name).collect::<Vec<_>>().join(", ")), draws).await;
+    servers.heal(harm, &minority)
+}
+
+async fn strike_given(
+    run: &Run<'_>,
+    processes: &mut Vec<Process>,
+    killed: &mut usize,
+    harm: Harm,
+    draws: &mut Draws,
+) -> Result<(), String> {
+    // Nobody here can start them again, so a majority is left alive.
+    if processes.is_empty() || (harm == Harm::Kill && *killed >= (run.endpoints.len() - 1).max(2) / 2) {
+        return Ok(());
+    }
+    let at = draws.below(processes.len() as u64) as usize;
+    let fault = format!("{} process {}", harm.word(), processes[at].id);
+    match harm {
+        Harm::Kill => {
+            processes.remove(at).signal(Signal::KILL)?;
+            *killed += 1;
+            run.begin_fault(format!("{fault}, which this check does not start again"));
+            Ok(())
+        }
+        Harm::Pause => {
+            processes[at].signal(Signal::STOP)?;
+            last(run, fault, draws).await;
+            processes[at].signal(Signal::CONT)
+        }
+        Harm::Partition => unreachable!("it is refused for a cluster that runs already"),
+    }
+}

@@ -1,0 +1,146 @@
+//! Servers that are started for one check: on loopback addresses of their own, or each in a network namespace.
+
+use super::network::Network;
+use super::{Api, Endpoint, Harm};
+use rustix::process::{Pid, Signal, kill_process};
+use std::fs::{self, DirBuilder, File};
+use std::net::Ipv4Addr;
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+/// What is to be started.
+pub struct Launch {
+    /// How many servers.
+    pub count: u8,
+    /// The program.
+    pub program: PathBuf,
+    /// The fault to plant, if the program is this one.
+    pub planted: Option<&'static str>,
+    /// Whether each gets a network of its own, so that they can be cut off.
+    pub are_apart: bool,
+    /// Tells this check's folder and addresses from those of others.
+    pub seed: u64,
+}
+
+/// Servers that run. They are killed, and their data is removed, when this is dropped.
+pub struct Servers {
+    launch: Launch,
+    api: Api,
+    folder: PathBuf,
+    network: Option<Network>,
+    running: Vec<Child>,
+}
+
+impl Servers {
+    /// Starts them, without waiting for a cluster.
+    pub fn start(launch: Launch, api: Api) -> Result<Servers, String> {
+        let network = launch.are_apart.then(|| Network::new(launch.count)).transpose()?;
+        let folder = std::env::temp_dir().join(format!("muster-check-{}-{}", std::process::id(), launch.seed));
+        DirBuilder::new().mode(0o700).create(&folder).map_err(|e| format!("{}: {e}; set TMPDIR to another folder", folder.display()))?;
+        let mut servers = Servers { launch, api, folder, network, running: Vec::new() };
+        for at in 0..servers.launch.count.into() {
+            let child = servers.spawn(at)?;
+            servers.running.push(child);
+        }
+        Ok(servers)
+    }
+
+    /// Where they answer.
+    pub fn endpoints(&self) -> Vec<Endpoint> {
+        let port = if self.api == Api::Etcd { 2379 } else { 8500 };
+        let endpoint = |at| Endpoint { name: name(at).into(), host: self.address(at).to_string(), port, is_secure: false };
+        (0..self.launch.count.into()).map(endpoint).collect()
+    }
+
+    /// An error, with the end of its log, if one has ended by itself.
+    pub fn all_run(&mut self) -> Result<(), String> {
+        let Some((at, status)) = self.running.iter_mut().enumerate().find_map(|(at, child)| Some((at, child.try_wait().ok()??))) else {
+            return Ok(());
+        };
+        let log = fs::read_to_string(self.log(at)).unwrap_or_default();
+        let end: Vec<&str> = log.lines().skip(log.lines().count().saturating_sub(8)).collect();
+        Err(format!(
+            "server {} of {} has ended ({status}). Its log ends:\n  {}\n",
+            name(at),
+            self.launch.program.display(),
+            end.join("\n  ")
+        ))
+    }
+
+    /// Lets a fault strike these servers.
+    pub fn harm(&mut self, harm: Harm, some: &[usize]) -> Result<(), String> {
+        match harm {
+            Harm::Kill => some.iter().try_for_each(|at| self.running[*at].kill().and_then(|()| self.running[*at].wait().map(drop))),
+            Harm::Pause => self.signal(some, Signal::STOP),
+            Harm::Partition => return self.network.as_ref().expect("they were started apart").cut(some),
+        }
+        .map_err(|e| format!("{}: {e}", harm.word()))
+    }
+
+    /// Ends a fault.
+    pub fn heal(&mut self, harm: Harm, some: &[usize]) -> Result<(), String> {
+        match harm {
+            Harm::Kill => some.iter().try_for_each(|at| self.spawn(*at).map(|child| self.running[*at] = child)),
+            Harm::Pause => self.signal(some, Signal::CONT).map_err(|e| format!("pause: {e}")),
+            Harm::Partition => self.network.as_ref().expect("they were started apart").mend(some),
+        }
+    }
+
+    fn signal(&self, some: &[usize], signal: Signal) -> std::io::Result<()> {
+        some.iter().try_for_each(|at| Ok(kill_process(Pid::from_child(&self.running[*at]), signal)?))
+    }
+
+    fn address(&self, at: usize) -> Ipv4Addr {
+        // By the process ID, so that checks at the same time do not meet.
+        let [.., high, low] = std::process::id().to_be_bytes();
+        if self.network.is_some() { Network::address(at) } else { Ipv4Addr::new(127, high | 0x80, low, 201 + at as u8) }
+    }
+
+    fn log(&self, at: usize) -> PathBuf {
+        self.folder.join(format!("{}.log", name(at)))
+    }
+
+    fn spawn(&self, at: usize) -> Result<Child, String> {
+        let log = || File::options().create(true).append(true).open(self.log(at)).map_err(|e| format!("{}: {e}", self.log(at).display()));
+        // The server dies with this process, even if that is killed.
+        let mut command = Command::new("setpriv");
+        command.args(["--pdeathsig", "KILL"]).args(self.network.iter().flat_map(|network| network.entrance(at)));
+        command.arg(&self.launch.program).args(self.arguments(at)).stdin(Stdio::null()).stdout(log()?).stderr(log()?);
+        // In a group of its own it does not get the terminal's Ctrl-C.
+        command.process_group(0).spawn().map_err(|e| format!("setpriv: {e}; install util-linux"))
+    }
+
+    fn arguments(&self, at: usize) -> Vec<String> {
+        let (name, ip, count) = (name(at), self.address(at), usize::from(self.launch.count));
+        let words = match self.api {
+            Api::Consul => {
+                let plant = self.launch.planted.map(|fault| format!("--plant {fault}")).unwrap_or_default();
+                let join: String = (0..count).filter(|it| *it != at).map(|it| format!(" -retry-join={}", self.address(it))).collect();
+                format!("agent {plant} -server -bootstrap-expect={count} -node={name} -bind={ip} -client={ip} -retry-interval=1s {join}")
+            }
+            Api::Etcd => {
+                let peers: Vec<String> = (0..count).map(|it| format!("{}=http://{}:2380", self::name(it), self.address(it))).collect();
+                let urls = format!("--listen-client-urls=http://{ip}:2379 --advertise-client-urls=http://{ip}:2379");
+                let peer_urls = format!("--listen-peer-urls=http://{ip}:2380 --initial-advertise-peer-urls=http://{ip}:2380");
+                format!("--name={name} {urls} {peer_urls} --initial-cluster={}", peers.join(","))
+            }
+        };
+        words.split_whitespace().map(str::to_owned).chain([format!("--data-dir={}", self.folder.join(name).display())]).collect()
+    }
+}
+
+fn name(at: usize) -> String {
+    format!("s{}", at + 1)
+}
+
+impl Drop for Servers {
+    fn drop(&mut self) {
+        // What fails here has ended, or is gone, already.
+        for child in &mut self.running {
+            let _ = child.kill().and_then(|()| child.wait());
+        }
+        let _ = fs::remove_dir_all(&self.folder);
+    }
+}
