@@ -22,11 +22,18 @@ pub struct Drawing {
     roles: BTreeMap<Who, usize>,
     /// Requests about keys. The history tells them better, if there is one.
     of_keys: Vec<Bar>,
+    /// What machines such as `n1` are called instead.
+    names: BTreeMap<String, String>,
 }
 
 fn lane(world: &World, who: Who) -> Lane {
-    let named = world.settings.get(&who).and_then(|settings| settings.get("node_name")?.as_str());
-    Lane::Node(named.filter(|_| world.tuned.contains_key(&who)).map_or_else(|| who.to_string(), str::to_owned))
+    let name = who.to_string();
+    Lane::Node(world.drawing.as_ref().and_then(|drawing| drawing.names.get(&name).cloned()).unwrap_or(name))
+}
+
+/// From now on a machine is drawn under this name.
+pub fn name(who: Who, name: String) {
+    world::with(|world| world.drawing.as_mut().map(|drawing| drawing.names.insert(who.to_string(), name)));
 }
 
 /// A message leaves now, and arrives then or never.
@@ -75,20 +82,23 @@ pub fn request(world: &mut World, (from, to): (Who, Who), sent: Nanos, status: O
 /// The checker has judged a history.
 pub fn history(history: &History, report: &checker::Report) {
     world::try_with(|world| {
-        let names: BTreeMap<Lane, Lane> = world.tuned.keys().map(|who| (Lane::Node(who.to_string()), lane(world, *who))).collect();
         let Some(drawing) = world.drawing.as_mut().filter(|_| !history.operations.is_empty()) else { return };
         drawing.of_keys.retain(|bar| bar.text.contains("acquire=") || bar.text.contains("release="));
         drawing.page.add_history(history, report);
-        for asked in drawing.page.bars.iter_mut().filter_map(|bar| bar.asked.as_mut()) {
-            *asked = names.get(asked).unwrap_or(asked).clone();
+        for bar in &mut drawing.page.bars {
+            if let Some(Lane::Node(asked)) = &mut bar.asked {
+                *asked = drawing.names.get(asked).unwrap_or(asked).clone();
+            }
         }
     });
 }
 
 /// The page of a run that was drawn. `violation` is what it is about.
 pub fn page(footprint: &Footprint, title: String, text: String, violation: Option<&Violation>) -> Option<Page> {
-    let Drawing { page, of_keys, .. } = footprint.drawing.clone()?;
-    let faults = footprint.struck.iter().map(|it| FaultSpan { fault: it.fault.words(), from: it.from, to: it.to }).collect();
+    let Drawing { page, of_keys, names, .. } = footprint.drawing.clone()?;
+    let named =
+        |words: String| words.split([' ', ',']).map(|word| names.get(word).map_or(word, String::as_str)).collect::<Vec<_>>().join(" ");
+    let faults = footprint.struck.iter().map(|it| FaultSpan { fault: named(it.fault.words()), from: it.from, to: it.to }).collect();
     let is_of_history = violation.is_none_or(|it| it.id.starts_with('K') || it.id.contains("linearizable"));
     let violation = page.violation.filter(|_| is_of_history).or(violation.map(|it| (it.at, it.at)));
     Some(Page { title, text, faults, violation, bars: [page.bars, of_keys].concat(), ..page })

@@ -5,8 +5,7 @@ use crate::history::{Clock, History, Operation};
 use crate::rounds::Budget;
 use crate::search::{Deepest, Progress, Search, Start};
 use crate::seen::Exact;
-use crate::shrink::{Excerpt, shrink};
-use std::collections::BTreeSet;
+use crate::shrink::{Excerpt, shrink, with_writers};
 use std::sync::Arc;
 
 /// One operation of a counterexample.
@@ -55,28 +54,6 @@ pub(crate) fn explain(history: &History, problem: &Problem, found: Excerpt, budg
         parts: sources.iter().map(|at| Part { operation: history.operations[*at].clone(), at: *at }).collect(),
         clock: Clock::Time,
     })
-}
-
-/// The kept steps, and the write that each of them saw. The proof does not need it, but whoever reads it does.
-fn with_writers(problem: &Problem, kept: &[usize]) -> BTreeSet<usize> {
-    /// A longer list is no help to anybody.
-    const EXPLAINED: usize = 50;
-    let mut shown: BTreeSet<usize> = kept.iter().copied().collect();
-    for reader in kept.iter().map(|at| &problem.steps[*at]).filter(|step| !problem.deed(step).is_refused && kept.len() <= EXPLAINED) {
-        for value in problem.deed(reader).effects.iter().filter_map(|(_, effect)| effect.needs()) {
-            let provides = |at: &usize| {
-                let deed = problem.deed(&problem.steps[*at]);
-                deed.writes() && deed.effects.iter().any(|(_, effect)| effect.provides() == Some(value))
-            };
-            // The last one before it; else the first one, which came too late.
-            let writer = (0..problem.steps.len()).filter(provides).min_by_key(|at| {
-                let invoked = problem.steps[*at].invoked;
-                (invoked > reader.returned, invoked.abs_diff(reader.returned))
-            });
-            shown.extend(writer);
-        }
-    }
-    shown
 }
 
 /// How far these steps alone get. A start that is not known tells the better story, if it is enough to stop them.

@@ -8,6 +8,7 @@ use crate::compile::{Need, Problem, Step};
 use crate::history::Nanos;
 use crate::search::{Progress, Search, Start};
 use crate::seen::Fingerprints;
+use std::collections::BTreeSet;
 
 /// The steps that have to find a place, while all others are given freedom.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,11 +82,34 @@ pub fn shrink(problem: &Problem, excerpt: Excerpt, budget: u64) -> Excerpt {
         let is_smaller = shrinking.drop_chunks(chunk);
         chunk = if chunk == 1 && is_smaller { 1 } else { (chunk / 2).min(shrinking.best.kept.len()) };
     }
+    shrinking.prefer_writers();
     // A step may be kept only to say what the store held. The real beginning says that as well.
     for at in (0..shrinking.best.kept.len()).rev().filter(|_| problem.steps.len() < 1_000) {
         shrinking.drop(at..at + 1, Start::Empty);
     }
     shrinking.best
+}
+
+/// The kept steps, and the write that each of them saw. The proof does not need it, but whoever reads it does.
+pub fn with_writers(problem: &Problem, kept: &[usize]) -> BTreeSet<usize> {
+    /// A longer list is no help to anybody.
+    const EXPLAINED: usize = 50;
+    let mut shown: BTreeSet<usize> = kept.iter().copied().collect();
+    for reader in kept.iter().map(|at| &problem.steps[*at]).filter(|step| !problem.deed(step).is_refused && kept.len() <= EXPLAINED) {
+        for value in problem.deed(reader).effects.iter().filter_map(|(_, effect)| effect.needs()) {
+            let provides = |at: &usize| {
+                let deed = problem.deed(&problem.steps[*at]);
+                deed.writes() && deed.effects.iter().any(|(_, effect)| effect.provides() == Some(value))
+            };
+            // The last one before it; else the first one, which came too late.
+            let writer = (0..problem.steps.len()).filter(provides).min_by_key(|at| {
+                let invoked = problem.steps[*at].invoked;
+                (invoked > reader.returned, invoked.abs_diff(reader.returned))
+            });
+            shown.extend(writer);
+        }
+    }
+    shown
 }
 
 struct Shrinking<'a> {
@@ -116,6 +140,20 @@ impl Shrinking<'_> {
             }
         }
         self.best.kept.len() < before
+    }
+
+    /// A read may be kept only to prove that a write had happened. If that write proves it too, it is one step less
+    /// to show.
+    fn prefer_writers(&mut self) {
+        let (problem, kept) = (self.problem, self.best.kept.clone());
+        for read in kept.iter().filter(|at| kept.len() < 10 && !problem.deed(&problem.steps[**at]).writes()) {
+            let exchanged: BTreeSet<usize> = with_writers(problem, &[*read]).into_iter().chain(self.best.kept.clone()).collect();
+            let rest = Excerpt { kept: exchanged.into_iter().filter(|at| at != read && *at < answered(problem)).collect(), ..self.best };
+            let is_shorter = with_writers(problem, &rest.kept).len() < with_writers(problem, &self.best.kept).len();
+            if is_shorter && rest.is_illegal(problem, &mut self.budget) {
+                self.best = rest;
+            }
+        }
     }
 
     /// Does without these kept steps if the rest is still illegal.

@@ -41,6 +41,12 @@ fn reads_that_go_back_in_time_are_illegal_and_the_counterexample_is_those_reads_
 }
 
 #[test]
+fn a_read_is_not_shown_where_the_write_that_it_saw_is_proof_enough() {
+    let report = judged(&[PUT_A, PUT_B, &get(2, 65, 70, "b"), &get(3, 75, 80, "a")].concat());
+    assert_eq!(report.counterexample.unwrap().parts.iter().map(|part| part.at).collect::<Vec<_>>(), [0, 1, 3]);
+}
+
+#[test]
 fn a_write_without_an_answer_may_happen_later_or_never() {
     let unanswered = r#"{"client":5,"key":"k","op":"put","value":"c","invoked":5,"outcome":"unknown"}
 "#;

@@ -66,7 +66,9 @@ async fn run(story: Arc<Story>, seed: u64) -> Result<Measured, String> {
     let hosts = |is_server| story.agents.iter().filter(|agent| agent.is_server == is_server).map(|agent| agent.who).collect();
     let users = (0..story.zones.len()).map(Story::programs_of).collect();
     let plan = Plan { servers: hosts(true), clients: hosts(false), users, latency: story.within_zone.clone(), ..Plan::empty("play", seed) };
+    story.zones.iter().enumerate().for_each(|(zone, name)| drawing::name(Story::programs_of(zone), format!("{name}-programs")));
     for agent in &story.agents {
+        drawing::name(agent.who, agent.name.clone());
         configure(agent.who, "node_name", agent.name.as_str().into());
         world::with(|w| {
             w.encrypted |= agent.config.encryption.key.is_some();
