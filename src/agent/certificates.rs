@@ -5,20 +5,36 @@ use super::hooks::AgentHooks;
 use crate::config::Config;
 use crate::runtime::{Runtime, sleep};
 use crate::tls::{AgentTls, TlsFileError, TlsSetup};
+use ring::digest::{Context, SHA256};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Longest file of certificates that is read. A system's bundle of all authorities has a quarter of a mebibyte.
 const LONGEST_FILE: u64 = 16 << 20;
 
+/// Tells whether two readings of certificates and keys found the same.
+pub(super) type CertificatesDigest = Vec<u8>;
+
 /// Reads what `config` names, away from the runtime's threads.
-pub(super) async fn load_certificates<R: Runtime>(config: &Config, hooks: &AgentHooks) -> Result<TlsSetup, TlsFileError> {
+pub(super) async fn load_certificates<R: Runtime>(config: &Config, hooks: &AgentHooks) -> Result<(TlsSetup, CertificatesDigest), TlsFileError> {
     let (settings, server, read) = (config.tls.clone(), config.server, hooks.certificates.clone());
     let path = settings.rpc.ca_file.clone().unwrap_or_default();
-    let loaded = R::spawn_blocking(move || TlsSetup::load::<R>(&settings, server, &*read)).await;
-    loaded.unwrap_or_else(|error| Err(TlsFileError::Authority { path, why: error.to_string() }))
+    let loaded = R::spawn_blocking(move || {
+        let seen = Arc::new(Mutex::new(Context::new(&SHA256)));
+        let digest = seen.clone();
+        let read_and_note = move |path: &Path| {
+            let files = read(path)?;
+            files.iter().for_each(|(_, bytes)| seen.lock().expect("no panic while held").update(bytes));
+            Ok(files)
+        };
+        let setup = TlsSetup::load::<R>(&settings, server, &read_and_note)?;
+        let digest = digest.lock().expect("no panic while held").clone().finish();
+        Ok((setup, digest.as_ref().to_vec()))
+    });
+    loaded.await.unwrap_or_else(|error| Err(TlsFileError::Authority { path, why: error.to_string() }))
 }
 
 /// From when on the log says once a day that a certificate will expire.

@@ -186,12 +186,17 @@ impl Connections {
     }
 
     pub(super) fn admit(&self, client: IpAddr, now: Instant) -> Admission {
+        self.admit_up_to(self.allowed.per_client, client, now)
+    }
+
+    /// The same with another bound on the connections of one address.
+    pub(super) fn admit_up_to(&self, per_client: usize, client: IpAddr, now: Instant) -> Admission {
         let mut open = self.shared.lock();
         if open.draining || open.by_number.len() >= self.allowed.connections {
             return Admission::Full;
         }
         let count = open.by_client.entry(client).or_default();
-        if *count >= self.allowed.per_client {
+        if *count >= per_client {
             return Admission::TooMany;
         }
         *count += 1;

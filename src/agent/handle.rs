@@ -2,11 +2,13 @@
 
 use super::archives::SnapshotArchives;
 use super::bootstrap::Bootstrap;
+use super::certificates::CertificatesDigest;
 use super::changes_under_way::ChangesUnderWay;
 use super::dns;
 use super::events::UserEventStore;
 use super::federation::WanMemory;
 use super::hooks::{AgentHooks, StartError};
+use super::http::LiveHttpSettings;
 use super::lifecycle::{AgentPhase, Lifecycle};
 use super::local::LocalAgent;
 use super::member_tags::MemberTagState;
@@ -24,6 +26,7 @@ use crate::raft::Raft;
 use crate::rpc;
 use crate::runtime::Runtime;
 use crate::tls::AgentTls;
+use arc_swap::ArcSwap;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::atomic::AtomicBool;
@@ -66,8 +69,12 @@ pub(super) struct AgentInner<R: Runtime> {
     pub bootstrap: Arc<Bootstrap<R>>,
     /// What DNS answers by, and what it counted.
     pub dns: Arc<dns::SharedDns>,
-    /// Held while the configuration is read again.
-    pub reloads: tokio::sync::Mutex<()>,
+    /// Held while the configuration is read again; has the certificates in use.
+    pub reloads: tokio::sync::Mutex<CertificatesDigest>,
+    /// The configuration as it was last taken over. Only the keys that can be reloaded are in force as they stand here.
+    pub reloaded: ArcSwap<Config>,
+    pub http_settings: Arc<ArcSwap<LiveHttpSettings>>,
+    pub rpc_limits: rpc::ListenerLimits,
     pub hooks: AgentHooks,
     pub rpc_served: Arc<rpc::Counters>,
     /// What other agents asked this one to change.

@@ -4,11 +4,15 @@ use super::certificates::load_certificates;
 use super::definition_warnings::advice;
 use super::handle::Agent;
 use super::hooks::AgentNotice;
-use crate::config::{Config, ScriptChecks, SourceLocation};
+use super::http::{HeaderRefused, LiveHttpSettings};
+use super::start::rpc_limits;
+use crate::api::reload::CERTIFICATES;
+use crate::config::{ChangedKeys, Config, ScriptChecks, SourceLocation};
 use crate::logic::local::LocalError;
 use crate::model::quote;
 use crate::runtime::Runtime;
 use crate::tls::TlsFileError;
+use std::sync::Arc;
 
 /// Why a configuration was not taken over. Nothing is changed then.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -25,6 +29,9 @@ pub enum ReloadError {
     /// A certificate or key cannot be used.
     #[error("Failed reloading tls configuration: {0}")]
     Tls(#[from] TlsFileError),
+    /// A header that answers should carry cannot be sent.
+    #[error(transparent)]
+    Header(#[from] HeaderRefused),
 }
 
 /// A definition of a file was refused by the agent.
@@ -78,7 +85,7 @@ pub(super) fn check_scripts(config: &Config, policy: ScriptChecks) -> Result<(),
     if refused.is_empty() { Ok(()) } else { Err(ScriptsRefused(refused)) }
 }
 
-/// Says that a reload has begun, and that it is over however it ends: whoever asked for it may go away while it runs.
+/// Says that a reload has begun, and that it is over however it ends.
 struct ReloadNotice<'a>(&'a (dyn Fn(AgentNotice) + Send + Sync));
 
 impl ReloadNotice<'_> {
@@ -95,18 +102,29 @@ impl Drop for ReloadNotice<'_> {
 }
 
 impl<R: Runtime> Agent<R> {
-    /// Reads the configuration again and takes over what a running agent can: `log_level`, `dns_config`, `recursors`,
-    /// certificates and what is verified with them, `acl`, `member_tags`, the watches, the definitions of services and
-    /// checks, and how much of their output is kept. Other keys that changed are told in the log. A configuration that
-    /// would not start an agent changes nothing.
+    /// Reads the configuration again and takes over all that a running agent can, or nothing if anything in it is
+    /// refused. The answer and the log say what changed since the last reading, and what differs from the start and
+    /// waits for the next.
     ///
-    /// Reloads take turns; one that is dropped while it waits or reads has no effect.
-    pub async fn reload(&self) -> Result<(), ReloadError> {
-        let _turn = self.0.reloads.lock().await;
+    /// Reloads take turns. One that was asked for is carried out, also if its caller goes away.
+    pub async fn reload(&self) -> Result<ChangedKeys, ReloadError> {
+        let agent = self.clone();
+        let reloading = R::run_to_end(async move {
+            let reloaded = agent.read_and_take_over().await;
+            if let Err(why) = &reloaded {
+                tracing::error!(%why, "the configuration is not taken over, nothing is changed");
+            }
+            reloaded
+        });
+        reloading.await.unwrap_or_else(|error| Err(ReloadError::Unreadable(format!("the agent is stopping: {error}"))))
+    }
+
+    async fn read_and_take_over(&self) -> Result<ChangedKeys, ReloadError> {
+        let mut certificates_in_use = self.0.reloads.lock().await;
         let _told = ReloadNotice::begin(&*self.0.hooks.notify);
         let reread = self.0.hooks.reread.clone();
         let read = R::spawn_blocking(move || reread()).await.unwrap_or_else(|error| Err(error.to_string()));
-        let config = read.map_err(ReloadError::Unreadable)?;
+        let config = Arc::new(read.map_err(ReloadError::Unreadable)?);
         if config.server && config.federation.primary != self.config().federation.primary {
             return Err(ReloadError::Unreadable(super::federation::primary_changed(
                 &quote(self.config().primary_datacenter().as_str()),
@@ -114,36 +132,62 @@ impl<R: Runtime> Agent<R> {
             )));
         }
         check_scripts(&config, self.config().check_tuning.scripts)?;
-        let tls = load_certificates::<R>(&config, &self.0.hooks).await?;
+        let http = LiveHttpSettings::of(self.config(), &config)?;
+        let (tls, certificates) = load_certificates::<R>(&config, &self.0.hooks).await?;
         let proxies = self.0.proxies.bind::<R>(&config.proxies).await.map_err(ReloadError::Unreadable)?;
+        // The last step that can fail, and the first that changes anything.
         let applied = self.local().apply_definitions(config.services.clone(), config.checks.clone()).await;
         applied.map_err(|why| DefinitionRefused::of(&config, why))?;
+
+        let before = self.0.reloaded.swap(config.clone());
+        let mut changes = before.given.changes(&config.given);
+        changes.at_restart = self.config().given.changes(&config.given).at_restart;
+        if *certificates_in_use != certificates {
+            *certificates_in_use = certificates;
+            changes.live.push(CERTIFICATES);
+        }
         tls.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         self.0.tls.replace(tls);
         self.watch_expiry();
+        self.0.http_settings.store(Arc::new(http));
         self.reload_access_control(&config.acl).await;
         self.reload_tags(&config.member_tags).await;
         self.local().keep_output(&config.check_tuning);
         self.0.watches.apply(&config.watches);
         self.0.proxies.apply(proxies, &self.0.subscriptions);
         self.0.dns.reload(self.config(), &config);
+        self.take_over_tuning(&before, &config);
         self.0.hooks.log.set_level(&config.log_level);
-        self.say_what_changed(&config);
-        Ok(())
+        say_what_changed(&config, &changes);
+        Ok(changes)
     }
 
-    fn say_what_changed(&self, config: &Config) {
-        let changes = self.config().given.changes(&config.given);
-        tracing::info!(
-            log_level = config.log_level,
-            services = config.services.len(),
-            checks = config.checks.len(),
-            "the configuration was read again"
-        );
-        let advice = advice(&config.services, &config.checks);
-        config.warnings.iter().chain(&advice).for_each(|warning| tracing::warn!("{warning}"));
-        if !changes.at_restart.is_empty() {
-            tracing::warn!(keys = changes.at_restart.join(", "), "these keys were changed and take effect when the agent is started again");
+    fn take_over_tuning(&self, before: &Config, config: &Config) {
+        if config.node_meta != before.node_meta {
+            self.local().set_node_meta(self.config(), self.node_id(), &config.node_meta);
         }
+        self.0.rpc_limits.replace(rpc_limits(config));
+        self.subscriptions().limit_fetches(&config.cache);
+        if let Some(raft) = self.raft() {
+            raft.tune_compaction(&config.raft);
+        }
+    }
+}
+
+fn say_what_changed(config: &Config, changes: &ChangedKeys) {
+    tracing::info!(
+        changed = if changes.live.is_empty() { "nothing".to_owned() } else { changes.live.join(", ") },
+        log_level = config.log_level,
+        services = config.services.len(),
+        checks = config.checks.len(),
+        "the configuration was read again"
+    );
+    let advice = advice(&config.services, &config.checks);
+    config.warnings.iter().chain(&advice).for_each(|warning| tracing::warn!("{warning}"));
+    if !changes.at_restart.is_empty() {
+        tracing::warn!(keys = changes.at_restart.join(", "), "these keys were changed and take effect when the agent is started again");
+    }
+    if !changes.ignored.is_empty() {
+        tracing::warn!(keys = changes.ignored.join(", "), "these keys were changed and have no effect in this release");
     }
 }

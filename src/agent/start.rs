@@ -40,6 +40,7 @@ use crate::raft::{self, Raft, RpcPeers};
 use crate::rpc;
 use crate::runtime::{Disk, Runtime};
 use crate::tls::AgentTls;
+use arc_swap::ArcSwap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
@@ -63,7 +64,7 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
     check_scripts(&config, config.check_tuning.scripts)?;
     let scratches = TemporaryFiles::open(disk.clone()).map_err(|source| DataDirError::Io { path: path.clone(), source })?;
     let local = LocalAgent::open(&config, node_id, disk.clone(), ProbeSetting::at(docker_socket(&config, &hooks))).await?;
-    let tls = load_certificates::<R>(&config, &hooks).await?;
+    let (tls, certificates) = load_certificates::<R>(&config, &hooks).await?;
     say_what_to_know(&config, node_id, &tls.warnings);
     let tls = Arc::new(AgentTls::new(tls));
     let listeners = Listeners::<R>::open(&config).await?;
@@ -89,6 +90,9 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
     let watches = ConfiguredWatches::new(subscriptions.clone(), events.clone(), lan.clone(), hooks.docker.clone(), hooks.shell.clone());
     let agent = Agent(Arc::new(AgentInner {
         member_tags: MemberTagState::new(&config.member_tags).into(),
+        reloaded: ArcSwap::new(config.clone()),
+        http_settings: settings.live.clone(),
+        rpc_limits: rpc_limits(&config).into(),
         config,
         node_id,
         lifecycle,
@@ -104,7 +108,7 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
         bootstrap: Arc::new(Bootstrap::new(router.clone(), node_id, disk)),
         router,
         dns,
-        reloads: tokio::sync::Mutex::default(),
+        reloads: certificates.into(),
         hooks,
         rpc_served: Arc::default(),
         changes: ChangesUnderWay::default(),
@@ -129,7 +133,7 @@ impl<R: Runtime> Agent<R> {
     fn open_to_clients(&self, settings: HttpSettings, listeners: Listeners<R>, hello: rpc::Hello) {
         if let Some(listener) = listeners.rpc {
             let served = self.0.rpc_served.clone();
-            self.keep(rpc::serve::<R, _>(listener, hello, self.clone(), (rpc_limits(self.config()), self.0.tls.clone()), served));
+            self.keep(rpc::serve::<R, _>(listener, hello, self.clone(), (self.0.rpc_limits.clone(), self.0.tls.clone()), served));
         }
         self.0.proxies.apply(listeners.proxies, &self.0.subscriptions);
         let http = Http::<R, Agent<R>>::new(settings, self.clone());
@@ -398,7 +402,7 @@ fn hello_of(config: &Config) -> rpc::Hello {
     rpc::Hello { role, datacenter: config.datacenter.clone(), node: config.node_name.clone() }
 }
 
-fn rpc_limits(config: &Config) -> rpc::RpcLimits {
+pub(super) fn rpc_limits(config: &Config) -> rpc::RpcLimits {
     rpc::RpcLimits {
         connections_per_address: config.limits.rpc_max_conns_per_client,
         handshake: config.limits.rpc_handshake_timeout,

@@ -29,6 +29,7 @@ pub mod proxy;
 pub mod query;
 pub mod read;
 pub mod registration;
+pub mod reload;
 pub mod session;
 pub mod txn;
 pub mod ui;

@@ -14,21 +14,24 @@ pub struct ChangedKeys {
     pub live: Vec<&'static str>,
     /// Those that have an effect when the agent is started again.
     pub at_restart: Vec<&'static str>,
+    /// Those that are accepted and have no effect.
+    pub ignored: Vec<&'static str>,
 }
 
 impl MergedSettings {
-    /// What `later` changes. Keys without effect are left out.
+    /// What `later` changes.
     pub fn changes(&self, later: &MergedSettings) -> ChangedKeys {
         let mut changes = ChangedKeys::default();
         for key in keys::all().filter(|key| !self.0.agrees(&later.0, key.path)) {
             match key.effect {
                 keys::KeyEffect::Live => changes.live.push(key.path),
                 keys::KeyEffect::Used | keys::KeyEffect::Unprotected(_) => changes.at_restart.push(key.path),
-                keys::KeyEffect::NotYet => {}
+                keys::KeyEffect::NotYet => changes.ignored.push(key.path),
             }
         }
         changes.live.sort_unstable();
         changes.at_restart.sort_unstable();
+        changes.ignored.sort_unstable();
         changes
     }
 
@@ -54,33 +57,23 @@ mod tests {
     fn what_changed_is_told_by_when_it_takes_effect() {
         let before = of(r#"log_level = "info" service { name = "web" port = 1 } ports { http = 1 } ui = true"#);
         let same = of(r#"ports { http = 1 } ui = false log_level = "info" service { port = 1 name = "web" }"#);
-        assert_eq!(before.given.changes(&same.given), ChangedKeys::default(), "ui has no effect");
+        assert_eq!(before.given.changes(&same.given), ChangedKeys { ignored: vec!["ui"], ..ChangedKeys::default() });
         let after = of(r#"log_level = "warn" service { name = "web" port = 2 } check { name = "c" ttl = "1s" } retry_max = 3"#);
         let changes = before.given.changes(&after.given);
         assert_eq!(changes.live, ["check", "log_level", "service"]);
         assert_eq!(changes.at_restart, ["ports.http", "retry_max"]);
-        let (dns, others): (Vec<&str>, Vec<&str>) = MergedSettings::live_keys().into_iter().partition(|key| key.starts_with("dns_config."));
-        let is_of_tls = |key: &&str| ["ca_", "cert_", "key_", "tls", "verify_"].iter().any(|start| key.starts_with(start));
-        let (tls, others): (Vec<&str>, Vec<&str>) = others.into_iter().partition(is_of_tls);
-        assert!(tls.contains(&"verify_incoming") && tls.contains(&"tls.https.cert_file"));
-        let (acl, others): (Vec<&str>, Vec<&str>) = others.into_iter().partition(|key| key.starts_with("acl"));
-        assert!(acl.contains(&"acl.enabled") && acl.contains(&"acl_token"));
-        assert_eq!(
-            others,
-            [
-                "check",
-                "check_output_max_size",
-                "checks",
-                "discard_check_output",
-                "log_level",
-                "member_tags",
-                "proxy",
-                "recursors",
-                "service",
-                "services",
-                "watches"
-            ]
-        );
-        assert!(dns.contains(&"dns_config.soa.min_ttl") && !dns.contains(&"dns_config.prefer_namespace"));
+    }
+
+    #[test]
+    fn what_consul_reloads_is_taken_over() {
+        let live = MergedSettings::live_keys();
+        let of_consul = "log_level service services check checks watches acl.tokens.agent ca_file tls.https.cert_file node_meta \
+            http_config.response_headers limits.http_max_conns_per_client limits.rpc_max_conns_per_client dns_config.soa.min_ttl \
+            recursors raft_snapshot_interval raft_snapshot_threshold raft_trailing_logs cache.entry_fetch_rate \
+            cache.entry_fetch_max_burst discard_check_output check_output_max_size enable_debug";
+        for key in of_consul.split(' ') {
+            assert!(live.contains(&key), "{key}");
+        }
+        assert!(!live.contains(&"dns_config.prefer_namespace") && !live.contains(&"ports.http"));
     }
 }

@@ -41,7 +41,7 @@ const SHORT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Makes snapshots when they are due and gives the log before them up.
 pub(super) async fn keep_log_short<R: Runtime>(raft: Weak<RaftInner<R>>) {
-    let Some((interval, grown)) = raft.upgrade().map(|inner| (inner.tuning.snapshot_interval, inner.space.grown())) else { return };
+    let Some((mut interval, grown)) = raft.upgrade().map(|inner| (inner.tuning.snapshot_interval, inner.space.grown())) else { return };
     // The log is to leave room for a snapshot from the start.
     let _ = raft.upgrade().map(|inner| CompactionState::of(&inner));
     let mut count_at = spread::<R>(interval);
@@ -54,7 +54,8 @@ pub(super) async fn keep_log_short<R: Runtime>(raft: Weak<RaftInner<R>>) {
         }
         let Some(inner) = raft.upgrade() else { return };
         let counts = R::now() >= count_at;
-        if counts {
+        let interval_before = std::mem::replace(&mut interval, inner.compaction.load().snapshot_interval);
+        if counts || interval != interval_before {
             count_at = spread::<R>(interval);
         }
         if look(&inner, counts).await.is_err() {
@@ -142,7 +143,7 @@ impl CompactionState {
 
 /// Makes a snapshot if one is due, by the number of entries only if that `counts` now.
 async fn look<R: Runtime>(inner: &Arc<RaftInner<R>>, counts: bool) -> Result<(), Fatal<Types<R>>> {
-    let threshold = counts.then_some(inner.tuning.snapshot_threshold);
+    let threshold = counts.then_some(inner.compaction.load().snapshot_threshold);
     let mut standing = CompactionState::of(inner);
     if inner.space.space() == DiskSpace::Short && !is_planted("entries-only") {
         make_room(inner, standing).await?;
@@ -193,7 +194,7 @@ async fn make_room<R: Runtime>(inner: &RaftInner<R>, standing: CompactionState) 
 /// whichever are fewer.
 async fn purge<R: Runtime>(inner: &RaftInner<R>, standing: CompactionState, trailing: u64) -> Result<(), Fatal<Types<R>>> {
     let by_bytes = inner.space.last_to_purge(standing.snapshot, trailing);
-    let by_entries = standing.snapshot.checked_sub(inner.tuning.trailing_logs);
+    let by_entries = standing.snapshot.checked_sub(inner.compaction.load().trailing_logs);
     match by_bytes.max(by_entries) {
         Some(last) => inner.core.trigger().purge_log(last).await,
         None => Ok(()),

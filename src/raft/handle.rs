@@ -16,6 +16,7 @@ use crate::config::RaftTuning;
 use crate::model::simulation::is_planted;
 use crate::model::{Index, NodeId, Topic};
 use crate::runtime::{Runtime, watch};
+use arc_swap::ArcSwap;
 use futures_util::FutureExt;
 use openraft::LinearizerOption;
 use openraft::errors::{ForwardReason, ForwardToLeader, LinearizableReadError, RaftError};
@@ -52,6 +53,8 @@ pub(super) struct RaftInner<R: Runtime> {
     pub(super) core: OpenRaft<R>,
     pub(super) id: NodeId,
     pub(super) tuning: RaftTuning,
+    /// The same as of the last reload; only what it says of snapshots and of the log behind them counts.
+    pub(super) compaction: ArcSwap<RaftTuning>,
     pub(super) published: Arc<PublishedViews>,
     pub(super) proposals: Arc<Semaphore>,
     pub(super) default_reads: Arc<Rounds>,
@@ -81,6 +84,14 @@ impl<R: Runtime> Raft<R> {
     /// This server's id.
     pub fn id(&self) -> NodeId {
         self.0.id
+    }
+
+    /// Takes over when snapshots are made and how much of the log stays behind them. The timing of elections stays.
+    pub fn tune_compaction(&self, tuning: &RaftTuning) {
+        if self.0.compaction.swap(Arc::new(tuning.clone())).snapshot_interval != tuning.snapshot_interval {
+            // The task that makes snapshots sleeps by the old interval.
+            self.0.space.grown().notify_one();
+        }
     }
 
     /// The newest applied state on this server, which may lag behind the leader's.

@@ -15,6 +15,7 @@ use crate::config::RaftTuning;
 use crate::model::NodeId;
 use crate::model::simulation::is_planted;
 use crate::runtime::{Runtime, watch};
+use arc_swap::ArcSwap;
 use openraft::RaftLogReader;
 use openraft::storage::{LogState, RaftLogStorage};
 use std::io;
@@ -91,6 +92,7 @@ impl<R: Runtime> Raft<R> {
         let raft = Raft(Arc::new(RaftInner {
             core,
             id: setup.id,
+            compaction: ArcSwap::from_pointee(setup.tuning.clone()),
             tuning: setup.tuning,
             published,
             proposals: Arc::new(Semaphore::new(PROPOSALS)),

@@ -1,5 +1,7 @@
 //! Every bound of the calls between agents, and what happens at it.
 
+use arc_swap::ArcSwap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The usual [`RpcLimits::frame`]. Whatever agents send each other has to fit.
@@ -44,6 +46,27 @@ pub struct RpcLimits {
     pub idle: Duration,
     /// How long written bytes may stay unaccepted by a peer that reads nothing. Then the connection is dropped.
     pub stalled: Duration,
+}
+
+/// The bounds of a listener, which can be replaced while it serves. Clones are the same bounds.
+#[derive(Debug, Clone)]
+pub struct ListenerLimits(Arc<ArcSwap<RpcLimits>>);
+
+impl ListenerLimits {
+    /// Connections that come from now on have these.
+    pub fn replace(&self, limits: RpcLimits) {
+        self.0.store(Arc::new(limits));
+    }
+
+    pub(super) fn current(&self) -> Arc<RpcLimits> {
+        self.0.load_full()
+    }
+}
+
+impl From<RpcLimits> for ListenerLimits {
+    fn from(limits: RpcLimits) -> ListenerLimits {
+        ListenerLimits(Arc::new(ArcSwap::from_pointee(limits)))
+    }
 }
 
 impl Default for RpcLimits {

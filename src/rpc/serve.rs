@@ -5,7 +5,7 @@ use super::frame::{Frame, FrameKind};
 use super::hello::{self, Hello};
 use super::serving::Serving;
 use super::wire::FrameStream;
-use super::{Caller, Handler, PeerRole, RpcLimits};
+use super::{Caller, Handler, ListenerLimits, PeerRole};
 use crate::runtime::{OpenFiles, Runtime, TcpListener, TcpStream, sleep, timeout};
 use crate::tls::{AgentTls, MaybeTls, PeekedStream, PeerAdmission};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -28,7 +28,7 @@ const MOST_KEPT_PLACES: usize = 256;
 struct ListenerSide<H> {
     hello: Hello,
     handler: H,
-    limits: RpcLimits,
+    limits: ListenerLimits,
     tls: Arc<AgentTls>,
     counters: Arc<Counters>,
     addresses: Mutex<BTreeMap<IpAddr, usize>>,
@@ -57,11 +57,11 @@ pub async fn serve<R: Runtime, H: Handler>(
     listener: R::TcpListener,
     hello: Hello,
     handler: H,
-    (limits, tls): (RpcLimits, Arc<AgentTls>),
+    (limits, tls): (impl Into<ListenerLimits>, Arc<AgentTls>),
     counters: Arc<Counters>,
 ) {
     let kept = KeptPlaces::new(R::open_files());
-    let side = Arc::new(ListenerSide { hello, handler, limits, tls, counters, addresses: Mutex::default(), kept });
+    let side = Arc::new(ListenerSide { hello, handler, limits: limits.into(), tls, counters, addresses: Mutex::default(), kept });
     let mut tasks = Tasks::<R>(FuturesUnordered::new());
     // The accept under way is kept, not repeated, while tasks end.
     let mut accept = pin!(listener.accept());
@@ -95,7 +95,7 @@ impl<R: Runtime> Drop for Tasks<R> {
 fn admit<R: Runtime, H: Handler>(side: &Arc<ListenerSide<H>>, stream: R::TcpStream, peer: SocketAddr, tasks: &mut Tasks<R>) {
     let Some(place) = ConnectionSlot::take(side, peer.ip()) else {
         count(&side.counters.over_limit);
-        return turn_away(stream, format!("too many connections from one address (limit {})", side.limits.connections_per_address));
+        return turn_away(stream, format!("too many connections from one address (limit {})", side.limits.current().connections_per_address));
     };
     let kept = match R::open_files().has_room_for_client(stream.descriptor()) {
         true => None,
@@ -129,7 +129,7 @@ impl<H> ConnectionSlot<H> {
     fn take(side: &Arc<ListenerSide<H>>, address: IpAddr) -> Option<ConnectionSlot<H>> {
         let mut addresses = side.addresses.lock().expect("no panic while held");
         let taken = addresses.entry(address).or_default();
-        if *taken >= side.limits.connections_per_address {
+        if *taken >= side.limits.current().connections_per_address {
             return None;
         }
         *taken += 1;
@@ -164,7 +164,8 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
     kept: Option<OwnedSemaphorePermit>,
 ) {
     let side = &*place.side;
-    let (mut wire, them, _place_of_client_agent) = match timeout::<R, _>(side.limits.handshake, meet(side, stream, kept)).await {
+    let limits = side.limits.current();
+    let (mut wire, them, _place_of_client_agent) = match timeout::<R, _>(limits.handshake, meet(side, stream, kept)).await {
         Ok(Ok((wire, them, place))) => {
             tracing::debug!(%peer, node = %them.node, role = ?them.role, "rpc: connected");
             (wire, them, place)
@@ -179,13 +180,13 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
         }
     };
     count(&side.counters.connected);
-    wire.set_limit(side.limits.frame);
+    wire.set_limit(limits.frame);
     let caller = Caller { address: peer, role: them.role };
     let start = |id, method, body| {
         let handler = side.handler.clone();
         async move { (id, handler.handle(caller, method, body).await) }
     };
-    let mut serving = Serving::<R, _, _, _>::new(wire, start, &side.limits, &side.counters);
+    let mut serving = Serving::<R, _, _, _>::new(wire, start, &limits, &side.counters);
     let why = std::future::poll_fn(|cx| serving.poll(cx)).await;
     if serving.in_flight() > 0 {
         count(&side.counters.lost);

@@ -78,6 +78,11 @@ pub trait Runtime: Debug + Default + Copy + Ord + Send + Sync + Unpin + UnwindSa
     where
         F: FnOnce() -> T + Send + 'static,
         T: Send + 'static;
+    /// Runs `work`, which must not be left half done because its caller went away. The default runs it in place, and
+    /// so gives it up with its caller: a further task would change the order of every recorded simulation.
+    fn run_to_end<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> impl Future<Output = io::Result<T>> + Send {
+        async move { Ok(work.await) }
+    }
     /// Cancels a task at its next await.
     fn abort<T: Send + 'static>(task: &Self::JoinHandle<T>);
     /// 64 random bits.

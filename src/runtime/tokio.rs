@@ -102,6 +102,10 @@ impl Runtime for Tokio {
         async move { task.await.map_err(io::Error::other) }
     }
 
+    async fn run_to_end<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> io::Result<T> {
+        Tokio::spawn(work).await.map_err(io::Error::other)
+    }
+
     fn abort<T: Send + 'static>(task: &tokio::task::JoinHandle<T>) {
         task.abort();
     }

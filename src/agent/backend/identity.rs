@@ -50,7 +50,7 @@ impl<R: Runtime> Agent<R> {
             coord,
             member: shown(&local).expect("this agent knows itself"),
             stats,
-            meta: node_meta(config.node_meta.clone()),
+            meta: node_meta(self.0.reloaded.load().node_meta.clone()),
         }
     }
 
@@ -67,7 +67,7 @@ impl<R: Runtime> Agent<R> {
             ("DNSPort", port(config.listen.dns.first()).into()),
             ("Datacenter", config.datacenter.as_str().into()),
             ("DevMode", config.dev.into()),
-            ("EnableDebug", config.enable_debug.into()),
+            ("EnableDebug", self.0.reloaded.load().enable_debug.into()),
             ("GRPCPort", (-1).into()),
             ("HTTPPort", port(config.listen.http.first()).into()),
             ("HTTPSPort", port(config.listen.https.first()).into()),

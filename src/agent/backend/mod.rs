@@ -21,7 +21,7 @@ use crate::api::monitor::Monitor;
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, RaftServer, ServersHealth};
 use crate::api::proxy::ProxyStatus;
 use crate::api::read::{ReadMode, ReadOptions};
-use crate::config::{AclSettings, AgentTokenKind};
+use crate::config::{AclSettings, AgentTokenKind, ChangedKeys};
 use crate::gossip::{QuestionSpec, UserEvent};
 use crate::logic::events::EventRing;
 use crate::logic::expiry::RenewalResult;
@@ -210,7 +210,7 @@ impl<R: Runtime> Backend for Agent<R> {
         Agent::local(self).change(change).await
     }
 
-    async fn reload(&self) -> Result<(), RequestError> {
+    async fn reload(&self) -> Result<ChangedKeys, RequestError> {
         Agent::reload(self).await.map_err(|e| RequestError::Refused(e.to_string()))
     }
 

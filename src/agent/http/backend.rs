@@ -14,7 +14,7 @@ use crate::api::metrics::Metric;
 use crate::api::monitor::Monitor;
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
 use crate::api::proxy::ProxyStatus;
-use crate::config::{AclSettings, AgentTokenKind};
+use crate::config::{AclSettings, AgentTokenKind, ChangedKeys};
 use crate::gossip::{QuestionSpec, UserEvent};
 use crate::logic::events::EventRing;
 use crate::logic::expiry::RenewalResult;
@@ -167,9 +167,9 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// once if that could be done. A call that was dropped may still have its effect.
     fn change_local(&self, change: LocalChange) -> impl Future<Output = Result<(), LocalError>> + Send;
 
-    /// Reads the configuration's definitions again and goes by them from now on; the error names what is wrong, and
-    /// everything stays as it was.
-    fn reload(&self) -> impl Future<Output = Result<(), RequestError>> + Send;
+    /// Reads the configuration again and goes by it from now on; the error names what is wrong, and everything stays as
+    /// it was.
+    fn reload(&self) -> impl Future<Output = Result<ChangedKeys, RequestError>> + Send;
 
     /// The tags that the operator gave to this agent.
     fn member_tags(&self) -> impl Future<Output = MemberTags> + Send;

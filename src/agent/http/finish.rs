@@ -55,7 +55,7 @@ pub(super) fn add_headers(reply: &mut HttpReply, settings: &HttpSettings, policy
     headers.insert(DATE, date);
     headers.insert(VARY, HeaderValue::from_static("Accept-Encoding"));
     headers.insert(DEFAULT_ACL_POLICY, HeaderValue::from_static(policy.as_str()));
-    for (name, value) in &settings.response_headers {
+    for (name, value) in &settings.live.load().response_headers {
         headers.insert(name.clone(), value.clone());
     }
 }

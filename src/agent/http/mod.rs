@@ -22,7 +22,7 @@ mod turn_away;
 
 pub use authorize::route_permissions;
 pub use backend::{AnswerSource, Backend, CacheStatus, LeaveTrace, PoolKind, QueryAnswer, QueryBackend, RequestError};
-pub use settings::{HeaderRefused, HttpSettings};
+pub use settings::{HeaderRefused, HttpSettings, LiveHttpSettings};
 
 use crate::agent::connections::{Admission, AdmittedConnection, ConnectionActivity, ConnectionLimits, ConnectionSignal, Connections};
 use crate::runtime::{Runtime, TcpListener, TcpStream, sleep, timeout};
@@ -93,7 +93,8 @@ impl<R: Runtime, B: Backend> Http<R, B> {
             backend,
             connections: Connections::new(ConnectionLimits {
                 connections: MOST_CONNECTIONS,
-                per_client: settings.max_connections_per_client,
+                // The bound can be reloaded, so it is given with each connection.
+                per_client: usize::MAX,
                 idle: IDLE_LIMIT,
                 arrival: ARRIVAL_LIMIT,
             }),
@@ -149,7 +150,8 @@ impl<R: Runtime, B: Backend> Http<R, B> {
 
     fn welcome(&self, stream: R::TcpStream, client: SocketAddr, tls: Option<&Arc<AgentTls>>) {
         let has_room = R::open_files().has_room_for_client(stream.descriptor());
-        let reason = match self.shared.connections.admit(client.ip().to_canonical(), R::now()) {
+        let per_client = self.shared.settings.live.load().max_connections_per_client;
+        let reason = match self.shared.connections.admit_up_to(per_client, client.ip().to_canonical(), R::now()) {
             Admission::Admitted(guest) if has_room => {
                 match tls {
                     None => drop(R::spawn(self.clone().converse(in_the_clear::<R>(stream), client, guest))),
@@ -168,7 +170,8 @@ impl<R: Runtime, B: Backend> Http<R, B> {
 
     /// Agrees on TLS before anything else.
     async fn secure(self, tls: Arc<AgentTls>, stream: R::TcpStream, client: SocketAddr, guest: AdmittedConnection) {
-        match Box::pin(timeout::<R, _>(self.shared.settings.tls_handshake, tls.accept_client(stream))).await {
+        let patience = self.shared.settings.live.load().tls_handshake;
+        match Box::pin(timeout::<R, _>(patience, tls.accept_client(stream))).await {
             Ok(Ok(stream @ MaybeTls::Tls(_))) => self.converse(stream, client, guest).await,
             Ok(Ok(stream @ MaybeTls::Plain(_))) => self.shared.turn_away.answer::<R>(stream, TurnAwayReason::PlainToHttps),
             Ok(Err(why)) => tracing::debug!(%client, %why, "https: no handshake"),

@@ -2,8 +2,10 @@
 
 use crate::api::json::Layout;
 use crate::config::{Config, TelemetryTuning};
+use arc_swap::ArcSwap;
 use hyper::header::{HeaderName, HeaderValue};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The server's bounds and habits.
@@ -13,22 +15,18 @@ pub struct HttpSettings {
     pub layout: Layout,
     /// How numbers are told.
     pub telemetry: TelemetryTuning,
+    /// What can be replaced while the server runs. Clones of the settings share it.
+    pub live: Arc<ArcSwap<LiveHttpSettings>>,
     /// Longest value in bytes.
     pub kv_max_value_size: u64,
     /// Most operations of a transaction.
     pub txn_max_ops: u32,
     /// Longest body of a transaction in bytes, or that of the longest value if that is longer.
     pub txn_max_req_len: u64,
-    /// Connections from one address; the next is answered 429 and closed.
-    pub max_connections_per_client: usize,
-    /// How long a handshake of TLS may take.
-    pub tls_handshake: Duration,
     /// Longest head of a request in bytes.
     pub max_header_bytes: usize,
     /// Path prefixes answered 403.
     pub blocked: Vec<String>,
-    /// Added to every answer.
-    pub response_headers: Vec<(HeaderName, HeaderValue)>,
     /// Networks that may write, as an address and the length of its prefix; none is everyone.
     pub writers: Vec<(IpAddr, u8)>,
     /// How old an answer about catalog and health may be where a request does not say; `None` asks the leader.
@@ -37,6 +35,17 @@ pub struct HttpSettings {
     pub coordinates: bool,
     /// Whether paths may hold characters that cannot be printed.
     pub allow_unprintable: bool,
+}
+
+/// What of it a reload takes over.
+#[derive(Debug, Clone)]
+pub struct LiveHttpSettings {
+    /// Connections from one address; the next is answered 429 and closed.
+    pub max_connections_per_client: usize,
+    /// How long a handshake of TLS may take.
+    pub tls_handshake: Duration,
+    /// Added to every answer.
+    pub response_headers: Vec<(HeaderName, HeaderValue)>,
 }
 
 /// A header of `http_config.response_headers` cannot be sent.
@@ -48,33 +57,36 @@ pub struct HeaderRefused {
     rule: &'static str,
 }
 
-impl HttpSettings {
-    /// Takes what it needs from the configuration.
-    pub fn from_config(config: &Config) -> Result<HttpSettings, HeaderRefused> {
-        let headers = config.http.response_headers.iter().map(|(name, value)| {
+impl LiveHttpSettings {
+    /// As `reread` has them, for an agent that was `started` so.
+    pub fn of(started: &Config, reread: &Config) -> Result<LiveHttpSettings, HeaderRefused> {
+        let headers = reread.http.response_headers.iter().map(|(name, value)| {
             let refused = |rule| HeaderRefused { name: name.clone(), value: value.clone(), rule };
             let parsed_name = name.parse::<HeaderName>().map_err(|_| refused("has a name that HTTP does not allow"))?;
             let parsed_value = value.parse::<HeaderValue>().map_err(|_| refused("has a value that HTTP does not allow"))?;
             Ok((parsed_name, parsed_value))
         });
+        let translates = (HeaderName::from_static("x-consul-translate-addresses"), HeaderValue::from_static("true"));
+        Ok(LiveHttpSettings {
+            max_connections_per_client: reread.limits.http_max_conns_per_client,
+            tls_handshake: reread.limits.https_handshake_timeout,
+            response_headers: headers.chain(started.federation.translate_addresses.then_some(Ok(translates))).collect::<Result<_, _>>()?,
+        })
+    }
+}
+
+impl HttpSettings {
+    /// Takes what it needs from the configuration.
+    pub fn from_config(config: &Config) -> Result<HttpSettings, HeaderRefused> {
         Ok(HttpSettings {
             layout: if config.dev { Layout::Pretty } else { Layout::Compact },
             telemetry: config.telemetry.clone(),
+            live: Arc::new(ArcSwap::from_pointee(LiveHttpSettings::of(config, config)?)),
             kv_max_value_size: config.limits.kv_max_value_size,
             txn_max_ops: config.limits.txn_max_ops,
             txn_max_req_len: config.limits.txn_max_req_len,
-            max_connections_per_client: config.limits.http_max_conns_per_client,
-            tls_handshake: config.limits.https_handshake_timeout,
             max_header_bytes: config.http.max_header_bytes,
             blocked: config.http.block_endpoints.clone(),
-            response_headers: headers
-                .chain(
-                    config
-                        .federation
-                        .translate_addresses
-                        .then_some(Ok((HeaderName::from_static("x-consul-translate-addresses"), HeaderValue::from_static("true")))),
-                )
-                .collect::<Result<_, _>>()?,
             writers: config.http.allow_write_http_from.clone(),
             discovery_max_stale: Some(config.discovery_max_stale).filter(|age| !age.is_zero()),
             coordinates: !config.disable_coordinates,

@@ -31,8 +31,10 @@ use crate::logic::antientropy::{self, node_spec};
 use crate::logic::local::{Local, LocalSettings, LocalView, RecordFolder};
 use crate::model::{NodeId, Probe};
 use crate::runtime::{Runtime, watch};
+use crate::state::nodes::NodeSpec;
 use arc_swap::ArcSwap;
 use runs::RunStart;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -89,6 +91,10 @@ fn warn_of_other_ids(config: &Config, view: &LocalView) {
     }
 }
 
+fn own_node(config: &Config, node_id: NodeId, meta: &BTreeMap<String, String>) -> NodeSpec {
+    node_spec(node_id, config.node_name.clone(), config.advertise_addr, config.advertise_addr_wan, meta.clone())
+}
+
 impl<R: Runtime> Clone for LocalAgent<R> {
     fn clone(&self) -> LocalAgent<R> {
         LocalAgent(self.0.clone())
@@ -113,8 +119,7 @@ impl<R: Runtime> LocalAgent<R> {
         records::write(&disk, &durable).await.map_err(StartError::Registrations)?;
         let tuning = &config.check_tuning;
         let health = health::HealthSetup { output_limit: tuning.output_max_size, ..health::HealthSetup::consul(R::random()) };
-        let (lan, wan) = (config.advertise_addr, config.advertise_addr_wan);
-        let node = node_spec(node_id, config.node_name.clone(), lan, wan, config.node_meta.clone());
+        let node = own_node(config, node_id, &config.node_meta);
         let life = life::begin(&disk).await;
         let sync = antientropy::SyncSetup { id: node_id, life, node, check_update_interval: tuning.update_interval, seed: R::random() };
         let view = Arc::new(local.view().clone());
@@ -159,6 +164,11 @@ impl<R: Runtime> LocalAgent<R> {
     /// Compares the catalog with the registrations soon: a new token may be allowed what the old one was not.
     pub fn sync_soon(&self) {
         self.tell(crate::logic::antientropy::SyncInput::ServerFound);
+    }
+
+    /// From now on the node that was `started` so has this metadata in the catalog.
+    pub fn set_node_meta(&self, started: &Config, node_id: NodeId, meta: &BTreeMap<String, String>) {
+        self.tell(antientropy::SyncInput::Node(own_node(started, node_id, meta)));
     }
 
     /// Runs of checks under way, and those that wait for room.

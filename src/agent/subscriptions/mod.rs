@@ -13,6 +13,7 @@ mod tokens;
 pub(super) use local_answer::LocalAnswer;
 
 use super::requests::Router;
+use crate::config::CacheTuning;
 use crate::logic::local::OwnVerdicts;
 use crate::logic::subscriptions::RecentViews;
 use crate::model::Index;
@@ -61,6 +62,11 @@ impl<R: Runtime> Subscriptions<R> {
     /// A client of this agent is shown `index`: what it reads next must not be older.
     pub fn saw(&self, index: Index) {
         self.cache.saw(index);
+    }
+
+    /// Takes over `cache.entry_fetch_rate` and `cache.entry_fetch_max_burst`.
+    pub fn limit_fetches(&self, tuning: &CacheTuning) {
+        self.cache.limit_fetches(tuning);
     }
 
     /// How many views are held.

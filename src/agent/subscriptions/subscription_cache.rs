@@ -101,6 +101,11 @@ impl SubscriptionCache {
         self.core.lock().expect("no panic while held")
     }
 
+    /// See [`SubscribedViews::limit_fetches`].
+    pub(super) fn limit_fetches(&self, tuning: &CacheTuning) {
+        self.core().views.limit_fetches(tuning.fetch_interval, tuning.fetch_burst);
+    }
+
     /// A client of this agent is shown `index`.
     pub(super) fn saw(&self, index: Index) {
         self.seen.fetch_max(index, Ordering::Relaxed);

@@ -82,6 +82,14 @@ enum SubscriptionLink {
 }
 
 impl SubscribedViews {
+    /// Bounds fetches anew. The same bound again forgets nothing of what was fetched lately.
+    pub fn limit_fetches(&mut self, interval: Duration, burst: u32) {
+        if (interval, burst) != (self.tuning.fetch_interval, self.tuning.fetch_burst) {
+            (self.tuning.fetch_interval, self.tuning.fetch_burst) = (interval, burst);
+            self.pace = RateLimit::new(interval, burst);
+        }
+    }
+
     /// None yet.
     pub fn new(now: Instant, tuning: SubscriptionTuning, seed: u64) -> SubscribedViews {
         SubscribedViews {

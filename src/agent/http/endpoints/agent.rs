@@ -1,14 +1,17 @@
 //! `/v1/agent/`.
 
-use super::{RECHECK, RequestContext, partly};
+use super::{MOST_JSON, RECHECK, RequestContext, partly};
 use crate::acl::Resource;
 use crate::agent::http::answer::Stream;
 use crate::agent::http::backend::{Backend, LeaveTrace, PoolKind};
 use crate::agent::http::reply::{self, HttpReply};
 use crate::api::ApiError;
+use crate::api::reload::ReloadReport;
 use crate::runtime::{Runtime, sleep};
 use futures_util::StreamExt;
 use hyper::StatusCode;
+use hyper::body::Incoming;
+use hyper::header::HeaderValue;
 
 pub(super) async fn itself<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     Ok(reply::json(call.layout, &call.backend.agent_self().await?))
@@ -55,9 +58,14 @@ pub(super) async fn leave<B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
     Ok(reply::empty(StatusCode::OK))
 }
 
-pub(super) async fn reload<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    call.backend.reload().await?;
-    Ok(reply::empty(StatusCode::OK))
+pub(super) async fn reload<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+    let is_asked = ReloadReport::is_asked_by(&call.body::<R>(body, MOST_JSON).await?);
+    let report = ReloadReport::from(call.backend.reload().await?);
+    let mut reply = if is_asked { reply::json(call.layout, &report) } else { reply::empty(StatusCode::OK) };
+    for (name, keys) in report.headers() {
+        reply.headers_mut().insert(name, HeaderValue::from_str(&keys).expect("names of keys are ASCII"));
+    }
+    Ok(reply)
 }
 
 pub(super) async fn force_leave<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {

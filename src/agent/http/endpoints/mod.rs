@@ -128,7 +128,7 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::AgentLeave => agent::leave(call).await,
         Endpoint::AgentForceLeave => agent::force_leave(call).await,
         Endpoint::AgentProxies => proxy::answer::<R, B>(call, body).await,
-        Endpoint::AgentReload => agent::reload(call).await,
+        Endpoint::AgentReload => agent::reload::<R, B>(call, body).await,
         Endpoint::AgentServices => local::services(call, &call.rights().await?),
         Endpoint::AgentService => local::service::<R, B>(call).await,
         Endpoint::AgentServiceRegister => registration::register_service::<R, B>(call, body).await,

@@ -1,4 +1,4 @@
-use super::wire::{serve, settings};
+use super::wire::{live, serve, settings};
 use crate::agent::http::HttpSettings;
 use crate::model::Key;
 use crate::runtime::{timeout, tokio::Tokio};
@@ -86,7 +86,7 @@ fn a_request_that_does_not_finish_in_time_is_cut_off() {
 
 #[test]
 fn one_connection_more_than_allowed_is_told_429_and_closed() {
-    serve(HttpSettings { max_connections_per_client: 2, ..settings() }, async |served| {
+    serve(HttpSettings { live: live(|live| live.max_connections_per_client = 2), ..settings() }, async |served| {
         let (mut one, mut other) = (served.connect().await, served.connect().await);
         one.ask("GET", "/v1/status/leader", b"").await;
         other.ask("GET", "/v1/status/leader", b"").await;
@@ -148,7 +148,7 @@ fn a_connection_serves_many_requests_and_both_old_versions_of_http() {
 
 #[test]
 fn every_waiter_on_a_key_is_answered_by_one_write() {
-    serve(HttpSettings { max_connections_per_client: 2_000, ..settings() }, async |served| {
+    serve(HttpSettings { live: live(|live| live.max_connections_per_client = 2_000), ..settings() }, async |served| {
         served.put("/v1/kv/a", b"1").await;
         let mut clients = Vec::new();
         for _ in 0..200 {

@@ -14,7 +14,7 @@ use crate::api::metrics::{Metric, Reading};
 use crate::api::monitor::Monitor;
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
 use crate::api::proxy::ProxyStatus;
-use crate::config::{AclSettings, AgentTokenKind};
+use crate::config::{AclSettings, AgentTokenKind, ChangedKeys};
 use crate::gossip::{QuestionSpec, UserEvent};
 use crate::logic::events::EventRing;
 use crate::logic::expiry::RenewalResult;
@@ -358,9 +358,9 @@ impl Backend for Local {
         self.0.journal.read(wants).map_err(|e| RequestError::Refused(e.to_string()))
     }
 
-    async fn reload(&self) -> Result<(), RequestError> {
+    async fn reload(&self) -> Result<ChangedKeys, RequestError> {
         self.note("reload");
-        Ok(())
+        Ok(ChangedKeys::default())
     }
 
     async fn member_tags(&self) -> MemberTags {

@@ -1,4 +1,4 @@
-use super::wire::{serve, settings};
+use super::wire::{live, serve, settings};
 use crate::agent::http::HttpSettings;
 use crate::api::json::Layout;
 use crate::model::NodeName;
@@ -112,7 +112,7 @@ fn the_operator_blocks_endpoints_restricts_writers_and_adds_headers() {
     let headers = vec![("x-golden".parse().unwrap(), "yes".parse().unwrap())];
     let blocked = vec!["/v1/agent".to_owned()];
     let writers = vec![("10.0.0.0".parse().unwrap(), 8)];
-    serve(HttpSettings { response_headers: headers, blocked, writers, ..settings() }, async |served| {
+    serve(HttpSettings { live: live(|live| live.response_headers = headers), blocked, writers, ..settings() }, async |served| {
         let reply = served.get("/v1/agent/self").await;
         assert_eq!((reply.status, reply.text()), (403, "Endpoint is blocked by agent configuration"));
         let reply = served.put("/v1/kv/a", b"1").await;

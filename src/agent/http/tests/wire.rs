@@ -2,13 +2,15 @@
 
 use super::local::Local;
 use crate::agent::connections::ConnectionPhase;
-use crate::agent::http::{Http, HttpSettings};
+use crate::agent::http::{Http, HttpSettings, LiveHttpSettings};
 use crate::api::json::Layout;
 use crate::config::TelemetryTuning;
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Runtime, TcpListener};
+use arc_swap::ArcSwap;
 use std::future::Future;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -27,16 +29,21 @@ pub(super) fn settings() -> HttpSettings {
         kv_max_value_size: 524_288,
         txn_max_ops: 128,
         txn_max_req_len: 524_288,
-        max_connections_per_client: 200,
-        tls_handshake: Duration::from_secs(5),
+        live: live(|_| {}),
         max_header_bytes: 1 << 20,
         blocked: vec![],
-        response_headers: vec![],
         writers: vec![],
         discovery_max_stale: None,
         coordinates: true,
         allow_unprintable: false,
     }
+}
+
+/// The usual settings that can be reloaded, with what `change` makes of them.
+pub(super) fn live(change: impl FnOnce(&mut LiveHttpSettings)) -> Arc<ArcSwap<LiveHttpSettings>> {
+    let mut live = LiveHttpSettings { max_connections_per_client: 200, tls_handshake: Duration::from_secs(5), response_headers: vec![] };
+    change(&mut live);
+    Arc::new(ArcSwap::from_pointee(live))
 }
 
 /// Runs `test` against a server.

@@ -1,0 +1,47 @@
+//! What `PUT /v1/agent/reload` tells. Consul's answer has no body, so the lists of keys are headers, and a document only
+//! for a client that asks for one.
+
+use crate::config::ChangedKeys;
+use serde::{Deserialize, Serialize};
+
+/// The body of a request that wants a [`ReloadReport`]. Consul and older releases overlook it.
+pub const REPORT_REQUEST: &str = r#"{"Report":true}"#;
+
+/// What is listed as changed when the files of certificates or keys hold something else than before.
+pub const CERTIFICATES: &str = "certificates";
+
+/// What a reload did, by the dotted names of keys.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ReloadReport {
+    /// Taken over.
+    pub changed: Vec<String>,
+    /// Not as they were at the start; they take effect at the next.
+    pub needs_restart: Vec<String>,
+    /// Changed, and without effect in this release.
+    pub ignored: Vec<String>,
+}
+
+impl ReloadReport {
+    /// Whether the body of a request asks for the report. Any other body is overlooked, as Consul does.
+    pub fn is_asked_by(body: &[u8]) -> bool {
+        serde_json::from_slice::<serde_json::Value>(body).is_ok_and(|request| request["Report"] == true)
+    }
+
+    /// The lists that are not empty, as names and values of headers.
+    pub fn headers(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let lists = [
+            ("x-muster-reload-changed", &self.changed),
+            ("x-muster-reload-needs-restart", &self.needs_restart),
+            ("x-muster-reload-ignored", &self.ignored),
+        ];
+        lists.into_iter().filter(|(_, keys)| !keys.is_empty()).map(|(name, keys)| (name, keys.join(", ")))
+    }
+}
+
+impl From<ChangedKeys> for ReloadReport {
+    fn from(changes: ChangedKeys) -> ReloadReport {
+        let owned = |keys: Vec<&str>| keys.into_iter().map(str::to_owned).collect();
+        ReloadReport { changed: owned(changes.live), needs_restart: owned(changes.at_restart), ignored: owned(changes.ignored) }
+    }
+}
