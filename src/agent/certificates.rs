@@ -19,7 +19,10 @@ const LONGEST_FILE: u64 = 16 << 20;
 pub(super) type CertificatesDigest = Vec<u8>;
 
 /// Reads what `config` names, away from the runtime's threads.
-pub(super) async fn load_certificates<R: Runtime>(config: &Config, hooks: &AgentHooks) -> Result<(TlsSetup, CertificatesDigest), TlsFileError> {
+pub(super) async fn load_certificates<R: Runtime>(
+    config: &Config,
+    hooks: &AgentHooks,
+) -> Result<(TlsSetup, CertificatesDigest), TlsFileError> {
     let (settings, server, read) = (config.tls.clone(), config.server, hooks.certificates.clone());
     let path = settings.rpc.ca_file.clone().unwrap_or_default();
     let loaded = R::spawn_blocking(move || {

@@ -8,7 +8,7 @@ use super::dns;
 use super::events::UserEventStore;
 use super::federation::WanMemory;
 use super::hooks::{AgentHooks, StartError};
-use super::http::LiveHttpSettings;
+use super::http::{Http, LiveHttpSettings};
 use super::lifecycle::{AgentPhase, Lifecycle};
 use super::local::LocalAgent;
 use super::member_tags::MemberTagState;
@@ -74,6 +74,8 @@ pub(super) struct AgentInner<R: Runtime> {
     /// The configuration as it was last taken over. Only the keys that can be reloaded are in force as they stand here.
     pub reloaded: ArcSwap<Config>,
     pub http_settings: Arc<ArcSwap<LiveHttpSettings>>,
+    /// Gives the HTTP server for as long as it runs.
+    pub http: OnceLock<Box<dyn Fn() -> Option<Http<R, Agent<R>>> + Send + Sync>>,
     pub rpc_limits: rpc::ListenerLimits,
     pub hooks: AgentHooks,
     pub rpc_served: Arc<rpc::Counters>,
@@ -123,6 +125,11 @@ impl<R: Runtime> Agent<R> {
     /// Its WAN gossip pool, if it is a server that has one.
     pub fn wan(&self) -> Option<&GossipPool<R>> {
         self.0.wan.as_ref()
+    }
+
+    /// Its HTTP server, until that has drained. The server also has the agent's metrics.
+    pub(super) fn http(&self) -> Option<Http<R, Agent<R>>> {
+        self.0.http.get()?()
     }
 
     pub(super) fn local(&self) -> &LocalAgent<R> {

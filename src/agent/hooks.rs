@@ -15,6 +15,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// What an agent needs from around it that is no part of its configuration.
 #[derive(Clone)]
@@ -61,6 +62,8 @@ pub struct ResourceUsage {
     pub mapped: u64,
     /// Threads.
     pub threads: u64,
+    /// Processor time since the start.
+    pub cpu: Duration,
 }
 
 /// Why an agent did not start, or did not go on.

@@ -3,8 +3,9 @@
 use super::hooks::ResourceUsage;
 use crate::api::agent::{Cpu, DiskUsage, HostFacts, HostShape, MemoryShape};
 use crate::runtime::Runtime;
-use crate::runtime::tokio::Tokio;
+use crate::runtime::tokio::{Tokio, cpu_time};
 use std::path::Path;
+use std::time::Duration;
 
 /// Looks at the machine and at the disk that holds `data_dir`. What cannot be read is left out or zero.
 pub(super) fn look_at_machine(data_dir: &Path) -> HostShape {
@@ -22,11 +23,16 @@ pub(super) fn look_at_machine(data_dir: &Path) -> HostShape {
 
 /// Looks at this process. What cannot be read is zero.
 pub(super) fn look_at_process() -> ResourceUsage {
-    footprint(&std::fs::read_to_string("/proc/self/status").unwrap_or_default())
+    ResourceUsage { cpu: cpu_time(), ..footprint(&std::fs::read_to_string("/proc/self/status").unwrap_or_default()) }
 }
 
 fn footprint(table: &str) -> ResourceUsage {
-    ResourceUsage { resident: kibibytes(table, "VmRSS"), mapped: kibibytes(table, "VmSize"), threads: number(table, "Threads") }
+    ResourceUsage {
+        resident: kibibytes(table, "VmRSS"),
+        mapped: kibibytes(table, "VmSize"),
+        threads: number(table, "Threads"),
+        cpu: Duration::ZERO,
+    }
 }
 
 /// The number after `name:`.
@@ -115,7 +121,7 @@ mod tests {
     #[test]
     fn what_the_process_takes_is_told_in_bytes() {
         let table = "Name:\tmuster\nVmSize:\t   200 kB\nVmRSS:\t    10 kB\nThreads:\t5\n";
-        assert_eq!(footprint(table), ResourceUsage { resident: 10_240, mapped: 204_800, threads: 5 });
+        assert_eq!(footprint(table), ResourceUsage { resident: 10_240, mapped: 204_800, threads: 5, ..ResourceUsage::default() });
         assert!(look_at_process().resident > 0);
     }
 

@@ -33,6 +33,7 @@ mod log_stream;
 mod logging;
 mod member_tags;
 mod membership;
+mod meters;
 mod peer_requests;
 mod production;
 pub mod proxy;

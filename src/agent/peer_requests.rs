@@ -2,6 +2,7 @@
 
 use super::Agent;
 use super::access::CallAccess;
+use super::meters::AgentCount;
 use super::wire::{self, AgentRequest, AgentResponse, Refusal};
 use crate::logic::query::ReadOptions;
 use crate::model::Requester;
@@ -17,13 +18,16 @@ impl<R: Runtime> Handler for Agent<R> {
     async fn handle(&self, caller: Caller, asked: Method, body: Bytes) -> Result<Bytes, String> {
         match asked {
             wire::AGENT | wire::AGENT_WITH_TOKEN | wire::AGENT_FOR_DATACENTER => {
+                let meters = self.router().meters();
+                meters.count(AgentCount::CallServed);
                 let decoded = match asked {
                     wire::AGENT => wire::decode_request(&body).map(|request| (None, Requester::Anonymous, request)),
                     wire::AGENT_WITH_TOKEN => wire::decode_with_token(&body).map(|(requester, request)| (None, requester, request)),
                     _ => wire::decode_for_datacenter(&body).map(|(dc, requester, request)| (Some(dc), requester, request)),
                 };
-                let (dc, requester, request) = decoded.map_err(|e| e.to_string())?;
+                let (dc, requester, request) = decoded.inspect_err(|_| meters.count(AgentCount::CallRefused)).map_err(|e| e.to_string())?;
                 if (request.access() == CallAccess::Servers || requester == Requester::Server) && caller.role != PeerRole::Server {
+                    meters.count(AgentCount::CallRefused);
                     return Err(SERVERS_ONLY.to_owned());
                 }
                 let changes = matches!(request, AgentRequest::Write { .. } | AgentRequest::Renew { .. } | AgentRequest::Operate { .. });

@@ -1,5 +1,6 @@
 //! The agent as a process: tokio, signals, exit codes.
 
+mod statsd;
 mod systemd;
 
 use super::certificates::read_certificates;
@@ -101,6 +102,12 @@ async fn live(config: Config, hooks: AgentHooks, started: impl FnOnce(&Agent<Tok
         agent = start::<Tokio>(config, hooks) => agent?,
     };
     started(&agent);
+    let statsd = statsd::start(&agent);
+    let last_metrics = async {
+        if let Some(sending) = statsd {
+            drop(sending.await);
+        }
+    };
     notify(AgentNotice::Ready);
     let leaver = agent.clone();
     drop(Tokio::spawn(async move {
@@ -110,7 +117,10 @@ async fn live(config: Config, hooks: AgentHooks, started: impl FnOnce(&Agent<Tok
     let mode = tokio::select! {
         biased;
         // Somebody asked over HTTP, or the agent cannot go on.
-        () = agent.stopped() => return agent.failure(),
+        () = agent.stopped() => {
+            last_metrics.await;
+            return agent.failure();
+        }
         _ = terminate.recv() => farewell_of(leave_on_terminate, "SIGTERM"),
         _ = interrupt.recv() => farewell_of(leave_on_interrupt, "SIGINT"),
         () = reload_when_told(&agent, &mut hang_up) => return agent.failure(),
@@ -119,7 +129,7 @@ async fn live(config: Config, hooks: AgentHooks, started: impl FnOnce(&Agent<Tok
         biased;
         _ = terminate.recv() => Err(StartError::CutShort),
         _ = interrupt.recv() => Err(StartError::CutShort),
-        () = agent.shutdown(mode) => agent.failure(),
+        ((), ()) = async { tokio::join!(agent.shutdown(mode), last_metrics) } => agent.failure(),
     };
     drop(pid_file);
     stopped

@@ -5,6 +5,7 @@ use super::definition_warnings::advice;
 use super::handle::Agent;
 use super::hooks::AgentNotice;
 use super::http::{HeaderRefused, LiveHttpSettings};
+use super::meters::AgentCount;
 use super::start::rpc_limits;
 use crate::api::reload::CERTIFICATES;
 use crate::config::{ChangedKeys, Config, ScriptChecks, SourceLocation};
@@ -111,6 +112,7 @@ impl<R: Runtime> Agent<R> {
         let agent = self.clone();
         let reloading = R::run_to_end(async move {
             let reloaded = agent.read_and_take_over().await;
+            agent.router().meters().count(if reloaded.is_ok() { AgentCount::Reload } else { AgentCount::ReloadRefused });
             if let Err(why) = &reloaded {
                 tracing::error!(%why, "the configuration is not taken over, nothing is changed");
             }

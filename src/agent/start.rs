@@ -91,6 +91,7 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
     let agent = Agent(Arc::new(AgentInner {
         member_tags: MemberTagState::new(&config.member_tags).into(),
         reloaded: ArcSwap::new(config.clone()),
+        http: OnceLock::new(),
         http_settings: settings.live.clone(),
         rpc_limits: rpc_limits(&config).into(),
         config,
@@ -137,6 +138,7 @@ impl<R: Runtime> Agent<R> {
         }
         self.0.proxies.apply(listeners.proxies, &self.0.subscriptions);
         let http = Http::<R, Agent<R>>::new(settings, self.clone());
+        self.0.http.get_or_init(|| Box::new(http.downgrade()));
         let config = self.config();
         let engine = docker_socket(config, &self.0.hooks).unwrap_or_else(|| USUAL_SOCKET.into());
         let containers = config.docker.dns.then(|| ContainerDns { engine, elsewhere: config.listen.dns.clone() });

@@ -2,7 +2,6 @@
 
 use super::metrics::Metric;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// How one proxy fares. Counts run from its start.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,16 +54,16 @@ pub struct ProxyTraffic {
 impl ProxyStatus {
     /// The same as metrics.
     pub fn metrics(&self) -> [Metric; 7] {
-        let labels = BTreeMap::from([("listen".to_owned(), self.listen.clone()), ("service".to_owned(), self.service.clone())]);
-        let counts = [
-            ("proxy.instances", self.instances.iter().filter(|instance| instance.status != "critical").count() as u64),
-            ("proxy.open", self.traffic.open),
-            ("proxy.connections", self.traffic.connections),
-            ("proxy.failures", self.traffic.failures),
-            ("proxy.refused", self.refused),
-            ("proxy.bytes_sent", self.traffic.bytes_sent),
-            ("proxy.bytes_received", self.traffic.bytes_received),
+        let instances = self.instances.iter().filter(|instance| instance.status != "critical").count();
+        let metrics = [
+            Metric::gauge("proxy.instances", instances as f64),
+            Metric::gauge("proxy.open", self.traffic.open as f64),
+            Metric::total("proxy.connections", self.traffic.connections),
+            Metric::total("proxy.failures", self.traffic.failures),
+            Metric::total("proxy.refused", self.refused),
+            Metric::total("proxy.bytes_sent", self.traffic.bytes_sent),
+            Metric::total("proxy.bytes_received", self.traffic.bytes_received),
         ];
-        counts.map(|(name, count)| Metric { labels: labels.clone(), ..Metric::gauge(name, count as f64) })
+        metrics.map(|metric| metric.labelled("listen", &self.listen).labelled("service", &self.service))
     }
 }

@@ -7,8 +7,10 @@ use crate::api::reload::{REPORT_REQUEST, ReloadReport};
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
-    let answer =
-        call.client()?.send("PUT", "/v1/agent/reload", QueryParams::default(), REPORT_REQUEST.into()).map_err(|e| format!("Error reloading: {e}"))?;
+    let answer = call
+        .client()?
+        .send("PUT", "/v1/agent/reload", QueryParams::default(), REPORT_REQUEST.into())
+        .map_err(|e| format!("Error reloading: {e}"))?;
     match answer.status {
         200 => Ok(Report::text(shown(&answer.body))),
         404 => Err("Error reloading: this agent cannot read its configuration again while it runs: restart it".to_owned()),

@@ -9,7 +9,7 @@ use super::load::DefaultsProfile;
 use super::reader::SettingsReader;
 use super::registration::{self, Definitions};
 use super::settings::Settings;
-use super::{Config, Listen, TelemetryTuning, TlsSettings, cluster, dns, docker, gossip, nearest, tls, tuning};
+use super::{Config, Listen, TlsSettings, cluster, dns, docker, gossip, nearest, telemetry, tls, tuning};
 use crate::model::{Datacenter, MemberTags, NodeId, NodeName};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -90,7 +90,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         docker: docker::docker(reader),
         disable_coordinates: reader.switch("disable_coordinates", false),
         enable_debug: reader.switch("enable_debug", false),
-        telemetry: telemetry(reader),
+        telemetry: telemetry::telemetry(reader),
         pid_file: reader.settings.text("pid_file").filter(|path| !path.is_empty()).map(PathBuf::from),
         given: MergedSettings(reader.settings.clone()),
         ignored_keys: Vec::new(),
@@ -119,13 +119,6 @@ fn tls(reader: &mut SettingsReader<'_>, server: bool, datacenter: Option<&Datace
 fn server_name(reader: &SettingsReader<'_>, datacenter: Option<&Datacenter>) -> String {
     let domain = reader.settings.text("domain").unwrap_or("consul").trim_matches('.').to_ascii_lowercase();
     format!("server.{}.{domain}", datacenter.map_or("dc1", Datacenter::as_str))
-}
-
-fn telemetry(reader: &mut SettingsReader<'_>) -> TelemetryTuning {
-    let prometheus = reader.settings.span("telemetry.prometheus_retention_time").is_some_and(|time| !time.is_zero());
-    let named = prometheus && !reader.switch("telemetry.disable_hostname", false);
-    let prefix = reader.settings.text("telemetry.metrics_prefix").filter(|prefix| !prefix.is_empty()).unwrap_or("consul").to_owned();
-    TelemetryTuning { prometheus, prefix, hostname: named.then(|| reader.host.name.clone()) }
 }
 
 fn read_replica(reader: &mut SettingsReader<'_>, role: AgentRole) -> bool {

@@ -25,6 +25,7 @@ mod reader;
 mod registration;
 mod settings;
 mod source_location;
+mod telemetry;
 mod template;
 mod tls;
 mod tls_names;
@@ -51,6 +52,7 @@ pub use nearest::nearest;
 pub use proxy::{ListenAddress, ProxyProblem, ProxyProtocol, ProxySettings};
 pub use registration::{CheckTuning, ScriptChecks, runs_programs};
 pub use source_location::{SourceLocation, SourceLocations};
+pub use telemetry::{MetricFilter, StatsdAddress, TelemetryTuning};
 pub use tls::{TlsFiles, TlsSettings};
 pub use tls_names::{CipherSuites, TlsVersion};
 pub(crate) use tree::ConfigTree;
@@ -178,18 +180,6 @@ pub struct Config {
     pub ignored_keys: Vec<String>,
     /// What the operator should hear at start (`bootstrap_expect` even, name not DNS-safe, ...).
     pub warnings: Vec<String>,
-}
-
-/// `telemetry` block: how numbers are told.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TelemetryTuning {
-    /// `prometheus_retention_time` above zero: the prometheus format is served.
-    pub prometheus: bool,
-    /// `metrics_prefix`: what every name begins with.
-    pub prefix: String,
-    /// What the names of gauges have after the prefix, unless `disable_hostname`: Consul has it as soon as numbers
-    /// leave it in another way than as JSON, but never in the prometheus format.
-    pub hostname: Option<String>,
 }
 
 /// Socket addresses. `None` is a port of -1: not served.

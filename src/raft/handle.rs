@@ -6,6 +6,7 @@ use super::feed::{TopicFeed, TouchedNumbers};
 use super::fence::VoteFence;
 use super::leadership::{Leadership, RaftRole};
 use super::log_disk::{DiskSpace, LogDisk};
+use super::meters::RaftMeters;
 use super::observe::Observer;
 use super::read::{ReadProof, Rounds};
 use super::snapshot::{IncomingSnapshot, SnapshotStore};
@@ -77,6 +78,7 @@ pub(super) struct RaftInner<R: Runtime> {
     pub(super) offered: AtomicU64,
     /// Set before openraft is asked to stop.
     pub(super) closing: AtomicBool,
+    pub(super) meters: Arc<RaftMeters>,
     pub(super) observer: Option<Arc<dyn Observer>>,
 }
 
@@ -165,7 +167,11 @@ impl<R: Runtime> Raft<R> {
         if is_planted("unproven-reads") {
             return Ok(self.view());
         }
+        let began = (consistency == Consistency::Consistent).then(R::now);
         let index = rounds.join(|| prove(self.0.core.clone(), age).boxed()).await?;
+        if let Some(began) = began {
+            self.0.meters.consistent_reads.since::<R>(began);
+        }
         let view = self.view();
         if view.log >= index {
             return Ok(view);

@@ -3,6 +3,7 @@
 use super::config;
 use super::errors::LeaderHint;
 use super::handle::Raft;
+use super::meters::RaftMeters;
 use super::types::{StoredMembership, Types};
 use crate::model::{Instant, NodeId};
 use crate::runtime::{Runtime, watch};
@@ -101,7 +102,7 @@ impl<R: Runtime> Raft<R> {
 }
 
 /// Tells `out` who leads until openraft stops; then says why it stopped.
-pub(super) async fn follow<R: Runtime>(core: super::handle::OpenRaft<R>, out: watch::Sender<Leadership>) -> String {
+pub(super) async fn follow<R: Runtime>(core: super::handle::OpenRaft<R>, out: watch::Sender<Leadership>, meters: &RaftMeters) -> String {
     let mut metrics = core.server_metrics();
     loop {
         let now = {
@@ -109,7 +110,10 @@ pub(super) async fn follow<R: Runtime>(core: super::handle::OpenRaft<R>, out: wa
             core.runtime_config().tick(!is_leader_of_nobody::<R>(&metrics));
             Leadership::of::<R>(&metrics)
         };
-        out.send_if_modified(|last| std::mem::replace(last, now) != now);
+        out.send_if_modified(|last| {
+            meters.role_changed(*last, now);
+            std::mem::replace(last, now) != now
+        });
         if metrics.changed().await.is_err() {
             break;
         }

@@ -1,5 +1,6 @@
 //! What the log tells of its disk, and what it can be told to do for the snapshots beside it.
 
+use super::meters::SharedMeter;
 use crate::model::Index;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -64,6 +65,11 @@ pub trait LogDisk: Send + Sync {
 
     /// The snapshot is there, or will not be made: the log may take its reserve back.
     fn take_reserve_back(&self) {}
+
+    /// How long it took to make entries durable.
+    fn syncs(&self) -> Option<&SharedMeter> {
+        None
+    }
 
     /// Notified when the log has grown by a segment, and when there is no space for the next.
     fn grown(&self) -> Arc<Notify> {

@@ -3,6 +3,7 @@
 use super::errors::ProposeError;
 use super::handle::{Raft, hint};
 use super::log_disk::DiskSpace;
+use super::meters::MeteredCommand;
 use super::setup::PROPOSALS;
 use super::types::{ProposalResponder, Types};
 use crate::model::simulation::{is_planted, takes_rare_turn};
@@ -42,6 +43,7 @@ impl<R: Runtime> Raft<R> {
             is_planted("early-acknowledgement") && matches!(command, Command::Kv(KvCommand::Put { condition: Condition::Always, .. }));
         let place = self.0.proposals.clone().try_acquire_owned().map_err(|_| ProposeError::Busy { limit: PROPOSALS })?;
         let _under_way = ProposalInFlight::begin(&self.0.under_way, &command);
+        let (kind, began) = (MeteredCommand::of(&command), R::now());
         let stamped = Stamped { at: R::wall(), command };
         let (answer, outcome) = oneshot::channel();
         let sent = self.0.core.client_write_ff(stamped, Some(ProposalResponder::new(answer, place))).await;
@@ -50,8 +52,12 @@ impl<R: Runtime> Raft<R> {
             return Ok((self.view().index, Reply::Took(true)));
         }
         match timeout::<R, _>(PATIENCE, outcome).await {
-            // Whatever was restored in between only raised it.
-            Ok(Ok(outcome)) => settle::<R>(outcome).map(|(log, reply)| (self.view().state.index_of(log), reply)),
+            Ok(Ok(outcome)) => {
+                let (log, reply) = settle::<R>(outcome)?;
+                self.0.meters.committed(kind, began, R::now());
+                // Whatever was restored in between only raised it.
+                Ok((self.view().state.index_of(log), reply))
+            }
             Ok(Err(_)) => Err(ProposeError::Stopped("it stopped before the outcome was known".to_owned())),
             Err(Elapsed) => Err(ProposeError::Unknown),
         }

@@ -83,6 +83,7 @@ impl<R: Runtime> Raft<R> {
         let snapshots = Arc::new(snapshots);
         let (machine, published) = StateMachine::restore(snapshots.clone(), recovery.newest, WAITERS);
         let machine = machine.observed_by(observer.clone());
+        let meters = machine.meters();
         let refused = |e: &dyn std::fmt::Display| OpenError::Refused(e.to_string());
         let openraft = config::openraft_config(&setup.tuning).map_err(|e| refused(&e))?;
         let network = PeerNetwork::<R, P>::new(setup.peers, setup.disk);
@@ -109,6 +110,7 @@ impl<R: Runtime> Raft<R> {
             heard: AtomicU64::new(0),
             offered: AtomicU64::new(0),
             closing: AtomicBool::new(false),
+            meters,
             observer,
         }));
         upkeep::start(&raft, leading, setup.on_fatal).await.map_err(|e| refused(&e))?;

@@ -1,5 +1,6 @@
 //! Committed entries become state, state becomes views.
 
+use super::meters::RaftMeters;
 use super::observe::{AppliedEntry, Observer};
 use super::snapshot::{SnapshotFile, SnapshotStore, final_name};
 use super::types::{LogEntry, LogId, Payload, SnapshotMeta, StoredMembership, Types};
@@ -28,6 +29,7 @@ pub struct StateMachine<R: Runtime> {
     membership: StoredMembership<R>,
     published: Arc<PublishedViews>,
     snapshots: Arc<SnapshotStore<R>>,
+    meters: Arc<RaftMeters>,
     observer: Option<Arc<dyn Observer>>,
 }
 
@@ -44,7 +46,15 @@ impl<R: Runtime> StateMachine<R> {
         let view = view_of::<R>(&meta.last_log_id, &state);
         let published = Arc::new(PublishedViews::new(view, waiters));
         let (last, membership) = (meta.last_log_id, meta.last_membership);
-        (StateMachine { state, last, membership, published: published.clone(), snapshots, observer: None }, published)
+        (
+            StateMachine { state, last, membership, published: published.clone(), snapshots, meters: Arc::default(), observer: None },
+            published,
+        )
+    }
+
+    /// Where it notes how long it takes.
+    pub(super) fn meters(&self) -> Arc<RaftMeters> {
+        self.meters.clone()
     }
 
     /// Seats an observer, who is told of the state there is.
@@ -140,7 +150,7 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
     where
         S: Stream<Item = io::Result<EntryResponder<Types<R>>>> + Unpin + OptionalSend,
     {
-        let mut batch = ReplyBatch::<R>::new();
+        let (mut batch, began) = (ReplyBatch::<R>::new(), R::now());
         while let Some((entry, responder)) = entries.try_next().await? {
             let reply = self.apply_entry(entry, &mut batch.touched);
             batch.replies.extend(responder.map(|responder| (responder, reply)));
@@ -152,11 +162,12 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
         if batch.entries > 0 {
             batch.finish(self.view(), &self.published);
         }
+        self.meters.batches.since::<R>(began);
         Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder<R> {
-        SnapshotBuilder { meta: self.meta(), state: self.state.clone(), snapshots: self.snapshots.clone() }
+        SnapshotBuilder { meta: self.meta(), state: self.state.clone(), snapshots: self.snapshots.clone(), meters: self.meters() }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta<R>, snapshot: SnapshotFile) -> io::Result<()> {
@@ -196,6 +207,7 @@ pub struct SnapshotBuilder<R: Runtime> {
     meta: SnapshotMeta<R>,
     state: State,
     snapshots: Arc<SnapshotStore<R>>,
+    meters: Arc<RaftMeters>,
 }
 
 impl<R: Runtime> RaftSnapshotBuilder<Types<R>> for SnapshotBuilder<R> {
@@ -204,8 +216,10 @@ impl<R: Runtime> RaftSnapshotBuilder<Types<R>> for SnapshotBuilder<R> {
     /// Waits for room on the disk for as long as it takes: to openraft any error is the end. The log is kept meanwhile.
     async fn build_snapshot(&mut self) -> io::Result<StoredSnapshot<R>> {
         loop {
+            let began = R::now();
             match self.snapshots.save(self.meta.clone(), self.state.clone()).await {
                 Ok(snapshot) => {
+                    self.meters.snapshots.since::<R>(began);
                     // It may be the last holder of a million rows that were deleted meanwhile.
                     let state = std::mem::take(&mut self.state);
                     R::spawn_blocking(move || drop(state)).await?;

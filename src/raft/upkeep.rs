@@ -17,9 +17,9 @@ pub(super) async fn start<R: Runtime>(
     on_fatal: OnFatal,
 ) -> Result<(), Fatal<Types<R>>> {
     raft.free_if_alone().await?;
-    let (core, inner) = (raft.0.core.clone(), Arc::downgrade(&raft.0));
+    let (core, meters, inner) = (raft.0.core.clone(), raft.0.meters.clone(), Arc::downgrade(&raft.0));
     drop(R::spawn(async move {
-        let why = leadership::follow::<R>(core, leading).await;
+        let why = leadership::follow::<R>(core, leading, &meters).await;
         let asked = inner.upgrade().is_none_or(|inner| inner.closing.load(Ordering::Acquire));
         if !asked {
             on_fatal(&why);

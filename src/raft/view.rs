@@ -110,6 +110,11 @@ impl PublishedViews {
         Ok(())
     }
 
+    /// How many wait for a change.
+    pub(super) fn waiters(&self) -> usize {
+        self.waiting().len()
+    }
+
     fn waiting(&self) -> MutexGuard<'_, Watches<oneshot::Sender<Arc<View>>>> {
         self.waiting.lock().expect("no panic while held")
     }

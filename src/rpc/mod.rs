@@ -30,7 +30,7 @@ pub use counters::{CounterValues, Counters};
 pub use error::{CallError, Cause};
 pub use frame::{Frame, FrameError, FrameKind, read_frame};
 pub use hello::{Hello, PeerRole};
-pub use limits::{ListenerLimits, FRAME_BYTES, RpcLimits};
+pub use limits::{FRAME_BYTES, ListenerLimits, RpcLimits};
 pub use pool::RpcPool;
 pub use serve::serve;
 

@@ -95,7 +95,10 @@ impl<R: Runtime> Drop for Tasks<R> {
 fn admit<R: Runtime, H: Handler>(side: &Arc<ListenerSide<H>>, stream: R::TcpStream, peer: SocketAddr, tasks: &mut Tasks<R>) {
     let Some(place) = ConnectionSlot::take(side, peer.ip()) else {
         count(&side.counters.over_limit);
-        return turn_away(stream, format!("too many connections from one address (limit {})", side.limits.current().connections_per_address));
+        return turn_away(
+            stream,
+            format!("too many connections from one address (limit {})", side.limits.current().connections_per_address),
+        );
     };
     let kept = match R::open_files().has_room_for_client(stream.descriptor()) {
         true => None,

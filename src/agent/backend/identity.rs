@@ -1,16 +1,14 @@
-//! `/v1/agent/self` and the gauges of `/v1/agent/metrics`.
+//! `/v1/agent/self`.
 
 use super::members::shown;
 use crate::agent::Agent;
 use crate::agent::gossip::GossipPool;
 use crate::api::agent::{AgentSelf, SelfConfig};
 use crate::api::coordinate::CoordinateShape;
-use crate::api::metrics::Metric;
 use crate::logic::antientropy::node_meta;
 use crate::model::Probe;
 use crate::raft::RaftRole;
 use crate::runtime::Runtime;
-use crate::state::State;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
@@ -145,85 +143,6 @@ impl<R: Runtime> Agent<R> {
         shown.insert("last_contact".to_owned(), contact);
         shown.insert("latest_configuration".to_owned(), format!("[{}]", servers.join(" ")));
         Some(shown)
-    }
-
-    /// What is registered here, how its checks keep up, and how the catalog follows.
-    fn registration_gauges(&self) -> [Metric; 11] {
-        let view = self.local().view();
-        let (running, waiting) = self.local().run_counts();
-        let sync = self.local().sync_status();
-        [
-            Metric::gauge("agent.services", view.services.len() as f64),
-            Metric::gauge("agent.checks", view.checks.len() as f64),
-            Metric::gauge("agent.checks.running", running as f64),
-            Metric::gauge("agent.checks.waiting", waiting as f64),
-            Metric::gauge("agent.sync.full", sync.full as f64),
-            Metric::gauge("agent.sync.failed", sync.failed as f64),
-            Metric::gauge("agent.sync.writes", sync.writes as f64),
-            Metric::gauge("agent.sync.waiting", (sync.waiting + sync.under_way) as f64),
-            Metric::gauge("agent.sync.refused", sync.refused as f64),
-            Metric::gauge("cache.entries_count", self.subscriptions().held() as f64),
-            Metric::gauge("views.subscriptions", self.subscriptions().subscribers() as f64),
-        ]
-    }
-
-    /// Numbers of everything but the HTTP server.
-    pub(super) fn gauges(&self) -> Vec<Metric> {
-        let mut gauges = vec![Metric::gauge("serf.lan.members", self.lan().members().len() as f64)];
-        let (made, served) = (self.router().rpc_pool().tally(), self.0.rpc_served.tally());
-        gauges.push(Metric::gauge("rpc.client.abandoned", made.abandoned as f64));
-        gauges.push(Metric::gauge("rpc.server.malformed", served.malformed as f64));
-        gauges.push(Metric::gauge("rpc.server.refused", served.refused as f64));
-        let pooled = self.lan().stats();
-        gauges.push(Metric::gauge("serf.lan.malformed", pooled.malformed as f64));
-        gauges.push(Metric::gauge("serf.lan.refused", pooled.refused as f64));
-        gauges.push(Metric::gauge("serf.lan.dropped", pooled.datagrams_dropped as f64));
-        gauges.push(Metric::gauge("serf.events", pooled.events as f64));
-        gauges.push(Metric::gauge("serf.events.unheard", pooled.unheard as f64));
-        gauges.push(Metric::gauge("serf.events.early", pooled.events_early as f64));
-        gauges.push(Metric::gauge("serf.events.sought", pooled.events_sought as f64));
-        gauges.push(Metric::gauge("serf.queries", pooled.questions as f64));
-        gauges.push(Metric::gauge("serf.queries.words_lost", pooled.words_lost as f64));
-        gauges.push(Metric::gauge("serf.lan.streams_overrun", pooled.streams_overrun as f64));
-        gauges.push(Metric::gauge("serf.queue.Event", pooled.shout_queue as f64));
-        gauges.push(Metric::gauge("serf.queue.Event.dropped", pooled.shouts_dropped as f64));
-        gauges.extend(self.registration_gauges());
-        gauges.extend(self.footprint_gauges());
-        if let Some(raft) = self.raft() {
-            let stats = raft.stats();
-            gauges.push(Metric::gauge("raft.applied_index", stats.applied_index as f64));
-            gauges.push(Metric::gauge("raft.commit_index", stats.commit_index as f64));
-            gauges.push(Metric::gauge("raft.last_index", stats.last_log_index as f64));
-            gauges.push(Metric::gauge("raft.term", stats.term as f64));
-            gauges.push(Metric::gauge("raft.peers", stats.configuration.voters() as f64));
-            gauges.push(Metric::gauge("server.isLeader", if raft.leadership().is_us() { 1.0 } else { 0.0 }));
-            gauges.extend(self.state_gauges(&raft.view().state));
-        }
-        gauges
-    }
-
-    /// What the process takes, by the names that Consul has for the same of Go's runtime.
-    fn footprint_gauges(&self) -> [Metric; 3] {
-        let process = (self.0.hooks.process)();
-        [
-            Metric::gauge("runtime.alloc_bytes", process.resident as f64),
-            Metric::gauge("runtime.sys_bytes", process.mapped as f64),
-            Metric::gauge("runtime.num_threads", process.threads as f64),
-        ]
-    }
-
-    /// How much the replicated state holds, as this server has it.
-    fn state_gauges(&self, state: &State) -> [Metric; 6] {
-        let labels = BTreeMap::from([("datacenter".to_owned(), self.config().datacenter.to_string())]);
-        let held = [
-            ("state.kv_entries", state.kv().len()),
-            ("state.nodes", state.nodes().len()),
-            ("state.services", state.services().names().count()),
-            ("state.service_instances", state.services().len()),
-            ("state.sessions", state.sessions().len()),
-            ("session_ttl.active", state.sessions().iter().filter(|session| session.spec.ttl.is_some()).count()),
-        ];
-        held.map(|(name, value)| Metric { labels: labels.clone(), ..Metric::gauge(name, value as f64) })
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod identity;
 mod members;
+mod metrics;
 
 use super::events::ask_everybody;
 use super::federation::{FederationRequest, FederationResponse};
@@ -60,7 +61,13 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn read(&self, query: Query, options: ReadOptions) -> Result<QueryAnswer, RequestError> {
-        Ok(self.subscriptions().read_for_client(&query, &options).await?)
+        let timed = self.router().meters().meter_of(&query).map(|meter| (meter, R::now()));
+        let answered = self.subscriptions().read_for_client(&query, &options).await;
+        if let Some((meter, began)) = timed {
+            meter.since::<R>(began);
+        }
+        self.router().meters().count_read(&query, options.cached.is_some(), answered.as_ref().ok());
+        Ok(answered?)
     }
 
     async fn write(&self, requester: &Requester, command: Command, dc: Option<String>) -> Result<(Index, Reply), RequestError> {
@@ -78,7 +85,12 @@ impl<R: Runtime> Backend for Agent<R> {
 
     async fn renew(&self, requester: &Requester, timer: Timer, dc: Option<String>) -> Result<RenewalResult, RequestError> {
         let Some(datacenter) = self.router().other_datacenter(dc.as_deref()) else {
-            return Ok(self.router().renew(requester, &timer, None).await?);
+            let began = R::now();
+            let renewed = self.router().renew(requester, &timer, None).await?;
+            if let Timer::Session(_) = timer {
+                self.router().meters().renewals.since::<R>(began);
+            }
+            return Ok(renewed);
         };
         match self.router().ask_datacenter(datacenter, requester, AgentRequest::Renew { timer, relay: Relay::Client }).await? {
             AgentResponse::Renewed(renewed) => Ok(renewed),
@@ -300,14 +312,7 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     fn metrics(&self) -> Vec<Metric> {
-        let mut metrics = self.gauges();
-        metrics.extend(self.0.dns.metrics());
-        metrics.extend(self.router().links().routes().nearest_first().into_iter().map(|other| Metric {
-            labels: [("datacenter".to_owned(), other.name)].into(),
-            ..Metric::gauge("federation.reachable", f64::from(other.is_reachable))
-        }));
-        metrics.push(Metric::gauge("work.rows_visited", self.subscriptions().rows_visited() as f64));
-        metrics
+        self.metrics_of_parts()
     }
 }
 

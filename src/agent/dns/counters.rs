@@ -1,8 +1,7 @@
 //! Counts DNS questions and their outcomes, for metrics.
 
-use crate::api::metrics::{Metric, Reading};
+use crate::api::metrics::Metric;
 use crate::dns::RefusalReason;
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// What is counted.
@@ -91,22 +90,18 @@ impl DnsCounters {
     }
 }
 
-/// All counts together; what never happened is left out. They are told as gauges, for they are running totals.
+/// All counts together; reasons for which nothing was ever refused are left out.
 pub(super) fn metrics<'a>(counters: impl Iterator<Item = &'a DnsCounters> + Clone) -> Vec<Metric> {
     let total = |of: &dyn Fn(&DnsCounters) -> &AtomicU64| counters.clone().map(|one| of(one).load(Ordering::Relaxed)).sum::<u64>();
     let mut metrics = Vec::new();
     for (event, name) in EVENTS {
-        metrics.extend(gauge(name, BTreeMap::new(), total(&|one| &one.events[event as usize])));
+        metrics.push(Metric::total(name, total(&|one| &one.events[event as usize])));
     }
     for (at, reason) in REASONS.iter().enumerate() {
-        let labels = BTreeMap::from([("reason".to_owned(), reason.as_str().to_owned())]);
-        metrics.extend(gauge("dns.refused", labels, total(&|one| &one.refused[at])));
+        let count = total(&|one| &one.refused[at]);
+        metrics.extend((count > 0).then(|| Metric::total("dns.refused", count).labelled("reason", reason.as_str())));
     }
     metrics
-}
-
-fn gauge(name: &str, labels: BTreeMap<String, String>, count: u64) -> Option<Metric> {
-    (count > 0).then(|| Metric { name: name.to_owned(), labels, reading: Reading::Gauge(count as f64) })
 }
 
 #[cfg(test)]
@@ -132,9 +127,10 @@ mod tests {
         other.count(CountedEvent::PtrQuery);
         other.refuse(RefusalReason::Class);
         assert_eq!(one.of(CountedEvent::PtrQuery), 1);
-        let told = metrics([&one, &other].into_iter());
+        let mut told = metrics([&one, &other].into_iter());
+        told.retain(|metric| metric.reading != Reading::Total(0.0));
         let shown: Vec<_> = told.iter().map(|metric| (metric.name.as_str(), metric.labels.get("reason"), &metric.reading)).collect();
         let class = "class".to_owned();
-        assert_eq!(shown, [("dns.ptr_query", None, &Reading::Gauge(2.0)), ("dns.refused", Some(&class), &Reading::Gauge(1.0))]);
+        assert_eq!(shown, [("dns.ptr_query", None, &Reading::Total(2.0)), ("dns.refused", Some(&class), &Reading::Total(1.0))]);
     }
 }

@@ -3,6 +3,7 @@
 use super::links::{Delivery, RemoteCall};
 use super::{FederationRequest, FederationResponse};
 use crate::agent::leader_wait::LeaderWait;
+use crate::agent::meters::AgentCount;
 use crate::agent::requests::{AttemptEnd, Repeat, Router};
 use crate::agent::wire::{AgentRequest, AgentResponse, Operation, RaftPeers, Relay};
 use crate::agent::{Answered, Refusal, wire};
@@ -35,6 +36,7 @@ impl<R: Runtime> Router<R> {
         request: AgentRequest,
     ) -> BoxFuture<'a, Result<AgentResponse, Refusal>> {
         Box::pin(async move {
+            self.meters().count(AgentCount::CallToDatacenter);
             let (delivery, patience) = self.delivery_of(&request);
             if self.raft().is_none() {
                 return self.ask_through_server(datacenter, requester, &request, delivery, patience + SLACK).await;
@@ -105,6 +107,7 @@ impl<R: Runtime> Router<R> {
         query: &Query,
         options: &ReadOptions,
     ) -> Result<Answered, Refusal> {
+        self.meters().count(AgentCount::CallToDatacenter);
         let (config, requester) = (self.config(), self.abroad(&options.requester));
         let wait = options.wait.filter(|wait| !wait.is_zero()).unwrap_or(config.default_query_time).min(config.max_query_time);
         let (wait_ends, mut min_index) = (R::now() + wait, options.min_index);

@@ -295,6 +295,7 @@ impl<R: Runtime> Driver<R> {
         }
         for event in std::mem::take(&mut self.events) {
             log(&event);
+            self.published.member_counts.lock().expect("no panic while held").count(event.kind, event.member.name(), now);
             self.published.subscribers.publish(&event);
         }
     }

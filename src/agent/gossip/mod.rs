@@ -5,6 +5,7 @@ mod encryption;
 mod event_clock_file;
 mod event_relay;
 mod events;
+mod member_counts;
 mod member_file;
 mod member_memory;
 mod pool;

@@ -2,7 +2,9 @@
 
 use super::encryption::PoolEncryption;
 use super::events::{EventReader, Subscribers};
+use super::member_counts::MemberCounts;
 use super::query_replies::{QueryReplies, ReplySender, asker};
+use crate::api::metrics::Metric;
 use crate::gossip::{ClustersByServer, Member, Question, QuestionReply, QuestionSpec, Stats, Tags, UserEvent};
 use crate::model::{Coordinate, NodeName};
 use crate::runtime::Runtime;
@@ -84,6 +86,7 @@ pub(super) struct PublishedPool {
     /// Streams given up because the peer did not read.
     pub streams_overrun: std::sync::atomic::AtomicU64,
     pub subscribers: Subscribers,
+    pub member_counts: std::sync::Mutex<MemberCounts>,
 }
 
 /// A running pool. All clones speak of the same one; it ends with [`GossipPool::shutdown`].
@@ -125,6 +128,11 @@ impl<R: Runtime> GossipPool<R> {
     /// Counters and gauges, at most a second old.
     pub fn stats(&self) -> Arc<Stats> {
         self.published.stats.load_full()
+    }
+
+    /// How often members joined, left and failed.
+    pub fn member_metrics(&self) -> [Metric; 5] {
+        self.published.member_counts.lock().expect("no panic while held").metrics()
     }
 
     /// The pool's keys.

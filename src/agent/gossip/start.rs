@@ -105,6 +105,7 @@ pub async fn start<R: Runtime>(setup: PoolSetup<R>) -> io::Result<GossipPool<R>>
         words_lost: AtomicU64::new(0),
         streams_overrun: AtomicU64::new(0),
         subscribers: Default::default(),
+        member_counts: Default::default(),
     });
     let member_file = member_file.map(|member_file| {
         let (requests, inbox) = mpsc::channel::<MemberFileRequest>(1);

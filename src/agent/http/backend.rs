@@ -224,7 +224,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// The agent's version.
     fn version(&self) -> Version;
 
-    /// Numbers of everything but the HTTP server, those of one name together.
+    /// Numbers of everything but the HTTP server.
     fn metrics(&self) -> Vec<Metric>;
 }
 

@@ -24,9 +24,12 @@ pub use authorize::route_permissions;
 pub use backend::{AnswerSource, Backend, CacheStatus, LeaveTrace, PoolKind, QueryAnswer, QueryBackend, RequestError};
 pub use settings::{HeaderRefused, HttpSettings, LiveHttpSettings};
 
+use crate::acl::Rights;
 use crate::agent::connections::{Admission, AdmittedConnection, ConnectionActivity, ConnectionLimits, ConnectionSignal, Connections};
+use crate::api::metrics::Metric;
 use crate::runtime::{Runtime, TcpListener, TcpStream, sleep, timeout};
 use crate::tls::{AgentTls, MaybeTls, PeekedStream};
+use endpoints::MetricSources;
 use finish::DateHeader;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -99,7 +102,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
                 arrival: ARRIVAL_LIMIT,
             }),
             turn_away: TurnAway::new(R::open_files()),
-            telemetry: Telemetry::new(R::now()),
+            telemetry: Telemetry::new(),
             date: DateHeader::new(),
             documents: Arc::new(documents::Documents::new::<R>()),
             long_writes: Arc::new(tokio::sync::Semaphore::new(2 * R::cores())),
@@ -135,6 +138,18 @@ impl<R: Runtime, B: Backend> Http<R, B> {
                 }
             }
         }
+    }
+
+    /// All metrics of the agent that its filter lets through, as of now.
+    pub fn metrics(&self) -> Vec<Metric> {
+        let SharedHttp { backend, settings, connections, telemetry, documents, .. } = &*self.shared;
+        MetricSources { backend, settings, connections, telemetry, documents }.gather(R::now(), &Rights::UNRESTRICTED)
+    }
+
+    /// A handle that does not keep the server alive, for its own backend to hold.
+    pub fn downgrade(&self) -> impl Fn() -> Option<Http<R, B>> + Send + Sync + use<R, B> {
+        let shared = Arc::downgrade(&self.shared);
+        move || Some(Http { shared: shared.upgrade()?, runtime: PhantomData })
     }
 
     /// Stops accepting, lets requests under way finish, ends blocking queries with what there is, and closes what is

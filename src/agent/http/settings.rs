@@ -1,7 +1,7 @@
 //! What of the configuration the HTTP server goes by.
 
 use crate::api::json::Layout;
-use crate::config::{Config, TelemetryTuning};
+use crate::config::{Config, MetricFilter, TelemetryTuning};
 use arc_swap::ArcSwap;
 use hyper::header::{HeaderName, HeaderValue};
 use std::net::IpAddr;
@@ -44,6 +44,8 @@ pub struct LiveHttpSettings {
     pub max_connections_per_client: usize,
     /// How long a handshake of TLS may take.
     pub tls_handshake: Duration,
+    /// Which metrics are told.
+    pub metric_filter: MetricFilter,
     /// Added to every answer.
     pub response_headers: Vec<(HeaderName, HeaderValue)>,
 }
@@ -69,6 +71,7 @@ impl LiveHttpSettings {
         let translates = (HeaderName::from_static("x-consul-translate-addresses"), HeaderValue::from_static("true"));
         Ok(LiveHttpSettings {
             max_connections_per_client: reread.limits.http_max_conns_per_client,
+            metric_filter: reread.telemetry.filter.clone(),
             tls_handshake: reread.limits.https_handshake_timeout,
             response_headers: headers.chain(started.federation.translate_addresses.then_some(Ok(translates))).collect::<Result<_, _>>()?,
         })

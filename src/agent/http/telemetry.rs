@@ -1,125 +1,55 @@
 //! How often each route is asked and how long its answers take.
 
-use super::routes::{ROUTES, Verb};
-use crate::api::metrics::{INTERVAL, Metric, QUANTILES, Reading, Sum, Totals};
+use super::routes::{Catalog, Endpoint, ROUTES, Verb};
+use crate::api::metrics::Metric;
 use crate::model::Instant;
-use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
-
-/// Buckets for each doubling of a duration: quantiles are right within a fifth.
-const STEPS: usize = 4;
-/// From 1 us to about 71 minutes.
-const BUCKETS: usize = 32 * STEPS;
+use crate::raft::SharedMeter;
 
 /// One meter for each route and verb.
 #[derive(Debug)]
 pub(super) struct Telemetry {
-    meters: Vec<Mutex<RequestMeter>>,
-}
-
-#[derive(Debug)]
-struct RequestMeter {
-    began: Instant,
-    current: Sum,
-    finished: Sum,
-    buckets: Option<Box<[u32; BUCKETS]>>,
-    quantiles: [f64; 3],
-    count: u64,
-    sum: f64,
+    meters: Vec<SharedMeter>,
 }
 
 impl Telemetry {
-    pub(super) fn new(now: Instant) -> Telemetry {
-        let meter = || {
-            let quantiles = [f64::NAN; 3];
-            Mutex::new(RequestMeter {
-                began: now,
-                current: Sum::default(),
-                finished: Sum::default(),
-                buckets: None,
-                quantiles,
-                count: 0,
-                sum: 0.0,
-            })
-        };
-        Telemetry { meters: (0..ROUTES.len() * Verb::ALL.len()).map(|_| meter()).collect() }
+    pub(super) fn new() -> Telemetry {
+        Telemetry { meters: (0..ROUTES.len() * Verb::ALL.len()).map(|_| SharedMeter::default()).collect() }
     }
 
     /// Notes an answer of line `route` of the table.
     pub(super) fn answered(&self, route: usize, verb: Verb, began: Instant, now: Instant) {
-        let mut meter = self.meters[route * Verb::ALL.len() + verb as usize].lock().unwrap_or_else(PoisonError::into_inner);
-        meter.roll(now);
-        meter.add(now.since(began).as_secs_f64() * 1_000.0);
+        self.meters[route * Verb::ALL.len() + verb as usize].record(now.since(began), now);
     }
 
     /// The meters that ever moved, in milliseconds.
     pub(super) fn metrics(&self, now: Instant) -> Vec<Metric> {
-        let mut metrics = Vec::new();
-        for (at, meter) in self.meters.iter().enumerate() {
-            let mut meter = meter.lock().unwrap_or_else(PoisonError::into_inner);
-            meter.roll(now);
-            if meter.count > 0 {
-                let (route, verb) = (&ROUTES[at / Verb::ALL.len()], Verb::ALL[at % Verb::ALL.len()]);
-                let path = route.path.trim_start_matches('/').replace('/', "_");
-                let labels = BTreeMap::from([("method".to_owned(), verb.as_str().to_owned()), ("path".to_owned(), path)]);
-                metrics.push(Metric { name: "api.http".to_owned(), labels, reading: Reading::Sample(meter.totals()) });
-            }
-        }
-        metrics
-    }
-}
-
-impl RequestMeter {
-    /// Ends the intervals that are over.
-    fn roll(&mut self, now: Instant) {
-        let over = (now.since(self.began).as_nanos() / INTERVAL.as_nanos()) as u32;
-        if over == 0 {
-            return;
-        }
-        self.began += INTERVAL * over;
-        if self.current.count > 0 {
-            self.quantiles = self.quantiles_now();
-            self.buckets = None;
-        }
-        let current = std::mem::take(&mut self.current);
-        self.finished = if over == 1 { current } else { Sum::default() };
+        let moved = self.meters.iter().enumerate().filter(|(_, meter)| meter.count() > 0);
+        let metrics = moved.map(|(at, meter)| {
+            let (route, verb) = (&ROUTES[at / Verb::ALL.len()], Verb::ALL[at % Verb::ALL.len()]);
+            let path = route.path.trim_start_matches('/').replace('/', "_");
+            meter.metric("api.http", now).labelled("method", verb.as_str()).labelled("path", path)
+        });
+        metrics.collect()
     }
 
-    fn add(&mut self, millis: f64) {
-        self.current.add(millis);
-        self.count += 1;
-        self.sum += millis;
-        let buckets = self.buckets.get_or_insert_with(|| Box::new([0; BUCKETS]));
-        buckets[bucket_of(millis)] += 1;
-    }
-
-    fn totals(&self) -> Totals {
-        let quantiles = if self.quantiles[0].is_nan() { self.quantiles_now() } else { self.quantiles };
-        Totals { interval: self.finished, count: self.count, sum: self.sum, quantiles }
-    }
-
-    /// The upper ends of the buckets that hold the quantiles.
-    fn quantiles_now(&self) -> [f64; 3] {
-        let Some(buckets) = &self.buckets else { return [f64::NAN; 3] };
-        QUANTILES.map(|quantile| {
-            let rank = (quantile * self.current.count as f64).ceil() as u64;
-            let mut seen = 0;
-            let reaches = |count: &u32| {
-                seen += u64::from(*count);
-                seen >= rank
+    /// The requests of the catalog once more, as Consul counts them.
+    pub(super) fn catalog_requests(&self, node: &str) -> Vec<Metric> {
+        let metrics = ROUTES.iter().zip(self.meters.chunks(Verb::ALL.len())).filter_map(|(route, meters)| {
+            let name = match route.endpoint {
+                Endpoint::Catalog(Catalog::Register) => "client.api.catalog_register",
+                Endpoint::Catalog(Catalog::Deregister) => "client.api.catalog_deregister",
+                Endpoint::Catalog(Catalog::Datacenters) => "client.api.catalog_datacenters",
+                Endpoint::Catalog(Catalog::Nodes) => "client.api.catalog_nodes",
+                Endpoint::Catalog(Catalog::Services) => "client.api.catalog_services",
+                Endpoint::Catalog(Catalog::Service) => "client.api.catalog_service_nodes",
+                Endpoint::Catalog(Catalog::Node) => "client.api.catalog_node_services",
+                Endpoint::Catalog(Catalog::NodeServices) => "client.api.catalog_node_service_list",
+                _ => return None,
             };
-            buckets.iter().position(reaches).map_or(f64::NAN, |at| upper_end(at).min(self.current.max))
-        })
+            Some(Metric::total(name, meters.iter().map(SharedMeter::count).sum()).labelled("node", node))
+        });
+        metrics.collect()
     }
-}
-
-fn bucket_of(millis: f64) -> usize {
-    let micros = (millis * 1_000.0).max(1.0);
-    ((micros.log2() * STEPS as f64) as usize).min(BUCKETS - 1)
-}
-
-fn upper_end(bucket: usize) -> f64 {
-    ((bucket + 1) as f64 / STEPS as f64).exp2() / 1_000.0
 }
 
 #[cfg(test)]
@@ -133,13 +63,13 @@ mod tests {
     #[test]
     fn answers_are_counted_by_interval_and_in_all() {
         let RoutePattern::Route(kv) = find(b"/v1/kv/a") else { panic!("kv is served") };
-        let telemetry = Telemetry::new(Instant::ZERO);
+        let telemetry = Telemetry::new();
         for millis in 1..=100 {
             telemetry.answered(kv, Verb::Put, Instant::ZERO, Instant::ZERO + Duration::from_millis(millis));
         }
         let totals = |at: Duration| match &telemetry.metrics(Instant::ZERO + at)[..] {
             [metric] => match &metric.reading {
-                Reading::Sample(totals) => (metric.labels["method"].clone(), metric.labels["path"].clone(), *totals),
+                Reading::Sample(totals) => (metric.labels["method"].clone(), metric.labels["path"].clone(), totals.clone()),
                 other => panic!("{other:?}"),
             },
             other => panic!("{other:?}"),

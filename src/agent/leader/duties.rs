@@ -6,6 +6,7 @@ use super::term::{LeaderTerm, LeaderTerms};
 use super::{LeaderDuties, LeaderState};
 use crate::agent::coordinates::GATHER;
 use crate::agent::gossip::{EventReader, PoolNotice};
+use crate::api::metrics::Metric;
 use crate::api::operator::{AutopilotState, ServersHealth};
 use crate::gossip::{Member, MemberEvent};
 use crate::logic::autopilot::{
@@ -13,7 +14,7 @@ use crate::logic::autopilot::{
 };
 use crate::logic::reconcile::{DeathDoubt, LeaderNode, PoolView, Reconciler};
 use crate::model::simulation::is_planted;
-use crate::model::{FormatLevel, Instant, NodeName, VoterSets};
+use crate::model::{FormatLevel, Instant, NodeName, Timestamp, VoterSets};
 use crate::raft::{ChangeError, Server};
 use crate::runtime::Runtime;
 use crate::state::autopilot::AutopilotSettings;
@@ -55,7 +56,9 @@ impl<R: Runtime> LeaderDuties<R> {
         while let Some(mut term) = terms.next().await {
             tracing::info!(term = term.number, "cluster leadership acquired");
             let mut duties = TermDuties { leader: self, reconciler: self.reconciler() };
+            let began = R::now();
             if term.is_proven().await {
+                self.state.meters.barrier.since::<R>(began);
                 duties.serve(&mut term).await;
             }
             *self.state.autopilot.lock().expect("no panic while held") = AutopilotMonitor::default();
@@ -85,6 +88,21 @@ impl LeaderState {
         let monitor = self.autopilot.lock().expect("no panic while held");
         let (at, snapshot) = monitor.seen.as_ref()?;
         Some(monitor.autopilot.report(*at, snapshot))
+    }
+
+    /// How long the duties took, and autopilot's judgement while this server leads.
+    pub fn metrics(&self, now: Instant) -> Vec<Metric> {
+        let mut metrics = vec![
+            self.meters.barrier.metric("leader.barrier", now),
+            self.meters.reconcile.metric("leader.reconcile", now),
+            self.meters.reconcile_members.metric("leader.reconcileMember", now),
+            self.meters.last_contact.metric("raft.leader.lastContact", now),
+        ];
+        if let Some(health) = self.autopilot_report().map(|report| report.to_health(Timestamp::default())) {
+            metrics.push(Metric::gauge("autopilot.healthy", f64::from(health.healthy)));
+            metrics.push(Metric::gauge("autopilot.failure_tolerance", f64::from(health.failure_tolerance)));
+        }
+        metrics
     }
 
     /// `/v1/operator/autopilot/health`; nothing is healthy before the first look.
@@ -117,6 +135,7 @@ impl<R: Runtime> TermDuties<'_, R> {
                 };
             }
             if R::now() >= next_look {
+                self.measure_contact();
                 self.look().await;
                 self.raise_format().await;
                 self.name_cluster().await;
@@ -152,6 +171,12 @@ impl<R: Runtime> TermDuties<'_, R> {
         self.leader.state.autopilot.lock().expect("no panic while held")
     }
 
+    fn measure_contact(&self) {
+        for age in self.leader.raft.peers().values().filter_map(|peer| peer.last_contact) {
+            self.leader.state.meters.last_contact.record(age, R::now());
+        }
+    }
+
     /// Writes the configured autopilot settings down, once in the cluster's life: afterwards the replicated ones win.
     async fn keep_settings(&self) {
         if self.leader.raft.view().state.autopilot().row().is_none() {
@@ -183,18 +208,22 @@ impl<R: Runtime> TermDuties<'_, R> {
 
     /// Compares all members with all nodes.
     async fn pass(&mut self) -> ProposalProgress {
-        let members = self.leader.lan.members();
+        let (members, began) = (self.leader.lan.members(), R::now());
         let pool_view = self.pool_view(&members);
         let commands = self.reconciler.pass(R::now(), &members, pool_view, &self.leader.raft.view().state);
-        self.propose_all(commands).await
+        let progress = self.propose_all(commands).await;
+        self.leader.state.meters.reconcile.since::<R>(began);
+        progress
     }
 
     /// Brings the rows of these members up to date.
     async fn act_on(&mut self, members: &BTreeMap<NodeName, MemberEvent>) -> ProposalProgress {
-        let pool = self.leader.lan.members();
+        let (pool, began) = (self.leader.lan.members(), R::now());
         let pool_view = self.pool_view(&pool);
         let commands = self.reconciler.events(R::now(), members.values(), (&pool, pool_view), &self.leader.raft.view().state);
-        self.propose_all(commands).await
+        let progress = self.propose_all(commands).await;
+        self.leader.state.meters.reconcile_members.since::<R>(began);
+        progress
     }
 
     fn pool_view(&self, members: &[Member]) -> PoolView {

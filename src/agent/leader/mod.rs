@@ -15,7 +15,7 @@ use super::gossip::GossipPool;
 use super::requests::HeldForLocks;
 use crate::config::Config;
 use crate::model::NodeId;
-use crate::raft::Raft;
+use crate::raft::{Raft, SharedMeter};
 use crate::runtime::Runtime;
 use duties::AutopilotMonitor;
 use expiry::TermTimers;
@@ -31,6 +31,16 @@ pub(super) struct LeaderState {
     pub held_for_locks: HeldForLocks,
     /// Coordinates that agents sent, until they are written down.
     pub coordinates: GatheredCoordinates,
+    meters: LeaderMeters,
+}
+
+/// How long a leader's duties take. Unlike the rest, these go on counting from term to term.
+#[derive(Debug, Default)]
+struct LeaderMeters {
+    barrier: SharedMeter,
+    reconcile: SharedMeter,
+    reconcile_members: SharedMeter,
+    last_contact: SharedMeter,
 }
 
 /// The duties of a leader. Each of its tasks runs for as long as this server does, and rests while another leads.

@@ -6,6 +6,7 @@ use super::write_failures::row_of;
 use super::{LocalAgent, records};
 use crate::agent::gossip::{GossipPool, PoolNotice};
 use crate::agent::lifecycle::Lifecycle;
+use crate::agent::meters::AgentCount;
 use crate::agent::requests::Router;
 use crate::agent::wire::Refusal;
 use crate::gossip::MemberStatus;
@@ -158,6 +159,15 @@ impl<R: Runtime> RegistrationDriver<R> {
         }
     }
 
+    fn count_denial(&self, command: &CatalogCommand) {
+        self.router.meters().count(match command {
+            CatalogCommand::Register { service: Some(_), .. } => AgentCount::ServiceDenied,
+            CatalogCommand::Register { checks, .. } if !checks.is_empty() => AgentCount::CheckDenied,
+            CatalogCommand::Register { .. } => AgentCount::NodeDenied,
+            _ => return,
+        });
+    }
+
     async fn run(&self, request: CatalogRequest) {
         let input = match request {
             CatalogRequest::Fetch(fetch) => match self.fetch_own_node().await {
@@ -168,7 +178,10 @@ impl<R: Runtime> RegistrationDriver<R> {
                 self.local.keep_life(order.life).await;
                 let row = row_of(&command);
                 let outcome = match self.write(&order, &command, token).await {
-                    Err(denial) if denial.is_denial() => WriteOutcome::Denied(denial.to_string()),
+                    Err(denial) if denial.is_denial() => {
+                        self.count_denial(&command);
+                        WriteOutcome::Denied(denial.to_string())
+                    }
                     Ok((_, Reply::Superseded { life })) => WriteOutcome::Superseded { life },
                     Ok((_, reply)) => {
                         self.local.write_failures().succeeded(&row);

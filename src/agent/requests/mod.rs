@@ -17,6 +17,7 @@ pub(super) use route::RouteTarget;
 
 use super::access::AccessControl;
 use super::federation::{DatacenterLinks, ReplicationProgress};
+use super::meters::{AgentCount, AgentMeters};
 use super::wire::{self, AgentRequest, AgentResponse, Refusal};
 use super::{directory::Directory, leader::LeaderState, leader_wait::LeaderWait, lifecycle::Lifecycle};
 use crate::config::Config;
@@ -80,6 +81,7 @@ pub(super) struct Router<R: Runtime> {
     shared: Arc<shared_answers::SharedAnswers>,
     links: DatacenterLinks<R>,
     replication: Mutex<ReplicationProgress>,
+    meters: AgentMeters,
 }
 
 impl<R: Runtime> Router<R> {
@@ -95,6 +97,7 @@ impl<R: Runtime> Router<R> {
         Router {
             links: DatacenterLinks::new(rpc_pool.clone()),
             replication: Mutex::default(),
+            meters: AgentMeters::default(),
             config,
             raft,
             rpc_pool,
@@ -110,6 +113,10 @@ impl<R: Runtime> Router<R> {
 
     pub fn access(&self) -> &AccessControl<R> {
         &self.access
+    }
+
+    pub fn meters(&self) -> &AgentMeters {
+        &self.meters
     }
 
     pub fn links(&self) -> &DatacenterLinks<R> {
@@ -202,7 +209,8 @@ impl<R: Runtime> Router<R> {
         repeat: Repeat,
         patience: Duration,
     ) -> AttemptEnd<AgentResponse> {
-        match self.rpc_pool.call(to, method, body, patience).await {
+        self.meters.count(AgentCount::CallSent);
+        match self.rpc_pool.call(to, method, body, patience).await.inspect_err(|_| self.meters.count(AgentCount::CallFailed)) {
             Ok(body) => match wire::decode_response(&body) {
                 Ok(AgentResponse::Refused(Refusal::NotLeader(None))) => {
                     // It stops, or knows no leader: others may.

@@ -3,6 +3,7 @@
 use super::unreached_index::is_beyond;
 use super::{AttemptEnd, Repeat, RouteTarget, Router};
 use crate::agent::leader_wait::LeaderWait;
+use crate::agent::meters::AgentCount;
 use crate::agent::wire::{AgentRequest, AgentResponse, Answered, Refusal, Relay};
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::logic::query::{Answer, BlockingDecision, Query, ReadSource, ReaderRole, Wait, patience, topics_of_holder};
@@ -184,6 +185,7 @@ impl<R: Runtime> Router<R> {
         query: &Query,
         options: &ReadOptions,
     ) -> Result<Answer, Refusal> {
+        self.meters().count(AgentCount::QueryServed);
         if options.min_index == 0 {
             return self.answer_as(&options.requester, query, &view).await;
         }

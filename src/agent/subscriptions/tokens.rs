@@ -9,6 +9,7 @@ use super::Subscriptions;
 use super::subscription_cache::{CachedView, CopyTime};
 use crate::acl::{Grant, Rights};
 use crate::agent::access::{CONFIRMED_FOR, LEADER_PATIENCE, unresolved};
+use crate::agent::meters::AgentCount;
 use crate::agent::wire::Refusal;
 use crate::config::{DefaultPolicy, DownPolicy};
 use crate::logic::query::{AclQuery, Query, ReadMode, ReadOptions, Rows};
@@ -67,7 +68,10 @@ impl<R: Runtime> Subscriptions<R> {
         };
         let never_waits = |age| access.settings().down_policy == DownPolicy::AsyncCache && age <= access.settings().token_ttl;
         match self.knowledge(secret) {
-            TokenKnowledge::Current(rights) => Some(rights.unexpired(R::wall).map_err(Refusal::from)),
+            TokenKnowledge::Current(rights) => {
+                self.router.meters().count(AgentCount::TokenAtHand);
+                Some(rights.unexpired(R::wall).map_err(Refusal::from))
+            }
             TokenKnowledge::Old(rights, age) if access.confirmation.is_away() || never_waits(age) => {
                 access.in_outage(secret, Some((rights, age)))
             }
@@ -85,6 +89,7 @@ impl<R: Runtime> Subscriptions<R> {
     }
 
     async fn resolve(&self, secret: &Secret) -> Result<Rights, Refusal> {
+        self.router.meters().count(AgentCount::TokenAsked);
         let known = || match self.knowledge(secret) {
             TokenKnowledge::Current(rights) => Some((rights, Duration::ZERO)),
             TokenKnowledge::Old(rights, age) => Some((rights, age)),

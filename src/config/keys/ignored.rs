@@ -2,7 +2,7 @@
 //! Consul's own tests set.
 
 use super::ValueType::{Bool, Float, Int, Open, Span, Text, Texts};
-use super::{ConfigKey, later, used};
+use super::{ConfigKey, later, live, used};
 
 pub(super) const KEYS: &[ConfigKey] = &[
     later("telemetry.circonus_api_app", Text),
@@ -21,15 +21,15 @@ pub(super) const KEYS: &[ConfigKey] = &[
     later("telemetry.disable_compat_1.9", Bool),
     used("telemetry.disable_hostname", Bool),
     later("telemetry.disable_per_tenancy_usage_metrics", Bool),
-    later("telemetry.dogstatsd_addr", Text),
-    later("telemetry.dogstatsd_tags", Texts),
+    used("telemetry.dogstatsd_addr", Text),
+    used("telemetry.dogstatsd_tags", Texts),
     later("telemetry.enable_host_metrics", Bool),
-    later("telemetry.filter_default", Bool),
+    live("telemetry.filter_default", Bool),
     used("telemetry.metrics_prefix", Text),
-    later("telemetry.prefix_filter", Texts),
+    live("telemetry.prefix_filter", Texts),
     used("telemetry.prometheus_retention_time", Span),
     later("telemetry.retry_failed_connection", Bool),
-    later("telemetry.statsd_address", Text),
+    used("telemetry.statsd_address", Text),
     later("telemetry.statsite_address", Text),
     later("audit", Open),
     later("cloud", Open),

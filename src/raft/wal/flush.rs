@@ -56,6 +56,7 @@ async fn flush_once<R: Runtime, D: Disk>(shared: &SharedLog<D>) -> Flushed {
         sleep::<R>(Duration::from_millis(20)).await;
     }
     batch.take_all_written(shared);
+    let began = R::now();
     while let Err((segment, error)) = batch.make_durable(shared).await {
         if is_planted("ignored-sync-error") {
             break;
@@ -80,6 +81,7 @@ async fn flush_once<R: Runtime, D: Disk>(shared: &SharedLog<D>) -> Flushed {
     let before = shared.durable.swap(batch.written, Ordering::AcqRel);
     debug_assert!(before <= batch.written, "what was durable up to {before} is so only up to {}", batch.written);
     batch.tell(&Ok(()));
+    shared.syncs.since::<R>(began);
     let mut state = shared.state();
     for Unsynced { mut bytes, .. } in batch.writes {
         if state.buffers.len() < KEPT_BUFFERS && (1..=KEPT_BUFFER).contains(&bytes.capacity()) {

@@ -5,6 +5,7 @@ use super::live::{EntryId, RecordLocation};
 use super::shared::{Segment, SharedLog};
 use super::spare::lend_spare;
 use crate::model::Index;
+use crate::raft::SharedMeter;
 use crate::raft::log_disk::{DiskSpace, LogDisk};
 use crate::runtime::{Disk, DiskFile, Runtime};
 use bytes::{Buf, Bytes};
@@ -148,6 +149,10 @@ impl<R: Runtime, D: Disk> LogDisk for LogReader<R, D> {
         if self.shared.is_spare_lent.swap(false, Ordering::AcqRel) {
             self.shared.to_tidy.notify_one();
         }
+    }
+
+    fn syncs(&self) -> Option<&SharedMeter> {
+        Some(&self.shared.syncs)
     }
 
     fn grown(&self) -> Arc<Notify> {

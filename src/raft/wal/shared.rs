@@ -3,6 +3,7 @@
 use super::errors::WalError;
 use super::format::{RECORDS, SegmentSeal};
 use super::live::LiveLog;
+use crate::raft::SharedMeter;
 use crate::runtime::Disk;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -67,6 +68,8 @@ pub(super) struct SharedLog<D: Disk> {
     pub(super) spare_ready: Notify,
     /// The log went on in another segment, or found no room for one.
     pub(super) grown: Arc<Notify>,
+    /// How long each group commit took.
+    pub(super) syncs: SharedMeter,
 }
 
 pub(super) struct LogState<F> {
@@ -110,6 +113,7 @@ impl<D: Disk> SharedLog<D> {
             to_tidy: Notify::new(),
             spare_ready: Notify::new(),
             grown: Arc::default(),
+            syncs: SharedMeter::default(),
         }
     }
 

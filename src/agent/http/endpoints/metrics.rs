@@ -1,36 +1,64 @@
 //! `/v1/agent/metrics`.
 
 use super::RequestContext;
-use crate::acl::Rights;
+use crate::acl::{Resource, Rights};
+use crate::agent::connections::Connections;
 use crate::agent::http::backend::Backend;
+use crate::agent::http::documents::Documents;
 use crate::agent::http::reply::{self, HttpReply};
+use crate::agent::http::settings::HttpSettings;
+use crate::agent::http::telemetry::Telemetry;
 use crate::api::ApiError;
 use crate::api::metrics::{Metric, Names, Reading, to_json, to_prometheus};
 use crate::api::proxy::ProxyStatus;
 use crate::config::TelemetryTuning;
 use crate::logic::access::sees_local_check;
-use crate::model::CheckStatus;
+use crate::model::{CheckStatus, Instant};
 use crate::runtime::Runtime;
 use hyper::header::ACCEPT;
 use hyper::{HeaderMap, StatusCode};
+use std::sync::Arc;
 
 pub(super) fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, rights: &Rights) -> Result<HttpReply, ApiError> {
     let prometheus = call.params.value("format") == Some("prometheus") || accepts_prometheus(call.headers);
     if prometheus && !call.settings.telemetry.prometheus {
         return Err(ApiError::new(415, "Prometheus is not enabled since its retention time is not positive"));
     }
-    let mut metrics = call.backend.metrics();
-    metrics.push(Metric::gauge("http.connections", call.connections.count() as f64));
-    metrics.push(Metric::gauge("work.bytes_encoded", call.documents.bytes_encoded() as f64));
-    metrics.extend(call.telemetry.metrics(R::now()));
-    metrics.extend(check_gauges(call.backend, rights));
-    metrics.extend(super::proxy::visible(call.backend, rights).iter().flat_map(ProxyStatus::metrics));
+    let RequestContext { backend, settings, connections, telemetry, documents, .. } = *call;
+    let metrics = MetricSources { backend, settings, connections, telemetry, documents }.gather(R::now(), rights);
     let TelemetryTuning { prefix, hostname, .. } = &call.settings.telemetry;
     let names = Names { prefix, hostname: hostname.as_deref() };
     if prometheus {
         return Ok(reply::of_type("text/plain; version=0.0.4; charset=utf-8", to_prometheus(&names, &metrics).into()));
     }
     Ok(reply::document(StatusCode::OK, to_json(call.layout, R::wall(), &names, &metrics)))
+}
+
+/// Whatever has numbers.
+pub(in crate::agent::http) struct MetricSources<'a, B> {
+    pub backend: &'a B,
+    pub settings: &'a HttpSettings,
+    pub connections: &'a Connections,
+    pub telemetry: &'a Telemetry,
+    pub documents: &'a Arc<Documents>,
+}
+
+impl<B: Backend> MetricSources<'_, B> {
+    /// The metrics that `rights` may see and the operator's filter lets through, those of one name together.
+    pub fn gather(&self, now: Instant, rights: &Rights) -> Vec<Metric> {
+        let mut metrics = self.backend.metrics();
+        metrics.retain(|metric| metric.labels.get("service").is_none_or(|service| rights.allows(Resource::Service.read(), service)));
+        metrics.push(Metric::gauge("http.connections", self.connections.count() as f64));
+        metrics.push(Metric::total("work.bytes_encoded", self.documents.bytes_encoded()));
+        metrics.extend(self.telemetry.metrics(now));
+        metrics.extend(self.telemetry.catalog_requests(self.backend.node_name().as_str()));
+        metrics.extend(check_gauges(self.backend, rights));
+        metrics.extend(super::proxy::visible(self.backend, rights).iter().flat_map(ProxyStatus::metrics));
+        let (live, prefix) = (self.settings.live.load_full(), &self.settings.telemetry.prefix);
+        metrics.retain(|metric| live.metric_filter.allows(&format!("{prefix}.{}", metric.name)));
+        metrics.sort_by(|one, other| one.name.cmp(&other.name));
+        metrics
+    }
 }
 
 /// One gauge for each check of the agent that `rights` may see, with the exit codes of check scripts as values.

@@ -27,6 +27,7 @@ mod status;
 mod txn;
 mod ui;
 
+pub(super) use metrics::MetricSources;
 pub(super) use rows::strange;
 
 use super::backend::{Backend, QueryAnswer, RequestError};

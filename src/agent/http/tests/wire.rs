@@ -25,7 +25,12 @@ pub(super) struct Served {
 pub(super) fn settings() -> HttpSettings {
     HttpSettings {
         layout: Layout::Compact,
-        telemetry: TelemetryTuning { prometheus: true, prefix: "consul".to_owned(), hostname: Some("box".to_owned()) },
+        telemetry: TelemetryTuning {
+            prometheus: true,
+            prefix: "consul".to_owned(),
+            hostname: Some("box".to_owned()),
+            ..TelemetryTuning::default()
+        },
         kv_max_value_size: 524_288,
         txn_max_ops: 128,
         txn_max_req_len: 524_288,
@@ -41,7 +46,12 @@ pub(super) fn settings() -> HttpSettings {
 
 /// The usual settings that can be reloaded, with what `change` makes of them.
 pub(super) fn live(change: impl FnOnce(&mut LiveHttpSettings)) -> Arc<ArcSwap<LiveHttpSettings>> {
-    let mut live = LiveHttpSettings { max_connections_per_client: 200, tls_handshake: Duration::from_secs(5), response_headers: vec![] };
+    let mut live = LiveHttpSettings {
+        max_connections_per_client: 200,
+        tls_handshake: Duration::from_secs(5),
+        metric_filter: Default::default(),
+        response_headers: vec![],
+    };
     change(&mut live);
     Arc::new(ArcSwap::from_pointee(live))
 }

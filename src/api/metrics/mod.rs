@@ -1,5 +1,13 @@
 //! `/v1/agent/metrics`: numbers of the last finished interval as JSON, and running totals in Prometheus' text format
-//! (version 0.0.4).
+//! (version 0.0.4). Also the lines that go to statsd.
+
+mod catalog;
+mod meter;
+mod statsd;
+
+pub use catalog::{MetricKind, metric_names, metric_reference};
+pub use meter::Meter;
+pub use statsd::{StatsdDialect, StatsdWriter};
 
 use super::json::Layout;
 use crate::model::Timestamp;
@@ -56,6 +64,22 @@ impl Metric {
     pub fn gauge(name: &str, value: f64) -> Metric {
         Metric { name: name.to_owned(), labels: BTreeMap::new(), reading: Reading::Gauge(value) }
     }
+
+    /// A running total without labels.
+    pub fn total(name: &str, count: u64) -> Metric {
+        Metric { name: name.to_owned(), labels: BTreeMap::new(), reading: Reading::Total(count as f64) }
+    }
+
+    /// Durations without labels.
+    pub fn sample(name: &str, totals: Totals) -> Metric {
+        Metric { name: name.to_owned(), labels: BTreeMap::new(), reading: Reading::Sample(totals) }
+    }
+
+    /// The same with one more label.
+    pub fn labelled(mut self, label: &str, value: impl Into<String>) -> Metric {
+        self.labels.insert(label.to_owned(), value.into());
+        self
+    }
 }
 
 /// What is known of a series.
@@ -63,14 +87,15 @@ impl Metric {
 pub enum Reading {
     /// How much it is now.
     Gauge(f64),
-    /// How often something happened.
-    Counter(Totals),
+    /// How much there was since the start. It is counted without a look at the clock, so it has no intervals, and JSON
+    /// lists it among the gauges.
+    Total(f64),
     /// How much something took each time.
     Sample(Totals),
 }
 
 /// Numbers that were added up.
-#[derive(Debug, Clone, Copy, Default, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Totals {
     /// Of the last finished interval.
     pub interval: Sum,
@@ -80,6 +105,8 @@ pub struct Totals {
     pub sum: f64,
     /// The values of [`QUANTILES`], of late; not a number without any.
     pub quantiles: [f64; 3],
+    /// How many values fell into each bucket of a [`Meter`] since the start; empty without any.
+    pub buckets: Vec<u64>,
 }
 
 /// Numbers added up.
@@ -123,7 +150,7 @@ struct MetricsDocument<'a> {
     timestamp: String,
     gauges: Vec<GaugeShape<'a>>,
     points: [(); 0],
-    counters: Vec<SumShape<'a>>,
+    counters: [(); 0],
     samples: Vec<SumShape<'a>>,
 }
 
@@ -154,14 +181,16 @@ pub fn to_json(layout: Layout, now: Timestamp, names: &Names<'_>, metrics: &[Met
     let interval = INTERVAL.as_secs();
     let ended = now.as_unix_nanos() / 1_000_000_000 / interval * interval;
     let timestamp = format!("{} +0000 UTC", super::date::date_and_time(ended));
-    let mut document = MetricsDocument { timestamp, gauges: vec![], points: [], counters: vec![], samples: vec![] };
+    let mut document = MetricsDocument { timestamp, gauges: vec![], points: [], counters: [], samples: vec![] };
     for Metric { name, labels, reading } in metrics {
-        let sum = |totals: &Totals| sum_shape(names.of_sum(name), labels, &totals.interval);
         match reading {
-            Reading::Gauge(value) => document.gauges.push(GaugeShape { name: names.of_gauge(name), value: *value, labels }),
-            Reading::Counter(totals) if totals.interval.count > 0 => document.counters.push(sum(totals)),
-            Reading::Sample(totals) if totals.interval.count > 0 => document.samples.push(sum(totals)),
-            Reading::Counter(_) | Reading::Sample(_) => {}
+            Reading::Gauge(value) | Reading::Total(value) => {
+                document.gauges.push(GaugeShape { name: names.of_gauge(name), value: *value, labels });
+            }
+            Reading::Sample(totals) if totals.interval.count > 0 => {
+                document.samples.push(sum_shape(names.of_sum(name), labels, &totals.interval));
+            }
+            Reading::Sample(_) => {}
         }
     }
     super::json::to_vec(layout, &document)
@@ -176,20 +205,20 @@ fn sum_shape<'a>(name: String, labels: &'a BTreeMap<String, String>, sum: &Sum) 
 pub fn to_prometheus(names: &Names<'_>, metrics: &[Metric]) -> String {
     let mut out = String::new();
     let mut declared = String::new();
-    for Metric { name, labels, reading } in metrics {
-        let name = names.of_prometheus(name);
+    for Metric { name: own_name, labels, reading } in metrics {
+        let name = names.of_prometheus(own_name);
         let kind = match reading {
             Reading::Gauge(_) => "gauge",
-            Reading::Counter(_) => "counter",
+            Reading::Total(_) => "counter",
             Reading::Sample(_) => "summary",
         };
         if declared != name {
-            _ = writeln!(out, "# HELP {name} {name}\n# TYPE {name} {kind}");
+            let help = catalog::help_of(own_name).unwrap_or(&name);
+            _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
             declared.clone_from(&name);
         }
         match reading {
-            Reading::Gauge(value) => line(&mut out, &name, labels, None, *value),
-            Reading::Counter(totals) => line(&mut out, &name, labels, None, totals.sum),
+            Reading::Gauge(value) | Reading::Total(value) => line(&mut out, &name, labels, None, *value),
             Reading::Sample(totals) => {
                 for (quantile, value) in QUANTILES.iter().zip(totals.quantiles) {
                     line(&mut out, &name, labels, Some(*quantile), value);
@@ -231,11 +260,11 @@ mod tests {
         for value in [2.0, 4.0, 9.0] {
             interval.add(value);
         }
-        let totals = Totals { interval, count: 4, sum: 16.0, quantiles: [4.0, 9.0, 9.0] };
+        let totals = Totals { interval, count: 4, sum: 16.0, quantiles: [4.0, 9.0, 9.0], buckets: Vec::new() };
         let labels = BTreeMap::from([("method".to_owned(), "GET".to_owned()), ("path".to_owned(), "v1_\"kv\"_".to_owned())]);
         vec![
             Metric { name: "raft.peers".to_owned(), labels: BTreeMap::new(), reading: Reading::Gauge(3.0) },
-            Metric { name: "rpc.query".to_owned(), labels: BTreeMap::new(), reading: Reading::Counter(Totals::default()) },
+            Metric::total("rpc.query", 0),
             Metric { name: "api.http".to_owned(), labels, reading: Reading::Sample(totals) },
         ]
     }
@@ -244,7 +273,7 @@ mod tests {
     fn json_tells_of_the_last_finished_interval() {
         let text =
             String::from_utf8(to_json(Layout::Compact, Timestamp::from_unix_nanos(1_609_459_219_500_000_000), &PLAIN, &metrics())).unwrap();
-        let want = r#"{"Timestamp":"2021-01-01 00:00:10 +0000 UTC","Gauges":[{"Name":"consul.raft.peers","Value":3,"Labels":{}}],"Points":[],"Counters":[],"Samples":[{"Name":"consul.api.http","Count":3,"Rate":1.5,"Sum":15,"Min":2,"Max":9,"Mean":5,"Stddev":3.605551275463989,"Labels":{"method":"GET","path":"v1_\"kv\"_"}}]}"#;
+        let want = r#"{"Timestamp":"2021-01-01 00:00:10 +0000 UTC","Gauges":[{"Name":"consul.raft.peers","Value":3,"Labels":{}},{"Name":"consul.rpc.query","Value":0,"Labels":{}}],"Points":[],"Counters":[],"Samples":[{"Name":"consul.api.http","Count":3,"Rate":1.5,"Sum":15,"Min":2,"Max":9,"Mean":5,"Stddev":3.605551275463989,"Labels":{"method":"GET","path":"v1_\"kv\"_"}}]}"#;
         assert_eq!(text, want);
     }
 
@@ -260,13 +289,13 @@ mod tests {
     #[test]
     fn prometheus_gets_totals_and_quantiles() {
         let want = "\
-# HELP consul_raft_peers consul_raft_peers
+# HELP consul_raft_peers Servers with a vote.
 # TYPE consul_raft_peers gauge
 consul_raft_peers 3
-# HELP consul_rpc_query consul_rpc_query
+# HELP consul_rpc_query Reads that this server answered or began to wait for.
 # TYPE consul_rpc_query counter
 consul_rpc_query 0
-# HELP consul_api_http consul_api_http
+# HELP consul_api_http Time to answer an HTTP request, the wait of a blocking query included.
 # TYPE consul_api_http summary
 consul_api_http{method=\"GET\",path=\"v1_\\\"kv\\\"_\",quantile=\"0.5\"} 4
 consul_api_http{method=\"GET\",path=\"v1_\\\"kv\\\"_\",quantile=\"0.9\"} 9
