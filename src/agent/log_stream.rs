@@ -17,8 +17,8 @@ const MOST_READERS: usize = 64;
 /// What the log's writer does when it is told to: the level of the agent's own log, and the least grave line that any
 /// reader wants.
 pub(super) trait LogWriter: Send + Sync {
-    /// Logs at this level from now on; an unknown word changes nothing.
-    fn set_level(&self, level: &str);
+    /// Logs at this level from now on.
+    fn set_level(&self, level: Level);
     /// Gives the journal lines of this level and graver ones; `None` gives it no more.
     fn set_readers_level(&self, level: Option<Level>);
 }
@@ -30,6 +30,8 @@ pub struct LogStream(Arc<SharedLogStream>);
 #[derive(Default)]
 struct SharedLogStream {
     writer: OnceLock<Box<dyn LogWriter>>,
+    /// Of the agent's own log, once it was set. Held while the writer is told.
+    level: Mutex<Option<Level>>,
     readers: Mutex<Readers>,
     /// Held while the writer is told the readers' level, so that the last word is the newest.
     telling: Mutex<()>,
@@ -65,10 +67,17 @@ impl LogStream {
     }
 
     /// Changes the level of the agent's own log; without effect where nobody writes it.
-    pub fn set_level(&self, level: &str) {
+    pub fn set_level(&self, level: Level) {
+        let mut current = self.0.level.lock().expect("nothing panics while it holds the level");
+        *current = Some(level);
         if let Some(writer) = self.0.writer.get() {
             writer.set_level(level);
         }
+    }
+
+    /// The level that was set last.
+    pub fn level(&self) -> Option<Level> {
+        *self.0.level.lock().expect("nothing panics while it holds the level")
     }
 
     /// Reads from the next line on.
@@ -206,7 +215,7 @@ mod tests {
     fn the_writer_knows_what_the_readers_want_and_when_they_are_gone() {
         struct Note(Arc<Mutex<Vec<Option<Level>>>>);
         impl LogWriter for Note {
-            fn set_level(&self, _: &str) {}
+            fn set_level(&self, _: Level) {}
             fn set_readers_level(&self, level: Option<Level>) {
                 self.0.lock().unwrap().push(level);
             }

@@ -1,5 +1,4 @@
-//! The agent's log: lines on standard error, or JSON objects with `log_json`; and the same for those who read it over
-//! HTTP.
+//! The agent's log: lines of text, or JSON objects with `log_json`; and the same for those who read it over HTTP.
 
 use super::log_stream::{LogStream, LogWriter};
 use crate::api::monitor::{Level, LogLine};
@@ -11,20 +10,21 @@ use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, reload};
 
 /// Installs the process's log at the configured level. A second call in one process changes nothing, and neither does
 /// the journal it returns.
-pub(super) fn install(config: &Config) -> LogStream {
+pub(super) fn install(config: &Config, outputs: impl for<'a> MakeWriter<'a> + Send + Sync + 'static) -> LogStream {
     let journal = LogStream::new();
-    let (own, own_filter) = reload::Layer::new(filter(level_of(&config.log_level)));
+    let (own, own_filter) = reload::Layer::new(filter(filter_of(configured_level(config))));
     // Without readers it lets nothing through, so that the log costs what it costs without it.
     let (readers, readers_filter) = reload::Layer::new(Targets::new());
     // Complaining on a standard error that cannot be written would panic: whoever read the log has gone, the agent goes
     // on.
-    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false).log_internal_errors(false);
+    let lines = tracing_subscriber::fmt::layer().with_writer(outputs).with_ansi(false).log_internal_errors(false);
     let layer = if config.log_json { lines.json().boxed() } else { lines.with_target(false).boxed() };
     let log = tracing_subscriber::registry().with(layer.with_filter(own)).with(LogStreamLayer(journal.clone()).with_filter(readers));
     // Only fails when a subscriber is there already, which then goes on.
@@ -54,18 +54,12 @@ where
     O: Fn(LevelFilter) + Send + Sync,
     R: Fn(Option<LevelFilter>) + Send + Sync,
 {
-    fn set_level(&self, level: &str) {
-        (self.own)(level_of(level));
+    fn set_level(&self, level: Level) {
+        (self.own)(filter_of(level));
     }
 
     fn set_readers_level(&self, level: Option<Level>) {
-        (self.readers)(level.map(|level| match level {
-            Level::Error => LevelFilter::ERROR,
-            Level::Warn => LevelFilter::WARN,
-            Level::Info => LevelFilter::INFO,
-            Level::Debug => LevelFilter::DEBUG,
-            Level::Trace => LevelFilter::TRACE,
-        }));
+        (self.readers)(level.map(filter_of));
     }
 }
 
@@ -81,14 +75,19 @@ fn filter(level: LevelFilter) -> Targets {
     Targets::new().with_default(dependencies).with_target(ECHOED_ERRORS, echoes).with_target("muster", level)
 }
 
-fn level_of(name: &str) -> LevelFilter {
-    match name {
-        "trace" => LevelFilter::TRACE,
-        "debug" => LevelFilter::DEBUG,
-        "warn" => LevelFilter::WARN,
-        "error" => LevelFilter::ERROR,
-        _ => LevelFilter::INFO,
+fn filter_of(level: Level) -> LevelFilter {
+    match level {
+        Level::Error => LevelFilter::ERROR,
+        Level::Warn => LevelFilter::WARN,
+        Level::Info => LevelFilter::INFO,
+        Level::Debug => LevelFilter::DEBUG,
+        Level::Trace => LevelFilter::TRACE,
     }
+}
+
+/// `log_level`.
+pub(super) fn configured_level(config: &Config) -> Level {
+    Level::parse(&config.log_level).unwrap_or(Level::Info)
 }
 
 /// Gives every line that somebody reads to the journal.

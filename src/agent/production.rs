@@ -1,6 +1,9 @@
 //! The agent as a process: tokio, signals, exit codes.
 
+mod log_file;
+mod log_outputs;
 mod statsd;
+mod syslog;
 mod systemd;
 
 use super::certificates::read_certificates;
@@ -10,6 +13,7 @@ use super::{Agent, ShutdownMode, StartError, logging, start};
 use crate::config::Config;
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Runtime, shell};
+use log_outputs::LogOutputs;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -29,7 +33,7 @@ pub fn run_production(
     reread: impl Fn() -> Result<Config, String> + Send + Sync + 'static,
     started: impl FnOnce(&Agent<Tokio>),
 ) -> ExitCode {
-    let log = logging::install(&config);
+    let log = logging::install(&config, LogOutputs::of(&config));
     let scratch = DevFolder::for_dev(&config);
     let mut config = config;
     if let Some(scratch) = &scratch {

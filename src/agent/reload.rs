@@ -5,8 +5,10 @@ use super::definition_warnings::advice;
 use super::handle::Agent;
 use super::hooks::AgentNotice;
 use super::http::{HeaderRefused, LiveHttpSettings};
+use super::logging::configured_level;
 use super::meters::AgentCount;
 use super::start::rpc_limits;
+use crate::api::monitor::Level;
 use crate::api::reload::CERTIFICATES;
 use crate::config::{ChangedKeys, Config, ScriptChecks, SourceLocation};
 use crate::logic::local::LocalError;
@@ -159,9 +161,24 @@ impl<R: Runtime> Agent<R> {
         self.0.proxies.apply(proxies, &self.0.subscriptions);
         self.0.dns.reload(self.config(), &config);
         self.take_over_tuning(&before, &config);
-        self.0.hooks.log.set_level(&config.log_level);
-        say_what_changed(&config, &changes);
+        // A level that was set over HTTP ends here, too.
+        if self.current_log_level() != configured_level(&config) && !changes.live.contains(&"log_level") {
+            changes.live.push("log_level");
+        }
+        changes.live.sort_unstable();
+        self.change_log_level(configured_level(&config), || say_what_changed(&config, &changes));
         Ok(changes)
+    }
+
+    pub(super) fn current_log_level(&self) -> Level {
+        self.0.hooks.log.level().unwrap_or_else(|| configured_level(self.config()))
+    }
+
+    /// `say` logs at the louder of the old level and the new one, or the change itself would leave no trace.
+    pub(super) fn change_log_level(&self, level: Level, say: impl FnOnce()) {
+        self.0.hooks.log.set_level(level.max(self.current_log_level()));
+        say();
+        self.0.hooks.log.set_level(level);
     }
 
     fn take_over_tuning(&self, before: &Config, config: &Config) {

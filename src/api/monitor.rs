@@ -3,7 +3,7 @@
 use super::params::Params;
 use super::{ApiError, date};
 use crate::model::{Timestamp, quote};
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 use std::collections::BTreeMap;
 
 /// How grave a line is, from the gravest.
@@ -34,7 +34,8 @@ impl Level {
         }
     }
 
-    const fn as_str(self) -> &'static str {
+    /// Its name in the configuration.
+    pub const fn as_str(self) -> &'static str {
         match self {
             Level::Error => "error",
             Level::Warn => "warn",
@@ -71,6 +72,26 @@ pub fn monitor(params: &Params<'_>) -> Result<Monitor, ApiError> {
     let name = params.value("loglevel").unwrap_or("info");
     let level = Level::parse(name).ok_or_else(|| ApiError::bad_request(format!("Unknown log level: {name}")))?;
     Ok(Monitor { level, form: if params.has("logjson") { LineFormat::Json } else { LineFormat::Text } })
+}
+
+/// The document of `/v1/agent/log-level`, which Consul does not have.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct LogLevelShape {
+    /// The level's name.
+    #[serde(alias = "level")]
+    pub level: String,
+}
+
+/// The level that the body of a request asks for.
+///
+/// # Errors
+/// 400 for a body that names none.
+pub fn wanted_level(body: &[u8]) -> Result<Level, ApiError> {
+    let shape: LogLevelShape =
+        serde_json::from_slice(body).map_err(|error| ApiError::bad_request(format!("Request decode failed: {error}")))?;
+    let unknown = || ApiError::bad_request(format!("Level {} must be one of trace, debug, info, warn, error", quote(&shape.level)));
+    Level::parse(&shape.level).ok_or_else(unknown)
 }
 
 /// One line of the log.

@@ -43,7 +43,6 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         node_id,
         member_tags: member_tags(reader),
         node_meta: node_meta(reader),
-
         datacenter: datacenter?,
         data_dir,
         dev: profile == DefaultsProfile::Dev,
@@ -81,6 +80,8 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         rpc_hold_timeout: reader.span("performance.rpc_hold_timeout", Duration::from_secs(7), Duration::ZERO),
         log_level: log_level(reader),
         log_json: reader.switch("log_json", false),
+        log_file: super::log::log_file(reader),
+        syslog: super::log::syslog(reader),
         services,
         proxies: super::proxy::proxies(reader),
         watches: reader.settings.watches("watches").to_vec(),

@@ -18,6 +18,7 @@ mod hcl_lexer;
 mod host;
 mod keys;
 mod load;
+mod log;
 mod nearest;
 mod network;
 mod proxy;
@@ -48,6 +49,7 @@ pub use gossip::{GossipEncryption, GossipTuning};
 pub(crate) use hcl::{parse_hcl_or_json, place_of_words};
 pub use host::{Host, HostAddress};
 pub use load::{ConfigSource, DefaultsProfile, SourceFormat, Sources, load};
+pub use log::{LogFileSettings, SyslogSettings};
 pub use nearest::nearest;
 pub use proxy::{ListenAddress, ProxyProblem, ProxyProtocol, ProxySettings};
 pub use registration::{CheckTuning, ScriptChecks, runs_programs};
@@ -152,6 +154,10 @@ pub struct Config {
     pub log_level: String,
     /// `log_json`.
     pub log_json: bool,
+    /// `log_file`.
+    pub log_file: Option<LogFileSettings>,
+    /// `enable_syslog`.
+    pub syslog: Option<SyslogSettings>,
     /// `service`, `services`: what files define, in the order of the sources.
     pub services: Vec<ServiceDefinition>,
     /// `watches`: what files define, in the order of the sources.

@@ -18,7 +18,7 @@ use crate::api::coordinate::{DatacenterMap, datacenter_maps};
 use crate::api::event::GossipAnswers;
 use crate::api::keyring::{KeyringCall, RingReport};
 use crate::api::metrics::Metric;
-use crate::api::monitor::Monitor;
+use crate::api::monitor::{Level, Monitor};
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, RaftServer, ServersHealth};
 use crate::api::proxy::ProxyStatus;
 use crate::api::read::{ReadMode, ReadOptions};
@@ -300,6 +300,14 @@ impl<R: Runtime> Backend for Agent<R> {
 
     fn monitor(&self, wants: Monitor) -> Result<LogLines, RequestError> {
         self.0.hooks.log.read(wants).map_err(|e| RequestError::Refused(e.to_string()))
+    }
+
+    fn log_level(&self) -> Level {
+        self.current_log_level()
+    }
+
+    fn set_log_level(&self, level: Level) {
+        self.change_log_level(level, || tracing::info!(log_level = level.as_str(), "the log level was set, until the next reload"));
     }
 
     fn version(&self) -> Version {

@@ -11,7 +11,7 @@ use crate::api::coordinate::DatacenterMap;
 use crate::api::event::GossipAnswers;
 use crate::api::keyring::{KeyringCall, RingReport};
 use crate::api::metrics::Metric;
-use crate::api::monitor::Monitor;
+use crate::api::monitor::{Level, Monitor};
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
 use crate::api::proxy::ProxyStatus;
 use crate::config::{AclSettings, AgentTokenKind, ChangedKeys};
@@ -220,6 +220,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
 
     /// The agent's log from now on.
     fn monitor(&self, wants: Monitor) -> Result<LogLines, RequestError>;
+
+    /// The level of the agent's own log.
+    fn log_level(&self) -> Level;
+
+    /// Changes it until the next reload or start.
+    fn set_log_level(&self, level: Level);
 
     /// The agent's version.
     fn version(&self) -> Version;

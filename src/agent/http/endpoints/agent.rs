@@ -5,7 +5,9 @@ use crate::acl::Resource;
 use crate::agent::http::answer::Stream;
 use crate::agent::http::backend::{Backend, LeaveTrace, PoolKind};
 use crate::agent::http::reply::{self, HttpReply};
+use crate::agent::http::routes::Verb;
 use crate::api::ApiError;
+use crate::api::monitor::{LogLevelShape, wanted_level};
 use crate::api::reload::ReloadReport;
 use crate::runtime::{Runtime, sleep};
 use futures_util::StreamExt;
@@ -46,6 +48,13 @@ pub(super) fn monitor<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> R
         }
     };
     Ok(reply::stream(Stream::new(futures_util::stream::poll_fn(move |cx| lines.poll_next(cx)).take_until(revoked), call.activity, R::now)))
+}
+
+pub(super) async fn log_level<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
+    if call.verb == Verb::Put {
+        call.backend.set_log_level(wanted_level(&call.body::<R>(body, MOST_JSON).await?)?);
+    }
+    Ok(reply::json(call.layout, &LogLevelShape { level: call.backend.log_level().as_str().to_owned() }))
 }
 
 pub(super) async fn join<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {

@@ -124,6 +124,7 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::AgentHost => agent::host(call).await,
         Endpoint::AgentVersion => Ok(reply::json(call.layout, &call.backend.version())),
         Endpoint::AgentMonitor => agent::monitor::<R, B>(call),
+        Endpoint::AgentLogLevel => agent::log_level::<R, B>(call, body).await,
         Endpoint::AgentMetrics => metrics::answer::<R, B>(call, &call.rights().await?),
         Endpoint::AgentJoin => agent::join(call).await,
         Endpoint::AgentLeave => agent::leave(call).await,

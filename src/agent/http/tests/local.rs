@@ -11,7 +11,7 @@ use crate::api::coordinate::DatacenterMap;
 use crate::api::event::GossipAnswers;
 use crate::api::keyring::{KeyringCall, RingReport};
 use crate::api::metrics::{Metric, Reading};
-use crate::api::monitor::Monitor;
+use crate::api::monitor::{Level, Monitor};
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
 use crate::api::proxy::ProxyStatus;
 use crate::config::{AclSettings, AgentTokenKind, ChangedKeys};
@@ -446,6 +446,14 @@ impl Backend for Local {
     async fn host(&self) -> Result<HostShape, RequestError> {
         let memory = MemoryShape::default();
         Ok(HostShape { memory, cpu: vec![], host: Default::default(), disk: None, collection_time: 1, errors: None })
+    }
+
+    fn log_level(&self) -> Level {
+        self.0.journal.level().unwrap_or(Level::Info)
+    }
+
+    fn set_log_level(&self, level: Level) {
+        self.0.journal.set_level(level);
     }
 
     fn version(&self) -> Version {

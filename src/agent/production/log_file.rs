@@ -1,0 +1,158 @@
+//! `log_file`: the log in files that follow one another.
+//!
+//! As with Consul 1.10, `/var/log/muster.log` stands for files such as `/var/log/muster-1700000000000000000.log`, and
+//! none is ever renamed. The name itself is a link to the newest.
+
+use crate::config::LogFileSettings;
+use crate::model::Timestamp;
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{OpenOptionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Digits of the time in a name: nanoseconds since 1970.
+const DIGITS: usize = 19;
+
+pub(super) struct RotatingFile {
+    settings: LogFileSettings,
+    folder: PathBuf,
+    stem: String,
+    extension: String,
+    current: Option<OpenLogFile>,
+}
+
+struct OpenLogFile {
+    file: File,
+    made: Timestamp,
+    bytes: u64,
+}
+
+impl RotatingFile {
+    /// Makes no file before the first line.
+    pub fn new(mut settings: LogFileSettings) -> RotatingFile {
+        if settings.path.is_dir() {
+            settings.path.push("consul.log");
+        }
+        let text = |part: &OsStr| part.to_string_lossy().into_owned();
+        let path = &settings.path;
+        RotatingFile {
+            folder: path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new(".")).to_owned(),
+            stem: path.file_stem().map_or_else(|| "consul".to_owned(), text),
+            extension: path.extension().map_or_else(|| "log".to_owned(), text),
+            current: None,
+            settings,
+        }
+    }
+
+    /// A line is never parted between two files.
+    pub fn write(&mut self, line: &[u8], now: Timestamp) -> io::Result<()> {
+        let is_over = |open: &OpenLogFile| {
+            let age = Duration::from_nanos(now.as_unix_nanos().saturating_sub(open.made.as_unix_nanos()));
+            age >= self.settings.rotate_after || self.settings.rotate_bytes.is_some_and(|most| open.bytes >= most)
+        };
+        let open = match self.current.take().filter(|open| !is_over(open)) {
+            Some(open) => open,
+            None => self.open_next(now)?,
+        };
+        let open = self.current.insert(open);
+        open.file.write_all(line)?;
+        open.bytes += line.len() as u64;
+        Ok(())
+    }
+
+    fn open_next(&self, now: Timestamp) -> io::Result<OpenLogFile> {
+        fs::create_dir_all(&self.folder)?;
+        let earlier = self.earlier_times();
+        // Also after the clock was set back, or the newest file would be the first to be removed.
+        let time = earlier.last().map_or(0, |last| last.saturating_add(1)).max(now.as_unix_nanos());
+        let name = self.name_at(time);
+        let file = File::options().append(true).create(true).mode(0o640).open(self.folder.join(&name))?;
+        // Neither a link that cannot be made nor a file that cannot be removed is a reason to lose lines.
+        let _ = self.link_to(&name);
+        for time in earlier.iter().rev().skip(self.settings.kept_files.unwrap_or(usize::MAX)) {
+            let _ = fs::remove_file(self.folder.join(self.name_at(*time)));
+        }
+        Ok(OpenLogFile { file, made: now, bytes: 0 })
+    }
+
+    fn name_at(&self, time: u64) -> String {
+        format!("{}-{time:0DIGITS$}.{}", self.stem, self.extension)
+    }
+
+    fn time_of(&self, name: &OsStr) -> Option<u64> {
+        let name = name.to_str()?;
+        let time = name.strip_prefix(&self.stem)?.get(1..=DIGITS)?.parse().ok()?;
+        (self.name_at(time) == name).then_some(time)
+    }
+
+    /// Of the files that this or an earlier agent made, the oldest first.
+    fn earlier_times(&self) -> Vec<u64> {
+        let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
+        let mut times: Vec<u64> = entries.filter_map(|entry| self.time_of(&entry.file_name())).collect();
+        times.sort_unstable();
+        times
+    }
+
+    /// Whatever else has the name is somebody's, and stays.
+    fn link_to(&self, name: &str) -> io::Result<()> {
+        let link = &self.settings.path;
+        if fs::read_link(link).is_ok_and(|target| self.time_of(target.as_os_str()).is_some()) {
+            fs::remove_file(link)?;
+        }
+        symlink(name, link)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::RotatingFile;
+    use crate::config::LogFileSettings;
+    use crate::model::Timestamp;
+    use std::fs;
+    use std::path::{Path, PathBuf};
+    use std::time::Duration;
+
+    fn folder(test: &str) -> PathBuf {
+        let folder = std::env::temp_dir().join(format!("muster-log-{test}-{}", std::process::id()));
+        fs::create_dir_all(&folder).unwrap();
+        folder
+    }
+
+    fn log(folder: &Path, kept_files: Option<usize>, lines: &[(u64, &str)]) {
+        let settings =
+            LogFileSettings { path: folder.join("m.log"), rotate_bytes: Some(4), rotate_after: Duration::from_secs(60), kept_files };
+        let mut file = RotatingFile::new(settings);
+        for (second, line) in lines {
+            file.write(line.as_bytes(), Timestamp::from_unix_nanos(second * 1_000_000_000)).unwrap();
+        }
+    }
+
+    /// What the files hold, in the order of their names. The folder is removed.
+    fn contents(folder: &Path) -> Vec<String> {
+        let mut paths: Vec<PathBuf> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+        paths.sort();
+        let texts = paths.iter().map(|path| fs::read_to_string(path).unwrap()).collect();
+        fs::remove_dir_all(folder).unwrap();
+        texts
+    }
+
+    #[test]
+    fn a_file_that_is_full_or_old_is_followed_by_the_next_and_the_name_leads_to_the_newest() {
+        let folder = folder("rotation");
+        log(&folder, None, &[(100, "aaa"), (101, "bbb"), (102, "c"), (161, "d"), (162, "e")]);
+        assert_eq!(contents(&folder), ["aaabbb", "cd", "e", "e"]);
+    }
+
+    #[test]
+    fn only_the_oldest_of_its_own_files_are_removed_also_after_the_clock_was_set_back() {
+        let folder = folder("pruning");
+        for name in ["m-1.log", "m-0000000000000000001.log.gz", "m.log"] {
+            fs::write(folder.join(name), name).unwrap();
+        }
+        log(&folder, Some(1), &[(100, "first"), (101, "second")]);
+        log(&folder, Some(1), &[(50, "third"), (51, "fourth")]);
+        assert_eq!(contents(&folder), ["m-0000000000000000001.log.gz", "third", "fourth", "m-1.log", "m.log"]);
+    }
+}

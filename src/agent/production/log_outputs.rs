@@ -1,0 +1,136 @@
+//! Gives each line of the log to standard error, and to the file and to syslog if they are configured.
+//!
+//! An output that fails stops neither the agent nor its start. It is left alone for a while and tried again, and
+//! standard error says when that begins and how many lines it missed.
+
+use super::log_file::RotatingFile;
+use super::say;
+use super::syslog::SyslogSender;
+use crate::config::Config;
+use crate::model::Instant;
+use crate::runtime::Runtime;
+use crate::runtime::tokio::Tokio;
+use std::io::{self, Write};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+use tracing::{Level, Metadata};
+use tracing_subscriber::fmt::MakeWriter;
+
+/// How long an output that failed is left alone.
+const PAUSE: Duration = Duration::from_secs(5);
+
+pub(super) struct LogOutputs {
+    further: Vec<Mutex<LogOutput>>,
+    is_json: bool,
+}
+
+struct LogOutput {
+    /// The key that asks for it, with its value.
+    name: String,
+    write: Box<dyn FnMut(&[u8], Level) -> io::Result<()> + Send>,
+    missed: u64,
+    next_attempt: Instant,
+}
+
+impl LogOutput {
+    fn new(name: String, write: impl FnMut(&[u8], Level) -> io::Result<()> + Send + 'static) -> LogOutput {
+        LogOutput { name, write: Box::new(write), missed: 0, next_attempt: Instant::ZERO }
+    }
+
+    /// Returns what an operator has to hear about the output itself.
+    fn take(&mut self, line: &[u8], level: Level, now: Instant) -> Option<String> {
+        if now < self.next_attempt {
+            self.missed += 1;
+            return None;
+        }
+        match (self.write)(line, level) {
+            Ok(()) => {
+                let missed = std::mem::take(&mut self.missed);
+                (missed > 0).then(|| format!("{} is written again, and lacks {missed} lines", self.name))
+            }
+            Err(error) => {
+                (self.missed, self.next_attempt) = (self.missed + 1, now + PAUSE);
+                (self.missed == 1).then(|| format!("{} cannot be written: {error}; it is tried again", self.name))
+            }
+        }
+    }
+}
+
+impl LogOutputs {
+    pub fn of(config: &Config) -> LogOutputs {
+        let file = config.log_file.clone().map(|settings| {
+            let (name, mut file) = (format!("log_file {:?}", settings.path), RotatingFile::new(settings));
+            LogOutput::new(name, move |line, _| file.write(line, Tokio::wall()))
+        });
+        let syslog = config.syslog.clone().map(|settings| {
+            let (name, mut syslog) = (format!("syslog_socket {:?}", settings.socket), SyslogSender::new(settings));
+            LogOutput::new(name, move |line, level| syslog.write(line, level))
+        });
+        LogOutputs { further: file.into_iter().chain(syslog).map(Mutex::new).collect(), is_json: config.log_json }
+    }
+
+    /// A warning in the form of the other lines. It cannot go through `tracing`, which is in the middle of one.
+    fn warning(&self, message: &str) -> String {
+        let time = Tokio::wall().rfc3339();
+        match self.is_json {
+            true => format!("{}\n", serde_json::json!({"timestamp": time, "level": "WARN", "fields": {"message": message}})),
+            false => format!("{time}  WARN {message}\n"),
+        }
+    }
+}
+
+/// Takes one whole line at each write, as `tracing_subscriber` hands it over.
+pub(super) struct LogLineWriter<'a>(&'a LogOutputs, Level);
+
+impl Write for LogLineWriter<'_> {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        // Whoever read it may have gone.
+        let _ = io::stderr().write_all(line);
+        for output in &self.0.further {
+            let mut output = output.lock().unwrap_or_else(PoisonError::into_inner);
+            let Some(news) = output.take(line, self.1, Tokio::now()) else { continue };
+            let warning = self.0.warning(&news);
+            say(&warning);
+            if output.missed == 0 {
+                // The gap is told where it is, too. Should that fail, so will the next line.
+                let _ = (output.write)(warning.as_bytes(), Level::WARN);
+            }
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl<'a> MakeWriter<'a> for LogOutputs {
+    type Writer = LogLineWriter<'a>;
+
+    fn make_writer(&'a self) -> LogLineWriter<'a> {
+        LogLineWriter(self, Level::INFO)
+    }
+
+    fn make_writer_for(&'a self, event: &Metadata<'_>) -> LogLineWriter<'a> {
+        LogLineWriter(self, *event.level())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LogOutput, PAUSE};
+    use crate::model::Instant;
+    use std::io;
+    use tracing::Level;
+
+    #[test]
+    fn an_output_that_fails_is_told_of_once_and_tried_again_after_a_pause() {
+        let mut output = LogOutput::new("out".to_owned(), |line, _| if line == b"bad" { Err(io::Error::other("full")) } else { Ok(()) });
+        let mut take = |line: &str, pauses: u32| output.take(line.as_bytes(), Level::INFO, Instant::ZERO + PAUSE * pauses);
+        assert_eq!(take("good", 0), None);
+        assert_eq!(take("bad", 0).unwrap(), "out cannot be written: full; it is tried again");
+        assert_eq!([take("good", 0), take("bad", 1)], [None, None]);
+        assert_eq!(take("good", 2).unwrap(), "out is written again, and lacks 3 lines");
+        assert_eq!(take("good", 2), None);
+    }
+}
