@@ -68,11 +68,13 @@ where
 pub const ECHOED_ERRORS: &str = "openraft::raft::";
 
 fn filter(level: LevelFilter) -> Targets {
-    // openraft speaks of every message at its info and debug levels, and of every heartbeat that finds nobody at its
-    // warn level: a dozen lines a second for as long as a server is down.
+    // openraft speaks of every message at its info and debug levels. It warns of what is normal in Raft: of each vote
+    // that comes after the election was won, and of each heartbeat that finds nobody.
     let dependencies = if level >= LevelFilter::DEBUG { LevelFilter::WARN } else { level.min(LevelFilter::ERROR) };
-    let echoes = if level >= LevelFilter::DEBUG { dependencies } else { LevelFilter::OFF };
-    Targets::new().with_default(dependencies).with_target(ECHOED_ERRORS, echoes).with_target("muster", level)
+    let openraft = if level == LevelFilter::TRACE { dependencies } else { level.min(LevelFilter::ERROR) };
+    let echoes = if level >= LevelFilter::DEBUG { openraft } else { LevelFilter::OFF };
+    let targets = [("openraft", openraft), (ECHOED_ERRORS, echoes), ("muster", level)];
+    Targets::new().with_default(dependencies).with_targets(targets)
 }
 
 fn filter_of(level: Level) -> LevelFilter {

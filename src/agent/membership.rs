@@ -22,6 +22,9 @@ const STOPPING: Duration = Duration::from_secs(1);
 /// Pause after the first attempt to join; it doubles up to `retry_interval`.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 
+/// For so long after the start, it is no reason for a warning that the agents to be joined do not listen yet.
+const OTHERS_START: Duration = Duration::from_secs(30);
+
 /// Patience at the start with a name that a dead node still has, and the pause between attempts.
 const NAME_PATIENCE: Duration = Duration::from_secs(20);
 const NAME_AGAIN: Duration = Duration::from_secs(1);
@@ -30,6 +33,13 @@ const NAME_AGAIN: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct JoinRefused(pub String);
+
+impl JoinRefused {
+    /// Whether a host was found on which no agent listens.
+    fn met_closed_port(&self) -> bool {
+        self.0.to_ascii_lowercase().contains("connection refused")
+    }
+}
 
 impl<R: Runtime> Agent<R> {
     /// Joins the LAN pool through any of `hosts` (`host` or `host:port`); says how many answered.
@@ -62,13 +72,16 @@ impl<R: Runtime> Agent<R> {
             PoolKind::Lan => (&lan.retry_join, lan.retry_interval, lan.retry_max, ""),
             PoolKind::Wan => (&wan.retry_join, wan.retry_interval, wan.retry_max, "_wan"),
         };
-        let (mut attempt, mut pause) = (1, FIRST_RETRY.min(interval));
+        let (mut attempt, mut pause, began) = (1, FIRST_RETRY.min(interval), R::now());
         loop {
             let joined = if pool == PoolKind::Lan { self.join_lan(hosts).await } else { self.join_wan(hosts).await };
             match joined {
                 Ok(reached) if pool == PoolKind::Wan => {
                     tracing::info!(number_of_nodes = reached, "(WAN) joined");
                     return self.warn_if_still_alone();
+                }
+                Err(why) if why.met_closed_port() && R::now().since(began) < OTHERS_START && pool == PoolKind::Lan => {
+                    tracing::info!(%why, again_in = ?pause, "nobody to join yet");
                 }
                 Err(why) if pool == PoolKind::Wan => tracing::warn!(%why, attempt, again_in = ?pause, "(WAN) couldn't join"),
                 Ok(reached) => {

@@ -193,6 +193,16 @@ impl<R: Runtime> Agent<R> {
     }
 }
 
+/// Logs what works in a configuration, but may not be what the operator wants.
+pub(super) fn say_warnings(config: &Config) {
+    for warning in config.warnings.iter().chain(&advice(&config.services, &config.checks)) {
+        match config.is_remark(warning) {
+            true => tracing::info!("{warning}"),
+            false => tracing::warn!("{warning}"),
+        }
+    }
+}
+
 fn say_what_changed(config: &Config, changes: &ChangedKeys) {
     tracing::info!(
         changed = if changes.live.is_empty() { "nothing".to_owned() } else { changes.live.join(", ") },
@@ -201,8 +211,7 @@ fn say_what_changed(config: &Config, changes: &ChangedKeys) {
         checks = config.checks.len(),
         "the configuration was read again"
     );
-    let advice = advice(&config.services, &config.checks);
-    config.warnings.iter().chain(&advice).for_each(|warning| tracing::warn!("{warning}"));
+    say_warnings(config);
     if !changes.at_restart.is_empty() {
         tracing::warn!(keys = changes.at_restart.join(", "), "these keys were changed and take effect when the agent is started again");
     }

@@ -9,7 +9,6 @@ use super::checks::ProbeSetting;
 use super::containers::{ContainerRegistrar, LocalRegistry};
 use super::coordinates::send_coordinates;
 use super::data_dir::{self, DataDir, DataDirError};
-use super::definition_warnings::advice;
 use super::directory::Directory;
 use super::dns::{self, ContainerDns, Dns, DnsSockets};
 use super::docker::USUAL_SOCKET;
@@ -27,7 +26,7 @@ use super::leader::{LeaderDuties, LeaderState};
 use super::lifecycle::Lifecycle;
 use super::local::{LocalAgent, RegistrationDriver};
 use super::member_tags::MemberTagState;
-use super::reload::check_scripts;
+use super::reload::{check_scripts, say_warnings};
 use super::requests::Router;
 use super::subscriptions::Subscriptions;
 use super::watches::ConfiguredWatches;
@@ -260,11 +259,9 @@ pub(super) fn docker_socket(config: &Config, hooks: &AgentHooks) -> Option<PathB
 
 fn say_what_to_know(config: &Config, node_id: NodeId, of_certificates: &[String]) {
     tracing::info!(node = %config.node_name, id = %node_id, datacenter = %config.datacenter, server = config.server, "starting");
-    for warning in config.warnings.iter().chain(of_certificates) {
+    say_warnings(config);
+    for warning in of_certificates {
         tracing::warn!("{warning}");
-    }
-    for advice in advice(&config.services, &config.checks) {
-        tracing::warn!("{advice}");
     }
     for key in &config.ignored_keys {
         tracing::warn!(key, "this key has no effect in this release");

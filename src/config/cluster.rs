@@ -1,11 +1,24 @@
 //! How the agent finds its cluster: `bootstrap`, `bootstrap_expect`, `retry_join`, `start_join`.
 
+use super::Config;
 use super::addresses::AgentRole;
 use super::error::Problem;
 use super::load::DefaultsProfile;
 use super::reader::SettingsReader;
 use super::template;
 use std::net::{IpAddr, SocketAddr};
+
+const BOOTSTRAPS_ALONE: &str = "bootstrap = true: this server forms a cluster of its own; do not use it on more than one server";
+const EXPECTS_ONE: &str =
+    "bootstrap_expect is 1, the same as bootstrap = true: this server forms a cluster of its own; do not use unless that is meant";
+
+impl Config {
+    /// Whether one of [`Config::warnings`] only says what was plainly meant: that a server which has no others to join
+    /// is a cluster by itself.
+    pub fn is_remark(&self, warning: &str) -> bool {
+        [BOOTSTRAPS_ALONE, EXPECTS_ONE].contains(&warning) && self.retry_join.is_empty() && self.start_join.is_empty()
+    }
+}
 
 /// How many servers form the first cluster; `bootstrap` and `-dev` are 1.
 pub(super) fn bootstrap_expect(reader: &mut SettingsReader<'_>, role: AgentRole, profile: DefaultsProfile) -> u32 {
@@ -41,8 +54,8 @@ pub(super) fn bootstrap_expect(reader: &mut SettingsReader<'_>, role: AgentRole,
 
 fn warn_of_size(reader: &mut SettingsReader<'_>, expect: i64, alone: bool) {
     let warning = match expect {
-        _ if alone => "bootstrap = true: this server forms a cluster of its own; do not use it on more than one server",
-        1 => "bootstrap_expect is 1, the same as bootstrap = true: this server forms a cluster of its own; do not use unless that is meant",
+        _ if alone => BOOTSTRAPS_ALONE,
+        1 => EXPECTS_ONE,
         2 => "bootstrap_expect is 2: a cluster of 2 servers has no fault tolerance, it stops when either is lost",
         n if n > 2 && n % 2 == 0 => {
             "bootstrap_expect is even: a cluster with an odd number of servers tolerates as many failures with one server less"
