@@ -84,6 +84,14 @@ pub enum StartError {
         /// What the operating system said.
         source: io::Error,
     },
+    /// A Unix socket could not be bound.
+    #[error("cannot listen on unix://{path} for HTTP: {source}; addresses.http changes it", path = path.display())]
+    Socket {
+        /// The socket's file.
+        path: PathBuf,
+        /// What the operating system said.
+        source: io::Error,
+    },
     /// The gossip keys on disk cannot be used.
     #[error("{0}: restore the file, or remove it so that the key in encrypt is used")]
     Keyring(io::Error),

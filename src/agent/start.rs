@@ -37,7 +37,7 @@ use crate::model::{NodeId, NodeName};
 use crate::raft::wal::{Options, Wal, WalStorage};
 use crate::raft::{self, Raft, RpcPeers};
 use crate::rpc;
-use crate::runtime::{Disk, Runtime};
+use crate::runtime::{Disk, Runtime, UnixConnections};
 use crate::tls::AgentTls;
 use arc_swap::ArcSwap;
 use std::net::SocketAddr;
@@ -148,6 +148,10 @@ impl<R: Runtime> Agent<R> {
         for (listener, tls) in plain.chain(secured) {
             let http = http.clone();
             servers.push(R::spawn(async move { http.serve(listener, tls).await }));
+        }
+        for connections in listeners.http_sockets {
+            let http = http.clone();
+            servers.push(R::spawn(async move { http.serve_unix(connections).await }));
         }
         let agent = self.clone();
         servers.push(R::spawn(async move {
@@ -281,6 +285,7 @@ struct Listeners<R: Runtime> {
     /// For other agents; servers only.
     rpc: Option<R::TcpListener>,
     http: Vec<R::TcpListener>,
+    http_sockets: Vec<UnixConnections<R::UnixStream>>,
     https: Vec<R::TcpListener>,
     dns: Vec<DnsSockets<R>>,
     proxies: Vec<(ProxySettings, ProxyListener)>,
@@ -294,10 +299,15 @@ impl<R: Runtime> Listeners<R> {
             Some(_) | None => None,
         };
         let http = listen_for_clients::<R>(&config.listen.http, "HTTP", "-http-port or ports.http").await?;
+        let mut http_sockets = Vec::new();
+        for path in &config.listen.http_sockets {
+            let listening = R::unix_listen_with(path, &config.listen.socket_access).await;
+            http_sockets.push(listening.map_err(|source| StartError::Socket { path: path.clone(), source })?);
+        }
         let https = listen_for_clients::<R>(&config.listen.https, "HTTPS", "-https-port or ports.https").await?;
         let dns = listen_for_dns::<R>(config).await?;
         let proxies = ConfiguredProxies::default().bind::<R>(&config.proxies).await.map_err(StartError::Proxy)?;
-        Ok(Listeners { rpc, http, https, dns, proxies })
+        Ok(Listeners { rpc, http, http_sockets, https, dns, proxies })
     }
 }
 

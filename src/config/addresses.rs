@@ -1,8 +1,9 @@
 //! Where to listen and what to tell others to connect to.
 
-use super::Listen;
+use super::error::Problem;
 use super::reader::SettingsReader;
 use super::template;
+use super::{Listen, SocketAccess};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -75,7 +76,7 @@ fn advertise(reader: &mut SettingsReader<'_>, bind: IpAddr) -> IpAddr {
 
 fn listen(reader: &mut SettingsReader<'_>, role: AgentRole, bind: IpAddr) -> Listen {
     let client = reader.addresses("client_addr").unwrap_or_else(|| vec![LOOPBACK]);
-    let http = reader.addresses("addresses.http").unwrap_or_else(|| client.clone());
+    let (http, mut http_sockets) = reader.addresses_and_sockets("addresses.http").unwrap_or_else(|| (client.clone(), Vec::new()));
     let https = reader.addresses("addresses.https").unwrap_or_else(|| client.clone());
     let dns = reader.addresses("addresses.dns").unwrap_or(client);
     let at = |ips: Vec<IpAddr>, port: Option<u16>| port.iter().flat_map(|port| ips.iter().map(|ip| SocketAddr::new(*ip, *port))).collect();
@@ -90,15 +91,32 @@ fn listen(reader: &mut SettingsReader<'_>, role: AgentRole, bind: IpAddr) -> Lis
         reader.broken("ports.server must be a valid port from 1 to 65535 with 'server = true'");
     }
     let serf_wan = reader.port("ports.serf_wan", 8302);
+    let http_port = reader.port("ports.http", 8500);
+    http_sockets.retain(|_| http_port.is_some());
     let of_server = |port: Option<u16>, ip| port.filter(|_| role == AgentRole::Server).map(|port| SocketAddr::new(ip, port));
     Listen {
         rpc: of_server(rpc, bind),
         serf_lan: SocketAddr::new(serf_lan_ip, serf_lan.unwrap_or(8301)),
         serf_wan: of_server(serf_wan, serf_wan_ip),
-        http: at(http, reader.port("ports.http", 8500)),
+        http: at(http, http_port),
+        socket_access: if http_sockets.is_empty() { SocketAccess::default() } else { socket_access(reader) },
+        http_sockets,
         https: at(https, reader.port("ports.https", 0)),
         dns: at(dns, reader.port("ports.dns", 8600)),
     }
+}
+
+fn socket_access(reader: &mut SettingsReader<'_>) -> SocketAccess {
+    let settings = reader.settings;
+    let given = |key| settings.text(key).filter(|text| !text.is_empty());
+    let mode = given("unix_sockets.mode").and_then(|text| {
+        let mode = u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o7777);
+        if mode.is_none() {
+            reader.problems.push(Problem::value("unix_sockets.mode", format!("{text:?}"), "must be an octal number such as \"0660\""));
+        }
+        mode
+    });
+    SocketAccess { user: given("unix_sockets.user").map(str::to_owned), group: given("unix_sockets.group").map(str::to_owned), mode }
 }
 
 /// Two services cannot have one socket.

@@ -199,10 +199,25 @@ pub struct Listen {
     pub serf_wan: Option<SocketAddr>,
     /// HTTP (`ports.http`, 8500), one socket for each client address.
     pub http: Vec<SocketAddr>,
+    /// HTTP on Unix sockets (`addresses.http`), unless its port turns it off.
+    pub http_sockets: Vec<PathBuf>,
+    /// Who may connect to those.
+    pub socket_access: SocketAccess,
     /// HTTP in TLS (`ports.https`, off unless set), one for each client address.
     pub https: Vec<SocketAddr>,
     /// DNS (`ports.dns`, 8600), one for each client address.
     pub dns: Vec<SocketAddr>,
+}
+
+/// `unix_sockets` block. What is not set stays as the process and its umask make it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SocketAccess {
+    /// The owner's name or number.
+    pub user: Option<String>,
+    /// The group's name or number.
+    pub group: Option<String>,
+    /// The bits of chmod(2).
+    pub mode: Option<u32>,
 }
 
 /// Raft's knobs.

@@ -5,7 +5,11 @@ use super::host::Host;
 use super::settings::Settings;
 use super::template;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::time::Duration;
+
+/// What `sockaddr_un` holds on Linux (unix(7)).
+const LONGEST_SOCKET_PATH: usize = 107;
 
 /// The settings being read.
 pub(super) struct SettingsReader<'a> {
@@ -94,20 +98,32 @@ impl SettingsReader<'_> {
 
     /// The addresses under a key, templates replaced; `None` if it is not set.
     pub(super) fn addresses(&mut self, path: &str) -> Option<Vec<IpAddr>> {
+        let (addresses, sockets) = self.addresses_and_sockets(path)?;
+        for socket in sockets {
+            let value = format!("{:?}", format!("unix://{}", socket.display()));
+            self.problems.push(Problem::value(path, value, "is a unix socket, which only addresses.http can be"));
+        }
+        Some(addresses)
+    }
+
+    /// The same, and the paths of its `unix://` words.
+    pub(super) fn addresses_and_sockets(&mut self, path: &str) -> Option<(Vec<IpAddr>, Vec<PathBuf>)> {
         let text = self.settings.text(path)?;
         let expanded = template::expand(self.host, path, text);
         let expanded = self.or(expanded, String::new());
-        let mut addresses = Vec::new();
+        let (mut addresses, mut sockets) = (Vec::new(), Vec::new());
         for word in expanded.split_whitespace() {
-            match word.trim_start_matches('[').trim_end_matches(']').parse() {
-                Ok(ip) => addresses.push(ip),
-                Err(_) if word.starts_with("unix://") => {
-                    self.problems.push(Problem::value(path, format!("{word:?}"), "is a unix socket, which this version does not serve"));
+            match (word.strip_prefix("unix://"), word.trim_start_matches('[').trim_end_matches(']').parse()) {
+                (Some(socket), _) if (1..=LONGEST_SOCKET_PATH).contains(&socket.len()) => sockets.push(socket.into()),
+                (Some(_), _) => {
+                    let rule = format!("must have a path of 1 to {LONGEST_SOCKET_PATH} bytes");
+                    self.problems.push(Problem::value(path, format!("{word:?}"), rule));
                 }
-                Err(_) => self.problems.push(Problem::value(path, format!("{word:?}"), "must be an ip address")),
+                (None, Ok(ip)) => addresses.push(ip),
+                (None, Err(_)) => self.problems.push(Problem::value(path, format!("{word:?}"), "must be an ip address")),
             }
         }
-        Some(addresses)
+        Some((addresses, sockets))
     }
 
     /// The one address under a key.

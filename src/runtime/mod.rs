@@ -27,6 +27,7 @@ pub use open_files::OpenFiles;
 pub use tail::OutputTail;
 pub use timeout::{Elapsed, sleep, timeout};
 
+use crate::config::SocketAccess;
 use crate::model::{Instant, Timestamp};
 use ::tokio::io::{AsyncRead, AsyncWrite};
 use rustls::crypto::CryptoProvider;
@@ -118,6 +119,12 @@ pub trait Runtime: Debug + Default + Copy + Ord + Send + Sync + Unpin + UnwindSa
     fn tcp_connect(addr: SocketAddr) -> impl Future<Output = io::Result<Self::TcpStream>> + Send;
     /// Listens on a Unix socket until the stream of its connections is dropped. Each comes with its file descriptor.
     fn unix_listen(path: &Path) -> impl Future<Output = io::Result<UnixConnections<Self::UnixStream>>> + Send;
+    /// The same for a socket that nobody can connect to before it has this owner and mode. The default is for runtimes
+    /// that have no users.
+    fn unix_listen_with(path: &Path, access: &SocketAccess) -> impl Future<Output = io::Result<UnixConnections<Self::UnixStream>>> + Send {
+        let _ = access;
+        Self::unix_listen(path)
+    }
     /// Connects to the Unix socket at `path`.
     fn unix_connect(path: &Path) -> impl Future<Output = io::Result<Self::UnixStream>> + Send;
     /// The addresses of a host name, in the resolver's order; an IP address is its own.

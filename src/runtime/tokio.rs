@@ -7,6 +7,7 @@ mod udp;
 mod unix;
 
 use super::{Disk, DiskFile, OpenFiles, ProgramOutcome, ProgramSpec, Runtime, TcpListener, TcpStream, UnixConnections};
+use crate::config::SocketAccess;
 use crate::model::{Instant, Timestamp};
 use descriptors::opened;
 use rustix::fs::{FallocateFlags, FlockOperation};
@@ -158,7 +159,11 @@ impl Runtime for Tokio {
     }
 
     async fn unix_listen(path: &Path) -> io::Result<UnixConnections<tokio::net::UnixStream>> {
-        unix::listen(path).await
+        unix::listen(path, &SocketAccess::default()).await
+    }
+
+    async fn unix_listen_with(path: &Path, access: &SocketAccess) -> io::Result<UnixConnections<tokio::net::UnixStream>> {
+        unix::listen(path, access).await
     }
 
     async fn unix_connect(path: &Path) -> io::Result<tokio::net::UnixStream> {

@@ -27,10 +27,11 @@ pub use settings::{HeaderRefused, HttpSettings, LiveHttpSettings};
 use crate::acl::Rights;
 use crate::agent::connections::{Admission, AdmittedConnection, ConnectionActivity, ConnectionLimits, ConnectionSignal, Connections};
 use crate::api::metrics::Metric;
-use crate::runtime::{Runtime, TcpListener, TcpStream, sleep, timeout};
+use crate::runtime::{Runtime, TcpListener, TcpStream, UnixConnections, sleep, timeout};
 use crate::tls::{AgentTls, MaybeTls, PeekedStream};
 use endpoints::MetricSources;
 use finish::DateHeader;
+use futures_util::StreamExt;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -39,8 +40,9 @@ use hyper_util::rt::TokioIo;
 use parking::{Driven, ParkingSlot, may_wait, stand_in};
 use reply::HttpReply;
 use std::convert::Infallible;
+use std::io;
 use std::marker::PhantomData;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,10 +116,21 @@ impl<R: Runtime, B: Backend> Http<R, B> {
 
     /// Serves one socket until [`Http::drain`] is called, in TLS if `tls` is given.
     pub async fn serve(&self, listener: R::TcpListener, tls: Option<Arc<AgentTls>>) {
+        self.accept_until_drained(|| listener.accept(), |(stream, client)| self.welcome(stream, client, tls.as_ref())).await;
+    }
+
+    /// The same for a Unix socket.
+    pub async fn serve_unix(&self, connections: UnixConnections<R::UnixStream>) {
+        let connections = tokio::sync::Mutex::new(connections);
+        let next = || async { connections.lock().await.next().await.unwrap_or_else(|| Err(io::ErrorKind::NotConnected.into())) };
+        self.accept_until_drained(next, |(stream, descriptor)| self.welcome_unix(stream, descriptor)).await;
+    }
+
+    async fn accept_until_drained<C, F: Future<Output = io::Result<C>>>(&self, next: impl Fn() -> F, welcome: impl Fn(C)) {
         let mut finish = pin!(self.shared.connections.draining());
         let mut sweep = Box::pin(sleep::<R>(SWEEP_INTERVAL));
         // Kept from one round to the next: dropping it could lose a connection that is just coming in.
-        let mut accept = pin!(listener.accept());
+        let mut accept = pin!(next());
         loop {
             tokio::select! {
                 biased;
@@ -127,9 +140,9 @@ impl<R: Runtime, B: Backend> Http<R, B> {
                     sweep = Box::pin(sleep::<R>(SWEEP_INTERVAL));
                 }
                 accepted = &mut accept => {
-                    accept.set(listener.accept());
+                    accept.set(next());
                     match accepted {
-                        Ok((stream, client)) => self.welcome(stream, client, tls.as_ref()),
+                        Ok(connection) => welcome(connection),
                         Err(error) => {
                             tracing::warn!(%error, "http: cannot accept a connection");
                             sleep::<R>(ACCEPT_PAUSE).await;
@@ -183,12 +196,28 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         }
     }
 
+    /// The permissions of the socket's file say who may connect, and all who do look alike. So there is no bound for
+    /// one client, and they are counted apart from those of the loopback address that they stand for otherwise.
+    fn welcome_unix(&self, stream: R::UnixStream, descriptor: usize) {
+        let stream = ClientStream::<R>::Unix(stream);
+        match self.shared.connections.admit(Ipv4Addr::UNSPECIFIED.into(), R::now()) {
+            Admission::Admitted(guest) if R::open_files().has_room_for_client(descriptor) => {
+                drop(R::spawn(self.clone().converse(stream, (Ipv4Addr::LOCALHOST, 0).into(), guest)));
+            }
+            Admission::Admitted(_) | Admission::Full | Admission::TooMany => {
+                self.shared.turn_away.answer::<R>(stream, TurnAwayReason::AgentIsFull)
+            }
+        }
+    }
+
     /// Agrees on TLS before anything else.
     async fn secure(self, tls: Arc<AgentTls>, stream: R::TcpStream, client: SocketAddr, guest: AdmittedConnection) {
         let patience = self.shared.settings.live.load().tls_handshake;
         match Box::pin(timeout::<R, _>(patience, tls.accept_client(stream))).await {
-            Ok(Ok(stream @ MaybeTls::Tls(_))) => self.converse(stream, client, guest).await,
-            Ok(Ok(stream @ MaybeTls::Plain(_))) => self.shared.turn_away.answer::<R>(stream, TurnAwayReason::PlainToHttps),
+            Ok(Ok(stream @ MaybeTls::Tls(_))) => self.converse(ClientStream::Tcp(stream), client, guest).await,
+            Ok(Ok(stream @ MaybeTls::Plain(_))) => {
+                self.shared.turn_away.answer::<R>(ClientStream::Tcp(stream), TurnAwayReason::PlainToHttps)
+            }
             Ok(Err(why)) => tracing::debug!(%client, %why, "https: no handshake"),
             Err(_) => tracing::debug!(%client, "https: no handshake in time"),
         }
@@ -229,7 +258,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
 }
 
 fn in_the_clear<R: Runtime>(stream: R::TcpStream) -> ClientStream<R> {
-    MaybeTls::Plain(PeekedStream::new(stream))
+    ClientStream::Tcp(MaybeTls::Plain(PeekedStream::new(stream)))
 }
 
 /// Answers a request, or sends the answer that a parked one came to.

@@ -170,12 +170,11 @@ mod tests {
     use crate::agent::connections::{
         Admission, ConnectionActivity, ConnectionLimits, ConnectionPhase, ConnectionSignal, Connections, WriteProgress,
     };
-    use crate::agent::http::reply;
     use crate::agent::http::stream::WatchedStream;
+    use crate::agent::http::{in_the_clear, reply};
     use crate::model::Instant;
     use crate::runtime::tokio::Tokio;
     use crate::runtime::{Runtime, TcpListener};
-    use crate::tls::{MaybeTls, PeekedStream};
     use bytes::Bytes;
     use hyper::StatusCode;
     use std::future::{Future, pending};
@@ -233,11 +232,8 @@ mod tests {
                 arrival: Duration::from_secs(10),
             });
             let Admission::Admitted(guest) = connections.admit(here, Tokio::now()) else { panic!("there is room") };
-            let mut stream = WatchedStream::<Tokio>::new(
-                MaybeTls::Plain(PeekedStream::new(stream)),
-                guest.activity.clone(),
-                tokio::sync::Semaphore::new(1).into(),
-            );
+            let mut stream =
+                WatchedStream::<Tokio>::new(in_the_clear::<Tokio>(stream), guest.activity.clone(), tokio::sync::Semaphore::new(1).into());
             let waiting = ParkedRequest { head: Bytes::new(), answer: Box::pin(pending()) };
             let mut answer = pin!(waiting.answer(&mut stream, &guest.activity));
             connections.order_all(ConnectionSignal::Finish);

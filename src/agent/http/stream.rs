@@ -21,8 +21,50 @@ const SHORT_WRITE: usize = 128 << 10;
 /// What is written in one turn.
 const TURN_BYTES: usize = 256 << 10;
 
-/// The connection of a client: of the HTTP port, or in TLS of the HTTPS port.
-pub(super) type ClientStream<R> = MaybeTls<PeekedStream<<R as Runtime>::TcpStream>>;
+/// The connection of a client.
+pub(super) enum ClientStream<R: Runtime> {
+    /// Of the HTTP port, or in TLS of the HTTPS port.
+    Tcp(MaybeTls<PeekedStream<R::TcpStream>>),
+    Unix(R::UnixStream),
+}
+
+/// Makes the same call of whichever stream it is.
+macro_rules! either {
+    ($this:expr, $stream:ident => $call:expr) => {
+        match $this {
+            ClientStream::Tcp($stream) => $call,
+            ClientStream::Unix($stream) => $call,
+        }
+    };
+}
+
+impl<R: Runtime> AsyncRead for ClientStream<R> {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        either!(self.get_mut(), stream => Pin::new(stream).poll_read(cx, buf))
+    }
+}
+
+impl<R: Runtime> AsyncWrite for ClientStream<R> {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        either!(self.get_mut(), stream => Pin::new(stream).poll_write(cx, buf))
+    }
+
+    fn poll_write_vectored(self: Pin<&mut Self>, cx: &mut Context<'_>, bufs: &[io::IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        either!(self.get_mut(), stream => Pin::new(stream).poll_write_vectored(cx, bufs))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        either!(self, stream => stream.is_write_vectored())
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        either!(self.get_mut(), stream => Pin::new(stream).poll_flush(cx))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        either!(self.get_mut(), stream => Pin::new(stream).poll_shutdown(cx))
+    }
+}
 
 /// A stream that tells its [`ConnectionActivity`] what it carries. What was read too early can be put back.
 ///

@@ -9,7 +9,8 @@ use std::net::SocketAddr;
 pub(in crate::cli) fn banner(config: &Config, id: NodeId) -> String {
     let addresses = |list: &[SocketAddr]| {
         let ips: std::collections::BTreeSet<_> = list.iter().map(|addr| addr.ip().to_string()).collect();
-        ips.into_iter().collect::<Vec<_>>().join(" ")
+        let sockets = config.listen.http_sockets.iter().map(|path| format!("unix://{}", path.display()));
+        ips.into_iter().chain(sockets).collect::<Vec<_>>().join(" ")
     };
     let port = |list: &[SocketAddr]| list.first().map_or("-1".to_owned(), |addr| addr.port().to_string());
     let wan = config.listen.serf_wan.map_or("-1".to_owned(), |addr| addr.port().to_string());

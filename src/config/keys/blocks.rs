@@ -186,7 +186,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     later("ui_config.metrics_provider_files", Texts),
     later("ui_config.metrics_provider_options_json", Text),
     later("ui_config.metrics_proxy", Open),
-    later("unix_sockets.group", Text),
-    later("unix_sockets.mode", Text),
-    later("unix_sockets.user", Text),
+    used("unix_sockets.group", Text),
+    used("unix_sockets.mode", Text),
+    used("unix_sockets.user", Text),
 ];

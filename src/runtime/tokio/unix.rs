@@ -1,28 +1,58 @@
 //! Listening on a Unix socket, whose file outlives a process that is killed.
 
+use crate::config::SocketAccess;
 use futures_util::StreamExt;
 use futures_util::stream::{BoxStream, unfold};
+use std::fs::{self, Permissions};
 use std::io;
-use std::os::unix::fs::FileTypeExt;
+use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
-use tokio::net::{UnixListener, UnixStream};
+use tokio::net::{UnixListener, UnixSocket, UnixStream};
 
-struct SocketFile(UnixListener, PathBuf);
+/// Connections that wait to be accepted; the kernel lowers it to its own bound.
+const BACKLOG: u32 = 4_096;
+
+struct SocketFile(PathBuf);
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.1);
+        let _ = fs::remove_file(&self.0);
     }
 }
 
-pub(super) async fn listen(path: &Path) -> io::Result<BoxStream<'static, io::Result<(UnixStream, usize)>>> {
+pub(super) async fn listen(path: &Path, access: &SocketAccess) -> io::Result<BoxStream<'static, io::Result<(UnixStream, usize)>>> {
     let is_socket = path.symlink_metadata().is_ok_and(|found| found.file_type().is_socket());
     if is_socket && UnixStream::connect(path).await.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
-        std::fs::remove_file(path)?;
+        fs::remove_file(path)?;
     }
-    let accept = |file: SocketFile| async {
-        let accepted = file.0.accept().await.map(|(stream, _)| (super::descriptors::number(&stream), stream));
-        Some((accepted.map(|(number, stream)| (stream, number)), file))
+    let socket = UnixSocket::new_stream()?;
+    socket.bind(path)?;
+    let file = SocketFile(path.to_owned());
+    // Before it listens, so that nobody gets in under the permissions that it was made with.
+    grant(path, access)?;
+    let accept = |(file, listener): (SocketFile, UnixListener)| async move {
+        let accepted = listener.accept().await.map(|(stream, _)| (super::descriptors::number(&stream), stream));
+        Some((accepted.map(|(number, stream)| (stream, number)), (file, listener)))
     };
-    Ok(unfold(SocketFile(UnixListener::bind(path)?, path.to_owned()), accept).boxed())
+    Ok(unfold((file, socket.listen(BACKLOG)?), accept).boxed())
+}
+
+fn grant(path: &Path, access: &SocketAccess) -> io::Result<()> {
+    let user = access.user.as_deref().map(|name| number_of("unix_sockets.user", name, "/etc/passwd")).transpose()?;
+    let group = access.group.as_deref().map(|name| number_of("unix_sockets.group", name, "/etc/group")).transpose()?;
+    if user.is_some() || group.is_some() {
+        let told =
+            |error: io::Error| io::Error::new(error.kind(), format!("it cannot be given to the user and group of unix_sockets: {error}"));
+        chown(path, user, group).map_err(told)?;
+    }
+    access.mode.map_or(Ok(()), |mode| fs::set_permissions(path, Permissions::from_mode(mode)))
+}
+
+/// A static binary cannot ask the name service, so only the files count.
+fn number_of(key: &str, name: &str, file: &str) -> io::Result<u32> {
+    let listed = || {
+        let table = fs::read_to_string(file).ok()?;
+        table.lines().find(|line| line.split(':').next() == Some(name))?.split(':').nth(2)?.parse().ok()
+    };
+    name.parse().ok().or_else(listed).ok_or_else(|| io::Error::other(format!("{key} {name:?} must be a number, or a name in {file}")))
 }
