@@ -25,6 +25,7 @@ pub mod number;
 pub mod operator;
 pub mod params;
 pub mod path;
+pub mod profile;
 pub mod proxy;
 pub mod query;
 pub mod read;

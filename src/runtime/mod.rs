@@ -13,6 +13,7 @@ mod command;
 mod disk;
 mod net;
 mod open_files;
+mod profile;
 #[cfg(any(test, feature = "contract-suite"))]
 pub mod suite;
 mod tail;
@@ -24,6 +25,7 @@ pub use command::{ProgramEnd, ProgramOutcome, ProgramSpec, shell};
 pub use disk::{Disk, DiskFile, is_no_room, replace_file};
 pub use net::{TcpListener, TcpStream, UdpSocket, os_text};
 pub use open_files::OpenFiles;
+pub use profile::CpuSamples;
 pub use tail::OutputTail;
 pub use timeout::{Elapsed, sleep, timeout};
 
@@ -37,6 +39,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::Path;
+use std::time::Duration;
 
 /// One side of the door. A zero-sized type; see the module for what may be used beside it.
 pub trait Runtime: Debug + Default + Copy + Ord + Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + 'static {
@@ -99,6 +102,13 @@ pub trait Runtime: Debug + Default + Copy + Ord + Send + Sync + Unpin + UnwindSa
     /// How many files and sockets this process may have open.
     fn open_files() -> OpenFiles {
         OpenFiles::UNLIMITED
+    }
+
+    /// Watches where this process spends its processor time: for `length`, or until `enough` completes. One caller at a
+    /// time can.
+    fn sample_cpu(length: Duration, enough: impl Future<Output = ()> + Send) -> impl Future<Output = io::Result<CpuSamples>> + Send {
+        drop((length, enough));
+        std::future::ready(Err(io::Error::new(io::ErrorKind::Unsupported, "this runtime has no profiler")))
     }
 
     /// Binds a UDP socket; port 0 picks a free one.

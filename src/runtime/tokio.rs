@@ -3,10 +3,11 @@
 mod command;
 pub mod descendants;
 mod descriptors;
+mod profile;
 mod udp;
 mod unix;
 
-use super::{Disk, DiskFile, OpenFiles, ProgramOutcome, ProgramSpec, Runtime, TcpListener, TcpStream, UnixConnections};
+use super::{CpuSamples, Disk, DiskFile, OpenFiles, ProgramOutcome, ProgramSpec, Runtime, TcpListener, TcpStream, UnixConnections};
 use crate::config::SocketAccess;
 use crate::model::{Instant, Timestamp};
 use descriptors::opened;
@@ -133,6 +134,10 @@ impl Runtime for Tokio {
 
     fn open_files() -> OpenFiles {
         descriptors::open_files()
+    }
+
+    async fn sample_cpu(length: Duration, enough: impl Future<Output = ()> + Send) -> io::Result<CpuSamples> {
+        profile::sample(length, enough).await
     }
 
     async fn udp_bind(addr: SocketAddr) -> io::Result<tokio::net::UdpSocket> {

@@ -33,6 +33,7 @@ impl Verb {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Endpoint {
     Root,
+    Profile,
     Kv,
     LockVerify,
     Session(SessionRoute),
@@ -238,6 +239,7 @@ const NO_ACL_ROW: &[(Verb, Guard)] = &[(Verb::Get, ACL_READ), (Verb::Put, MANAGE
 /// The table, sorted by path.
 pub(super) static ROUTES: &[Route] = &[
     route("/", Endpoint::Root, &[(Verb::Get, OPEN)]),
+    route("/debug/pprof/", Endpoint::Profile, &[(Verb::Get, OPERATOR_READ)]),
     route("/v1/acl/auth-method", Endpoint::Acl(AclRoute::AuthMethod), &[(Verb::Put, MANAGEMENT)]),
     route("/v1/acl/auth-method/", Endpoint::Acl(AclRoute::AuthMethod), NO_ACL_ROW),
     route("/v1/acl/auth-methods", Endpoint::Acl(AclRoute::AuthMethods), &[(Verb::Get, ACL_READ)]),

@@ -44,6 +44,8 @@ pub struct LiveHttpSettings {
     pub max_connections_per_client: usize,
     /// How long a handshake of TLS may take.
     pub tls_handshake: Duration,
+    /// Whether profiles are served without ACLs.
+    pub enable_debug: bool,
     /// Which metrics are told.
     pub metric_filter: MetricFilter,
     /// Added to every answer.
@@ -71,6 +73,7 @@ impl LiveHttpSettings {
         let translates = (HeaderName::from_static("x-consul-translate-addresses"), HeaderValue::from_static("true"));
         Ok(LiveHttpSettings {
             max_connections_per_client: reread.limits.http_max_conns_per_client,
+            enable_debug: reread.enable_debug,
             metric_filter: reread.telemetry.filter.clone(),
             tls_handshake: reread.limits.https_handshake_timeout,
             response_headers: headers.chain(started.federation.translate_addresses.then_some(Ok(translates))).collect::<Result<_, _>>()?,

@@ -131,7 +131,9 @@ fn every_route_of_a_client_agent_needs_its_permission() {
 fn servers_authorize_the_calls_of_an_agent_that_checks_nothing() {
     let site = Site::new("acl-calls");
     let (server, careless) = (server(&site, &[]), client(&site, 2, &[]));
-    try_routes(&server, &careless, |method, path| !is_among(path, OF_THE_AGENT) && (method, path) != ("PUT", "/v1/snapshot"));
+    try_routes(&server, &careless, |method, path| {
+        path.starts_with("/v1/") && !is_among(path, OF_THE_AGENT) && (method, path) != ("PUT", "/v1/snapshot")
+    });
     let archive = site.folder.join("archive").display().to_string();
     careless.prints(ROOT, "snapshot save", &[&archive]);
     assert!(careless.run("", "snapshot restore", &[&archive]).1.contains("lacks permission 'acl:write'"));

@@ -17,6 +17,7 @@ mod lock;
 mod member_tags;
 mod metrics;
 mod operator;
+mod profile;
 mod proxy;
 mod query;
 mod registration;
@@ -116,6 +117,7 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::Session(one) => session::answer::<R, B>(one, call, body).await,
         Endpoint::Txn => txn::answer::<R, B>(call, body).await,
         Endpoint::Root => Ok(reply::text(StatusCode::OK, "Consul Agent")),
+        Endpoint::Profile => profile::answer::<R, B>(call).await,
         Endpoint::StatusLeader => status::leader(call).await,
         Endpoint::StatusPeers => status::peers(call).await,
         Endpoint::AgentSelf => agent::itself(call).await,

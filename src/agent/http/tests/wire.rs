@@ -49,6 +49,7 @@ pub(super) fn live(change: impl FnOnce(&mut LiveHttpSettings)) -> Arc<ArcSwap<Li
     let mut live = LiveHttpSettings {
         max_connections_per_client: 200,
         tls_handshake: Duration::from_secs(5),
+        enable_debug: false,
         metric_filter: Default::default(),
         response_headers: vec![],
     };

@@ -1,0 +1,62 @@
+//! CPU profiles of this process: a timer's signal interrupts whichever thread runs, and its stack is noted.
+
+use super::{Tokio, cpu_time};
+use crate::runtime::{CpuSamples, Runtime};
+use std::collections::BTreeMap;
+use std::io;
+use std::pin::pin;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::time::Duration;
+
+/// Looks for each second of processor time; not 100, to be out of step with what is done at round intervals.
+const RATE: u16 = 99;
+/// A stack is not unwound while its thread is in one of these: it may hold the lock that unwinding takes.
+const NOT_UNWOUND: [&str; 4] = ["libc.so", "libgcc", "libpthread", "vdso"];
+/// What stands for all time there, which is mostly that of system calls.
+const UNSEEN: &str = "[libc and kernel]";
+/// What stands for a stack whose functions have no names, as in a binary that was stripped.
+const UNNAMED: &str = "[no symbols]";
+
+pub(super) async fn sample(length: Duration, enough: impl Future<Output = ()>) -> io::Result<CpuSamples> {
+    let (finish, told) = mpsc::channel();
+    let mut sampling = pin!(Tokio::spawn_blocking(move || sample_until(length, &told)));
+    tokio::select! {
+        biased;
+        sampled = &mut sampling => return sampled?,
+        () = enough => drop(finish.send(())),
+    }
+    sampling.await?
+}
+
+fn sample_until(length: Duration, told: &Receiver<()>) -> io::Result<CpuSamples> {
+    let profiler = pprof::ProfilerGuardBuilder::default().frequency(RATE.into()).blocklist(&NOT_UNWOUND).build().map_err(explained)?;
+    let (began, cpu_before) = (Tokio::now(), cpu_time());
+    if told.recv_timeout(length) == Err(RecvTimeoutError::Disconnected) {
+        return Err(io::Error::other("nobody waits for the profile"));
+    }
+    let (length, cpu) = (Tokio::now().since(began), cpu_time().saturating_sub(cpu_before));
+    let report = profiler.report().build().map_err(explained)?;
+    drop(profiler);
+    let mut stacks: BTreeMap<Vec<String>, u64> = BTreeMap::new();
+    for (frames, count) in &report.data {
+        let mut stack: Vec<String> = frames.frames.iter().flatten().map(pprof::Symbol::name).collect();
+        // What the profiler itself has put on top.
+        let own = stack.iter().take_while(|name| name.starts_with("backtrace::") || name.contains("pprof::")).count();
+        stack.drain(..own);
+        *stacks.entry(if stack.is_empty() { vec![UNNAMED.to_owned()] } else { stack }).or_default() += count.unsigned_abs() as u64;
+    }
+    let period = Duration::from_secs(1) / u32::from(RATE);
+    let unseen = (cpu.div_duration_f64(period) as u64).saturating_sub(stacks.values().sum());
+    stacks.extend((unseen > 0).then(|| (vec![UNSEEN.to_owned()], unseen)));
+    Ok(CpuSamples { stacks, period, length })
+}
+
+fn explained(error: pprof::Error) -> io::Error {
+    match error {
+        pprof::Error::Running => io::Error::other("cpu profiling already in use"),
+        pprof::Error::CreatingError => {
+            io::Error::other(format!("no file can be made in {}; set TMPDIR and start the agent again", std::env::temp_dir().display()))
+        }
+        other => io::Error::other(other.to_string()),
+    }
+}
