@@ -12,7 +12,7 @@ use super::data_dir::{self, DataDir, DataDirError};
 use super::directory::Directory;
 use super::dns::{self, ContainerDns, Dns, DnsSockets};
 use super::docker::USUAL_SOCKET;
-use super::events::{EventReceiver, UserEventStore};
+use super::events::{EventReceiver, RemoteJobs, UserEventStore};
 use super::federation::WanMemory;
 use super::gossip::{self, PoolEncryption, RejoinAfterLeave};
 use super::handle::{Agent, AgentInner, ShutdownMode};
@@ -105,7 +105,7 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
         events,
         watches: Arc::new(watches),
         archives: SnapshotArchives::new(router.clone(), scratches),
-        bootstrap: Arc::new(Bootstrap::new(router.clone(), node_id, disk)),
+        bootstrap: Arc::new(Bootstrap::new(router.clone(), node_id, disk.clone())),
         router,
         dns,
         reloads: certificates.into(),
@@ -121,7 +121,7 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
     agent.watch_expiry();
     agent.start_access_control();
     agent.open_to_clients(settings, listeners, hello);
-    if let Err(e) = agent.enter_cluster(leader).and_then(|()| agent.enter_wan(heard_in_wan)).await {
+    if let Err(e) = agent.enter_cluster(leader, &disk).and_then(|()| agent.enter_wan(heard_in_wan)).await {
         agent.shutdown(ShutdownMode::Vanish).await;
         return Err(e);
     }
@@ -162,7 +162,7 @@ impl<R: Runtime> Agent<R> {
     }
 
     /// Starts what finds the others and what is done for them.
-    async fn enter_cluster(&self, leader: Arc<LeaderState>) -> Result<(), StartError> {
+    async fn enter_cluster(&self, leader: Arc<LeaderState>, disk: &R::Disk) -> Result<(), StartError> {
         let agent = self.clone();
         self.keep(async move { agent.follow_members().await });
         let receiver = EventReceiver {
@@ -171,6 +171,7 @@ impl<R: Runtime> Agent<R> {
             lan: self.lan().clone(),
             local: self.local().clone(),
             watches: self.0.watches.clone(),
+            jobs: RemoteJobs::if_allowed(&self.0.router, disk, &self.0.hooks.shell),
         };
         self.keep(async move { receiver.hear_public().await });
         if !self.config().disable_coordinates {

@@ -31,6 +31,7 @@ pub mod query;
 pub mod read;
 pub mod registration;
 pub mod reload;
+pub mod remote_exec;
 pub mod session;
 pub mod txn;
 pub mod ui;

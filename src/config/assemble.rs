@@ -90,6 +90,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         check_tuning: registration::checks(reader),
         docker: docker::docker(reader),
         disable_coordinates: reader.switch("disable_coordinates", false),
+        disable_remote_exec: disable_remote_exec(reader),
         enable_debug: reader.switch("enable_debug", false),
         telemetry: telemetry::telemetry(reader),
         pid_file: reader.settings.text("pid_file").filter(|path| !path.is_empty()).map(PathBuf::from),
@@ -120,6 +121,14 @@ fn tls(reader: &mut SettingsReader<'_>, server: bool, datacenter: Option<&Datace
 fn server_name(reader: &SettingsReader<'_>, datacenter: Option<&Datacenter>) -> String {
     let domain = reader.settings.text("domain").unwrap_or("consul").trim_matches('.').to_ascii_lowercase();
     format!("server.{}.{domain}", datacenter.map_or("dc1", Datacenter::as_str))
+}
+
+fn disable_remote_exec(reader: &mut SettingsReader<'_>) -> bool {
+    let is_off = reader.switch("disable_remote_exec", true);
+    if !is_off && !reader.switch("acl.enabled", false) && reader.settings.text("acl_datacenter").is_none() {
+        reader.warnings.push("disable_remote_exec is false and ACLs are off: whoever can reach any agent can run programs here".to_owned());
+    }
+    is_off
 }
 
 fn read_replica(reader: &mut SettingsReader<'_>, role: AgentRole) -> bool {

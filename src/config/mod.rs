@@ -174,6 +174,8 @@ pub struct Config {
     pub docker: DockerTuning,
     /// `disable_coordinates`: this agent says to nobody where it lies.
     pub disable_coordinates: bool,
+    /// `disable_remote_exec`: jobs of `exec` are not run here.
+    pub disable_remote_exec: bool,
     /// `enable_debug`.
     pub enable_debug: bool,
     /// `telemetry`.

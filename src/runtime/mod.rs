@@ -32,6 +32,7 @@ pub use timeout::{Elapsed, sleep, timeout};
 use crate::config::SocketAccess;
 use crate::model::{Instant, Timestamp};
 use ::tokio::io::{AsyncRead, AsyncWrite};
+use ::tokio::sync::mpsc;
 use rustls::crypto::CryptoProvider;
 use std::fmt::{Debug, Display};
 use std::future::Future;
@@ -146,6 +147,16 @@ pub trait Runtime: Debug + Default + Copy + Ord + Send + Sync + Unpin + UnwindSa
     /// Runs a program to its end. Errors are those of starting it (`NotFound`, `PermissionDenied`, ..). Dropping the
     /// future kills the program's process group.
     fn run_command(command: ProgramSpec) -> impl Future<Output = io::Result<ProgramOutcome>> + Send;
+    /// The same, and gives `output` all that the program writes while it runs; the program waits for room there. The
+    /// default gives what [`run_command`](Runtime::run_command) keeps, at the end.
+    fn stream_command(command: ProgramSpec, output: mpsc::Sender<Vec<u8>>) -> impl Future<Output = io::Result<ProgramEnd>> + Send {
+        async move {
+            let outcome = Self::run_command(command).await?;
+            // Nobody has to listen.
+            let _ = output.send(outcome.output.bytes().to_vec()).await;
+            Ok(outcome.ended)
+        }
+    }
     /// The certificates of the authorities that this machine trusts, in DER.
     fn trusted_authorities() -> impl Future<Output = Vec<Vec<u8>>> + Send;
     /// The cryptography of TLS.

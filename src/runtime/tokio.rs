@@ -7,7 +7,9 @@ mod profile;
 mod udp;
 mod unix;
 
-use super::{CpuSamples, Disk, DiskFile, OpenFiles, ProgramOutcome, ProgramSpec, Runtime, TcpListener, TcpStream, UnixConnections};
+use super::{
+    CpuSamples, Disk, DiskFile, OpenFiles, ProgramEnd, ProgramOutcome, ProgramSpec, Runtime, TcpListener, TcpStream, UnixConnections,
+};
 use crate::config::SocketAccess;
 use crate::model::{Instant, Timestamp};
 use descriptors::opened;
@@ -177,6 +179,10 @@ impl Runtime for Tokio {
 
     async fn run_command(command: ProgramSpec) -> io::Result<ProgramOutcome> {
         command::run(command).await
+    }
+
+    async fn stream_command(command: ProgramSpec, output: tokio::sync::mpsc::Sender<Vec<u8>>) -> io::Result<ProgramEnd> {
+        command::stream(command, output).await
     }
 
     async fn trusted_authorities() -> Vec<Vec<u8>> {

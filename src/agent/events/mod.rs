@@ -1,11 +1,16 @@
 //! Events and questions at this agent: what gossip brings is judged, remembered and answered here; what clients fire
 //! and ask goes out here.
 
+mod remote_exec;
+
+pub(super) use remote_exec::RemoteJobs;
+
 use super::gossip::{GossipPool, PublicPool, QueryReply};
 use super::keyring;
 use super::local::LocalAgent;
 use super::watches::ConfiguredWatches;
 use crate::api::event::GossipAnswers;
+use crate::api::remote_exec::EVENT as EXEC_EVENT;
 use crate::config::Config;
 use crate::gossip::{Question, QuestionReply, QuestionSpec, UserEvent};
 use crate::logic::events::{Concern, EventRing};
@@ -60,6 +65,8 @@ pub(super) struct EventReceiver<R: Runtime> {
     pub local: LocalAgent<R>,
     /// Their handlers answer questions.
     pub watches: Arc<ConfiguredWatches<R>>,
+    /// `None` with `disable_remote_exec`.
+    pub jobs: Option<Arc<RemoteJobs<R>>>,
 }
 
 impl<R: Runtime> EventReceiver<R> {
@@ -80,6 +87,11 @@ impl<R: Runtime> EventReceiver<R> {
 
     fn hear_event(&self, event: Arc<UserEvent>) {
         match Concern::of(&event.scope) {
+            // As with Consul, it is no user event: watches and lists do not have it.
+            Ok(concern) if event.name == EXEC_EVENT && self.concerns(&concern) => match &self.jobs {
+                Some(jobs) => jobs.begin(&event.payload),
+                None => tracing::info!("exec: a job is not run here, because disable_remote_exec is true"),
+            },
             Ok(concern) if self.concerns(&concern) => {
                 tracing::debug!(name = event.name, at = event.at, "user event");
                 self.store.remember(event);

@@ -33,7 +33,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     later("disable_host_node_id", Bool),
     used("disable_http_unprintable_char_filter", Bool),
     used("disable_keyring_file", Bool),
-    later("disable_remote_exec", Bool),
+    used("disable_remote_exec", Bool),
     later("disable_update_check", Bool),
     live("discard_check_output", Bool),
     used("discovery_max_stale", Span),

@@ -21,6 +21,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::unix::pipe::Receiver;
 use tokio::process::{Child, ChildStdin};
+use tokio::sync::mpsc;
 
 /// Bytes read at a time.
 const PIECE: usize = 8192;
@@ -36,12 +37,40 @@ const BURIAL: Duration = Duration::from_secs(1);
 /// Runs `command`. Errors are those of starting it. Dropping the future kills the process group; tokio reaps what was
 /// not waited for.
 pub async fn run(command: ProgramSpec) -> io::Result<ProgramOutcome> {
+    let mut tail = OutputTail::new(command.output_limit);
+    let ended = run_into(&command, &mut tail).await?;
+    Ok(ProgramOutcome { ended, output: tail })
+}
+
+/// The same, with all output sent on as it comes.
+pub async fn stream(command: ProgramSpec, mut output: mpsc::Sender<Vec<u8>>) -> io::Result<ProgramEnd> {
+    run_into(&command, &mut output).await
+}
+
+/// Takes what a program writes.
+trait OutputSink {
+    fn take(&mut self, piece: &[u8]) -> impl Future<Output = ()> + Send;
+}
+
+impl OutputSink for OutputTail {
+    async fn take(&mut self, piece: &[u8]) {
+        self.write(piece);
+    }
+}
+
+impl OutputSink for mpsc::Sender<Vec<u8>> {
+    async fn take(&mut self, piece: &[u8]) {
+        // Nobody has to listen.
+        let _ = self.send(piece.to_vec()).await;
+    }
+}
+
+async fn run_into(command: &ProgramSpec, sink: &mut impl OutputSink) -> io::Result<ProgramEnd> {
     let (reader, writer) = io::pipe()?;
     let mut output = Receiver::from_owned_fd(OwnedFd::from(reader))?;
-    let mut group = spawn(&command, writer)?;
-    let mut tail = OutputTail::new(command.output_limit);
+    let mut group = spawn(command, writer)?;
     let feeding = feed(group.leader.stdin.take(), command.input.clone());
-    let ended = timeout::<super::Tokio, _>(command.timeout, follow(&mut group.leader, feeding, &mut output, &mut tail)).await;
+    let ended = timeout::<super::Tokio, _>(command.timeout, follow(&mut group.leader, feeding, &mut output, sink)).await;
     let ended = match ended {
         Ok(status) => ended_by(status?),
         Err(_) => {
@@ -51,8 +80,8 @@ pub async fn run(command: ProgramSpec) -> io::Result<ProgramOutcome> {
             ProgramEnd::TimedOut
         }
     };
-    drain(&output, &mut tail);
-    Ok(ProgramOutcome { ended, output: tail })
+    drain(&output, sink).await;
+    Ok(ended)
 }
 
 fn spawn(command: &ProgramSpec, writer: io::PipeWriter) -> io::Result<ChildGroup> {
@@ -106,7 +135,7 @@ async fn follow(
     leader: &mut Child,
     feeding: impl Future<Output = ()>,
     output: &mut Receiver,
-    tail: &mut OutputTail,
+    sink: &mut impl OutputSink,
 ) -> io::Result<ExitStatus> {
     let mut feeding = pin!(feeding);
     let mut piece = [0; PIECE];
@@ -118,21 +147,21 @@ async fn follow(
             () = feeding.as_mut(), if hungry => hungry = false,
             read = output.read(&mut piece), if open => match read {
                 Ok(0) | Err(_) => open = false,
-                Ok(n) => tail.write(&piece[..n]),
+                Ok(n) => sink.take(&piece[..n]).await,
             },
         }
     }
 }
 
-/// Takes what is in the pipe already.
-fn drain(output: &Receiver, tail: &mut OutputTail) {
+/// Takes what is in the pipe already. The kernel is asked, for tokio may not have heard of it yet.
+async fn drain(output: &Receiver, sink: &mut impl OutputSink) {
     let mut piece = [0; PIECE];
     let mut left = AFTER_THE_END;
     while left > 0 {
-        match output.try_read(&mut piece) {
+        match rustix::io::read(output, &mut piece) {
             Ok(0) | Err(_) => return,
             Ok(n) => {
-                tail.write(&piece[..n]);
+                sink.take(&piece[..n]).await;
                 left = left.saturating_sub(n);
             }
         }
