@@ -48,6 +48,7 @@ pub use flags::Flag;
 pub use gossip::{GossipEncryption, GossipTuning};
 pub(crate) use hcl::{parse_hcl_or_json, place_of_words};
 pub use host::{Host, HostAddress};
+pub use keys::key_reference;
 pub use load::{ConfigSource, DefaultsProfile, SourceFormat, Sources, load};
 pub use log::{LogFileSettings, SyslogSettings};
 pub use nearest::nearest;

@@ -6,6 +6,9 @@
 mod agent;
 mod blocks;
 mod ignored;
+mod reference;
+
+pub use reference::key_reference;
 
 use super::flags::Flag;
 
@@ -58,22 +61,26 @@ pub(super) struct ConfigKey {
     pub(super) path: &'static str,
     pub(super) kind: ValueType,
     pub(super) effect: KeyEffect,
+    /// What holds unless it is set, as a flag would say it; empty if that is nothing, or no single value.
+    pub(super) default: &'static str,
+    /// What it means, for `docs/configuration.md`.
+    about: &'static str,
 }
 
-const fn used(path: &'static str, kind: ValueType) -> ConfigKey {
-    ConfigKey { path, kind, effect: KeyEffect::Used }
+const fn used(path: &'static str, kind: ValueType, default: &'static str, about: &'static str) -> ConfigKey {
+    ConfigKey { path, kind, effect: KeyEffect::Used, default, about }
 }
 
-const fn live(path: &'static str, kind: ValueType) -> ConfigKey {
-    ConfigKey { path, kind, effect: KeyEffect::Live }
+const fn live(path: &'static str, kind: ValueType, default: &'static str, about: &'static str) -> ConfigKey {
+    ConfigKey { path, kind, effect: KeyEffect::Live, default, about }
 }
 
 const fn later(path: &'static str, kind: ValueType) -> ConfigKey {
-    ConfigKey { path, kind, effect: KeyEffect::NotYet }
+    ConfigKey { path, kind, effect: KeyEffect::NotYet, default: "", about: "" }
 }
 
 const fn guard(path: &'static str, kind: ValueType, what: &'static str) -> ConfigKey {
-    ConfigKey { path, kind, effect: KeyEffect::Unprotected(what) }
+    ConfigKey { path, kind, effect: KeyEffect::Unprotected(what), default: "", about: "" }
 }
 
 const CIDRS: &str = "limiting which networks may join";

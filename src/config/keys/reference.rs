@@ -1,0 +1,83 @@
+//! The table of keys as a part of `docs/configuration.md`.
+
+use super::{ConfigKey, KeyEffect, ValueType, all};
+use crate::config::Flag;
+use std::fmt::Write;
+
+/// Lines of the documents end here.
+const WIDTH: usize = 120;
+
+/// All keys in Markdown: a table of those with an effect, and a list of the others.
+pub fn key_reference() -> String {
+    let mut keys: Vec<&ConfigKey> = all().collect();
+    keys.sort_by_key(|key| key.path);
+    let mut text = "| key | type | default | reload | meaning |\n|---|---|---|---|---|\n".to_owned();
+    let mut ignored = Vec::new();
+    for key in keys {
+        let (reload, about) = match key.effect {
+            KeyEffect::Live => ("yes", key.about.to_owned()),
+            KeyEffect::Used => ("", key.about.to_owned()),
+            KeyEffect::Unprotected(what) => ("", format!("refuses the start: {what} does not exist")),
+            KeyEffect::NotYet => {
+                ignored.push(key.path);
+                continue;
+            }
+        };
+        let flag = Flag::all().iter().find(|flag| flag.key().path == key.path);
+        let flag = flag.map(|flag| format!(" (`-{}`)", flag.name)).unwrap_or_default();
+        let default = if key.default.is_empty() { String::new() } else { format!("`{}`", key.default) };
+        _ = writeln!(text, "| `{}`{flag} | {} | {default} | {reload} | {about} |", key.path, type_name(key.kind));
+    }
+    let mut line = "\nThese are accepted and have no effect:".to_owned();
+    for (at, path) in ignored.iter().enumerate() {
+        let word = format!("`{path}`{}", if at + 1 == ignored.len() { '.' } else { ',' });
+        if line.len() + 1 + word.len() > WIDTH {
+            _ = writeln!(text, "{}", std::mem::replace(&mut line, word));
+        } else {
+            _ = write!(line, " {word}");
+        }
+    }
+    text + &line + "\n"
+}
+
+fn type_name(kind: ValueType) -> &'static str {
+    match kind {
+        ValueType::Bool => "boolean",
+        ValueType::Int => "integer",
+        ValueType::Float => "number",
+        ValueType::Text => "string",
+        ValueType::Span => "duration",
+        ValueType::Texts => "list of strings",
+        ValueType::TextMap => "map of strings",
+        ValueType::Services | ValueType::Checks | ValueType::Watches | ValueType::Proxies | ValueType::Open => "blocks",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{KeyEffect, ValueType, all};
+    use crate::config::tests::parse;
+    use crate::config::{Config, MergedSettings};
+
+    /// Turns on what some keys need to count at all.
+    const BASE: &str = r#"server = true log_file = "/l" enable_syslog = true"#;
+
+    #[test]
+    fn setting_a_key_to_its_documented_default_changes_nothing() {
+        let of = |text: &str| Config { given: MergedSettings::default(), ..parse(text).unwrap() };
+        for key in all().filter(|key| !key.default.is_empty()) {
+            let is_text = matches!(key.kind, ValueType::Text | ValueType::Span);
+            let value = if is_text { format!("{:?}", key.default) } else { key.default.to_owned() };
+            let setting = format!("{} = {value} {}", key.path.replace('.', " { "), "}".repeat(key.path.matches('.').count()));
+            let base = if BASE.contains(&format!("{} =", key.path)) { "" } else { BASE };
+            assert!(of(&format!("{base}\n{setting}")) == of(base), "{setting}");
+        }
+    }
+
+    #[test]
+    fn every_key_with_an_effect_says_what_it_means() {
+        for key in all().filter(|key| matches!(key.effect, KeyEffect::Used | KeyEffect::Live)) {
+            assert!(!key.about.is_empty() && !key.about.contains('|'), "{}", key.path);
+        }
+    }
+}
