@@ -75,9 +75,9 @@ fn say(text: &str) {
 /// Reloads at every SIGHUP; several that come during a reload are one.
 async fn reload_when_told(agent: &Agent<Tokio>, hang_up: &mut Signal) {
     while hang_up.recv().await.is_some() {
-        tracing::info!(signal = "SIGHUP", "reading the configuration again");
-        // The log says what came of it.
-        drop(agent.reload().await);
+        if let Err(why) = agent.reload().await {
+            tracing::error!(%why, "SIGHUP: the configuration is not taken over, nothing is changed");
+        }
     }
     std::future::pending().await
 }

@@ -115,9 +115,6 @@ impl<R: Runtime> Agent<R> {
         let reloading = R::run_to_end(async move {
             let reloaded = agent.read_and_take_over().await;
             agent.router().meters().count(if reloaded.is_ok() { AgentCount::Reload } else { AgentCount::ReloadRefused });
-            if let Err(why) = &reloaded {
-                tracing::error!(%why, "the configuration is not taken over, nothing is changed");
-            }
             reloaded
         });
         reloading.await.unwrap_or_else(|error| Err(ReloadError::Unreadable(format!("the agent is stopping: {error}"))))

@@ -1,5 +1,5 @@
-//! What `PUT /v1/agent/reload` tells. Consul's answer has no body, so the lists of keys are headers, and a document only
-//! for a client that asks for one.
+//! What `PUT /v1/agent/reload` tells. Consul's answer has no body, so the lists of keys are headers, and a document
+//! only for a client that asks for one.
 
 use crate::config::ChangedKeys;
 use serde::{Deserialize, Serialize};

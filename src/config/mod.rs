@@ -50,7 +50,7 @@ pub(crate) use hcl::{parse_hcl_or_json, place_of_words};
 pub use host::{Host, HostAddress};
 pub use keys::key_reference;
 pub use load::{ConfigSource, DefaultsProfile, SourceFormat, Sources, load};
-pub use log::{LogFileSettings, SyslogSettings};
+pub use log::{LogFileSettings, LogOutputSettings, SyslogSettings};
 pub use nearest::nearest;
 pub use proxy::{ListenAddress, ProxyProblem, ProxyProtocol, ProxySettings};
 pub use registration::{CheckTuning, ScriptChecks, runs_programs};
@@ -155,10 +155,8 @@ pub struct Config {
     pub log_level: String,
     /// `log_json`.
     pub log_json: bool,
-    /// `log_file`.
-    pub log_file: Option<LogFileSettings>,
-    /// `enable_syslog`.
-    pub syslog: Option<SyslogSettings>,
+    /// `log_file` and `enable_syslog`.
+    pub log_outputs: LogOutputSettings,
     /// `service`, `services`: what files define, in the order of the sources.
     pub services: Vec<ServiceDefinition>,
     /// `watches`: what files define, in the order of the sources.

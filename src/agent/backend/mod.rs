@@ -223,7 +223,11 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn reload(&self) -> Result<ChangedKeys, RequestError> {
-        Agent::reload(self).await.map_err(|e| RequestError::Refused(e.to_string()))
+        Agent::reload(self).await.map_err(|why| {
+            // No error, as after SIGHUP: here whoever asked is told.
+            tracing::warn!(%why, "the configuration is not taken over, nothing is changed");
+            RequestError::Refused(why.to_string())
+        })
     }
 
     async fn member_tags(&self) -> MemberTags {
