@@ -121,14 +121,24 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
     agent.watch_expiry();
     agent.start_access_control();
     agent.open_to_clients(settings, listeners, hello);
-    if let Err(e) = agent.enter_cluster(leader, &disk).and_then(|()| agent.enter_wan(heard_in_wan)).await {
-        agent.shutdown(ShutdownMode::Vanish).await;
-        return Err(e);
-    }
-    Ok(agent)
+    agent.enter_pools(leader, &disk, heard_in_wan).await
 }
 
 impl<R: Runtime> Agent<R> {
+    /// Enters the cluster and the WAN pool, or stops the agent again.
+    async fn enter_pools(
+        self,
+        leader: Arc<LeaderState>,
+        disk: &R::Disk,
+        of_wan: mpsc::Receiver<gossip::PublicPool>,
+    ) -> Result<Agent<R>, StartError> {
+        if let Err(e) = self.enter_cluster(leader, disk).and_then(|()| self.enter_wan(of_wan)).await {
+            self.shutdown(ShutdownMode::Vanish).await;
+            return Err(e);
+        }
+        Ok(self)
+    }
+
     /// Serves other agents until this one ends, HTTP and DNS until it drains.
     fn open_to_clients(&self, settings: HttpSettings, listeners: Listeners<R>, hello: rpc::Hello) {
         if let Some(listener) = listeners.rpc {

@@ -9,7 +9,7 @@ use super::load::DefaultsProfile;
 use super::reader::SettingsReader;
 use super::registration::{self, Definitions};
 use super::settings::Settings;
-use super::{Config, Listen, TlsSettings, cluster, dns, docker, gossip, nearest, telemetry, tls, tuning};
+use super::{Config, DefaultPolicy, Listen, TlsSettings, cluster, dns, docker, gossip, nearest, telemetry, tls, tuning};
 use crate::model::{Datacenter, MemberTags, NodeId, NodeName};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ use std::time::Duration;
 pub(super) fn config(settings: &Settings, host: &Host, profile: DefaultsProfile) -> Result<Config, ConfigError> {
     let is_part = profile == DefaultsProfile::Files && settings.text("data_dir").is_none_or(str::is_empty);
     let mut reader = SettingsReader { settings, host, is_part, problems: settings.unprotected(), warnings: Vec::new() };
-    let config = read(&mut reader, profile);
+    let config = read(&mut reader, profile).inspect(|config| warn_of_open_exec(&mut reader, config));
     let (problems, warnings) = (reader.problems, reader.warnings);
     match config {
         Some(config) if problems.is_empty() => Ok(Config { warnings, ignored_keys: settings.without_effect(), ..config }),
@@ -34,7 +34,6 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
     let bootstrap_expect = cluster::bootstrap_expect(reader, role, profile);
     let Addresses { mut listen, advertise, advertise_wan } = addresses::read(reader, role);
     let tls = tls(reader, role == AgentRole::Server, datacenter.as_ref(), &mut listen);
-    refuse_reserved_alt_domain(reader, datacenter.as_ref());
     let federation = super::federation::federation(reader, datacenter.as_ref());
     let (default_query_time, max_query_time) = query_times(reader);
     let Definitions { services, checks, places } = registration::definitions(reader);
@@ -80,8 +79,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         rpc_hold_timeout: reader.span("performance.rpc_hold_timeout", Duration::from_secs(7), Duration::ZERO),
         log_level: log_level(reader),
         log_json: reader.switch("log_json", false),
-        log_file: super::log::log_file(reader),
-        syslog: super::log::syslog(reader),
+        log_outputs: super::log::outputs(reader),
         services,
         proxies: super::proxy::proxies(reader),
         watches: reader.settings.watches("watches").to_vec(),
@@ -90,7 +88,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         check_tuning: registration::checks(reader),
         docker: docker::docker(reader),
         disable_coordinates: reader.switch("disable_coordinates", false),
-        disable_remote_exec: disable_remote_exec(reader),
+        disable_remote_exec: reader.switch("disable_remote_exec", true),
         enable_debug: reader.switch("enable_debug", false),
         telemetry: telemetry::telemetry(reader),
         pid_file: reader.settings.text("pid_file").filter(|path| !path.is_empty()).map(PathBuf::from),
@@ -123,12 +121,11 @@ fn server_name(reader: &SettingsReader<'_>, datacenter: Option<&Datacenter>) -> 
     format!("server.{}.{domain}", datacenter.map_or("dc1", Datacenter::as_str))
 }
 
-fn disable_remote_exec(reader: &mut SettingsReader<'_>) -> bool {
-    let is_off = reader.switch("disable_remote_exec", true);
-    if !is_off && !reader.switch("acl.enabled", false) && reader.settings.text("acl_datacenter").is_none() {
-        reader.warnings.push("disable_remote_exec is false and ACLs are off: whoever can reach any agent can run programs here".to_owned());
+fn warn_of_open_exec(reader: &mut SettingsReader<'_>, config: &Config) {
+    if !config.disable_remote_exec && (!config.acl.enabled || config.acl.default_policy == DefaultPolicy::Allow) {
+        let warning = "disable_remote_exec is false and ACLs do not deny by default: whoever can reach any agent can run programs here";
+        reader.warnings.push(warning.to_owned());
     }
-    is_off
 }
 
 fn read_replica(reader: &mut SettingsReader<'_>, role: AgentRole) -> bool {
@@ -141,6 +138,7 @@ fn read_replica(reader: &mut SettingsReader<'_>, role: AgentRole) -> bool {
 
 fn datacenter(reader: &mut SettingsReader<'_>) -> Option<Datacenter> {
     let name = reader.settings.text("datacenter").unwrap_or("dc1").to_ascii_lowercase();
+    refuse_reserved_alt_domain(reader, &name);
     let refused = match Datacenter::parse(&name) {
         Ok(datacenter) => return Some(datacenter),
         Err(_) if name.is_empty() => Problem::Rule("datacenter cannot be empty".to_owned()),
@@ -213,10 +211,9 @@ fn node_meta(reader: &mut SettingsReader<'_>) -> BTreeMap<String, String> {
     meta
 }
 
-fn refuse_reserved_alt_domain(reader: &mut SettingsReader<'_>, datacenter: Option<&Datacenter>) {
-    let dc = datacenter.map_or("dc1", Datacenter::as_str);
+fn refuse_reserved_alt_domain(reader: &mut SettingsReader<'_>, dc: &str) {
     let first = reader.settings.text("alt_domain").and_then(|domain| domain.split('.').next()).unwrap_or("");
-    if ["service", "connect", "node", "query", "addr", dc].contains(&first) {
+    if !first.is_empty() && ["service", "connect", "node", "query", "addr", dc].contains(&first) {
         reader.broken(format!("alt_domain cannot start with {{service,connect,node,query,addr,{dc}}}"));
     }
 }

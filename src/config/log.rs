@@ -4,6 +4,15 @@ use super::reader::SettingsReader;
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// Where the log goes besides standard error.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogOutputSettings {
+    /// `log_file`.
+    pub file: Option<LogFileSettings>,
+    /// `enable_syslog`.
+    pub syslog: Option<SyslogSettings>,
+}
+
 /// `log_file` and `log_rotate_*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogFileSettings {
@@ -30,7 +39,11 @@ pub struct SyslogSettings {
 const FACILITIES: [&str; 12] = ["KERN", "USER", "MAIL", "DAEMON", "AUTH", "SYSLOG", "LPR", "NEWS", "UUCP", "CRON", "AUTHPRIV", "FTP"];
 const LOCAL0: u8 = 16;
 
-pub(super) fn log_file(reader: &SettingsReader<'_>) -> Option<LogFileSettings> {
+pub(super) fn outputs(reader: &mut SettingsReader<'_>) -> LogOutputSettings {
+    LogOutputSettings { file: log_file(reader), syslog: syslog(reader) }
+}
+
+fn log_file(reader: &SettingsReader<'_>) -> Option<LogFileSettings> {
     let settings = reader.settings;
     let path = settings.text("log_file").filter(|path| !path.is_empty())?;
     Some(LogFileSettings {
@@ -41,7 +54,7 @@ pub(super) fn log_file(reader: &SettingsReader<'_>) -> Option<LogFileSettings> {
     })
 }
 
-pub(super) fn syslog(reader: &mut SettingsReader<'_>) -> Option<SyslogSettings> {
+fn syslog(reader: &mut SettingsReader<'_>) -> Option<SyslogSettings> {
     if !reader.switch("enable_syslog", false) {
         return None;
     }
@@ -69,7 +82,7 @@ mod tests {
 
     #[test]
     fn numbers_of_rotation_mean_what_they_mean_to_consul() {
-        let of = |more: &str| parse(&format!("log_file = \"/l/\" {more}")).unwrap().log_file.unwrap();
+        let of = |more: &str| parse(&format!("log_file = \"/l/\" {more}")).unwrap().log_outputs.file.unwrap();
         let usual = of("");
         assert_eq!((usual.path.to_str(), usual.rotate_bytes, usual.kept_files), (Some("/l/consul.log"), None, None));
         assert_eq!(of("log_rotate_bytes = -5 log_rotate_duration = \"0s\" log_rotate_max_files = 0"), usual);
@@ -80,7 +93,7 @@ mod tests {
     fn an_unknown_facility_is_warned_of_and_stops_no_start() {
         for (name, number, warnings) in [("daemon", 3, 0), ("LOCAL7", 23, 0), ("LOCAL8", 16, 1), ("none", 16, 1)] {
             let config = parse(&format!("enable_syslog = true syslog_facility = {name:?}")).unwrap();
-            assert_eq!((config.syslog.unwrap().facility, config.warnings.len()), (number, warnings), "{name}");
+            assert_eq!((config.log_outputs.syslog.unwrap().facility, config.warnings.len()), (number, warnings), "{name}");
         }
     }
 }

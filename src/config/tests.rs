@@ -152,7 +152,10 @@ fn a_refusal_says_the_key_the_value_and_the_rule() {
         ("advertise_addr = \"0.0.0.0\"", "Advertise address cannot be 0.0.0.0, :: or [::]"),
         ("client_addr = \"unix:///s\"", "client_addr \"unix:///s\" is a unix socket, which only addresses.http can be"),
         ("addresses { http = \"unix://\" }", "addresses.http \"unix://\" must have a path of 1 to 107 bytes"),
-        ("addresses { http = \"unix:///s\" } unix_sockets { mode = \"rw\" }", "unix_sockets.mode \"rw\" must be an octal number"),
+        (
+            "addresses { http = \"unix:///s\" } unix_sockets { mode = \"rw\" }",
+            "unix_sockets.mode \"rw\" must be an octal number such as \"0660\"",
+        ),
         ("bootstrap_expect = 3", "'bootstrap_expect > 0' requires 'server = true'"),
         ("bootstrap = true", "'bootstrap = true' requires 'server = true'"),
         ("server = true bootstrap_expect = -1", "bootstrap_expect cannot be -1. Must be greater than or equal to zero"),

@@ -58,11 +58,11 @@ impl LogOutput {
 
 impl LogOutputs {
     pub fn of(config: &Config) -> LogOutputs {
-        let file = config.log_file.clone().map(|settings| {
+        let file = config.log_outputs.file.clone().map(|settings| {
             let (name, mut file) = (format!("log_file {:?}", settings.path), RotatingFile::new(settings));
             LogOutput::new(name, move |line, _| file.write(line, Tokio::wall()))
         });
-        let syslog = config.syslog.clone().map(|settings| {
+        let syslog = config.log_outputs.syslog.clone().map(|settings| {
             let (name, mut syslog) = (format!("syslog_socket {:?}", settings.socket), SyslogSender::new(settings));
             LogOutput::new(name, move |line, level| syslog.write(line, level))
         });
