@@ -25,6 +25,7 @@ mod lock_delays;
 mod locks;
 mod minority;
 mod mixed;
+mod observe;
 mod open_files;
 mod partition;
 mod patroni;
