@@ -214,6 +214,9 @@ pub enum OpenError {
         /// The operating system's account.
         source: std::io::Error,
     },
+    /// `peers.json` cannot be obeyed; the text says why.
+    #[error("data_dir: raft/peers.json: {0}. Nothing was changed: correct or remove the file, and start again")]
+    PeersFile(String),
     /// openraft refused what it read, or its settings.
     #[error("{0}")]
     Refused(String),

@@ -14,6 +14,7 @@ mod meters;
 pub mod method;
 mod network;
 mod observe;
+mod peers_file;
 mod propose;
 mod raft_requests;
 mod read;

@@ -10,7 +10,7 @@ use super::observe::Observer;
 use super::snapshot::{SnapshotRecovery, SnapshotStore};
 use super::state_machine::StateMachine;
 use super::types::{LogId, Types};
-use super::{config, upkeep};
+use super::{config, peers_file, upkeep};
 use crate::config::RaftTuning;
 use crate::model::NodeId;
 use crate::model::simulation::is_planted;
@@ -80,8 +80,9 @@ impl<R: Runtime> Raft<R> {
                 .await
                 .map_err(disk_failed("bringing the log in line with the snapshot"))?;
         }
+        let newest = peers_file::obey(setup.id, &mut setup.log, &snapshots, recovery.newest).await?;
         let snapshots = Arc::new(snapshots);
-        let (machine, published) = StateMachine::restore(snapshots.clone(), recovery.newest, WAITERS);
+        let (machine, published) = StateMachine::restore(snapshots.clone(), newest, WAITERS);
         let machine = machine.observed_by(observer.clone());
         let meters = machine.meters();
         let refused = |e: &dyn std::fmt::Display| OpenError::Refused(e.to_string());
