@@ -16,7 +16,7 @@ use std::time::Duration;
 pub(super) const CLIENT_FLAGS: &[FlagSpec] = &[
     value(
         "http-addr",
-        "Address of the agent: host:port, http://host:port or https://host:port. Also MUSTER_HTTP_ADDR and CONSUL_HTTP_ADDR.",
+        "Address of the agent: host:port, http://host:port, https://host:port or unix:///path. Also MUSTER_HTTP_ADDR and CONSUL_HTTP_ADDR.",
     ),
     value("token", "Token to send. Also CONSUL_HTTP_TOKEN."),
     value("token-file", "File holding the token to send. Also CONSUL_HTTP_TOKEN_FILE."),
@@ -108,10 +108,7 @@ impl<'a> Client<'a> {
     pub(super) fn new(args: &Args, surroundings: &'a dyn CommandEnvironment) -> Result<Client<'a>, String> {
         let env = |name| surroundings.env(name);
         let address = args.value("http-addr").map(str::to_owned).or_else(|| env("MUSTER_HTTP_ADDR")).or_else(|| env("CONSUL_HTTP_ADDR"));
-        let GivenAddress { host, port, scheme } = endpoint(address.as_deref().unwrap_or("127.0.0.1:8500"))?;
-        let in_tls = scheme == Some(AddressScheme::Https) || scheme.is_none() && https::is_asked_for(surroundings);
-        let https = in_tls.then(|| Https::new(args, surroundings, &host)).transpose()?;
-        let endpoint = HttpAddress { host, port, https };
+        let endpoint = located(address.as_deref().unwrap_or("127.0.0.1:8500"), args, surroundings)?;
         let mut headers = Vec::new();
         if let Some(token) = token(args, surroundings)? {
             headers.push(("X-Consul-Token", token));
@@ -164,14 +161,23 @@ impl<'a> Client<'a> {
     }
 
     fn unreachable(&self, error: &io::Error) -> String {
-        let advice = match error.kind() {
-            io::ErrorKind::ConnectionRefused => "Is the agent running? If it serves HTTP elsewhere, give -http-addr or CONSUL_HTTP_ADDR",
-            io::ErrorKind::TimedOut => "Is the agent's host up, and no firewall in between?",
-            io::ErrorKind::PermissionDenied => "If the agent asks for a certificate, show one with -client-cert and -client-key",
-            _ => "Check -http-addr or CONSUL_HTTP_ADDR",
-        };
-        format!("no answer from {}: {error}. {advice}", self.endpoint)
+        unanswered(&self.endpoint, error)
     }
+}
+
+/// The text for an agent that cannot be reached, with what to do.
+pub(super) fn unanswered(agent: &dyn std::fmt::Display, error: &io::Error) -> String {
+    let agent = agent.to_string();
+    let advice = match (error.kind(), agent.starts_with("unix://")) {
+        (io::ErrorKind::ConnectionRefused, _) | (io::ErrorKind::NotFound, true) => {
+            "Is the agent running? If it serves HTTP elsewhere, give -http-addr or CONSUL_HTTP_ADDR"
+        }
+        (io::ErrorKind::TimedOut, false) => "Is the agent's host up, and no firewall in between? -http-addr or CONSUL_HTTP_ADDR names another",
+        (io::ErrorKind::PermissionDenied, true) => "This user must be allowed to write to the socket: see the agent's unix_sockets",
+        (io::ErrorKind::PermissionDenied, false) => "If the agent asks for a certificate, show one with -client-cert and -client-key",
+        _ => "Check -http-addr or CONSUL_HTTP_ADDR",
+    };
+    format!("no answer from {agent}: {error}. {advice}")
 }
 
 /// The text for an answer that is not what was hoped for.
@@ -204,6 +210,20 @@ fn read_token(file: &str) -> Result<String, String> {
     Ok(text.trim().to_owned())
 }
 
+/// Where `address` is, and how it is spoken to.
+fn located(address: &str, args: &Args, surroundings: &dyn CommandEnvironment) -> Result<HttpAddress, String> {
+    match address.strip_prefix("unix://") {
+        Some("") => Err(format!("-http-addr {address:?} must name a socket, such as unix:///run/muster/http.sock")),
+        Some(path) => Ok(HttpAddress::Unix(path.into())),
+        None => {
+            let GivenAddress { host, port, scheme } = endpoint(address)?;
+            let in_tls = scheme == Some(AddressScheme::Https) || scheme.is_none() && https::is_asked_for(surroundings);
+            let https = in_tls.then(|| Https::new(args, surroundings, &host)).transpose()?;
+            Ok(HttpAddress::Tcp { host, port, https })
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum AddressScheme {
     Http,
@@ -226,8 +246,7 @@ fn endpoint(address: &str) -> Result<GivenAddress, String> {
         None => (address, 8500, None),
         Some(("http" | "tcp", rest)) => (rest, 80, Some(AddressScheme::Http)),
         Some(("https", rest)) => (rest, 443, Some(AddressScheme::Https)),
-        Some(("unix", _)) => return Err(refused("is a unix socket, which this version does not speak")),
-        Some((_, _)) => return Err(refused("must begin with http:// or https://, or have no scheme")),
+        Some((_, _)) => return Err(refused("must begin with http://, https:// or unix://, or have no scheme")),
     };
     let rest = rest.trim_end_matches('/');
     let (host, port) = match rest.strip_prefix('[').and_then(|inner| inner.split_once(']')) {
@@ -239,7 +258,7 @@ fn endpoint(address: &str) -> Result<GivenAddress, String> {
         },
         None => rest.split_once(':').map_or((rest, None), |(host, port)| (host, Some(port))),
     };
-    let port = port.map_or(Some(default_port), |port| port.parse().ok().filter(|port| *port != 0));
+    let port = port.map_or(Some(default_port), |port| port.parse().ok());
     match port {
         Some(port) if !host.is_empty() && !host.contains(['/', ' ', '?', '#', '@']) => {
             Ok(GivenAddress { host: host.to_owned(), port, scheme })
@@ -267,7 +286,7 @@ mod tests {
             let found = endpoint(text).unwrap();
             assert_eq!((found.host.as_str(), found.port), (host, port), "{text}");
         }
-        for text in ["unix:///x", "ftp://x", "x:port", "", ":8500", "http://user@x", "x/y"] {
+        for text in ["ftp://x", "x:port", "", ":8500", "http://user@x", "x/y"] {
             assert!(endpoint(text).is_err(), "{text}");
         }
     }

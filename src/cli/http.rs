@@ -4,8 +4,8 @@ use super::https::Https;
 use super::upload::FileBody;
 use crate::api::lock::TOKEN_HEADER;
 use crate::runtime::tokio::Tokio;
-use crate::runtime::{Runtime, timeout};
-use crate::tls::{MaybeTls, handshake_text, is_of_tls};
+use crate::runtime::{Runtime, os_text, timeout};
+use crate::tls::{handshake_text, is_of_tls};
 use bytes::Bytes;
 use futures_util::future;
 use http_body_util::{BodyExt, Full, Limited};
@@ -14,7 +14,9 @@ use hyper_util::rt::TokioIo;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Patience with the connection.
 const CONNECT: Duration = Duration::from_secs(10);
@@ -25,22 +27,46 @@ const SLOWEST: u64 = 1 << 20;
 /// Longest answer read.
 const LONGEST: usize = 1 << 30;
 
-type AgentStream = MaybeTls<<Tokio as Runtime>::TcpStream>;
+/// A connection to an agent, of whichever kind.
+trait AgentConnection: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> AgentConnection for T {}
+
+type AgentStream = Box<dyn AgentConnection>;
 
 /// Where an agent serves HTTP.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct HttpAddress {
-    /// A name or an address.
-    pub(super) host: String,
-    pub(super) port: u16,
-    /// How, if in TLS.
-    pub(super) https: Option<Https>,
+pub(super) enum HttpAddress {
+    /// At a port.
+    Tcp {
+        /// A name or an address.
+        host: String,
+        port: u16,
+        /// How, if in TLS.
+        https: Option<Https>,
+    },
+    /// At a Unix socket.
+    Unix(PathBuf),
+}
+
+impl HttpAddress {
+    /// What the header `Host` says.
+    fn authority(&self) -> String {
+        match self {
+            HttpAddress::Tcp { host, port, .. } if host.contains(':') => format!("[{host}]:{port}"),
+            HttpAddress::Tcp { host, port, .. } => format!("{host}:{port}"),
+            HttpAddress::Unix(_) => "localhost".to_owned(),
+        }
+    }
 }
 
 impl fmt::Display for HttpAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.https.is_some() { "https" } else { "http" };
-        write!(f, "{scheme}://{}:{}", self.host, self.port)
+        match self {
+            HttpAddress::Tcp { https: None, .. } => write!(f, "http://{}", self.authority()),
+            HttpAddress::Tcp { https: Some(_), .. } => write!(f, "https://{}", self.authority()),
+            HttpAddress::Unix(path) => write!(f, "unix://{}", path.display()),
+        }
     }
 }
 
@@ -154,29 +180,35 @@ async fn print_while_it_comes(
 }
 
 fn message(to: &HttpAddress, request: HttpRequest) -> io::Result<hyper::Request<Full<Bytes>>> {
-    let host = if to.host.contains(':') { format!("[{}]:{}", to.host, to.port) } else { format!("{}:{}", to.host, to.port) };
-    let builder = hyper::Request::builder().method(request.method).uri(request.target).header("Host", host);
+    let builder = hyper::Request::builder().method(request.method).uri(request.target).header("Host", to.authority());
     let builder = request.headers.into_iter().fold(builder, |builder, (name, value)| builder.header(name, value));
     builder.body(Full::new(Bytes::from(request.body))).map_err(io::Error::other)
 }
 
-/// The first address of the host that takes the connection.
 async fn connect(to: &HttpAddress) -> io::Result<AgentStream> {
-    let stream = connect_tcp(to).await?;
-    match &to.https {
-        None => Ok(MaybeTls::Plain(stream)),
-        Some(https) => https.secure(stream).await,
+    // In Go's words, which scripts look for.
+    let undialled = |network: &str, error: io::Error| io::Error::new(error.kind(), format!("dial {network}: {}", os_text(&error)));
+    match to {
+        HttpAddress::Unix(path) => Ok(Box::new(Tokio::unix_connect(path).await.map_err(|e| undialled("unix", e))?)),
+        HttpAddress::Tcp { host, port, https } => {
+            let stream = connect_tcp(host, *port).await.map_err(|e| undialled("tcp", e))?;
+            match https {
+                None => Ok(Box::new(stream)),
+                Some(https) => Ok(Box::new(https.secure(stream).await?)),
+            }
+        }
     }
 }
 
-async fn connect_tcp(to: &HttpAddress) -> io::Result<<Tokio as Runtime>::TcpStream> {
-    let addresses = match to.host.parse() {
+/// The first address of the host that takes the connection.
+async fn connect_tcp(host: &str, port: u16) -> io::Result<<Tokio as Runtime>::TcpStream> {
+    let addresses = match host.parse() {
         Ok(ip) => vec![ip],
-        Err(_) => Tokio::resolve(&to.host).await?,
+        Err(_) => Tokio::resolve(host).await?,
     };
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     for ip in addresses {
-        match Tokio::tcp_connect(SocketAddr::new(ip, to.port)).await {
+        match Tokio::tcp_connect(SocketAddr::new(ip, port)).await {
             Ok(stream) => return Ok(stream),
             Err(error) => last = error,
         }
@@ -234,7 +266,7 @@ mod tests {
     fn exchange(answer: &[u8]) -> (io::Result<HttpResponse>, String) {
         Tokio::block_on(async {
             let listener = Tokio::tcp_listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
-            let to = HttpAddress { host: "localhost".to_owned(), port: TcpListener::local_addr(&listener).unwrap().port(), https: None };
+            let to = HttpAddress::Tcp { host: "localhost".to_owned(), port: TcpListener::local_addr(&listener).unwrap().port(), https: None };
             let headers = vec![("X-Consul-Token", "t".to_owned())];
             let request = HttpRequest { method: "PUT", target: "/v1/kv/a%20b?flags=1".to_owned(), headers, body: b"the body".to_vec() };
             let (response, read) = future::join(round_trip(&to, request, ANSWER), serve_one(&listener, b"the body", answer)).await;
@@ -259,7 +291,7 @@ mod tests {
             Tokio::block_on(async {
                 let listener = Tokio::tcp_listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
                 let to =
-                    HttpAddress { host: "localhost".to_owned(), port: TcpListener::local_addr(&listener).unwrap().port(), https: None };
+                    HttpAddress::Tcp { host: "localhost".to_owned(), port: TcpListener::local_addr(&listener).unwrap().port(), https: None };
                 let request = HttpRequest { method: "GET", target: "/x".to_owned(), headers: vec![], body: vec![] };
                 let stream = super::connect(&to).await.unwrap();
                 let mut printed = Vec::new();

@@ -1,6 +1,6 @@
 //! An agent that is asked while other things go on, and what its answers mean to who goes on in any case.
 
-use super::client::{QueryParams, unexpected};
+use super::client::{QueryParams, unanswered, unexpected};
 use super::http::{HttpAddress, HttpRequest, HttpResponse, round_trip};
 use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
@@ -96,7 +96,7 @@ impl<T: AgentTransport> RemoteAgent<T> {
         // An agent spreads waits by up to a sixteenth.
         let patience = PATIENCE + wait + wait / 16;
         let sent = self.endpoint.send(request, patience).await;
-        judged(sent.map_err(|e| RemoteError::Passing(format!("no answer from {self}: {e}")))?)
+        judged(sent.map_err(|e| RemoteError::Passing(unanswered(self, &e)))?)
     }
 }
 

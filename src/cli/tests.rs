@@ -151,8 +151,8 @@ fn the_agents_address_and_token_come_from_flags_then_the_environment() {
     fake.line("leave");
     fake.line("leave -http-addr=c:3 -token=flag");
     let asked = fake.asked.borrow();
-    let told = |at: usize| format!("{}:{} {}", asked[at].0.host, asked[at].0.port, asked[at].1.headers[0].1);
-    assert_eq!([told(0), told(1), told(2)], ["a:1 env", "b:2 env", "c:3 flag"]);
+    let told = |at: usize| format!("{} {}", asked[at].0, asked[at].1.headers[0].1);
+    assert_eq!([told(0), told(1), told(2)], ["http://a:1 env", "http://b:2 env", "http://c:3 flag"]);
     assert_eq!(asked[0].1.headers[1], ("Authorization", "Basic dTpw".to_owned()));
 }
 
@@ -164,7 +164,7 @@ fn https_is_spoken_if_address_or_environment_ask_for_it() {
         fake.env.insert("CONSUL_HTTP_SSL", ssl);
         fake.asked.borrow_mut().clear();
         assert_eq!(out(&fake.line(&format!("leave -http-addr={address} {authority}"))), "Graceful leave complete\n");
-        assert_eq!(fake.asked.borrow()[0].0.https.is_some(), secured, "{address} {ssl}");
+        assert_eq!(fake.asked.borrow()[0].0.to_string().starts_with("https://"), secured, "{address} {ssl}");
     }
 }
 

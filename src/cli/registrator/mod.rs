@@ -81,9 +81,8 @@ fn plan(call: &Invocation<'_>) -> Result<RegistratorPlan, String> {
 fn address(uri: &str) -> Result<Option<String>, String> {
     match uri.split_once("://") {
         Some(("consul", address)) => Ok(Some(address.trim_end_matches('/').to_owned()).filter(|address| !address.is_empty())),
-        Some((scheme @ ("consul-tls" | "consul-unix"), _)) => {
-            Err(format!("{scheme}:// is not spoken by this version: use consul://HOST:PORT"))
-        }
+        Some(("consul-unix", path)) => Ok(Some(format!("unix://{path}"))),
+        Some(("consul-tls", _)) => Err("consul-tls:// is not spoken by this version: use consul://HOST:PORT".to_owned()),
         Some(_) | None => {
             Err(format!("{uri:?} must be consul://HOST:PORT: services are registered with an agent that speaks Consul's API"))
         }
@@ -181,6 +180,7 @@ mod tests {
     fn only_agents_that_speak_consuls_api_are_registered_with() {
         assert_eq!(address("consul://10.0.0.1:8500/"), Ok(Some("10.0.0.1:8500".to_owned())));
         assert_eq!(address("consul://"), Ok(None));
+        assert_eq!(address("consul-unix:///run/http.sock"), Ok(Some("unix:///run/http.sock".to_owned())));
         for uri in ["etcd://10.0.0.1:2379/services", "consul-tls://x", "10.0.0.1:8500", ""] {
             assert!(address(uri).is_err_and(|why| why.contains("consul://HOST:PORT")), "{uri}");
         }
