@@ -1,7 +1,8 @@
 //! The agent a command talks to: where it is, with which token, and how its refusals read.
 
 use super::args::{Args, FlagSpec, switch, value};
-use super::http::{HttpAddress, HttpRequest, HttpResponse};
+use super::files::read_file;
+use super::http::{HttpAddress, HttpRequest, HttpResponse, SinkError};
 use super::https::{self, Https};
 use super::remote::RemoteAgent;
 use super::upload::FileBody;
@@ -26,6 +27,9 @@ pub(super) const CLIENT_FLAGS: &[FlagSpec] = &[
     value("client-key", "File with its key. Also CONSUL_CLIENT_KEY."),
     value("tls-server-name", "Name that the agent's certificate has, if not that in its address. Also CONSUL_TLS_SERVER_NAME."),
 ];
+
+/// Longest file with a token, in bytes.
+const LONGEST_TOKEN_FILE: u64 = 64 << 10;
 
 const ASKED_DATACENTER: FlagSpec = value("datacenter", "Datacenter to ask; the agent's own unless set.");
 
@@ -111,6 +115,9 @@ impl<'a> Client<'a> {
         let endpoint = located(address.as_deref().unwrap_or("127.0.0.1:8500"), args, surroundings)?;
         let mut headers = Vec::new();
         if let Some(token) = token(args, surroundings)? {
+            if token.contains(char::is_control) {
+                return Err("The token must be one line of text: check -token, -token-file and CONSUL_HTTP_TOKEN".to_owned());
+            }
             headers.push(("X-Consul-Token", token));
         }
         if let Some(login) = env("CONSUL_HTTP_AUTH") {
@@ -141,7 +148,8 @@ impl<'a> Client<'a> {
     /// it is no success.
     pub(super) fn stream(&self, path: &str, query: QueryParams, into: &mut dyn io::Write) -> Result<HttpResponse, String> {
         let request = self.request("GET", path, query, Vec::new());
-        self.surroundings.stream(&self.endpoint, request, into).map_err(|error| self.unreachable(&error))
+        let failed = |error| SinkError::within(&error).map_or_else(|| self.unreachable(&error), |why| format!("cannot write it: {why}"));
+        self.surroundings.stream(&self.endpoint, request, into).map_err(failed)
     }
 
     /// Sends a request and takes an answer of 200 only.
@@ -206,7 +214,7 @@ fn token(args: &Args, surroundings: &dyn CommandEnvironment) -> Result<Option<St
 
 fn read_token(file: &str) -> Result<String, String> {
     let failed = |e: &dyn std::fmt::Display| format!("Error loading token file {file:?}: {e}");
-    let text = decode_text(std::fs::read(file).map_err(|e| failed(&e))?).map_err(|e| failed(&e))?;
+    let text = decode_text(read_file(file, LONGEST_TOKEN_FILE).map_err(|e| failed(&e))?).map_err(|e| failed(&e))?;
     Ok(text.trim().to_owned())
 }
 

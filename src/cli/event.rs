@@ -86,6 +86,7 @@ pub(super) fn query(call: &Invocation<'_>) -> CommandResult {
         [name, payload] => (name, payload.clone().into_bytes()),
         other => return Err(format!("query takes a name and perhaps a payload, not {} arguments", other.len())),
     };
+    let format = OutputFormat::of(&call.args)?;
     let own = ["relay-factor", "timeout", "until"];
     let query = own
         .into_iter()
@@ -93,7 +94,7 @@ pub(super) fn query(call: &Invocation<'_>) -> CommandResult {
     let answer = call.client()?.succeed("PUT", &format!("/v1/event/query/{}", path(name)), query, payload);
     let answers: AnswerList = decoded(&answer.map_err(|e| format!("Error asking: {e}"))?)?;
     let code = if answers.silent.is_empty() { 0 } else { 2 };
-    let report = match OutputFormat::of(&call.args)? {
+    let report = match format {
         OutputFormat::Json => Report::json(&answers),
         OutputFormat::Pretty => Report::text(told(&answers)),
     };

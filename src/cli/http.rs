@@ -134,11 +134,21 @@ where
 
 /// Sends the request and has `print` print the body of a success while it comes. Only the connection and the answer's
 /// head are waited for with patience.
-pub(super) fn stream(to: &HttpAddress, request: HttpRequest, print: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<HttpResponse> {
-    Tokio::block_on(async {
-        let stream = timeout::<Tokio, _>(CONNECT, connect(to)).await.map_err(|_| late("connecting"))??;
-        print_while_it_comes(stream, to, request, print).await
-    })
+pub(super) async fn stream(to: &HttpAddress, request: HttpRequest, print: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<HttpResponse> {
+    let stream = timeout::<Tokio, _>(CONNECT, connect(to)).await.map_err(|_| late("connecting"))??;
+    print_while_it_comes(stream, to, request, print).await
+}
+
+/// The error of what an answer was written to, which is no fault of the agent.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct SinkError(pub(super) io::Error);
+
+impl SinkError {
+    /// The one in an error of [`stream`], if that is the cause.
+    pub(super) fn within(error: &io::Error) -> Option<&io::Error> {
+        error.get_ref()?.downcast_ref::<SinkError>().map(|sink| &sink.0)
+    }
 }
 
 fn late(what: &str) -> io::Error {
@@ -164,7 +174,7 @@ async fn print_while_it_comes(
         // A server that ends in a hurry breaks off the last chunk: that is an end like any other.
         while let Some(Ok(frame)) = body.frame().await {
             if let Some(bytes) = frame.data_ref() {
-                print(bytes)?;
+                print(bytes).map_err(|error| io::Error::other(SinkError(error)))?;
             }
         }
         Ok(response)
@@ -173,7 +183,7 @@ async fn print_while_it_comes(
     match future::select(std::pin::pin!(answer), std::pin::pin!(connection)).await {
         future::Either::Left((answer, _)) => answer,
         future::Either::Right((ended, answer)) => match (answer.await, ended) {
-            (Err(_), Err(ended)) => Err(cause(ended)),
+            (Err(error), Err(ended)) if SinkError::within(&error).is_none() => Err(cause(ended)),
             (answer, _) => answer,
         },
     }

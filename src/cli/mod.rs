@@ -9,6 +9,7 @@ mod client;
 mod command;
 mod docker;
 mod event;
+mod files;
 mod help;
 mod http;
 mod https;
@@ -57,7 +58,7 @@ use client::CommandEnvironment;
 use help::HelpTopic;
 use http::HttpAddress;
 use report::Report;
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 use supervise::{ChildExit, GRACE, run_to_end};
 use upload::FileBody;
@@ -97,7 +98,7 @@ fn call(command: &CliCommand, args: &[String], surroundings: &dyn CommandEnviron
         }
     };
     match command.action {
-        Action::Report(run) => CommandEnd::Report(run(&Invocation { args, surroundings }).unwrap_or_else(Report::failed)),
+        Action::Report(run) => CommandEnd::Report(run(&Invocation { args, surroundings }).unwrap_or_else(Report::failed).advised()),
         Action::Serve => match agent::configuration(&args) {
             Ok(config) => CommandEnd::Serve(Box::new(config), args),
             Err(error) => CommandEnd::Report(Report::failed(format!("==> {error}"))),
@@ -111,11 +112,9 @@ fn print(report: &Report) -> ExitCode {
         out.write_all(&report.out)?;
         out.flush()
     });
-    match printed {
-        Ok(()) => ExitCode::from(report.code),
-        // Whoever read us has gone, as `head` does: not worth a word, but not a success either.
-        Err(_) => ExitCode::FAILURE,
-    }
+    let Err(error) = printed else { return ExitCode::from(report.code) };
+    let _ = io::stderr().write_all(Report::unprinted(&error).err.as_bytes());
+    ExitCode::FAILURE
 }
 
 /// Runs an agent until it is told to stop.
@@ -145,9 +144,7 @@ impl CommandEnvironment for ThisProcess {
     }
 
     fn stdin(&self) -> io::Result<Vec<u8>> {
-        let mut bytes = Vec::new();
-        io::stdin().lock().read_to_end(&mut bytes)?;
-        Ok(bytes)
+        files::read_at_most(io::stdin().lock(), files::LONGEST_INPUT)
     }
 
     fn send(&self, to: &HttpAddress, request: HttpRequest) -> io::Result<HttpResponse> {
@@ -174,6 +171,6 @@ impl CommandEnvironment for ThisProcess {
     }
 
     fn stream(&self, to: &HttpAddress, request: HttpRequest, into: &mut dyn Write) -> io::Result<HttpResponse> {
-        http::stream(to, request, |bytes| into.write_all(bytes).and_then(|()| into.flush()))
+        Tokio::block_on(http::stream(to, request, |bytes| into.write_all(bytes).and_then(|()| into.flush())))
     }
 }

@@ -2,27 +2,41 @@
 
 use super::args::{FlagSpec, switch, value};
 use super::call::Invocation;
-use super::client::{QueryParams, unexpected};
+use super::client::{QueryParams, unanswered, unexpected};
+use super::http::SinkError;
 use super::report::{CommandResult, Report};
+use super::supervise::interruption;
+use crate::runtime::Runtime;
+use crate::runtime::tokio::Tokio;
+use std::io::{self, Write};
 
 pub(super) const FLAGS: &[FlagSpec] = &[
     switch("log-json", "Print each line as a JSON object."),
     value("log-level", "Least grave lines to print: trace, debug, info (the default), warn or error."),
 ];
 
-/// Prints lines until the agent ends, or whoever reads them does.
+/// Prints lines until the agent ends, whoever reads them does, or we are told to, which is no failure.
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let query = QueryParams::default()
         .with("loglevel", call.args.value("log-level").unwrap_or("INFO"))
         .with_some("logjson", call.args.is_on("log-json").then_some("true"));
-    let answer =
-        call.client()?.stream("/v1/agent/monitor", query, &mut std::io::stdout()).map_err(|e| format!("Error starting monitor: {e}"))?;
-    match answer.status {
-        200 => Ok(Report {
-            err: "the agent ended the monitor: it was stopped, or cannot be reached any more\n".to_owned(),
-            ..Report::default()
-        }),
-        _ => Err(format!("Error starting monitor: {}", unexpected(&answer))),
-    }
+    let agent = call.client()?.remote(&call.args);
+    Tokio::block_on(async {
+        let interrupted = interruption()?;
+        // In a task of its own: this one may be stuck in a write that nobody reads.
+        drop(Tokio::spawn(async move {
+            interrupted.await;
+            std::process::exit(0)
+        }));
+        let print = |bytes: &[u8]| io::stdout().write_all(bytes).and_then(|()| io::stdout().flush());
+        match agent.follow("/v1/agent/monitor", query, print).await {
+            Ok(answer) if answer.status == 200 => Ok(Report::nothing("the agent ended the monitor: it was stopped, or cannot be reached any more")),
+            Ok(answer) => Err(format!("Error starting monitor: {}", unexpected(&answer))),
+            Err(error) => match SinkError::within(&error) {
+                Some(why) => Ok(Report::unprinted(why)),
+                None => Err(format!("Error starting monitor: {}", unanswered(&agent, &error))),
+            },
+        }
+    })
 }

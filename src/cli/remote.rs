@@ -1,7 +1,7 @@
 //! An agent that is asked while other things go on, and what its answers mean to who goes on in any case.
 
 use super::client::{QueryParams, unanswered, unexpected};
-use super::http::{HttpAddress, HttpRequest, HttpResponse, round_trip};
+use super::http::{HttpAddress, HttpRequest, HttpResponse, round_trip, stream};
 use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
 use std::io;
@@ -97,6 +97,14 @@ impl<T: AgentTransport> RemoteAgent<T> {
         let patience = PATIENCE + wait + wait / 16;
         let sent = self.endpoint.send(request, patience).await;
         judged(sent.map_err(|e| RemoteError::Passing(unanswered(self, &e)))?)
+    }
+}
+
+impl RemoteAgent {
+    /// Gets what has no end, and has `print` print it while it comes. The answer has a body only if it is no success.
+    pub(super) async fn follow(&self, path: &str, query: QueryParams, print: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<HttpResponse> {
+        let request = HttpRequest { method: "GET", target: format!("{path}{}", query.0), headers: self.headers.clone(), body: Vec::new() };
+        stream(&self.endpoint, request, print).await
     }
 }
 

@@ -1,7 +1,9 @@
 //! What a command leaves behind: bytes for standard output, text for standard error, an exit code.
 
 use super::args::{Args, FlagSpec, value};
+use crate::runtime::os_text;
 use serde::Serialize;
+use std::io;
 
 /// The flag of commands whose results programs read too.
 pub(super) const FORMAT: FlagSpec = value("format", "pretty (the default) or json.");
@@ -64,6 +66,23 @@ impl Report {
     /// It did not work.
     pub(super) fn failed(text: impl std::fmt::Display) -> Report {
         Report { err: format!("{text}\n"), code: 1, ..Report::default() }
+    }
+
+    /// Standard output did not take the results.
+    pub(super) fn unprinted(error: &io::Error) -> Report {
+        match error.kind() {
+            // Whoever read us has gone, as `head` does: not worth a word, but not a success either.
+            io::ErrorKind::BrokenPipe => Report { code: 1, ..Report::default() },
+            _ => Report::failed(format_args!("Error writing to standard output: {}", os_text(error))),
+        }
+    }
+
+    /// With what to do next, if it failed for want of a permission. The agent has said which.
+    pub(super) fn advised(mut self) -> Report {
+        if self.code != 0 && self.err.contains("lacks permission") {
+            self.err.push_str("Give a token that has this permission with -token, -token-file or CONSUL_HTTP_TOKEN\n");
+        }
+        self
     }
 }
 

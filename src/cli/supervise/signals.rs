@@ -68,6 +68,13 @@ impl Notices {
     }
 }
 
+/// Takes SIGTERM and SIGINT from now on, and completes at the first. For commands that run no other one.
+pub(in crate::cli) fn interruption() -> Result<impl Future<Output = ()> + Send + 'static, String> {
+    let named = |kind, name| signal(kind).map(|stream| (stream, name)).map_err(|e| format!("Error catching signals: {e}"));
+    let mut ends = [named(SignalKind::terminate(), Signal::TERM)?, named(SignalKind::interrupt(), Signal::INT)?];
+    Ok(async move { _ = any(&mut ends).await })
+}
+
 /// Whether the process of this `/proc/<id>/status` ignores a signal.
 fn ignores(status: &str, signal: Signal) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

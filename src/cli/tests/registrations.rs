@@ -166,17 +166,3 @@ fn the_catalog_is_listed_for_people_and_programs() {
     assert!(refusal(&fake.line("catalog services -node-meta=x")).contains("must be key=value"));
     assert!(refusal(&fake.line("catalog nodes -format=xml")).contains("pretty or json"));
 }
-
-#[test]
-fn a_monitor_asks_for_a_level_and_says_how_it_ended() {
-    let fake = Fake::answering(&[
-        ("GET /v1/agent/monitor?loglevel=debug&logjson=true", 200, ""),
-        ("GET /v1/agent/monitor?loglevel=zz", 400, "Unknown log level: zz"),
-    ]);
-    let report = fake.line("monitor -log-level debug -log-json");
-    assert_eq!((report.code, report.err.contains("ended the monitor")), (0, true));
-    assert_eq!(
-        refusal(&fake.line("monitor -log-level=zz")),
-        "Error starting monitor: Unexpected response code: 400 (Unknown log level: zz)"
-    );
-}

@@ -1,0 +1,74 @@
+//! Files that commands read and write: with a bound on the way in, whole or not at all on the way out.
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+/// Longest value, script or export that is read, in bytes.
+pub(super) const LONGEST_INPUT: u64 = 1 << 30;
+
+/// All that `source` has, unless that is more than `most` bytes.
+pub(super) fn read_at_most(source: impl Read, most: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    source.take(most + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > most { Err(io::Error::other(format!("it must have at most {most} bytes"))) } else { Ok(bytes) }
+}
+
+/// The same of a file.
+pub(super) fn read_file(path: &str, most: u64) -> io::Result<Vec<u8>> {
+    read_at_most(File::open(path)?, most)
+}
+
+/// A file or folder in the making, beside its place. It is removed unless it gets there.
+pub(super) struct UnfinishedPath {
+    /// Where it is written.
+    pub(super) beside: PathBuf,
+    place: PathBuf,
+}
+
+impl UnfinishedPath {
+    /// Names what is to become `place`.
+    pub(super) fn of(place: &Path) -> UnfinishedPath {
+        let mut beside = place.as_os_str().to_owned();
+        beside.push(format!(".{}.unfinished", std::process::id()));
+        UnfinishedPath { beside: beside.into(), place: place.to_owned() }
+    }
+
+    /// Gives it its name.
+    pub(super) fn finish(self) -> io::Result<()> {
+        fs::rename(&self.beside, &self.place)
+    }
+}
+
+impl Drop for UnfinishedPath {
+    fn drop(&mut self) {
+        // After `finish` there is nothing of that name.
+        let _ = fs::remove_file(&self.beside).or_else(|_| fs::remove_dir_all(&self.beside));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{UnfinishedPath, read_at_most};
+    use std::{fs, io};
+
+    #[test]
+    fn input_without_end_is_refused() {
+        assert_eq!(read_at_most(&b"abc"[..], 3).unwrap(), b"abc");
+        assert_eq!(read_at_most(io::repeat(0), 3).unwrap_err().to_string(), "it must have at most 3 bytes");
+    }
+
+    #[test]
+    fn what_is_not_finished_leaves_nothing() {
+        let folder = std::env::temp_dir().join(format!("muster-unfinished-{}", std::process::id()));
+        fs::create_dir_all(&folder).unwrap();
+        let [kept, file, tree] = ["kept", "file", "tree"].map(|name| UnfinishedPath::of(&folder.join(name)));
+        fs::write(&kept.beside, "x").and_then(|()| fs::write(&file.beside, "x")).unwrap();
+        fs::create_dir_all(tree.beside.join("below")).unwrap();
+        kept.finish().unwrap();
+        drop((file, tree));
+        let left: Vec<_> = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        assert_eq!(left, ["kept"]);
+        fs::remove_dir_all(folder).unwrap();
+    }
+}
