@@ -19,7 +19,7 @@ pub(super) const NODE_FLAGS: &[FlagSpec] = &[
 ];
 
 pub(super) const SERVICE_FLAGS: &[FlagSpec] =
-    &[FORMAT, value("node", "Show only services of this node."), NODE_META, switch("tags", "Show each service's tags too.")];
+    &[value("filter", "Show only services with an instance for which this expression is true: about ServiceName, ServiceTags and so on; with -node about Service, Tags and so on."), FORMAT, value("node", "Show only services of this node."), NODE_META, switch("tags", "Show each service's tags too.")];
 
 const NODE_META: FlagSpec = value("node-meta", "Only nodes with this metadata, key=value; may be repeated.");
 
@@ -117,7 +117,7 @@ struct ListedInstance {
 pub(super) fn services(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let args = &call.args;
-    let query = with_node_meta(QueryParams::default(), args)?.with_server_flags(args);
+    let query = with_node_meta(QueryParams::default(), args)?.with_some("filter", args.value("filter")).with_server_flags(args);
     let failed = |e| format!("Error listing services: {e}");
     let client = call.client()?;
     let found: BTreeMap<String, BTreeSet<String>> = match args.value("node") {

@@ -104,7 +104,7 @@ const COMMANDS: &[CliCommand] = &[
         name: "info",
         arguments: "",
         about: "Shows the agent's inner figures.",
-        flags: || [CLIENT_FLAGS].concat(),
+        flags: || [&[FORMAT], CLIENT_FLAGS].concat(),
         action: Action::Report(info::run),
     },
     CliCommand {
@@ -225,7 +225,7 @@ const COMMANDS: &[CliCommand] = &[
         name: "operator autopilot get-config",
         arguments: "",
         about: "Shows autopilot's settings.",
-        flags: || [CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        flags: || [&[FORMAT], CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(operator::autopilot::show_config),
     },
     CliCommand {
@@ -239,14 +239,14 @@ const COMMANDS: &[CliCommand] = &[
         name: "operator autopilot state",
         arguments: "",
         about: "Shows how autopilot sees the servers.",
-        flags: || [operator::autopilot::STATE_FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        flags: || [&[FORMAT], CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(operator::autopilot::state),
     },
     CliCommand {
         name: "operator raft list-peers",
         arguments: "",
         about: "Lists the servers in Raft.",
-        flags: || [CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        flags: || [&[FORMAT], CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(operator::raft::list_peers),
     },
     CliCommand {

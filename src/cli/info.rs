@@ -2,7 +2,7 @@
 
 use super::call::Invocation;
 use super::client::QueryParams;
-use super::report::{CommandResult, Report};
+use super::report::{CommandResult, OutputFormat, Report};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
@@ -14,8 +14,12 @@ struct AgentStats {
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
+    let format = OutputFormat::of(&call.args)?;
     let agent: AgentStats =
         call.client()?.json("/v1/agent/self", QueryParams::default()).map_err(|e| format!("Error querying agent: {e}"))?;
+    if format == OutputFormat::Json {
+        return Ok(Report::json(&agent.stats));
+    }
     let mut text = String::new();
     for (name, figures) in agent.stats {
         text.push_str(&format!("{name}:\n"));

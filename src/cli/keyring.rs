@@ -3,13 +3,14 @@
 use super::args::{Args, FlagSpec, switch, value};
 use super::call::Invocation;
 use super::client::QueryParams;
-use super::report::{CommandResult, Report};
+use super::report::{CommandResult, FORMAT, OutputFormat, Report};
 use crate::model::GossipKey;
 use crate::runtime::{Runtime, tokio::Tokio};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
+    FORMAT,
     switch("list", "Lists the keys, with how many members have each."),
     switch("list-primary", "Lists the keys that members seal with."),
     value("install", "Installs this key everywhere: it opens messages, but seals none yet."),
@@ -18,6 +19,8 @@ pub(super) const FLAGS: &[FlagSpec] = &[
     switch("local-only", "Leaves the WAN pool out of a list."),
     value("relay-factor", "Members that each answer is passed through, too: 0 to 5."),
 ];
+
+const PATH: &str = "/v1/operator/keyring";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -61,6 +64,13 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
             );
         }
     };
+    if OutputFormat::of(&call.args)? == OutputFormat::Json {
+        if method != "GET" {
+            return Err(format!("-format=json is for -list and -list-primary, not for -{name}"));
+        }
+        let rings = call.client()?.json::<serde_json::Value>(PATH, query(&call.args));
+        return rings.map(|rings| Report::json(&rings)).map_err(|error| format!("error: {error}"));
+    }
     // Said before it is done, as Consul does, so it is there when the rest fails.
     let done = act(call, name, method);
     let (lines, failure) = match done {
@@ -71,17 +81,20 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     Ok(Report { out: format!("{first_line}\n{lines}").into_bytes(), err: failure.unwrap_or_default(), code })
 }
 
+fn query(args: &Args) -> QueryParams {
+    QueryParams::default()
+        .with_some("relay-factor", args.value("relay-factor"))
+        .with_some("local-only", args.is_on("local-only").then_some("true"))
+}
+
 fn act(call: &Invocation<'_>, name: &str, method: &'static str) -> Result<String, String> {
-    let client = call.client()?;
-    let query = QueryParams::default()
-        .with_some("relay-factor", call.args.value("relay-factor"))
-        .with_some("local-only", call.args.is_on("local-only").then_some("true"));
+    let (client, query) = (call.client()?, query(&call.args));
     if method != "GET" {
         let key = call.args.value(name).unwrap_or_default();
         let body = serde_json::to_vec(&BTreeMap::from([("Key", key)])).map_err(|error| error.to_string())?;
-        return client.succeed(method, "/v1/operator/keyring", query, body).map(|_| String::new());
+        return client.succeed(method, PATH, query, body).map(|_| String::new());
     }
-    let rings: Vec<Ring> = client.json("/v1/operator/keyring", query)?;
+    let rings: Vec<Ring> = client.json(PATH, query)?;
     Ok(rings.iter().map(|ring| listed(ring, name == "list-primary")).collect())
 }
 

@@ -3,20 +3,38 @@
 use super::args::{FlagSpec, switch, value};
 use super::call::Invocation;
 use super::client::{QueryParams, decoded};
-use super::report::{CommandResult, Report};
+use super::report::{CommandResult, FORMAT, OutputFormat, Report};
 use super::table::{header, table};
+use crate::filter::{Field, FieldType, FieldValue, Filter, Filterable};
 use crate::model::{MemberTags, TagSelector};
 use regex::Regex;
 use serde::Deserialize;
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
     switch("detailed", "Show all tags."),
-    value("format", "pretty (the default) or json."),
+    value("filter", "Show only members for which this expression is true, such as 'Tags.role == consul'."),
+    FORMAT,
     value("segment", "Network segment; all unless set."),
     value("status", "Show only members whose status matches, such as alive or 'failed|left'."),
     value("tag", "key=expression: show only members with such a tag; may be repeated."),
     switch("wan", "Show the servers of all datacenters."),
+];
+
+/// What `-filter` can ask of a member.
+const FIELDS: &[Field] = &[
+    Field::new("Name", FieldType::Text),
+    Field::new("Addr", FieldType::Text),
+    Field::new("Port", FieldType::Integer),
+    Field::new("Tags", FieldType::TextMap),
+    Field::new("Status", FieldType::Integer),
+    Field::new("ProtocolMin", FieldType::Integer),
+    Field::new("ProtocolMax", FieldType::Integer),
+    Field::new("ProtocolCur", FieldType::Integer),
+    Field::new("DelegateMin", FieldType::Integer),
+    Field::new("DelegateMax", FieldType::Integer),
+    Field::new("DelegateCur", FieldType::Integer),
 ];
 
 #[derive(Deserialize)]
@@ -28,36 +46,55 @@ struct ListedMember {
     #[serde(default)]
     tags: BTreeMap<String, String>,
     status: u8,
+    /// The member as the agent told it.
+    #[serde(skip)]
+    whole: Value,
+}
+
+impl Filterable for ListedMember {
+    fn field(&self, name: &str, judge: &mut dyn FnMut(FieldValue<'_>) -> bool) -> bool {
+        judge(match &self.whole[name] {
+            Value::Object(_) => FieldValue::TextMap(&self.tags),
+            Value::String(text) => FieldValue::Text(text),
+            other => other.as_i64().map_or(FieldValue::Nothing, FieldValue::Integer),
+        })
+    }
 }
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
+    let format = OutputFormat::of(&call.args)?;
     let wanted = status_pattern(call.args.value("status").unwrap_or(".*"))?;
     let selector = TagSelector::parse(call.args.values("tag"))?;
+    let filter = call.args.value("filter").filter(|text| !text.is_empty()).map(filter).transpose()?;
     let query = if call.args.is_on("wan") {
         QueryParams::default().with("wan", "1")
     } else {
         QueryParams::default().with("segment", call.args.value("segment").unwrap_or("_all"))
     };
-    let client = call.client()?;
-    let body = client.succeed("GET", "/v1/agent/members", query, Vec::new()).map_err(|e| format!("Error retrieving members: {e}"))?;
-    let mut raw: Vec<serde_json::Value> = decoded::<Option<_>>(&body)?.unwrap_or_default();
-    let status_of = |value: &serde_json::Value| status(value.get("Status").and_then(|s| s.as_u64()).unwrap_or(0));
-    raw.retain(|member| wanted.is_match(status_of(member)));
-    raw.retain(|member| selector.matches(&MemberTags::overlaid(&BTreeMap::deserialize(&member["Tags"]).unwrap_or_default())));
-    let name_of = |value: &serde_json::Value| value.get("Name").and_then(|n| n.as_str()).unwrap_or("").to_owned();
-    raw.sort_by_key(name_of);
-    if raw.is_empty() {
+    let told: Option<Vec<Value>> = call.client()?.json("/v1/agent/members", query).map_err(|e| format!("Error retrieving members: {e}"))?;
+    let read = |whole: Value| decoded(whole.to_string().as_bytes()).map(|member| ListedMember { whole, ..member });
+    let mut members: Vec<ListedMember> = told.into_iter().flatten().map(read).collect::<Result<_, _>>()?;
+    members.retain(|member| {
+        wanted.is_match(status(u64::from(member.status)))
+            && selector.matches(&MemberTags::overlaid(&member.tags))
+            && filter.as_ref().is_none_or(|filter| filter.takes(member))
+    });
+    members.sort_by(|one, other| one.name.cmp(&other.name));
+    if members.is_empty() {
         return Ok(Report { err: "No members match. With ACLs, the token needs node:read.\n".to_owned(), code: 2, ..Report::default() });
     }
-    match call.args.value("format").unwrap_or("pretty") {
-        "json" => Ok(Report::line(serde_json::to_string_pretty(&raw).expect("JSON of JSON"))),
-        "pretty" => {
-            let members: Vec<ListedMember> = decoded(serde_json::Value::Array(raw).to_string().as_bytes())?;
-            Ok(Report::text(if call.args.is_on("detailed") { detailed(&members) } else { standard(&members) }))
-        }
-        other => Err(format!("invalid value {other:?} for flag -format: must be pretty or json")),
-    }
+    Ok(match format {
+        OutputFormat::Json => Report::json(&members.iter().map(|member| &member.whole).collect::<Vec<_>>()),
+        OutputFormat::Pretty => Report::text(if call.args.is_on("detailed") { detailed(&members) } else { standard(&members) }),
+    })
+}
+
+fn filter(text: &str) -> Result<Filter, String> {
+    Filter::parse(text, FIELDS).map_err(|why| {
+        let fields: Vec<&str> = FIELDS.iter().map(|field| field.name).collect();
+        format!("invalid value {text:?} for flag -filter: {why}\nA member has the fields {}", fields.join(", "))
+    })
 }
 
 fn status(code: u64) -> &'static str {

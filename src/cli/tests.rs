@@ -2,6 +2,7 @@
 
 mod docker;
 mod gossip;
+mod lists;
 mod past;
 mod registrations;
 mod supervised;

@@ -4,13 +4,14 @@ use super::{KvPair, STANDARD, decoded, pairs, path, unexpected, without_slash};
 use crate::cli::args::{Args, FlagSpec, switch, too_many, value};
 use crate::cli::call::Invocation;
 use crate::cli::client::{Client, QueryParams};
-use crate::cli::report::{CommandResult, Report};
+use crate::cli::report::{CommandResult, FORMAT, OutputFormat, Report};
 use crate::model::visible;
 use base64::Engine;
 
 pub(crate) const FLAGS: &[FlagSpec] = &[
     switch("base64", "Print values in base64."),
     switch("detailed", "Print all that is kept with the value."),
+    FORMAT,
     switch("keys", "Print keys, not values."),
     switch("recurse", "Print all that begins with KEY."),
     value("separator", "With -keys, print keys up to this only once; / unless set, and none with -recurse."),
@@ -27,18 +28,24 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     if key.is_empty() && !args.is_on("keys") && !args.is_on("recurse") {
         return Err("Error! Missing KEY argument".to_owned());
     }
+    let format = OutputFormat::of(args)?;
     let client = call.client()?;
     let asked = |error| format!("Error querying Consul agent: {error}");
     if args.is_on("keys") {
-        return keys(&client, args, key).map_err(asked);
+        let keys = keys(&client, args, key).map_err(asked)?;
+        return Ok(match format {
+            OutputFormat::Json => Report::json(&keys),
+            OutputFormat::Pretty => Report::text(keys.iter().map(|key| format!("{}\n", visible(key))).collect::<String>()),
+        });
     }
     if args.is_on("recurse") {
         let found = pairs(&client, key, QueryParams::default().with("recurse", "true").with_server_flags(args)).map_err(asked)?;
-        return recursed(&found, args);
+        return if format == OutputFormat::Json { Ok(Report::json(&found)) } else { recursed(&found, args) };
     }
     let found = pairs(&client, key, QueryParams::default().with_server_flags(args)).map_err(asked)?;
     match found.first() {
         None => Err(format!("Error! No key exists at: {key}")),
+        Some(pair) if format == OutputFormat::Json => Ok(Report::json(pair)),
         Some(pair) if args.is_on("detailed") => Ok(Report { out: detailed(pair, args)?, ..Report::default() }),
         Some(pair) => {
             let mut out = shown(pair, args)?;
@@ -48,16 +55,15 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     }
 }
 
-fn keys(client: &Client<'_>, args: &Args, prefix: &str) -> CommandResult {
+fn keys(client: &Client<'_>, args: &Args, prefix: &str) -> Result<Vec<String>, String> {
     let separator = args.value("separator").unwrap_or(if args.is_on("recurse") { "" } else { "/" });
     let query = QueryParams::default().with("keys", "true").with("separator", separator).with_server_flags(args);
     let response = client.send("GET", &format!("/v1/kv/{}", path(prefix)), query, Vec::new())?;
-    let keys: Vec<String> = match response.status {
-        200 => decoded(&response.body)?,
-        404 => Vec::new(),
-        _ => return Err(unexpected(&response)),
-    };
-    Ok(Report::text(keys.iter().map(|key| format!("{}\n", visible(key))).collect::<String>()))
+    match response.status {
+        200 => decoded(&response.body),
+        404 => Ok(Vec::new()),
+        _ => Err(unexpected(&response)),
+    }
 }
 
 fn recursed(found: &[KvPair], args: &Args) -> CommandResult {

@@ -14,14 +14,14 @@ use super::client::{Client, QueryParams, decoded, path, unexpected};
 use super::files::{LONGEST_INPUT, read_file};
 use crate::api::from_base64;
 use base64::engine::general_purpose::STANDARD;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// The flag of changes that a lock protects.
 const FENCE: FlagSpec =
     value("fence", "Make the change only while the lock of this token is held; muster lock has it in MUSTER_LOCK_TOKEN.");
 
 /// A key and all that is kept with it.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct KvPair {
     create_index: u64,

@@ -3,7 +3,7 @@
 use crate::cli::args::{Args, FlagArity, FlagSpec, switch, value};
 use crate::cli::call::Invocation;
 use crate::cli::client::{QueryParams, decoded};
-use crate::cli::report::{CommandResult, Report};
+use crate::cli::report::{CommandResult, OutputFormat, Report};
 use crate::model::duration;
 use serde_json::{Map, Value};
 
@@ -17,8 +17,6 @@ pub(crate) const CONFIG_FLAGS: &[FlagSpec] = &[
     value("server-stabilization-time", "How long a server must be healthy before it votes."),
     value("upgrade-version-tag", "Kept for the API's sake; without effect."),
 ];
-
-pub(crate) const STATE_FLAGS: &[FlagSpec] = &[value("format", "pretty (the default) or json.")];
 
 const PATH: &str = "/v1/operator/autopilot/configuration";
 
@@ -37,6 +35,7 @@ const SHOWN: [&str; 8] = [
 /// `operator autopilot get-config`.
 pub(crate) fn show_config(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
+    let format = OutputFormat::of(&call.args)?;
     let query = QueryParams::default().with_server_flags(&call.args);
     let settings: Map<String, Value> =
         call.client()?.json(PATH, query).map_err(|e| format!("Error querying Autopilot configuration: {e}"))?;
@@ -46,7 +45,10 @@ pub(crate) fn show_config(call: &Invocation<'_>) -> CommandResult {
         (Some(other), _) => format!("{key} = {other}\n"),
         (None, _) => String::new(),
     };
-    Ok(Report::text(SHOWN.map(line).concat()))
+    Ok(match format {
+        OutputFormat::Json => Report::json(&settings),
+        OutputFormat::Pretty => Report::text(SHOWN.map(line).concat()),
+    })
 }
 
 /// `operator autopilot set-config`: what is not given stays, and a change in between is noticed.
@@ -92,14 +94,14 @@ fn in_pascal_case(kebab: &str) -> String {
 /// `operator autopilot state`.
 pub(crate) fn state(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
+    let format = OutputFormat::of(&call.args)?;
     let query = QueryParams::default().with_server_flags(&call.args);
     let body = call.client()?.succeed("GET", "/v1/operator/autopilot/state", query, Vec::new());
     let state: Value = decoded(&body.map_err(|e| format!("Error getting autopilot state: {e}"))?)?;
-    match call.args.value("format").unwrap_or("pretty") {
-        "json" => Ok(Report::line(serde_json::to_string_pretty(&state).expect("JSON of JSON"))),
-        "pretty" => Ok(Report::text(pretty(&state))),
-        other => Err(format!("invalid value {other:?} for flag -format: must be pretty or json")),
-    }
+    Ok(match format {
+        OutputFormat::Json => Report::json(&state),
+        OutputFormat::Pretty => Report::text(pretty(&state)),
+    })
 }
 
 fn pretty(state: &Value) -> String {

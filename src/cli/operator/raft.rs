@@ -3,9 +3,9 @@
 use crate::cli::args::{FlagSpec, value};
 use crate::cli::call::Invocation;
 use crate::cli::client::QueryParams;
-use crate::cli::report::{CommandResult, Report};
+use crate::cli::report::{CommandResult, OutputFormat, Report};
 use crate::cli::table::{header, table};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 pub(crate) const REMOVE_FLAGS: &[FlagSpec] =
     &[value("address", "Address of the server to remove, host:port."), value("id", "ID of the server to remove.")];
@@ -18,7 +18,7 @@ struct PeerList {
     servers: Vec<ListedServer>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct ListedServer {
     #[serde(rename = "ID")]
@@ -34,8 +34,12 @@ struct ListedServer {
 /// `operator raft list-peers`.
 pub(crate) fn list_peers(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
+    let format = OutputFormat::of(&call.args)?;
     let query = QueryParams::default().with_server_flags(&call.args);
     let found: PeerList = call.client()?.json("/v1/operator/raft/configuration", query).map_err(|e| format!("Error getting peers: {e}"))?;
+    if format == OutputFormat::Json {
+        return Ok(Report::json(&found.servers));
+    }
     let mut rows = vec![header(["Node", "ID", "Address", "State", "Voter", "RaftProtocol"])];
     for server in found.servers {
         let state = if server.leader { "leader" } else { "follower" };
