@@ -3,6 +3,8 @@
 //! Own code, because the crates for command lines read `-data-dir` as seven one-letter flags.
 
 use crate::config::nearest;
+use crate::model::duration;
+use std::time::Duration;
 
 /// Whether a flag takes a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -11,6 +13,8 @@ pub(super) enum FlagArity {
     Nothing,
     /// `-flag value`.
     Value,
+    /// A switch that may also be written `-flag true` or `-flag false`.
+    Truth,
 }
 
 /// A flag a command knows.
@@ -55,7 +59,7 @@ impl Args {
     /// Reads `args` with the flags of `specs`.
     pub(super) fn parse(args: &[String], specs: &[FlagSpec]) -> Result<Args, ArgsError> {
         let mut parsed = Args::default();
-        let mut rest = args.iter();
+        let mut rest = args.iter().peekable();
         while let Some(arg) = rest.next() {
             let Some(body) = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')).filter(|_| arg != "-") else {
                 parsed.words.push(arg.clone());
@@ -68,6 +72,10 @@ impl Args {
             let spec = find(name, specs)?;
             let given = match (spec.takes, given) {
                 (FlagArity::Nothing, given) => truth(spec.name, given.as_deref().unwrap_or("true"))?.to_string(),
+                (FlagArity::Truth, given) => {
+                    let given = given.or_else(|| rest.next_if(|next| matches!(next.as_str(), "true" | "false")).cloned());
+                    truth(spec.name, given.as_deref().unwrap_or("true"))?.to_string()
+                }
                 (FlagArity::Value, Some(given)) => given,
                 (FlagArity::Value, None) => {
                     rest.next().cloned().ok_or_else(|| ArgsError::Wrong(format!("flag needs an argument: -{}", spec.name)))?
@@ -115,6 +123,12 @@ impl Args {
         };
         let parsed = u64::from_str_radix(digits, base).ok().filter(|_| !digits.starts_with('+'));
         parsed.map(Some).ok_or_else(|| format!("invalid value {text:?} for flag -{name}: must be a whole number, not negative"))
+    }
+
+    /// A flag's value as a duration.
+    pub(super) fn duration(&self, name: &str) -> Result<Option<Duration>, String> {
+        let read = |text: &str| duration::parse(text).map_err(|e| format!("invalid value {text:?} for flag -{name}: parse error: {e}"));
+        self.value(name).map(read).transpose()
     }
 
     /// The one argument the command takes.

@@ -3,6 +3,7 @@
 mod docker;
 mod gossip;
 mod lists;
+mod mistakes;
 mod past;
 mod registrations;
 mod supervised;

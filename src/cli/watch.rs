@@ -1,6 +1,6 @@
 //! `watch`: what is watched, now, or given to a program whenever it changes.
 
-use super::args::{FlagSpec, switch, value};
+use super::args::{FlagArity, FlagSpec, switch, value};
 use super::call::Invocation;
 use super::client::{Client, QueryParams, path, unexpected};
 use super::report::{CommandResult, Report};
@@ -11,7 +11,7 @@ use std::time::Duration;
 pub(super) const FLAGS: &[FlagSpec] = &[
     value("key", "Key that is watched (-type=key)."),
     value("name", "Name of the event; all events unless set (-type=event)."),
-    switch("passingonly", "Only instances all of whose checks pass (-type=service)."),
+    FlagSpec { name: "passingonly", takes: FlagArity::Truth, about: "Only instances all of whose checks pass (-type=service)." },
     value("prefix", "Prefix of the keys that are watched (-type=keyprefix)."),
     value("service", "Service that is watched (-type=service or checks)."),
     switch("shell", "Whether a shell reads the command: true unless set."),
@@ -33,6 +33,9 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let Some(kind) = args.value("type").filter(|kind| !kind.is_empty()) else {
         return Err("Watch type must be specified: -type=key, keyprefix, services, nodes, service, checks or event".to_owned());
     };
+    if kind.starts_with("connect_") || kind == "agent_service" {
+        return Err(format!("Type {kind} is not supported in the CLI tool"));
+    }
     let target = WatchTarget::parse(kind, args.values("tag").map(str::to_owned).collect(), args.is_on("passingonly"), given)?;
     let mut watch = WatchLoop { call, client: call.client()?, target, last: LastEvent::default() };
     let first = watch.look(0)?;

@@ -59,9 +59,20 @@ pub(super) const TOKEN_UPDATE: &[FlagSpec] = &[
     switch("upgrade-legacy", "Is refused: there are no tokens of Consul before 1.4."),
 ];
 
-pub(super) const AUTH_METHOD: &[FlagSpec] = &[value("type", "Its kind."), value("config", "Its settings.")];
+pub(super) const AUTH_METHOD: &[FlagSpec] = &[
+    NAME,
+    DESCRIPTION,
+    value("type", "Its kind."),
+    value("config", "Its settings."),
+    value("display-name", "Its name for people."),
+    value("max-token-ttl", "How long its tokens would live."),
+    value("token-locality", "Whether its tokens would be local or global."),
+    value("kubernetes-host", "Address of Kubernetes' API."),
+    value("kubernetes-ca-cert", "Authority of that API's certificate."),
+    value("kubernetes-service-account-jwt", "Token for that API."),
+];
 pub(super) const BINDING_RULE: &[FlagSpec] =
     &[value("bind-type", "What it binds to."), value("bind-name", "The name of that."), value("selector", "Whom it is for.")];
 
 pub(super) const LOGIN: &[FlagSpec] =
-    &[METHOD, value("token-sink-file", "Where the token would go."), value("bearer-token-file", "What would prove who asks.")];
+    &[METHOD, value("token-sink-file", "Where the token would go."), value("bearer-token-file", "What would prove who asks."), value("meta", "key=value that the token would have; may be repeated.")];

@@ -34,9 +34,10 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     command(
         "acl auth-method create",
         "Is refused: there are no auth methods.",
-        || with(&[&[NAME, DESCRIPTION], flags::AUTH_METHOD, SHOWN]),
-        |call| others::create_absent(call, "auth-method"),
+        || with(&[flags::AUTH_METHOD, SHOWN]),
+        |call| others::create_absent(call, "auth-method", &["type", "name"]),
     ),
+    command("acl auth-method delete", "Deletes nothing: there are no auth methods.", || with(&[&[NAME]]), |call| others::delete_absent(call, "auth-method", "name")),
     command(
         "acl auth-method list",
         "Lists nothing: there are no auth methods.",
@@ -44,12 +45,14 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         |call| others::list_absent(call, "auth-method"),
     ),
     command("acl auth-method read", "Finds nothing: there are no auth methods.", || with(&[&[NAME], SHOWN]), others::read_auth_method),
+    command("acl auth-method update", "Finds nothing to change: there are no auth methods.", || with(&[flags::AUTH_METHOD, &[NO_MERGE], SHOWN]), others::update_auth_method),
     command(
         "acl binding-rule create",
         "Is refused: there are no binding rules.",
         || with(&[&[flags::METHOD, DESCRIPTION], flags::BINDING_RULE, SHOWN]),
-        |call| others::create_absent(call, "binding-rule"),
+        |call| others::create_absent(call, "binding-rule", &["method", "bind-name"]),
     ),
+    command("acl binding-rule delete", "Deletes nothing: there are no binding rules.", || with(&[&[ID]]), |call| others::delete_absent(call, "binding-rule", "id")),
     command(
         "acl binding-rule list",
         "Lists nothing: there are no binding rules.",
@@ -57,6 +60,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         |call| others::list_absent(call, "binding-rule"),
     ),
     command("acl binding-rule read", "Finds nothing: there are no binding rules.", || with(&[&[ID], SHOWN]), others::read_binding_rule),
+    command("acl binding-rule update", "Finds nothing to change: there are no binding rules.", || with(&[&[ID, DESCRIPTION, NO_MERGE], flags::BINDING_RULE, SHOWN]), others::update_binding_rule),
     CliCommand {
         arguments: "[SECRET_FILE|-]",
         ..command("acl bootstrap", "Makes the first management token.", || with(&[&[FORMAT]]), others::bootstrap)

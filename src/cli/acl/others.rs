@@ -99,9 +99,33 @@ pub(super) fn list_absent(call: &Invocation<'_>, kind: &str) -> CommandResult {
     Ok(if api.format == OutputFormat::Json { print::json(&rows) } else { Report::default() })
 }
 
-pub(super) fn create_absent(call: &Invocation<'_>, kind: &str) -> CommandResult {
-    let created = AclApi::of(call)?.send("PUT", kind, &json!({}));
+pub(super) fn create_absent(call: &Invocation<'_>, kind: &str, needed: &[&str]) -> CommandResult {
+    let api = AclApi::of(call)?;
+    needed.iter().try_for_each(|flag| required(&api, flag).map(drop))?;
+    let created = api.send("PUT", kind, &json!({}));
     created.map(|row| print::json(&row)).map_err(|why| format!("Failed to create new {}: {why}", kind.replace('-', " ")))
+}
+
+fn required<'a>(api: &AclApi<'a>, flag: &str) -> Result<&'a str, String> {
+    api.flag(flag).ok_or_else(|| format!("Missing required '-{flag}' flag"))
+}
+
+/// As with Consul, deleting what is not there is no failure.
+pub(super) fn delete_absent(call: &Invocation<'_>, kind: &str, flag: &str) -> CommandResult {
+    let (api, words) = (AclApi::of(call)?, kind.replace('-', " "));
+    let name = api.flag(flag).ok_or_else(|| format!("Must specify the -{flag} parameter"))?;
+    api.send("DELETE", &format!("{kind}/{name}"), &Value::Null).map_err(|why| format!("Error deleting {words} {name:?}: {why}"))?;
+    Ok(Report::line(format!("{}{} {name:?} deleted successfully", words[..1].to_uppercase(), &words[1..])))
+}
+
+pub(super) fn update_auth_method(call: &Invocation<'_>) -> CommandResult {
+    AclApi::of(call)?.flag("name").ok_or("Cannot update an auth method without specifying the -name parameter")?;
+    read_auth_method(call).and(Err("Auth methods cannot be changed with Muster".to_owned()))
+}
+
+pub(super) fn update_binding_rule(call: &Invocation<'_>) -> CommandResult {
+    AclApi::of(call)?.flag("id").ok_or("Cannot update a binding rule without specifying the -id parameter")?;
+    read_binding_rule(call).and(Err("Binding rules cannot be changed with Muster".to_owned()))
 }
 
 pub(super) fn read_auth_method(call: &Invocation<'_>) -> CommandResult {
@@ -123,8 +147,10 @@ fn read_absent(call: &Invocation<'_>, kind: &str, flag: &str, not_found: &str) -
 
 pub(super) fn login(call: &Invocation<'_>) -> CommandResult {
     let api = AclApi::of(call)?;
-    let [method, sink] = ["method", "token-sink-file"].map(|flag| api.flag(flag).ok_or_else(|| format!("Missing required '-{flag}' flag")));
-    let (method, _) = (method?, sink?);
+    let (method, _, bearer) = (required(&api, "method")?, required(&api, "token-sink-file")?, required(&api, "bearer-token-file")?);
+    if content(call, &format!("@{bearer}"))?.trim().is_empty() {
+        return Err(format!("No bearer token found in {bearer}"));
+    }
     let refusal = api.send("POST", "login", &json!({"AuthMethod": method})).err();
     Err(format!("Error logging in: {}", refusal.as_deref().unwrap_or("Muster has no auth methods")))
 }

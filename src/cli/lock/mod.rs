@@ -25,7 +25,6 @@ use super::call::Invocation;
 use super::remote::RemoteAgent;
 use super::report::{CommandResult, Report};
 use super::supervise::{GuardedCommand, Notices, our_stdin};
-use crate::model::duration;
 use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
 use compete::{WaitEnd, compete};
@@ -100,7 +99,7 @@ impl LockPlan {
         }
         let line = command.join(" ");
         let name = args.value("name").map_or_else(|| format!("Lock for '{line}' at '{prefix}'"), str::to_owned);
-        let lock_delay = time(args, "lock-delay")?.unwrap_or(USUAL);
+        let lock_delay = args.duration("lock-delay")?.unwrap_or(USUAL);
         let in_shell = args.value("shell") != Some("false");
         Ok(LockPlan {
             agent: call.client()?.remote(args),
@@ -110,9 +109,9 @@ impl LockPlan {
             name,
             timeout: timeout(args)?,
             terms: HoldTerms {
-                ttl: time(args, "ttl")?.unwrap_or(USUAL),
+                ttl: args.duration("ttl")?.unwrap_or(USUAL),
                 lock_delay: if limit == 1 { lock_delay } else { Duration::ZERO },
-                monitor_retry: args.number("monitor-retry")?.unwrap_or(MONITOR_RETRY),
+                monitor_retry: args.number("monitor-retry").map_err(|e| format!("Number for 'monitor-retry' must be >= 0: {e}"))?.unwrap_or(MONITOR_RETRY),
             },
             value: args.value("value").or(args.value("name")).map(str::to_owned),
             passes_stdin: args.is_on("pass-stdin"),
@@ -133,14 +132,12 @@ fn checked_prefix(given: &str) -> Result<&str, String> {
     Some(given.trim_matches('/')).filter(|prefix| !prefix.is_empty()).ok_or_else(|| "Key prefix must not be empty".to_owned())
 }
 
-fn time(args: &Args, flag: &str) -> Result<Option<Duration>, String> {
-    let read = |text: &str| duration::parse(text).map_err(|e| format!("invalid value {text:?} for flag -{flag}: {e}"));
-    args.value(flag).map(read).transpose()
-}
-
 /// `-try` and `-timeout`, which mean the same.
 fn timeout(args: &Args) -> Result<Option<Duration>, String> {
-    match (time(args, "try")?, time(args, "timeout")?) {
+    if let Some((flag, given)) = ["try", "timeout"].into_iter().find_map(|flag| Some((flag, args.value(flag).filter(|text| text.starts_with('-'))?))) {
+        return Err(format!("Timeout must be positive: -{flag} is {given}"));
+    }
+    match (args.duration("try")?, args.duration("timeout")?) {
         (Some(Duration::ZERO), _) => Err("Timeout must be positive: -try is how long to try".to_owned()),
         (Some(_), Some(_)) => Err("Give either -try or -timeout, not both".to_owned()),
         (Some(trying), None) => Ok(Some(trying)),

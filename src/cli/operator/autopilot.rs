@@ -76,7 +76,7 @@ pub(crate) fn change_config(call: &Invocation<'_>) -> CommandResult {
 fn changed(args: &Args, spec: &FlagSpec) -> Result<Option<Value>, String> {
     let Some(text) = args.value(spec.name) else { return Ok(None) };
     match (spec.takes, spec.name) {
-        (FlagArity::Nothing, _) => Ok(Some(Value::Bool(args.is_on(spec.name)))),
+        (FlagArity::Nothing | FlagArity::Truth, _) => Ok(Some(Value::Bool(args.is_on(spec.name)))),
         (FlagArity::Value, "max-trailing-logs" | "min-quorum") => Ok(args.number(spec.name)?.map(Value::from)),
         (FlagArity::Value, "last-contact-threshold" | "server-stabilization-time") => match duration::parse(text) {
             Ok(_) => Ok(Some(Value::from(text))),

@@ -10,7 +10,7 @@ pub(crate) const FLAGS: &[FlagSpec] = &[value("id", "Id of the instance, instead
 
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let ids = match (call.args.value("id"), call.args.words.as_slice()) {
-        (None, []) => return Err("Give files, - for standard input, or -id".to_owned()),
+        (None, []) => return Err("Give at least one file, - for standard input, or -id".to_owned()),
         (Some(_), [_, ..]) => return Err("Give either files or -id, not both".to_owned()),
         (Some(id), []) => vec![id.to_owned()],
         (None, files) => defined_in(files)?.into_iter().map(|service| service.spec.id).collect(),

@@ -23,7 +23,7 @@ pub(crate) const FLAGS: &[FlagSpec] = &[
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let services = match call.args.words.as_slice() {
         [] if call.args.value("name").is_none_or(str::is_empty) => {
-            return Err("Give files, - for standard input, or -name and further flags that describe a service".to_owned());
+            return Err("Give at least one file, - for standard input, or -name and further flags that describe a service".to_owned());
         }
         [] => vec![of_flags(&call.args, "name")?],
         _ if FLAGS.iter().any(|flag| call.args.value(flag.name).is_some()) => {

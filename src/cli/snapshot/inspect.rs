@@ -56,7 +56,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
             *keys = Keys { count: keys.count + 1, bytes: keys.bytes + (entry.key.len() + entry.value.len()) as u64 };
         }
     };
-    let (meta, tables) = check(file, &open(file)?, &mut count)?;
+    let (meta, tables) = check(file, &open(file)?, &mut count).map_err(|e| format!("Error reading snapshot: {e}"))?;
     let mut folders: Vec<(String, Keys)> = folders.into_iter().collect();
     folders.sort_by_key(|(_, keys)| std::cmp::Reverse(keys.bytes));
     Ok(match format {

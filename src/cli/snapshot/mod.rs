@@ -4,10 +4,10 @@ pub(super) mod inspect;
 pub(super) mod restore;
 pub(super) mod save;
 
-use crate::state::archive::{ArchiveReader, Meta, TableSize, Tally};
+use crate::state::archive::{ArchiveError, ArchiveReader, Meta, TableSize, Tally};
 use crate::state::kv::Entry;
 use std::fs::File;
-use std::io::BufReader;
+use std::io::{BufReader, ErrorKind};
 
 /// Bytes of a state that are looked at together.
 const PIECE: usize = 1 << 20;
@@ -18,10 +18,14 @@ fn open(file: &str) -> Result<File, String> {
 
 /// Reads and checks all of an archive, in pieces; `each` is shown every key.
 fn check(file: &str, opened: &File, each: &mut dyn FnMut(&Entry)) -> Result<(Meta, Vec<TableSize>), String> {
-    let wrong = |e: &dyn std::fmt::Display| format!("Error reading snapshot: {file}: {e}");
-    let mut reader = ArchiveReader::open(BufReader::with_capacity(PIECE, opened)).map_err(|e| wrong(&e))?;
+    let wrong = |e: &dyn std::fmt::Display| format!("{file}: {e}");
+    let damaged = |e: ArchiveError| match e {
+        ArchiveError::Compression(e) if e.kind() == ErrorKind::UnexpectedEof => wrong(&"failed to decompress snapshot: unexpected EOF, it is cut off"),
+        other => wrong(&other),
+    };
+    let mut reader = ArchiveReader::open(BufReader::with_capacity(PIECE, opened)).map_err(damaged)?;
     let mut tally = Ok(Tally::default());
-    while let Some(piece) = reader.piece(PIECE).map_err(|e| wrong(&e))? {
+    while let Some(piece) = reader.piece(PIECE).map_err(damaged)? {
         // What cannot be made sense of is most likely damage: then the checksum at the end says so.
         tally = tally.and_then(|mut tally| tally.take(&piece, each).map(|()| tally));
     }

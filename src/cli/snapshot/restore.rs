@@ -12,7 +12,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let file = call.args.only_word("FILE")?;
     let client = call.client()?;
     let mut opened = open(file)?;
-    check(file, &opened, &mut |_| ())?;
+    check(file, &opened, &mut |_| ()).map_err(|e| format!("Error restoring snapshot: {e}"))?;
     // What is sent is the file that was looked at, even if another one has its name by now.
     let body = opened.seek(SeekFrom::Start(0)).and_then(|_| FileBody::of_rest(opened));
     let body = body.map_err(|e| format!("Error reading snapshot: {file}: {e}"))?;

@@ -34,7 +34,7 @@ fn fetch(client: &Client<'_>, query: QueryParams, beside: &str) -> Result<Index,
         return Err(wrong(unexpected(&answer)));
     }
     out.sync_all().map_err(|e| wrong(format!("{beside}: {e}")))?;
-    let (meta, _) = check(beside, &open(beside)?, &mut |_| ()).map_err(wrong)?;
+    let (meta, _) = check(beside, &open(beside)?, &mut |_| ()).map_err(|e| format!("Error verifying snapshot file: {e}"))?;
     Ok(meta.index)
 }
 

@@ -93,6 +93,9 @@ fn authority_in(folder: &Path, args: &Args, now: Timestamp) -> CommandResult {
 
 fn certificate_in(folder: &Path, args: &Args, now: Timestamp) -> CommandResult {
     args.no_words()?;
+    if let Some(flag) = ["ca", "key"].into_iter().find(|flag| args.value(flag) == Some("")) {
+        return Err(format!("Please provide the {flag}: -{flag} names a file, and must not be empty"));
+    }
     let holders = [CertificateHolder::Server, CertificateHolder::Client, CertificateHolder::Cli];
     let asked: Vec<CertificateHolder> = holders.into_iter().filter(|holder| args.is_on(holder.as_str())).collect();
     let [holder] = asked[..] else { return Err("Please provide either -server, -client, or -cli".to_owned()) };
