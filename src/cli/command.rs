@@ -87,6 +87,13 @@ const COMMANDS: &[CliCommand] = &[
         action: Action::Report(event::fire),
     },
     CliCommand {
+        name: "exec",
+        arguments: "COMMAND [ARGUMENT...] | -",
+        about: "Runs a command, or the script on standard input, on the agents that allow it.",
+        flags: || [super::exec::FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        action: Action::Report(super::exec::run),
+    },
+    CliCommand {
         name: "force-leave",
         arguments: "NODE",
         about: "Declares a failed member left.",

@@ -9,6 +9,7 @@ mod client;
 mod command;
 mod docker;
 mod event;
+mod exec;
 mod files;
 mod help;
 mod http;

@@ -19,7 +19,7 @@ use std::io;
 
 /// An agent that answers from a table, and keeps what it was asked.
 #[derive(Default)]
-struct Fake {
+pub(super) struct Fake {
     answers: Vec<(&'static str, u16, &'static str)>,
     env: BTreeMap<&'static str, &'static str>,
     stdin: &'static str,
@@ -33,6 +33,11 @@ impl Fake {
     /// Answers `METHOD target` with a status and a body.
     fn answering(answers: &[(&'static str, u16, &'static str)]) -> Fake {
         Fake { answers: answers.to_vec(), ..Fake::default() }
+    }
+
+    /// Answers nothing, and has this on its standard input.
+    pub(super) fn fed(stdin: &'static str) -> Fake {
+        Fake { stdin, ..Fake::default() }
     }
 
     fn run(&self, line: &[&str]) -> Report {

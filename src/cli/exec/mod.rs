@@ -1,0 +1,131 @@
+//! `exec`: runs a command on the agents that allow it.
+//!
+//! The job lies in the key-value store under a session of ours, an event tells the agents of it, and they write their
+//! results beside it. Nobody knows who will take part, so it ends when nothing new has come for a while.
+
+mod job;
+mod results;
+#[cfg(test)]
+mod tests;
+
+use super::args::{Args, FlagSpec, switch, value};
+use super::call::Invocation;
+use super::client::QueryParams;
+use super::report::{CommandResult, Report};
+use super::supervise::interruption;
+use crate::runtime::Runtime;
+use crate::runtime::tokio::Tokio;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use regex::Regex;
+use serde_json::json;
+use std::time::Duration;
+
+pub(super) const FLAGS: &[FlagSpec] = &[
+    value("node", "Regular expression: only on nodes in whose name it is found."),
+    value("prefix", "Where in the key-value store the job and its results lie meanwhile; _rexec unless set."),
+    value("service", "Regular expression: only on nodes with a service in whose name it is found."),
+    switch("shell", "Have each agent's shell run COMMAND; the default, -shell=false runs it without."),
+    value("tag", "Regular expression: only on nodes with such a tag on that service."),
+    switch("verbose", "Tell what goes on."),
+    value("wait", "End when nothing new has come for so long, or twice that while a command runs; 2s unless set, at most 1h."),
+    value("wait-repl", "Time for the job to reach all servers before agents hear of it; 200ms unless set, at most 1h."),
+];
+
+const LONGEST_WAIT: Duration = Duration::from_secs(3600);
+
+/// What was asked for.
+struct ExecPlan {
+    prefix: String,
+    /// The job, as agents read it.
+    job: Vec<u8>,
+    /// Who is meant.
+    scope: QueryParams,
+    datacenter: Option<String>,
+    stale: bool,
+    wait: Duration,
+    replication: Duration,
+    verbose: bool,
+}
+
+impl ExecPlan {
+    fn of(call: &Invocation<'_>) -> Result<ExecPlan, String> {
+        let args = &call.args;
+        let (scope, wait) = (scope(args)?, pause(args, "wait", Duration::from_secs(2))?);
+        if wait.is_zero() {
+            return Err("invalid value \"0s\" for flag -wait: must be positive, or no result is waited for".to_owned());
+        }
+        let prefix = args.value("prefix").unwrap_or("_rexec").trim_matches('/');
+        if prefix.is_empty() {
+            return Err("invalid value for flag -prefix: must not be empty".to_owned());
+        }
+        let replication = pause(args, "wait-repl", Duration::from_millis(200))?;
+        Ok(ExecPlan {
+            prefix: prefix.to_owned(),
+            job: described(call, wait)?,
+            scope,
+            datacenter: args.value("datacenter").filter(|name| !name.is_empty()).map(str::to_owned),
+            stale: args.is_on("stale"),
+            wait,
+            replication,
+            verbose: args.is_on("verbose"),
+        })
+    }
+}
+
+fn pause(args: &Args, flag: &str, usual: Duration) -> Result<Duration, String> {
+    let too_long = || format!("invalid value {:?} for flag -{flag}: must be at most 1h", args.value(flag).unwrap_or_default());
+    Some(args.duration(flag)?.unwrap_or(usual)).filter(|pause| *pause <= LONGEST_WAIT).ok_or_else(too_long)
+}
+
+fn scope(args: &Args) -> Result<QueryParams, String> {
+    let given = |flag: &str| args.value(flag).filter(|text| !text.is_empty());
+    if given("tag").is_some() && given("service").is_none() {
+        return Err("Cannot provide tag filter without service filter.".to_owned());
+    }
+    ["node", "service", "tag"].into_iter().try_fold(QueryParams::default(), |query, flag| {
+        given(flag).map(Regex::new).transpose().map_err(|e| format!("Failed to compile {flag} filter regexp: {e}"))?;
+        Ok(query.with_some(flag, given(flag)))
+    })
+}
+
+/// The job in JSON: a line for a shell, a program with its arguments, or a script.
+fn described(call: &Invocation<'_>, wait: Duration) -> Result<Vec<u8>, String> {
+    let (words, in_shell) = (&call.args.words, call.args.value("shell") != Some("false"));
+    let missing = || "Must specify a command to execute, or - and a script on standard input".to_owned();
+    let mut job = json!({"Command": "", "Args": null, "Script": null, "Wait": wait.as_nanos() as u64});
+    match words.join(" ").as_str() {
+        "" => return Err(missing()),
+        "-" if !in_shell => return Err("Cannot configure -shell=false when reading from stdin".to_owned()),
+        "-" => {
+            let script = call.surroundings.stdin().map_err(|e| format!("Failed to read stdin: {e}"))?;
+            job["Script"] = STANDARD.encode(Some(script).filter(|script| !script.is_empty()).ok_or_else(missing)?).into();
+        }
+        line if in_shell => job["Command"] = line.into(),
+        _ => job["Args"] = json!(words),
+    }
+    Ok(job.to_string().into_bytes())
+}
+
+pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
+    let plan = ExecPlan::of(call)?;
+    let agent = call.client()?.remote(&call.args);
+    Tokio::block_on(async { job::carry_out(&plan, &agent, &mut std::io::stdout(), interruption()?).await })
+}
+
+/// Why a job was not followed to its end.
+enum ExecFailure {
+    /// What went wrong, in words.
+    Said(String),
+    /// Standard output takes no more.
+    Unprinted(std::io::Error),
+}
+
+impl ExecFailure {
+    fn report(self) -> Report {
+        match self {
+            ExecFailure::Said(why) => Report::failed(why),
+            ExecFailure::Unprinted(error) => Report::unprinted(&error),
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! What the agents write below a job, and how it is printed.
+
+use super::ExecFailure;
+use crate::cli::report::Report;
+use crate::model::visible;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::io::Write;
+
+/// Values that are fetched before any of them is printed.
+const BATCH: usize = 64;
+/// Bytes of a line that wait for its end. A longer one is printed in parts.
+const LONGEST_LINE: usize = 64 << 10;
+
+/// What a key says of its node, in the order in which that happens.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum ResultKind {
+    Ack,
+    /// The part of its output with this number; a heartbeat if it is empty.
+    Output(u64),
+    Exit,
+}
+
+/// Whose a key below the job is, and what it says.
+fn meaning(name: &str) -> Option<(&str, ResultKind)> {
+    match name.rsplit_once('/')? {
+        (node, "ack") => Some((node, ResultKind::Ack)),
+        (node, "exit") => Some((node, ResultKind::Exit)),
+        (folder, number) => Some((folder.strip_suffix("/out")?, ResultKind::Output(u64::from_str_radix(number, 16).ok()?))),
+    }
+}
+
+/// The results so far.
+pub(super) struct JobResults<'a> {
+    out: &'a mut dyn Write,
+    verbose: bool,
+    /// Keys that were taken: no more than the agent lists in one answer.
+    taken: BTreeSet<String>,
+    /// Nodes whose command runs, with the line that it has begun.
+    running: BTreeMap<String, Vec<u8>>,
+    completed: usize,
+    failed: usize,
+}
+
+impl<'a> JobResults<'a> {
+    pub(super) fn new(out: &'a mut dyn Write, verbose: bool) -> JobResults<'a> {
+        JobResults { out, verbose, taken: BTreeSet::new(), running: BTreeMap::new(), completed: 0, failed: 0 }
+    }
+
+    pub(super) fn is_anybody_running(&self) -> bool {
+        !self.running.is_empty()
+    }
+
+    /// Which of these keys to take next, in that order, and whether these are all that are new.
+    pub(super) fn due<'n>(&self, names: impl Iterator<Item = &'n str>) -> (Vec<&'n str>, bool) {
+        let new: BTreeMap<_, _> = names.filter(|name| !self.taken.contains(*name)).filter_map(|name| Some((meaning(name)?, name))).collect();
+        (new.values().copied().take(BATCH).collect(), new.len() <= BATCH)
+    }
+
+    /// Prints what a key says.
+    pub(super) fn take(&mut self, name: String, value: &[u8]) -> Result<(), ExecFailure> {
+        let Some((node, kind)) = meaning(&name) else { return Ok(()) };
+        let (shown, mut begun) = (visible(node), self.running.remove(node).unwrap_or_default());
+        match kind {
+            ResultKind::Ack => self.tell(format_args!("    {shown}: acknowledged"))?,
+            ResultKind::Output(_) => {
+                begun.extend_from_slice(value);
+                let ended = begun.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+                let whole = if begun.len() - ended > LONGEST_LINE { begun.len() } else { ended };
+                self.print_lines(&shown, begun.drain(..whole).as_slice())?;
+            }
+            ResultKind::Exit => {
+                self.print_lines(&shown, &begun)?;
+                let code = String::from_utf8_lossy(value.trim_ascii());
+                self.completed += 1;
+                self.failed += usize::from(code != "0");
+                self.print(format_args!("==> {shown}: finished with exit code {}", visible(&code)))?;
+            }
+        }
+        if kind != ResultKind::Exit {
+            self.running.insert(node.to_owned(), begun);
+        }
+        self.taken.insert(name);
+        Ok(())
+    }
+
+    /// Prints for whoever asked to be told what goes on.
+    pub(super) fn tell(&mut self, text: fmt::Arguments<'_>) -> Result<(), ExecFailure> {
+        if self.verbose { self.print(text) } else { Ok(()) }
+    }
+
+    fn print(&mut self, text: fmt::Arguments<'_>) -> Result<(), ExecFailure> {
+        writeln!(self.out, "{text}").map_err(ExecFailure::Unprinted)
+    }
+
+    fn print_lines(&mut self, node: &str, output: &[u8]) -> Result<(), ExecFailure> {
+        String::from_utf8_lossy(output).lines().try_for_each(|line| self.print(format_args!("    {node}: {line}")))
+    }
+
+    /// The last line, and the exit code: 2 if a command failed or did not end.
+    pub(super) fn summary(&mut self) -> Result<Report, ExecFailure> {
+        let running = std::mem::take(&mut self.running);
+        let mut err = String::new();
+        for (node, begun) in &running {
+            self.print_lines(&visible(node), begun)?;
+            err.push_str(&format!("{} fell silent without an exit code; a longer -wait gives it more time\n", visible(node)));
+        }
+        let (completed, acknowledged) = (self.completed, self.completed + running.len());
+        if acknowledged == 0 {
+            err.push_str("No agent took the job. Agents need disable_remote_exec = false, and with ACLs key:write on -prefix\n");
+        }
+        let code = if self.failed > 0 || !running.is_empty() { 2 } else { 0 };
+        Ok(Report { err, code, ..Report::line(format_args!("{completed} / {acknowledged} node(s) completed / acknowledged")) })
+    }
+}
