@@ -59,6 +59,13 @@ const COMMANDS: &[CliCommand] = &[
         action: Action::Report(catalog::services),
     },
     CliCommand {
+        name: "debug",
+        arguments: "",
+        about: "Records an agent's metrics, log and profiles for a while, into an archive.",
+        flags: || [super::debug::FLAGS, CLIENT_FLAGS].concat(),
+        action: Action::Report(super::debug::run),
+    },
+    CliCommand {
         name: "docker dns-setup",
         arguments: "",
         about: "Prints options for Docker's daemon, so that containers find services by name.",

@@ -7,6 +7,7 @@ mod call;
 mod catalog;
 mod client;
 mod command;
+mod debug;
 mod docker;
 mod event;
 mod exec;

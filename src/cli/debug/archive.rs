@@ -1,0 +1,59 @@
+//! A folder as a `.tar.gz` (POSIX ustar).
+
+use super::unix_seconds;
+use crate::cli::files::UnfinishedPath;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+/// Longest name of the packed folder, in bytes: what a header has room for.
+pub(super) const LONGEST_NAME: usize = 100;
+const LONGEST_PREFIX: usize = 155;
+const BLOCK: usize = 512;
+
+/// Packs `folder` under the last name of `named` into `file`, which its owner alone reads.
+pub(super) fn pack(folder: &Path, named: &Path, file: &Path) -> io::Result<()> {
+    let unfinished = UnfinishedPath::of(file);
+    let out = File::options().write(true).create_new(true).mode(0o600).open(&unfinished.beside)?;
+    let mut packer = GzEncoder::new(BufWriter::new(out), Compression::default());
+    add(&mut packer, folder, Path::new(named.file_name().unwrap_or_default()))?;
+    packer.write_all(&[0; 2 * BLOCK])?;
+    packer.finish()?.into_inner()?.sync_all()?;
+    unfinished.finish()
+}
+
+fn add(out: &mut impl Write, source: &Path, name: &Path) -> io::Result<()> {
+    if source.is_dir() {
+        out.write_all(&header(name, None)?)?;
+        let mut entries = fs::read_dir(source)?.map(|entry| entry.map(|entry| entry.file_name())).collect::<io::Result<Vec<_>>>()?;
+        entries.sort();
+        return entries.iter().try_for_each(|entry| add(out, &source.join(entry), &name.join(entry)));
+    }
+    let mut file = File::open(source)?;
+    out.write_all(&header(name, Some(file.metadata()?.len()))?)?;
+    let size = io::copy(&mut file, out)?;
+    out.write_all(&[0; BLOCK][..(size.next_multiple_of(BLOCK as u64) - size) as usize])
+}
+
+/// The header of a file of `size` bytes, or of a folder.
+fn header(path: &Path, size: Option<u64>) -> io::Result<[u8; BLOCK]> {
+    let (prefix, name) = (path.parent().unwrap_or(Path::new("")).as_os_str(), path.file_name().unwrap_or_default());
+    if name.len() > LONGEST_NAME || prefix.len() > LONGEST_PREFIX {
+        return Err(io::Error::other(format!("{} is too long a name for an archive", path.display())));
+    }
+    let mut block = [0; BLOCK];
+    let mut put = |at: usize, bytes: &[u8]| block[at..at + bytes.len()].copy_from_slice(bytes);
+    let (mode, kind) = if size.is_some() { (0o600, '0') } else { (0o700, '5') };
+    put(0, name.as_bytes());
+    // Mode, owner, group, size, time, blanks in the place of the checksum, and the kind.
+    put(100, format!("{mode:07o}\0{:07o}\0{:07o}\0{:011o}\0{:011o}\0{:8}{kind}", 0, 0, size.unwrap_or(0), unix_seconds(), "").as_bytes());
+    put(257, b"ustar\x0000");
+    put(345, prefix.as_bytes());
+    let sum: u32 = block.iter().copied().map(u32::from).sum();
+    block[148..155].copy_from_slice(format!("{sum:06o}\0").as_bytes());
+    Ok(block)
+}

@@ -1,0 +1,153 @@
+//! Asks the agent, and writes its answers into a folder. What the agent does not give is a warning; only the disk
+//! ends a capture.
+
+use super::{DebugPlan, MEMBERS, unix_seconds};
+use crate::cli::client::{QueryParams, unanswered, unexpected};
+use crate::cli::http::SinkError;
+use crate::cli::remote::RemoteAgent;
+use crate::runtime::tokio::Tokio;
+use crate::runtime::{Runtime, sleep};
+use futures_util::future::try_join_all;
+use serde_json::Value;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+use std::time::Duration;
+
+/// Bytes of the log that are kept of one interval.
+const LONGEST_LOG: u64 = 64 << 20;
+/// A profile covers the beginning of a longer interval.
+const LONGEST_PROFILE: Duration = Duration::from_secs(60);
+
+/// One capture.
+pub(super) struct DebugCapture<'a> {
+    plan: &'a DebugPlan,
+    agent: &'a RemoteAgent,
+    folder: &'a Path,
+    /// The log's file of this interval, and how much it holds.
+    log: RefCell<Option<(File, u64)>>,
+    /// The first thing that went wrong with each kind of file.
+    warnings: RefCell<BTreeMap<String, String>>,
+}
+
+impl<'a> DebugCapture<'a> {
+    pub(super) fn new(plan: &'a DebugPlan, agent: &'a RemoteAgent, folder: &'a Path) -> DebugCapture<'a> {
+        DebugCapture { plan, agent, folder, log: RefCell::default(), warnings: RefCell::default() }
+    }
+
+    /// What is missing, a line for each.
+    pub(super) fn warnings(&self) -> String {
+        self.warnings.borrow().iter().map(|(what, why)| format!("[WARN] Unable to capture {what}. {why}\n")).collect()
+    }
+
+    fn warn(&self, what: &str, why: String) {
+        self.warnings.borrow_mut().entry(what.to_owned()).or_insert(why);
+    }
+
+    pub(super) fn write_json(&self, name: &str, value: &Value) -> io::Result<()> {
+        fs::write(self.folder.join(name), format!("{value:#}\n"))
+    }
+
+    /// Captures all that is asked for; `itself` is what the agent says of itself.
+    pub(super) async fn all(&self, itself: &Value) -> io::Result<()> {
+        if self.plan.wants("agent") {
+            self.write_json("agent.json", itself)?;
+        }
+        for (target, place) in [("host", "/v1/agent/host"), ("cluster", "/v1/agent/members"), (MEMBERS, "/v1/agent/members")] {
+            if self.plan.wants(target) {
+                self.fetch(self.folder, &format!("{target}.json"), place, Duration::ZERO).await?;
+            }
+        }
+        let profiles = self.plan.wants("pprof") && self.has_profiles().await;
+        if !profiles && !self.plan.wants("metrics") && !self.plan.wants("logs") {
+            return Ok(());
+        }
+        // The intervals are first, so that there is a file for the log's first line.
+        tokio::select! {
+            biased;
+            ended = self.intervals(profiles) => ended,
+            error = self.follow_log(), if self.plan.wants("logs") => Err(error),
+        }
+    }
+
+    async fn has_profiles(&self) -> bool {
+        let why = match self.answer("/debug/pprof/heap", Duration::ZERO).await {
+            Ok(_) => return true,
+            Err(why) => why,
+        };
+        self.warn("pprof", format!("The agent needs enable_debug = true, and with ACLs the token operator:read: {why}"));
+        false
+    }
+
+    async fn intervals(&self, profiles: bool) -> io::Result<()> {
+        let (begun, first) = (Tokio::now(), unix_seconds());
+        let mut at = Duration::ZERO;
+        while at < self.plan.duration {
+            let (second, length) = (first + at.as_secs(), self.plan.interval.min(self.plan.duration - at));
+            crate::cli::say(&format!("==> Beginning capture interval {second}\n"));
+            let folder = self.folder.join(second.to_string());
+            fs::create_dir(&folder)?;
+            if self.plan.wants("logs") {
+                self.log.replace(Some((File::create(folder.join("consul.log"))?, 0)));
+            }
+            let sampled = length.clamp(Duration::from_secs(1), LONGEST_PROFILE);
+            let files = [
+                (self.plan.wants("metrics"), "metrics.json", "/v1/agent/metrics", Duration::ZERO),
+                (profiles, "heap.prof", "/debug/pprof/heap", Duration::ZERO),
+                (profiles, "goroutine.prof", "/debug/pprof/goroutine", Duration::ZERO),
+                (profiles, "profile.prof", "/debug/pprof/profile", sampled),
+                (profiles, "trace.out", "/debug/pprof/trace", sampled),
+            ];
+            let wanted = files.into_iter().filter(|(wanted, ..)| *wanted);
+            try_join_all(wanted.map(|(_, name, place, lasts)| self.fetch(&folder, name, place, lasts))).await?;
+            // An agent that is slow to answer costs intervals, and does not prolong the capture.
+            let passed = Tokio::now().since(begun);
+            at = passed.max(at + length);
+            sleep::<Tokio>(at - passed).await;
+        }
+        Ok(())
+    }
+
+    /// Keeps the answer of `place`, which takes the agent `lasts` to make, as the file `name`.
+    async fn fetch(&self, folder: &Path, name: &str, place: &str, lasts: Duration) -> io::Result<()> {
+        match self.answer(place, lasts).await {
+            Ok(body) => fs::write(folder.join(name), body)?,
+            Err(why) => self.warn(name, why),
+        }
+        Ok(())
+    }
+
+    async fn answer(&self, place: &str, lasts: Duration) -> Result<Vec<u8>, String> {
+        let query = QueryParams::default()
+            .with_some("pretty", place.starts_with("/v1/").then_some("true"))
+            .with_some("seconds", Some(lasts.as_secs()).filter(|seconds| *seconds > 0));
+        let answer = self.agent.wait("GET", place, query, Vec::new(), lasts).await.map_err(|e| e.to_string())?;
+        if answer.status == 200 { Ok(answer.body) } else { Err(unexpected(&answer)) }
+    }
+
+    /// Keeps the log. One request serves all intervals, so that no line falls between two. Ends only with the disk.
+    async fn follow_log(&self) -> io::Error {
+        let followed = self.agent.follow("/v1/agent/monitor", QueryParams::default().with("loglevel", "debug"), |lines| self.keep(lines)).await;
+        let why = match followed {
+            Ok(answer) if answer.status == 200 => "The agent ended its log before the time was over".to_owned(),
+            Ok(answer) => unexpected(&answer),
+            Err(error) if SinkError::within(&error).is_some() => return error,
+            Err(error) => unanswered(self.agent, &error),
+        };
+        self.warn("consul.log", why);
+        std::future::pending().await
+    }
+
+    fn keep(&self, lines: &[u8]) -> io::Result<()> {
+        let mut log = self.log.borrow_mut();
+        let Some((file, held)) = log.as_mut() else { return Ok(()) };
+        if *held >= LONGEST_LOG {
+            self.warn("consul.log", format!("Only {LONGEST_LOG} bytes are kept of an interval; a shorter -interval keeps more"));
+            return Ok(());
+        }
+        *held += lines.len() as u64;
+        file.write_all(lines)
+    }
+}

@@ -1,0 +1,172 @@
+//! `debug`: records an agent for a while, into an archive for whoever is to find a fault.
+
+mod archive;
+mod capture;
+
+use super::args::{Args, FlagSpec, switch, value};
+use super::call::Invocation;
+use super::client::{QueryParams, decoded};
+use super::files::UnfinishedPath;
+use super::report::{CommandResult, Report};
+use super::supervise::interruption;
+use crate::model::duration;
+use crate::runtime::tokio::Tokio;
+use crate::runtime::{Runtime, os_text};
+use capture::DebugCapture;
+use serde_json::{Value, json};
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+pub(super) const FLAGS: &[FlagSpec] = &[
+    switch("archive", "Pack the folder into OUTPUT.tar.gz; the default, -archive=false leaves the folder."),
+    value("capture", "What to record: metrics, pprof, logs, host, agent, cluster or members; may be repeated. All unless set."),
+    value("duration", "How long to record; 2m unless set, from 10s to 24h."),
+    value("interval", "How often metrics and profiles are taken; 30s unless set, at least 5s."),
+    value("output", "Name of the folder to make; consul-debug-TIME unless set."),
+];
+
+/// What is recorded unless something else is asked for.
+const USUAL: [&str; 6] = ["metrics", "pprof", "logs", "host", "agent", "cluster"];
+/// What later releases of Consul call `cluster`.
+const MEMBERS: &str = "members";
+
+const SHORTEST_DURATION: Duration = Duration::from_secs(10);
+const LONGEST_DURATION: Duration = Duration::from_secs(24 * 3600);
+const SHORTEST_INTERVAL: Duration = Duration::from_secs(5);
+
+/// What was asked for.
+#[derive(Debug)]
+struct DebugPlan {
+    targets: Vec<&'static str>,
+    duration: Duration,
+    interval: Duration,
+    folder: PathBuf,
+    /// Where the folder is packed to, if it is.
+    archive: Option<PathBuf>,
+}
+
+impl DebugPlan {
+    fn of(args: &Args) -> Result<DebugPlan, String> {
+        let (duration, interval) = timing(args)?;
+        let known = || USUAL.into_iter().chain([MEMBERS]);
+        if let Some(unknown) = args.values("capture").find(|given| !known().any(|target| target == *given)) {
+            return Err(format!("target not found: {unknown}; -capture takes {}", known().collect::<Vec<_>>().join(", ")));
+        }
+        let asked: Vec<&str> = known().filter(|target| args.values("capture").any(|given| given == *target)).collect();
+        let output = args.value("output").map_or_else(|| format!("consul-debug-{}", unix_seconds()), str::to_owned);
+        let folder = PathBuf::from(output.trim_end_matches('/'));
+        let archive = (args.value("archive") != Some("false")).then(|| PathBuf::from(format!("{}.tar.gz", folder.display())));
+        check_place(&folder, archive.as_deref())?;
+        Ok(DebugPlan { targets: if asked.is_empty() { USUAL.to_vec() } else { asked }, duration, interval, folder, archive })
+    }
+
+    fn wants(&self, target: &str) -> bool {
+        self.targets.contains(&target)
+    }
+}
+
+/// `-duration` and `-interval`.
+fn timing(args: &Args) -> Result<(Duration, Duration), String> {
+    let duration = args.duration("duration")?.unwrap_or(Duration::from_secs(120));
+    let interval = args.duration("interval")?.unwrap_or(Duration::from_secs(30));
+    let [lasts, every] = [duration, interval].map(duration::format);
+    if duration < SHORTEST_DURATION {
+        Err(format!("duration must be longer than 10s, or just that, and -duration is {lasts}"))
+    } else if duration > LONGEST_DURATION {
+        Err(format!("duration must be at most 24h, and -duration is {lasts}"))
+    } else if interval < SHORTEST_INTERVAL {
+        Err(format!("interval must be longer than 5s, or just that, and -interval is {every}"))
+    } else if duration < interval {
+        Err(format!("duration ({lasts}) must be longer than interval ({every}): set -interval"))
+    } else {
+        Ok((duration, interval))
+    }
+}
+
+/// Refuses now what would fail after all the recording.
+fn check_place(folder: &Path, archive: Option<&Path>) -> Result<(), String> {
+    if folder.symlink_metadata().is_ok() {
+        return Err(format!("output directory already exists: {}; give another -output", folder.display()));
+    }
+    let Some(name) = folder.file_name() else {
+        return Err(format!("could not create output directory {folder:?}: no such file or directory; -output must end in a name"));
+    };
+    match archive {
+        Some(archive) if archive.symlink_metadata().is_ok() => Err(format!("{} already exists; give another -output", archive.display())),
+        Some(_) if name.len() > archive::LONGEST_NAME => Err(format!("the name in -output, {name:?}, must have at most {} bytes", archive::LONGEST_NAME)),
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn unix_seconds() -> u64 {
+    Tokio::wall().as_unix_nanos() / 1_000_000_000
+}
+
+pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
+    call.args.no_words()?;
+    let invalid = |why: String| format!("Capture validation failed: {why}");
+    let (plan, client) = (DebugPlan::of(&call.args).map_err(invalid)?, call.client()?);
+    let itself = client.succeed("GET", "/v1/agent/self", QueryParams::default(), Vec::new()).and_then(|body| decoded::<Value>(&body));
+    let itself = itself.map_err(|e| invalid(format!("error querying target agent: {e}")))?;
+    let version = itself["Config"]["Version"].as_str().unwrap_or("unknown");
+    let [interval, lasts] = [plan.interval, plan.duration].map(duration::format);
+    let place = plan.archive.as_ref().unwrap_or(&plan.folder).display();
+    let agent = client.remote(&call.args);
+    Tokio::block_on(async {
+        let interrupted = interruption()?;
+        let folder = UnfinishedPath::of(&plan.folder);
+        let unwritten = |e: std::io::Error| format!("Error writing {place}: {}", os_text(&e));
+        // Logs and the configuration are for the eyes of whoever has the token.
+        DirBuilder::new().recursive(true).mode(0o700).create(&folder.beside).map_err(unwritten)?;
+        super::say(&format!(
+            "==> Starting debugger and capturing static information...\n     Agent Version: '{version}'\n          Interval: '{interval}'\n          \
+             Duration: '{lasts}'\n            Output: '{place}'\n           Capture: '{}'\n",
+            plan.targets.join(", ")
+        ));
+        let capture = DebugCapture::new(&plan, &agent, &folder.beside);
+        let index = json!({"Version": 1, "AgentVersion": version, "Interval": interval, "Duration": lasts, "Targets": plan.targets});
+        capture.write_json("index.json", &index).map_err(unwritten)?;
+        tokio::select! {
+            biased;
+            () = interrupted => super::say("==> Interrupted: keeping what is captured\n"),
+            captured = capture.all(&itself) => captured.map_err(unwritten)?,
+        }
+        let err = capture.warnings();
+        match &plan.archive {
+            Some(file) => archive::pack(&folder.beside, &plan.folder, file),
+            None => folder.finish(),
+        }
+        .map_err(unwritten)?;
+        Ok(Report { err, ..Report::line(format_args!("Saved debug archive: {place}")) })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Args, DebugPlan, FLAGS};
+
+    fn plan(line: &str) -> Result<DebugPlan, String> {
+        DebugPlan::of(&Args::parse(&line.split(' ').map(str::to_owned).collect::<Vec<_>>(), FLAGS).unwrap())
+    }
+
+    #[test]
+    fn what_would_fail_later_is_refused_at_once() {
+        for (line, why) in [
+            ("-duration=20ms -interval=10ms", "duration must be longer"),
+            ("-duration=10s -interval=10ms", "interval must be longer"),
+            ("-duration=20s", "must be longer than interval (30s)"),
+            ("-duration=25h", "at most 24h"),
+            ("-capture=log", "target not found: log; -capture takes metrics"),
+            ("-output=", "no such file or directory"),
+            ("-output=/dev", "directory already exists"),
+            (&format!("-output={}", "x".repeat(101)), "at most 100 bytes"),
+        ] {
+            let said = plan(line).unwrap_err();
+            assert!(said.contains(why), "{line}: {said}");
+        }
+        let plan = plan("-capture=agent -capture=logs -capture=agent -output=/none/x/").unwrap();
+        assert_eq!((plan.targets, plan.archive), (vec!["logs", "agent"], Some("/none/x.tar.gz".into())));
+    }
+}
