@@ -2,6 +2,7 @@
 
 use super::args::{Args, FlagSpec};
 use super::client::{Client, CommandEnvironment};
+use super::program::ProgramName;
 use super::report::CommandResult;
 use crate::runtime::shell;
 
@@ -13,10 +14,24 @@ pub(super) struct CliCommand {
     pub(super) arguments: &'static str,
     /// One sentence.
     pub(super) about: &'static str,
+    /// What follows its name in a line that someone might type.
+    pub(super) example: &'static str,
     /// Its flags.
     pub(super) flags: fn() -> Vec<FlagSpec>,
     /// What it does.
     pub(super) action: Action,
+}
+
+impl CliCommand {
+    /// How it is called, in a program of this name.
+    pub(super) fn usage(&self, program: ProgramName) -> String {
+        format!("{program} {} [flags] {}", self.name, self.arguments).trim_end().to_owned()
+    }
+
+    /// Its example as a whole line.
+    pub(super) fn example_line(&self, program: ProgramName) -> String {
+        format!("{program} {} {}", self.name, self.example).trim_end().to_owned()
+    }
 }
 
 /// What a command does.

@@ -18,8 +18,16 @@ pub(super) const NODE_FLAGS: &[FlagSpec] = &[
     value("service", "Show only nodes with an instance of this service."),
 ];
 
-pub(super) const SERVICE_FLAGS: &[FlagSpec] =
-    &[value("filter", "Show only services with an instance for which this expression is true: about ServiceName, ServiceTags and so on; with -node about Service, Tags and so on."), FORMAT, value("node", "Show only services of this node."), NODE_META, switch("tags", "Show each service's tags too.")];
+pub(super) const SERVICE_FLAGS: &[FlagSpec] = &[
+    value(
+        "filter",
+        "Show only services with an instance for which this expression is true: about ServiceName, ServiceTags and so on; with -node about Service, Tags and so on.",
+    ),
+    FORMAT,
+    value("node", "Show only services of this node."),
+    NODE_META,
+    switch("tags", "Show each service's tags too."),
+];
 
 const NODE_META: FlagSpec = value("node-meta", "Only nodes with this metadata, key=value; may be repeated.");
 

@@ -4,6 +4,7 @@ use super::args::{Args, FlagSpec, switch, value};
 use super::files::read_file;
 use super::http::{HttpAddress, HttpRequest, HttpResponse, SinkError};
 use super::https::{self, Https};
+use super::program::ProgramName;
 use super::remote::RemoteAgent;
 use super::upload::FileBody;
 use crate::model::decode_text;
@@ -41,6 +42,8 @@ pub(super) const SERVER_FLAGS: &[FlagSpec] = &[ASKED_DATACENTER, switch("stale",
 
 /// The process around a command; in tests a table of answers.
 pub(super) trait CommandEnvironment {
+    /// The name that the program was called by.
+    fn program(&self) -> ProgramName;
     /// An environment variable, unless it is empty.
     fn env(&self, name: &str) -> Option<String>;
     /// Whether somebody types at standard input, and no file or program feeds it.
@@ -180,7 +183,9 @@ pub(super) fn unanswered(agent: &dyn std::fmt::Display, error: &io::Error) -> St
         (io::ErrorKind::ConnectionRefused, _) | (io::ErrorKind::NotFound, true) => {
             "Is the agent running? If it serves HTTP elsewhere, give -http-addr or CONSUL_HTTP_ADDR"
         }
-        (io::ErrorKind::TimedOut, false) => "Is the agent's host up, and no firewall in between? -http-addr or CONSUL_HTTP_ADDR names another",
+        (io::ErrorKind::TimedOut, false) => {
+            "Is the agent's host up, and no firewall in between? -http-addr or CONSUL_HTTP_ADDR names another"
+        }
         (io::ErrorKind::PermissionDenied, true) => "This user must be allowed to write to the socket: see the agent's unix_sockets",
         (io::ErrorKind::PermissionDenied, false) => "If the agent asks for a certificate, show one with -client-cert and -client-key",
         _ => "Check -http-addr or CONSUL_HTTP_ADDR",

@@ -276,7 +276,8 @@ mod tests {
     fn exchange(answer: &[u8]) -> (io::Result<HttpResponse>, String) {
         Tokio::block_on(async {
             let listener = Tokio::tcp_listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
-            let to = HttpAddress::Tcp { host: "localhost".to_owned(), port: TcpListener::local_addr(&listener).unwrap().port(), https: None };
+            let to =
+                HttpAddress::Tcp { host: "localhost".to_owned(), port: TcpListener::local_addr(&listener).unwrap().port(), https: None };
             let headers = vec![("X-Consul-Token", "t".to_owned())];
             let request = HttpRequest { method: "PUT", target: "/v1/kv/a%20b?flags=1".to_owned(), headers, body: b"the body".to_vec() };
             let (response, read) = future::join(round_trip(&to, request, ANSWER), serve_one(&listener, b"the body", answer)).await;
@@ -300,8 +301,11 @@ mod tests {
         let streamed = |answer: &'static [u8]| {
             Tokio::block_on(async {
                 let listener = Tokio::tcp_listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
-                let to =
-                    HttpAddress::Tcp { host: "localhost".to_owned(), port: TcpListener::local_addr(&listener).unwrap().port(), https: None };
+                let to = HttpAddress::Tcp {
+                    host: "localhost".to_owned(),
+                    port: TcpListener::local_addr(&listener).unwrap().port(),
+                    https: None,
+                };
                 let request = HttpRequest { method: "GET", target: "/x".to_owned(), headers: vec![], body: vec![] };
                 let stream = super::connect(&to).await.unwrap();
                 let mut printed = Vec::new();

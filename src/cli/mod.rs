@@ -25,6 +25,7 @@ mod maint;
 mod members;
 mod monitor;
 mod operator;
+mod program;
 mod proxy;
 mod registrator;
 mod reload;
@@ -59,6 +60,7 @@ use call::{Action, CliCommand, Invocation};
 use client::CommandEnvironment;
 use help::HelpTopic;
 use http::HttpAddress;
+use program::ProgramName;
 use report::Report;
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
@@ -82,21 +84,23 @@ enum CommandEnd {
 }
 
 fn carry_out(args: &[String], surroundings: &dyn CommandEnvironment) -> CommandEnd {
+    let program = surroundings.program();
     if matches!(args, [only] if matches!(only.as_str(), "-v" | "-version" | "--version")) {
-        return CommandEnd::Report(Report::text(version::text()));
+        return CommandEnd::Report(Report::text(version::text(program)));
     }
-    match help::find(args) {
+    match help::find(args, program) {
         HelpTopic::Command(command, words) => call(command, &args[words..], surroundings),
         HelpTopic::Other(report) => CommandEnd::Report(report),
     }
 }
 
 fn call(command: &CliCommand, args: &[String], surroundings: &dyn CommandEnvironment) -> CommandEnd {
+    let program = surroundings.program();
     let args = match Args::parse(args, &(command.flags)()) {
         Ok(args) => args,
-        Err(ArgsError::HelpAsked) => return CommandEnd::Report(Report::text(help::of_command(command))),
+        Err(ArgsError::HelpAsked) => return CommandEnd::Report(Report::text(help::of_command(command, program))),
         Err(ArgsError::Wrong(error)) => {
-            return CommandEnd::Report(Report::failed(format!("{error}\n'muster {} -help' tells its flags", command.name)));
+            return CommandEnd::Report(Report::failed(format!("{error}\n'{program} {} -help' tells its flags", command.name)));
         }
     };
     match command.action {
@@ -121,10 +125,15 @@ fn print(report: &Report) -> ExitCode {
 
 /// Runs an agent until it is told to stop.
 fn serve(config: Config, args: &Args) -> ExitCode {
-    say("==> Starting Muster agent...\n");
+    let product = ThisProcess.program().product();
+    say(&format!("==> Starting {product} agent...\n"));
     agent::raise_open_files();
     let again = args.clone();
-    run_production(config, move || agent::configuration(&again), |agent| say(&agent::banner(agent.config(), agent.node_id())))
+    run_production(
+        config,
+        move || agent::configuration(&again),
+        |agent| say(&agent::banner(agent.config(), agent.node_id()).replacen("Muster", product, 1)),
+    )
 }
 
 /// Prints for whoever looks; nobody has to.
@@ -137,6 +146,10 @@ fn say(text: &str) {
 struct ThisProcess;
 
 impl CommandEnvironment for ThisProcess {
+    fn program(&self) -> ProgramName {
+        ProgramName::of(&std::env::args_os().next().unwrap_or_default())
+    }
+
     fn env(&self, name: &str) -> Option<String> {
         std::env::var(name).ok().filter(|value| !value.is_empty())
     }

@@ -31,7 +31,9 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
         }));
         let print = |bytes: &[u8]| io::stdout().write_all(bytes).and_then(|()| io::stdout().flush());
         match agent.follow("/v1/agent/monitor", query, print).await {
-            Ok(answer) if answer.status == 200 => Ok(Report::nothing("the agent ended the monitor: it was stopped, or cannot be reached any more")),
+            Ok(answer) if answer.status == 200 => {
+                Ok(Report::nothing("the agent ended the monitor: it was stopped, or cannot be reached any more"))
+            }
             Ok(answer) => Err(format!("Error starting monitor: {}", unexpected(&answer))),
             Err(error) => match SinkError::within(&error) {
                 Some(why) => Ok(Report::unprinted(why)),

@@ -102,7 +102,12 @@ impl<T: AgentTransport> RemoteAgent<T> {
 
 impl RemoteAgent {
     /// Gets what has no end, and has `print` print it while it comes. The answer has a body only if it is no success.
-    pub(super) async fn follow(&self, path: &str, query: QueryParams, print: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<HttpResponse> {
+    pub(super) async fn follow(
+        &self,
+        path: &str,
+        query: QueryParams,
+        print: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> io::Result<HttpResponse> {
         let request = HttpRequest { method: "GET", target: format!("{path}{}", query.0), headers: self.headers.clone(), body: Vec::new() };
         stream(&self.endpoint, request, print).await
     }

@@ -2,6 +2,7 @@
 
 mod docker;
 mod gossip;
+mod help;
 mod lists;
 mod mistakes;
 mod past;
@@ -10,6 +11,7 @@ mod supervised;
 
 use super::client::CommandEnvironment;
 use super::http::{HttpAddress, HttpRequest, HttpResponse};
+use super::program::ProgramName;
 use super::report::Report;
 use super::upload::FileBody;
 use super::{CommandEnd, carry_out};
@@ -22,6 +24,7 @@ use std::io;
 pub(super) struct Fake {
     answers: Vec<(&'static str, u16, &'static str)>,
     env: BTreeMap<&'static str, &'static str>,
+    program: ProgramName,
     stdin: &'static str,
     asked: RefCell<Vec<(HttpAddress, HttpRequest)>>,
     ran: RefCell<Vec<String>>,
@@ -60,6 +63,10 @@ impl Fake {
 }
 
 impl CommandEnvironment for Fake {
+    fn program(&self) -> ProgramName {
+        self.program
+    }
+
     fn env(&self, name: &str) -> Option<String> {
         self.env.get(name).map(|value| (*value).to_owned())
     }

@@ -1,24 +1,30 @@
 //! `version`: which release this is.
 
-use super::args::{FlagSpec, value};
+use super::args::FlagSpec;
 use super::call::Invocation;
-use super::report::{CommandResult, Report};
+use super::program::ProgramName;
+use super::report::{CommandResult, FORMAT, OutputFormat, Report};
+use crate::CONSUL_VERSION;
+use serde_json::json;
 
 /// The release, as `Cargo.toml` has it.
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-pub(super) const FLAGS: &[FlagSpec] = &[value("format", "pretty (the default) or json.")];
+pub(super) const FLAGS: &[FlagSpec] = &[FORMAT];
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
-    match call.args.value("format").unwrap_or("pretty") {
-        "pretty" => Ok(Report::text(text())),
-        "json" => Ok(Report::line(serde_json::json!({"Version": VERSION, "HumanVersion": VERSION, "Revision": ""}))),
-        other => Err(format!("invalid value {other:?} for flag -format: must be pretty or json")),
-    }
+    Ok(match (OutputFormat::of(&call.args)?, call.surroundings.program()) {
+        (OutputFormat::Pretty, program) => Report::text(text(program)),
+        (OutputFormat::Json, ProgramName::Muster) => Report::line(json!({"Version": VERSION, "HumanVersion": VERSION, "Revision": ""})),
+        (OutputFormat::Json, ProgramName::Consul) => Report::json(&json!({
+            "Version": CONSUL_VERSION, "Revision": "", "Prerelease": "", "RPC": {"Default": 2, "Min": 2, "Max": 3}, "MusterVersion": VERSION
+        })),
+    })
 }
 
 /// What `version` and `--version` print.
-pub(super) fn text() -> String {
-    format!("Muster v{VERSION}\nProtocol 2 spoken by default, understands 2 to 3\n")
+pub(super) fn text(program: ProgramName) -> String {
+    let first = if program == ProgramName::Consul { format!("Consul v{CONSUL_VERSION}\n") } else { String::new() };
+    format!("{first}Muster v{VERSION}\nProtocol 2 spoken by default, understands 2 to 3\n")
 }

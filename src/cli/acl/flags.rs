@@ -74,5 +74,9 @@ pub(super) const AUTH_METHOD: &[FlagSpec] = &[
 pub(super) const BINDING_RULE: &[FlagSpec] =
     &[value("bind-type", "What it binds to."), value("bind-name", "The name of that."), value("selector", "Whom it is for.")];
 
-pub(super) const LOGIN: &[FlagSpec] =
-    &[METHOD, value("token-sink-file", "Where the token would go."), value("bearer-token-file", "What would prove who asks."), value("meta", "key=value that the token would have; may be repeated.")];
+pub(super) const LOGIN: &[FlagSpec] = &[
+    METHOD,
+    value("token-sink-file", "Where the token would go."),
+    value("bearer-token-file", "What would prove who asks."),
+    value("meta", "key=value that the token would have; may be repeated."),
+];

@@ -129,7 +129,8 @@ impl<'a> DebugCapture<'a> {
 
     /// Keeps the log. One request serves all intervals, so that no line falls between two. Ends only with the disk.
     async fn follow_log(&self) -> io::Error {
-        let followed = self.agent.follow("/v1/agent/monitor", QueryParams::default().with("loglevel", "debug"), |lines| self.keep(lines)).await;
+        let followed =
+            self.agent.follow("/v1/agent/monitor", QueryParams::default().with("loglevel", "debug"), |lines| self.keep(lines)).await;
         let why = match followed {
             Ok(answer) if answer.status == 200 => "The agent ended its log before the time was over".to_owned(),
             Ok(answer) => unexpected(&answer),

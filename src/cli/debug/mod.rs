@@ -95,7 +95,9 @@ fn check_place(folder: &Path, archive: Option<&Path>) -> Result<(), String> {
     };
     match archive {
         Some(archive) if archive.symlink_metadata().is_ok() => Err(format!("{} already exists; give another -output", archive.display())),
-        Some(_) if name.len() > archive::LONGEST_NAME => Err(format!("the name in -output, {name:?}, must have at most {} bytes", archive::LONGEST_NAME)),
+        Some(_) if name.len() > archive::LONGEST_NAME => {
+            Err(format!("the name in -output, {name:?}, must have at most {} bytes", archive::LONGEST_NAME))
+        }
         Some(_) | None => Ok(()),
     }
 }

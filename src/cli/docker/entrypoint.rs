@@ -7,6 +7,7 @@ use crate::cli::agent;
 use crate::cli::args::{Args, FlagSpec};
 use crate::cli::call::Invocation;
 use crate::cli::help::{self, HelpTopic};
+use crate::cli::program::ProgramName;
 use crate::cli::report::{CommandResult, Report};
 use crate::cli::supervise::say;
 use crate::runtime::Runtime;
@@ -52,7 +53,7 @@ impl ContainerTask {
 
 /// Whether commands begin with this word.
 fn is_command(word: &str) -> bool {
-    let is_known = match help::find(&[word.to_owned(), "-help".to_owned()]) {
+    let is_known = match help::find(&[word.to_owned(), "-help".to_owned()], ProgramName::Muster) {
         HelpTopic::Command(..) => true,
         HelpTopic::Other(report) => report.code == 0,
     };

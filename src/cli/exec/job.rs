@@ -57,7 +57,8 @@ async fn create_session<T: AgentTransport>(plan: &ExecPlan, agent: &RemoteAgent<
         // Our own node may be unknown there, so the session is a server's, and only its TTL ends it.
         let servers = agent.ask("GET", "/v1/health/service/consul", QueryParams::default().with("passing", "true"), Vec::new()).await;
         let servers: Value = decoded(&found(servers)?.body)?;
-        let none = || format!("no healthy server of {datacenter} is listed. With ACLs, the token needs service:read on consul, and node:read");
+        let none =
+            || format!("no healthy server of {datacenter} is listed. With ACLs, the token needs service:read on consul, and node:read");
         session["Node"] = servers.pointer("/0/Node/Node").ok_or_else(none)?.clone();
         session["NodeChecks"] = json!([]);
     }

@@ -53,7 +53,8 @@ impl<'a> JobResults<'a> {
 
     /// Which of these keys to take next, in that order, and whether these are all that are new.
     pub(super) fn due<'n>(&self, names: impl Iterator<Item = &'n str>) -> (Vec<&'n str>, bool) {
-        let new: BTreeMap<_, _> = names.filter(|name| !self.taken.contains(*name)).filter_map(|name| Some((meaning(name)?, name))).collect();
+        let new: BTreeMap<_, _> =
+            names.filter(|name| !self.taken.contains(*name)).filter_map(|name| Some((meaning(name)?, name))).collect();
         (new.values().copied().take(BATCH).collect(), new.len() <= BATCH)
     }
 

@@ -81,7 +81,8 @@ fn plan(line: &str) -> Result<ExecPlan, String> {
     ExecPlan::of(&Invocation { args, surroundings: &Fake::fed("date\n") })
 }
 
-const WHOLE: [(&str, &str); 5] = [("a/ack", ""), ("a/out/00000", "one\ntw"), ("a/out/00001", ""), ("a/out/00002", "o\nend"), ("a/exit", "0")];
+const WHOLE: [(&str, &str); 5] =
+    [("a/ack", ""), ("a/out/00000", "one\ntw"), ("a/out/00001", ""), ("a/out/00002", "o\nend"), ("a/exit", "0")];
 
 #[test]
 fn lines_are_printed_whole_and_before_the_exit_code_however_they_come() {

@@ -9,12 +9,72 @@ pub(super) mod put;
 pub(super) mod rollback;
 
 use super::args::{FlagSpec, value};
-use super::call::Invocation;
-use super::client::{Client, QueryParams, decoded, path, unexpected};
+use super::call::{Action, CliCommand, Invocation};
+use super::client::{CLIENT_FLAGS, Client, QueryParams, SERVER_FLAGS, decoded, path, unexpected};
 use super::files::{LONGEST_INPUT, read_file};
 use crate::api::from_base64;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
+
+/// The commands below `kv`, in alphabetical order.
+pub(super) const COMMANDS: &[CliCommand] = &[
+    CliCommand {
+        name: "kv delete",
+        arguments: "KEY",
+        about: "Deletes a key or all keys with a prefix.",
+        example: "-recurse app/old/",
+        flags: || [delete::FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        action: Action::Report(delete::run),
+    },
+    CliCommand {
+        name: "kv export",
+        arguments: "[PREFIX]",
+        about: "Prints keys as JSON that kv import takes.",
+        example: "app/ > keys.json",
+        flags: || [CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        action: Action::Report(export::run),
+    },
+    CliCommand {
+        name: "kv get",
+        arguments: "[KEY]",
+        about: "Prints a value, or all below a prefix.",
+        example: "app/greeting",
+        flags: || [get::FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        action: Action::Report(get::run),
+    },
+    CliCommand {
+        name: "kv history",
+        arguments: "KEY",
+        about: "Prints the recent changes of a key.",
+        example: "app/greeting",
+        flags: || [history::FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        action: Action::Report(history::run),
+    },
+    CliCommand {
+        name: "kv import",
+        arguments: "[DATA|@FILE|-]",
+        about: "Writes keys that kv export printed, or that the HTTP API answered.",
+        example: "@keys.json",
+        flags: || [import::FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        action: Action::Report(import::run),
+    },
+    CliCommand {
+        name: "kv put",
+        arguments: "KEY [DATA|@FILE|-]",
+        about: "Writes a value.",
+        example: "app/greeting hello",
+        flags: || [put::FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        action: Action::Report(put::run),
+    },
+    CliCommand {
+        name: "kv rollback",
+        arguments: "KEY",
+        about: "Makes a key what it was at an index.",
+        example: "-index=42 app/greeting",
+        flags: || [rollback::FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        action: Action::Report(rollback::run),
+    },
+];
 
 /// The flag of changes that a lock protects.
 const FENCE: FlagSpec =

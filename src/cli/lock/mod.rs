@@ -111,7 +111,10 @@ impl LockPlan {
             terms: HoldTerms {
                 ttl: args.duration("ttl")?.unwrap_or(USUAL),
                 lock_delay: if limit == 1 { lock_delay } else { Duration::ZERO },
-                monitor_retry: args.number("monitor-retry").map_err(|e| format!("Number for 'monitor-retry' must be >= 0: {e}"))?.unwrap_or(MONITOR_RETRY),
+                monitor_retry: args
+                    .number("monitor-retry")
+                    .map_err(|e| format!("Number for 'monitor-retry' must be >= 0: {e}"))?
+                    .unwrap_or(MONITOR_RETRY),
             },
             value: args.value("value").or(args.value("name")).map(str::to_owned),
             passes_stdin: args.is_on("pass-stdin"),
@@ -134,7 +137,9 @@ fn checked_prefix(given: &str) -> Result<&str, String> {
 
 /// `-try` and `-timeout`, which mean the same.
 fn timeout(args: &Args) -> Result<Option<Duration>, String> {
-    if let Some((flag, given)) = ["try", "timeout"].into_iter().find_map(|flag| Some((flag, args.value(flag).filter(|text| text.starts_with('-'))?))) {
+    if let Some((flag, given)) =
+        ["try", "timeout"].into_iter().find_map(|flag| Some((flag, args.value(flag).filter(|text| text.starts_with('-'))?)))
+    {
         return Err(format!("Timeout must be positive: -{flag} is {given}"));
     }
     match (args.duration("try")?, args.duration("timeout")?) {

@@ -2,3 +2,59 @@
 
 pub(super) mod autopilot;
 pub(super) mod raft;
+
+use super::call::{Action, CliCommand};
+use super::client::{CLIENT_FLAGS, SERVER_FLAGS};
+use super::report::FORMAT;
+
+/// The commands below `operator`, in alphabetical order.
+pub(super) const COMMANDS: &[CliCommand] = &[
+    CliCommand {
+        name: "operator autopilot get-config",
+        arguments: "",
+        about: "Shows autopilot's settings.",
+        example: "",
+        flags: || [&[FORMAT], CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        action: Action::Report(autopilot::show_config),
+    },
+    CliCommand {
+        name: "operator autopilot set-config",
+        arguments: "",
+        about: "Changes autopilot's settings.",
+        example: "-min-quorum=3",
+        flags: || [autopilot::CONFIG_FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        action: Action::Report(autopilot::change_config),
+    },
+    CliCommand {
+        name: "operator autopilot state",
+        arguments: "",
+        about: "Shows how autopilot sees the servers.",
+        example: "",
+        flags: || [&[FORMAT], CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        action: Action::Report(autopilot::state),
+    },
+    CliCommand {
+        name: "operator raft list-peers",
+        arguments: "",
+        about: "Lists the servers in Raft.",
+        example: "-stale",
+        flags: || [&[FORMAT], CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        action: Action::Report(raft::list_peers),
+    },
+    CliCommand {
+        name: "operator raft remove-peer",
+        arguments: "",
+        about: "Removes a server from Raft.",
+        example: "-address=10.0.0.3:8300",
+        flags: || [raft::REMOVE_FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        action: Action::Report(raft::remove_peer),
+    },
+    CliCommand {
+        name: "operator raft transfer-leader",
+        arguments: "",
+        about: "Hands leadership to another server.",
+        example: "",
+        flags: || [raft::TRANSFER_FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        action: Action::Report(raft::transfer_leader),
+    },
+];

@@ -6,8 +6,47 @@ pub(super) mod lint;
 pub(super) mod register;
 
 use super::agent::read_argument;
+use super::call::{Action, CliCommand};
+use super::client::{CLIENT_FLAGS, SERVER_FLAGS};
+use super::report::FORMAT;
 use crate::config::Sources;
 use crate::model::ServiceDefinition;
+
+/// The commands below `services`, in alphabetical order.
+pub(super) const COMMANDS: &[CliCommand] = &[
+    CliCommand {
+        name: "services deregister",
+        arguments: "[FILE...]",
+        about: "Deregisters services from the agent.",
+        example: "-id=web",
+        flags: || [deregister::FLAGS, CLIENT_FLAGS].concat(),
+        action: Action::Report(deregister::run),
+    },
+    CliCommand {
+        name: "services history",
+        arguments: "SERVICE",
+        about: "Lists the last changes of a service's checks.",
+        example: "web",
+        flags: || [&[FORMAT], CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        action: Action::Report(history::run),
+    },
+    CliCommand {
+        name: "services lint",
+        arguments: "[FILE...]",
+        about: "Tells which services have checks that prove little.",
+        example: "",
+        flags: || [lint::FLAGS, CLIENT_FLAGS].concat(),
+        action: Action::Report(lint::run),
+    },
+    CliCommand {
+        name: "services register",
+        arguments: "[FILE...]",
+        about: "Registers services with the agent.",
+        example: "-name=web -port=8080 -tag=v2",
+        flags: || [register::FLAGS, CLIENT_FLAGS].concat(),
+        action: Action::Report(register::run),
+    },
+];
 
 /// The services that files or folders define, in their order.
 fn defined_in(paths: &[String]) -> Result<Vec<ServiceDefinition>, String> {

@@ -4,10 +4,40 @@ pub(super) mod inspect;
 pub(super) mod restore;
 pub(super) mod save;
 
+use super::call::{Action, CliCommand};
+use super::client::{CLIENT_FLAGS, SERVER_FLAGS};
 use crate::state::archive::{ArchiveError, ArchiveReader, Meta, TableSize, Tally};
 use crate::state::kv::Entry;
 use std::fs::File;
 use std::io::{BufReader, ErrorKind};
+
+/// The commands below `snapshot`, in alphabetical order.
+pub(super) const COMMANDS: &[CliCommand] = &[
+    CliCommand {
+        name: "snapshot inspect",
+        arguments: "FILE",
+        about: "Shows what a snapshot holds.",
+        example: "backup.snap",
+        flags: || [inspect::FLAGS].concat(),
+        action: Action::Report(inspect::run),
+    },
+    CliCommand {
+        name: "snapshot restore",
+        arguments: "FILE",
+        about: "Puts a snapshot in the place of the cluster's state.",
+        example: "backup.snap",
+        flags: || [CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        action: Action::Report(restore::run),
+    },
+    CliCommand {
+        name: "snapshot save",
+        arguments: "FILE",
+        about: "Saves the cluster's state.",
+        example: "backup.snap",
+        flags: || [CLIENT_FLAGS, SERVER_FLAGS].concat(),
+        action: Action::Report(save::run),
+    },
+];
 
 /// Bytes of a state that are looked at together.
 const PIECE: usize = 1 << 20;
@@ -20,7 +50,9 @@ fn open(file: &str) -> Result<File, String> {
 fn check(file: &str, opened: &File, each: &mut dyn FnMut(&Entry)) -> Result<(Meta, Vec<TableSize>), String> {
     let wrong = |e: &dyn std::fmt::Display| format!("{file}: {e}");
     let damaged = |e: ArchiveError| match e {
-        ArchiveError::Compression(e) if e.kind() == ErrorKind::UnexpectedEof => wrong(&"failed to decompress snapshot: unexpected EOF, it is cut off"),
+        ArchiveError::Compression(e) if e.kind() == ErrorKind::UnexpectedEof => {
+            wrong(&"failed to decompress snapshot: unexpected EOF, it is cut off")
+        }
         other => wrong(&other),
     };
     let mut reader = ArchiveReader::open(BufReader::with_capacity(PIECE, opened)).map_err(damaged)?;

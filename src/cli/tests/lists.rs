@@ -30,7 +30,11 @@ fn lists_are_json_and_nothing_else_when_asked() {
         ("GET /v1/kv/none?keys=true&separator=%2F", 404, ""),
         ("GET /v1/operator/keyring", 200, r#"[{"WAN": true, "Keys": {"k": 3}}]"#),
         ("GET /v1/operator/autopilot/configuration", 200, AUTOPILOT),
-        ("GET /v1/operator/raft/configuration", 200, r#"{"Servers": [{"ID": "i", "Node": "s1", "Address": "a", "Leader": true, "Voter": true}]}"#),
+        (
+            "GET /v1/operator/raft/configuration",
+            200,
+            r#"{"Servers": [{"ID": "i", "Node": "s1", "Address": "a", "Leader": true, "Voter": true}]}"#,
+        ),
         ("GET /v1/agent/self", 200, r#"{"Stats": {"raft": {"term": "2"}}}"#),
     ]);
     for (line, pointer, expected) in [
