@@ -4,8 +4,8 @@ use super::call::{Action, CliCommand};
 use super::client::{CLIENT_FLAGS, DATACENTER, SERVER_FLAGS};
 use super::report::FORMAT;
 use super::{
-    agent, catalog, debug, docker, event, exec, info, join, keyring, kv, leave, lock, maint, members, monitor, operator, proxy,
-    registrator, reload, rtt, run, services, snapshot, supervise, tags, tls, validate, version, watch,
+    agent, catalog, completion, debug, docker, event, exec, info, join, keyring, kv, leave, lock, maint, manual, members, monitor,
+    operator, proxy, registrator, reload, rtt, run, services, snapshot, supervise, tags, tls, validate, version, watch,
 };
 
 /// Groups of commands, for their help.
@@ -71,6 +71,14 @@ const COMMANDS: &[CliCommand] = &[
         example: "-tags -filter='v2 in ServiceTags'",
         flags: || [catalog::SERVICE_FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(catalog::services),
+    },
+    CliCommand {
+        name: "completion",
+        arguments: "bash|zsh|fish",
+        about: "Prints the script with which a shell completes commands and flags.",
+        example: "bash > muster.bash",
+        flags: || [completion::FLAGS].concat(),
+        action: Action::Report(completion::run),
     },
     CliCommand {
         name: "debug",
@@ -201,6 +209,14 @@ const COMMANDS: &[CliCommand] = &[
         example: "-enable -service=web -reason='new disk'",
         flags: || [maint::FLAGS, CLIENT_FLAGS].concat(),
         action: Action::Report(maint::run),
+    },
+    CliCommand {
+        name: "man",
+        arguments: "FOLDER",
+        about: "Writes the manual pages of all commands into a folder.",
+        example: "man/man1",
+        flags: Vec::new,
+        action: Action::Report(manual::run),
     },
     CliCommand {
         name: "members",

@@ -7,6 +7,7 @@ mod call;
 mod catalog;
 mod client;
 mod command;
+mod completion;
 mod debug;
 mod docker;
 mod event;
@@ -22,6 +23,7 @@ mod kv;
 mod leave;
 mod lock;
 mod maint;
+mod manual;
 mod members;
 mod monitor;
 mod operator;
@@ -84,6 +86,9 @@ enum CommandEnd {
 }
 
 fn carry_out(args: &[String], surroundings: &dyn CommandEnvironment) -> CommandEnd {
+    if let Some(words) = completion::for_shell(args, surroundings) {
+        return CommandEnd::Report(words);
+    }
     let program = surroundings.program();
     if matches!(args, [only] if matches!(only.as_str(), "-v" | "-version" | "--version")) {
         return CommandEnd::Report(Report::text(version::text(program)));

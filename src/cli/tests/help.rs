@@ -1,4 +1,4 @@
-//! What is made from the table of commands: help with examples, and the program's two names.
+//! What is made from the table of commands: help with examples, completion, manual pages, and the program's two names.
 
 use super::{Fake, out};
 use crate::cli::args::Args;
@@ -37,4 +37,59 @@ fn called_consul_it_says_which_consul_it_follows_and_then_what_it_is() {
     assert!(out(&consul.line("version -format=json")).contains("\"Version\": \"1.10.11\""));
     let help = out(&consul.line("kv get -h"));
     assert!(help.starts_with("Usage: consul kv get [flags] [KEY]\n") && help.contains("$ consul kv get "), "{help}");
+}
+
+fn completed(line: &str) -> String {
+    let printed = out(&Fake::default().run(&["completion", "-line", line]));
+    printed.lines().map(|line| line.split_once('\t').unwrap().0).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_line_is_completed_with_what_may_stand_there() {
+    for (line, words) in [
+        ("muster k", "keygen keyring kv"),
+        ("/usr/bin/muster  operator ", "autopilot raft"),
+        ("muster help kv g", "get"),
+        ("muster kv get -re", "-recurse"),
+        ("muster kv get -token x -stale --ke", "--keys"),
+        ("muster members -format ", "json pretty"),
+        ("muster members -token -", ""),
+        ("muster lock x ls -", ""),
+        ("muster snapshot save ", ""),
+        ("muster nonsense ", ""),
+    ] {
+        assert_eq!(completed(line), words, "{line}");
+    }
+    for command in commands() {
+        assert!(completed(&format!("muster {}", command.name)).split(' ').any(|word| command.name.ends_with(word)), "{}", command.name);
+        assert_eq!(
+            completed(&format!("muster {} -", command.name)).split_whitespace().count(),
+            (command.flags)().len(),
+            "{}",
+            command.name
+        );
+    }
+}
+
+#[test]
+fn a_shell_that_was_set_up_for_consul_is_answered() {
+    let mut fake = Fake::default();
+    fake.env.extend([("COMP_LINE", "consul kv ex a"), ("COMP_POINT", "12")]);
+    assert_eq!((out(&fake.line("consul ex kv")), out(&fake.run(&[]))), ("export\n".to_owned(), "export\n".to_owned()));
+    assert!(out(&fake.line("kv get -h")).starts_with("Usage"), "a command is carried out all the same");
+}
+
+#[test]
+fn every_command_has_a_manual_page_with_all_its_flags() {
+    let folder = std::env::temp_dir().join(format!("muster-man-{}", std::process::id()));
+    out(&Fake::default().run(&["man", folder.to_str().unwrap()]));
+    let page = |title: &str| std::fs::read_to_string(folder.join(format!("{title}.1"))).unwrap().replace("\\-", "-");
+    for command in commands() {
+        let title = format!("muster-{}", command.name.replace(' ', "-"));
+        let text = page(&title);
+        assert!((command.flags)().iter().all(|flag| text.contains(&format!("\\&-{}", flag.name))), "{text}");
+        assert!(page("muster").contains(&format!("{title}(1)")), "{title}");
+    }
+    assert_eq!(std::fs::read_dir(&folder).unwrap().count(), commands().count() + GROUPS.len() + 1);
+    std::fs::remove_dir_all(folder).unwrap();
 }

@@ -1,0 +1,76 @@
+//! `man`: a manual page for the program, for each group and for each command.
+
+use super::args::FlagArity;
+use super::call::{CliCommand, Invocation};
+use super::command::{GROUPS, commands};
+use super::files::UnfinishedPath;
+use super::help::{ABOUT, example_of_group};
+use super::program::ProgramName::Muster;
+use super::report::{CommandResult, Report};
+use super::version::VERSION;
+use crate::runtime::os_text;
+use std::fs;
+use std::path::Path;
+
+const EXIT_CODES: [(&str, &str); 5] = [
+    ("0", "It worked."),
+    ("1", "It did not work, or the command line is wrong. Standard error says why."),
+    ("2", "No member matched, a member kept silent, or a command that was run failed."),
+    ("74", "The disk failed under an agent's log."),
+    ("127", "There is no such command."),
+];
+
+pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
+    let folder = Path::new(call.args.only_word("FOLDER")?);
+    let failed = |e: std::io::Error| format!("Error writing pages in {}: {}", folder.display(), os_text(&e));
+    fs::create_dir_all(folder).map_err(failed)?;
+    let groups = [("", ABOUT)].iter().chain(GROUPS).map(|(name, about)| (*name, of_group(name, about)));
+    let pages: Vec<(&str, String)> = groups.chain(commands().map(|command| (command.name, of_command(command)))).collect();
+    for (name, text) in &pages {
+        let file = UnfinishedPath::of(&folder.join(format!("{}.1", title(name))));
+        fs::write(&file.beside, text).and_then(|()| file.finish()).map_err(failed)?;
+    }
+    Ok(Report::line(format_args!("Wrote {} pages to {}", pages.len(), folder.display())))
+}
+
+/// What the page of a command or group is called.
+fn title(name: &str) -> String {
+    format!("muster {name}").trim_end().replace(' ', "-")
+}
+
+/// Text as roff takes it, wherever in a line it stands, so that what is copied from the page can be typed.
+fn escaped(text: &str) -> String {
+    format!("\\&{}", text.replace('\\', "\\e").replace('-', "\\-").replace('\'', "\\(aq").replace('"', "\\(dq"))
+}
+
+fn head(name: &str, about: &str, usage: &str) -> String {
+    let (title, about, usage) = (title(name), escaped(about), escaped(usage));
+    format!(".TH {} 1 \"\" \"Muster {VERSION}\"\n.nh\n.ad l\n.SH NAME\n{title} \\- {about}\n.SH SYNOPSIS\n{usage}\n", title.to_uppercase())
+}
+
+fn section<'a>(heading: &str, items: impl Iterator<Item = (String, &'a str)>) -> String {
+    let items: String = items.map(|(term, about)| format!(".TP\n\\fB{}\\fR\n{}\n", escaped(&term), escaped(about))).collect();
+    if items.is_empty() { items } else { format!(".SH {heading}\n{items}") }
+}
+
+fn foot(name: &str, example: &str) -> String {
+    let above = title(name.rsplit_once(' ').map_or("", |(group, _)| group));
+    let above = if name.is_empty() { "muster-agent" } else { &above };
+    format!(".SH EXAMPLE\n.nf\n{}\n.fi\n.SH SEE ALSO\n.BR {above} (1)\n", escaped(example))
+}
+
+fn of_command(command: &CliCommand) -> String {
+    let flags = (command.flags)().into_iter();
+    let flags = flags.map(|flag| (format!("-{}{}", flag.name, if flag.takes == FlagArity::Value { "=VALUE" } else { "" }), flag.about));
+    head(command.name, command.about, &command.usage(Muster))
+        + &section("OPTIONS", flags)
+        + &foot(command.name, &command.example_line(Muster))
+}
+
+fn of_group(group: &str, about: &str) -> String {
+    let prefix = if group.is_empty() { String::new() } else { format!("{group} ") };
+    let inside = commands().filter(|command| command.name.starts_with(&prefix)).map(|one| (format!("{}(1)", title(one.name)), one.about));
+    let codes = EXIT_CODES.into_iter().filter(|_| group.is_empty()).map(|(code, meaning)| (code.to_owned(), meaning));
+    let head = head(group, about, &format!("muster {prefix}COMMAND [flags] [arguments]"));
+    head + &section("COMMANDS", inside) + &section("EXIT STATUS", codes) + &foot(group, &example_of_group(group, Muster))
+}
