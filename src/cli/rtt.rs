@@ -62,7 +62,11 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let (located, pool) = if wan { (in_wan(&client, &[&one, &other])?, "WAN") } else { (in_lan(&client)?, "LAN") };
     let find = |name: &str| {
         let found = located.iter().find(|(node, _)| node.eq_ignore_ascii_case(name)).map(|(_, shape)| shape);
-        found.ok_or_else(|| format!("Could not find a coordinate for node {name:?}"))?.coordinate()
+        found
+            .ok_or_else(|| {
+                format!("Could not find a coordinate for node {name:?}. A new node has none yet; with ACLs, the token needs node:read")
+            })?
+            .coordinate()
     };
     let rtt = find(&one)?.seconds(&find(&other)?);
     Ok(Report::line(format!("Estimated {one} <-> {other} rtt: {:.3} ms (using {pool} coordinates)", rtt * 1000.0)))

@@ -42,7 +42,7 @@ fn the_round_trip_between_two_nodes_is_estimated() {
     ]);
     assert_eq!(out(&agent.line("rtt a b")), "Estimated a <-> b rtt: 1.200 ms (using LAN coordinates)\n");
     assert_eq!(out(&agent.line("rtt a")), "Estimated a <-> b rtt: 1.200 ms (using LAN coordinates)\n");
-    assert_eq!(agent.line("rtt a x").err, "Could not find a coordinate for node \"x\"\n");
+    assert!(agent.line("rtt a x").err.starts_with("Could not find a coordinate for node \"x\". "));
     assert_eq!(agent.line("rtt").code, 1);
 }
 

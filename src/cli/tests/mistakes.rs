@@ -1,6 +1,29 @@
-//! Mistakes that are told in the words which Consul's users look for.
+//! Mistakes on a command line, and that they are told in the words which Consul's users look for.
 
 use super::{Fake, out, refusal};
+use crate::cli::args::FlagArity;
+use crate::cli::command::commands;
+
+#[test]
+fn every_command_refuses_a_wrong_flag_and_a_missing_argument() {
+    let fake = Fake::default();
+    for command in commands() {
+        let name = command.name;
+        let said = refusal(&fake.line(&format!("{name} -no-such-flag")));
+        assert_eq!(said, format!("flag provided but not defined: -no-such-flag\n'muster {name} -help' tells its flags"));
+        for flag in (command.flags)() {
+            let wrong = if flag.takes == FlagArity::Value { "" } else { "=perhaps" };
+            let said = refusal(&fake.line(&format!("{name} -{}{wrong}", flag.name)));
+            assert!(said.lines().next().unwrap().ends_with(&format!(" -{}", flag.name)), "{name}: {said}");
+        }
+        if command.arguments.trim_start_matches("-- ").starts_with(char::is_alphabetic) {
+            let report = fake.line(name);
+            let code = if name == "docker run-line" { 2 } else { 1 };
+            assert!(report.code == code && report.out.is_empty() && !report.err.is_empty(), "{name}: {report:?}");
+        }
+    }
+    assert!(fake.requests().is_empty(), "{:?}", fake.requests());
+}
 
 #[test]
 fn a_mistake_is_told_before_the_agent_is_asked() {
