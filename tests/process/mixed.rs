@@ -16,7 +16,7 @@ const ENOUGH: u32 = 20;
 const ORDERS: [[usize; 3]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
 
 /// The binary of the release, unless there is none.
-fn old_binary() -> Option<PathBuf> {
+pub(super) fn old_binary() -> Option<PathBuf> {
     if let Some(path) = std::env::var_os("OLD_BIN") {
         return Some(path.into());
     }

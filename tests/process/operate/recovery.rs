@@ -1,0 +1,94 @@
+//! The steps of `docs/operations.md`, as they are written.
+
+use super::machines::Machines;
+use super::pages::{Typed, section};
+use crate::process::text;
+
+fn steps(heading: &str) -> Vec<Typed> {
+    section("operations.md", heading)
+}
+
+#[test]
+fn a_lost_server_is_replaced() {
+    let mut machines = Machines::installed("replace");
+    machines.follow(&section("install.md", "The name consul"), ..);
+    machines.kill("s3");
+    machines.follow(&steps("Replace a lost server"), 1..);
+    machines.are_whole(&["s1", "s2", "s4"]);
+    machines.until("s4", "muster members | cut -d ' ' -f 1", "Node\nc1\ns1\ns2\ns4");
+}
+
+#[test]
+fn the_last_server_of_three_becomes_a_cluster_again() {
+    let mut machines = Machines::installed("majority");
+    machines.until("s1", "muster kv get -stale app/greeting", "hello");
+    machines.kill("s2");
+    machines.kill("s3");
+    machines.follow(&steps("Recover from a lost majority"), 1..);
+    assert!(!machines.site.folder.join("s1/var/lib/muster/raft/peers.json").exists());
+    machines.are_whole(&["s1"]);
+    let replace = steps("Replace a lost server");
+    // Both start before either is waited for, which is quicker.
+    for (steps, new) in [(2..4, "s4"), (2..4, "s5"), (4..5, "s4"), (4..5, "s5")] {
+        machines.follow_renamed(&replace, steps, &[("s4", new)]);
+    }
+    machines.are_whole(&["s1", "s4", "s5"]);
+}
+
+/// `s1` has missed a write, `s2` has it, and `s3` is told nothing and comes back later.
+#[test]
+fn of_several_survivors_the_newest_data_count_and_a_wrong_file_changes_nothing() {
+    let mut machines = Machines::installed("survivors");
+    machines.run("s1", "sudo systemctl stop muster");
+    machines.until("s2", "muster kv put newest yes", "Success! Data written to: newest");
+    machines.kill("s2");
+    machines.kill("s3");
+    let listed = |hosts: &[u8]| {
+        let entry = |n: &u8| format!(r#"{{"id": "$(cat s{n}/var/lib/*/node-id)", "address": "10.0.0.{n}:8300"}}"#);
+        format!("cat > /var/lib/muster/raft/peers.json <<EOF\n[{}]\nEOF", hosts.iter().map(entry).collect::<Vec<_>>().join(","))
+    };
+    machines.run("s1", &listed(&[2]));
+    let agent = machines.agent("s1");
+    let refused = crate::process::muster().arg("agent").args(&agent.flags).output().expect("the binary runs");
+    let said = text(&refused.stdout) + &text(&refused.stderr);
+    assert!(refused.status.code() == Some(1) && said.contains("raft/peers.json: it must list this server"), "{said}");
+    // The first file names a server that does not come, and is corrected.
+    machines.run("s1", &listed(&[1, 2, 3]));
+    machines.run("s1", "sudo systemctl start muster");
+    machines.kill("s1");
+    for host in ["s1", "s2"] {
+        machines.run(host, &listed(&[1, 2]));
+        machines.run(host, "sudo systemctl start muster");
+    }
+    machines.until("s1", "muster kv get -stale newest", "yes");
+    machines.run("s3", "sudo systemctl start muster");
+    machines.are_whole(&["s1", "s2", "s3"]);
+    // What is left is an ordinary cluster, which starts from its disks and does with a majority.
+    ["s1", "s2", "s3"].into_iter().for_each(|host| machines.kill(host));
+    ["s1", "s3"].into_iter().for_each(|host| machines.run(host, "sudo systemctl start muster"));
+    machines.until("s1", "muster kv get newest", "yes");
+}
+
+#[test]
+fn a_backup_is_restored_into_a_new_cluster() {
+    let mut machines = Machines::installed("restore");
+    for typed in steps("See how the cluster is").iter().chain(&steps("Back up and restore")) {
+        machines.run("s1", &typed.line);
+    }
+    machines.run("c1", "muster kv put app/greeting later");
+    machines.follow(&steps("Restore into a new cluster"), 1..);
+    machines.are_whole(&["s1", "s2", "s3"]);
+    // The archive knows nodes of these names by other IDs.
+    machines.run("s2", "muster services register -name=db");
+    machines.until("c1", "muster catalog services", "consul\ndb\nweb");
+}
+
+#[test]
+fn a_cluster_moves_to_new_addresses() {
+    let (mut machines, steps) = (Machines::installed("move"), steps("Move to new addresses"));
+    machines.follow(&steps, 1..2);
+    machines.network = 1;
+    machines.follow(&steps, 3..);
+    machines.are_whole(&["s1", "s2", "s3"]);
+    machines.until("s1", "muster catalog nodes | grep -c '10.0.1.'; muster catalog services", "4\nconsul\nweb");
+}
