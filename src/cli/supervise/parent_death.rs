@@ -113,6 +113,10 @@ pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
     set_parent_process_death_signal(Some(Signal::TERM)).map_err(|e| format!("Error tying {program} to its parent: {e}"))?;
     // It may have gone before we asked.
     let stands = getppid().is_some_and(|pid| u64::try_from(pid.as_raw_nonzero().get()) == Ok(parent));
+    if !stands && call.args.is_on("poised") {
+        // It was only made ready, and whoever gave up has said why.
+        return Ok(Report { code: 1, ..Report::default() });
+    }
     if !stands {
         return Err(format!("{program} is not started: the process {parent} that wanted it has gone"));
     }
