@@ -27,6 +27,7 @@ mod minority;
 mod mixed;
 mod observe;
 mod open_files;
+mod operate;
 mod partition;
 mod patroni;
 mod proxy;

@@ -1,8 +1,5 @@
 //! Commands that start others, which must not outlive them: under `muster lock`, `muster run` and `muster watch`.
 
-#[path = "operate/mod.rs"]
-mod operate;
-
 use super::{Agent, LONG, Site, eventually, muster, text};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
