@@ -124,6 +124,9 @@ fn a_history_is_judged_by_either_command_and_its_exit_code_is_the_verdict() {
     assert!(sim("check right.log wrong.log --html wrong.html", 1).contains("b has no place: get: nothing"));
     assert!(std::fs::read_to_string(format!("{FOLDER}/wrong.html")).unwrap().contains("wrong.log: WRONG"));
     assert!(sim("check history wrong.log --budget 1", 6).contains("Try --budget 4"));
+    assert!(sim("check right.log --html ./right.log", 2).contains("would overwrite"));
+    let full = std::fs::File::create("/dev/full").unwrap();
+    assert_eq!(command("check history missing.log").stderr(full).status().unwrap().code(), Some(2));
     assert!(sim("check history broken.log", 2).starts_with("broken.log: line 4: [ must be closed by ]"));
 }
 

@@ -3,7 +3,6 @@
 
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader, Read};
-use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -90,7 +89,7 @@ fn a_given_process_is_paused_and_goes_on_after_ctrl_c() {
     let ip = format!("127.{}.{low}.200", high | 0x80);
     let mut agent = Agent(command(&format!("agent -dev -log-level=error -bind={ip} -client={ip}")).spawn().unwrap());
     let (began, address) = (Instant::now(), format!("{ip}:8500"));
-    while TcpStream::connect(&address).is_err() {
+    while run(&format!("check live --http {address} --workload locks --for 100ms --history given.jsonl")).0 != 0 {
         assert!(began.elapsed() < Duration::from_secs(60) && agent.0.try_wait().unwrap().is_none());
         std::thread::sleep(Duration::from_millis(20));
     }

@@ -123,6 +123,9 @@ fn an_index_is_good_for_one_compare_and_set_even_if_nobody_reads_in_between() {
     let (first, second) = ("'op':'cas','expect':5,'value':'b'", "'op':'cas','expect':5,'value':'c'");
     assert_eq!(in_turn(&[put, get, first, &format!("{second},'took':false")]), Verdict::Linearizable);
     assert_eq!(in_turn(&[put, get, first, second]), Verdict::Illegal);
+    let later = "'op':'cas','expect':9,'value':'d'";
+    assert_eq!(in_turn(&[put, first, later]), Verdict::Linearizable);
+    assert_eq!([in_turn(&[put, first, second]), in_turn(&[put, later, first])], [Verdict::Illegal; 2]);
     assert_eq!(in_turn(&[put, get, &format!("{first},'took':false")]), Verdict::Illegal);
     assert_eq!(in_turn(&[put, get, "'op':'delete-cas','expect':4"]), Verdict::Illegal);
 }

@@ -31,7 +31,7 @@ pub struct Judge<'a> {
 impl<'a> Judge<'a> {
     /// By `--format`, `--html` and `--budget`.
     pub fn new(args: &'a Args) -> Result<Judge<'a>, String> {
-        Ok(Judge { json: json_of(args)?, html: args.text("html"), budget: args.number("budget")?.map(Budget::of), worst: None })
+        Ok(Judge { json: json_of(args)?, html: page_path(args)?, budget: args.number("budget")?.map(Budget::of), worst: None })
     }
 
     /// Judges the recording in the file `name`, and prints the verdict.
@@ -70,6 +70,17 @@ impl<'a> Judge<'a> {
             Some(Verdict::Linearizable) | None => Ending::Fine,
         }
     }
+}
+
+/// The file of `--html`, unless it is plain before any work that it cannot be written, or must not be.
+pub fn page_path(args: &Args) -> Result<Option<&str>, String> {
+    let Some(path) = args.text("html") else { return Ok(None) };
+    let real = |path: &str| std::fs::canonicalize(path).or_else(|_| std::path::absolute(path)).unwrap_or_default();
+    if args.words.iter().map(String::as_str).chain(args.text("history")).any(|other| real(other) == real(path)) {
+        return Err(format!("--html {path} would overwrite what it is made from; name another file"));
+    }
+    let is_in_folder = real(path).parent().is_some_and(Path::is_dir) && !real(path).is_dir();
+    if is_in_folder { Ok(Some(path)) } else { Err(format!("--html {path} must be a file in a folder that exists")) }
 }
 
 /// Writes the file of `--html`.

@@ -47,11 +47,7 @@ pub fn run(args: &Args) -> Result<Ending, Failure> {
 fn tell(news: News<'_>) {
     match news {
         News::Progress(line) => terminal::progress(&[line.to_owned()]),
-        News::Remark(line) => {
-            terminal::progress(&[]);
-            // A terminal that was closed must not keep the servers from being cleared away.
-            let _ = writeln!(std::io::stderr(), "{line}");
-        }
+        News::Remark(line) => terminal::complain(line),
     }
 }
 

@@ -89,7 +89,7 @@ pub fn main(given: Vec<String>) -> ExitCode {
         given = &given[1..];
     }
     let Some((name, rest)) = given.split_first() else {
-        eprintln!("{}", usage());
+        terminal::complain(usage());
         return Ending::Usage.into();
     };
     if name == "help" || HELP.contains(&name.as_str()) {
@@ -100,7 +100,7 @@ pub fn main(given: Vec<String>) -> ExitCode {
         return agent(rest);
     }
     let Some((command, rest)) = find(given) else {
-        eprintln!("unknown command {name:?}\n\n{}", usage());
+        terminal::complain(format!("unknown command {name:?}\n\n{}", usage()));
         return Ending::Usage.into();
     };
     if rest.iter().any(|word| HELP.contains(&word.as_str())) {
@@ -113,8 +113,8 @@ pub fn main(given: Vec<String>) -> ExitCode {
     });
     match ended {
         Ok(ending) => return ending.into(),
-        Err(Failure::Usage(what)) => eprintln!("{}: {what}\n\n{}", command.name, usage_of(command)),
-        Err(Failure::File(what)) => eprintln!("{what}"),
+        Err(Failure::Usage(what)) => terminal::complain(format!("{}: {what}\n\n{}", command.name, usage_of(command))),
+        Err(Failure::File(what)) => terminal::complain(what),
     }
     Ending::Usage.into()
 }
@@ -134,7 +134,7 @@ fn agent(mut rest: &[String]) -> ExitCode {
         match Planted::find(name) {
             Ok(planted) => muster::model::simulation::plant_everywhere(planted.switch),
             Err(rule) => {
-                eprintln!("agent: {rule}");
+                terminal::complain(format!("agent: {rule}"));
                 return Ending::Usage.into();
             }
         }

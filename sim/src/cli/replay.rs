@@ -1,7 +1,7 @@
 //! `cargo sim plan`, `replay` and `explain`: one run, looked at closely.
 
 use super::args::Args;
-use super::check::write_page;
+use super::check::{page_path, write_page};
 use super::choice::{json_of, plan_of};
 use super::{Ending, Failure, terminal};
 use crate::log::Capture;
@@ -32,7 +32,7 @@ pub fn replay(args: &Args) -> Result<Ending, Failure> {
     if traces && logs.0.is_empty() {
         logs.0.insert(None, Level::DEBUG);
     }
-    let viewer = Viewer { requests: text.is_some(), text, traces, logs, draws: args.has("html"), until: args.value("until")? };
+    let viewer = Viewer { requests: text.is_some(), text, traces, logs, draws: page_path(args)?.is_some(), until: args.value("until")? };
     let report = Report { file, ..play(plan, viewer) };
     match (json, report.is_right()) {
         (true, _) => terminal::print(report.json()),

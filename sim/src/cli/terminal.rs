@@ -32,10 +32,16 @@ pub fn print(line: impl std::fmt::Display) {
         Ok(()) => {}
         Err(e) if e.kind() == std::io::ErrorKind::BrokenPipe => ENDED.store(true, Ordering::Relaxed),
         Err(e) => {
-            eprintln!("cannot write the output: {e}");
+            complain(format!("cannot write the output: {e}"));
             std::process::exit(2);
         }
     }
+}
+
+/// Prints a line on standard error. If that cannot be written, there is nobody to tell.
+pub fn complain(line: impl std::fmt::Display) {
+    progress(&[]);
+    let _ = writeln!(std::io::stderr(), "{line}");
 }
 
 /// Shows these lines in the place of the last ones, if somebody looks.

@@ -1,6 +1,6 @@
 //! `play`: what happens to a cluster, over many seeds.
 
-use super::check::write_page;
+use super::check::{page_path, write_page};
 use super::choice::{jobs_of, json_of};
 use super::{Args, Ending, Failure, terminal};
 use crate::parallel;
@@ -24,8 +24,9 @@ pub fn run(args: &Args) -> Result<Ending, Failure> {
     let story = Arc::new(story.map_err(|rule| Failure::File(format!("{word}: {rule}")))?);
     let (json, seeds) = (json_of(args)?, args.seeds("seeds")?.unwrap_or(0..story.seeds));
     let (mut figures, mut page) = (Figures::new(&story), None);
+    let html = page_path(args)?;
     terminal::catch_interrupt();
-    let play = |seed| what_if::play(&story, seed, args.has("html") && seed == seeds.start);
+    let play = |seed| what_if::play(&story, seed, html.is_some() && seed == seeds.start);
     parallel::each(seeds.clone(), jobs_of(args)?, play, |seed, (measured, drawn)| {
         page = page.take().or(drawn);
         figures.add(seed, measured);
@@ -33,7 +34,7 @@ pub fn run(args: &Args) -> Result<Ending, Failure> {
         terminal::goes_on()
     });
     terminal::print(if json { figures.json().to_string() } else { figures.table() });
-    if let Some((path, page)) = args.text("html").zip(page) {
+    if let Some((path, page)) = html.zip(page) {
         write_page(path, &page)?;
     }
     Ok(Ending::of(figures.is_as_expected()))

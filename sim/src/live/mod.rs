@@ -17,7 +17,7 @@ pub use nemesis::{Harm, Process};
 pub use network::enter_own_network;
 pub use servers::Launch;
 
-use crate::checker::{Action, FaultSpan, Mode, Nanos, Operation, Outcome, Recording};
+use crate::checker::{Action, FaultSpan, Mode, Nanos, Operation, Outcome, Recording, Verb};
 use futures_util::future::join_all;
 use http::Connection;
 use nemesis::Victims;
@@ -156,6 +156,9 @@ pub fn record(settings: &Settings, target: Target, tell: &dyn Fn(News<'_>)) -> R
         run.began = Instant::now();
         let clients = join_all((0..settings.clients).map(|client| clients::work(&run, client)));
         tokio::join!(biased; run.oversee(interrupted), nemesis::strike(&run, &mut victims), clients);
+        if !run.last_failure.borrow().is_empty() {
+            run.remark(&format!("the last request without an answer: {}", run.last_failure.borrow()));
+        }
         if matches!(victims, Victims::Given { .. }) {
             run.remove_keys().await;
         }
@@ -218,21 +221,31 @@ impl Run<'_> {
         self.recording.borrow_mut().faults.push(FaultSpan { fault, from: self.now(), to: None });
     }
 
-    /// Waits until every agent has taken a delete and answered a read. Of a running cluster one has to, at once.
+    /// Asks for each permission that the workload needs.
+    async fn try_out(&self, connection: &mut Connection, key: &Arc<str>) -> Result<(), NoAnswer> {
+        let api = self.settings.api;
+        api.ask(connection, key, Action::Delete).await?;
+        api.ask(connection, key, Action::Get { mode: Mode::Consistent }).await?;
+        if self.settings.workload == Workload::Locks {
+            let (created, _) = api.ask(connection, key, Action::on_key(key, [Verb::CreateSession(Default::default())])).await?;
+            let id = &created.clauses()[0].key;
+            api.ask(connection, id, Action::on_key(id, [Verb::DestroySession])).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until every agent serves. Of a running cluster one has to, at once.
     async fn wait_for_cluster(&self, victims: &mut Victims) -> Result<(), String> {
         loop {
             let tries = (0..self.endpoints.len()).map(|to| async move {
                 let (mut connection, key) = (self.connect(to), self.key(0));
-                for action in [Action::Delete, Action::Get { mode: Mode::Consistent }] {
-                    let answered = self.settings.api.ask(&mut connection, &key, action).await;
-                    answered.map_err(|failure| format!("{}: {}", connection.name(), failure.reason))?;
-                }
-                Ok(())
+                self.try_out(&mut connection, &key).await.map_err(|failure| format!("{}: {}", connection.name(), failure.reason))
             });
             let problems: Vec<String> = join_all(tries).await.into_iter().filter_map(Result::err).collect();
             let Victims::Own(servers) = victims else {
                 if problems.len() == self.endpoints.len() {
-                    let advice = "Check the addresses of --http, --etcd if it is etcd, and that --token may write the keys of --prefix.";
+                    let advice = "Check --http, and --etcd if it is etcd. HTTPS may need --ca-file, --client-cert and --client-key. \
+                                  --token has to write the keys of --prefix, and for locks sessions.";
                     return Err(format!("the cluster does not serve:\n  {}\n{advice}", problems.join("\n  ")));
                 }
                 problems.iter().for_each(|problem| self.remark(&format!("going on although one does not serve: {problem}")));

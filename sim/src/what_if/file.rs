@@ -205,7 +205,10 @@ impl Story {
             expected: raw.expect,
         };
         for zone in &raw.zone {
-            story.add_zone(zone.get_ref(), &raw.config, folder).map_err(|rule| at(zone.span(), &rule))?;
+            story.check_zone(zone.get_ref()).map_err(|rule| at(zone.span(), &rule))?;
+            story
+                .add_zone(zone.get_ref(), &raw.config, folder)
+                .map_err(|rule| format!("config of zone {}: {rule}", zone.get_ref().name))?;
         }
         let pairs = (0..story.zones.len()).flat_map(|a| (0..raw.zone.len()).filter(move |b| *b != a).map(move |b| (a, b)));
         story.links = pairs.map(|pair| (pair, latency(&raw.network.between_zones, 500, 1_500))).collect();
@@ -236,7 +239,7 @@ impl Story {
         self.agents.iter().filter(move |agent| agent.zone == zone).map(|agent| agent.who).chain([Story::programs_of(zone)])
     }
 
-    fn add_zone(&mut self, raw: &RawZone, config: &RawConfig, folder: &Path) -> Result<(), String> {
+    fn check_zone(&self, raw: &RawZone) -> Result<(), String> {
         let (name, count) = (&raw.name, usize::from(raw.servers) + usize::from(raw.clients));
         let is_word = (1..=30).contains(&name.len()) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
         if !is_word || self.zones.contains(name) || super::faults::GROUPS.contains(&name.as_str()) {
@@ -246,6 +249,11 @@ impl Story {
                 "zone {name} must have a server or a client; there are at most {MOST_ZONES} zones and {MOST_AGENTS} agents"
             ));
         }
+        Ok(())
+    }
+
+    fn add_zone(&mut self, raw: &RawZone, config: &RawConfig, folder: &Path) -> Result<(), String> {
+        let name = &raw.name;
         for (is_server, count, role, own) in
             [(true, raw.servers, "server", &config.servers), (false, raw.clients, "client", &config.clients)]
         {

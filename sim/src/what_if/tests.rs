@@ -58,7 +58,7 @@ fn a_mistake_is_told_with_its_line_and_rule() {
         (&fault("cut a").replace("1s", "soon"), "line 6: \"soon\" must be a time"),
         ("client = 1", "line 5: unknown field `client`"),
         ("[[zone]]\nname = \"a\"\nclients = 1", "line 5: name \"a\" must be"),
-        ("config = [\"missing.hcl\"]", "line 2: missing.hcl: No such file"),
+        ("config = [\"missing.hcl\"]", "config of zone a: missing.hcl: No such file"),
         ("[config]\nhcl = \"performance { raft_multiplier = 99 }\"", "raft_multiplier"),
         ("[expect]\nzones = [\"x\"]", "expect.zones: \"x\" must be a zone"),
     ] {

@@ -12,7 +12,7 @@ pub enum Edn<'a> {
     Atom(&'a str),
     /// A string, with its quotation marks and escapes.
     Text(&'a str),
-    /// A vector, list or set.
+    /// A vector or list; or a set, sorted.
     List(Vec<Edn<'a>>),
     /// Keys and values in turn.
     Map(Vec<Edn<'a>>),
@@ -44,7 +44,12 @@ impl fmt::Display for Edn<'_> {
             Edn::Nil => f.write_str("nil"),
             Edn::Atom(text) | Edn::Text(text) => f.write_str(text),
             Edn::List(values) => write!(f, "[{}]", joined(values)),
-            Edn::Map(values) => write!(f, "{{{}}}", joined(values)),
+            Edn::Map(values) => {
+                // Values are compared as text, and a map has no order.
+                let mut entries: Vec<String> = values.chunks(2).map(joined).collect();
+                entries.sort();
+                write!(f, "{{{}}}", entries.join(" "))
+            }
         }
     }
 }
@@ -71,6 +76,15 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// The same behind values that `#_` discards.
+    pub fn peek_value(&mut self, depth: usize) -> Result<Option<u8>, LineError> {
+        while self.peek().is_some() && self.rest.starts_with("#_") && depth <= DEEPEST {
+            self.take(2);
+            self.within(depth + 1)?;
+        }
+        Ok(self.peek())
+    }
+
     /// Passes so many bytes.
     pub fn take(&mut self, bytes: usize) -> &'a str {
         let taken;
@@ -89,7 +103,7 @@ impl<'a> Reader<'a> {
     }
 
     fn within(&mut self, depth: usize) -> Result<Edn<'a>, LineError> {
-        match self.peek() {
+        match self.peek_value(depth)? {
             _ if depth > DEEPEST => self.refuse(format!("values must not be nested more than {DEEPEST} deep")),
             None => self.refuse("the text ends where a value must follow"),
             Some(b'[') => self.until(b']', depth).map(Edn::List),
@@ -102,7 +116,9 @@ impl<'a> Reader<'a> {
             Some(b'"') => self.text(),
             Some(b'#') if self.rest.starts_with("#{") => {
                 self.take(1);
-                self.until(b'}', depth).map(Edn::List)
+                let mut members = self.until(b'}', depth)?;
+                members.sort_by_cached_key(ToString::to_string);
+                Ok(Edn::List(members))
             }
             Some(b'#') if self.rest.starts_with("#<") => Ok(Edn::Atom(self.take(self.rest.find('>').map_or(2, |end| end + 1)))),
             Some(b'#') if !self.rest.starts_with("##") => {
@@ -116,7 +132,7 @@ impl<'a> Reader<'a> {
     fn until(&mut self, closer: u8, depth: usize) -> Result<Vec<Edn<'a>>, LineError> {
         let (line, opener, mut values) = (self.line, self.take(1), Vec::new());
         loop {
-            match self.peek() {
+            match self.peek_value(depth)? {
                 None => return Err(LineError { line, rule: format!("{opener} must be closed by {}", char::from(closer)) }),
                 Some(byte) if byte == closer => break,
                 Some(_) => values.push(self.within(depth + 1)?),

@@ -47,12 +47,14 @@ pub fn read(text: &str, failed_cas: FailedCas) -> Result<Recording, LineError> {
     let numbered = || (1..).zip(text.lines());
     // A log has other lines too, and may repeat operations without the prefix in its analysis.
     let logged: Vec<(usize, &str)> = numbered().filter_map(|(line, text)| Some((line, behind_prefix(text)?))).collect();
-    let entries: Result<Vec<Entry<'_>>, LineError> = if !logged.is_empty() {
-        logged.into_iter().map(from_line).collect()
-    } else if text.trim_start().starts_with(['{', '[', '(', '#', ';']) {
+    // A line of a log may begin with a bracket too, as in `[main] INFO`.
+    let first = text.trim_start().trim_start_matches(['[', '(']).trim_start();
+    let entries = if first.starts_with(['{', '#', ';', '[', ']', ')']) || first.is_empty() {
         from_edn(text)
+    } else if logged.is_empty() {
+        from_bare_lines(numbered())
     } else {
-        numbered().filter(|(_, text)| !text.trim().is_empty()).map(from_line).collect()
+        logged.into_iter().map(from_line).collect()
     };
     Pairing::new(&entries?, failed_cas).pair()
 }
@@ -62,9 +64,14 @@ fn behind_prefix(line: &str) -> Option<&str> {
     let (_, rest) = line.split_once("jepsen.util").or_else(|| line.split_once("jepsen.print"))?;
     let rest = rest.strip_prefix([':', ' ', '\t'])?.trim_start();
     let rest = rest.strip_prefix("- ").or_else(|| rest.strip_prefix("-\t")).unwrap_or(rest);
-    let mut words = rest.split_whitespace();
-    let process = words.next()?;
-    (process.parse::<u64>().is_ok() || words.next().is_some_and(|word| TYPES.contains(&word))).then_some(rest)
+    is_operation(rest).then_some(rest)
+}
+
+/// Whether a text is meant as an operation, even if it has a mistake.
+fn is_operation(text: &str) -> bool {
+    let mut words = text.split_whitespace();
+    let (is_number, kind) = (words.next().is_some_and(|process| process.parse::<u64>().is_ok()), words.next().unwrap_or_default());
+    TYPES.contains(&kind) || (is_number && (kind.starts_with(':') || text.contains(" :") || text.contains("\t:")))
 }
 
 fn from_line((line, text): (usize, &str)) -> Result<Entry<'_>, LineError> {
@@ -78,9 +85,24 @@ fn from_line((line, text): (usize, &str)) -> Result<Entry<'_>, LineError> {
     let (rest, is_exact) = (reader.rest.trim(), fields[1].number().is_some() && matches!(fields[3], Edn::Atom(":invoke" | ":ok")));
     // A failure or a fault may be told in any words.
     let value = reader.value().or_else(|e| if is_exact { Err(e) } else { Ok(Edn::Text(rest)) })?;
+    if is_exact && fields[3] == Edn::Atom(":invoke") && reader.peek().is_some() {
+        return Err(LineError { line, rule: format!("{:?} must not follow the value of an :invoke", printable(reader.rest)) });
+    }
     let error = if reader.peek().is_some() { Edn::Text(reader.rest) } else { Edn::Nil };
     fields.extend([Edn::Atom(":value"), value, Edn::Atom(":error"), error]);
     Ok(Entry { line, fields: Edn::Map(fields) })
+}
+
+/// Operations without a prefix. The error of one that did not end well may go on over further lines.
+fn from_bare_lines<'a>(lines: impl Iterator<Item = (usize, &'a str)>) -> Result<Vec<Entry<'a>>, LineError> {
+    let mut entries: Vec<Entry<'a>> = Vec::new();
+    for (line, text) in lines.filter(|(_, text)| !text.trim().is_empty()) {
+        let has_error = entries.last().is_some_and(|last| matches!(last.word(":type"), ":fail" | ":info"));
+        if !has_error || is_operation(text) {
+            entries.push(from_line((line, text))?);
+        }
+    }
+    Ok(entries)
 }
 
 /// Maps one after the other, or one list of them.
@@ -88,7 +110,7 @@ fn from_edn(text: &str) -> Result<Vec<Entry<'_>>, LineError> {
     let (mut reader, mut entries) = (Reader { rest: text, line: 1 }, Vec::new());
     let mut closer = reader.peek().and_then(|opener| [(b'[', b']'), (b'(', b')')].into_iter().find(|it| it.0 == opener)).map(|it| it.1);
     reader.take(usize::from(closer.is_some()));
-    while let Some(next) = reader.peek() {
+    while let Some(next) = reader.peek_value(0)? {
         if closer.take_if(|closer| *closer == next).is_some() {
             reader.take(1);
             continue;
@@ -123,7 +145,9 @@ impl<'e, 'a> Pairing<'e, 'a> {
             entries.iter().filter(|entry| entry.word(":type") == ":invoke").any(|entry| {
                 match (entry.word(":f"), pairing.value(entry).pair()) {
                     (":read" | ":get", Some((_, inner))) => *inner == Edn::Nil || inner.pair() == Some((&Edn::Nil, &Edn::Nil)),
-                    (":cas", Some((outer, inner))) => outer.pair().is_none() && inner.pair().is_some(),
+                    (":cas" | ":cas-index", Some((outer, inner))) => outer.pair().is_none() && inner.pair().is_some(),
+                    (":acquire" | ":release", Some((_, inner))) => *inner == Edn::Nil,
+                    (":txn", Some((outer, _))) => !matches!(outer, Edn::List(_)),
                     _ => false,
                 }
             })
@@ -204,6 +228,10 @@ impl<'e, 'a> Pairing<'e, 'a> {
             (key, _) => key.to_string().into(),
         };
         let answer = end.filter(|(end, _)| end.word(":type") == ":ok").map(|(end, _)| end);
+        let key_of = |entry: &Entry<'_>| entry.fields.at(":value").pair().map(|(key, _)| key.to_string());
+        if let Some(answer) = answer.filter(|it| self.has_keys && it.word(":f") == ":read" && key_of(it) != key_of(request)) {
+            return Err(answer.refuse(":value", &format!("must have the key that line {} read", request.line)));
+        }
         let action = self.action(&key, answer.filter(|_| request.word(":f") == ":txn").unwrap_or(request))?;
         let outcome = match end.map(|(end, at)| (end.word(":type"), end, at)) {
             Some((":ok", end, at)) if matches!(action, Action::Get { .. }) => {
@@ -250,13 +278,16 @@ impl<'e, 'a> Pairing<'e, 'a> {
             // Jepsen's mutex has no owner.
             ":acquire" => Action::on_key(key, [Verb::CheckValue(None), Verb::Put(held())]),
             ":release" => Action::on_key(key, [Verb::CheckValue(Some(held())), Verb::Delete]),
-            ":txn" => transaction(value).ok_or_else(|| entry.refuse(":value", "must list [:r key value] and [:w key value] for :txn"))?,
+            ":txn" => {
+                transaction(key, value).ok_or_else(|| entry.refuse(":value", "must list [:r key value] and [:w key value] for :txn"))?
+            }
             _ => return Err(entry.refuse(":f", "must be :read, :write, :delete, :cas, :cas-index, :acquire, :release or :txn")),
         })
     }
 }
 
-fn transaction(value: &Edn<'_>) -> Option<Action> {
+/// Each independent `register` has keys of its own.
+fn transaction(register: &str, value: &Edn<'_>) -> Option<Action> {
     let Edn::List(parts) = value else { return None };
     let clause = |part: &Edn<'_>| {
         let Edn::List(words) = part else { return None };
@@ -266,7 +297,7 @@ fn transaction(value: &Edn<'_>) -> Option<Action> {
             ":w" | ":write" => text_of(value).map_or(Verb::Delete, Verb::Put),
             _ => return None,
         };
-        Some(Clause { key: key.to_string().into(), verb })
+        Some(Clause { key: if register == REGISTER { key.to_string() } else { format!("{register}/{key}") }.into(), verb })
     };
     parts.iter().map(clause).collect::<Option<Arc<[Clause]>>>().filter(|clauses| !clauses.is_empty()).map(Action::Transaction)
 }

@@ -117,6 +117,9 @@ impl Line {
     }
 
     fn action(&self) -> Result<Action, String> {
+        if self.parts.iter().flatten().chain([self]).any(|it| it.op == Op::Get && it.value.is_some()) {
+            return Err("value must stand within found for get".to_owned());
+        }
         Ok(match self.op {
             Op::Put => Action::Put { value: given("value", &self.value)? },
             Op::Cas if self.expect_value.is_none() => {
@@ -247,7 +250,9 @@ pub fn read(text: &str) -> Result<Recording, LineError> {
         let in_words = |e: serde_json::Error| refuse(e.to_string().replace(" at line 1 column ", " at column "));
         match serde_json::from_str::<Line>(text) {
             Ok(raw) => recording.history.operations.push(raw.parse().map_err(refuse)?),
-            Err(_) if text.contains("\"fault\"") => recording.faults.push(serde_json::from_str::<FaultSpan>(text).map_err(in_words)?),
+            Err(_) if text.contains("\"fault\"") && !text.contains("\"op\"") => {
+                recording.faults.push(serde_json::from_str::<FaultSpan>(text).map_err(in_words)?)
+            }
             Err(e) => return Err(in_words(e)),
         }
     }

@@ -73,6 +73,9 @@ impl Recording {
     /// The same, with this meaning of a `:cas` that failed.
     pub fn parse_as(text: &str, failed_cas: FailedCas) -> Result<Recording, LineError> {
         let text = text.trim_start_matches('\u{feff}');
+        if text.contains('\r') && !text.contains('\n') {
+            return Recording::parse_as(&text.replace('\r', "\n"), failed_cas);
+        }
         let is_json = text.trim_start().strip_prefix('{').is_some_and(|rest| rest.trim_start().starts_with('"'));
         if is_json { jsonl::read(text) } else { jepsen::read(text, failed_cas) }
     }

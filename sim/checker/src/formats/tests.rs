@@ -40,6 +40,9 @@ fn a_refused_line_says_its_number_the_field_and_the_rule() {
         (r#"{"client":1,"op":"txn","parts":[{"op":"put","key":"k"}],"invoked":6,"outcome":"failed"}"#, "line 1: part 1: value is missing"),
         ("x\nINFO  jepsen.util - 3\t:done\t:read\tnil", "line 2: :type :done must be :invoke"),
         ("INFO  jepsen.util - 3\t:invoke\t:cas\t[1 2", "line 1: [ must be closed by ]"),
+        ("3 :invoke :read nil 3 :ok :read 1", "line 1: \"3 :ok :read 1\" must not follow"),
+        ("3 :invoke :read [1 nil]\r3 :ok :read [2 5]", "line 2: :value [2 5] must have the key"),
+        (r#"{"client":1,"key":"k","op":"get","value":"b","invoked":6,"outcome":"ok"}"#, "line 1: value must stand within found"),
         ("3 :invoke :cas 1", "line 1: :value 1 must be [old new]"),
         ("3 :ok :read 1", "line 1: :process 3 ends an operation"),
         ("3 :invoke :read nil\n3 :invoke :read nil", "line 2: :process 3 must end its operation of line 1"),
@@ -54,8 +57,8 @@ fn a_refused_line_says_its_number_the_field_and_the_rule() {
     }
 }
 
-const LOG: &str = "lein test jepsen.system.etcd-test
-INFO  jepsen.system.etcd - :n1 starting etcd
+const LOG: &str = "[main] INFO  jepsen.system.etcd - :n1 starting etcd
+INFO  jepsen.util - 5 nodes are ready
 INFO  jepsen.util - 0\t:invoke\t:write\t1
 INFO  jepsen.util - 0   :ok     :write  1
 INFO  jepsen.util - :nemesis\t:info\t:start\tnil
@@ -103,7 +106,10 @@ fn edn(operations: &[(&str, &str, &str)]) -> String {
 
 #[test]
 fn edn_has_registers_with_keys_and_versions_indexes_mutexes_and_transactions() {
-    let cases: [(&[(&str, &str, &str)], &str, &str); 6] = [
+    let cases: [(&[(&str, &str, &str)], &str, &str); 9] = [
+        (&[(":acquire", "[1 nil]", "[1 nil]"), (":acquire", "[2 nil]", "[2 nil]")], "[2 nil]", "[1 nil]"),
+        (&[(":txn", "[7 [[:w :x 1]]]", "[7 [[:w :x 1]]]"), (":txn", "[8 [[:r :x nil]]]", "[8 [[:r :x nil]]]")], "[8", "[7"),
+        (&[(":write", "#{1 2}", "#{1 2} #_ #_ :n \"jepsen.util 1 :ok\""), (":read", "nil", "#{2 #_3 1}")], "#_3", "3"),
         (&[(":write", "\"a\\\"\"", "\"a\\\"\""), (":read", "nil", "\"a\\\"\" :x 1")], "\"a\\\"\" :x", "nil :x"),
         (
             &[(":write", "[1 5]", "[1 5]"), (":cas", "[1 [5 6]]", "[1 [5 6]]"), (":read", "[2 nil]", "[2 nil] :x 1")],

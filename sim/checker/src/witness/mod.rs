@@ -8,6 +8,7 @@
 
 mod log;
 mod position;
+mod swaps;
 mod writers;
 
 pub use log::{Change, Coverage, Log, Written};
@@ -74,7 +75,8 @@ pub fn verify(history: &History) -> Result<(), Broken> {
 pub fn verify_with(history: &History, log: &Log) -> Result<(), Broken> {
     let writers = writers::Writers::of(history, log);
     writers::check(history, log, &writers)?;
-    sweep(history, &Positions::new(history, log, &writers)?)
+    sweep(history, &Positions::new(history, log, &writers)?)?;
+    swaps::check(history, &writers)
 }
 
 /// The greatest position answered so far, and by whom.

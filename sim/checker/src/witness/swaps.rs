@@ -1,0 +1,34 @@
+//! An index is good for one compare-and-set: the one that takes effect gives its key a higher index. This holds even
+//! if nobody ever reads either.
+
+use super::writers::Writers;
+use super::{Broken, Law, broken, told};
+use crate::Index;
+use crate::history::{Action, History, Nanos, Outcome};
+use std::cmp::Reverse;
+
+/// Finds two that took effect over one index, or over a lower index after a higher one.
+pub fn check(history: &History, writers: &Writers) -> Result<(), Broken> {
+    // One that may have written what was there already is left out: that keeps the index.
+    let swaps = history.operations.iter().enumerate().filter_map(|(at, it)| match (&it.action, &it.outcome) {
+        (Action::Cas { expect: expect @ 1.., .. }, Outcome::Wrote { at: returned, took: true }) if writers.is_unique(at) => {
+            Some((&*it.key, Reverse(*expect), *returned, at))
+        }
+        _ => None,
+    });
+    let mut swaps: Vec<(&str, Reverse<Index>, Nanos, usize)> = swaps.collect();
+    swaps.sort_unstable();
+    for of_key in swaps.chunk_by(|a, b| a.0 == b.0) {
+        // Of those over a higher index, the one that was answered first.
+        let mut first = of_key[0];
+        for (above, swap) in of_key.iter().zip(&of_key[1..]) {
+            let other = if above.1 == swap.1 { Some(above.3) } else { (first.2 < history.operations[swap.3].invoked).then_some(first.3) };
+            if let Some(other) = other {
+                let [one, other] = [swap.3, other].map(|at| told(&history.operations[at]));
+                return Err(broken(history, swap.3, Law::CasHonesty, format!("{one} took effect on {}, although {other} had", swap.0)));
+            }
+            first = if swap.2 < first.2 { *swap } else { first };
+        }
+    }
+    Ok(())
+}
