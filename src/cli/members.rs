@@ -82,7 +82,12 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     });
     members.sort_by(|one, other| one.name.cmp(&other.name));
     if members.is_empty() {
-        return Ok(Report { err: "No members match. With ACLs, the token needs node:read.\n".to_owned(), code: 2, ..Report::default() });
+        let pool = if call.args.is_on("wan") { " Only servers are in the WAN pool." } else { "" };
+        return Ok(Report {
+            err: format!("No members match.{pool} With ACLs, the token needs node:read.\n"),
+            code: 2,
+            ..Report::default()
+        });
     }
     Ok(match format {
         OutputFormat::Json => Report::json(&members.iter().map(|member| &member.whole).collect::<Vec<_>>()),

@@ -43,7 +43,7 @@ impl Gossip {
     }
 
     /// A member of another cluster that has the name of `profile`'s datacenter. A failed or remembered one counts: it
-    /// may only be cut off. A cluster that was built anew gets in by taking over the name of one of the old servers.
+    /// may only be cut off. That the newcomer has its name proves nothing: many clusters have a `server-1`.
     fn rival_of(&self, profile: &Profile) -> Option<NodeName> {
         let cluster = profile.tags.get(CLUSTER_TAG)?;
         let staying = self.table.iter().filter(|slot| slot.mark() != LastingCondition::Left).map(|slot| &slot.profile);
@@ -51,7 +51,7 @@ impl Gossip {
         let known = listed.chain(self.known_clusters.iter().map(|(name, cluster)| (name, cluster.as_str())));
         let mut rival = None;
         for (name, theirs) in known.filter(|(name, _)| datacenter_in(name) == datacenter_in(&profile.name)) {
-            if theirs == cluster || *name == profile.name {
+            if theirs == cluster {
                 return None;
             }
             rival = Some(name);

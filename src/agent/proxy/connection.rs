@@ -20,7 +20,7 @@ use tokio::io::AsyncWriteExt;
 
 /// How long an instance that failed goes last.
 const AVOIDED_FOR: Duration = Duration::from_secs(3);
-/// How long a connection waits for a proxy that has just started to read the instances.
+/// For so long after its start, a proxy that has not read the instances yet holds connections.
 const FIRST_LIST: Duration = Duration::from_secs(5);
 
 /// Counts a connection as open until it is dropped.
@@ -96,8 +96,8 @@ impl ProxiedConnection<'_> {
                 self.request.rewind();
             }
             let list = lists.borrow_and_update().clone();
-            let patience = if list.is_none() { proxy.settings.wait.max(FIRST_LIST) } else { proxy.settings.wait };
-            let left = (self.began + patience).since(R::now());
+            let first_list = if list.is_none() { *proxy.began.get_or_init(R::now) + FIRST_LIST } else { self.began };
+            let left = first_list.max(self.began + proxy.settings.wait).since(R::now());
             // The list may have changed since the choice.
             if self.next_instance::<R>().is_none() {
                 if left.is_zero() {

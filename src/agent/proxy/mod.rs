@@ -20,7 +20,7 @@ use futures_util::StreamExt;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 /// The pause after the instances could not be read, or a connection not be accepted.
@@ -40,6 +40,8 @@ pub struct ServiceProxy {
     open_files: OpenFiles,
     /// `None` until they were read once.
     upstreams: watch::Sender<Option<Arc<UpstreamList>>>,
+    /// When it began to read them.
+    began: OnceLock<Instant>,
     /// With that of the proxies which it has replaced on reloads.
     traffic: Arc<TrafficCounts>,
     own_traffic: TrafficCounts,
@@ -93,9 +95,9 @@ impl ServiceProxy {
     }
 
     fn counting_on(settings: ProxySettings, open_files: OpenFiles, traffic: Arc<TrafficCounts>) -> Arc<ServiceProxy> {
-        let (own_traffic, refused, error, logged) = Default::default();
+        let (began, own_traffic, refused, error, logged) = Default::default();
         let (upstreams, phase) = (watch::channel(None).0, watch::channel(ProxyPhase::Accepting).0);
-        Arc::new(ServiceProxy { settings, open_files, upstreams, traffic, own_traffic, refused, error, logged, phase })
+        Arc::new(ServiceProxy { settings, open_files, upstreams, began, traffic, own_traffic, refused, error, logged, phase })
     }
 
     /// Serves until it is retired and its last connection has ended.
@@ -134,6 +136,7 @@ impl ServiceProxy {
     }
 
     async fn follow<R: Runtime>(&self, source: impl InstanceSource) {
+        self.began.get_or_init(R::now);
         let mut index = 0;
         loop {
             let (began, read) = (R::now(), source.instances(&self.settings, index).await);

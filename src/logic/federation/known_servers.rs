@@ -75,14 +75,14 @@ impl KnownServers {
         self.servers.values_mut().for_each(|server| _ = server.missing_since.get_or_insert(now));
         members.iter().filter(|member| member.status == MemberStatus::Left).for_each(|member| _ = self.forget(member.name().as_str()));
         let mut servers: Vec<_> = members.iter().filter_map(|member| Some((member, WanServer::of(member, None)?))).collect();
-        // One with a known name may bring in a new cluster, and one with a cluster keeps out those without.
-        servers.sort_by_cached_key(|(member, server)| (server.cluster.is_none(), self.named(member.name()).is_none()));
+        // One with a cluster keeps out those without.
+        servers.sort_by_key(|(_, server)| server.cluster.is_none());
         for (member, server) in servers.into_iter().filter(|(_, server)| server.datacenter != *own) {
             let (id, name) = (server.id.to_string(), member.name().clone());
             // After a restart a server names its cluster only once it has applied its log.
             let cluster = server.cluster.or_else(|| self.servers.get(&id)?.cluster.clone());
             let mut holders = self.servers.values().filter(|old| old.datacenter == server.datacenter && old.cluster.is_some()).peekable();
-            if holders.peek().is_none() || cluster.is_some() && holders.any(|old| old.cluster == cluster || old.name == name) {
+            if holders.peek().is_none() || cluster.is_some() && holders.any(|old| old.cluster == cluster) {
                 let missing_since = (!server.is_alive).then(|| self.named(&name).and_then(|old| old.missing_since).unwrap_or(now));
                 self.forget(name.as_str());
                 self.servers

@@ -44,7 +44,7 @@ fn a_datacenter_is_remembered_at_any_address_until_it_is_pruned() {
     home.start();
     until_answer_has(&home, "/v1/kv/k?dc=dc2", "dc2 has not answered since");
     assert_eq!(read(&home, "/v1/catalog/datacenters"), json!(["dc1"]));
-    let twin = server(&site, 3, "dc2", &[]);
+    let twin = server(&site, 3, "dc2", &["-node=n2"]);
     has(&printed(&twin, "join", &["-wan", &home.address]), "two clusters with the same datacenter name");
     // Before its first election a cluster has no ID to be refused for. It gets no request either.
     let unformed = site.agent(4, &["-server", "-bootstrap-expect=3", "-datacenter=dc2"]).started();
