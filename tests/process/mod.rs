@@ -146,6 +146,16 @@ impl Agent {
         let process = self.process.as_ref().expect("a started agent");
         let pid = i32::try_from(process.id()).ok().and_then(Pid::from_raw).expect("the id of a process");
         kill_process(pid, signal).expect("our own child, not waited for yet");
+        if signal == Signal::STOP {
+            // One thread takes the signal and then stops the others. Until it has had its turn, they go on answering.
+            let has_stopped = || {
+                let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("it runs").flatten();
+                threads
+                    .filter_map(|thread| fs::read_to_string(thread.path().join("status")).ok())
+                    .all(|status| status.contains("(stopped)"))
+            };
+            eventually("all its threads stand still", LONG, has_stopped, || self.said());
+        }
     }
 
     fn kill(&mut self) {

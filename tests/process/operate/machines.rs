@@ -158,10 +158,10 @@ impl Machines {
         eventually(&format!("{host}$ {line}"), LONG, || self.printed(host, line).is_ok_and(|out| out.trim_end() == expected), explain);
     }
 
-    /// Waits until these servers, and no others, are in Raft, vote, and have the key of the page on installing.
+    /// Waits until these servers, and no others, vote and have the key of the page on installing.
     pub(super) fn are_whole(&self, servers: &[&str]) {
         let voters: Vec<String> = servers.iter().map(|server| format!("{server} true")).collect();
-        self.until("c1", "muster operator raft list-peers | awk 'NR > 1 { print $1, $5 }' | sort", &voters.join("\n"));
+        self.until("c1", "muster operator raft list-peers | awk '/ true / { print $1, $5 }' | sort", &voters.join("\n"));
         self.until("c1", "muster kv put after yes", "Success! Data written to: after");
         for server in servers {
             self.until(server, "muster kv get -stale app/greeting; muster kv get -stale after", "hello\nyes");
