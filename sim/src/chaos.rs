@@ -98,7 +98,7 @@ async fn is_whole_again(cluster: &Cluster<WholeAgent>, plan: &Plan) -> bool {
 fn violations(judgement: &Judgement) -> Vec<Violation> {
     // The order in which the servers applied the writes was verified against every answer and against real time. That
     // is a legal order, which is what the search looks for: if it gives up, only the second opinion is missing.
-    let counts = judgement.report.verdict() != Verdict::Unknown || is_planted("search-must-finish");
+    let counts = judgement.report.verdict() != Verdict::Unknown;
     judgement.violations.iter().cloned().chain(Violation::of_history(&judgement.report).filter(|_| counts)).collect()
 }
 
@@ -116,4 +116,22 @@ fn counts(operations: &[Operation], leaders: &usize, plan: &Plan) -> BTreeMap<&'
 
 fn is_stale(operation: &Operation) -> bool {
     matches!(operation.action, Action::Get { mode: Mode::Stale })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::violations;
+    use crate::checker::Report;
+    use crate::invariants::{Judgement, Violation};
+    use crate::play::play;
+
+    #[test]
+    fn a_search_that_gives_up_counts_only_where_the_log_was_not_verified() {
+        let played = play(0, None, || async {
+            let report = Report { operations: 1, keys: 1, steps: 1, broken: None, counterexample: None, undecided: vec!["w/0".into()] };
+            let alone = Violation::of_history(&report).map(|violation| violation.id);
+            (alone, violations(&Judgement { violations: Vec::new(), report }))
+        });
+        assert_eq!(played.value, Ok((Some("K7-decided"), Vec::new())));
+    }
 }

@@ -143,6 +143,4 @@ pub const ALL: &[Planted] = &[
 
     planted("stop-is-error", "chaos", &["M2-no-errors"], 0).about("a server that is stopped right after its start logs an error"),
     planted("stranded-client", "turnover", &["J4-everyone-comes-back"], 0).about("a client agent whose servers have all left does not try retry_join again"),
-    planted("search-must-finish", "chaos", &["K7-decided"], 0)
-        .about("a run is wrong if the search for an order gives up, although the order of the log is verified"),
 ];
