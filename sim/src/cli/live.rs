@@ -4,7 +4,7 @@ use super::check::Judge;
 use super::choice::planted_of;
 use super::{Args, Ending, Failure, terminal};
 use crate::checker::{Outcome, Recording};
-use crate::live::{self, Access, Api, Endpoint, Harm, Launch, News, Process, Settings, Target, Workload};
+use crate::live::{self, Access, Api, Endpoint, GivenServer, Harm, Launch, News, Settings, Target, Workload};
 use muster::config::TlsFiles;
 use muster::runtime::Runtime;
 use muster::runtime::tokio::Tokio;
@@ -98,7 +98,10 @@ fn running(args: &Args, api: Api, harms: &[Harm]) -> Result<Target, Failure> {
         }
         None if harms.is_empty() && args.has("pid") => "--pid goes with --nemesis kill or pause".to_owned(),
         None => {
-            return Ok(Target::Running(endpoints, args.items("pid").map(Process::open).collect::<Result<_, _>>().map_err(Failure::File)?));
+            return Ok(Target::Running(
+                endpoints,
+                args.items("pid").map(GivenServer::open).collect::<Result<_, _>>().map_err(Failure::File)?,
+            ));
         }
     };
     Err(refusal.into())

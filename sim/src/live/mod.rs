@@ -13,7 +13,7 @@ mod servers;
 
 pub use clients::Workload;
 pub use http::{Access, Endpoint};
-pub use nemesis::{Harm, Process};
+pub use nemesis::{GivenServer, Harm};
 pub use network::enter_own_network;
 pub use servers::Launch;
 
@@ -76,7 +76,7 @@ impl NoAnswer {
 /// The cluster to check.
 pub enum Target {
     /// It runs already. The nemesis may touch these processes, and no others.
-    Running(Vec<Endpoint>, Vec<Process>),
+    Running(Vec<Endpoint>, Vec<GivenServer>),
     /// It is started for this check, and removed afterwards.
     Own(Launch),
 }

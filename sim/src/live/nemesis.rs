@@ -27,19 +27,19 @@ const CALM_MS: Range<u64> = 1_500..4_000;
 const FAULT_MS: Range<u64> = 3_000..6_000;
 
 /// A process that the user has named. It is held by a descriptor, so that no signal goes to a later one with its ID.
-pub struct Process {
+pub struct GivenServer {
     id: Pid,
     handle: OwnedFd,
     is_paused: bool,
 }
 
-impl Process {
+impl GivenServer {
     /// Takes hold of a process that may be signalled.
-    pub fn open(text: &str) -> Result<Process, String> {
+    pub fn open(text: &str) -> Result<GivenServer, String> {
         let id = text.parse().ok().filter(|id| *id > 1).and_then(Pid::from_raw).filter(|id| *id != getpid());
         let id = id.ok_or_else(|| format!("--pid {text:?} must be the ID of a server's process"))?;
         let handle = test_kill_process(id).and_then(|()| pidfd_open(id, PidfdFlags::empty())).map_err(|e| refusal(id, e))?;
-        Ok(Process { id, handle, is_paused: false })
+        Ok(GivenServer { id, handle, is_paused: false })
     }
 
     fn signal(&mut self, signal: Signal) -> Result<(), String> {
@@ -48,7 +48,7 @@ impl Process {
     }
 }
 
-impl Drop for Process {
+impl Drop for GivenServer {
     fn drop(&mut self) {
         if self.is_paused {
             // One that cannot be signalled is gone.
@@ -70,12 +70,12 @@ pub enum Victims {
     /// Servers that were started for this check.
     Own(Servers),
     /// Processes that the user has named, and how many of them were killed.
-    Given { processes: Vec<Process>, killed: usize },
+    Given { processes: Vec<GivenServer>, killed: usize },
 }
 
 impl Victims {
     /// These processes, all alive.
-    pub fn given(processes: Vec<Process>) -> Victims {
+    pub fn given(processes: Vec<GivenServer>) -> Victims {
         Victims::Given { processes, killed: 0 }
     }
 }
@@ -125,7 +125,7 @@ async fn strike_own(run: &Run<'_>, servers: &mut Servers, harm: Harm, turn: usiz
 
 async fn strike_given(
     run: &Run<'_>,
-    processes: &mut Vec<Process>,
+    processes: &mut Vec<GivenServer>,
     killed: &mut usize,
     harm: Harm,
     draws: &mut Draws,

@@ -31,7 +31,7 @@ pub(super) async fn carry_out<T: AgentTransport>(
         session = create_session(plan, agent) => session.map_err(|e| format!("Failed to create session: {e}"))?,
         () = &mut interrupted => return Err("Interrupted before the command was sent".to_owned()),
     };
-    let job = RemoteJob { plan, agent, folder: format!("{}/{session}/", plan.prefix), session };
+    let job = SentJob { plan, agent, folder: format!("{}/{session}/", plan.prefix), session };
     let mut results = JobResults::new(out, plan.verbose);
     let ended = tokio::select! {
         biased;
@@ -67,7 +67,7 @@ async fn create_session<T: AgentTransport>(plan: &ExecPlan, agent: &RemoteAgent<
     created["ID"].as_str().filter(|id| !id.is_empty()).map(str::to_owned).ok_or_else(|| "the answer has no ID".to_owned())
 }
 
-struct RemoteJob<'a, T> {
+struct SentJob<'a, T> {
     plan: &'a ExecPlan,
     agent: &'a RemoteAgent<T>,
     session: String,
@@ -75,7 +75,7 @@ struct RemoteJob<'a, T> {
     folder: String,
 }
 
-impl<T: AgentTransport> RemoteJob<'_, T> {
+impl<T: AgentTransport> SentJob<'_, T> {
     fn key(&self, name: &str) -> String {
         format!("/v1/kv/{}", path(&format!("{}{name}", self.folder)))
     }
