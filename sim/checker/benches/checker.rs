@@ -6,6 +6,10 @@ use muster_checker::{Action, Found, Headers, History, Mode, Operation, Outcome, 
 use std::sync::Arc;
 use std::time::Instant;
 
+/// That of `muster-sim`.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// What a history is like.
 #[derive(Clone, Copy)]
 struct Shape {

@@ -3,7 +3,9 @@
 use super::{Broken, Law, broken};
 use crate::history::{Found, History, Outcome};
 use crate::{Index, Table};
+use foldhash::fast::FixedState;
 use std::collections::BTreeMap;
+use std::hash::BuildHasher;
 use std::sync::Arc;
 
 /// What an applied command asked for.
@@ -49,11 +51,33 @@ pub struct Version {
     pub value: Option<Arc<str>>,
 }
 
+impl Version {
+    /// Whether it is what a read found.
+    pub(super) fn is(&self, found: &Found) -> bool {
+        self.modify == found.modify && self.create == found.create && self.value.as_ref() == Some(&found.value)
+    }
+}
+
+/// What a write and its version are matched by.
+pub(super) fn hash(key: &str, value: &str) -> u64 {
+    FixedState::default().hash_one((key, value))
+}
+
+/// The linearizable reads that found an entry with its index, and their positions.
+fn reads(history: &History) -> impl Iterator<Item = (usize, &Arc<str>, &Found)> {
+    history.operations.iter().enumerate().filter_map(|(at, operation)| match &operation.outcome {
+        Outcome::Read { found: Some(found), .. } if operation.is_linearizable() && found.modify > 0 => Some((at, &operation.key, found)),
+        _ => None,
+    })
+}
+
 /// The versions of every key by index, and what was refused.
 #[derive(Debug, Clone)]
 pub struct Log {
     pub(super) coverage: Coverage,
     versions: BTreeMap<Arc<str>, Vec<Version>>,
+    /// The [`hash`] and the index of every version that has a value.
+    pub(super) hashes: Vec<(u64, Index)>,
     pub(super) deletes: BTreeMap<Arc<str>, Vec<Index>>,
     /// Where the servers put each value of each key. Empty if they were not watched.
     pub(super) puts: Table<(Arc<str>, Arc<str>), Attempts>,
@@ -90,7 +114,7 @@ impl Log {
     }
 
     fn empty(coverage: Coverage) -> Log {
-        Log { coverage, versions: BTreeMap::new(), deletes: BTreeMap::new(), puts: Table::default() }
+        Log { coverage, versions: BTreeMap::new(), hashes: Vec::new(), deletes: BTreeMap::new(), puts: Table::default() }
     }
 
     fn push(&mut self, written: &Written) {
@@ -103,6 +127,7 @@ impl Log {
             Some(Version { value: Some(_), create, .. }) => *create,
             Some(Version { value: None, .. }) | None => written.index,
         };
+        self.hashes.extend(value.as_ref().map(|value| (hash(&written.key, value), written.index)));
         versions.push(Version { modify: written.index, create, value });
     }
 
@@ -110,38 +135,25 @@ impl Log {
     /// index.
     pub fn observed(history: &History) -> Result<Log, Broken> {
         let mut log = Log::empty(Coverage::Observed);
-        let mut seen: Table<&Arc<str>, Vec<(Index, usize, &Found)>> = Table::default();
-        for (at, operation) in history.operations.iter().enumerate() {
-            let Outcome::Read { found: Some(found), .. } = &operation.outcome else { continue };
-            if operation.is_linearizable() && found.modify > 0 {
-                let reads = seen.entry(&operation.key).or_default();
-                if reads.last().is_none_or(|(_, _, last)| *last != found) {
-                    reads.push((found.modify, at, found));
-                }
+        let mut seen: Table<&Arc<str>, Vec<Version>> = Table::default();
+        for (_, key, found) in reads(history) {
+            let versions = seen.entry(key).or_default();
+            if !versions.iter().rev().take(2).any(|version| version.is(found)) {
+                versions.push(Version { modify: found.modify, create: found.create, value: Some(found.value.clone()) });
+                log.hashes.push((hash(key, &found.value), found.modify));
             }
         }
-        for (key, mut reads) in seen.into_iter().collect::<BTreeMap<_, _>>() {
-            reads.sort_by_key(|(modify, ..)| *modify);
-            let mut versions: Vec<Version> = Vec::with_capacity(reads.len());
-            for (modify, at, found) in reads {
-                let version = Version { modify, create: found.create, value: Some(found.value.clone()) };
-                match versions.last().filter(|last| last.modify == modify) {
-                    None => versions.push(version),
-                    Some(last) if *last == version => {}
-                    Some(last) => {
-                        let says = format!("{key} has two contents at ModifyIndex {modify}: {last:?} and {version:?}");
-                        return Err(broken(history, at, Law::IndexHonesty, says));
-                    }
-                }
+        log.versions = seen.into_iter().map(|(key, versions)| (key.clone(), versions)).collect();
+        for (key, versions) in &mut log.versions {
+            versions.sort_by_key(|version| version.modify);
+            versions.dedup();
+            if let Some([first, second]) = versions.array_windows().find(|[first, second]| first.modify == second.modify) {
+                let at = reads(history).find(|(_, of, found)| *of == key && second.is(found)).map_or(0, |(at, ..)| at);
+                let says = format!("{key} has two contents at ModifyIndex {}: {first:?} and {second:?}", first.modify);
+                return Err(broken(history, at, Law::IndexHonesty, says));
             }
-            log.versions.insert(key.clone(), versions);
         }
         Ok(log)
-    }
-
-    /// Every version that has a value: its key, the value and its index.
-    pub(super) fn values(&self) -> impl Iterator<Item = (&str, &str, Index)> {
-        self.versions.iter().flat_map(|(key, all)| all.iter().filter_map(move |it| Some((&**key, it.value.as_deref()?, it.modify))))
     }
 
     fn of(&self, key: &str) -> &[Version] {

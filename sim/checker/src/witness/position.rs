@@ -100,7 +100,7 @@ impl<'a> Positions<'a> {
         }
         let written = self.bookmarks.find(&operation.key, found.modify);
         let fail = |says: String| Err(broken(self.history, at, Law::IndexHonesty, format!("{} {says}", told(operation))));
-        let Some((_, next)) = written.filter(|(it, _)| it.create == found.create && it.value.as_ref() == Some(&found.value)) else {
+        let Some((_, next)) = written.filter(|(it, _)| it.is(found)) else {
             return fail(format!("shows create {} and modify {}, which was never written", found.create, found.modify));
         };
         let until = next.map_or(Index::MAX, |v| v.modify);

@@ -1,11 +1,9 @@
 //! Every acknowledged write is in the log once, every refused one never.
 
-use super::log::{Attempts, Coverage, Log};
+use super::log::{Attempts, Coverage, Log, hash};
 use super::{Broken, Law, broken, told};
 use crate::Index;
 use crate::history::{History, Operation, Outcome, Verb};
-use foldhash::fast::FixedState;
-use std::hash::BuildHasher;
 
 /// The requests whose value is their own: no other asked to write it under that key.
 pub struct Writers {
@@ -16,8 +14,7 @@ pub struct Writers {
 impl Writers {
     /// Finds them in a history, and their values in the log.
     pub fn of(history: &History, log: &Log) -> Writers {
-        // Two sorted lists of hashes are matched in a tenth of the time that a table of a million values takes.
-        let hash = |key: &str, value: &str| FixedState::default().hash_one((key, value));
+        // Two sorted lists of hashes are matched sooner than a table of a million values is filled.
         let (mut own, mut asked) = (vec![None; history.operations.len()], Vec::new());
         for (at, operation) in history.operations.iter().enumerate() {
             // The end of a session gives its keys new versions with their old values, so a value names no write.
@@ -26,7 +23,7 @@ impl Writers {
             }
             asked.extend(operation.puts().map(|(key, value)| (hash(key, value), operation.action.value().map(|_| at as u32))));
         }
-        let mut logged: Vec<(u64, Index)> = log.values().map(|(key, value, index)| (hash(key, value), index)).collect();
+        let mut logged = log.hashes.clone();
         asked.sort_unstable_by_key(|(hash, _)| *hash);
         logged.sort_unstable_by_key(|(hash, _)| *hash);
         let mut logged = logged.chunk_by(|a, b| a.0 == b.0).peekable();
