@@ -150,6 +150,15 @@ fn a_lock_has_one_holder_until_it_is_released_or_its_session_ends() {
 }
 
 #[test]
+fn an_unanswered_acquire_may_hold_its_key_although_its_value_was_overwritten_unseen() {
+    let acquire = r#"{"client":5,"key":"k","op":"acquire","session":"s","value":"c","invoked":5,"outcome":"unknown"}
+"#;
+    let holder = r#"{"client":2,"key":"k","op":"holder","session":"s","invoked":70,"outcome":"ok","returned":80}
+"#;
+    assert_eq!(judged(&[acquire, PUT_A, holder, &get(2, 90, 95, "a")].concat()).verdict(), Verdict::Linearizable);
+}
+
+#[test]
 fn half_of_a_transaction_is_never_seen() {
     let write = "'op':'txn','parts':[{'op':'put','key':'x','value':'1'},{'op':'put','key':'y','value':'1'}]";
     let read = |y: &str| format!("'op':'txn','parts':[{{'op':'get','key':'x','found':{{'value':'1'}}}},{{'op':'get','key':'y'{y}}}]");
