@@ -65,7 +65,8 @@ impl Machines {
                     self.run(&host, &line);
                     continue;
                 }
-                let is_shown = || self.printed(&host, &line).is_ok_and(|out| typed.is_shown(&out, |shown| self.localized(&host, shown)));
+                let is_shown =
+                    || self.printed(&host, &line).is_ok_and(|out| typed.is_shown(&out, |shown| self.localized(&host, &renamed(shown))));
                 let explain = || format!("\nshown: {:?}\nprinted: {:?}{}", typed.shown, self.printed(&host, &line), self.said());
                 eventually(&format!("{host}$ {line}"), LONG, is_shown, explain);
             }
