@@ -78,7 +78,10 @@ fn a_backup_is_restored_into_a_new_cluster() {
     machines.run("c1", "muster kv put app/greeting later");
     machines.follow(&steps("Restore into a new cluster"), 1..);
     machines.are_whole(&["s1", "s2", "s3"]);
-    // The archive knows nodes of these names by other IDs.
+    // The archive knows nodes of these names by other IDs. What is registered before such a node is replaced may be
+    // missing until the agent's next full comparison, up to two minutes later.
+    let id = r#"$(muster catalog nodes -detailed | awk '$1 == "s2" { print $2 }')"#;
+    machines.until("s2", &format!(r#"test "{id}" = "$(sudo cat /var/lib/muster/node-id)" && echo replaced"#), "replaced");
     machines.run("s2", "muster services register -name=db");
     machines.until("c1", "muster catalog services", "consul\ndb\nweb");
 }
