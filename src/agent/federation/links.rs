@@ -6,7 +6,7 @@ use crate::logic::federation::{DatacenterRoutes, NoRoute, RouteChoice, ServerSta
 use crate::model::simulation::is_planted;
 use crate::model::{Datacenter, FormatLevel, Instant, Requester, Timestamp};
 use crate::rpc::{CallError, Cause, Method, RpcLimits, RpcPool};
-use crate::runtime::{Runtime, sleep, timeout, watch};
+use crate::runtime::{Runtime, timeout, watch};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -161,10 +161,15 @@ impl<R: Runtime> DatacenterLinks<R> {
         let (datacenter, addr, sent) = (call.datacenter, server.addr, R::now());
         let (method, body) = encode(call, server.format).map_err(CallMiss::NotTaken)?;
         let found_failed = async {
-            sleep::<R>(server.slow_after).await;
+            let mut failures = self.failures.subscribe();
+            // The servers behind a cut fail at the same moment: a call that has just moved on to the next one must
+            // hear of that before it counts as slow.
+            let fails = async { while failures.changed().await.is_ok() && !self.routes().has_failed(datacenter, addr) {} };
+            if timeout::<R, _>(server.slow_after, fails).await.is_ok() {
+                return;
+            }
             self.routes().slow(sent, datacenter, addr);
             self.pings_due.notify_one();
-            let mut failures = self.failures.subscribe();
             // One that has left the pool is still heard out.
             while !self.routes().has_failed(datacenter, addr) && failures.changed().await.is_ok() {}
         };
