@@ -70,8 +70,14 @@ impl<R: Runtime> RpcPool<R> {
         }
         let until = R::now() + patience;
         let mut call = loop {
+            let (queue, is_new) = self.connection(to);
+            let begun = queue.begin(limits, method, body.clone(), until);
+            // Only now: a dial that is refused before the call is queued would be made again, without a limit.
+            if is_new {
+                drop(R::spawn(conn::run::<R>(queue, self.shared.side.clone(), to)));
+            }
             // A connection can end between being found and being used; its successor is new.
-            if let Some(call) = self.connection(to).begin(limits, method, body.clone(), until)? {
+            if let Some(call) = begun? {
                 break call;
             }
         };
@@ -90,19 +96,18 @@ impl<R: Runtime> RpcPool<R> {
         self.shared.side.counters.tally()
     }
 
-    fn connection(&self, to: SocketAddr) -> Arc<Queue> {
+    /// The calls to a peer, and whether their connection is yet to be started.
+    fn connection(&self, to: SocketAddr) -> (Arc<Queue>, bool) {
         let mut connections = self.shared.connections.lock().expect("no panic while held");
         let generation = self.shared.side.tls.generation();
         match connections.get(&to) {
-            Some((secured, queue)) if !queue.has_ended() && *secured == generation => queue.clone(),
+            Some((secured, queue)) if !queue.has_ended() && *secured == generation => (queue.clone(), false),
             // One that is secured as before finishes its calls, and ends when it has had none for a while.
             Some(_) | None => {
                 connections.retain(|_, (_, queue)| !queue.has_ended());
                 let queue = Arc::new(Queue::new());
                 connections.insert(to, (generation, queue.clone()));
-                drop(connections);
-                drop(R::spawn(conn::run::<R>(queue.clone(), self.shared.side.clone(), to)));
-                queue
+                (queue, true)
             }
         }
     }

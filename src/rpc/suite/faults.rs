@@ -1,6 +1,6 @@
 //! Laws of calls to peers that die, fall silent or come back.
 
-use super::{ECHO, Frame, FrameKind, FrameStream, GATED, LONG, Server, hello, pool, soon, spawn_call};
+use super::{ECHO, Frame, FrameKind, FrameStream, GATED, LONG, Server, counted, hello, pool, soon, spawn_call};
 use crate::rpc::{CallError, Cause, RpcLimits};
 use crate::runtime::{Runtime, TcpListener, sleep};
 use bytes::Bytes;
@@ -23,7 +23,7 @@ pub async fn a_dead_peer_leaves_the_outcome_unknown<R: Runtime>(host: IpAddr) {
     server.stop().await;
     let reply = soon::<R, _>("an answer", call).await.expect("it did not panic");
     assert!(matches!(reply, Err(CallError::Unknown(Cause::Lost(_) | Cause::Silent))), "{reply:?}");
-    assert_eq!(pool.tally().lost, 1);
+    assert_eq!(counted::<R>(|| pool.tally().lost).await, 1);
 }
 
 /// Accepts one connection, says hello and never anything else.
@@ -90,7 +90,7 @@ pub async fn a_hello_that_does_not_come_is_not_waited_for<R: Runtime>(host: IpAd
     assert_eq!(soon::<R, _>("an answer", impatient).await, Err(CallError::NotSent(Cause::Patience)));
     let patient = pool.call(addr, ECHO, Bytes::new(), LONG * 9);
     assert_eq!(soon::<R, _>("an answer", patient).await, Err(CallError::NotSent(Cause::Dial("deadline elapsed".to_owned()))));
-    assert_eq!(pool.tally().refused, 1);
+    assert_eq!(counted::<R>(|| pool.tally().refused).await, 1);
 }
 
 /// After a peer's restart the next call opens a connection of its own accord.

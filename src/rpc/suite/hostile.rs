@@ -1,6 +1,6 @@
 //! Laws of connections with strangers, the broken and the malicious.
 
-use super::{ECHO, Frame, FrameKind, FrameStream, GATED, LONG, Server, hello, met, pool, read_to_end, soon};
+use super::{ECHO, Frame, FrameKind, FrameStream, GATED, LONG, Server, counted, hello, met, pool, read_to_end, soon};
 use crate::rpc::{CallError, Cause, RpcLimits, RpcPool};
 use crate::runtime::Runtime;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ pub async fn another_datacenter_is_refused<R: Runtime>(host: IpAddr) {
     let reply = soon::<R, _>("an answer", stranger.call(server.addr, ECHO, Bytes::new(), LONG)).await;
     let text = "node server is in datacenter \"dc1\", not \"dc2\"".to_owned();
     assert_eq!(reply, Err(CallError::NotSent(Cause::Hello(text))));
-    assert_eq!(server.counters.tally().refused, 1);
+    assert_eq!(counted::<R>(|| server.counters.tally().refused).await, 1);
     assert_eq!(server.handler.counts().begun, 0);
 }
 
@@ -66,7 +66,7 @@ pub async fn a_connection_that_says_nothing_is_closed<R: Runtime>(host: IpAddr) 
     let server = Server::<R>::start(host, RpcLimits { handshake: Duration::from_millis(50), ..RpcLimits::default() }).await;
     let stream = R::tcp_connect(server.addr).await.expect("it listens");
     soon::<R, _>("the connection's end", read_to_end(FrameStream::new(stream, 100))).await;
-    assert_eq!(server.counters.tally().refused, 1);
+    assert_eq!(counted::<R>(|| server.counters.tally().refused).await, 1);
 }
 
 /// One address has so many connections and no more, until one of them ends.
@@ -75,7 +75,6 @@ pub async fn connections_of_an_address_are_bounded<R: Runtime>(host: IpAddr) {
     let first = met::<R>(server.addr).await;
     let second = pool::<R>(RpcLimits::default());
     assert!(second.call(server.addr, ECHO, Bytes::new(), LONG).await.is_ok());
-    // One connection and no more: a pool may dial again when its first refusal comes before the call is queued.
     let one = R::tcp_connect(server.addr).await.expect("it listens");
     soon::<R, _>("the connection's end", read_to_end(FrameStream::new(one, 100))).await;
     assert_eq!(server.counters.tally().over_limit, 1);

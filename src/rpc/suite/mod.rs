@@ -27,7 +27,7 @@ use super::frame::{Frame, FrameKind};
 use super::wire::FrameStream;
 use super::{CallError, Caller, Counters, Handler, Hello, Method, PeerRole, RpcLimits, RpcPool, serve};
 use crate::model::{Datacenter, NodeName};
-use crate::runtime::{Runtime, TcpListener, timeout};
+use crate::runtime::{Runtime, TcpListener, sleep, timeout};
 use bytes::Bytes;
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
@@ -207,6 +207,17 @@ async fn met<R: Runtime>(to: SocketAddr) -> FrameStream<R::TcpStream> {
 /// Reads to the connection's end, whatever comes before it.
 async fn read_to_end<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(mut wire: FrameStream<S>) {
     while wire.receive().await.is_ok() {}
+}
+
+/// A counter's value once it is not 0. Another task counts, which may do so after the peer has seen what it counts.
+async fn counted<R: Runtime>(counter: impl Fn() -> u64) -> u64 {
+    let rises = async {
+        while counter() == 0 {
+            sleep::<R>(Duration::from_millis(1)).await;
+        }
+    };
+    soon::<R, _>("a count", rises).await;
+    counter()
 }
 
 /// What must come within [`LONG`].
