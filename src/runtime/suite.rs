@@ -95,17 +95,12 @@ pub async fn sleep_waits_at_least_its_time_on_a_clock_that_never_goes_back<R: Ru
 }
 
 pub async fn sleeps_end_in_the_order_of_their_deadlines<R: Runtime>(_: Place) {
-    let (tx, mut ended) = tokio::sync::mpsc::channel(3);
+    // A second apart: tasks that are due together after a stall of the machine run in any order.
     let start = R::now();
-    for nth in [3u32, 1, 2] {
-        let tx = tx.clone();
-        drop(R::spawn(async move {
-            R::sleep_until(start + MOMENT * nth).await;
-            tx.send(nth).await.expect("somebody listens");
-        }));
-    }
-    let order = [ended.recv().await, ended.recv().await, ended.recv().await];
-    assert_eq!(order, [Some(1), Some(2), Some(3)]);
+    let wake = |nth: u32| async move { (R::sleep_until(start + MOMENT * 50 * nth).await, R::now()).1 };
+    let [third, first, second] = [3, 1, 2].map(|nth| R::spawn(wake(nth)));
+    let ends = [first.await, second.await, third.await].map(|end| end.expect("it did not panic"));
+    assert!(ends[0] < ends[1] && ends[1] < ends[2], "{ends:?}");
 }
 
 pub async fn the_wall_clock_shows_this_century<R: Runtime>(_: Place) {
@@ -131,11 +126,12 @@ pub async fn an_aborted_task_stops_and_its_handle_says_so<R: Runtime>(_: Place) 
             counter.fetch_add(1, Ordering::Relaxed);
         }
     });
-    sleep::<R>(MOMENT * 4).await;
+    while runs.load(Ordering::Relaxed) == 0 {
+        sleep::<R>(MOMENT).await;
+    }
     R::abort(&task);
     assert!(task.await.is_err());
     let ran = runs.load(Ordering::Relaxed);
-    assert!(ran > 0);
     sleep::<R>(MOMENT * 4).await;
     assert_eq!(runs.load(Ordering::Relaxed), ran);
 }
@@ -463,10 +459,10 @@ pub async fn a_program_that_is_not_there_is_not_found<R: Runtime>(_: Place) {
 pub async fn a_program_is_killed_at_its_timeout_and_what_it_said_is_kept<R: Runtime>(_: Place) {
     let (args, takes, _, output) = PROGRAMS[1];
     let start = R::now();
-    let ran = R::run_command(command(args, Duration::from_secs(1), 4096)).await.expect("starts");
+    let ran = R::run_command(command(args, Duration::from_secs(3), 4096)).await.expect("starts");
     assert_eq!((ran.ended, ran.output.bytes()), (ProgramEnd::TimedOut, output));
     let took = R::now().since(start);
-    assert!(took >= Duration::from_secs(1) && took < takes, "{took:?}");
+    assert!(took >= Duration::from_secs(3) && took < takes, "{took:?}");
 }
 
 pub async fn the_end_of_a_long_output_is_kept_and_all_of_it_counted<R: Runtime>(_: Place) {

@@ -239,7 +239,7 @@ impl TcpListener for tokio::net::TcpListener {
 #[derive(Debug, Clone)]
 pub struct TokioDisk {
     root: PathBuf,
-    lock: Arc<Mutex<Option<File>>>,
+    lock: Arc<Mutex<Option<FolderLock>>>,
 }
 
 /// Name of the file whose lock marks the folder as taken.
@@ -301,7 +301,7 @@ impl Disk for TokioDisk {
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(self.root.join(LOCK_FILE))?;
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {
-                *self.lock.lock().expect("no panic while held") = Some(file);
+                *self.lock.lock().expect("no panic while held") = Some(FolderLock(file));
                 Ok(())
             }
             Err(rustix::io::Errno::WOULDBLOCK) => Err(io::Error::from(io::ErrorKind::AddrInUse)),
@@ -355,5 +355,16 @@ impl DiskFile for Arc<File> {
     async fn sync(&self) -> io::Result<()> {
         let file = self.clone();
         Tokio::spawn_blocking(move || file.sync_data()).await?
+    }
+}
+
+/// The locked file of a folder.
+#[derive(Debug)]
+struct FolderLock(File);
+
+impl Drop for FolderLock {
+    fn drop(&mut self) {
+        // Closing is not enough: a child that is being started has a copy of the descriptor until it runs its program.
+        let _closed_next = rustix::fs::flock(&self.0, FlockOperation::Unlock);
     }
 }

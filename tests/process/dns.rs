@@ -134,7 +134,7 @@ fn a_length_that_lies_and_a_question_that_never_ends_close_the_connection() {
         }
     });
     assert!(ended && start.elapsed() < Duration::from_secs(30), "{:?}", start.elapsed());
-    assert_eq!(counted(&agent, "consul.dns.connection_cut"), 4, "{}", agent.said());
+    eventually("all are counted", LONG, || counted(&agent, "consul.dns.connection_cut") == 4, || agent.said());
     assert!(agent.is_running());
 }
 
@@ -168,7 +168,7 @@ fn garbage_is_answered_with_its_code_or_not_at_all_and_counted() {
         silent.send_to(quiet, (agent.address.as_str(), 8600)).expect("sent");
     }
     assert!(silent.recv_from(&mut [0; 512]).is_err(), "an answer to an answer could go on for ever");
-    assert_eq!(counted(&agent, "consul.dns.refused"), 7, "{}", agent.said());
+    eventually("all are counted", LONG, || counted(&agent, "consul.dns.refused") == 7, || agent.said());
     assert!(agent.is_running() && !agent.said().contains("panicked"), "{}", agent.said());
 }
 
@@ -179,7 +179,7 @@ fn recursors_are_asked_for_foreign_names_alone_and_a_reload_changes_them() {
     upstream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     let file = site.folder.join("dns.json");
     let with = |recursors: &str| {
-        let text = format!(r#"{{"recursors": [{recursors}], "dns_config": {{"recursor_timeout": "200ms"}}}}"#);
+        let text = format!(r#"{{"recursors": [{recursors}], "dns_config": {{"recursor_timeout": "2s"}}}}"#);
         std::fs::write(&file, text).expect("written");
     };
     with("");

@@ -4,7 +4,7 @@ use super::cluster::{SOON, server, tuning, value, write};
 use super::folder::TestFolder;
 use crate::model::{Datacenter, NodeId, NodeName};
 use crate::raft::wal::{Options, Wal, WalStorage};
-use crate::raft::{Consistency, LogSetup, Raft, RpcPeers, Server};
+use crate::raft::{BootstrapError, Consistency, LogSetup, Raft, RpcPeers, Server};
 use crate::rpc::{self, Caller, Counters, Handler, Hello, Method, RpcLimits, RpcPool};
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Runtime, timeout};
@@ -65,7 +65,8 @@ fn servers_on_sockets_elect_agree_and_remember() {
             folders.push(folder);
         }
         for raft in &rafts {
-            raft.bootstrap(servers.clone()).await.unwrap();
+            // The first may have been elected by now.
+            assert!(matches!(raft.bootstrap(servers.clone()).await, Ok(()) | Err(BootstrapError::AlreadyMember)));
         }
         let mut leadership = rafts[0].watch_leadership();
         let leads = timeout::<Tokio, _>(SOON, leadership.wait_for(|now| now.leader.is_some())).await.unwrap().unwrap();

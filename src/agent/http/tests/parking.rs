@@ -71,14 +71,18 @@ fn a_parked_request_is_answered_like_one_that_did_not_wait_whatever_its_connecti
         ] {
             let request = |target: &str| format!("GET {target} HTTP/{version}\r\nHost: l\r\n{headers}\r\n");
             let mut direct = served.connect().await;
+            let index = direct.ask("GET", "/v1/kv/a", b"").await.index();
+            let mut client = parked(&served, &request(&format!("/v1/kv/a?index={index}&wait=5m"))).await;
+            served.backend.until_waiting(1).await;
+            served.backend.apply(change(&index.to_string()));
+            let reply = client.reply("GET").await;
+            served.until_parked(0).await;
             direct.send(request("/v1/kv/a").as_bytes()).await;
             let expected = direct.reply("GET").await;
-            let mut client = parked(&served, &request("/v1/kv/a?index=10&wait=50ms")).await;
-            let reply = client.reply("GET").await;
             assert_eq!(likeness(&reply), likeness(&expected), "{version} {headers:?}");
             if is_kept {
                 for client in [&mut direct, &mut client] {
-                    assert_eq!(client.ask("GET", "/v1/kv/a?raw", b"").await.text(), "1", "{version} {headers:?}");
+                    assert_eq!(client.ask("GET", "/v1/kv/a?raw", b"").await.text(), index.to_string(), "{version} {headers:?}");
                 }
             } else {
                 assert!(direct.is_closed().await && client.is_closed().await, "{version} {headers:?}");

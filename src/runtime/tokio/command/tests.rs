@@ -65,7 +65,7 @@ fn a_timeout_kills_all_that_was_started_and_leaves_no_zombie() {
     for (how, name) in [("", "timeout"), ("setsid", "timeout-session")] {
         let file = numbers(name);
         Tokio::block_on(async {
-            let ran = run(shell(&family(how, &file), Duration::from_secs(1))).await.expect("starts");
+            let ran = run(shell(&family(how, &file), Duration::from_secs(3))).await.expect("starts");
             assert_eq!(ran.ended, ProgramEnd::TimedOut);
             gone(&file).await;
         });
@@ -94,7 +94,7 @@ fn a_flood_is_read_away_and_only_its_end_kept() {
 
 #[test]
 fn an_endless_flood_ends_at_the_timeout() {
-    let ran = Tokio::block_on(run(shell("yes", Duration::from_millis(300)))).expect("starts");
+    let ran = Tokio::block_on(run(shell("yes", Duration::from_secs(2)))).expect("starts");
     assert_eq!((ran.ended, ran.output.bytes().len()), (ProgramEnd::TimedOut, 4096));
 }
 

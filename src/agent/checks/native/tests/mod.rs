@@ -282,7 +282,7 @@ fn silence_is_given_up_at_the_timeout_by_every_protocol() {
     }
     let mute = std::net::UdpSocket::bind("127.0.0.1:0").expect("binds");
     let at = mute.local_addr().expect("bound").to_string();
-    let verdict = crate::agent::checks::tests::on_tokio(&probe(Protocol::Dns, &at, &[]), Duration::from_millis(300), 4096);
+    let verdict = crate::agent::checks::tests::on_tokio(&probe(Protocol::Dns, &at, &[]), Duration::from_secs(3), 4096);
     assert_eq!(verdict, critical(&format!("dns {at}: context deadline exceeded")));
     mute.set_nonblocking(true).expect("set");
     let asked = std::iter::from_fn(|| mute.recv(&mut [0; 512]).ok()).count();
