@@ -20,6 +20,7 @@ pub const TURNS: &[(&str, &str)] = &[
     ("long-answer", "an answer is written apart from its connection's task"),
     ("reply-buffer", "replies wait for room on their connection"),
     ("restore-piece", "an archive is restored in several entries"),
+    ("reused-proof", "a default read uses the proof of an earlier one"),
     ("shared-answer", "a list is made once for all who ask, and offered to other agents"),
     ("snapshot-part", "a snapshot is sent in several parts"),
     ("snapshot-section", "a table takes several sections of a snapshot"),

@@ -1,7 +1,7 @@
 //! openraft's settings.
 
 use crate::config::RaftTuning;
-use crate::model::simulation::is_planted;
+use crate::model::simulation::{bound, is_planted};
 use std::time::Duration;
 
 /// Entries of one append. Its bytes are bounded apart (`wire`).
@@ -17,6 +17,11 @@ pub(super) fn lease(tuning: &RaftTuning) -> Duration {
 /// How old a quorum's word may be for a default read: the lease with a margin for clocks whose rates differ by 5 %.
 pub(super) fn read_lease(tuning: &RaftTuning) -> Duration {
     lease(tuning) * 9 / 10
+}
+
+/// For so long, a part of [`read_lease`], default reads use one proof again: 10 ms at the usual timing.
+pub(super) fn proof_reuse(tuning: &RaftTuning) -> Duration {
+    lease(tuning) / bound("reused-proof", 40, 2)
 }
 
 /// openraft's settings for `tuning`.

@@ -9,12 +9,13 @@ use super::log_disk::{DiskSpace, LogDisk};
 use super::meters::RaftMeters;
 use super::observe::Observer;
 use super::read::{ReadProof, Rounds};
+use super::recent_proof::RecentProof;
 use super::snapshot::{IncomingSnapshot, SnapshotStore};
 use super::state_machine::StateMachine;
 use super::types::Types;
 use super::view::{PublishedViews, TooManyWaiters, View};
 use crate::config::RaftTuning;
-use crate::model::simulation::is_planted;
+use crate::model::simulation::{is_planted, reached};
 use crate::model::{Index, NodeId, Topic};
 use crate::runtime::{Runtime, watch};
 use arc_swap::ArcSwap;
@@ -60,6 +61,7 @@ pub(super) struct RaftInner<R: Runtime> {
     pub(super) proposals: Arc<Semaphore>,
     pub(super) default_reads: Arc<Rounds>,
     pub(super) consistent_reads: Arc<Rounds>,
+    pub(super) recent_proof: Arc<RecentProof>,
     pub(super) fence: VoteFence<R>,
     pub(super) space: Arc<dyn LogDisk>,
     /// See [`LogDisk::under_way`].
@@ -157,27 +159,45 @@ impl<R: Runtime> Raft<R> {
 
     /// A view that holds everything acknowledged before this call, if this server leads.
     ///
-    /// Reads share a proof of leadership if it begins after they arrived; under a valid lease it takes one message to
-    /// openraft and back.
+    /// Reads share a proof of leadership if it begins after they arrived. Under a valid lease it takes one message to
+    /// openraft and back, and default reads use it again for a moment.
     pub async fn read_view(&self, consistency: Consistency) -> Result<Arc<View>, ReadError> {
-        let (rounds, age) = match consistency {
-            Consistency::Default => (&self.0.default_reads, config::read_lease(&self.0.tuning)),
-            Consistency::Consistent => (&self.0.consistent_reads, Duration::ZERO),
-        };
         if is_planted("unproven-reads") {
             return Ok(self.view());
         }
-        let began = (consistency == Consistency::Consistent).then(R::now);
-        let index = rounds.join(|| prove(self.0.core.clone(), age).boxed()).await?;
-        if let Some(began) = began {
-            self.0.meters.consistent_reads.since::<R>(began);
-        }
+        let index = match consistency {
+            Consistency::Default => {
+                let recent = self.0.recent_proof.at(R::boot_time());
+                reached("reused-proof", recent.is_some());
+                match recent {
+                    Some(index) => index,
+                    None => self.0.default_reads.join(|| self.prove_by_lease().boxed()).await?,
+                }
+            }
+            Consistency::Consistent => {
+                let began = R::now();
+                let index = self.0.consistent_reads.join(|| prove(self.0.core.clone(), Duration::ZERO).boxed()).await?;
+                self.0.meters.consistent_reads.since::<R>(began);
+                index
+            }
+        };
         let view = self.view();
         if view.log >= index {
             return Ok(view);
         }
         self.applied(index).await?;
         Ok(self.view())
+    }
+
+    fn prove_by_lease(&self) -> impl Future<Output = ReadProof> + use<R> {
+        let (core, recent, reuse) = (self.0.core.clone(), self.0.recent_proof.clone(), config::proof_reuse(&self.0.tuning));
+        let age = config::read_lease(&self.0.tuning) - reuse;
+        async move {
+            let (ticket, began) = (recent.ticket(), R::boot_time());
+            let index = prove(core, age).await?;
+            recent.keep(ticket, index, began + reuse);
+            Ok(index)
+        }
     }
 
     /// Whether the log's disk has room for more.
@@ -199,6 +219,7 @@ impl<R: Runtime> Raft<R> {
         if let Err(e) = self.0.core.shutdown().await {
             tracing::warn!(error = %e, "the log did not stop cleanly");
         }
+        self.0.recent_proof.revoke();
     }
 }
 

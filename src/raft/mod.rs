@@ -18,6 +18,7 @@ mod peers_file;
 mod propose;
 mod raft_requests;
 mod read;
+mod recent_proof;
 mod setup;
 mod snapshot;
 mod state_machine;

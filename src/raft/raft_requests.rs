@@ -88,6 +88,7 @@ impl<R: Runtime> Raft<R> {
         }
         let (term, candidate) = (ask.vote.leader_id.term, ask.vote.leader_id.voted_for);
         let reply = self.0.core.vote(ask).await.map_err(text)?;
+        self.0.recent_proof.revoke();
         if let Some(observer) = self.0.observer.as_ref().filter(|_| reply.vote_granted) {
             observer.voted(term, candidate);
         }

@@ -1,6 +1,6 @@
 //! Proofs of leadership for linearizable reads, shared by those who may share one.
 //!
-//! A read may rest on a proof only if the proof began after the read arrived. So while one is under way, all who come
+//! A read may wait for a proof only if the proof began after the read arrived. So while one is under way, all who come
 //! form the next one: there is at most one running and one waiting, whatever the number of readers.
 
 use super::errors::ReadError;

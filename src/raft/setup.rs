@@ -7,6 +7,7 @@ use super::leadership::Leadership;
 use super::log_disk::LogDisk;
 use super::network::{PeerCalls, PeerNetwork};
 use super::observe::Observer;
+use super::recent_proof::RecentProof;
 use super::snapshot::{SnapshotRecovery, SnapshotStore};
 use super::state_machine::StateMachine;
 use super::types::{LogId, Types};
@@ -87,7 +88,8 @@ impl<R: Runtime> Raft<R> {
         let meters = machine.meters();
         let refused = |e: &dyn std::fmt::Display| OpenError::Refused(e.to_string());
         let openraft = config::openraft_config(&setup.tuning).map_err(|e| refused(&e))?;
-        let network = PeerNetwork::<R, P>::new(setup.peers, setup.disk);
+        let recent_proof = Arc::new(RecentProof::default());
+        let network = PeerNetwork::<R, P>::new(setup.peers, setup.disk, recent_proof.clone());
         let core = OpenRaft::<R>::new(setup.id, Arc::new(openraft), network, setup.log, machine).await.map_err(|e| refused(&e))?;
         let (leading, leadership) = watch::channel(Leadership::UNKNOWN);
         let fence = if is_planted("no-vote-fence") { VoteFence::none() } else { VoteFence::until(R::now() + config::lease(&setup.tuning)) };
@@ -100,6 +102,7 @@ impl<R: Runtime> Raft<R> {
             proposals: Arc::new(Semaphore::new(PROPOSALS)),
             default_reads: Arc::default(),
             consistent_reads: Arc::default(),
+            recent_proof,
             fence,
             under_way: setup.space.under_way(),
             stays_short: AtomicBool::new(false),

@@ -7,6 +7,7 @@ mod snapshot;
 pub use rpc::{AddressBook, RpcPeers};
 
 use super::method;
+use super::recent_proof::RecentProof;
 use super::snapshot::SnapshotFile;
 use super::types::{Server, Types};
 use super::wire;
@@ -29,6 +30,7 @@ use serde::de::DeserializeOwned;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Why a server gave no reply.
@@ -63,12 +65,13 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
 pub(super) struct PeerNetwork<R: Runtime, P> {
     peers: P,
     disk: R::Disk,
+    recent_proof: Arc<RecentProof>,
 }
 
 impl<R: Runtime, P: PeerCalls> PeerNetwork<R, P> {
     /// The way to other servers; this one's snapshots lie on `disk`.
-    pub(super) fn new(peers: P, disk: R::Disk) -> PeerNetwork<R, P> {
-        PeerNetwork { peers, disk }
+    pub(super) fn new(peers: P, disk: R::Disk, recent_proof: Arc<RecentProof>) -> PeerNetwork<R, P> {
+        PeerNetwork { peers, disk, recent_proof }
     }
 }
 
@@ -76,7 +79,7 @@ impl<R: Runtime, P: PeerCalls> RaftNetworkFactory<Types<R>> for PeerNetwork<R, P
     type Network = Peer<R, P>;
 
     async fn new_client(&mut self, target: NodeId, server: &Server) -> Peer<R, P> {
-        Peer { id: target, addr: server.addr, peers: self.peers.clone(), disk: self.disk.clone() }
+        Peer { id: target, addr: server.addr, peers: self.peers.clone(), disk: self.disk.clone(), recent_proof: self.recent_proof.clone() }
     }
 }
 
@@ -86,6 +89,7 @@ pub(super) struct Peer<R: Runtime, P> {
     addr: SocketAddr,
     peers: P,
     disk: R::Disk,
+    recent_proof: Arc<RecentProof>,
 }
 
 impl<R: Runtime, P: PeerCalls> Peer<R, P> {
@@ -166,6 +170,8 @@ impl<R: Runtime, P: PeerCalls> RaftNetworkV2<Types<R>> for Peer<R, P> {
         ask: TransferLeaderRequest<Types<R>>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types<R>>, RPCError<Types<R>>> {
+        // Here, because openraft also hands over by itself, when its leader has lost its vote.
+        self.recent_proof.revoke();
         self.ask(method::TRANSFER, &ask, &option).await
     }
 }

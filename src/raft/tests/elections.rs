@@ -3,7 +3,8 @@
 use super::cluster::{Cluster, SOON, tuning, value, write};
 use crate::model::NodeId;
 use crate::model::simulation::switches;
-use crate::raft::{RaftRole, TransferError, Types, Vote, method, wire};
+use crate::raft::types::LogId;
+use crate::raft::{Consistency, Raft, RaftRole, TransferError, Types, Vote, method, wire};
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Runtime, timeout};
 use futures_util::poll;
@@ -173,5 +174,46 @@ fn a_call_meant_for_another_server_is_refused() {
         assert!(garbage.is_err());
         let unknown = cluster.raft(1).handle_rpc(crate::rpc::Method(99), bytes::Bytes::new()).await.unwrap_err();
         assert!(unknown.contains("99"), "{unknown}");
+    });
+}
+
+/// A leader with a proof that default reads would use for a long time.
+async fn leader_with_recent_proof(cluster: &Cluster) -> &Raft<Tokio> {
+    switches(|run| run.rare.insert("reused-proof"));
+    let raft = cluster.raft(cluster.leader().await);
+    cluster.settle().await;
+    raft.read_view(Consistency::Default).await.unwrap();
+    raft
+}
+
+#[test]
+fn a_leader_answers_no_read_once_it_has_offered_its_place() {
+    Tokio::block_on(async {
+        let cluster = Cluster::of(3).await;
+        let raft = leader_with_recent_proof(&cluster).await;
+        cluster.network.allow(method::VOTE, 0);
+        let mut offer = pin!(raft.transfer_leadership(None));
+        assert!(poll!(&mut offer).is_pending());
+        let sent = async {
+            while cluster.network.count(method::TRANSFER) == 0 {
+                crate::runtime::sleep::<Tokio>(std::time::Duration::from_millis(1)).await;
+            }
+        };
+        timeout::<Tokio, _>(SOON, sent).await.expect("the offer is sent");
+        assert!(raft.read_view(Consistency::Default).await.is_err());
+    });
+}
+
+#[test]
+fn a_leader_answers_no_read_once_it_has_voted_for_another() {
+    Tokio::block_on(async {
+        let cluster = Cluster::of(3).await;
+        let follower = cluster.follower().await;
+        let raft = leader_with_recent_proof(&cluster).await;
+        let last_log_id = Some(LogId::<Tokio>::new_term_index(98, 99));
+        let asked = VoteRequest { last_log_id, leadership_transfer: true, ..ask(99, follower) };
+        let reply = raft.handle_rpc(method::VOTE, wire::request(raft.id(), &asked)).await.unwrap();
+        assert!(wire::open_reply::<VoteResponse<Types<Tokio>>>("vote", &reply).unwrap().vote_granted);
+        assert!(raft.read_view(Consistency::Default).await.is_err());
     });
 }

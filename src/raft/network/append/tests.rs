@@ -70,7 +70,7 @@ impl Bench {
     fn new() -> Bench {
         let (follower, folder) = (Follower::default(), TestFolder::new());
         let addr = SocketAddr::from(([127, 0, 0, 1], 1));
-        let peer = Peer { id: NodeId::from(2), addr, peers: follower.clone(), disk: folder.disk() };
+        let peer = Peer { id: NodeId::from(2), addr, peers: follower.clone(), disk: folder.disk(), recent_proof: Default::default() };
         Bench { follower, peer, _folder: folder }
     }
 

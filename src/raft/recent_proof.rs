@@ -1,0 +1,75 @@
+//! A proof of leadership that default reads may use again for a moment, without a message to openraft.
+//!
+//! A proof asks for a quorum's word that is younger than the lease allows, by just that moment: so the lease outlasts
+//! it. Within a lease, another server can be elected in two ways only: this one hands its leadership over, or it votes
+//! for another. Both revoke the proof before any other server hears of them.
+
+use crate::model::simulation::is_planted;
+use crate::model::{Index, Instant};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard};
+
+/// The newest proof of a default read. Its times are those of [`boot_time`](crate::runtime::Runtime::boot_time).
+#[derive(Debug, Default)]
+pub(super) struct RecentProof {
+    /// In nanoseconds; 0 while there is none.
+    until: AtomicU64,
+    index: AtomicU64,
+    revocations: Mutex<u64>,
+}
+
+/// Taken before a proof is asked for, so that a revocation on its way is noticed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ProofTicket(u64);
+
+impl RecentProof {
+    /// The index that a view must have reached, if the proof still holds.
+    pub(super) fn at(&self, now: Instant) -> Option<Index> {
+        (now.as_nanos() < self.until.load(Ordering::Acquire)).then(|| self.index.load(Ordering::Acquire))
+    }
+
+    pub(super) fn ticket(&self) -> ProofTicket {
+        ProofTicket(*self.revocations())
+    }
+
+    pub(super) fn keep(&self, ticket: ProofTicket, index: Index, until: Instant) {
+        let revocations = self.revocations();
+        if ticket.0 == *revocations {
+            // The index first: nobody may see a new leader's time with the index of an earlier term.
+            self.index.fetch_max(index, Ordering::Release);
+            self.until.fetch_max(until.as_nanos(), Ordering::Release);
+        }
+    }
+
+    pub(super) fn revoke(&self) {
+        if !is_planted("unrevoked-proof") {
+            let mut revocations = self.revocations();
+            *revocations += 1;
+            self.until.store(0, Ordering::Release);
+        }
+    }
+
+    fn revocations(&self) -> MutexGuard<'_, u64> {
+        self.revocations.lock().expect("no panic while held")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::RecentProof;
+    use crate::model::Instant;
+
+    #[test]
+    fn a_proof_holds_until_its_time_or_a_revocation_even_one_that_overtook_it() {
+        let (proof, time) = (RecentProof::default(), Instant::from_nanos);
+        assert_eq!(proof.at(time(0)), None);
+        proof.keep(proof.ticket(), 7, time(100));
+        assert_eq!((proof.at(time(99)), proof.at(time(100))), (Some(7), None));
+        let overtaken = proof.ticket();
+        proof.revoke();
+        proof.keep(overtaken, 8, time(200));
+        assert_eq!(proof.at(time(1)), None);
+        proof.keep(proof.ticket(), 9, time(300));
+        assert_eq!(proof.at(time(299)), Some(9));
+    }
+}
