@@ -264,6 +264,7 @@ impl Gossip {
             .into_iter()
             .chain(&mut timers.spread)
             .chain(&mut timers.ask_the_dead)
+            .chain(&mut self.rejoin.next_first_dials)
         {
             *timer = (*timer).max(now);
         }
@@ -298,6 +299,9 @@ impl Gossip {
             let interval = self.setup.tuning.probe_interval * RECONNECT_PROBES;
             self.timers.reconnect = now + interval.mul_f64(self.rng.random_range(0.8..1.0));
             self.reconnect(now);
+        }
+        if self.rejoin.next_first_dials.is_some_and(|at| at <= now) {
+            self.dial_untried(now);
         }
         if self.timers.reap <= now {
             self.timers.reap = now + REAP_INTERVAL;
@@ -362,6 +366,7 @@ impl Machine for Gossip {
             timers.compare.map(|at| (at, "compare")),
             Some((timers.sync, "sync")),
             Some((timers.reconnect, "reconnect")),
+            self.rejoin.next_first_dials.map(|at| (at, "first dials")),
             Some((timers.reap, "reap")),
         ];
         candidates.into_iter().flatten().min_by_key(|(at, _)| *at).map(|(at, reason)| Deadline { at, reason })

@@ -97,6 +97,16 @@ impl Gossip {
         self.hear_about(now, id, kind, incarnation, &by);
     }
 
+    /// A refusal as the joiner is to read it: seen from there, it is this member that lies in the wrong datacenter.
+    pub(super) fn reason_for_joiner(&self, refusal: JoinRefusal) -> String {
+        match (refusal, &self.setup.datacenter) {
+            (JoinRefusal::Datacenter { .. }, Some(ours)) => {
+                JoinRefusal::Datacenter { name: self.setup.name.clone(), datacenter: ours.to_string() }.to_string()
+            }
+            (refusal, _) => refusal.to_string(),
+        }
+    }
+
     /// Says who was not let in, at most so often.
     pub(super) fn report(&mut self, now: Instant, refusal: &JoinRefusal) {
         self.stats.refused += 1;

@@ -2,10 +2,12 @@
 //! The last two are dialled for ever, so that a pool that fell apart in whatever way grows together again by itself.
 
 use super::frame::LastingCondition;
+use super::intents::HeardIntent;
 use super::machine::{Gossip, GossipOutput};
 use super::sync::StreamPurpose;
-use super::table::SlotId;
+use super::table::{MemberSlot, SlotId};
 use crate::model::Instant;
+use crate::model::simulation::is_planted;
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -23,11 +25,18 @@ const MAX_REMEMBERED: usize = 1024;
 /// Dials an interval while nobody at all is reached.
 const LONELY_DIALS: usize = 3;
 
+/// Dials a probe interval to remembered addresses that have not had their own yet.
+const FIRST_DIALS: usize = 3;
+
 /// Contact that is sought.
 #[derive(Debug, Default)]
 pub(super) struct Rejoin {
     /// Members of an earlier life not seen in this one, and until when they are sought.
     remembered: BTreeMap<SocketAddr, Instant>,
+    /// Those of them that have not had a dial of their own.
+    untried: Vec<SocketAddr>,
+    /// When the next of those are dialled.
+    pub next_first_dials: Option<Instant>,
     joins: BTreeMap<u64, Join>,
     outdone: Option<Instant>,
 }
@@ -54,6 +63,7 @@ impl Rejoin {
     pub fn check_invariants(&self) {
         assert!(self.joins.len() <= MAX_JOINS, "joins are bounded");
         assert!(self.remembered.len() <= MAX_REMEMBERED, "remembered addresses are bounded");
+        assert_eq!(self.untried.is_empty(), self.next_first_dials.is_none(), "untried addresses are dialled by a timer");
     }
 }
 
@@ -115,6 +125,30 @@ impl Gossip {
         while self.rejoin.remembered.len() > MAX_REMEMBERED {
             self.rejoin.remembered.pop_last();
         }
+        self.rejoin.untried = self.rejoin.remembered.keys().copied().collect();
+        // By then the first `reconnect` has usually led to all of them.
+        self.schedule_first_dials(now + self.setup.tuning.probe_interval * 2);
+    }
+
+    /// Gives each remembered address that the pool has not led to a dial of its own. Chance alone is slow when most of
+    /// them are dead: servers that all come back at new addresses find each other, and would leave their client agents,
+    /// who know only the old ones, without a server for a minute.
+    pub(super) fn dial_untried(&mut self, now: Instant) {
+        self.forget_remembered(now);
+        let takes_part = self.departure.takes_part() && !is_planted("unsought-members");
+        let Rejoin { untried, remembered, .. } = &mut self.rejoin;
+        untried.retain(|addr| takes_part && remembered.contains_key(addr));
+        for _ in 0..FIRST_DIALS.min(self.rejoin.untried.len()) {
+            // Not in order, or a whole pool that restarts would dial the same three.
+            let pick = self.rng.random_range(0..self.rejoin.untried.len());
+            let addr = self.rejoin.untried.swap_remove(pick);
+            self.dial(addr, StreamPurpose::Rejoin);
+        }
+        self.schedule_first_dials(now + self.setup.tuning.probe_interval);
+    }
+
+    fn schedule_first_dials(&mut self, at: Instant) {
+        self.rejoin.next_first_dials = (!self.rejoin.untried.is_empty()).then_some(at);
     }
 
     /// Dials one of the missing, more likely the more are missing: all together the pool makes about one attempt an
@@ -163,9 +197,11 @@ impl Gossip {
         Some(self.table[*failed].profile.addr)
     }
 
-    /// Forgets the dead whose time is over.
+    /// Forgets the dead whose time is over, and those who were pruned before they counted as dead.
     pub(super) fn reap(&mut self, now: Instant) {
-        let expired: Vec<SlotId> = self.table.gone().iter().copied().filter(|id| self.table[*id].expires <= now).collect();
+        let was_pruned = |slot: &MemberSlot| self.intents.recall(now, &slot.profile.name, slot.incarnation) == Some(HeardIntent::Pruned);
+        let is_over = |id: &SlotId| self.table[*id].expires <= now || was_pruned(&self.table[*id]);
+        let expired: Vec<SlotId> = self.table.gone().iter().copied().filter(is_over).collect();
         for id in expired {
             self.forget(now, id, Vec::new());
         }

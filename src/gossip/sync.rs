@@ -376,7 +376,7 @@ impl Gossip {
             }
             (Some(own), Some(_)) => self.hear_row(now, own.clone(), &open.from).err().map(|refusal| {
                 self.report(now, &refusal);
-                refusal.to_string()
+                self.reason_for_joiner(refusal)
             }),
             (None, Some(_)) => None,
         };

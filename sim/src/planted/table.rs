@@ -8,6 +8,8 @@ use crate::overrides::{Logs, Slant};
 pub const ALL: &[Planted] = &[
     planted("unproven-reads", "chaos", &["K2-real-time-order", "K1-linearizable"], 100)
         .about("default reads are answered without proof of leadership, so a deposed leader answers from what it has"),
+    planted("unrevoked-proof", "chaos", &["K2-real-time-order", "K1-linearizable"], 300).only(&[Transfer])
+        .about("a leader that has handed over or voted for another goes on answering default reads by its last proof"),
     planted("lying-fsync", "chaos", &["R6-durable-quorum"], 30)
         .about("disks answer a sync before anything is on the platter, so a power loss takes all a server was, its identity included"),
     planted("leader-restore", "chaos", &["R3-log-matching", "R9-acknowledged-is-committed", "R5-state-machine-safety", "K2-real-time-order", "K1-linearizable"], 300).only(&[PowerLoss])
@@ -143,4 +145,6 @@ pub const ALL: &[Planted] = &[
 
     planted("stop-is-error", "chaos", &["M2-no-errors"], 0).about("a server that is stopped right after its start logs an error"),
     planted("stranded-client", "turnover", &["J4-everyone-comes-back"], 0).about("a client agent whose servers have all left does not try retry_join again"),
+    planted("unsought-members", "federation", &["X1-local-promises"], 0).about("servers that come back at new addresses leave it to chance when they dial the client agents that they remember"),
+    planted("late-failure-news", "federation", &["X6-quick-answers"], 0).about("a call to another datacenter hears that its server has failed only once it counts as slow"),
 ];

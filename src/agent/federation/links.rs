@@ -164,7 +164,8 @@ impl<R: Runtime> DatacenterLinks<R> {
             let mut failures = self.failures.subscribe();
             // The servers behind a cut fail at the same moment: a call that has just moved on to the next one must
             // hear of that before it counts as slow.
-            let fails = async { while failures.changed().await.is_ok() && !self.routes().has_failed(datacenter, addr) {} };
+            let has_failed = || self.routes().has_failed(datacenter, addr) && !is_planted("late-failure-news");
+            let fails = async { while failures.changed().await.is_ok() && !has_failed() {} };
             if timeout::<R, _>(server.slow_after, fails).await.is_ok() {
                 return;
             }

@@ -160,7 +160,7 @@ fn an_agent_of_another_datacenter_is_told_that_it_is_in_the_wrong_place() {
         let setup = PoolSetup { tags: tags(&[("dc", "dc2")]), datacenter: Datacenter::parse("dc2").ok(), ..setup("b") };
         let b = start(setup).await.unwrap();
         let error = b.join(&[a.local_addr()]).await.unwrap_err();
-        assert!(error.to_string().contains("Member 'b' part of wrong datacenter 'dc2'"), "{error}");
+        assert!(error.to_string().contains("Member 'a' part of wrong datacenter 'dc1'"), "{error}");
         assert_eq!((a.members().len(), b.members().len()), (1, 1));
     });
 }
@@ -302,7 +302,7 @@ fn what_comes_back_to_a_question_ends_with_the_tally() {
             name: "load".to_owned(),
             payload: Default::default(),
             scope: Scope::default(),
-            patience: Some(Duration::from_millis(300)),
+            patience: Some(Duration::from_secs(3)),
             relays: 0,
             until: 100,
         };

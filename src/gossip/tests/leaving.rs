@@ -89,6 +89,19 @@ fn a_pruned_member_vanishes_everywhere_and_no_sync_brings_it_back() {
 }
 
 #[test]
+fn a_member_that_is_pruned_before_it_counts_as_dead_vanishes_unless_it_lives() {
+    let mut net = Net::formed(4);
+    net.machines.remove(&4);
+    for pruned in [3, 4] {
+        net.input(2, GossipInput::ForceLeave { name: name(pruned), prune: Prune::Forget });
+    }
+    net.run_for(Duration::from_secs(60));
+    for n in 1..=2 {
+        assert_eq!((net.status(n, 3), net.status(n, 4)), (MemberStatus::Alive, MemberStatus::None), "to n{n}");
+    }
+}
+
+#[test]
 fn the_failed_are_forgotten_after_72_hours_and_the_left_after_24() {
     for (kind, hours) in [(ClaimKind::Failed, 72), (ClaimKind::Left, 24)] {
         let mut machine = machine_among(1, &[2]);

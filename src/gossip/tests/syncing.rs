@@ -63,7 +63,7 @@ fn a_joiner_of_another_datacenter_is_told_why() {
     net.machines.insert(2, Gossip::new(net.now, stranger));
     net.input(2, GossipInput::Join { ticket: 1, addrs: vec![addr(1)] });
     net.run_for(Duration::from_secs(1));
-    assert_eq!(joined(&net, 2), Some((0, vec!["Member 'n2' part of wrong datacenter 'dc2'".to_owned()])));
+    assert_eq!(joined(&net, 2), Some((0, vec!["Member 'n1' part of wrong datacenter 'dc1'".to_owned()])));
 }
 
 #[test]
@@ -243,6 +243,18 @@ fn a_member_of_an_earlier_life_is_dialled_until_it_answers() {
     net.heal();
     net.run_for(Duration::from_secs(11));
     assert_eq!((net.status(1, 2), net.status(2, 1)), (MemberStatus::Alive, MemberStatus::Alive));
+}
+
+/// Seed 5029 of the scenario `federation` left a client agent without its servers, which had all moved.
+#[test]
+fn a_member_of_an_earlier_life_is_found_soon_among_dead_addresses() {
+    let mut net = Net::strangers(3);
+    net.input(1, GossipInput::Join { ticket: 1, addrs: vec![addr(2)] });
+    net.input(1, GossipInput::Remember { addrs: (3..21).map(addr).collect() });
+    net.run_for(Duration::from_secs(8));
+    assert_eq!(net.machines[&3].stats().alive, 3);
+    let dials_to = |n| net.outputs.iter().filter(|(_, output)| matches!(output, GossipOutput::Dial { to, .. } if *to == addr(n))).count();
+    assert!((4..21).all(|n| (1..=4).contains(&dials_to(n))), "each is dialled, none over and over");
 }
 
 /// Seed 1046 of the scenario `federation` left a datacenter without one server of another for 30 s.
