@@ -97,7 +97,7 @@ impl<R: Runtime> Agent<R> {
         let Some(wan) = self.wan() else { return Vec::new() };
         let coordinates = wan.coordinates().await;
         let members = wan.members();
-        let located = members.iter().filter_map(|member| {
+        let located = members.iter().filter(|member| member.status != MemberStatus::Left).filter_map(|member| {
             let coordinate = *coordinates.get(member.name())?;
             let datacenter = member.tag("dc")?;
             let node = member.name().as_str().strip_suffix(datacenter)?.strip_suffix('.')?;

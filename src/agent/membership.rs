@@ -45,7 +45,7 @@ impl<R: Runtime> Agent<R> {
     /// Joins the LAN pool through any of `hosts` (`host` or `host:port`); says how many answered.
     pub async fn join_lan(&self, hosts: &[String]) -> Result<usize, JoinRefused> {
         let port = self.config().listen.serf_lan.port();
-        join::<R>(self.lan(), hosts, port).await
+        join::<R>(self.lan(), hosts, port).await.map(|(reached, _)| reached)
     }
 
     /// Joins `start_join`: one attempt, unless our name is taken. If that is by the dead node whose place we take, the
@@ -182,7 +182,12 @@ impl<R: Runtime> Agent<R> {
     }
 }
 
-pub(super) async fn join<R: Runtime>(pool: &GossipPool<R>, hosts: &[String], port: u16) -> Result<usize, JoinRefused> {
+/// Says how many of `hosts` answered, and why the others did not, if there are any.
+pub(super) async fn join<R: Runtime>(
+    pool: &GossipPool<R>,
+    hosts: &[String],
+    port: u16,
+) -> Result<(usize, Option<JoinRefused>), JoinRefused> {
     let (mut addrs, mut failures) = (Vec::new(), Vec::new());
     for host in hosts {
         match addresses_of::<R>(host, port).await {
@@ -193,17 +198,16 @@ pub(super) async fn join<R: Runtime>(pool: &GossipPool<R>, hosts: &[String], por
     if addrs.is_empty() {
         return Err(JoinRefused(failures.join("; ")));
     }
-    match pool.join(&addrs).await {
-        Ok(reached) => Ok(reached),
-        Err(e) => {
-            failures.push(e.to_string());
-            Err(JoinRefused(failures.join("; ")))
-        }
+    let (reached, others) = pool.join_each(&addrs).await;
+    if !others.reasons.is_empty() {
+        failures.push(others.to_string());
     }
+    let refused = JoinRefused(failures.join("; "));
+    if reached > 0 { Ok((reached, (!failures.is_empty()).then_some(refused))) } else { Err(refused) }
 }
 
 /// The addresses of `host`, `host:port`, `[v6]` or `[v6]:port`.
-async fn addresses_of<R: Runtime>(text: &str, port: u16) -> std::io::Result<Vec<SocketAddr>> {
+pub(super) async fn addresses_of<R: Runtime>(text: &str, port: u16) -> std::io::Result<Vec<SocketAddr>> {
     if let Ok(addr) = text.parse::<SocketAddr>() {
         return Ok(vec![addr]);
     }

@@ -152,8 +152,9 @@ pub fn check(sent: &SentQuery) -> Result<(), ApiError> {
     if spec.service.service.is_empty() {
         return refused("Must provide a Service name to query".to_owned());
     }
-    if sent.nearest_n < 0 || sent.nearest_n > i64::from(u32::MAX) {
-        return refused(format!("Bad NearestN '{}', must be >= 0", sent.nearest_n));
+    if u32::try_from(sent.nearest_n).is_err() {
+        let rule = if sent.nearest_n < 0 { ">= 0".to_owned() } else { format!("<= {}", u32::MAX) };
+        return refused(format!("Bad NearestN '{}', must be {rule}", sent.nearest_n));
     }
     let mut listed = BTreeSet::new();
     if let Some(twice) = spec.service.datacenters.iter().find(|name| !listed.insert(*name)) {

@@ -60,13 +60,13 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
         _ => return Err("One or two node names must be specified".to_owned()),
     };
     let (located, pool) = if wan { (in_wan(&client, &[&one, &other])?, "WAN") } else { (in_lan(&client)?, "LAN") };
+    let hint = match wan {
+        true => "Only servers have one there, up to a minute after they joined: see `muster members -wan` on a server",
+        false => "A new node has none yet; with ACLs, the token needs node:read",
+    };
     let find = |name: &str| {
         let found = located.iter().find(|(node, _)| node.eq_ignore_ascii_case(name)).map(|(_, shape)| shape);
-        found
-            .ok_or_else(|| {
-                format!("Could not find a coordinate for node {name:?}. A new node has none yet; with ACLs, the token needs node:read")
-            })?
-            .coordinate()
+        found.ok_or_else(|| format!("Could not find a coordinate for node {name:?}. {hint}"))?.coordinate()
     };
     let rtt = find(&one)?.seconds(&find(&other)?);
     Ok(Report::line(format!("Estimated {one} <-> {other} rtt: {:.3} ms (using {pool} coordinates)", rtt * 1000.0)))

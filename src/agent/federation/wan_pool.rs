@@ -3,7 +3,7 @@
 
 use crate::agent::gossip::{GossipPool, PoolNotice, PublicPool};
 use crate::agent::http::PoolKind;
-use crate::agent::membership::JoinRefused;
+use crate::agent::membership::{JoinRefused, addresses_of};
 use crate::agent::{Agent, StartError, keyring};
 use crate::config::Config;
 use crate::gossip::{CLUSTER_TAG, Member, MemberStatus, Prune, QuestionReply, Scope, Tags, UserEvent};
@@ -95,10 +95,20 @@ impl<R: Runtime> Agent<R> {
             self.keep(async move {
                 // Without its cluster's ID, a second cluster of a datacenter's name could not be refused.
                 agent.name_cluster(&wan).await;
+                agent.tell_own_entries(&wan).await;
                 agent.join_until_it_works(PoolKind::Wan).await;
             });
         }
         Ok(())
+    }
+
+    /// No warning: one list of all servers is often given to each of them.
+    async fn tell_own_entries(&self, wan: &GossipPool<R>) {
+        for entry in &self.config().federation.retry_join {
+            if addresses_of::<R>(entry, wan.local_addr().port()).await.is_ok_and(|found| found.contains(&wan.local().addr())) {
+                tracing::info!(entry, "retry_join_wan names this server itself, which is skipped");
+            }
+        }
     }
 
     /// Says so if `retry_join_wan` was answered, but by nobody of another datacenter.
@@ -116,7 +126,11 @@ impl<R: Runtime> Agent<R> {
     pub async fn join_wan(&self, hosts: &[String]) -> Result<usize, JoinRefused> {
         let wan = self.wan().ok_or_else(|| JoinRefused(self.why_no_wan().to_owned()))?;
         let _ = timeout::<R, _>(CLUSTER_PATIENCE, self.name_cluster(wan)).await;
-        let reached = crate::agent::membership::join::<R>(wan, hosts, wan.local_addr().port()).await.map_err(with_hint)?;
+        let (reached, others) = crate::agent::membership::join::<R>(wan, hosts, wan.local_addr().port()).await.map_err(with_hint)?;
+        // One address may be all that leads to a datacenter.
+        if let Some(why) = others.map(with_hint) {
+            tracing::warn!(%why, "(WAN) couldn't join all addresses");
+        }
         // Whoever joined may ask the other datacenter with its next request.
         self.learn_wan(wan).await;
         Ok(reached)

@@ -43,7 +43,7 @@ pub(super) struct Driver<R: Runtime> {
     pub streams: BTreeMap<StreamId, StreamWriter>,
     /// Streams whose peers do not read, given up when what was decided is done.
     pub overrun: Vec<StreamId>,
-    pub joins: BTreeMap<u64, oneshot::Sender<Result<usize, JoinError>>>,
+    pub joins: BTreeMap<u64, oneshot::Sender<(usize, JoinError)>>,
     pub tickets: u64,
     /// Who waits for words to its question.
     pub askers: BTreeMap<u64, ReplySender>,
@@ -262,8 +262,7 @@ impl<R: Runtime> Driver<R> {
         // Whoever joined finds the members it now knows.
         self.publish();
         if let Some(reply) = self.joins.remove(&ticket) {
-            let outcome = if contacted > 0 { Ok(contacted) } else { Err(JoinError { reasons: failures }) };
-            let _nobody_waits = reply.send(outcome);
+            let _nobody_waits = reply.send((contacted, JoinError { reasons: failures }));
         }
     }
 

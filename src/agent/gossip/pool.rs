@@ -20,7 +20,7 @@ pub(super) const COMMAND_QUEUE: usize = 64;
 /// What the handle asks of the driver.
 #[derive(Debug)]
 pub(super) enum PoolCommand {
-    Join { addrs: Vec<SocketAddr>, reply: oneshot::Sender<Result<usize, JoinError>> },
+    Join { addrs: Vec<SocketAddr>, reply: oneshot::Sender<(usize, JoinError)> },
     Leave { reply: oneshot::Sender<()> },
     ForceLeave { name: NodeName, prune: Prune, reply: oneshot::Sender<Result<(), UnknownMember>> },
     KnownClusters { clusters: ClustersByServer, reply: oneshot::Sender<()> },
@@ -147,10 +147,16 @@ impl<R: Runtime> GossipPool<R> {
 
     /// Joins the pools of these addresses, all at once. Answers how many were contacted; fails if none was.
     pub async fn join(&self, addrs: &[SocketAddr]) -> Result<usize, JoinError> {
+        let (contacted, others) = self.join_each(addrs).await;
+        if contacted > 0 { Ok(contacted) } else { Err(others) }
+    }
+
+    /// [`join`](GossipPool::join), which answers how many were contacted and why the others were not.
+    pub async fn join_each(&self, addrs: &[SocketAddr]) -> (usize, JoinError) {
         let addrs = addrs.to_vec();
         let stopped = || JoinError { reasons: addrs.iter().map(|a| (*a, "the gossip pool is stopped".to_owned())).collect() };
         let asked = self.ask(|reply| PoolCommand::Join { addrs: addrs.clone(), reply }).await;
-        asked.unwrap_or_else(|PoolStopped| Err(stopped()))
+        asked.unwrap_or_else(|PoolStopped| (0, stopped()))
     }
 
     /// Leaves in order: tells the pool, waits until the news is out, then answers. The pool goes on answering peers

@@ -27,6 +27,11 @@ fn wrong_joins_are_refused_with_their_reason() {
     has(&client.said(), "retry_join_wan and start_join_wan have no effect here");
     let lonely = server(&site, 5, "dc5", &["-retry-join-wan", &site.address(5)]);
     eventually("the log says it", LONG, || lonely.said().contains("only this server itself"), || lonely.said());
+    let entries = [site.address(6), home.address.clone(), format!("{}:8301", far.address)].map(|entry| format!("-retry-join-wan={entry}"));
+    let listed = server(&site, 6, "dc6", &entries.each_ref().map(String::as_str));
+    for reason in ["names this server itself", "LAN port of server 'n2'"] {
+        eventually("the log says it though one entry works", LONG, || listed.said().contains(reason), || listed.said());
+    }
 }
 
 #[test]
