@@ -2,7 +2,7 @@
 
 use super::state_snapshot::registration;
 use muster::model::codec::{decode_compact, encode_compact_into};
-use muster::model::{NodeName, Timestamp};
+use muster::model::{FormatLevel, NodeName, Timestamp};
 use muster::state::{CatalogCommand, Command, Stamped, State};
 
 const VERSION: u8 = 1;
@@ -11,7 +11,8 @@ const VERSION: u8 = 1;
 pub fn run(input: &[u8]) {
     let Ok(commands) = decode_compact::<Vec<Command>>("commands", VERSION, input) else { return };
     let mut state = State::default();
-    for (index, command) in (1..).zip(commands) {
+    // The log refuses an entry of a level that this build does not read.
+    for (index, command) in (1..).zip(commands.into_iter().filter(|command| command.needs() <= FormatLevel::NEWEST)) {
         let before = state.clone();
         let (_, touched) = state.apply(index, &Stamped { at: Timestamp::from_unix_nanos(index), command });
         assert!(
