@@ -18,6 +18,9 @@ enum RegistrationRefusal {
     NameTaken(#[from] NameTaken),
     #[error("failed inserting check: Missing service registration on node {:?}", node.as_str())]
     NoService { node: NodeName },
+    /// The API lets none through. Such an instance would take the node's checks, whose service ID is empty, for its own.
+    #[error("an instance must have an ID")]
+    NoInstanceId,
 }
 
 pub(super) fn apply(state: &mut State, at: AppliedAt, command: &CatalogCommand, touched: &mut Touched) -> Reply {
@@ -80,6 +83,9 @@ impl CatalogEdit<'_> {
         service: Option<&ServiceSpec>,
         checks: &[CheckSpec],
     ) -> Result<(), RegistrationRefusal> {
+        if service.is_some_and(|service| service.id.is_empty()) {
+            return Err(RegistrationRefusal::NoInstanceId);
+        }
         let there = self.state.nodes.rows.get(&fold(node.name.as_str())).cloned();
         let plan = match (update, there) {
             (NodeUpdate::Skip, Some(slot)) => NodeChange::of(slot),
@@ -105,6 +111,9 @@ impl CatalogEdit<'_> {
     /// Creates or updates an instance on a node that is there.
     pub(super) fn put_service_on(&mut self, node: &NodeName, spec: &ServiceSpec) -> Result<(), String> {
         let home = self.home_of(node)?;
+        if spec.id.is_empty() {
+            return Err(RegistrationRefusal::NoInstanceId.to_string());
+        }
         self.put_service(&home, spec);
         Ok(())
     }

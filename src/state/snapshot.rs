@@ -201,6 +201,8 @@ impl State {
                 in_order(self.restoring.replace(Box::new(begun)).is_none())
             }
             SnapshotSection::Piece(piece) => in_order(self.restoring.as_mut().is_some_and(|on| on.take(on.at, &piece).is_ok())),
+            // With it this server would write snapshots that it cannot read.
+            SnapshotSection::Format(level) if level > FormatLevel::NEWEST => Err(malformed("its format level is newer than its version")),
             SnapshotSection::Format(level) => {
                 self.format = level;
                 Ok(())
@@ -322,6 +324,9 @@ mod tests {
     fn a_newer_snapshot_is_refused_by_its_version() {
         let mut bytes = frame(&SnapshotSection::End { sections: 0 });
         bytes[4] = super::VERSION + 1;
+        assert!(State::decode(&bytes).unwrap_err().to_string().contains("newer"));
+        let mut bytes = frame(&SnapshotSection::Format(crate::model::FormatLevel::of_version(super::VERSION + 1)));
+        bytes[4] = super::VERSION;
         assert!(State::decode(&bytes).unwrap_err().to_string().contains("newer"));
     }
 

@@ -8,7 +8,7 @@ use crate::overrides::{Logs, Slant};
 pub const ALL: &[Planted] = &[
     planted("unproven-reads", "chaos", &["K2-real-time-order", "K1-linearizable"], 100)
         .about("default reads are answered without proof of leadership, so a deposed leader answers from what it has"),
-    planted("unrevoked-proof", "chaos", &["K2-real-time-order", "K1-linearizable"], 300).only(&[Transfer])
+    planted("unrevoked-proof", "chaos", &["K2-real-time-order", "K1-linearizable"], 0).only(&[Transfer])
         .about("a leader that has handed over or voted for another goes on answering default reads by its last proof"),
     planted("lying-fsync", "chaos", &["R6-durable-quorum"], 30)
         .about("disks answer a sync before anything is on the platter, so a power loss takes all a server was, its identity included"),

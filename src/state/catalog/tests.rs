@@ -76,6 +76,14 @@ fn a_check_of_an_instance_the_node_lacks_is_refused_and_nothing_is_done() {
 }
 
 #[test]
+fn an_instance_without_an_id_is_refused() {
+    let mut store = Store::new();
+    let command = register(node("x"), Some(instance("", "web", &[])), &[check("disk", "", CheckStatus::Passing)]);
+    assert_eq!(store.apply(command), (Reply::Refused("an instance must have an ID".to_owned()), vec![]));
+    assert_eq!(store.state, State::default());
+}
+
+#[test]
 fn an_instance_goes_with_its_checks_and_leaves_its_nodes() {
     let mut store = Store::new();
     let checks = [check("up", "web", CheckStatus::Passing), check("disk", "", CheckStatus::Passing)];
