@@ -18,7 +18,7 @@ enum RegistrationRefusal {
     NameTaken(#[from] NameTaken),
     #[error("failed inserting check: Missing service registration on node {:?}", node.as_str())]
     NoService { node: NodeName },
-    /// The API lets none through. Such an instance would take the node's checks, whose service ID is empty, for its own.
+    /// The API lets none through. It would take the node's checks, whose service ID is empty, for its own.
     #[error("an instance must have an ID")]
     NoInstanceId,
 }
