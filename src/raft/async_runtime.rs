@@ -263,8 +263,7 @@ mod tests {
 
     #[test]
     fn openrafts_own_suite_passes_on_tokio() {
-        // It times sleeps of 10 to 50 ms, which one stall of the machine spoils.
-        assert!((0..3).any(|_| std::panic::catch_unwind(openraft_rt::testing::Suite::<RaftRuntime<Tokio>>::test_all).is_ok()));
+        openraft_rt::testing::Suite::<RaftRuntime<Tokio>>::test_all();
     }
 
     #[test]
