@@ -368,3 +368,21 @@ impl Drop for FolderLock {
         let _closed_next = rustix::fs::flock(&self.0, FlockOperation::Unlock);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::Tokio;
+    use crate::runtime::{Disk, Runtime};
+
+    #[test]
+    fn a_folder_is_unlocked_although_a_child_still_has_its_descriptor() {
+        let folder = std::env::temp_dir().join(format!("muster-folder-lock-{}", std::process::id()));
+        let holder = Tokio::disk(&folder).unwrap();
+        holder.lock().unwrap();
+        let _inherited = holder.lock.lock().unwrap().as_ref().unwrap().0.try_clone().unwrap();
+        drop(holder);
+        let locked = Tokio::disk(&folder).unwrap().lock();
+        std::fs::remove_dir_all(&folder).unwrap();
+        locked.unwrap();
+    }
+}

@@ -22,6 +22,10 @@ fn rules_are_told_in_consuls_words() {
         (r#"{"name":"q","SERVICE":{"Service":"s"},"DNS":{"TTL":"x"}}"#, "Bad DNS TTL 'x': "),
         (r#"{"Name":"q","Service":{"Service":"s"},"DNS":{"TTL":"-1s"}}"#, "DNS TTL '-1s', must be >=0"),
         (r#"{"Name":"q","Service":{"Service":"s","Failover":{"NearestN":-1}}}"#, "Bad NearestN '-1', must be >= 0"),
+        (
+            r#"{"Name":"q","Service":{"Service":"s","Failover":{"NearestN":4294967296}}}"#,
+            "Bad NearestN '4294967296', must be <= 4294967295",
+        ),
     ] {
         let (status, refused) = refusal(body);
         assert!(status == 500 && refused.starts_with(&format!("Invalid prepared query: {text}")), "{body}: {refused}");

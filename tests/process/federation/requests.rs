@@ -3,7 +3,7 @@
 use super::{ask, done, has, join, led, printed, read, server, until_answer_has, until_pool_has};
 use crate::process::cluster::Cluster;
 use crate::process::dns::{answers, ask_udp, question};
-use crate::process::{Agent, Site};
+use crate::process::{Agent, LONG, Site, eventually};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -58,6 +58,9 @@ fn one_join_lets_every_agent_use_the_other_datacenter() {
     assert_eq!((far.value("k").as_deref(), client.value("formed").as_deref()), (Some("1"), Some("yes")));
     until_answer_has(&far, "/v1/coordinate/datacenters", "\"n1\"");
     has(&printed(&far, "rtt", &["-wan", "n1.dc1", "n9.dc2"]), "using WAN coordinates");
+    printed(&far, "leave", &[]);
+    let shown = || printed(client, "rtt", &["-wan", "n1.dc1", "n9.dc2"]);
+    eventually("a server that left has no coordinate", LONG, || shown().contains("Only servers have one"), shown);
 }
 
 #[test]
