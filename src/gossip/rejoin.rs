@@ -25,7 +25,7 @@ const MAX_REMEMBERED: usize = 1024;
 /// Dials an interval while nobody at all is reached.
 const LONELY_DIALS: usize = 3;
 
-/// Dials a probe interval to remembered addresses that have not had their own yet.
+/// How many untried addresses are dialled in each probe interval.
 const FIRST_DIALS: usize = 3;
 
 /// Contact that is sought.
@@ -33,7 +33,7 @@ const FIRST_DIALS: usize = 3;
 pub(super) struct Rejoin {
     /// Members of an earlier life not seen in this one, and until when they are sought.
     remembered: BTreeMap<SocketAddr, Instant>,
-    /// Those of them that have not had a dial of their own.
+    /// Those of them that `dial_untried` has not dialled yet.
     untried: Vec<SocketAddr>,
     /// When the next of those are dialled.
     pub next_first_dials: Option<Instant>,
@@ -130,9 +130,8 @@ impl Gossip {
         self.schedule_first_dials(now + self.setup.tuning.probe_interval * 2);
     }
 
-    /// Gives each remembered address that the pool has not led to a dial of its own. Chance alone is slow when most of
-    /// them are dead: servers that all come back at new addresses find each other, and would leave their client agents,
-    /// who know only the old ones, without a server for a minute.
+    /// Dials each remembered address once, unless its member was met by now. `reconnect` picks by chance, which is slow
+    /// when most addresses are dead: after all servers have moved, it could take a minute to find their client agents.
     pub(super) fn dial_untried(&mut self, now: Instant) {
         self.forget_remembered(now);
         let takes_part = self.departure.takes_part() && !is_planted("unsought-members");

@@ -19,7 +19,7 @@ pub(super) fn read_lease(tuning: &RaftTuning) -> Duration {
     lease(tuning) * 9 / 10
 }
 
-/// For so long, a part of [`read_lease`], default reads use one proof again: 10 ms at the usual timing.
+/// How long default reads reuse a proof: 10 ms at the usual timing. It is taken out of [`read_lease`].
 pub(super) fn proof_reuse(tuning: &RaftTuning) -> Duration {
     lease(tuning) / bound("reused-proof", 40, 2)
 }

@@ -1,8 +1,9 @@
 //! A proof of leadership that default reads may use again for a moment, without a message to openraft.
 //!
-//! A proof asks for a quorum's word that is younger than the lease allows, by just that moment: so the lease outlasts
-//! it. Within a lease, another server can be elected in two ways only: this one hands its leadership over, or it votes
-//! for another. Both revoke the proof before any other server hears of them.
+//! A proof that is reused for 10 ms is given only if the lease has at least 10 ms left.
+//!
+//! Within a lease, another server can be elected in two ways only: this one hands its leadership over, or it votes for
+//! another. Both revoke the proof before any other server hears of them.
 
 use crate::model::simulation::is_planted;
 use crate::model::{Index, Instant};

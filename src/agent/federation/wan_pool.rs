@@ -95,15 +95,15 @@ impl<R: Runtime> Agent<R> {
             self.keep(async move {
                 // Without its cluster's ID, a second cluster of a datacenter's name could not be refused.
                 agent.name_cluster(&wan).await;
-                agent.tell_own_entries(&wan).await;
+                agent.log_own_entries(&wan).await;
                 agent.join_until_it_works(PoolKind::Wan).await;
             });
         }
         Ok(())
     }
 
-    /// No warning: one list of all servers is often given to each of them.
-    async fn tell_own_entries(&self, wan: &GossipPool<R>) {
+    /// Logs the entries of `retry_join_wan` that are this server. Not as a warning: all servers often share one list.
+    async fn log_own_entries(&self, wan: &GossipPool<R>) {
         for entry in &self.config().federation.retry_join {
             if addresses_of::<R>(entry, wan.local_addr().port()).await.is_ok_and(|found| found.contains(&wan.local().addr())) {
                 tracing::info!(entry, "retry_join_wan names this server itself, which is skipped");
