@@ -97,7 +97,11 @@ pub async fn open<R: Runtime>(path: PathBuf, config: &Config) -> Result<DataDir<
     };
     let node_id = match (kept, config.node_id) {
         (Some(kept), Some(configured)) if kept != configured => return Err(DataDirError::IdChanged { configured, kept, file }),
-        (Some(kept), _) => kept,
+        (Some(kept), _) => {
+            // The process before this one may have died between renaming a file here, such as this one, and the sync.
+            disk.sync_dir("").await.map_err(io_error)?;
+            kept
+        }
         (None, None) if !disk.list("raft/wal").map_err(io_error)?.is_empty() => return Err(DataDirError::IdentityGone { file }),
         (None, configured) => {
             let id = configured.unwrap_or_else(draw_id::<R>);

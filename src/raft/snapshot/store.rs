@@ -2,6 +2,7 @@
 
 use super::file::{self, ParsedSnapshot, SnapshotDamage};
 use crate::model::codec::CodecError;
+use crate::model::simulation::is_planted;
 use crate::raft::types::{LogId, SnapshotMeta};
 use crate::runtime::{Disk, DiskFile, Runtime};
 use crate::state::State;
@@ -71,6 +72,11 @@ impl<R: Runtime> SnapshotStore<R> {
                     }
                 }
             }
+        }
+        // The process before this one may have died between its rename and the sync. The log is cut behind this
+        // snapshot, so a power loss must not take it away.
+        if current.is_some() && !is_planted("unsynced-snapshot-name") {
+            disk.sync_dir(FOLDER).await?;
         }
         Ok((SnapshotStore { disk, current: Mutex::new(current) }, recovery))
     }
