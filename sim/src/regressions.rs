@@ -9,8 +9,10 @@ use std::path::{Path, PathBuf};
 /// Where they are kept.
 pub const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/regressions");
 /// A change of the product changes the timing of a plan, such as who is elected first. So a plan whose own seed no
-/// longer brings its case about is tried with so many of the next ones.
+/// longer brings its case about is tried with so many others.
 const OTHER_SEEDS: u64 = 200;
+/// How far apart these are. Some scripts pick their fault by the seed's remainder, and 840 keeps that for up to eight.
+const SEED_STEP: u64 = 840;
 
 /// The plans in `folder`, by the names of their files.
 pub fn load(folder: &Path) -> Result<Vec<(PathBuf, Plan)>, String> {
@@ -39,7 +41,7 @@ pub fn judge(plan: &Plan, goes_on: impl Fn() -> bool) -> Outcome {
         let report = play(Plan { seed: *seed, ..plan.clone() }, Viewer::default());
         plan.breaks.as_ref().map_or(!report.is_right(), |id| report.breaks(id).is_some())
     };
-    let seeds = (0..=OTHER_SEEDS).map(|n| plan.seed.wrapping_add(n));
+    let seeds = (0..=OTHER_SEEDS).map(|n| plan.seed.wrapping_add(n * SEED_STEP));
     let seed = plan.planted.map(|_| seeds.take_while(|_| goes_on()).find(goes_wrong));
     let repaired = Plan { seed: seed.flatten().unwrap_or(plan.seed), planted: None, breaks: None, ..plan.clone() };
     Outcome { repaired: play(repaired, Viewer::default()), bites: seed.map(|seed| seed.is_some()) }
