@@ -1,10 +1,12 @@
 //! Telling: rumors ride on every datagram, and when there is news a few random members are told each interval.
 
 use super::broadcasts::{Queued, retransmit_limit};
+use super::envelope::{CHECKSUM_BYTES, add_checksum};
 use super::frame::LastingCondition;
 use super::machine::{Gossip, GossipOutput};
 use super::packet::{Alive, Claim, ClaimKind, PacketBuilder, ProbeMessage, Rumor, encode_rumor};
 use super::table::{SlotId, name_hash};
+use crate::model::simulation::is_planted;
 use crate::model::{Instant, NodeName};
 use rand::RngExt;
 use rand::seq::SliceRandom;
@@ -93,7 +95,7 @@ impl Gossip {
         }
         let limit = retransmit_limit(self.setup.tuning.retransmit_mult, self.table.alive_count());
         let told = first.and_then(Rumor::about).map(name_hash);
-        let budget = self.setup.tuning.udp_buffer.saturating_sub(SEAL_ROOM);
+        let budget = self.setup.tuning.udp_buffer.saturating_sub(SEAL_ROOM + CHECKSUM_BYTES);
         self.broadcasts.fill(&mut packet, budget, limit, told);
         // Events take what room the members leave.
         self.shouts.fill(&mut packet, budget, limit, None);
@@ -103,7 +105,10 @@ impl Gossip {
         if packet.is_bare() {
             return;
         }
-        let bytes = packet.finish();
+        let mut bytes = packet.finish();
+        if self.table.all_read_checksums() && !is_planted("unchecked-gossip") {
+            bytes = add_checksum(&bytes);
+        }
         self.stats.datagrams_sent += 1;
         self.stats.datagram_bytes_sent += bytes.len() as u64;
         self.output(GossipOutput::Send { to, bytes: bytes.into() });

@@ -1,10 +1,16 @@
-//! The outermost layer of datagrams and frames: plain or LZ4, with a bound on what it may unpack to.
+//! The outermost layer of datagrams and frames: plain or LZ4, with a bound on what it may unpack to. A datagram may
+//! have a checksum in front.
 
 /// Shorter contents are not worth compressing.
 const WORTH_COMPRESSING: usize = 256;
 
 const PLAIN: u8 = 0;
 const LZ4: u8 = 1;
+/// Two bits or more away from every other mark, so that one flipped bit cannot make a datagram pass unchecked.
+const CHECKED: u8 = 0x0c;
+
+/// What a checksum adds: its mark and a CRC-32, little-endian.
+pub(super) const CHECKSUM_BYTES: usize = 5;
 
 /// Why bytes could not be unpacked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -23,6 +29,22 @@ pub enum EnvelopeError {
     /// LZ4 that does not unpack to the length it claims.
     #[error("corrupt LZ4")]
     Corrupt,
+    /// It was changed on its way.
+    #[error("wrong checksum")]
+    Checksum,
+}
+
+/// Puts a checksum in front of what [`wrap`] made. UDP's own is weak and optional, and an address with a flipped bit
+/// would be believed and passed on.
+pub(super) fn add_checksum(wrapped: &[u8]) -> Vec<u8> {
+    [&[CHECKED][..], &crc32fast::hash(wrapped).to_le_bytes(), wrapped].concat()
+}
+
+/// What stands behind the checksum; all of `datagram` if it has none.
+pub(super) fn verify_checksum(datagram: &[u8]) -> Result<&[u8], EnvelopeError> {
+    let Some(checked) = datagram.strip_prefix(&[CHECKED]) else { return Ok(datagram) };
+    let (sum, wrapped) = checked.split_first_chunk().ok_or(EnvelopeError::Unknown)?;
+    if crc32fast::hash(wrapped) == u32::from_le_bytes(*sum) { Ok(wrapped) } else { Err(EnvelopeError::Checksum) }
 }
 
 /// Wraps `content`, compressed if that is shorter.

@@ -68,9 +68,10 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// What this release speaks. Version 2 brought events, questions and coordinates, version 3 the order of events;
-    /// versions 1 and 2 were in no release.
-    pub const OURS: Versions = Versions { min: 3, max: 3 };
+    /// What this release speaks. Versions 1 and 2 were in no release.
+    pub const OURS: Versions = Versions { min: 3, max: 4 };
+    /// The first version that reads datagrams with a checksum.
+    pub const CHECKSUMS: u8 = 4;
 
     /// The newest version both sides speak, if there is one.
     pub fn newest_shared(self, other: Versions) -> Option<u8> {

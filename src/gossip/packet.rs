@@ -172,7 +172,8 @@ pub enum DecodeError {
 /// Reads one datagram. Never panics and never allocates more than [`MAX_CONTENT`] and a multiple of what is really
 /// there.
 pub fn decode(datagram: &[u8]) -> Result<Packet, DecodeError> {
-    let packet = envelope::unwrap(datagram, MAX_CONTENT, |content| read::<Packet>("gossip packet", content))??;
+    let wrapped = envelope::verify_checksum(datagram)?;
+    let packet = envelope::unwrap(wrapped, MAX_CONTENT, |content| read::<Packet>("gossip packet", content))??;
     for rumor in &packet.rumors {
         check_incarnation(match rumor {
             Rumor::Alive(alive) => alive.incarnation,

@@ -3,7 +3,7 @@
 
 use super::frame::{Digest, LastingCondition, MemberRow};
 use super::hash::{fingerprint, mix};
-use super::member::{Doubt, Member, MemberStatus, Profile};
+use super::member::{Doubt, Member, MemberStatus, Profile, Versions};
 use super::suspicion::Suspicion;
 use crate::model::{Instant, NodeId, NodeName, codec};
 use std::collections::BTreeMap;
@@ -114,6 +114,11 @@ impl MemberSlot {
         Member { profile: self.profile.clone(), status, doubt, incarnation: self.incarnation }
     }
 
+    /// Whether it may still listen, and would drop a datagram with a checksum.
+    fn is_older(&self) -> bool {
+        self.profile.versions.max < Versions::CHECKSUMS && self.mark() != LastingCondition::Left
+    }
+
     fn sum(&self) -> u64 {
         let mark = self.mark() as u64;
         mix(self.name_hash ^ mix(self.incarnation.wrapping_mul(4).wrapping_add(mark)) ^ mix(u64::from(self.profile_hash)))
@@ -159,6 +164,8 @@ pub(super) struct MemberTable {
     gone: Vec<SlotId>,
     /// How many of `gone` have failed; the rest has left.
     failed: usize,
+    /// For how many [`MemberSlot::is_older`] holds.
+    older: usize,
     sums: [u64; BUCKETS],
     revision: u64,
     lasting: u64,
@@ -182,8 +189,8 @@ impl MemberTable {
         sums[bucket_of(slot.name_hash)] = slot.sum();
         let by_id = slot.profile.id().map(|id| (id, SlotId::SELF)).into_iter().collect();
         let by_name = BTreeMap::from([(slot.name_hash, SlotId::SELF)]);
-        let (free, live, gone) = (Vec::new(), Vec::new(), Vec::new());
-        MemberTable { slots: vec![Some(slot)], free, by_name, by_id, live, cursor: 0, gone, failed: 0, sums, revision: 0, lasting: 0 }
+        let (slots, free, live, gone) = (vec![Some(slot)], Vec::new(), Vec::new(), Vec::new());
+        MemberTable { slots, free, by_name, by_id, live, cursor: 0, gone, failed: 0, older: 0, sums, revision: 0, lasting: 0 }
     }
 
     pub fn own(&self) -> &MemberSlot {
@@ -227,6 +234,10 @@ impl MemberTable {
 
     pub fn failed_count(&self) -> usize {
         self.failed
+    }
+
+    pub fn all_read_checksums(&self) -> bool {
+        self.older == 0
     }
 
     /// Changes whenever a [`Member`] would look different.
@@ -279,6 +290,7 @@ impl MemberTable {
             self.slots.push(None);
         }
         self.sums[bucket_of(name_hash)] = self.sums[bucket_of(name_hash)].wrapping_add(slot.sum());
+        self.older += usize::from(slot.is_older());
         self.claim_id(&slot.profile, id);
         self.slots[id.at()] = Some(slot);
         self.by_name.insert(name_hash, id);
@@ -295,6 +307,7 @@ impl MemberTable {
         let slot = self.slots[id.at()].take().expect("ids in use point at members");
         let sum = &mut self.sums[bucket_of(slot.name_hash)];
         *sum = sum.wrapping_sub(slot.sum());
+        self.older -= usize::from(slot.is_older());
         self.by_name.remove(&slot.name_hash);
         self.release_id(&slot.profile, id);
         self.free.push(id);
@@ -308,7 +321,9 @@ impl MemberTable {
     pub fn change(&mut self, id: SlotId, at: impl FnOnce(usize) -> usize, change: impl FnOnce(&mut MemberSlot)) {
         let slot = self.slots[id.at()].as_mut().expect("ids in use point at members");
         let (sum, mark, profile) = (slot.sum(), slot.mark(), slot.profile.clone());
+        self.older -= usize::from(slot.is_older());
         change(slot);
+        self.older += usize::from(slot.is_older());
         assert_eq!(slot.profile.name, profile.name, "a member keeps its name");
         if !Arc::ptr_eq(&profile, &slot.profile) {
             slot.profile_hash = profile_hash(&slot.profile);
@@ -441,6 +456,7 @@ impl MemberTable {
         }
         let failed = self.gone.iter().filter(|id| self[**id].mark() == LastingCondition::Failed).count();
         assert_eq!(failed, self.failed, "the failed are counted");
+        assert_eq!(self.iter().filter(|slot| slot.is_older()).count(), self.older, "members of an older release are counted");
         for bucket in 0..BUCKETS {
             let sum = self.bucket(bucket).fold(0u64, |sum, slot| sum.wrapping_add(slot.sum()));
             assert_eq!(sum, self.sums[bucket], "bucket {bucket} is summed up");

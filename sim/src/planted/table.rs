@@ -146,6 +146,7 @@ pub const ALL: &[Planted] = &[
     planted("stop-is-error", "chaos", &["M2-no-errors"], 0).about("a server that is stopped right after its start logs an error"),
     planted("stranded-client", "turnover", &["J4-everyone-comes-back"], 0).about("a client agent whose servers have all left does not try retry_join again"),
     planted("unsynced-snapshot-name", "chaos", &["R8-monotonic"], 0).about("a start relies on a snapshot whose name a killed process had not synced, and a power loss takes it away"),
+    planted("unchecked-gossip", "chaos", &["G9-never-in-clear"], 0).about("gossip in clear has no checksum, so that a flipped bit gives a member another address"),
     planted("unsought-members", "federation", &["X1-local-promises"], 0).about("servers that come back at new addresses leave it to chance when they dial the client agents that they remember"),
     planted("late-failure-news", "federation", &["X6-quick-answers"], 0).about("a call to another datacenter hears that its server has failed only once it counts as slow"),
 ];

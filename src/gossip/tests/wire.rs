@@ -1,7 +1,10 @@
-use super::net::{addr, alive, claim, name, profile};
+use super::net::{addr, alive, claim, machine_among, name, profile, say, start, tell};
 use crate::gossip::frame::{self, BucketDigests, Digest, EventSummary, LastingCondition, MemberRow, MissingEvents, SyncFrame, SyncOpening};
-use crate::gossip::packet::{self, ClaimKind, DecodeError, MAX_INCARNATION, Packet, ProbeMessage, Rumor};
-use crate::gossip::{CompactCoordinate, MAX_TAG_BYTES, Question, QuestionReply, RelayedReply, Scope, Tags, UserEvent, Versions};
+use crate::gossip::packet::{self, Alive, ClaimKind, DecodeError, MAX_INCARNATION, Packet, ProbeMessage, Rumor};
+use crate::gossip::{
+    CompactCoordinate, Gossip, GossipOutput, MAX_TAG_BYTES, Profile, Question, QuestionReply, RelayedReply, Scope, Tags, UserEvent,
+    Versions,
+};
 use crate::model::Coordinate;
 use proptest::prelude::{Strategy, any, prop_assert_eq, proptest};
 use proptest::sample::Index;
@@ -118,6 +121,49 @@ fn what_an_older_release_wrote_is_refused_not_guessed_at() {
         // Behind the envelope's mark.
         bytes[1] = retired;
         assert_eq!(decoded(&bytes), Some(DecodeError::Retired { found: retired }));
+    }
+}
+
+/// The datagram with which `machine`, member 1, answers a ping.
+fn ack_of(machine: &mut Gossip) -> Vec<u8> {
+    let said = say(machine, start(), 2, Some(ProbeMessage::Ping { seq: 7, to: name(1), from: name(2) }), vec![]);
+    let mut sent = said.into_iter().filter_map(|output| if let GossipOutput::Send { bytes, .. } = output { Some(bytes) } else { None });
+    sent.next().expect("an ack").to_vec()
+}
+
+#[test]
+fn a_datagram_with_any_one_bit_flipped_is_refused() {
+    let mut machine = machine_among(1, &[2]);
+    tell(&mut machine, start(), 2, vec![alive(3, 1)]);
+    let sent = ack_of(&mut machine);
+    assert!(packet::decode(&sent).unwrap().rumors.contains(&alive(3, 1)), "it carries an address");
+    for bit in 0..sent.len() * 8 {
+        let mut flipped = sent.clone();
+        flipped[bit / 8] ^= 1 << (bit % 8);
+        assert!(packet::decode(&flipped).is_err(), "bit {bit}");
+    }
+}
+
+#[test]
+fn datagrams_have_no_checksum_while_an_older_member_may_listen() {
+    let has_checksum = |machine: &mut Gossip| {
+        let sent = ack_of(machine);
+        sent != packet::encode(&packet::decode(&sent).unwrap())
+    };
+    let older = |n, incarnation| {
+        let profile = Profile { versions: Versions { min: 3, max: 3 }, ..Profile::clone(&profile(n)) }.into();
+        Rumor::Alive(Alive { profile, incarnation })
+    };
+    let mut machine = machine_among(1, &[2]);
+    for (what, rumor, is_checked) in [
+        ("an older one joins", older(3, 1), false),
+        ("it fails, or is only cut off", claim(ClaimKind::Failed, 3, 1, 2), false),
+        ("it comes back upgraded", alive(3, 2), true),
+        ("it goes back to the older release", older(3, 3), false),
+        ("it leaves", claim(ClaimKind::Left, 3, 3, 3), true),
+    ] {
+        tell(&mut machine, start(), 2, vec![rumor]);
+        assert_eq!(has_checksum(&mut machine), is_checked, "{what}");
     }
 }
 
