@@ -20,6 +20,7 @@ const OTHER_SERVICES: &str = "_other";
 #[derive(Debug, Clone, Copy)]
 pub(super) enum AgentCount {
     CallSent,
+    CallOverRate,
     CallFailed,
     CallToDatacenter,
     CallServed,
@@ -41,6 +42,7 @@ pub(super) enum AgentCount {
 /// Their names, in the order of the variants.
 const COUNT_METRICS: [&str; AgentCount::ReloadRefused as usize + 1] = [
     "client.rpc",
+    "client.rpc.exceeded",
     "client.rpc.failed",
     "rpc.cross-dc",
     "rpc.request",

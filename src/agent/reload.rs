@@ -183,6 +183,9 @@ impl<R: Runtime> Agent<R> {
             self.local().set_node_meta(self.config(), self.node_id(), &config.node_meta);
         }
         self.0.rpc_limits.replace(rpc_limits(config));
+        if config.limits != before.limits {
+            self.router().limit_rpc_rate(&config.limits);
+        }
         self.subscriptions().limit_fetches(&config.cache);
         if let Some(raft) = self.raft() {
             raft.tune_compaction(&config.raft);

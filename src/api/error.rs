@@ -3,6 +3,9 @@
 use crate::acl::Denial;
 use std::borrow::Cow;
 
+/// Why a client agent does not pass a request on. Consul answers 429 without a body then.
+pub const RPC_RATE_EXCEEDED: &str = "RPC rate limit exceeded";
+
 /// A status and the text that tells why, as clients of Consul match it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
@@ -20,9 +23,10 @@ impl From<Denial> for ApiError {
 }
 
 impl ApiError {
-    /// What a server refused with this text: 500, unless it is about access.
+    /// What a server refused with this text: 500, unless it is about access or the rate of requests.
     pub fn of_refusal(text: String) -> ApiError {
         let status = match text.as_str() {
+            RPC_RATE_EXCEEDED => return ApiError::new(429, ""),
             super::acl::DISABLED => 401,
             text if Denial::is_text_of(text) => 403,
             _ => 500,

@@ -38,4 +38,4 @@ pub mod ui;
 pub mod watch;
 
 pub use base64::from_base64;
-pub use error::ApiError;
+pub use error::{ApiError, RPC_RATE_EXCEEDED};

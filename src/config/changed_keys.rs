@@ -70,7 +70,8 @@ mod tests {
         let of_consul = "log_level service services check checks watches acl.tokens.agent ca_file tls.https.cert_file node_meta \
             http_config.response_headers limits.http_max_conns_per_client limits.rpc_max_conns_per_client dns_config.soa.min_ttl \
             recursors raft_snapshot_interval raft_snapshot_threshold raft_trailing_logs cache.entry_fetch_rate \
-            cache.entry_fetch_max_burst discard_check_output check_output_max_size enable_debug telemetry.prefix_filter";
+            cache.entry_fetch_max_burst discard_check_output check_output_max_size enable_debug telemetry.prefix_filter \
+            limits.rpc_rate limits.rpc_max_burst";
         for key in of_consul.split(' ') {
             assert!(live.contains(&key), "{key}");
         }

@@ -272,6 +272,10 @@ pub struct Limits {
     pub rpc_max_conns_per_client: usize,
     /// `rpc_handshake_timeout`.
     pub rpc_handshake_timeout: Duration,
+    /// `rpc_rate`, as the least time between two requests once the burst is over; zero is no limit.
+    pub rpc_interval: Duration,
+    /// `rpc_max_burst`: requests passed on without a pause between them.
+    pub rpc_burst: u32,
     /// `https_handshake_timeout`.
     pub https_handshake_timeout: Duration,
     /// `kv_max_value_size`: longest value in bytes.

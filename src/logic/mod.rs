@@ -9,6 +9,7 @@ pub mod federation;
 pub mod local;
 pub mod proxy;
 pub mod query;
+pub mod rate_limit;
 pub mod reconcile;
 pub mod registrar;
 pub mod server_tags;

@@ -8,6 +8,7 @@ mod read;
 mod refusing_servers;
 mod renew;
 mod route;
+mod rpc_rate;
 mod shared_answers;
 mod unreached_index;
 mod write;
@@ -82,6 +83,7 @@ pub(super) struct Router<R: Runtime> {
     links: DatacenterLinks<R>,
     replication: Mutex<ReplicationProgress>,
     meters: AgentMeters,
+    budget: Mutex<rpc_rate::RpcBudget>,
 }
 
 impl<R: Runtime> Router<R> {
@@ -98,6 +100,7 @@ impl<R: Runtime> Router<R> {
             links: DatacenterLinks::new(rpc_pool.clone()),
             replication: Mutex::default(),
             meters: AgentMeters::default(),
+            budget: Mutex::new(rpc_rate::RpcBudget::new(&config.limits)),
             config,
             raft,
             rpc_pool,
@@ -196,7 +199,7 @@ impl<R: Runtime> Router<R> {
         repeat: Repeat,
         patience: Duration,
     ) -> AttemptEnd<AgentResponse> {
-        match self.call_for(to, requester, request) {
+        match self.spend_rpc_budget(request).and_then(|()| self.call_for(to, requester, request)) {
             Ok(call) => self.ask_encoded(to, call, repeat, patience).await,
             Err(refusal) => AttemptEnd::refused(refusal),
         }

@@ -68,6 +68,7 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
     ("client.api.catalog_service_nodes", Counter, "node", "Requests of /v1/catalog/service/."),
     ("client.api.catalog_services", Counter, "node", "Requests of /v1/catalog/services."),
     ("client.rpc", Counter, "", "Requests that this agent sent to a server of its datacenter."),
+    ("client.rpc.exceeded", Counter, "", "Requests that a client agent refused because of limits.rpc_rate."),
     ("client.rpc.failed", Counter, "", "Requests to a server that were not sent or got no answer."),
     ("dns.connection_cut", Counter, "", "DNS connections given up for a false length or a slow client."),
     ("dns.connection_refused", Counter, "", "DNS connections refused because there were too many."),

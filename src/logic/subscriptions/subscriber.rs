@@ -18,12 +18,13 @@
 
 use super::delta::{Delta, HeldRows};
 use super::interface::{LastContact, SubscriberInput, SubscriberOutput, SubscriptionTuning};
-use super::pace::{RateLimit, pause};
+use super::pace::pause;
 use super::wire::{
     HistoryMatch, SubscriptionChanges, SubscriptionReply, SubscriptionRequest, UpdateBatch, ViewState, ViewUpdate, WantedView,
 };
 use super::{LONGEST_NAME, MOST_DIGESTS, NAMES_IN_REQUEST};
 use crate::logic::query::{Answer, Query};
+use crate::logic::rate_limit::RateLimit;
 use crate::model::simulation::is_at_bound;
 use crate::model::{Deadline, Index, Instant, Machine, codec};
 use rand::{RngExt, SeedableRng};

@@ -1,6 +1,6 @@
 //! A reload takes everything over or nothing, and says what.
 
-use super::{PROMETHEUS, Site, configure, serving, text, value_of};
+use super::{Agent, PROMETHEUS, Site, configure, configured, serving, text, value_of};
 use rustix::process::Signal;
 use serde_json::json;
 use std::fs;
@@ -84,4 +84,36 @@ fn certificates_count_as_changed_when_their_files_are() {
     assert_eq!(agent.reload_with(&site, &hcl), "Configuration reload triggered\n");
     fs::copy(format!("{given}/next_authority.pem"), &file).expect("copied");
     assert_eq!(agent.reload_with(&site, &hcl), "Configuration reload triggered\nChanged: certificates\n");
+}
+
+#[test]
+fn a_client_agent_keeps_to_the_rate_of_a_reload_and_still_reports_its_checks() {
+    let site = Site::new("reload-rate");
+    // One request in 1,000 s: nothing is earned back while the test runs. Servers are not limited.
+    let limits = "limits { rpc_rate = 0.001 rpc_max_burst = 5 }";
+    let server = serving(&site, limits);
+    let joins = format!("retry_join = [{:?}] {PROMETHEUS}", server.address);
+    let client = configured(&site, 2, &joins).started();
+    client.wait_until("it passes writes on", || client.put("a", "1"));
+    let reload = |hcl: &str| {
+        configure(&site, 2, &format!("{joins} {hcl}"));
+        client.answer_to("PUT", "/v1/agent/reload", "").header("X-Muster-Reload-Changed").map(str::to_owned)
+    };
+    let answered = |agent: &Agent| (0..20).filter(|_| agent.answer_to("GET", "/v1/kv/a", "").status == 200).count();
+    assert_eq!((answered(&client), answered(&server)), (20, 20));
+
+    assert!(reload(limits).is_some_and(|changed| changed.contains("limits.rpc_rate")));
+    assert_eq!(answered(&client), 5);
+    assert_eq!(reload(limits), None, "a reload that changes nothing gives no new burst");
+    for (method, path) in [("GET", "/v1/kv/a"), ("PUT", "/v1/kv/a"), ("GET", "/v1/kv/a?dc=dc2")] {
+        let refused = client.answer_to(method, path, "");
+        assert_eq!((refused.status, text(&refused.body).as_str()), (429, ""), "{method} {path}");
+    }
+    assert_eq!(value_of(&client.scrape(), "consul_client_rpc_exceeded"), Some(18.0));
+    client.wait_until("the log names the key", || client.said().contains("raise limits.rpc_rate"));
+    client.answer_to("PUT", "/v1/agent/check/register", r#"{"Name":"disk","TTL":"1h"}"#);
+    server.wait_until("the catalog has the check", || text(&server.answer_to("GET", "/v1/health/node/n2", "").body).contains("disk"));
+
+    reload("");
+    assert_eq!((answered(&client), text(&client.answer_to("GET", "/v1/kv/a?raw", "").body).as_str()), (20, "1"));
 }
