@@ -5,7 +5,7 @@
 
 use crate::model;
 use crate::runtime::watch::{self, Closed};
-use crate::runtime::{Elapsed, Runtime, RuntimeRng, sleep};
+use crate::runtime::{Elapsed, Runtime, RuntimeRng, absorb_own_wakes, sleep};
 use openraft::rt::watch::{RecvError, SendError, WatchReceiver, WatchSender};
 use openraft::rt::{AsyncRuntime, OptionalSend, OptionalSync};
 use openraft_rt_tokio::{TokioMpsc, TokioMutex, TokioOneshot};
@@ -81,7 +81,7 @@ impl<R: Copy> SubAssign<Duration> for RaftInstant<R> {
     }
 }
 
-/// A pause shorter than this only lets others run. openraft lingers a microsecond after each write to the log so as to
+/// A pause shorter than this needs no timer. openraft lingers a microsecond after each write to the log so as to
 /// report several at once; a timer would make a millisecond of it.
 const LINGER: Duration = Duration::from_micros(20);
 
@@ -89,7 +89,7 @@ const LINGER: Duration = Duration::from_micros(20);
 pub struct Pause<R: Runtime>(SleepStage<R>);
 
 enum SleepStage<R: Runtime> {
-    /// So near that others are let run once.
+    /// So near that it only wakes its task again.
     Near,
     /// Its time has come.
     Over,
@@ -154,7 +154,7 @@ impl<R: Runtime> AsyncRuntime for RaftRuntime<R> {
         F: Future + OptionalSend + 'static,
         F::Output: OptionalSend + 'static,
     {
-        R::spawn(task)
+        R::spawn(absorb_own_wakes(|| false, task))
     }
 
     fn sleep(duration: Duration) -> Pause<R> {

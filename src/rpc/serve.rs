@@ -6,7 +6,7 @@ use super::hello::{self, Hello};
 use super::serving::Serving;
 use super::wire::FrameStream;
 use super::{Caller, Handler, ListenerLimits, PeerRole};
-use crate::runtime::{OpenFiles, Runtime, TcpListener, TcpStream, sleep, timeout};
+use crate::runtime::{OpenFiles, Runtime, TcpListener, TcpStream, absorb_own_wakes, sleep, timeout};
 use crate::tls::{AgentTls, MaybeTls, PeekedStream, PeerAdmission};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
@@ -190,7 +190,7 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
         async move { (id, handler.handle(caller, method, body).await) }
     };
     let mut serving = Serving::<R, _, _, _>::new(wire, start, &limits, &side.counters);
-    let why = std::future::poll_fn(|cx| serving.poll(cx)).await;
+    let why = absorb_own_wakes(|| false, std::future::poll_fn(|cx| serving.poll(cx))).await;
     if serving.in_flight() > 0 {
         count(&side.counters.lost);
     }

@@ -33,6 +33,24 @@ pub trait Disk: Clone + Send + Sync + 'static {
     fn lock(&self) -> io::Result<()>;
     /// Bytes that can still be written.
     fn free_bytes(&self) -> io::Result<u64>;
+    /// For a task that syncs files all the time.
+    fn syncer(&self) -> impl FileSyncer<Self::File> {
+        PlainSyncer
+    }
+}
+
+/// Syncs one file after another, and may keep something between them that makes it faster.
+pub trait FileSyncer<F>: Send {
+    /// The same as [`DiskFile::sync`].
+    fn sync(&mut self, file: &F) -> impl Future<Output = io::Result<()>> + Send;
+}
+
+struct PlainSyncer;
+
+impl<F: DiskFile> FileSyncer<F> for PlainSyncer {
+    async fn sync(&mut self, file: &F) -> io::Result<()> {
+        file.sync().await
+    }
 }
 
 /// An open file. Offsets and lengths are bytes.

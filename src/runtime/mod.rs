@@ -13,6 +13,7 @@ mod command;
 mod disk;
 mod net;
 mod open_files;
+mod own_wakes;
 mod profile;
 #[cfg(any(test, feature = "contract-suite"))]
 pub mod suite;
@@ -22,9 +23,10 @@ pub mod tokio;
 pub mod watch;
 
 pub use command::{ProgramEnd, ProgramOutcome, ProgramSpec, shell};
-pub use disk::{Disk, DiskFile, is_no_room, replace_file};
+pub use disk::{Disk, DiskFile, FileSyncer, is_no_room, replace_file};
 pub use net::{TcpListener, TcpStream, UdpSocket, os_text};
 pub use open_files::OpenFiles;
+pub use own_wakes::absorb_own_wakes;
 pub use profile::CpuSamples;
 pub use tail::OutputTail;
 pub use timeout::{Elapsed, sleep, timeout};

@@ -4,11 +4,13 @@ mod command;
 pub mod descendants;
 mod descriptors;
 mod profile;
+mod sync_thread;
 mod udp;
 mod unix;
 
 use super::{
-    CpuSamples, Disk, DiskFile, OpenFiles, ProgramEnd, ProgramOutcome, ProgramSpec, Runtime, TcpListener, TcpStream, UnixConnections,
+    CpuSamples, Disk, DiskFile, FileSyncer, OpenFiles, ProgramEnd, ProgramOutcome, ProgramSpec, Runtime, TcpListener, TcpStream,
+    UnixConnections,
 };
 use crate::config::SocketAccess;
 use crate::model::{Instant, Timestamp};
@@ -312,6 +314,10 @@ impl Disk for TokioDisk {
     fn free_bytes(&self) -> io::Result<u64> {
         let stat = rustix::fs::statvfs(&self.root)?;
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+    }
+
+    fn syncer(&self) -> impl FileSyncer<Arc<File>> {
+        sync_thread::ThreadSyncer::default()
     }
 }
 

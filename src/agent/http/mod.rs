@@ -27,7 +27,7 @@ pub use settings::{HeaderRefused, HttpSettings, LiveHttpSettings};
 use crate::acl::Rights;
 use crate::agent::connections::{Admission, AdmittedConnection, ConnectionActivity, ConnectionLimits, ConnectionSignal, Connections};
 use crate::api::metrics::Metric;
-use crate::runtime::{Runtime, TcpListener, TcpStream, UnixConnections, sleep, timeout};
+use crate::runtime::{Runtime, TcpListener, TcpStream, UnixConnections, absorb_own_wakes, sleep, timeout};
 use crate::tls::{AgentTls, MaybeTls, PeekedStream};
 use endpoints::MetricSources;
 use finish::DateHeader;
@@ -223,7 +223,13 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         }
     }
 
-    async fn converse(self, stream: ClientStream<R>, client: SocketAddr, guest: AdmittedConnection) {
+    fn converse(self, stream: ClientStream<R>, client: SocketAddr, guest: AdmittedConnection) -> impl Future<Output = ()> {
+        // A long answer yields between its parts on purpose.
+        let activity = guest.activity.clone();
+        absorb_own_wakes(move || activity.is_sending(), self.answer_requests(stream, client, guest))
+    }
+
+    async fn answer_requests(self, stream: ClientStream<R>, client: SocketAddr, guest: AdmittedConnection) {
         let (shared, activity) = (&*self.shared, &guest.activity);
         let place = ParkingSlot::new();
         let mut stream = WatchedStream::<R>::new(stream, guest.activity.clone(), shared.long_writes.clone());

@@ -5,7 +5,7 @@ use super::format::file_name;
 use super::shared::{DurabilityNotice, Segment, SharedLog, Unsynced};
 use super::spare::FULL_DISK_PAUSE;
 use crate::model::simulation::{is_planted, takes_rare_turn};
-use crate::runtime::{Disk, DiskFile, Runtime, is_no_room, sleep};
+use crate::runtime::{Disk, DiskFile, FileSyncer, Runtime, is_no_room, sleep};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,8 +18,9 @@ const KEPT_BUFFERS: usize = 4;
 
 /// Syncs what is written, for as long as the log is open and well. What was written before it closed is synced.
 pub(super) async fn flush_until_closed<R: Runtime, D: Disk>(shared: Arc<SharedLog<D>>) {
+    let mut syncer = shared.disk.syncer();
     loop {
-        match flush_once::<R, D>(&shared).await {
+        match flush_once::<R, D>(&shared, &mut syncer).await {
             Flushed::Something => {}
             Flushed::Nothing => shared.to_flush.notified().await,
             Flushed::End => return,
@@ -41,7 +42,7 @@ struct SyncBatch<F> {
     written: u64,
 }
 
-async fn flush_once<R: Runtime, D: Disk>(shared: &SharedLog<D>) -> Flushed {
+async fn flush_once<R: Runtime, D: Disk>(shared: &SharedLog<D>, syncer: &mut impl FileSyncer<D::File>) -> Flushed {
     let mut batch = SyncBatch { writes: Vec::new(), waiting: Vec::new(), written: 0 };
     {
         let state = shared.state();
@@ -57,7 +58,7 @@ async fn flush_once<R: Runtime, D: Disk>(shared: &SharedLog<D>) -> Flushed {
     }
     batch.take_all_written(shared);
     let began = R::now();
-    while let Err((segment, error)) = batch.make_durable(shared).await {
+    while let Err((segment, error)) = batch.make_durable(shared, syncer).await {
         if is_planted("ignored-sync-error") {
             break;
         }
@@ -105,7 +106,11 @@ impl<F: DiskFile> SyncBatch<F> {
     }
 
     /// Syncs each segment once, in order. The error comes with the number of its segment.
-    async fn make_durable<D: Disk<File = F>>(&mut self, shared: &SharedLog<D>) -> Result<(), (u64, io::Error)> {
+    async fn make_durable<D: Disk<File = F>>(
+        &mut self,
+        shared: &SharedLog<D>,
+        syncer: &mut impl FileSyncer<F>,
+    ) -> Result<(), (u64, io::Error)> {
         let refused_syncs = shared.refused_syncs.load(Ordering::Acquire);
         let mut segments: Vec<Arc<Segment<F>>> = Vec::new();
         for write in &mut self.writes {
@@ -119,7 +124,7 @@ impl<F: DiskFile> SyncBatch<F> {
             }
         }
         for segment in segments {
-            segment.file.sync().await.map_err(|error| (segment.seal.number, error))?;
+            syncer.sync(&segment.file).await.map_err(|error| (segment.seal.number, error))?;
         }
         Ok(())
     }

@@ -1,0 +1,85 @@
+//! A thread of its own for the syncs of the log.
+//!
+//! It answers through a pipe, which wakes the one worker thread that waits for sockets. An answer from tokio's pool of
+//! blocking threads wakes two.
+
+use crate::runtime::{DiskFile, FileSyncer};
+use rustix::io::Errno;
+use std::fs::File;
+use std::io::{self, Write};
+use std::sync::{Arc, mpsc};
+use tokio::io::AsyncReadExt;
+use tokio::net::unix::pipe;
+
+/// Starts its thread at the first sync. The thread ends when this is dropped.
+#[derive(Default)]
+pub(super) struct ThreadSyncer(Option<SyncThread>);
+
+struct SyncThread {
+    files: mpsc::Sender<Arc<File>>,
+    /// For each file 0 or the number of an error.
+    outcomes: pipe::Receiver,
+}
+
+impl SyncThread {
+    fn start() -> io::Result<SyncThread> {
+        let ((reader, mut writer), (files, to_sync)) = (io::pipe()?, mpsc::channel::<Arc<File>>());
+        let outcomes = pipe::Receiver::from_owned_fd(reader.into())?;
+        std::thread::Builder::new().name("log-sync".to_owned()).spawn(move || {
+            for file in to_sync {
+                let code = file.sync_data().err().map_or(0, |error| error.raw_os_error().unwrap_or(Errno::IO.raw_os_error()));
+                if writer.write_all(&code.to_ne_bytes()).is_err() {
+                    return;
+                }
+            }
+        })?;
+        Ok(SyncThread { files, outcomes })
+    }
+
+    async fn sync(&mut self, file: &Arc<File>) -> io::Result<()> {
+        self.files.send(file.clone()).map_err(|_| io::Error::other("the thread that syncs has ended"))?;
+        // Longer than the answer: a short read tells tokio that the pipe is empty, which saves it a second read.
+        let mut answer = [0; 8];
+        let length = self.outcomes.read(&mut answer).await?;
+        match answer[..length].try_into().map(i32::from_ne_bytes) {
+            Ok(0) => Ok(()),
+            Ok(code) => Err(io::Error::from_raw_os_error(code)),
+            Err(_) => Err(io::Error::other("the thread that syncs has ended")),
+        }
+    }
+}
+
+impl FileSyncer<Arc<File>> for ThreadSyncer {
+    async fn sync(&mut self, file: &Arc<File>) -> io::Result<()> {
+        // Taken out meanwhile: if this call is given up, its late answer must not pass for that of the next.
+        let Ok(mut thread) = self.0.take().map_or_else(SyncThread::start, Ok) else { return file.sync().await };
+        let synced = thread.sync(file).await;
+        self.0 = Some(thread);
+        synced
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Errno, ThreadSyncer};
+    use crate::runtime::tokio::Tokio;
+    use crate::runtime::{FileSyncer, Runtime};
+    use futures_util::FutureExt;
+    use std::fs::File;
+    use std::sync::Arc;
+
+    #[test]
+    fn each_sync_gets_its_own_outcome_also_after_one_was_given_up() {
+        // A device cannot be synced.
+        let [good, bad] = [std::env::temp_dir(), "/dev/null".into()].map(|path| Arc::new(File::open(path).unwrap()));
+        Tokio::block_on(async {
+            let mut syncer = ThreadSyncer::default();
+            for _ in 0..3 {
+                syncer.sync(&good).await.unwrap();
+                assert!(syncer.0.is_some(), "its own thread did that");
+                let _given_up = syncer.sync(&good).now_or_never();
+                assert_eq!(syncer.sync(&bad).await.unwrap_err().raw_os_error(), Some(Errno::INVAL.raw_os_error()));
+            }
+        });
+    }
+}
