@@ -183,7 +183,7 @@ impl<R: Runtime> Agent<R> {
             self.local().set_node_meta(self.config(), self.node_id(), &config.node_meta);
         }
         self.0.rpc_limits.replace(rpc_limits(config));
-        if config.limits != before.limits {
+        if (config.limits.rpc_interval, config.limits.rpc_burst) != (before.limits.rpc_interval, before.limits.rpc_burst) {
             self.router().limit_rpc_rate(&config.limits);
         }
         self.subscriptions().limit_fetches(&config.cache);

@@ -196,7 +196,11 @@ pub(super) fn unanswered(agent: &dyn std::fmt::Display, error: &io::Error) -> St
 /// The text for an answer that is not what was hoped for.
 pub(super) fn unexpected(response: &HttpResponse) -> String {
     let body = String::from_utf8_lossy(&response.body);
-    format!("Unexpected response code: {} ({})", response.status, body.trim_end())
+    let why = match (response.status, body.trim_end()) {
+        (429, "") => "the agent's rate limit exceeded: try again later, or raise its limits.rpc_rate",
+        (_, text) => text,
+    };
+    format!("Unexpected response code: {} ({why})", response.status)
 }
 
 /// Reads a JSON answer.

@@ -133,9 +133,12 @@ fn later_sources_replace_append_and_add() {
 
 #[test]
 fn a_rate_of_requests_is_a_limit_only_above_zero() {
-    for (limits, millis, burst) in
-        [("", 0, 1_000), ("rpc_rate = -1 rpc_max_burst = 0", 0, 1_000), ("rpc_rate = 4 rpc_max_burst = 9", 250, 9)]
-    {
+    for (limits, millis, burst) in [
+        ("", 0, 1_000),
+        ("rpc_rate = 0.000000000001", 86_400_000, 1_000),
+        ("rpc_rate = -1 rpc_max_burst = 0", 0, 1_000),
+        ("rpc_rate = 4 rpc_max_burst = 9", 250, 9),
+    ] {
         let read = parse(&format!("limits {{ {limits} }}")).unwrap().limits;
         assert_eq!((read.rpc_interval.as_millis(), read.rpc_burst), (millis, burst), "{limits}");
     }

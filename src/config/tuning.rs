@@ -111,12 +111,15 @@ pub(super) fn cache(reader: &mut SettingsReader<'_>) -> CacheTuning {
     }
 }
 
+/// A rate below one request a day counts as that, in seconds: centuries would not fit the clock.
+const LONGEST_RPC_INTERVAL: f64 = 86_400.0;
+
 /// `limits`. As in Consul, 0 connections is no limit, a rate of 0 or less is none, and such a burst is the default.
 pub(super) fn limits(reader: &mut SettingsReader<'_>) -> Limits {
     let rate = reader.settings.float("limits.rpc_rate").filter(|rate| *rate > 0.0);
     let burst = Some(reader.int("limits.rpc_max_burst", 0, i64::MIN, i64::MAX)).filter(|burst| *burst > 0);
     Limits {
-        rpc_interval: rate.map_or(Duration::ZERO, |rate| Duration::try_from_secs_f64(rate.recip()).unwrap_or(Duration::MAX)),
+        rpc_interval: rate.map_or(Duration::ZERO, |rate| Duration::from_secs_f64(rate.recip().min(LONGEST_RPC_INTERVAL))),
         rpc_burst: burst.map_or(1_000, |burst| u32::try_from(burst).unwrap_or(u32::MAX)),
         http_max_conns_per_client: connections(reader, "limits.http_max_conns_per_client", 200),
         rpc_max_conns_per_client: connections(reader, "limits.rpc_max_conns_per_client", 100),

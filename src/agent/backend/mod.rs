@@ -72,10 +72,10 @@ impl<R: Runtime> Backend for Agent<R> {
 
     async fn write(&self, requester: &Requester, command: Command, dc: Option<String>) -> Result<(Index, Reply), RequestError> {
         if self.router().other_datacenter(dc.as_deref()).is_some() {
-            return Ok(Box::pin(self.router().write_in(dc.as_deref(), requester, command)).await?);
+            return Ok(Box::pin(self.router().within_rate()?.write_in(dc.as_deref(), requester, command)).await?);
         }
         let changes_acls = matches!(command, Command::Acl(_));
-        let (index, reply) = self.router().write(requester, command, None).await?;
+        let (index, reply) = self.router().within_rate()?.write(requester, command, None).await?;
         if changes_acls {
             self.router().access().confirmation.note_write(R::boot_time());
         }
@@ -86,20 +86,25 @@ impl<R: Runtime> Backend for Agent<R> {
     async fn renew(&self, requester: &Requester, timer: Timer, dc: Option<String>) -> Result<RenewalResult, RequestError> {
         let Some(datacenter) = self.router().other_datacenter(dc.as_deref()) else {
             let began = R::now();
-            let renewed = self.router().renew(requester, &timer, None).await?;
+            let renewed = self.router().within_rate()?.renew(requester, &timer, None).await?;
             if let Timer::Session(_) = timer {
                 self.router().meters().renewals.since::<R>(began);
             }
             return Ok(renewed);
         };
-        match self.router().ask_datacenter(datacenter, requester, AgentRequest::Renew { timer, relay: Relay::Client }).await? {
+        match self
+            .router()
+            .within_rate()?
+            .ask_datacenter(datacenter, requester, AgentRequest::Renew { timer, relay: Relay::Client })
+            .await?
+        {
             AgentResponse::Renewed(renewed) => Ok(renewed),
             other => Err(unlike(&other)),
         }
     }
 
     async fn leader(&self, dc: Option<String>) -> Result<Option<SocketAddr>, RequestError> {
-        Ok(self.router().peers_in(dc.as_deref()).await?.leader.map(|leader| leader.addr))
+        Ok(self.router().within_rate()?.peers_in(dc.as_deref()).await?.leader.map(|leader| leader.addr))
     }
 
     async fn explain_no_leader(&self) -> Option<String> {
@@ -107,7 +112,7 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn peers(&self, dc: Option<String>) -> Result<Vec<SocketAddr>, RequestError> {
-        let peers = self.router().peers_in(dc.as_deref()).await?;
+        let peers = self.router().within_rate()?.peers_in(dc.as_deref()).await?;
         let known = peers.leader.is_some();
         Ok(peers.voters.into_iter().chain(peers.non_voters).filter(|_| known).map(|(_, server)| server.addr).collect())
     }
@@ -122,37 +127,38 @@ impl<R: Runtime> Backend for Agent<R> {
             return Ok(self.router().raft_configuration_here(raft));
         }
         if source == AnswerSource::Any {
-            return Ok(shown_configuration(self.router().peers_in(dc.as_deref()).await?));
+            return Ok(shown_configuration(self.router().within_rate()?.peers_in(dc.as_deref()).await?));
         }
-        match self.router().operate_in(dc.as_deref(), requester, Operation::Configuration).await? {
+        match self.router().within_rate()?.operate_in(dc.as_deref(), requester, Operation::Configuration).await? {
             AgentResponse::Configuration(configuration) => Ok(configuration),
             other => Err(unlike(&other)),
         }
     }
 
     async fn remove_peer(&self, requester: &Requester, peer: PeerSelector, dc: Option<String>) -> Result<(), RequestError> {
-        Ok(self.router().operate_in(dc.as_deref(), requester, Operation::RemoveServer(peer)).await.map(drop)?)
+        Ok(self.router().within_rate()?.operate_in(dc.as_deref(), requester, Operation::RemoveServer(peer)).await.map(drop)?)
     }
 
     async fn transfer_leader(&self, requester: &Requester, to: Option<String>, dc: Option<String>) -> Result<(), RequestError> {
-        Ok(self.router().operate_in(dc.as_deref(), requester, Operation::TransferLeader(to)).await.map(drop)?)
+        Ok(self.router().within_rate()?.operate_in(dc.as_deref(), requester, Operation::TransferLeader(to)).await.map(drop)?)
     }
 
     async fn autopilot_health(&self, requester: &Requester, dc: Option<String>) -> Result<ServersHealth, RequestError> {
-        match self.router().operate_in(dc.as_deref(), requester, Operation::Health).await? {
+        match self.router().within_rate()?.operate_in(dc.as_deref(), requester, Operation::Health).await? {
             AgentResponse::Health(health) => Ok(health),
             other => Err(unlike(&other)),
         }
     }
 
     async fn autopilot_state(&self, requester: &Requester, dc: Option<String>) -> Result<AutopilotState, RequestError> {
-        match self.router().operate_in(dc.as_deref(), requester, Operation::State).await? {
+        match self.router().within_rate()?.operate_in(dc.as_deref(), requester, Operation::State).await? {
             AgentResponse::State(state) => Ok(state),
             other => Err(unlike(&other)),
         }
     }
 
     async fn save_snapshot(&self, requester: &Requester, mode: ReadMode, dc: Option<String>) -> Result<SavedSnapshot, RequestError> {
+        self.router().within_rate()?;
         Ok(self.0.archives.save_snapshot(requester.clone(), mode, dc.as_deref()).await?)
     }
 
@@ -162,6 +168,7 @@ impl<R: Runtime> Backend for Agent<R> {
         body: impl Stream<Item = Result<Bytes, String>> + Send,
         dc: Option<String>,
     ) -> Result<(), RequestError> {
+        self.router().within_rate()?;
         Ok(self.0.archives.restore_snapshot(dc.as_deref(), requester, body).await?)
     }
 
@@ -174,7 +181,8 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn datacenters(&self) -> Result<Vec<String>, RequestError> {
-        let others = self.router().other_datacenters().await?.into_iter().filter(|other| other.is_listed).map(|other| other.name);
+        let others =
+            self.router().within_rate()?.other_datacenters().await?.into_iter().filter(|other| other.is_listed).map(|other| other.name);
         Ok([self.config().datacenter.to_string()].into_iter().chain(others).collect())
     }
 
@@ -196,7 +204,7 @@ impl<R: Runtime> Backend for Agent<R> {
         if !may_copy && self.router().other_datacenter(dc.as_deref()).is_none() {
             return Ok(ReplicationShape::of_primary());
         }
-        match self.router().operate_in(dc.as_deref(), &Requester::Anonymous, Operation::Replication).await? {
+        match self.router().within_rate()?.operate_in(dc.as_deref(), &Requester::Anonymous, Operation::Replication).await? {
             AgentResponse::Federation(FederationResponse::Replication(status)) => Ok(status),
             other => Err(unlike(&other)),
         }
@@ -240,7 +248,9 @@ impl<R: Runtime> Backend for Agent<R> {
 
     async fn fire(&self, requester: &Requester, event: UserEvent, dc: Option<String>) -> Result<(), RequestError> {
         match self.router().other_datacenter(dc.as_deref()) {
-            Some(datacenter) => drop(self.router().ask_datacenter(datacenter, requester, FederationRequest::Fire(event).into()).await?),
+            Some(datacenter) => {
+                drop(self.router().within_rate()?.ask_datacenter(datacenter, requester, FederationRequest::Fire(event).into()).await?)
+            }
             None => self.lan().fire(event).await,
         }
         Ok(())
@@ -252,7 +262,7 @@ impl<R: Runtime> Backend for Agent<R> {
 
     async fn ask_everybody(&self, requester: &Requester, ask: QuestionSpec, dc: Option<String>) -> Result<GossipAnswers, RequestError> {
         let Some(datacenter) = self.router().other_datacenter(dc.as_deref()) else { return Ok(ask_everybody(self.lan(), ask).await) };
-        match self.router().ask_datacenter(datacenter, requester, FederationRequest::AskEverybody(ask).into()).await? {
+        match self.router().within_rate()?.ask_datacenter(datacenter, requester, FederationRequest::AskEverybody(ask).into()).await? {
             AgentResponse::Federation(FederationResponse::Answers(answers)) => Ok(answers),
             other => Err(unlike(&other)),
         }
@@ -266,7 +276,7 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn locate(&self, requester: &Requester, located: Located, dc: Option<String>) -> Result<(), RequestError> {
-        Ok(self.router().operate_in(dc.as_deref(), requester, Operation::Locate(located)).await.map(drop)?)
+        Ok(self.router().within_rate()?.operate_in(dc.as_deref(), requester, Operation::Locate(located)).await.map(drop)?)
     }
 
     async fn servers_in_wan(&self) -> Result<Vec<DatacenterMap>, RequestError> {

@@ -47,7 +47,8 @@ impl<R: Runtime> Dns<R> {
 
     pub(super) async fn look_elsewhere(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
         let options = self.options_elsewhere(freshness);
-        let answered = timeout::<R, _>(LONGEST, self.subscriptions.router().read(query, &options, None)).await.ok()?.ok()?;
+        let answered =
+            timeout::<R, _>(LONGEST, self.subscriptions.router().within_rate().ok()?.read(query, &options, None)).await.ok()?.ok()?;
         let age = if answered.known_leader { Duration::ZERO } else { answered.last_contact };
         Some(CatalogAnswer { age, ..self.as_seen_from_here(answered.answer, options.dc.as_deref()) })
     }

@@ -66,7 +66,6 @@ impl<R: Runtime> Router<R> {
             if server.format < FormatLevel::FEDERATION {
                 return Err(Refusal::NoPath);
             }
-            self.spend_rpc_budget(request)?;
             let call = (wire::AGENT_FOR_DATACENTER, wire::encode_for_datacenter(datacenter, requester, request));
             match self.ask_encoded(server.addr, call, repeat, patience).await {
                 AttemptEnd::Done(done) => return done,

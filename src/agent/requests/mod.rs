@@ -199,7 +199,7 @@ impl<R: Runtime> Router<R> {
         repeat: Repeat,
         patience: Duration,
     ) -> AttemptEnd<AgentResponse> {
-        match self.spend_rpc_budget(request).and_then(|()| self.call_for(to, requester, request)) {
+        match self.call_for(to, requester, request) {
             Ok(call) => self.ask_encoded(to, call, repeat, patience).await,
             Err(refusal) => AttemptEnd::refused(refusal),
         }

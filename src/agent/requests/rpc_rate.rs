@@ -2,14 +2,12 @@
 
 use super::Router;
 use crate::agent::meters::AgentCount;
-use crate::agent::wire::{AgentRequest, Operation, Refusal};
+use crate::agent::wire::Refusal;
 use crate::api::RPC_RATE_EXCEEDED;
 use crate::config::Limits;
-use crate::logic::query::Query;
 use crate::logic::rate_limit::RateLimit;
-use crate::model::{Instant, NodeName};
+use crate::model::Instant;
 use crate::runtime::Runtime;
-use crate::state::Command;
 use std::time::Duration;
 
 /// How often the log tells of refused requests.
@@ -35,27 +33,14 @@ impl RpcBudget {
     }
 }
 
-/// The agent's own upkeep is free, or a busy program could keep a failed check from the catalog. So are the further
-/// parts of a request that was admitted.
-fn is_counted(request: &AgentRequest, own_node: &NodeName) -> bool {
-    match request {
-        AgentRequest::Read { query: Query::WholeNode { node }, .. } => node != own_node.as_str(),
-        AgentRequest::Write { command: Command::Ordered { .. }, .. }
-        | AgentRequest::Operate { operation: Operation::Locate(_), .. }
-        | AgentRequest::Subscribe(_)
-        | AgentRequest::ChangeSubscription(_)
-        | AgentRequest::SnapshotPart { .. }
-        | AgentRequest::OfferedRows(_) => false,
-        _ => true,
-    }
-}
-
 impl<R: Runtime> Router<R> {
-    /// Refuses `request` if this is a client agent that has used its rate up.
-    pub(in crate::agent) fn spend_rpc_budget(&self, request: &AgentRequest) -> Result<(), Refusal> {
-        let is_free = self.raft().is_some() || !is_counted(request, &self.config.node_name);
-        if is_free || self.budget.lock().expect("no panic while held").admits(R::now()) {
-            return Ok(());
+    /// Counts a request of a program that goes to the servers, and refuses it on a client agent beyond its rate.
+    ///
+    /// What the agent asks for itself never comes here. Otherwise a busy program could keep a failed check from the
+    /// catalog, or make the lookup of a token fail, so that `down_policy` would decide.
+    pub(in crate::agent) fn within_rate(&self) -> Result<&Self, Refusal> {
+        if self.raft().is_some() || self.budget.lock().expect("no panic while held").admits(R::now()) {
+            return Ok(self);
         }
         self.meters.count(AgentCount::CallOverRate);
         Err(Refusal::Full(RPC_RATE_EXCEEDED.to_owned()))

@@ -47,7 +47,7 @@ impl<R: Runtime> Subscriptions<R> {
 
     /// No agent holds anything of another datacenter, and the indexes from there mean nothing here.
     async fn read_other_datacenter(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
-        let mut answered = self.router.read(query, options, None).await?;
+        let mut answered = self.router.within_rate()?.read(query, options, None).await?;
         if self.router.config().federation.translate_addresses {
             answered.answer.rows = self.router.translated(answered.answer.rows).await?;
         }
@@ -85,7 +85,7 @@ impl<R: Runtime> Subscriptions<R> {
     async fn read_servers(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
         // `cached` speaks of what this agent holds, which has no part in this answer.
         let options = ReadOptions { cached: None, ..options.clone() };
-        let answered = self.router.read(query, &options, None).await?;
+        let answered = self.router.within_rate()?.read(query, &options, None).await?;
         // A copy that is made from now on must not be older than what this client has just seen.
         self.cache.saw(answered.answer.marks.index);
         let query_backend = self.query_backend(query, &options);

@@ -162,3 +162,15 @@ fn without_a_majority_a_client_agent_learns_tokens_from_the_server_that_is_left(
     server.until("nobody leads", || server.leader().is_none());
     assert_eq!(status(&client, &token.secret), 200);
 }
+
+#[test]
+fn a_used_up_rate_is_no_outage_for_the_down_policy() {
+    let site = Site::new("acl-rate");
+    let server = server(&site, &[]);
+    let limited = r#"-hcl=acl { down_policy = "allow" } limits { rpc_rate = 0.001 rpc_max_burst = 1 }"#;
+    let agent = site.agent(2, &[&format!("-retry-join={}", site.address(1)), CLOSED, limited]).started();
+    agent.until("it listens", || agent.call("GET", "/v1/agent/self", None, super::LONG).is_ok());
+    agent.until("its server judges tokens", || status(&agent, "unknown") == 403);
+    agent.until("the rate is used up", || agent.ask(ROOT, "GET /v1/kv/none", "").status == 429);
+    assert_eq!([status(&agent, "made-up"), status(&agent, &server.token(READER).secret)], [403, 200]);
+}

@@ -110,6 +110,7 @@ fn a_client_agent_keeps_to_the_rate_of_a_reload_and_still_reports_its_checks() {
         assert_eq!((refused.status, text(&refused.body).as_str()), (429, ""), "{method} {path}");
     }
     assert_eq!(value_of(&client.scrape(), "consul_client_rpc_exceeded"), Some(18.0));
+    assert!(text(&client.command(&["kv", "get"], &["a"]).stderr).contains("limits.rpc_rate"));
     client.wait_until("the log names the key", || client.said().contains("raise limits.rpc_rate"));
     client.answer_to("PUT", "/v1/agent/check/register", r#"{"Name":"disk","TTL":"1h"}"#);
     server.wait_until("the catalog has the check", || text(&server.answer_to("GET", "/v1/health/node/n2", "").body).contains("disk"));
