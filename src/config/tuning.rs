@@ -111,10 +111,10 @@ pub(super) fn cache(reader: &mut SettingsReader<'_>) -> CacheTuning {
     }
 }
 
-/// A rate below one request a day counts as that, in seconds: centuries would not fit the clock.
+/// One day, in seconds. A lower rate counts as one request a day, or the limit's clock would overflow.
 const LONGEST_RPC_INTERVAL: f64 = 86_400.0;
 
-/// `limits`. As in Consul, 0 connections is no limit, a rate of 0 or less is none, and such a burst is the default.
+/// `limits`. As in Consul, 0 connections or a rate of 0 or less is no limit, and a burst of 0 or less is the default.
 pub(super) fn limits(reader: &mut SettingsReader<'_>) -> Limits {
     let rate = reader.settings.float("limits.rpc_rate").filter(|rate| *rate > 0.0);
     let burst = Some(reader.int("limits.rpc_max_burst", 0, i64::MIN, i64::MAX)).filter(|burst| *burst > 0);

@@ -70,7 +70,7 @@ pub struct Versions {
 impl Versions {
     /// What this release speaks. Versions 1 and 2 were in no release.
     pub const OURS: Versions = Versions { min: 3, max: 4 };
-    /// The first version that reads datagrams with a checksum.
+    /// The first version that reads datagrams with a checksum. It changes only the envelope: the content stays at 3.
     pub const CHECKSUMS: u8 = 4;
 
     /// The newest version both sides speak, if there is one.

@@ -164,7 +164,7 @@ pub(super) struct MemberTable {
     gone: Vec<SlotId>,
     /// How many of `gone` have failed; the rest has left.
     failed: usize,
-    /// For how many [`MemberSlot::is_older`] holds.
+    /// How many members would drop a datagram with a checksum.
     older: usize,
     sums: [u64; BUCKETS],
     revision: u64,
