@@ -148,6 +148,10 @@ fn origin<'a>(state: &'a State, near: &'a str, execution: &'a Execution) -> Opti
 }
 
 fn instances(state: &State, query: &ServiceQuery) -> Vec<Instance> {
+    // It asks for members of a service mesh. A plain instance would not speak the TLS that the caller expects.
+    if query.connect {
+        return Vec::new();
+    }
     let tags = TagFilter::of(query);
     let wanted = seats(state, &query.service).filter(|seat| {
         query.accepts(seat.above.iter().chain(seat.own))

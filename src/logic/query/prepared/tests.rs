@@ -81,6 +81,7 @@ fn each_part_of_a_query_narrows_what_it_finds() {
     assert_eq!(world.nodes(ServiceQuery { tags: texts(&["v2"]), ..any() }), ["n2"]);
     assert_eq!(world.nodes(ServiceQuery { tags: texts(&["!V2"]), ..any() }), ["n1"]);
     assert_eq!(world.nodes(ServiceQuery { tags: texts(&["v1", "!v1"]), ..any() }), Vec::<String>::new());
+    assert_eq!(world.nodes(ServiceQuery { connect: true, ..any() }), Vec::<String>::new());
     assert_eq!(world.nodes(ServiceQuery { node_meta: [("number".to_owned(), "2".to_owned())].into(), ..any() }), ["n2"]);
     assert_eq!(world.nodes(ServiceQuery { service_meta: [("tag".to_owned(), "v1".to_owned())].into(), ..any() }), ["n1"]);
 }
