@@ -11,6 +11,9 @@ const MOST_REGEXP: usize = 1 << 20;
 /// The most that the expressions of one template may fill in together, in bytes.
 const MOST_FILLED: usize = 64 << 10;
 
+/// The longest name that a `Regexp` is tried on, in bytes. `(.{1,253})$` takes 12 µs a byte, while others wait.
+const LONGEST_MATCHED: usize = 1 << 10;
+
 /// Why a query is no template.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
@@ -23,6 +26,9 @@ pub enum TemplateError {
     /// The name that was asked for makes too much of it.
     #[error("the template fills in more than {MOST_FILLED} bytes, the last of them in {0}: ask for a shorter name")]
     TooLong(String),
+    /// The name that was asked for, of so many bytes, would take too long to match.
+    #[error("the name has {0} bytes, and a template with a Regexp takes at most {LONGEST_MATCHED}: ask for a shorter name")]
+    LongName(usize),
     /// A field cannot be read.
     #[error("Bad format '{text}' in {field}, column {column}: {rule}")]
     Format {
@@ -80,6 +86,9 @@ pub fn check(spec: &QuerySpec) -> Result<Option<Regex>, TemplateError> {
 
 /// The query that `asked` makes of a template.
 pub(super) fn render(spec: &QuerySpec, regexp: Option<&Regex>, asked: &TemplateInput<'_>) -> Result<QuerySpec, TemplateError> {
+    if regexp.is_some() && asked.name.len() > LONGEST_MATCHED {
+        return Err(TemplateError::LongName(asked.name.len()));
+    }
     let groups = regexp.and_then(|regexp| regexp.captures(asked.name));
     let suffix = asked.name.get(spec.name.len()..).unwrap_or_default();
     let left = Cell::new(MOST_FILLED);
@@ -186,6 +195,14 @@ mod tests {
         let asked = |length| render(&spec, None, &TemplateInput { name: &"g".repeat(length), segment: "" }).err();
         assert_eq!((asked(32 << 10), asked((32 << 10) + 1)), (None, Some(TemplateError::TooLong("Service.Tags[0]".to_owned()))));
         assert!(check(&template(&"g".repeat(40_000), "", "${name.prefix}${name.prefix}", &[])).is_ok());
+    }
+
+    #[test]
+    fn an_expression_is_not_tried_on_a_long_name() {
+        let spec = template("g", "(.{1,3})$", "${match(1)}", &[]);
+        assert_eq!(made(&spec, &"g".repeat(1_024)).0, "ggg");
+        let refused = render(&spec, check(&spec).unwrap().as_ref(), &TemplateInput { name: &"g".repeat(1_025), segment: "" });
+        assert_eq!(refused.err(), Some(TemplateError::LongName(1_025)));
     }
 
     #[test]
