@@ -1,6 +1,6 @@
 //! Entries in the order of their keys, from which a whole prefix can be taken without visiting its rows.
 //!
-//! The rows lie in shards of neighbouring keys. Taking a million keys moves two thousand shards and cuts two.
+//! The rows lie in shards of neighbouring keys. Taking a million keys moves four thousand shards and cuts two.
 
 use super::Entry;
 use crate::model::Key;
@@ -8,8 +8,9 @@ use crate::model::simulation::bound;
 use imbl::OrdMap;
 use std::sync::Arc;
 
-/// A shard with more rows is halved.
-const SHARD_ROWS: usize = 1_024;
+/// A shard with more rows is halved. Smaller ones are cut sooner, which a transaction may do 256 times, and more of
+/// them have to be moved.
+const SHARD_ROWS: usize = 512;
 
 pub(super) type Shard = OrdMap<Key, Arc<Entry>>;
 
@@ -90,9 +91,9 @@ impl EntryTable {
         for (place, start) in starts.iter().enumerate() {
             let mut shard = self.shards.remove(start).unwrap_or_default();
             if place == 0 || place + 1 == starts.len() {
-                let keys: Vec<Key> = shard.keys().filter(|key| key.starts_with(prefix)).cloned().collect();
-                let moved = split_off(&mut shard, &keys);
-                self.add_shard(start, std::mem::replace(&mut shard, moved));
+                let (below, others) = cut(shard, prefix);
+                self.add_shard(start, others);
+                shard = below;
             }
             taken.len += shard.len();
             taken.add_shard(start, shard);
@@ -114,4 +115,31 @@ impl EntryTable {
 
 fn split_off(shard: &mut Shard, keys: &[Key]) -> Shard {
     keys.iter().filter_map(|key| shard.remove_with_key(key)).collect()
+}
+
+/// The rows with `prefix`, and the others. Whichever are fewer are moved.
+fn cut(mut shard: Shard, prefix: &Key) -> (Shard, Shard) {
+    let below = || shard.range(prefix.clone()..).map(|(key, _)| key).take_while(|key| key.starts_with(prefix));
+    let moves_below = below().count() * 2 <= shard.len();
+    let keys: Vec<Key> =
+        if moves_below { below().cloned().collect() } else { shard.keys().filter(|key| !key.starts_with(prefix)).cloned().collect() };
+    let moved = split_off(&mut shard, &keys);
+    if moves_below { (moved, shard) } else { (shard, moved) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Arc, Entry, Key, Shard, cut};
+
+    #[test]
+    fn a_cut_leaves_the_larger_part_where_it_is() {
+        let row = |key: Key| Arc::new(Entry { key, value: [].into(), flags: 0, hold: None, create_index: 1, modify_index: 1 });
+        let shard: Shard = (0..300).map(|n| Key::from(&*format!("k/{n:03}"))).map(|key| (key.clone(), row(key))).collect();
+        // A row that was moved lies in other memory.
+        let stays = |part: &Shard, key: &[u8]| std::ptr::eq(part.get(key).unwrap(), shard.get(key).unwrap());
+        let (below, others) = cut(shard.clone(), &"k/".into());
+        assert!((below.len(), others.len()) == (300, 0) && stays(&below, b"k/250"));
+        let (below, others) = cut(shard.clone(), &"k/01".into());
+        assert!((below.len(), others.len()) == (10, 290) && stays(&others, b"k/250"));
+    }
 }
