@@ -31,12 +31,13 @@ pub const TURNS: &[(&str, &str)] = &[
     ("view-names", "a subscription's request is full"),
 ];
 
-/// Places that only faults lead to.
+/// Places that have no turn of their own: faults or other turns lead there.
 pub const PLACES: &[(&str, &str)] = &[
     ("log-truncated", "a follower drops entries that its leader does not have"),
     ("snapshot-installed", "a follower takes over its leader's snapshot"),
     ("superseded-write", "a late write of an agent is refused"),
     ("torn-log-end", "a start finds the end of the log torn"),
+    ("updated-answer", "a list is made out of an earlier one and what changed since"),
 ];
 
 /// The runs that together have to reach every place: `cargo sim -- rare`. It stops as soon as they have.

@@ -8,8 +8,9 @@ use super::Router;
 use crate::acl::{Denial, Rights};
 use crate::agent::shared_work::{SharedWork, SideThreads};
 use crate::agent::wire::{self, AgentResponse, Answered, Refusal, RowsOffer};
-use crate::logic::access::{AccessContext, answer_for};
+use crate::logic::access::{AccessContext, KeptAnswer, answer_for};
 use crate::logic::query::{Answer, ListExtent, Query, Rows, RowsIdentity, SharedRows, is_long};
+use crate::model::simulation::reached;
 use crate::model::{Requester, Secret};
 use crate::raft::View;
 use crate::runtime::Runtime;
@@ -23,7 +24,7 @@ const ROW_BYTES: usize = 96;
 
 /// The long answers that this agent made, offered or fetched lately.
 pub(super) struct SharedAnswers {
-    made: SharedWork<(ListExtent, ListReader, Query), Answer>,
+    made: SharedWork<ListKey, KeptAnswer>,
     narrowed: SharedWork<(RowsIdentity, Query), SharedRows>,
     translated: SharedWork<RowsIdentity, SharedRows>,
     offered: SharedWork<RowsIdentity, (u128, Bytes)>,
@@ -31,6 +32,8 @@ pub(super) struct SharedAnswers {
     threads: SideThreads,
     rows_visited: AtomicU64,
 }
+
+type ListKey = (ListExtent, ListReader, Query);
 
 /// All that decides which rows of a list somebody sees.
 #[derive(Clone)]
@@ -68,17 +71,32 @@ impl SharedAnswers {
         }
     }
 
-    fn make(&self, (extent, reader, query): &(ListExtent, ListReader, Query), state: &State) -> Result<(Answer, usize), Refusal> {
+    fn make(&self, (extent, reader, query): &ListKey, state: &State) -> Result<(KeptAnswer, usize), Refusal> {
         let answer = answer_for(query, state, &reader.rights, reader)?;
-        let rows = answer.rows.count();
-        self.count(rows.max(extent.rows));
+        Ok(self.keep(query, state, answer, extent.rows))
+    }
+
+    /// The same out of a recent answer, if there is one and that is quick.
+    fn update(&self, (_, reader, query): &ListKey, state: &State) -> Option<(KeptAnswer, usize)> {
+        let recent = self.made.find(|(_, other, asked), _| asked == query && other == reader)?;
+        let (answer, visited) = recent.updated(query, state, &reader.rights, reader)?;
+        reached("updated-answer", true);
+        debug_assert_eq!(Some(&answer), answer_for(query, state, &reader.rights, reader).ok().as_ref(), "it is as if made anew");
+        Some(self.keep(query, state, answer, visited))
+    }
+
+    /// With the bytes that it takes.
+    fn keep(&self, query: &Query, state: &State, mut answer: Answer, visited: usize) -> (KeptAnswer, usize) {
+        let (rows, mut row_bytes) = (answer.rows.count(), ROW_BYTES);
+        self.count(rows.max(visited));
         // Many tokens see the same rows. With one pointer to them they share the document, too.
-        match self.made.find(|(_, _, asked), _| asked == query).filter(|other| other.marks == answer.marks && other.rows == answer.rows) {
-            Some(other) => return Ok((Answer { rows: other.rows, ..answer }, rows * ROW_BYTES / 16)),
+        let other = self.made.find(|(_, _, asked), _| asked == query).map(|other| other.answer);
+        match other.filter(|other| other.marks == answer.marks && other.rows == answer.rows) {
+            Some(other) => (answer.rows, row_bytes) = (other.rows, ROW_BYTES / 16),
             None if is_long(rows) => answer.rows.prepare_for_waiting(),
             None => {}
         }
-        Ok((answer, rows * ROW_BYTES))
+        (KeptAnswer::new(answer, state), rows * row_bytes)
     }
 }
 
@@ -95,7 +113,13 @@ impl<R: Runtime> Router<R> {
     async fn answer_once(&self, extent: ListExtent, rights: Rights, query: &Query, view: Arc<View>) -> Result<Answer, Refusal> {
         let (key, shared) =
             ((extent, ListReader { rights, key_list_policy: self.access().key_list_policy() }, query.clone()), self.shared.clone());
-        self.shared.made.once::<R, _>(key.clone(), async { self.apart(extent.rows, move || shared.make(&key, &view.state)).await? }).await
+        let made = self.shared.made.once::<R, _>(key.clone(), async {
+            match shared.update(&key, &view.state) {
+                Some(updated) => Ok(updated),
+                None => self.apart(extent.rows, move || shared.make(&key, &view.state)).await?,
+            }
+        });
+        Ok(made.await?.answer)
     }
 
     async fn apart<T: Send + 'static>(&self, rows: usize, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {

@@ -10,6 +10,7 @@ mod read;
 mod resolver;
 #[cfg(test)]
 mod tests;
+mod update;
 mod write;
 
 pub use filter::{filter_rows, filter_txn};
@@ -17,4 +18,5 @@ pub use local::{authorize_local, sees_local_check, unknown_target};
 pub use outage::rights_in_outage;
 pub use read::{AccessContext, Unprotected, answer_for};
 pub use resolver::RightsCache;
+pub use update::KeptAnswer;
 pub use write::{WriteDenial, authorize_renewal, authorize_write};

@@ -1,14 +1,14 @@
-use super::{Unprotected, answer_for, authorize_write, rights_in_outage};
+use super::{KeptAnswer, Unprotected, answer_for, authorize_write, rights_in_outage};
 use crate::acl::{Grant, GrantedPolicy, Resource, Rights};
 use crate::api::{registration, txn};
 use crate::config::{AclSettings, DefaultPolicy, DownPolicy};
-use crate::logic::query::{Answer, BlockingDecision, Execution, Query, ReaderRole, RowFilter, Rows, Wait};
+use crate::logic::query::{Answer, BlockingDecision, Execution, HealthFilter, Query, ReaderRole, RowFilter, Rows, Wait};
 use crate::model::{AclId, Key, Secret, Timestamp};
 use crate::state::acl::AclCommand;
-use crate::state::arbitrary::a_command;
+use crate::state::arbitrary::{a_catalog_command, a_command};
 use crate::state::queries::{QuerySpec, ServiceQuery};
 use crate::state::{Command, Condition, KvCommand, QueryCommand, Stamped, State};
-use proptest::{collection::vec, proptest};
+use proptest::{collection::vec, prop_oneof, proptest, strategy::Strategy};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -160,5 +160,54 @@ fn the_down_policy_decides_once_the_ttl_is_over() {
             None => "500",
         });
         assert_eq!(verdicts, expected, "{down_policy:?} on a {role:?}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn an_updated_answer_is_the_one_that_is_made_anew(
+        commands in vec(prop_oneof![4 => a_catalog_command().prop_map(Command::Catalog), 1 => a_command()], 1..40),
+        apart in 1..4_usize,
+    ) {
+        let mut states = vec![State::default()];
+        for (command, index) in commands.into_iter().zip(1..) {
+            let mut state = states[states.len() - 1].clone();
+            state.apply(index, &Stamped { at: Timestamp::default(), command });
+            states.push(state);
+        }
+        let choices = [
+            RowFilter { tags: vec!["u".to_owned()], ..RowFilter::default() },
+            RowFilter { health: HealthFilter::Passing, ..RowFilter::default() },
+            RowFilter { node_meta: vec![("rack".to_owned(), "x".to_owned())], ..RowFilter::default() },
+        ];
+        let queries = choices.map(|choice| {
+            [Query::HealthService { service: "S".into(), choice: choice.clone() }, Query::CatalogService { service: "s".into(), choice }]
+        });
+        for rights in [Rights::UNRESTRICTED, rights("service:s:read node_prefix::read node:a:deny")] {
+            for (query, pair) in queries.iter().flatten().flat_map(|query| states.windows(apart + 1).map(move |pair| (query, pair))) {
+                for (from, to) in [(&pair[0], &pair[apart]), (&pair[apart], &pair[0])] {
+                    let kept = KeptAnswer::new(read(query, from, &rights), from);
+                    match kept.updated(query, to, &rights, &Unprotected) {
+                        Some((answer, _)) => assert_eq!(answer, read(query, to, &rights), "{query:?}"),
+                        None => assert!(kept.answer.filtered || from.restored_at() != to.restored_at(), "{query:?}"),
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn an_update_looks_only_at_changed_nodes_and_gives_up_on_many() {
+    let instance = |node: usize, tag: &str| register(&format!("n{node}"), &format!(r#""Service":{{"Service":"web","Tags":["{tag}"]}}"#));
+    let mut state = State::default();
+    (0..1_000).for_each(|node| apply(&mut state, instance(node, if node % 100 == 0 { "primary" } else { "old" })));
+    let query =
+        Query::HealthService { service: "web".into(), choice: RowFilter { tags: vec!["primary".to_owned()], ..RowFilter::default() } };
+    let kept = KeptAnswer::new(read(&query, &state, &Rights::UNRESTRICTED), &state);
+    for changed in 1..=257 {
+        apply(&mut state, instance(changed * 7 % 1_000, "new"));
+        let expected = (changed <= 256).then(|| (read(&query, &state, &Rights::UNRESTRICTED), changed));
+        assert_eq!(kept.updated(&query, &state, &Rights::UNRESTRICTED, &Unprotected), expected);
     }
 }

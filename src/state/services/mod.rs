@@ -1,7 +1,9 @@
 //! The catalog's service instances.
 
+mod changed;
 mod row;
 
+pub use changed::ChangedNodes;
 pub(crate) use row::{InstanceLabel, SharedService};
 pub use row::{Service, TaggedAddress};
 
