@@ -109,8 +109,9 @@ impl History {
 
     /// Notes that the command that is being applied deleted `rows`, which is all there was below `prefix`.
     pub(in crate::state) fn note_tree(&mut self, index: Index, prefix: &Key, rows: EntryTable) {
-        if rows.len() > MOST_CHANGES {
-            self.since = index;
+        // Once a transaction has deleted too much to be remembered, the rows of its further prefixes are not weighed.
+        if rows.len() > MOST_CHANGES || self.since >= index {
+            self.since = self.since.max(index);
             return;
         }
         let written = self.changes.range((index, prefix.clone())..).map(|((_, key), _)| key).take_while(|key| key.starts_with(prefix));

@@ -1,4 +1,4 @@
-use super::{Change, History, LIFE, MOST_BYTES, MOST_CHANGES};
+use super::{Change, EntryTable, History, LIFE, MOST_BYTES, MOST_CHANGES};
 use crate::model::{Key, Timestamp};
 use crate::state::arbitrary::a_command;
 use crate::state::kv::Entry;
@@ -125,4 +125,21 @@ proptest! {
         let now: Entries = past.pop().unwrap().into_iter().filter(|(key, _)| key.starts_with(&prefix)).collect();
         prop_assert_eq!(replayed, now);
     }
+}
+
+#[test]
+fn a_command_that_deleted_too_much_to_remember_notes_no_further_prefix() {
+    let rows = |key: &str, count: usize| {
+        let (mut table, value) = (EntryTable::default(), vec![0; MOST_BYTES / 64]);
+        for key in (0..count).map(|n| Key::from(&*format!("{key}{n}"))) {
+            table.insert(Arc::new(Entry { key, value: value.clone().into(), flags: 0, hold: None, create_index: 1, modify_index: 1 }));
+        }
+        table
+    };
+    let mut history = History::default();
+    history.note_tree(5, &"a".into(), rows("a", 64));
+    history.note_tree(5, &"b".into(), rows("b", 1));
+    assert_eq!((history.since(), history.trees.len()), (5, 0));
+    history.note_tree(6, &"c".into(), rows("c", 1));
+    assert_eq!((history.since(), history.of_key(&"c0".into()).count()), (5, 1));
 }
