@@ -256,14 +256,20 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<RaftWatch, T> for watch::Rece
 #[cfg(test)]
 mod tests {
     use super::RaftRuntime;
-    use crate::runtime::Runtime;
     use crate::runtime::tokio::Tokio;
+    use crate::runtime::{Runtime, own_wakes_let_others_run};
     use openraft::rt::AsyncRuntime;
     use std::time::Duration;
 
     #[test]
     fn openrafts_own_suite_passes_on_tokio() {
         openraft_rt::testing::Suite::<RaftRuntime<Tokio>>::test_all();
+    }
+
+    #[tokio::test]
+    async fn a_task_that_wakes_itself_keeps_its_thread() {
+        assert!(Tokio::spawn(own_wakes_let_others_run()).await.unwrap(), "a plain task gives it up");
+        assert!(!RaftRuntime::<Tokio>::spawn(own_wakes_let_others_run()).await.unwrap());
     }
 
     #[test]

@@ -5,7 +5,7 @@ use super::wire::FrameStream;
 use super::{CallError, Caller, Counters, Handler, Hello, Method, PeerRole, RpcLimits, RpcPool, serve, suite};
 use crate::model::{Datacenter, NodeName};
 use crate::runtime::tokio::Tokio;
-use crate::runtime::{Runtime, TcpListener};
+use crate::runtime::{Runtime, TcpListener, own_wakes_let_others_run};
 use bytes::Bytes;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -114,4 +114,23 @@ async fn every_outcome_of_a_peer_that_dies_under_load_is_told() {
         let made = handler.0.load(Ordering::Relaxed);
         assert!(replies <= made, "{replies} replies of {made} made");
     }
+}
+
+/// Replies whether other tasks ran while it woke itself.
+#[derive(Clone)]
+struct SelfWaking;
+
+impl Handler for SelfWaking {
+    async fn handle(&self, _: Caller, _: Method, _: Bytes) -> Result<Bytes, String> {
+        Ok(own_wakes_let_others_run().await.to_string().into())
+    }
+}
+
+#[tokio::test]
+async fn a_handler_that_wakes_itself_keeps_its_thread() {
+    let listener = Tokio::tcp_listen(SocketAddr::new(HOST, 0)).await.unwrap();
+    let addr = TcpListener::local_addr(&listener).unwrap();
+    let _server = Tokio::spawn(serve::<Tokio, _>(listener, hello(), SelfWaking, (RpcLimits::default(), Arc::default()), Arc::default()));
+    let pool = RpcPool::<Tokio>::new(hello(), RpcLimits::default(), Arc::default());
+    assert_eq!(pool.call(addr, Method(1), Bytes::new(), Duration::from_secs(9)).await.unwrap(), "false");
 }

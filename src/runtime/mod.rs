@@ -27,6 +27,8 @@ pub use disk::{Disk, DiskFile, FileSyncer, is_no_room, replace_file};
 pub use net::{TcpListener, TcpStream, UdpSocket, os_text};
 pub use open_files::OpenFiles;
 pub use own_wakes::absorb_own_wakes;
+#[cfg(test)]
+pub use own_wakes::own_wakes_let_others_run;
 pub use profile::CpuSamples;
 pub use tail::OutputTail;
 pub use timeout::{Elapsed, sleep, timeout};

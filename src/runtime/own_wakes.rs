@@ -78,6 +78,25 @@ impl<F: Future, Y: Fn() -> bool> Future for Repolled<F, Y> {
     }
 }
 
+/// Wakes its own task as often as is absorbed, and tells whether another task ran meanwhile. It needs a runtime with
+/// one thread.
+#[cfg(test)]
+pub async fn own_wakes_let_others_run() -> bool {
+    let other = <super::tokio::Tokio as super::Runtime>::spawn(async {});
+    for _ in 1..ROUNDS {
+        let mut has_woken = false;
+        std::future::poll_fn(|cx| {
+            if std::mem::replace(&mut has_woken, true) {
+                return Poll::Ready(());
+            }
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await;
+    }
+    other.is_finished()
+}
+
 #[cfg(test)]
 mod tests {
     use super::absorb_own_wakes;

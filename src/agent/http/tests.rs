@@ -12,4 +12,5 @@ mod registrations;
 mod routes;
 mod sessions;
 mod snapshot;
+mod wakes;
 mod wire;
