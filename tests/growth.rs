@@ -14,7 +14,7 @@ use std::time::Duration;
 #[test]
 fn ten_times_as_much_takes_no_more_for_each_unit_or_change() {
     for dimension in dimensions::DIMENSIONS {
-        let [small, large] = [1, 10].map(|factor| (dimension.measure)(dimension.base.min(2_000) * factor, 100));
+        let [small, large] = dimension.measure([1, 10].map(|factor| dimension.base.min(2_000) * factor), 1, 100);
         let report = format!("{}: {small:?} at 1x, {large:?} at 10x", dimension.name);
         // Few units may fit into memory that the process had already.
         assert!(large.memory <= 1.3 * small.memory.max(4_096.0), "{report}");
@@ -42,6 +42,25 @@ fn watchers_share_one_answer_wherever_they_ask() {
 
 #[test]
 fn a_template_does_not_multiply_a_long_name() {
-    let found = bystander::ask_template(60_000);
-    assert!((1..100_000).contains(&found.answer), "{found:?}");
+    for bytes in [1_000, 60_000] {
+        let found = bystander::ask_template("^g(.*)$", bytes);
+        assert!((1..100_000).contains(&found.answer), "{found:?}");
+    }
+}
+
+#[test]
+fn the_log_is_synced_by_its_own_thread() {
+    let server = agent::Agent::server();
+    let switches = || {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", server.process.id())).unwrap().flatten();
+        let mut statuses = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok());
+        let status = statuses.find(|status| status.starts_with("Name:\tlog-sync\n")).expect("the first write has started it");
+        let counts = status.lines().filter_map(|line| line.split_once("voluntary_ctxt_switches:"));
+        counts.map(|(_, count)| agent::first_number(count)).sum::<f64>()
+    };
+    let (before, mut writer) = (switches(), server.connect());
+    for _ in 0..100 {
+        writer.call("PUT", "/v1/kv/key", "value").ok();
+    }
+    assert!(switches() > before, "the thread has not run");
 }

@@ -4,7 +4,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -62,9 +62,7 @@ impl Agent {
     }
 
     pub fn connect(&self) -> Connection {
-        let stream = TcpStream::connect((self.address.as_str(), 8500)).expect("the agent listens");
-        stream.set_nodelay(true).and_then(|()| stream.set_read_timeout(Some(PATIENCE))).expect("an open socket");
-        Connection(BufReader::new(stream))
+        Connection::to((self.address.as_str(), 8500))
     }
 
     /// Puts `count` bodies to their paths, over several connections so that they share syncs.
@@ -100,7 +98,7 @@ impl Agent {
     }
 
     /// Processor time of the threads that still run.
-    fn micros(&self) -> f64 {
+    pub fn micros(&self) -> f64 {
         let threads = fs::read_dir(format!("/proc/{}/task", self.process.id())).expect("a running agent").flatten();
         threads.filter_map(|thread| fs::read_to_string(thread.path().join("schedstat")).ok()).map(|line| first_number(&line) / 1e3).sum()
     }
@@ -183,6 +181,12 @@ impl Answer {
 }
 
 impl Connection {
+    pub fn to(address: impl ToSocketAddrs) -> Connection {
+        let stream = TcpStream::connect(address).expect("the agent listens");
+        stream.set_nodelay(true).and_then(|()| stream.set_read_timeout(Some(PATIENCE))).expect("an open socket");
+        Connection(BufReader::new(stream))
+    }
+
     pub fn send(&mut self, method: &str, path: &str, body: &str) {
         let request = format!("{method} {path} HTTP/1.1\r\nHost: agent\r\nContent-Length: {}\r\n\r\n{body}", body.len());
         self.0.get_mut().write_all(request.as_bytes()).expect("the agent takes it");

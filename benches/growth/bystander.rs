@@ -65,11 +65,20 @@ pub fn change_watched(instances: usize, watchers: usize, path: &str, at_client: 
     })
 }
 
-/// Asks a template that repeats its name 3,000 times for a name of `bytes`.
-pub fn ask_template(bytes: usize) -> Disturbance {
+/// Asks a template that repeats the first group of `regexp` 3,000 times for a name of `bytes`.
+pub fn ask_template(regexp: &str, bytes: usize) -> Disturbance {
     let agent = Agent::server();
-    let template = json!({"Type": "name_prefix_match", "Regexp": "^g(.*)$"});
+    let template = json!({"Type": "name_prefix_match", "Regexp": regexp});
     let query = json!({"Name": "g", "Template": template, "Service": {"Service": "${match(1)}".repeat(3_000)}});
     agent.connect().call("POST", "/v1/query", &query.to_string()).ok();
     beside_a_reader(&agent, || agent.connect().call("GET", &format!("/v1/query/g{}/execute", "a".repeat(bytes)), "").length)
+}
+
+/// Deletes a million keys by a transaction of 100 prefixes, each of which begins and ends among other keys.
+pub fn delete_in_transaction() -> Disturbance {
+    let agent = Agent::server();
+    fill_keys(&agent, 2_000_000);
+    agent.settle();
+    let ops = || (0..100).map(|n| json!({"KV": {"Verb": "delete-tree", "Key": format!("app/{:03}", 2 * n)}})).collect();
+    beside_a_reader(&agent, || agent.connect().put(("/v1/txn".to_owned(), ops())).length)
 }

@@ -1,6 +1,6 @@
 //! The ways in which a cluster grows. Each fills a new agent, and then measures one small change.
 
-use super::agent::{Agent, Usage};
+use super::agent::{Agent, Connection, Usage};
 use serde_json::{Value, json};
 
 /// One way to grow.
@@ -8,8 +8,16 @@ pub struct Dimension {
     pub name: &'static str,
     /// How many units 1x is.
     pub base: usize,
-    /// With so many units, over so many changes.
-    pub measure: fn(usize, usize) -> Growth,
+    /// Starts a server with so many units.
+    fill: fn(usize) -> FilledServer,
+}
+
+struct FilledServer {
+    server: Agent,
+    /// Bytes for each unit.
+    memory: f64,
+    /// Makes the change with this number.
+    change: Box<dyn FnMut(usize)>,
 }
 
 #[derive(Debug)]
@@ -19,14 +27,37 @@ pub struct Growth {
     pub change: Usage,
 }
 
-pub const DIMENSIONS: [Dimension; 7] = [
-    Dimension { name: "keys", base: 10_000, measure: keys },
-    Dimension { name: "services", base: 100, measure: services },
-    Dimension { name: "instances", base: 100, measure: instances },
-    Dimension { name: "watchers", base: 100, measure: watchers },
-    Dimension { name: "sessions", base: 100, measure: sessions },
-    Dimension { name: "checks", base: 100, measure: checks },
-    Dimension { name: "followed services", base: 50, measure: followed_services },
+impl Dimension {
+    /// Servers with so many `units` take `turns` of so many `changes`. One after the other, their times would differ by
+    /// what the machine does meanwhile: up to a factor of two.
+    pub fn measure<const N: usize>(&self, units: [usize; N], turns: usize, changes: usize) -> [Growth; N] {
+        let mut trials = units.map(|units| ((self.fill)(units), Vec::new()));
+        for turn in 0..turns {
+            for (FilledServer { server, change, .. }, costs) in &mut trials {
+                // Not counted: caches are cold after the turns of the others.
+                let first = turn * (changes + 1);
+                change(first);
+                costs.push(server.cost_of(changes, |number| change(first + 1 + number)));
+            }
+        }
+        trials.map(|(filled, mut costs)| {
+            costs.sort_by(|a, b| a.micros.total_cmp(&b.micros));
+            let mean = |of: fn(&Usage) -> f64| costs.iter().map(of).sum::<f64>() / turns as f64;
+            let (rows, bytes, entries) = (mean(|it| it.rows), mean(|it| it.bytes), mean(|it| it.entries));
+            Growth { memory: filled.memory, change: Usage { micros: costs[turns / 2].micros, rows, bytes, entries } }
+        })
+    }
+}
+
+pub const DIMENSIONS: [Dimension; 8] = [
+    Dimension { name: "keys", base: 10_000, fill: keys },
+    Dimension { name: "services", base: 100, fill: services },
+    Dimension { name: "instances", base: 100, fill: instances },
+    Dimension { name: "instances, one watched by its tag", base: 100, fill: tagged_instance },
+    Dimension { name: "watchers", base: 100, fill: watchers },
+    Dimension { name: "sessions", base: 100, fill: sessions },
+    Dimension { name: "checks", base: 100, fill: checks },
+    Dimension { name: "followed services", base: 50, fill: followed_services },
 ];
 
 fn memory_each(agent: &Agent, units: usize, fill: impl FnOnce()) -> f64 {
@@ -51,68 +82,79 @@ pub fn instance(service: &str, number: usize, port: usize) -> (String, Value) {
     )
 }
 
-/// Fills a server with `count` requests, and measures further ones.
-fn of_requests(count: usize, changes: usize, fill: fn(usize) -> (String, Value), change: impl Fn(usize) -> (String, Value)) -> Growth {
-    let agent = Agent::server();
-    let (memory, mut writer) = (memory_each(&agent, count, || agent.put_all(count, fill)), agent.connect());
-    Growth { memory, change: agent.cost_of(changes, |number| drop(writer.put(change(number)))) }
+/// Fills a server with `count` requests. A change is a further one.
+fn of_requests(count: usize, fill: fn(usize) -> (String, Value), change: impl Fn(usize) -> (String, Value) + 'static) -> FilledServer {
+    let server = Agent::server();
+    let (memory, mut writer) = (memory_each(&server, count, || server.put_all(count, fill)), server.connect());
+    FilledServer { server, memory, change: Box::new(move |number| drop(writer.put(change(number)))) }
 }
 
-fn keys(count: usize, changes: usize) -> Growth {
-    let agent = Agent::server();
-    let (memory, mut writer) = (memory_each(&agent, count, || fill_keys(&agent, count)), agent.connect());
-    Growth { memory, change: agent.cost_of(changes, |n| drop(writer.put((format!("/v1/kv/app/{:07}", n * 7_919 % count), json!(n))))) }
+fn keys(count: usize) -> FilledServer {
+    let server = Agent::server();
+    let (memory, mut writer) = (memory_each(&server, count, || fill_keys(&server, count)), server.connect());
+    let change = move |n: usize| drop(writer.put((format!("/v1/kv/app/{:07}", n * 7_919 % count), json!(n))));
+    FilledServer { server, memory, change: Box::new(change) }
 }
 
-fn services(count: usize, changes: usize) -> Growth {
+fn services(count: usize) -> FilledServer {
     fn service(number: usize, port: usize) -> (String, Value) {
         ("/v1/agent/service/register".to_owned(), json!({"Name": format!("s{number}"), "Port": port, "Check": {"TTL": "1h"}}))
     }
-    of_requests(count, changes, |number| service(number, 1), |n| service(n % count, n + 2))
+    of_requests(count, |number| service(number, 1), move |n| service(n % count, n + 2))
 }
 
-fn instances(count: usize, changes: usize) -> Growth {
-    of_requests(count, changes, |number| instance("web", number, 1), |n| instance("web", n % count, n + 2))
+fn instances(count: usize) -> FilledServer {
+    of_requests(count, |number| instance("web", number, 1), move |n| instance("web", n % count, n + 2))
 }
 
-fn sessions(count: usize, changes: usize) -> Growth {
+fn sessions(count: usize) -> FilledServer {
     let create = |_| ("/v1/session/create".to_owned(), json!({"TTL": "1h"}));
-    of_requests(count, changes, create, create)
+    of_requests(count, create, create)
 }
 
-fn checks(count: usize, changes: usize) -> Growth {
+fn checks(count: usize) -> FilledServer {
     fn check(number: usize, output: usize) -> (String, Value) {
         let (path, mut body) = instance(&format!("s{}", number / 10), number / 10, 1);
         (body["Check"]["CheckID"], body["Check"]["Output"]) = (json!(format!("c{number}")), json!(output.to_string()));
         (path, body)
     }
-    of_requests(count, changes, |number| check(number, 0), |n| check(n % count, n + 1))
+    of_requests(count, |number| check(number, 0), move |n| check(n % count, n + 1))
 }
 
-/// Changes the service `s0`, and waits for the news at `reader`.
-fn watched_change(server: &Agent, reader: &Agent, changes: usize) -> Usage {
-    let (mut writer, mut watcher) = (server.connect(), reader.connect());
-    let mut index = watcher.get("/v1/health/service/s0").index;
-    server.cost_of(changes, |n| {
-        watcher.send("GET", &format!("/v1/health/service/s0?index={index}"), "");
-        writer.put(instance("s0", 0, n + 2));
-        index = watcher.receive().ok().index;
+/// Changes the instance with the tag `primary` of the service `s0`, and waits for the news at `reader`, who asks with
+/// `params`. It keeps `needed` alive.
+fn watched_change(server: &Agent, mut reader: Connection, params: &str, needed: impl Sized + 'static) -> Box<dyn FnMut(usize)> {
+    let path = format!("/v1/health/service/s0?{params}");
+    let (mut writer, mut index) = (server.connect(), reader.get(&path).index);
+    Box::new(move |n| {
+        let _kept = &needed;
+        reader.send("GET", &format!("{path}&index={index}"), "");
+        let (register, mut body) = instance("s0", 0, n + 2);
+        body["Service"]["Tags"] = json!(["primary"]);
+        writer.put((register, body));
+        index = reader.receive().ok().index;
     })
 }
 
-fn watchers(count: usize, changes: usize) -> Growth {
-    let (agent, mut open) = (Agent::server(), Vec::new());
-    agent.connect().put(instance("s0", 0, 1));
-    let index = agent.connect().get("/v1/health/service/s0").index;
-    let memory = memory_each(&agent, count, || open = agent.open_watchers(count, |n| format!("/v1/health/service/w{n}?index={index}")));
-    Growth { memory, change: watched_change(&agent, &agent, changes) }
+fn tagged_instance(count: usize) -> FilledServer {
+    let server = Agent::server();
+    let memory = memory_each(&server, count, || server.put_all(count, |number| instance("s0", number, 1)));
+    FilledServer { change: watched_change(&server, server.connect(), "tag=primary", ()), server, memory }
 }
 
-fn followed_services(count: usize, changes: usize) -> Growth {
+fn watchers(count: usize) -> FilledServer {
+    let (server, mut open) = (Agent::server(), Vec::new());
+    server.connect().put(instance("s0", 0, 1));
+    let index = server.connect().get("/v1/health/service/s0").index;
+    let memory = memory_each(&server, count, || open = server.open_watchers(count, |n| format!("/v1/health/service/w{n}?index={index}")));
+    FilledServer { change: watched_change(&server, server.connect(), "", open), server, memory }
+}
+
+fn followed_services(count: usize) -> FilledServer {
     let server = Agent::server();
     server.put_all(count, |number| instance(&format!("s{number}"), number, 1));
     let client = Agent::client_of(&server);
     let mut reader = client.connect();
     let memory = memory_each(&server, count, || (0..count).for_each(|n| drop(reader.get(&format!("/v1/health/service/s{n}?cached")))));
-    Growth { memory, change: watched_change(&server, &client, changes) }
+    FilledServer { change: watched_change(&server, reader, "", client), server, memory }
 }

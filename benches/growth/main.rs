@@ -21,7 +21,7 @@ fn main() {
     println!("| grows | 1x | bytes per unit at 1x / 10x / 100x | µs per change | rows visited | bytes encoded | entries |");
     println!("|---|---|---|---|---|---|---|");
     for dimension in DIMENSIONS {
-        let found = [1, 10, 100].map(|factor| (dimension.measure)(dimension.base * factor, 400));
+        let found = dimension.measure([1, 10, 100].map(|factor| dimension.base * factor), 30, 20);
         let columns: [fn(&Growth) -> f64; 5] =
             [|it| it.memory, |it| it.change.micros, |it| it.change.rows, |it| it.change.bytes, |it| it.change.entries];
         let cells = columns.map(|of| found.each_ref().map(|growth| format!("{:.0}", of(growth))).join(" / "));
@@ -31,6 +31,7 @@ fn main() {
     println!("|---|---|---|---|---|---|");
     show("deletes 100,000 keys", bystander::delete_prefix(100_000, Duration::from_secs(3)));
     show("deletes 1,000,000 keys", bystander::delete_prefix(1_000_000, Duration::from_secs(10)));
+    show("the same by 100 prefixes in a transaction", bystander::delete_in_transaction());
     let (health, catalog) = ("/v1/health/service/web", "/v1/catalog/service/web");
     for (instances, watchers) in [(100, 200), (1_000, 200), (1_000, 2_000), (10_000, 200)] {
         show(
@@ -40,7 +41,8 @@ fn main() {
     }
     show("the same, at a client agent", bystander::change_watched(10_000, 200, health, true));
     show("the same, passed on to the server", bystander::change_watched(10_000, 200, catalog, true));
-    show("asks a template for a name of 60 kB", bystander::ask_template(60_000));
+    show("asks a template for a name of 60 kB", bystander::ask_template("^g(.*)$", 60_000));
+    show("asks a slow template for a name of 1 kB", bystander::ask_template("(.{1,253})$", 1_000));
 }
 
 fn show(what: &str, Disturbance { longest_wait, cost: Usage { micros, rows, bytes, .. }, answer }: Disturbance) {
