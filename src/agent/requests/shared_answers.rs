@@ -195,3 +195,33 @@ impl<R: Runtime> Router<R> {
         self.shared.rows_visited.load(Ordering::Relaxed)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Arc, ListReader, Query, Rights, SharedAnswers, State};
+    use crate::acl::Grant;
+    use crate::api::registration::parse_registration;
+    use crate::config::DefaultPolicy;
+    use crate::logic::query::RowFilter;
+    use crate::model::{AclId, Timestamp};
+    use crate::runtime::tokio::Tokio;
+    use crate::state::{Command, Stamped};
+
+    #[tokio::test]
+    async fn an_answer_is_not_updated_from_one_that_other_rights_were_given() {
+        let mut state = State::default();
+        for index in 1..=40 {
+            let body = format!(r#"{{"Node":"n{index}","Address":"10.0.0.1","Service":{{"Service":"web"}}}}"#);
+            let command = Command::Catalog(parse_registration(body.as_bytes()).unwrap().command);
+            state.apply(index, &Stamped { at: Timestamp::default(), command });
+        }
+        let query = Query::HealthService { service: "web".into(), choice: RowFilter::default() };
+        let key = |rights| (query.extent(&state).unwrap(), ListReader { rights, key_list_policy: false }, query.clone());
+        let sees_all = key(Rights::UNRESTRICTED);
+        let sees_nothing = key(Rights::of(Arc::new(Grant::empty(AclId::from_u128(9))), DefaultPolicy::Deny));
+        let shared = SharedAnswers::new::<Tokio>();
+        assert!(shared.made.once::<Tokio, _>(sees_all.clone(), async { shared.make(&sees_all, &state) }).await.is_ok());
+        assert!(shared.update(&sees_all, &state).is_some());
+        assert!(shared.update(&sees_nothing, &state).is_none());
+    }
+}
