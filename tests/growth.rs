@@ -41,6 +41,33 @@ fn watchers_share_one_answer_wherever_they_ask() {
 }
 
 #[test]
+fn a_change_after_a_quiet_time_costs_no_scan_and_each_token_keeps_its_own_rows() {
+    let (server, token) = dimensions::server_with_acls();
+    server.put_all(2_000, |number| dimensions::instance("s0", number, 1));
+    let client = agent::Agent::start(&["-retry-join", &server.address, "-hcl", r#"acl { enabled = true, tokens { default = "root" } }"#]);
+    let paths = [&token[..], "token=root"].map(|token| format!("/v1/health/service/s0?cached&filter=Service.Port==2&{token}"));
+    let index = server.connect().get(&paths[1]).index;
+    let mut watchers = [&server, &client].map(|agent| agent.open_watchers(2, |number| format!("{}&index={index}", paths[number])));
+    // Answers that nobody holds are forgotten after two seconds.
+    std::thread::sleep(Duration::from_secs(3));
+    [&server, &client].into_iter().for_each(agent::Agent::settle);
+    let mut at_client = agent::Usage::default();
+    let at_server = server.cost_of(1, |_| {
+        at_client = client.cost_of(1, |_| {
+            // First one that only the second token may see.
+            for (number, watcher) in [(1_000, 1), (0, 0)] {
+                server.connect().put(dimensions::instance("s0", number, 2));
+                for pair in &mut watchers {
+                    let found: serde_json::Value = serde_json::from_slice(&pair[watcher].receive().ok().body).unwrap();
+                    assert!(found[0]["Service"]["ID"] == format!("s0-{number}") && found[1].is_null(), "{found}");
+                }
+            }
+        });
+    });
+    assert!(at_server.rows < 1_000.0 && at_client.rows < 1_000.0, "{at_server:?} {at_client:?}");
+}
+
+#[test]
 fn a_template_does_not_multiply_a_long_name() {
     for bytes in [1_000, 60_000] {
         let found = bystander::ask_template("^g(.*)$", bytes);

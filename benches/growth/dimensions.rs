@@ -49,11 +49,14 @@ impl Dimension {
     }
 }
 
-pub const DIMENSIONS: [Dimension; 8] = [
+pub const DIMENSIONS: [Dimension; 11] = [
     Dimension { name: "keys", base: 10_000, fill: keys },
     Dimension { name: "services", base: 100, fill: services },
     Dimension { name: "instances", base: 100, fill: instances },
     Dimension { name: "instances, one watched by its tag", base: 100, fill: tagged_instance },
+    Dimension { name: "the same, with a token that sees one node", base: 100, fill: hidden_instances },
+    Dimension { name: "the same at a client agent: the server", base: 100, fill: |count| followed_instances(count, false) },
+    Dimension { name: "the same at a client agent: that agent", base: 100, fill: |count| followed_instances(count, true) },
     Dimension { name: "watchers", base: 100, fill: watchers },
     Dimension { name: "sessions", base: 100, fill: sessions },
     Dimension { name: "checks", base: 100, fill: checks },
@@ -123,9 +126,9 @@ fn checks(count: usize) -> FilledServer {
 
 /// Changes the instance with the tag `primary` of the service `s0`, and waits for the news at `reader`, who asks with
 /// `params`. It keeps `needed` alive.
-fn watched_change(server: &Agent, mut reader: Connection, params: &str, needed: impl Sized + 'static) -> Box<dyn FnMut(usize)> {
+fn watched_change(mut writer: Connection, mut reader: Connection, params: &str, needed: impl Sized + 'static) -> Box<dyn FnMut(usize)> {
     let path = format!("/v1/health/service/s0?{params}");
-    let (mut writer, mut index) = (server.connect(), reader.get(&path).index);
+    let mut index = reader.get(&path).index;
     Box::new(move |n| {
         let _kept = &needed;
         reader.send("GET", &format!("{path}&index={index}"), "");
@@ -139,7 +142,34 @@ fn watched_change(server: &Agent, mut reader: Connection, params: &str, needed: 
 fn tagged_instance(count: usize) -> FilledServer {
     let server = Agent::server();
     let memory = memory_each(&server, count, || server.put_all(count, |number| instance("s0", number, 1)));
-    FilledServer { change: watched_change(&server, server.connect(), "tag=primary", ()), server, memory }
+    FilledServer { change: watched_change(server.connect(), server.connect(), "tag=primary", ()), server, memory }
+}
+
+/// A server with ACLs, and the parameter for a token that may read `s0` on the node `n0` alone.
+pub fn server_with_acls() -> (Agent, String) {
+    let acls = r#"acl { enabled = true, default_policy = "deny", tokens { initial_management = "root", default = "root" } }"#;
+    let server = Agent::start(&["-server", "-bootstrap", "-hcl", acls]);
+    let rules = r#"service "s0" { policy = "read" } node "n0" { policy = "read" }"#;
+    server.connect().put(("/v1/acl/policy".to_owned(), json!({"Name": "one-node", "Rules": rules})));
+    let token = server.connect().put(("/v1/acl/token".to_owned(), json!({"Policies": [{"Name": "one-node"}]})));
+    let token: Value = serde_json::from_slice(&token.body).expect("JSON");
+    (server, format!("token={}", token["SecretID"].as_str().expect("a secret")))
+}
+
+fn hidden_instances(count: usize) -> FilledServer {
+    let (server, token) = server_with_acls();
+    let memory = memory_each(&server, count, || server.put_all(count, |number| instance("s0", number, 1)));
+    FilledServer { change: watched_change(server.connect(), server.connect(), &format!("tag=primary&{token}"), ()), server, memory }
+}
+
+fn followed_instances(count: usize, measures_client: bool) -> FilledServer {
+    let server = Agent::server();
+    server.put_all(count, |number| instance("s0", number, 1));
+    let client = Agent::client_of(&server);
+    let (mut reader, writer) = (client.connect(), server.connect());
+    let (measured, other) = if measures_client { (client, server) } else { (server, client) };
+    let memory = memory_each(&measured, count, || drop(reader.get("/v1/health/service/s0?cached&tag=primary")));
+    FilledServer { change: watched_change(writer, reader, "cached&tag=primary", other), server: measured, memory }
 }
 
 fn watchers(count: usize) -> FilledServer {
@@ -147,7 +177,7 @@ fn watchers(count: usize) -> FilledServer {
     server.connect().put(instance("s0", 0, 1));
     let index = server.connect().get("/v1/health/service/s0").index;
     let memory = memory_each(&server, count, || open = server.open_watchers(count, |n| format!("/v1/health/service/w{n}?index={index}")));
-    FilledServer { change: watched_change(&server, server.connect(), "", open), server, memory }
+    FilledServer { change: watched_change(server.connect(), server.connect(), "", open), server, memory }
 }
 
 fn followed_services(count: usize) -> FilledServer {
@@ -156,5 +186,5 @@ fn followed_services(count: usize) -> FilledServer {
     let client = Agent::client_of(&server);
     let mut reader = client.connect();
     let memory = memory_each(&server, count, || (0..count).for_each(|n| drop(reader.get(&format!("/v1/health/service/s{n}?cached")))));
-    FilledServer { change: watched_change(&server, reader, "", client), server, memory }
+    FilledServer { change: watched_change(server.connect(), reader, "", client), server, memory }
 }

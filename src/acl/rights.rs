@@ -93,7 +93,12 @@ impl Rights {
 
     /// Whether both are clones of one value.
     pub fn is_same_as(&self, other: &Rights) -> bool {
-        self.0.as_ref().map(Arc::as_ptr) == other.0.as_ref().map(Arc::as_ptr)
+        self.identity() == other.identity()
+    }
+
+    /// A number that only clones of this value have, for as long as one of them lives.
+    pub fn identity(&self) -> usize {
+        self.0.as_ref().map_or(0, |restriction| Arc::as_ptr(restriction).addr())
     }
 
     /// What they were made of, if they are a token's.

@@ -3,7 +3,7 @@
 use super::grammar::NameMeaning;
 use super::inquiry::{InstanceOrder, LookupResult, QuestionContext};
 use super::plan::QuestionPlan;
-use crate::logic::query::{Instance, Rows};
+use crate::logic::query::{Instance, InstanceList, RowPosition, Rows};
 use crate::model::CheckStatus;
 use rand::{Rng, RngExt};
 use std::cmp::Ordering;
@@ -13,7 +13,7 @@ use std::net::IpAddr;
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct ChosenInstance {
     /// Which of the rows.
-    pub(super) row: usize,
+    pub(super) row: RowPosition,
     /// Where it is.
     pub(super) place: Locality,
     /// Its place among the picks.
@@ -56,12 +56,12 @@ pub(super) fn worst(instance: &Instance) -> CheckStatus {
 
 impl<'a> QuestionContext<'a> {
     /// The instances that were found, healthy or not.
-    pub(super) fn instances(&self) -> &'a [Instance] {
+    pub(super) fn instances(&self) -> &'a InstanceList {
         match self.found {
             LookupResult::Rows { rows: Rows::Instances(instances), .. } => instances,
             LookupResult::Executed { instances, .. } => instances,
             LookupResult::Rows { .. } | LookupResult::Nothing | LookupResult::NoQuery | LookupResult::Between | LookupResult::Unknown => {
-                &[]
+                InstanceList::EMPTY
             }
         }
     }
@@ -70,7 +70,7 @@ impl<'a> QuestionContext<'a> {
     pub(super) fn pick<R: Rng>(&self, picks: &mut Vec<ChosenInstance>, rng: &mut R) {
         picks.clear();
         let label = self.label();
-        let chosen = self.instances().iter().enumerate().filter(|(_, instance)| self.takes(instance));
+        let chosen = self.instances().positions().filter(|(_, instance)| self.takes(instance));
         let chosen = chosen.filter(|(_, instance)| label.is_none_or(|label| super::service::is_called(instance, label)));
         picks.extend(chosen.map(|(row, instance)| ChosenInstance {
             row,

@@ -4,7 +4,7 @@ use super::name::OwnedName;
 use super::plan::QuestionPlan;
 use super::request::DnsRequest;
 use super::settings::{DnsSettings, DnsTtl};
-use crate::logic::query::{Instance, Rows};
+use crate::logic::query::{InstanceList, Rows};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ pub enum LookupResult<'a> {
     /// What a prepared query chose ([`QuestionPlan::PreparedQuery`]): dead instances are left out already.
     Executed {
         /// The instances.
-        instances: &'a [Instance],
+        instances: &'a InstanceList,
         /// In which order they are answered.
         order: InstanceOrder,
         /// The service that it found in the end.

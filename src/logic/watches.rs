@@ -45,7 +45,7 @@ pub fn document(target: &WatchTarget, rows: &Rows, datacenter: &Datacenter) -> O
         }
         (WatchTarget::Nodes, Rows::Nodes(nodes)) => to.list(nodes, |to, node| write_node(to, node, datacenter)),
         (WatchTarget::Service { .. }, Rows::Instances(instances)) => {
-            to.list(instances, |to, one| write_instance(to, &one.node, &one.service, &one.checks, datacenter, EmptyList::List));
+            to.list(instances.iter(), |to, one| write_instance(to, &one.node, &one.service, &one.checks, datacenter, EmptyList::List));
         }
         (WatchTarget::ChecksOf(_) | WatchTarget::ChecksIn(_), Rows::Checks(checks)) => {
             to.list(checks, |to, check| write_check(to, check, EmptyList::List))

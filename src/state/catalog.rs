@@ -180,7 +180,7 @@ impl CatalogEdit<'_> {
     /// The row of a node changed: so did what is told of its instances.
     fn note_node_of_services(&mut self, home: &NodeKey) {
         for name in self.state.services.names_on(&home.folded) {
-            self.state.services.note_rows(&name, self.index, self.touched);
+            self.state.services.note_rows(&name, (&home.folded, None), self.index, self.touched);
         }
     }
 
@@ -220,10 +220,14 @@ impl CatalogEdit<'_> {
         if !services.is_empty() {
             self.state.services.note_table(self.index, false, self.touched);
         }
-        self.note_node_of_services(home);
+        for name in self.state.services.names_on(&home.folded) {
+            for node in [&old.folded, &home.folded] {
+                self.state.services.note_rows(&name, (node, None), self.index, self.touched);
+            }
+        }
         let owners: BTreeSet<Arc<str>> = checks.iter().filter(|row| !row.service_id().is_empty()).map(|row| row.folded_service()).collect();
         for name in owners {
-            self.state.services.note_health(&name, self.index, CheckOwner::Instance, self.touched);
+            self.state.services.note_health(&name, (&home.folded, None), self.index, CheckOwner::Instance, self.touched);
         }
         if !checks.is_empty() {
             self.note_checks_table(&old.folded);
@@ -247,11 +251,11 @@ impl CatalogEdit<'_> {
             // The instance is now called something else: whoever watches the old name must see it go.
             if old.folded_name() != row.folded_name() {
                 self.state.services.take(old, self.index);
-                self.state.services.note_rows(old.folded_name(), self.index, self.touched);
+                self.state.services.note_rows(old.folded_name(), (&home.folded, Some(old.id())), self.index, self.touched);
             }
         }
         self.state.services.put(row.clone());
-        self.state.services.note_rows(row.folded_name(), self.index, self.touched);
+        self.state.services.note_rows(row.folded_name(), (&row.home.folded, Some(row.id())), self.index, self.touched);
         self.state.services.note_table(self.index, listed, self.touched);
         self.state.nodes.note_service(self.index, &home.folded, self.touched);
         if existing.is_some_and(|old| old.shape.label != label) {
@@ -271,7 +275,8 @@ impl CatalogEdit<'_> {
         for row in checks {
             self.state.checks.put(Arc::new(row.relabelled(service, self.index)));
             self.note_check(&row);
-            self.state.services.note_health(service.folded_name(), self.index, CheckOwner::Instance, self.touched);
+            let place = (&home.folded, Some(service.id()));
+            self.state.services.note_health(service.folded_name(), place, self.index, CheckOwner::Instance, self.touched);
         }
     }
 
@@ -316,10 +321,13 @@ impl CatalogEdit<'_> {
         match row.service_id() {
             "" => {
                 for name in self.state.services.names_on(&row.home.folded) {
-                    self.state.services.note_health(&name, self.index, CheckOwner::Node, self.touched);
+                    self.state.services.note_health(&name, (&row.home.folded, None), self.index, CheckOwner::Node, self.touched);
                 }
             }
-            _ => self.state.services.note_health(&row.folded_service(), self.index, CheckOwner::Instance, self.touched),
+            id => {
+                let place = (&row.home.folded, Some(id));
+                self.state.services.note_health(&row.folded_service(), place, self.index, CheckOwner::Instance, self.touched);
+            }
         }
         self.note_checks_table(&row.home.folded);
     }
@@ -369,7 +377,7 @@ impl CatalogEdit<'_> {
         checks.iter().for_each(|check| self.remove_check(check));
         let listed = self.release(row);
         self.state.services.take(row, self.index);
-        self.state.services.note_rows(row.folded_name(), self.index, self.touched);
+        self.state.services.note_rows(row.folded_name(), (&row.home.folded, Some(row.id())), self.index, self.touched);
         self.state.services.note_table(self.index, listed, self.touched);
         self.state.nodes.note_service(self.index, &row.home.folded, self.touched);
     }

@@ -189,7 +189,7 @@ impl<R: Runtime> Backend for Agent<R> {
     async fn fail_over(&self, name: String, execution: Execution, options: ReadOptions) -> Result<FailoverResult, RequestError> {
         let mut found = self.router().fail_over(name, execution, &options).await?;
         if self.config().federation.translate_addresses && self.router().other_datacenter(found.datacenter.as_deref()).is_some() {
-            crate::logic::federation::translate_instances(&mut found.instances);
+            found.instances.change(|rows| crate::logic::federation::translate_instances(rows));
         }
         Ok(found)
     }

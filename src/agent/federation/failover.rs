@@ -6,7 +6,7 @@ use crate::agent::Refusal;
 use crate::agent::requests::Router;
 use crate::agent::wire::AgentResponse;
 use crate::logic::federation::failover_order;
-use crate::logic::query::{Execution, Instance, Query, ReadMode, ReadOptions, Rows};
+use crate::logic::query::{Execution, InstanceList, Query, ReadMode, ReadOptions, Rows};
 use crate::model::simulation::is_planted;
 use crate::model::{Requester, Secret};
 use crate::runtime::Runtime;
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct FailoverResult {
     /// The instances of the first that had any.
-    pub instances: Vec<Instance>,
+    pub instances: InstanceList,
     /// The last that answered.
     pub datacenter: Option<String>,
     /// How many were asked.
@@ -84,7 +84,9 @@ impl<R: Runtime> Router<R> {
                 break;
             }
         }
-        found.instances.truncate(usize::try_from(execution.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX));
+        found
+            .instances
+            .change(|rows| rows.truncate(usize::try_from(execution.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)));
         Ok(found)
     }
 }

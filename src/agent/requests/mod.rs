@@ -2,6 +2,7 @@
 //!
 //! [`Router`] needs Raft (on a server), the directory of servers, the calls to them and access control.
 
+mod kept_lists;
 mod lock_delay;
 mod majority;
 mod read;

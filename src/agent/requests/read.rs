@@ -187,7 +187,7 @@ impl<R: Runtime> Router<R> {
     ) -> Result<Answer, Refusal> {
         self.meters().count(AgentCount::QueryServed);
         if options.min_index == 0 {
-            return self.answer_as(&options.requester, query, &view).await;
+            return Ok(self.answer_as(&options.requester, query, &view).await?.0);
         }
         if !is_beyond(options.min_index, &view) {
             return Box::pin(self.answer_or_wait_until(raft, view, query, options, R::now() + self.wait_of(options))).await;
@@ -202,7 +202,8 @@ impl<R: Runtime> Router<R> {
     }
 
     /// The same for a view that has reached the client's index, until then at most. While it waits it holds neither a
-    /// view nor an answer: they would keep alive all that is deleted meanwhile.
+    /// view nor an answer: they would keep alive all that is deleted meanwhile. The list of a large service that it
+    /// holds is always the newest.
     pub(super) async fn answer_or_wait_until(
         &self,
         raft: &Raft<R>,
@@ -213,9 +214,11 @@ impl<R: Runtime> Router<R> {
     ) -> Result<Answer, Refusal> {
         let (requester, restored_before) = (&options.requester, view.state.restored_at());
         let (mut wait, mut is_over, mut registered, mut planted_rows) = (Wait::new(options.min_index), false, None, None);
+        let mut _held_list = None;
         loop {
             {
-                let mut answer = self.answer_as(requester, query, &view).await?;
+                let mut answer;
+                (answer, _held_list) = self.answer_as(requester, query, &view).await?;
                 if is_planted("index-newer-than-body") {
                     answer.rows = planted_rows.replace(answer.rows.clone()).unwrap_or(answer.rows);
                 }

@@ -5,12 +5,14 @@
 //! of an *offer*. The follower fetches that offer once.
 
 use super::Router;
+use super::kept_lists::{KeptLists, ListHold, ListSlot};
 use crate::acl::{Denial, Rights};
 use crate::agent::shared_work::{SharedWork, SideThreads};
 use crate::agent::wire::{self, AgentResponse, Answered, Refusal, RowsOffer};
-use crate::logic::access::{AccessContext, KeptAnswer, answer_for};
-use crate::logic::query::{Answer, ListExtent, Query, Rows, RowsIdentity, SharedRows, is_long};
-use crate::model::simulation::reached;
+use crate::logic::access::{AccessContext, answer_for, answer_from};
+use crate::logic::query::{
+    Answer, ListExtent, ListPlan, ListSubject, Query, ROW_BYTES, RowFilter, Rows, RowsIdentity, ServiceList, SharedRows, is_long,
+};
 use crate::model::{Requester, Secret};
 use crate::raft::View;
 use crate::runtime::Runtime;
@@ -19,13 +21,14 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What a row of an answer is reckoned: the pointers to what the state holds anyway.
-const ROW_BYTES: usize = 96;
+/// An answer, and what a blocking query holds so that the next one is cheap.
+pub(in crate::agent) type HeldAnswer = (Answer, Option<ListHold>);
 
 /// The long answers that this agent made, offered or fetched lately.
 pub(super) struct SharedAnswers {
-    made: SharedWork<ListKey, KeptAnswer>,
-    narrowed: SharedWork<(RowsIdentity, Query), SharedRows>,
+    made: SharedWork<ListKey, HeldAnswer>,
+    kept: KeptLists,
+    narrowed: SharedWork<(RowsIdentity, Query), (SharedRows, ListHold)>,
     translated: SharedWork<RowsIdentity, SharedRows>,
     offered: SharedWork<RowsIdentity, (u128, Bytes)>,
     fetched: SharedWork<u128, SharedRows>,
@@ -61,8 +64,8 @@ impl AccessContext for ListReader {
 
 impl SharedAnswers {
     pub fn new<R: Runtime>() -> Arc<SharedAnswers> {
-        let (made, narrowed, translated, offered, fetched, rows_visited) = Default::default();
-        Arc::new(SharedAnswers { made, narrowed, translated, offered, fetched, threads: SideThreads::new::<R>(), rows_visited })
+        let (made, kept, narrowed, translated, offered, fetched, rows_visited) = Default::default();
+        Arc::new(SharedAnswers { made, kept, narrowed, translated, offered, fetched, threads: SideThreads::new::<R>(), rows_visited })
     }
 
     fn count(&self, rows: usize) {
@@ -71,72 +74,113 @@ impl SharedAnswers {
         }
     }
 
-    fn make(&self, (extent, reader, query): &ListKey, state: &State) -> Result<(KeptAnswer, usize), Refusal> {
-        let answer = answer_for(query, state, &reader.rights, reader)?;
-        Ok(self.keep(query, state, answer, extent.rows))
-    }
-
-    /// The same out of a recent answer, if there is one and that is quick.
-    fn update(&self, (_, reader, query): &ListKey, state: &State) -> Option<(KeptAnswer, usize)> {
-        let recent = self.made.find(|(_, other, asked), _| asked == query && other == reader)?;
-        let (answer, visited) = recent.updated(query, state, &reader.rights, reader)?;
-        reached("updated-answer", true);
-        debug_assert_eq!(Some(&answer), answer_for(query, state, &reader.rights, reader).ok().as_ref(), "it is as if made anew");
-        Some(self.keep(query, state, answer, visited))
-    }
-
-    /// With the bytes that it takes.
-    fn keep(&self, query: &Query, state: &State, mut answer: Answer, visited: usize) -> (KeptAnswer, usize) {
+    /// What is kept of an answer for others who ask the same, with the bytes that it takes.
+    fn share(&self, query: &Query, (mut answer, hold): HeldAnswer) -> (HeldAnswer, usize) {
         let (rows, mut row_bytes) = (answer.rows.count(), ROW_BYTES);
-        self.count(rows.max(visited));
         // Many tokens see the same rows. With one pointer to them they share the document, too.
-        let other = self.made.find(|(_, _, asked), _| asked == query).map(|other| other.answer);
+        let other = self.made.find(|(_, _, asked), _| asked == query).map(|(other, _)| other);
         match other.filter(|other| other.marks == answer.marks && other.rows == answer.rows) {
             Some(other) => (answer.rows, row_bytes) = (other.rows, ROW_BYTES / 16),
             None if is_long(rows) => answer.rows.prepare_for_waiting(),
             None => {}
         }
-        (KeptAnswer::new(answer, state), rows * row_bytes)
+        ((answer, hold), rows * row_bytes)
     }
 }
 
 impl<R: Runtime> Router<R> {
     /// Answers `query` from `view` with what `requester` may see.
-    pub(super) async fn answer_as(&self, requester: &Requester, query: &Query, view: &Arc<View>) -> Result<Answer, Refusal> {
+    pub(super) async fn answer_as(&self, requester: &Requester, query: &Query, view: &Arc<View>) -> Result<HeldAnswer, Refusal> {
         let rights = self.access().rights_in(&view.state, requester)?;
-        match query.extent(&view.state) {
-            Some(extent) => Box::pin(self.answer_once(extent, rights, query, view.clone())).await,
-            None => Ok(answer_for(query, &view.state, &rights, self.access()).inspect(|answer| self.shared.count(answer.rows.count()))?),
+        if let Some(extent) = query.extent(&view.state) {
+            return Box::pin(self.answer_once(extent, rights, query, view.clone())).await;
         }
+        let answer = answer_for(query, &view.state, &rights, self.access())?;
+        self.shared.count(answer.rows.count());
+        Ok((answer, None))
     }
 
-    async fn answer_once(&self, extent: ListExtent, rights: Rights, query: &Query, view: Arc<View>) -> Result<Answer, Refusal> {
-        let (key, shared) =
-            ((extent, ListReader { rights, key_list_policy: self.access().key_list_policy() }, query.clone()), self.shared.clone());
-        let made = self.shared.made.once::<R, _>(key.clone(), async {
-            match shared.update(&key, &view.state) {
-                Some(updated) => Ok(updated),
-                None => self.apart(extent.rows, move || shared.make(&key, &view.state)).await?,
+    async fn answer_once(&self, extent: ListExtent, rights: Rights, query: &Query, view: Arc<View>) -> Result<HeldAnswer, Refusal> {
+        let reader = ListReader { rights, key_list_policy: self.access().key_list_policy() };
+        let key = (extent, reader.clone(), query.clone());
+        let work = async {
+            if let Some((subject, choice)) = query.large_list(&view.state) {
+                return Box::pin(self.answer_from_list(subject, choice.clone(), reader, query.clone(), view)).await;
             }
-        });
-        Ok(made.await?.answer)
+            let (shared, query) = (self.shared.clone(), query.clone());
+            let make = move || {
+                let answer = answer_for(&query, &view.state, &reader.rights, &reader)?;
+                shared.count(extent.rows.max(answer.rows.count()));
+                Ok(shared.share(&query, (answer, None)))
+            };
+            self.apart(extent.rows, make).await?
+        };
+        self.shared.made.once::<R, _>(key, work).await
+    }
+
+    async fn answer_from_list(
+        &self,
+        subject: ListSubject,
+        choice: RowFilter,
+        reader: ListReader,
+        query: Query,
+        view: Arc<View>,
+    ) -> Result<(HeldAnswer, usize), Refusal> {
+        let (slot, hold) = self.shared.kept.of_state(subject.clone(), &query, &reader.rights);
+        let list = self.list_in(&slot, subject, &view).await?;
+        let (shared, before) = (self.shared.clone(), hold.selection());
+        let rows = before.rows_to_judge(&list.instances);
+        shared.count(rows);
+        let select = move || {
+            let (answer, selection) = answer_from(&list, &choice, &reader.rights, &before);
+            debug_assert_eq!(Ok(&answer), answer_for(&query, &view.state, &reader.rights, &reader).as_ref(), "it is as if made anew");
+            hold.keep(selection);
+            shared.share(&query, (answer, Some(hold)))
+        };
+        self.apart(rows, select).await
+    }
+
+    async fn list_in(&self, slot: &ListSlot, subject: ListSubject, view: &Arc<View>) -> Result<Arc<ServiceList>, Refusal> {
+        let mut newest = slot.value.lock().await;
+        if let Some(list) = newest.as_ref().filter(|list| list.is_of(&view.state)) {
+            return Ok(list.clone());
+        }
+        let (plan, view) = (ListPlan::new(subject, newest.clone(), &view.state), view.clone());
+        let (list, copied) = self.apart(plan.rows, move || plan.carry_out(&view.state)).await?;
+        self.shared.count(copied);
+        let list = Arc::new(list);
+        if newest.as_ref().is_none_or(|newest| list.is_newer_than(newest)) {
+            *newest = Some(list.clone());
+        }
+        Ok(list)
     }
 
     async fn apart<T: Send + 'static>(&self, rows: usize, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
         self.shared.threads.run::<R, T>(is_long(rows), work).await.map_err(Refusal::Refused)
     }
 
-    /// [`Query::narrow`], once for all readers of a long copy.
-    pub(in crate::agent) async fn narrow(&self, query: &Query, wide: &Answer) -> Answer {
-        let own = wide.clone();
-        let Some(identity) = own.rows.identity().filter(|_| query.narrows()) else { return query.narrow(wide) };
+    /// [`Query::narrow`], once for all readers of a long copy of `view`, and only where it has changed.
+    pub(in crate::agent) async fn narrow(&self, query: &Query, view: &Query, wide: &Answer) -> HeldAnswer {
+        let own = wide.rows.clone();
+        let (Some(identity), Rows::Instances(instances)) = (own.identity().filter(|_| query.narrows()), &*own) else {
+            return (query.narrow(wide), None);
+        };
         let work = async {
-            let (query, count) = (query.clone(), own.rows.count());
-            self.shared.count(count);
-            self.apart(count, move || query.narrow(&own).rows).await.map(|rows| (rows.clone(), rows.count() * ROW_BYTES))
+            let (hold, query, instances) = (self.shared.kept.of_copy(view, query), query.clone(), instances.clone());
+            let before = hold.selection();
+            let rows = before.rows_to_judge(&instances);
+            self.shared.count(rows);
+            let select = move || {
+                let selection = query.narrow_again(&instances, &before);
+                let taken = SharedRows::from(Rows::Instances(selection.taken()));
+                hold.keep(selection);
+                let bytes = taken.count() * ROW_BYTES;
+                ((taken, hold), bytes)
+            };
+            self.apart(rows, select).await
         };
         let narrowed = Box::pin(self.shared.narrowed.once::<R, _>((identity, query.clone()), work)).await;
-        narrowed.map_or_else(|_| query.narrow(wide), |rows| Answer { rows, ..*wide })
+        narrowed.map_or_else(|_| (query.narrow(wide), None), |(rows, hold)| (Answer { rows, ..*wide }, Some(hold)))
     }
 
     /// Rows of another datacenter with their `wan` addresses, once for all who have the same.
@@ -193,35 +237,5 @@ impl<R: Runtime> Router<R> {
     /// Rows that this agent has gone through to make lists.
     pub(in crate::agent) fn rows_visited(&self) -> u64 {
         self.shared.rows_visited.load(Ordering::Relaxed)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Arc, ListReader, Query, Rights, SharedAnswers, State};
-    use crate::acl::Grant;
-    use crate::api::registration::parse_registration;
-    use crate::config::DefaultPolicy;
-    use crate::logic::query::RowFilter;
-    use crate::model::{AclId, Timestamp};
-    use crate::runtime::tokio::Tokio;
-    use crate::state::{Command, Stamped};
-
-    #[tokio::test]
-    async fn an_answer_is_not_updated_from_one_that_other_rights_were_given() {
-        let mut state = State::default();
-        for index in 1..=40 {
-            let body = format!(r#"{{"Node":"n{index}","Address":"10.0.0.1","Service":{{"Service":"web"}}}}"#);
-            let command = Command::Catalog(parse_registration(body.as_bytes()).unwrap().command);
-            state.apply(index, &Stamped { at: Timestamp::default(), command });
-        }
-        let query = Query::HealthService { service: "web".into(), choice: RowFilter::default() };
-        let key = |rights| (query.extent(&state).unwrap(), ListReader { rights, key_list_policy: false }, query.clone());
-        let sees_all = key(Rights::UNRESTRICTED);
-        let sees_nothing = key(Rights::of(Arc::new(Grant::empty(AclId::from_u128(9))), DefaultPolicy::Deny));
-        let shared = SharedAnswers::new::<Tokio>();
-        assert!(shared.made.once::<Tokio, _>(sees_all.clone(), async { shared.make(&sees_all, &state) }).await.is_ok());
-        assert!(shared.update(&sees_all, &state).is_some());
-        assert!(shared.update(&sees_nothing, &state).is_none());
     }
 }

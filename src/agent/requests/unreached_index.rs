@@ -45,7 +45,7 @@ impl<R: Runtime> Router<R> {
             () = sleep::<R>(pause) => {}
             () = self.stopping() => {}
         }
-        self.answer_as(&options.requester, query, &raft.view()).await
+        Ok(self.answer_as(&options.requester, query, &raft.view()).await?.0)
     }
 
     /// Answers a stale read after an index that this server has not reached.
@@ -58,7 +58,7 @@ impl<R: Runtime> Router<R> {
         };
         match found {
             Some(IndexLookup::Here(view)) => self.answer_or_wait_until(raft, view, query, options, until).await,
-            Some(IndexLookup::Nowhere) | None => self.answer_as(&options.requester, query, &raft.view()).await,
+            Some(IndexLookup::Nowhere) | None => Ok(self.answer_as(&options.requester, query, &raft.view()).await?.0),
         }
     }
 

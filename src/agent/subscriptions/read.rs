@@ -164,7 +164,8 @@ impl<R: Runtime> Subscriptions<R> {
     async fn read_copy(&self, query: &Query, options: &ReadOptions, policy: &CachePolicy) -> Result<Option<QueryAnswer>, Refusal> {
         let copies = &self.cache;
         self.rights(&options.requester).await?;
-        let mut watched = copies.want(R::boot_time(), &self.view_for(policy.view.clone(), &options.requester));
+        let view = self.view_for(policy.view.clone(), &options.requester);
+        let mut watched = copies.want(R::boot_time(), &view);
         let awaited = matches!(*watched.borrow(), CachedView::Awaited);
         // Nobody can fill it: the servers' refusal is there at once, the end of this wait is not.
         if awaited && self.router.directory().to_ask().is_none() {
@@ -176,7 +177,7 @@ impl<R: Runtime> Subscriptions<R> {
         if let ControlFlow::Break(answered) = self.settle(query, options, policy, held).await? {
             return Ok(answered);
         }
-        let Some(answer) = self.news_of_copy(query, options, answer, &mut watched).await else { return Ok(None) };
+        let Some(answer) = self.news_of_copy(query, &view, options, answer, &mut watched).await else { return Ok(None) };
         Ok(Some(self.answer_from_copy(copies, query, options, answer, awaited)))
     }
 
@@ -249,14 +250,17 @@ impl<R: Runtime> Subscriptions<R> {
     async fn news_of_copy(
         &self,
         query: &Query,
+        view: &Query,
         options: &ReadOptions,
         mut copy: Arc<Answer>,
         watched: &mut watch::Receiver<CachedView>,
     ) -> Option<Answer> {
         let (begun, mut wait) = (copy.marks.index, Wait::new(options.min_index));
         let (mut until, mut is_over) = (None, false);
+        let mut _held_selection = None;
         loop {
-            let answer = self.router.narrow(query, &copy).await;
+            let answer;
+            (answer, _held_selection) = self.router.narrow(query, view, &copy).await;
             // A smaller index than before: the state was replaced, and every wait ends. An answer is surely right as of
             // the index it tells.
             if is_over || answer.marks.index < begun || wait.look(answer.marks.index, &answer) == BlockingDecision::Send {

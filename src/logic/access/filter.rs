@@ -1,4 +1,4 @@
-//! The one place where rows are taken out of answers.
+//! Which rows a token sees. All others are taken out of its answers.
 
 use crate::acl::{Resource, Rights};
 use crate::logic::query::{Instance, Rows, WholeNode};
@@ -25,8 +25,8 @@ pub fn filter_rows(rows: &mut Rows, rights: &Rights) -> bool {
         Rows::Checks(checks) => keep(checks, |check| sees.check(check)),
         Rows::CheckHistories(rows) => keep(rows, |row| sees.service_name(&row.service) && sees.check(&row.check)),
         Rows::ServiceNames(names) => keep(names, |(name, _)| sees.service_name(name)),
-        Rows::Instances(instances) => keep(instances, |instance| sees.instance(instance)),
-        Rows::Executed(Ok(found)) => keep(&mut found.instances, |instance| sees.instance(instance)),
+        Rows::Instances(instances) => instances.change(|rows| keep(rows, |instance| sees.instance(instance))),
+        Rows::Executed(Ok(found)) => found.instances.change(|rows| keep(rows, |instance| sees.instance(instance))),
         Rows::NodeServices(found) => {
             found.take_if(|found| !sees.node(&found.node)).is_some()
                 || found.as_mut().is_some_and(|found| keep(&mut found.services, |service| sees.service(service)))
@@ -83,7 +83,7 @@ fn keep<T>(rows: &mut Vec<T>, is_visible: impl FnMut(&T) -> bool) -> bool {
 }
 
 /// Which rows a token sees. Most tokens see all nodes, and then no row's node is looked at.
-struct Visibility<'a> {
+pub(super) struct Visibility<'a> {
     rights: &'a Rights,
     all_nodes: bool,
     all_services: bool,
@@ -92,7 +92,7 @@ struct Visibility<'a> {
 }
 
 impl Visibility<'_> {
-    fn of(rights: &Rights) -> Visibility<'_> {
+    pub(super) fn of(rights: &Rights) -> Visibility<'_> {
         Visibility {
             rights,
             all_nodes: rights.reads_all(Resource::Node),
@@ -133,7 +133,7 @@ impl Visibility<'_> {
         self.node_name(check.node().as_str()) && (check.service_id().is_empty() || self.service_name(check.service_name()))
     }
 
-    fn instance(&self, instance: &Instance) -> bool {
+    pub(super) fn instance(&self, instance: &Instance) -> bool {
         self.node(&instance.node) && self.service(&instance.service)
     }
 

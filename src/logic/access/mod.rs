@@ -18,5 +18,5 @@ pub use local::{authorize_local, sees_local_check, unknown_target};
 pub use outage::rights_in_outage;
 pub use read::{AccessContext, Unprotected, answer_for};
 pub use resolver::RightsCache;
-pub use update::KeptAnswer;
+pub use update::answer_from;
 pub use write::{WriteDenial, authorize_renewal, authorize_write};

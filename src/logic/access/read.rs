@@ -174,7 +174,7 @@ impl RestrictedRead<'_> {
         let unlimited = Query::ExecutePrepared { name: name.to_owned(), execution: Execution { limit: 0, ..execution.clone() } };
         let mut answer = RestrictedRead { rights: &rights, ..*self }.filtered(&unlimited);
         if let (Rows::Executed(Ok(found)), Ok(limit @ 1..)) = (&mut *answer.rows, usize::try_from(execution.limit)) {
-            found.instances.truncate(limit);
+            found.instances.change(|rows| rows.truncate(limit));
         }
         Ok(answer)
     }

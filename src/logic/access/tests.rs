@@ -1,13 +1,15 @@
-use super::{KeptAnswer, Unprotected, answer_for, authorize_write, rights_in_outage};
+use super::{Unprotected, answer_for, answer_from, authorize_write, rights_in_outage};
 use crate::acl::{Grant, GrantedPolicy, Resource, Rights};
 use crate::api::{registration, txn};
 use crate::config::{AclSettings, DefaultPolicy, DownPolicy};
-use crate::logic::query::{Answer, BlockingDecision, Execution, HealthFilter, Query, ReaderRole, RowFilter, Rows, Wait};
+use crate::logic::query::{
+    Answer, BlockingDecision, Execution, HealthFilter, ListPlan, Query, ReaderRole, RowFilter, Rows, Selection, ServiceList, Wait,
+};
 use crate::model::{AclId, Key, Secret, Timestamp};
 use crate::state::acl::AclCommand;
 use crate::state::arbitrary::{a_catalog_command, a_command};
 use crate::state::queries::{QuerySpec, ServiceQuery};
-use crate::state::{Command, Condition, KvCommand, QueryCommand, Stamped, State};
+use crate::state::{Command, Condition, KvCommand, QueryCommand, RestoreCommand, Stamped, State};
 use proptest::{collection::vec, prop_oneof, proptest, strategy::Strategy};
 use std::sync::Arc;
 use std::time::Duration;
@@ -163,12 +165,39 @@ fn the_down_policy_decides_once_the_ttl_is_over() {
     }
 }
 
+/// Somebody who follows one query from state to state.
+#[derive(Default)]
+struct ListFollower {
+    list: Option<Arc<ServiceList>>,
+    selection: Selection,
+}
+
+impl ListFollower {
+    /// Compares its answer with one that is made anew. Tells how many rows it copied and judged.
+    fn follow(&mut self, query: &Query, state: &State, rights: &Rights) -> usize {
+        let Some((subject, choice)) = query.large_list(state) else { return 0 };
+        let (list, copied) = match self.list.take() {
+            Some(known) if known.is_of(state) => (known, 0),
+            known => {
+                let (list, copied) = ListPlan::new(subject, known, state).carry_out(state);
+                (Arc::new(list), copied)
+            }
+        };
+        let judged = self.selection.rows_to_judge(&list.instances);
+        let (answer, selection) = answer_from(&list, choice, rights, &self.selection);
+        assert_eq!(answer, read(query, state, rights), "{query:?}");
+        *self = ListFollower { list: Some(list), selection };
+        copied + judged
+    }
+}
+
 proptest! {
     #[test]
     fn an_updated_answer_is_the_one_that_is_made_anew(
-        commands in vec(prop_oneof![4 => a_catalog_command().prop_map(Command::Catalog), 1 => a_command()], 1..40),
-        apart in 1..4_usize,
+        commands in vec(prop_oneof![6 => a_catalog_command().prop_map(Command::Catalog), 1 => a_command()], 1..80),
+        steps in vec(-2..6_isize, 60),
     ) {
+        crate::model::simulation::switches(|run| run.rare.insert("shared-answer"));
         let mut states = vec![State::default()];
         for (command, index) in commands.into_iter().zip(1..) {
             let mut state = states[states.len() - 1].clone();
@@ -176,6 +205,7 @@ proptest! {
             states.push(state);
         }
         let choices = [
+            RowFilter::default(),
             RowFilter { tags: vec!["u".to_owned()], ..RowFilter::default() },
             RowFilter { health: HealthFilter::Passing, ..RowFilter::default() },
             RowFilter { node_meta: vec![("rack".to_owned(), "x".to_owned())], ..RowFilter::default() },
@@ -183,31 +213,65 @@ proptest! {
         let queries = choices.map(|choice| {
             [Query::HealthService { service: "S".into(), choice: choice.clone() }, Query::CatalogService { service: "s".into(), choice }]
         });
-        for rights in [Rights::UNRESTRICTED, rights("service:s:read node_prefix::read node:a:deny")] {
-            for (query, pair) in queries.iter().flatten().flat_map(|query| states.windows(apart + 1).map(move |pair| (query, pair))) {
-                for (from, to) in [(&pair[0], &pair[apart]), (&pair[apart], &pair[0])] {
-                    let kept = KeptAnswer::new(read(query, from, &rights), from);
-                    match kept.updated(query, to, &rights, &Unprotected) {
-                        Some((answer, _)) => assert_eq!(answer, read(query, to, &rights), "{query:?}"),
-                        None => assert!(kept.answer.filtered || from.restored_at() != to.restored_at(), "{query:?}"),
-                    }
+        let without_a = rights("service:s:read node_prefix::read node:a:deny");
+        let like = |grant: Grant| Rights::of(Arc::new(grant), DefaultPolicy::Deny);
+        let grant = || Grant::clone(without_a.grant().unwrap());
+        let others = [like(Grant { accessor: crate::acl::ANONYMOUS_TOKEN, ..grant() }), like(Grant { changed: 30, ..grant() })];
+        for rights in [Rights::UNRESTRICTED, without_a.clone()].into_iter().chain(others) {
+            for query in queries.iter().flatten() {
+                let (mut follower, mut at) = (ListFollower::default(), 0_usize);
+                for step in &steps {
+                    at = at.saturating_add_signed(*step) % states.len();
+                    follower.follow(query, &states[at], &rights);
                 }
             }
         }
     }
 }
 
-#[test]
-fn an_update_looks_only_at_changed_nodes_and_gives_up_on_many() {
-    let instance = |node: usize, tag: &str| register(&format!("n{node}"), &format!(r#""Service":{{"Service":"web","Tags":["{tag}"]}}"#));
+fn tagged(number: usize, per_node: usize, tag: &str) -> Command {
+    register(&format!("n{}", number / per_node), &format!(r#""Service":{{"ID":"{number}","Service":"web","Tags":["{tag}"]}}"#))
+}
+
+fn large_service(per_node: usize, tag: &str) -> (State, Query) {
     let mut state = State::default();
-    (0..1_000).for_each(|node| apply(&mut state, instance(node, if node % 100 == 0 { "primary" } else { "old" })));
-    let query =
-        Query::HealthService { service: "web".into(), choice: RowFilter { tags: vec!["primary".to_owned()], ..RowFilter::default() } };
-    let kept = KeptAnswer::new(read(&query, &state, &Rights::UNRESTRICTED), &state);
-    for changed in 1..=257 {
-        apply(&mut state, instance(changed * 7 % 1_000, "new"));
-        let expected = (changed <= 256).then(|| (read(&query, &state, &Rights::UNRESTRICTED), changed));
-        assert_eq!(kept.updated(&query, &state, &Rights::UNRESTRICTED, &Unprotected), expected);
+    (0..2_000).for_each(|number| apply(&mut state, tagged(number, per_node, if number % 2 == 0 { tag } else { "old" })));
+    let choice = RowFilter { tags: vec!["primary".to_owned()], ..RowFilter::default() };
+    (state, Query::HealthService { service: "web".into(), choice })
+}
+
+#[test]
+fn an_update_visits_the_rows_near_a_change_until_that_is_forgotten() {
+    for (per_node, rights) in [(2_000, Rights::UNRESTRICTED), (1, rights("service:web:read node_prefix::read node_prefix:n1:deny"))] {
+        let (mut state, query) = large_service(per_node, "primary");
+        let [mut awake, mut late] = [(); 2].map(|()| ListFollower::default());
+        assert_eq!([&mut awake, &mut late].map(|follower| follower.follow(&query, &state, &rights)), [4_000; 2]);
+        for changed in 1..=130 {
+            let before = state.clone();
+            apply(&mut state, tagged(7, per_node, &changed.to_string()));
+            // Also back: another thread may come with an older view.
+            for state in [&state, &before, &state] {
+                assert!((2..=128).contains(&awake.follow(&query, state, &rights)));
+            }
+        }
+        assert_eq!(late.follow(&query, &state, &rights), 4_000, "a service of 2,000 remembers 124 changes at most");
     }
+}
+
+#[test]
+fn a_list_from_before_a_restore_is_not_updated() {
+    // Both have the same indexes, and other rows.
+    let ((mut state, query), (other, _)) = (large_service(20, "primary"), large_service(20, "other"));
+    let mut follower = ListFollower::default();
+    follower.follow(&query, &state, &Rights::UNRESTRICTED);
+    let archive: Vec<u8> = other.archived().flatten().collect();
+    let begin = RestoreCommand::Begin { restore: 1, bytes: archive.len() as u64 };
+    let steps = [begin, RestoreCommand::Piece { restore: 1, offset: 0, bytes: archive.into() }, RestoreCommand::Commit { restore: 1 }];
+    for (step, log) in steps.into_iter().zip(3_000..) {
+        state.apply(log, &Stamped { at: Timestamp::default(), command: Command::Restore(step) }).0.settled().unwrap();
+    }
+    let mut second = ListFollower { list: follower.list.clone(), ..ListFollower::default() };
+    assert_eq!(follower.follow(&query, &state, &Rights::UNRESTRICTED), 4_000);
+    state.apply(4_000, &Stamped { at: Timestamp::default(), command: tagged(7, 20, "primary") });
+    assert_eq!(second.follow(&query, &state, &Rights::UNRESTRICTED), 4_000);
 }

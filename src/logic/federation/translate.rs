@@ -15,7 +15,7 @@ pub fn translate(rows: &mut Rows) {
             translate_node(&mut found.node);
             found.services.iter_mut().for_each(translate_service);
         }
-        rows => translate_instances(instances_of(rows)),
+        rows => change_instances(rows, translate_instances),
     }
 }
 
@@ -30,19 +30,21 @@ pub fn translate_instances(instances: &mut [Instance]) {
 /// The same, and an instance without an address gets its node's. An SRV record then names that address: the node's name
 /// might be resolved by an agent that does not translate.
 pub fn translate_for_dns(rows: &mut Rows) {
-    for Instance { node, service, .. } in instances_of(rows).iter_mut().filter(|instance| instance.service.address().is_empty()) {
-        if let Some(address) = wan_address(node) {
-            *service = Arc::new(service.reached_at(address, service.port()));
+    change_instances(rows, |instances| {
+        for Instance { node, service, .. } in instances.iter_mut().filter(|instance| instance.service.address().is_empty()) {
+            if let Some(address) = wan_address(node) {
+                *service = Arc::new(service.reached_at(address, service.port()));
+            }
         }
-    }
+    });
     translate(rows);
 }
 
-fn instances_of(rows: &mut Rows) -> &mut [Instance] {
+fn change_instances(rows: &mut Rows, change: impl FnOnce(&mut [Instance])) {
     match rows {
-        Rows::Instances(instances) => instances,
-        Rows::Executed(Ok(found)) => &mut found.instances,
-        _ => &mut [],
+        Rows::Instances(instances) => instances.change(|rows| change(rows)),
+        Rows::Executed(Ok(found)) => found.instances.change(|rows| change(rows)),
+        _ => {}
     }
 }
 

@@ -55,9 +55,11 @@ impl OwnVerdicts {
     pub fn answer(&self, query: &Query, wide: &Answer) -> Answer {
         let mut wide = wide.clone();
         match &mut *wide.rows {
-            Rows::Instances(instances) => instances.retain_mut(|instance| self.correct_instance(instance)),
+            Rows::Instances(instances) => instances.change(|rows| rows.retain_mut(|instance| self.correct_instance(instance))),
             Rows::Checks(checks) => checks.retain_mut(|check| self.correct_check(check)),
-            Rows::Executed(Ok(found)) => found.instances.retain_mut(|one| self.correct_instance(one) && found.query.accepts(&one.checks)),
+            Rows::Executed(Ok(found)) => {
+                found.instances.change(|rows| rows.retain_mut(|one| self.correct_instance(one) && found.query.accepts(&one.checks)))
+            }
             _ => {}
         }
         query.narrow(&wide)

@@ -1,7 +1,7 @@
 //! Answers: rows shared with the view they come from, and how current they are.
 
 use super::prepared::{self, NotExecuted, PreparedResult, ResolvedQuery};
-use super::{Query, SharedRows, catalog, health, kv, near, past};
+use super::{InstanceList, Query, SharedRows, catalog, health, kv, near, past};
 use crate::acl::Grant;
 use crate::model::{Index, Key};
 use crate::state::acl::AclRow;
@@ -53,7 +53,7 @@ pub enum Rows {
     /// Names of services, in order, with the tags of their instances, sorted and once each.
     ServiceNames(Vec<(Arc<str>, Vec<Arc<str>>)>),
     /// Instances, by node and id.
-    Instances(Vec<Instance>),
+    Instances(InstanceList),
     /// A node with its instances, if it is there.
     NodeServices(Option<NodeServices>),
     /// Everything there is of a node, if it is there.

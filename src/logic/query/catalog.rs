@@ -3,7 +3,7 @@
 use super::{Answer, Instance, NodeServices, RowFilter, RowShape, Rows, WholeNode};
 use crate::state::checks::Check;
 use crate::state::nodes::{Node, fold};
-use crate::state::services::Service;
+use crate::state::services::{ChangedPlace, Service};
 use crate::state::{IndexMarks, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -43,7 +43,7 @@ pub(super) fn service(state: &State, name: &str, choice: &RowFilter) -> Answer {
 }
 
 fn bare_instances<'a>(state: &'a State, name: &'a str) -> impl Iterator<Item = Instance> + 'a {
-    seats(state, name).map(|seat| Instance { node: seat.node.clone(), service: seat.service.clone(), checks: Vec::new() })
+    seats(state, name).map(PlacedInstance::without_checks)
 }
 
 /// An instance where it runs.
@@ -57,10 +57,25 @@ pub(super) struct PlacedInstance<'a> {
     pub(super) own: &'a [Arc<Check>],
 }
 
+impl PlacedInstance<'_> {
+    pub(super) fn with_checks(self) -> Instance {
+        Instance { node: self.node.clone(), service: self.service.clone(), checks: [self.above, self.own].concat() }
+    }
+
+    pub(super) fn without_checks(self) -> Instance {
+        Instance { node: self.node.clone(), service: self.service.clone(), checks: Vec::new() }
+    }
+}
+
 /// The instances of a service with their nodes and checks; several on one node cost one look.
 pub(super) fn seats<'a>(state: &'a State, name: &'a str) -> impl Iterator<Item = PlacedInstance<'a>> {
+    seats_at(state, name, None)
+}
+
+/// The same, but only those at `place` if there is one.
+pub(super) fn seats_at<'a>(state: &'a State, name: &'a str, place: Option<&'a ChangedPlace>) -> impl Iterator<Item = PlacedInstance<'a>> {
     let mut last: Option<PlacedInstance<'a>> = None;
-    state.services().named_with_checks(name).filter_map(move |(service, own)| {
+    state.services().named_with_checks(name, place).filter_map(move |(service, own)| {
         let (node, above) = match last {
             Some(last) if last.service.folded_node() == service.folded_node() => (last.node, last.above),
             Some(_) | None => state.nodes().with_checks(service.folded_node())?,

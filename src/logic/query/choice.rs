@@ -159,7 +159,8 @@ impl PreparedFilter<'_> {
         self.tags.iter().all(|wanted| service.tags().iter().any(|tag| folds_to(tag, wanted)))
     }
 
-    fn has_health(&self, checks: &[Arc<Check>]) -> bool {
+    /// Whether an instance with these checks is healthy enough.
+    pub fn has_health(&self, checks: &[Arc<Check>]) -> bool {
         match self.choice.health {
             HealthFilter::Any => true,
             HealthFilter::Passing => checks.iter().all(|check| check.status().is_passing()),

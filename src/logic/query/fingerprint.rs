@@ -45,12 +45,8 @@ impl DoubleHash {
         found.checks.iter().for_each(|check| self.check(check));
     }
 
-    fn instance(&mut self, instance: &Instance) {
-        self.node(&instance.node);
-        self.add((instance.service.id(), instance.service.modify_index(), instance.checks.len()));
-        for check in &instance.checks {
-            self.add((check.id(), check.modify_index()));
-        }
+    fn finish(self) -> Fingerprint {
+        Fingerprint(self.0.finish(), self.1.finish())
     }
 }
 
@@ -77,7 +73,7 @@ impl Fingerprint {
                 digest.check(&row.check);
             }),
             Rows::ServiceNames(names) => names.iter().for_each(|(name, tags)| digest.add((name, tags))),
-            Rows::Instances(instances) => instances.iter().for_each(|instance| digest.instance(instance)),
+            Rows::Instances(instances) => return Some(instances.fingerprint()),
             Rows::NodeServices(None) | Rows::WholeNode(None) => digest.add(u64::MAX),
             Rows::NodeServices(Some(found)) => {
                 digest.node(&found.node);
@@ -86,6 +82,21 @@ impl Fingerprint {
             Rows::WholeNode(Some(found)) => digest.whole(found),
             Rows::WholeNodes(nodes) => nodes.iter().for_each(|found| digest.whole(found)),
         }
-        Some(Fingerprint(digest.0.finish(), digest.1.finish()))
+        Some(digest.finish())
+    }
+
+    pub(super) fn of_instance(instance: &Instance) -> Fingerprint {
+        let mut digest = DoubleHash::new();
+        digest.node(&instance.node);
+        digest.add((instance.service.id(), instance.service.modify_index(), instance.checks.len()));
+        for check in &instance.checks {
+            digest.add((check.id(), check.modify_index()));
+        }
+        digest.finish()
+    }
+
+    /// Of rows whose order follows from their keys. It does not depend on how they are grouped.
+    pub(super) fn sum(parts: impl Iterator<Item = Fingerprint>) -> Fingerprint {
+        parts.fold(Fingerprint(0, 0), |sum, part| Fingerprint(sum.0.wrapping_add(part.0), sum.1.wrapping_add(part.1)))
     }
 }

@@ -1,7 +1,7 @@
 //! Answers about checks, and about instances with theirs.
 
-use super::catalog::seats;
-use super::{Answer, CheckHistory, Instance, RowFilter, RowShape, Rows};
+use super::catalog::{PlacedInstance, seats};
+use super::{Answer, CheckHistory, RowFilter, RowShape, Rows};
 use crate::model::CatalogStatus;
 use crate::state::checks::Check;
 use crate::state::nodes::fold;
@@ -15,12 +15,7 @@ const ANY: &str = "any";
 /// The instances of a service, each with its node's checks and its own.
 pub(super) fn service(state: &State, name: &str, choice: &RowFilter) -> Answer {
     let chooser = choice.ready(RowShape::Instances);
-    let instances = seats(state, name).map(|seat| Instance {
-        node: seat.node.clone(),
-        service: seat.service.clone(),
-        checks: [seat.above, seat.own].concat(),
-    });
-    let instances = instances.filter(|instance| chooser.takes_instance(instance)).collect();
+    let instances = seats(state, name).map(PlacedInstance::with_checks).filter(|instance| chooser.takes_instance(instance)).collect();
     Answer::new(state.services().marks_of_health(name), Rows::Instances(instances))
 }
 

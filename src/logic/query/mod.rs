@@ -9,11 +9,14 @@ mod fields;
 mod fingerprint;
 mod format;
 mod health;
+mod instance_list;
 pub(super) mod kv;
 mod near;
 mod past;
 mod prepared;
 mod records;
+mod selection;
+mod service_list;
 mod sharing;
 mod source;
 
@@ -22,9 +25,12 @@ pub use acl::{AclQuery, topics_of_holder};
 pub use answer::{Answer, CheckHistory, Instance, NodeServices, Rows, WholeNode};
 pub use blocking::{BlockingDecision, Wait, judge, patience};
 pub use choice::{HealthFilter, PreparedFilter, RowFilter, RowShape};
+pub use instance_list::{InstanceList, ListBuilder, ListStretch, RowPosition};
 pub use near::sort_by_distance;
 pub use prepared::{Execution, NotExecuted, PreparedResult, ResolvedQuery};
 pub use records::CheckRecord;
+pub use selection::{ROW_BYTES, RowVerdict, Selection};
+pub use service_list::{ListPlan, ListSubject, ServiceList};
 pub use sharing::{ListExtent, RowsIdentity, SharedRows, is_long, is_worth_sharing};
 pub use source::{CacheDecision, CachePolicy, ClientIndex, HeldFreshness, ReadSource, ReaderRole, RefreshAttempt, RefreshFailure};
 

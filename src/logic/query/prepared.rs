@@ -1,7 +1,7 @@
 //! Prepared queries carried out: what a name leads to, and the instances it asks for.
 
 use super::catalog::seats;
-use super::{Answer, Instance, Rows, sort_by_distance};
+use super::{Answer, Instance, InstanceList, Rows, sort_by_distance};
 use crate::state::queries::{QuerySpec, Resolved, ServiceQuery, TemplateInput};
 use crate::state::{IndexMarks, State};
 use rand::SeedableRng;
@@ -38,7 +38,7 @@ pub struct PreparedResult {
     /// Its DNS TTL; empty if it has none.
     pub dns_ttl: String,
     /// The instances.
-    pub instances: Vec<Instance>,
+    pub instances: InstanceList,
 }
 
 impl PreparedResult {
@@ -134,7 +134,7 @@ fn run(state: &State, query: ServiceQuery, dns_ttl: String, execution: &Executio
     if let Some(limit) = usize::try_from(execution.limit).ok().filter(|limit| *limit > 0) {
         instances.truncate(limit);
     }
-    PreparedResult { query, dns_ttl, instances }
+    PreparedResult { query, dns_ttl, instances: instances.into() }
 }
 
 /// The node that `near` means, if there is one.

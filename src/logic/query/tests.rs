@@ -288,7 +288,7 @@ proptest! {
                 Instance { node, service: row.clone(), checks: checks.concat() }
             });
             let chooser = choice.ready(RowShape::Instances);
-            let expected: Vec<Instance> = instances.filter(|instance| chooser.takes_instance(instance)).collect();
+            let expected = instances.filter(|instance| chooser.takes_instance(instance)).collect();
             let query = Query::HealthService { service: name.to_owned(), choice: choice.clone() };
             assert_eq!(query.answer(&state).rows.into_rows(), Rows::Instances(expected));
         }

@@ -2,12 +2,12 @@
 
 use super::delta::Delta;
 use crate::acl::Rights;
-use crate::logic::access::{AccessContext, answer_for};
-use crate::logic::query::{Answer, Query};
+use crate::logic::access::{AccessContext, answer_for, answer_from};
+use crate::logic::query::{Answer, ListPlan, ListSubject, Query, Selection, ServiceList};
 use crate::model::Index;
 use crate::state::State;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 /// The newest answer of every view that anybody subscribes to: each change is looked at once, however many there are.
@@ -16,8 +16,56 @@ pub struct AnswerCache {
     entries: BTreeMap<Query, CacheEntry>,
     /// Highest serial number given out.
     serial: u64,
-    /// Views that were looked at, and rows of those that were read again.
+    reader: ViewReader,
+}
+
+/// Reads views from states. Those of a large service are made of one list, which follows the changes.
+#[derive(Debug, Default)]
+struct ViewReader {
+    lists: BTreeMap<ListSubject, Arc<ServiceList>>,
+    /// Views that were looked at, and rows that were read.
     rows_visited: u64,
+}
+
+/// What a view took from the list of a large service.
+type ViewSelection = Option<(ListSubject, Selection)>;
+
+impl ViewReader {
+    /// `kept` is from the last time, with the same rights, and is renewed.
+    fn read(
+        &mut self,
+        view: &Query,
+        kept: &mut ViewSelection,
+        state: &State,
+        rights: &Rights,
+        access: &dyn AccessContext,
+    ) -> Option<Answer> {
+        let before = kept.take().map(|(_, selection)| selection).unwrap_or_default();
+        let query = if let Query::ViewOf { view, .. } = view { view.query() } else { view.clone() };
+        let Some((subject, choice)) = query.large_list(state) else {
+            return answer_for(view, state, rights, access).ok().inspect(|answer| self.rows_visited += answer.rows.count() as u64);
+        };
+        let list = self.list(&subject, state);
+        self.rows_visited += before.rows_to_judge(&list.instances) as u64;
+        let (answer, selection) = answer_from(&list, choice, rights, &before);
+        debug_assert_eq!(Some(&answer), answer_for(view, state, rights, access).ok().as_ref(), "it is as if made anew");
+        *kept = Some((subject, selection));
+        Some(answer)
+    }
+
+    fn list(&mut self, subject: &ListSubject, state: &State) -> Arc<ServiceList> {
+        let known = self.lists.get(subject).cloned();
+        if let Some(known) = known.as_ref().filter(|known| known.is_of(state)) {
+            return known.clone();
+        }
+        let (list, copied) = ListPlan::new(subject.clone(), known.clone(), state).carry_out(state);
+        self.rows_visited += copied as u64;
+        let list = Arc::new(list);
+        if known.is_none_or(|known| list.is_newer_than(&known)) {
+            self.lists.insert(subject.clone(), list.clone());
+        }
+        list
+    }
 }
 
 #[derive(Debug)]
@@ -27,6 +75,7 @@ struct CacheEntry {
     checked: Index,
     /// The rights that it was filtered by.
     rights: Rights,
+    selection: ViewSelection,
 }
 
 /// One answer of a view.
@@ -67,13 +116,14 @@ impl AnswerCache {
         state: &State,
         access: &dyn AccessContext,
     ) -> Option<(Arc<AnswerVersion>, Index)> {
-        self.rows_visited += 1;
+        self.reader.rows_visited += 1;
         let rights = access.rights_of(state, view.viewer()).ok()?;
         let Some(entry) = self.entries.get_mut(view) else {
             self.serial += 1;
-            let answer = answer_for(view, state, &rights, access).ok()?;
+            let mut selection = None;
+            let answer = self.reader.read(view, &mut selection, state, &rights, access)?;
             let version = Arc::new(AnswerVersion { serial: self.serial, answer, step: None, whole: OnceLock::new() });
-            self.entries.insert(view.clone(), CacheEntry { version: version.clone(), checked: index, rights });
+            self.entries.insert(view.clone(), CacheEntry { version: version.clone(), checked: index, rights, selection });
             return Some((version, index));
         };
         // A reload changes rights without a change of the state.
@@ -83,6 +133,7 @@ impl AnswerCache {
             return Some((entry.version.clone(), entry.checked));
         }
         (entry.checked, entry.rights) = (index, rights.clone());
+        entry.selection.take_if(|_| !same_rights);
         // What has not changed has the same index of its last change, as long as the history is the same; it is within
         // a server's life.
         let old = &entry.version;
@@ -90,9 +141,8 @@ impl AnswerCache {
             Some(marks) if marks == old.answer.marks => return Some((old.clone(), index)),
             // Other rows of the table changed: clients are told a higher index, but the rows need not be read again.
             Some(marks) if marks.changed == old.answer.marks.changed => Answer { marks, ..old.answer.clone() },
-            Some(_) | None => answer_for(view, state, &rights, access).ok()?,
+            Some(_) | None => self.reader.read(view, &mut entry.selection, state, &rights, access)?,
         };
-        self.rows_visited += answer.rows.count() as u64;
         let delta = Delta::between(&old.answer, &answer);
         if answer.filtered != old.answer.filtered || delta.as_ref().is_none_or(|delta| !delta.is_idle(&old.answer)) {
             self.serial += 1;
@@ -104,11 +154,13 @@ impl AnswerCache {
 
     /// The work of keeping views current so far.
     pub fn rows_visited(&self) -> u64 {
-        self.rows_visited
+        self.reader.rows_visited
     }
 
     /// Takes down what nobody holds any more.
     pub fn tidy(&mut self) {
         self.entries.retain(|_, entry| Arc::strong_count(&entry.version) > 1);
+        let used: BTreeSet<_> = self.entries.values().filter_map(|entry| entry.selection.as_ref()).map(|(subject, _)| subject).collect();
+        self.reader.lists.retain(|subject, _| used.contains(subject));
     }
 }

@@ -3,7 +3,7 @@
 use super::edit::{self, Edit, EditScript, ServiceName};
 use super::{MalformedUpdate, VERSION};
 use crate::acl::Grant;
-use crate::logic::query::{Answer, Instance, Rows};
+use crate::logic::query::{Answer, Instance, InstanceList, Rows};
 use crate::model::codec::{self, CodecError};
 use crate::state::IndexMarks;
 use bytes::Bytes;
@@ -54,7 +54,7 @@ pub struct HeldRows {
 
 /// The rows of an answer of a kind that views have.
 enum ViewRows<'a> {
-    Instances(&'a [Instance]),
+    Instances(&'a InstanceList),
     Names(&'a [ServiceName]),
     Grant(&'a Arc<Grant>),
 }
@@ -102,8 +102,8 @@ impl HeldRows {
     /// The digests of an answer's rows.
     pub(super) fn of(salt: u64, answer: &Answer) -> HeldRows {
         let rows = match ViewRows::of(&answer.rows) {
-            Some(ViewRows::Instances(rows)) => digests(salt, rows),
-            Some(ViewRows::Names(rows)) => digests(salt, rows),
+            Some(ViewRows::Instances(rows)) => digests(salt, rows.iter()),
+            Some(ViewRows::Names(rows)) => digests(salt, rows.iter()),
             Some(ViewRows::Grant(_)) | None => Vec::new(),
         };
         HeldRows { salt, rows }
@@ -119,7 +119,7 @@ impl Delta {
     /// Everything, for who has nothing; `None` if no view has rows of this kind, here and below.
     pub(super) fn whole(answer: &Answer) -> Option<Delta> {
         let edits = match ViewRows::of(&answer.rows)? {
-            ViewRows::Instances(rows) => Edits::Instances(edit::between(&[], rows)),
+            ViewRows::Instances(rows) => Edits::Instances(edit::between_lists(InstanceList::EMPTY, rows)),
             ViewRows::Names(rows) => Edits::Names(edit::between(&[], rows)),
             ViewRows::Grant(grant) => Edits::Grant(grant.clone()),
         };
@@ -129,7 +129,7 @@ impl Delta {
     /// What makes `old` into `new`.
     pub(super) fn between(old: &Answer, new: &Answer) -> Option<Delta> {
         let edits = match (ViewRows::of(&old.rows)?, ViewRows::of(&new.rows)?) {
-            (ViewRows::Instances(old), ViewRows::Instances(new)) => Edits::Instances(edit::between(old, new)),
+            (ViewRows::Instances(old), ViewRows::Instances(new)) => Edits::Instances(edit::between_lists(old, new)),
             (ViewRows::Names(old), ViewRows::Names(new)) => Edits::Names(edit::between(old, new)),
             (ViewRows::Grant(_), ViewRows::Grant(new)) => Edits::Grant(new.clone()),
             (ViewRows::Instances(_) | ViewRows::Names(_) | ViewRows::Grant(_), _) => return None,
@@ -140,8 +140,8 @@ impl Delta {
     /// What makes the rows of `holding` into `new`.
     pub(super) fn resumed(holding: &HeldRows, new: &Answer) -> Option<Delta> {
         let edits = match ViewRows::of(&new.rows)? {
-            ViewRows::Instances(rows) => Edits::Instances(found(holding, rows)),
-            ViewRows::Names(rows) => Edits::Names(found(holding, rows)),
+            ViewRows::Instances(rows) => Edits::Instances(found(holding, rows.iter())),
+            ViewRows::Names(rows) => Edits::Names(found(holding, rows.iter())),
             ViewRows::Grant(grant) => Edits::Grant(grant.clone()),
         };
         Some(Delta { marks: new.marks, base: Base::Held, edits })
@@ -170,9 +170,9 @@ impl Delta {
             (Base::Held, None) => return Err(MalformedUpdate("it changes an answer that was never sent")),
         };
         let rows = match (self.edits, old) {
-            (Edits::Instances(edits), None) => Rows::Instances(edit::apply(&[], edits)?),
+            (Edits::Instances(edits), None) => Rows::Instances(edit::apply_to_list(InstanceList::EMPTY, edits)?),
             (Edits::Names(edits), None) => Rows::ServiceNames(edit::apply(&[], edits)?),
-            (Edits::Instances(edits), Some(ViewRows::Instances(rows))) => Rows::Instances(edit::apply(rows, edits)?),
+            (Edits::Instances(edits), Some(ViewRows::Instances(rows))) => Rows::Instances(edit::apply_to_list(rows, edits)?),
             (Edits::Names(edits), Some(ViewRows::Names(rows))) => Rows::ServiceNames(edit::apply(rows, edits)?),
             (Edits::Grant(grant), None | Some(ViewRows::Grant(_))) => Rows::Grant(Ok(grant)),
             (Edits::Instances(_) | Edits::Names(_) | Edits::Grant(_), Some(_)) => {
@@ -193,9 +193,9 @@ impl Delta {
     }
 }
 
-fn digests<T: Serialize>(salt: u64, rows: &[T]) -> Vec<u64> {
+fn digests<'a, T: Serialize + 'a>(salt: u64, rows: impl Iterator<Item = &'a T>) -> Vec<u64> {
     let mut scratch = Vec::new();
-    rows.iter().map(|row| digest(salt, row, &mut scratch)).collect()
+    rows.map(|row| digest(salt, row, &mut scratch)).collect()
 }
 
 /// Two releases may differ in how they digest: then nothing matches, and everything is sent.
@@ -211,7 +211,7 @@ fn digest<T: Serialize>(salt: u64, row: &T, scratch: &mut Vec<u8>) -> u64 {
 }
 
 /// A script that keeps every row of `holding` that `rows` still has.
-fn found<T: edit::ViewRow>(holding: &HeldRows, rows: &[T]) -> Vec<Edit<T>> {
+fn found<'a, T: edit::ViewRow + 'a>(holding: &HeldRows, rows: impl Iterator<Item = &'a T>) -> Vec<Edit<T>> {
     let mut places: BTreeMap<u64, usize> = BTreeMap::new();
     // Of rows that repeat, the first: any will do.
     for (place, digest) in holding.rows.iter().enumerate().rev() {
@@ -224,7 +224,7 @@ fn found<T: edit::ViewRow>(holding: &HeldRows, rows: &[T]) -> Vec<Edit<T>> {
         match places.get(&digest(holding.salt, row, &mut scratch)) {
             Some(&place) if place >= at => {
                 script.skip(place - at);
-                script.keep();
+                script.keep(1);
                 at = place + 1;
             }
             Some(_) | None => script.put(row),

@@ -1,14 +1,20 @@
 //! How one list of rows becomes another: a script of what stays, what goes and what comes.
 
 use super::MalformedUpdate;
-use crate::logic::query::Instance;
+use crate::logic::query::{Instance, InstanceList, ListBuilder};
 use crate::state::checks::Check;
 use crate::state::nodes::Node;
 use crate::state::services::Service;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::sync::Arc;
+
+const KEEPS_TOO_MANY: MalformedUpdate = MalformedUpdate("it keeps more rows than there are");
+const DROPS_TOO_MANY: MalformedUpdate = MalformedUpdate("it drops more rows than there are");
+const CHANGES_NO_ROW: MalformedUpdate = MalformedUpdate("it changes a row that is not there");
+const LEAVES_ROWS: MalformedUpdate = MalformedUpdate("it says nothing about some rows");
 
 /// A row of a view.
 pub trait ViewRow: Clone + PartialEq + Serialize + DeserializeOwned {
@@ -53,10 +59,14 @@ impl<T: ViewRow> EditScript<T> {
         EditScript(Vec::new())
     }
 
-    pub(super) fn keep(&mut self) {
+    pub(super) fn keep(&mut self, rows: usize) {
+        if rows == 0 {
+            return;
+        }
+        let rows = u32::try_from(rows).expect("a view has fewer rows");
         match self.0.last_mut() {
-            Some(Edit::Keep(count)) => *count += 1,
-            Some(Edit::Skip(_) | Edit::Put(_) | Edit::Patch(_)) | None => self.0.push(Edit::Keep(1)),
+            Some(Edit::Keep(count)) => *count += rows,
+            Some(Edit::Skip(_) | Edit::Put(_) | Edit::Patch(_)) | None => self.0.push(Edit::Keep(rows)),
         }
     }
 
@@ -92,6 +102,22 @@ impl<T: ViewRow> EditScript<T> {
 
 /// What makes `old` into `new`: least when both are in order, right in any case.
 pub(super) fn between<T: ViewRow>(old: &[T], new: &[T]) -> Vec<Edit<T>> {
+    let mut script = EditScript::new();
+    add_steps(&mut script, old, new);
+    script.finish()
+}
+
+/// The same without visiting the rows that both lists share.
+pub(super) fn between_lists(old: &InstanceList, new: &InstanceList) -> Vec<Edit<Instance>> {
+    let mut script = EditScript::new();
+    for stretch in old.stretches_to(new) {
+        add_steps(&mut script, &stretch.old, &stretch.new);
+        script.keep(stretch.shared);
+    }
+    script.finish()
+}
+
+fn add_steps<T: ViewRow>(script: &mut EditScript<T>, old: &[impl Borrow<T>], new: &[impl Borrow<T>]) {
     // Both lists are in order and are walked side by side, as in the merge step of merge sort. Example, `c2` is a later
     // `c`:
     // | next of `old` | next of `new` | step |
@@ -99,16 +125,15 @@ pub(super) fn between<T: ViewRow>(old: &[T], new: &[T]) -> Vec<Edit<T>> {
     // | b | c2 | b comes before c, so it is gone: skip |
     // | c | c2 | the same row at two times: patch |
     // | | d | put |
-    let mut script = EditScript::new();
     let mut at = 0;
-    for row in new {
+    for row in new.iter().map(Borrow::borrow) {
         loop {
-            let Some(held) = old.get(at) else {
+            let Some(held) = old.get(at).map(Borrow::<T>::borrow) else {
                 script.put(row);
                 break;
             };
             if held.is_same(row) {
-                script.keep();
+                script.keep(1);
                 at += 1;
                 break;
             }
@@ -130,7 +155,6 @@ pub(super) fn between<T: ViewRow>(old: &[T], new: &[T]) -> Vec<Edit<T>> {
         }
     }
     script.skip(old.len() - at);
-    script.finish()
 }
 
 /// Whether a script for `rows` rows changes nothing.
@@ -152,14 +176,14 @@ pub(super) fn apply<T: ViewRow>(old: &[T], edits: Vec<Edit<T>>) -> Result<Vec<T>
     for edit in edits {
         match edit {
             Edit::Keep(count) => {
-                let (kept, left) = rest.split_at_checked(count as usize).ok_or(MalformedUpdate("it keeps more rows than there are"))?;
+                let (kept, left) = rest.split_at_checked(count as usize).ok_or(KEEPS_TOO_MANY)?;
                 new.extend_from_slice(kept);
                 rest = left;
             }
-            Edit::Skip(count) => rest = rest.get(count as usize..).ok_or(MalformedUpdate("it drops more rows than there are"))?,
+            Edit::Skip(count) => rest = rest.get(count as usize..).ok_or(DROPS_TOO_MANY)?,
             Edit::Put(row) => new.push(row),
             Edit::Patch(patch) => {
-                let (row, left) = rest.split_first().ok_or(MalformedUpdate("it changes a row that is not there"))?;
+                let (row, left) = rest.split_first().ok_or(CHANGES_NO_ROW)?;
                 new.push(row.patched(patch)?);
                 rest = left;
             }
@@ -167,7 +191,27 @@ pub(super) fn apply<T: ViewRow>(old: &[T], edits: Vec<Edit<T>>) -> Result<Vec<T>
     }
     // A script speaks of every old row. One that does not was made for other rows, and what it makes of these is wrong:
     // the subscription begins anew.
-    if rest.is_empty() { Ok(new) } else { Err(MalformedUpdate("it says nothing about some rows")) }
+    if rest.is_empty() { Ok(new) } else { Err(LEAVES_ROWS) }
+}
+
+/// The same for a list of instances. The result shares with `old` what has not changed.
+///
+/// # Errors
+/// It was not made for `old`.
+pub(super) fn apply_to_list(old: &InstanceList, edits: Vec<Edit<Instance>>) -> Result<InstanceList, MalformedUpdate> {
+    let mut list = ListBuilder::new(old);
+    for edit in edits {
+        match edit {
+            Edit::Keep(count) => list.keep(count as usize).ok_or(KEEPS_TOO_MANY)?,
+            Edit::Skip(count) => list.skip(count as usize).ok_or(DROPS_TOO_MANY)?,
+            Edit::Put(row) => list.put(row),
+            Edit::Patch(patch) => {
+                let row = list.take().ok_or(CHANGES_NO_ROW)?;
+                list.put(row.patched(patch)?);
+            }
+        }
+    }
+    list.finish().map(|(list, _)| list).ok_or(LEAVES_ROWS)
 }
 
 /// No patch: the row is sent whole.

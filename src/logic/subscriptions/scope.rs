@@ -1,6 +1,8 @@
 //! Which queries views answer, and how.
 
-use crate::logic::query::{AclQuery, Answer, Query, RowFilter, RowShape, Rows, ServiceView};
+use crate::logic::query::{
+    AclQuery, Answer, InstanceList, PreparedFilter, Query, RowFilter, RowShape, RowVerdict, Rows, Selection, ServiceView,
+};
 use crate::model::{Requester, Secret};
 use crate::state::{IndexMarks, State};
 
@@ -137,17 +139,24 @@ impl Query {
 
     /// Answers from the answer of its view.
     pub fn narrow(&self, wide: &Answer) -> Answer {
-        let (choice, subject) = match self.shown() {
-            Some(ViewScope::Health { choice, .. }) => (choice, RowShape::Instances),
-            Some(ViewScope::Rows { choice, .. }) => (choice, RowShape::CatalogServices),
-            Some(ViewScope::Names { .. }) | None => return wide.clone(),
-        };
-        let Rows::Instances(instances) = &*wide.rows else { return wide.clone() };
-        if choice.takes_all() {
-            return wide.clone();
-        }
-        let chooser = choice.ready(subject);
+        let (Some(chooser), Rows::Instances(instances)) = (self.narrowing(), &*wide.rows) else { return wide.clone() };
         let rows = instances.iter().filter(|instance| chooser.takes_instance(instance)).cloned().collect();
         Answer { rows: Rows::Instances(rows).into(), ..*wide }
+    }
+
+    /// What [`Query::narrow`] takes from `instances`. `before` is what it took from another version of them.
+    pub fn narrow_again(&self, instances: &InstanceList, before: &Selection) -> Selection {
+        let chooser = self.narrowing();
+        let takes = |instance: &_| chooser.as_ref().is_none_or(|chooser| chooser.takes_instance(instance));
+        before.of_version(instances, |instance| if takes(instance) { RowVerdict::Taken } else { RowVerdict::Unwanted })
+    }
+
+    fn narrowing(&self) -> Option<PreparedFilter<'_>> {
+        let (choice, subject) = match self.shown()? {
+            ViewScope::Health { choice, .. } => (choice, RowShape::Instances),
+            ViewScope::Rows { choice, .. } => (choice, RowShape::CatalogServices),
+            ViewScope::Names { .. } => return None,
+        };
+        (!choice.takes_all()).then(|| choice.ready(subject))
     }
 }

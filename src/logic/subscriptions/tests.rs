@@ -4,7 +4,7 @@
 mod world;
 
 use crate::logic::access::Unprotected;
-use crate::logic::query::{HealthFilter, Query, RowFilter, Rows};
+use crate::logic::query::{HealthFilter, Query, RowFilter, Rows, Selection};
 use crate::logic::subscriptions::delta::{Delta, HeldRows};
 use crate::logic::subscriptions::{
     AnswerCache, HistoryMatch, Publisher, SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionChanges, SubscriptionReply,
@@ -39,6 +39,29 @@ fn one_check_of_many_instances_costs_as_much_as_one_check() {
     index += 1;
     Change::Key.apply(&mut state, index);
     assert!(publisher.touch_all().look(&mut answers, index, &state, &Unprotected).news.is_empty(), "what it does not show is no news");
+}
+
+#[test]
+fn a_change_of_a_large_view_visits_few_rows_at_both_ends() {
+    let (mut state, mut index) = state_of(1_000, "a");
+    let (mut answers, mut publisher) = (AnswerCache::default(), Publisher::default());
+    publisher.change(SubscriptionChanges { add: vec![wanted(1, health("a"))], remove: vec![] });
+    let choice = RowFilter { health: HealthFilter::Passing, ..RowFilter::default() };
+    let passing = Query::HealthService { service: "a".to_owned(), choice };
+    let (mut copy, mut selection) = (None, Selection::default());
+    for node in 0..20 {
+        let before = answers.rows_visited();
+        let found = publisher.touch_all().look(&mut answers, index, &state, &Unprotected);
+        let ViewState::Changed(delta) = &found.news[0].verdict else { panic!("{found:?}") };
+        let answer = Delta::decode(delta).unwrap().apply(copy.as_ref()).unwrap();
+        let Rows::Instances(instances) = &*answer.rows else { panic!("instances were asked") };
+        let visited = [(answers.rows_visited() - before) as usize, selection.rows_to_judge(instances)];
+        assert!(node == 0 || visited.iter().all(|rows| (1..150).contains(rows)), "{visited:?}");
+        selection = passing.narrow_again(instances, &selection);
+        assert_eq!((&answer, &Rows::Instances(selection.taken())), (&health("a").answer(&state), &*passing.answer(&state).rows));
+        (copy, index) = (Some(answer), index + 1);
+        Change::Check { node: node * 7, service: 0, status: CheckStatus::Critical }.apply(&mut state, index);
+    }
 }
 
 #[test]
@@ -83,7 +106,7 @@ fn who_comes_from_elsewhere_is_sent_what_differs_and_nothing_else() {
         let base = if at_most == 100 { &now } else { &held };
         assert_eq!(delta.apply(Some(base)).unwrap(), now);
     }
-    let nothing = crate::logic::query::Answer::new(held.marks, Rows::Instances(vec![]));
+    let nothing = crate::logic::query::Answer::new(held.marks, Rows::Instances(vec![].into()));
     assert_eq!(Delta::resumed(&HeldRows::of(3, &nothing), &now).unwrap().apply(Some(&nothing)).unwrap(), now);
 }
 

@@ -1,46 +1,92 @@
-//! What may be different about one service between two states of a cluster.
+//! Where a large service changed lately, so that a list of its instances can be updated without a scan.
 
-use super::Services;
-use crate::state::State;
-use crate::state::node_key::folded;
-use crate::state::nodes::Nodes;
-use crate::state::order::Ordered;
-use imbl::ordmap::DiffItem;
+use crate::model::Index;
+use crate::model::simulation::bound;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The nodes on which anything changed, and a service's instances there.
-#[derive(Debug)]
-pub struct ChangedNodes {
-    /// In lower case.
-    pub names: BTreeSet<Arc<str>>,
-    /// Has all marks, but [`Services::named`] finds only the instances on these nodes.
-    pub state: State,
-    /// How many instances that is.
-    pub instances: usize,
+/// Fewer instances are scanned in a small part of the time that a write takes.
+const LARGE_FROM: usize = 128;
+/// After changes to one instance in so many, a scan is as quick as an update.
+const INSTANCES_PER_CHANGE: usize = 32;
+/// The least and the most changes in one generation. A chain is dropped by recursion, so it must stay short.
+const GENERATION: (usize, usize) = (16, 1_024);
+
+/// Whether the changes of a service with so many instances are remembered.
+pub fn is_large(instances: usize) -> bool {
+    instances >= bound("shared-answer", LARGE_FROM, 1)
 }
 
-impl State {
-    /// Compares with the nodes of another state, older or newer, without visiting what the two share. A node's marks
-    /// move with each of its instances and checks. `None` if there are more than `most` such nodes or instances.
-    pub fn changed_nodes(&self, other: &Nodes, service: &str, most: usize) -> Option<ChangedNodes> {
-        let differences = other.rows.diff(&self.nodes.rows).take(most + 1);
-        let names: BTreeSet<Arc<str>> = differences
-            .map(|(DiffItem::Add(name, _) | DiffItem::Remove(name, _) | DiffItem::Update { new: (name, _), .. })| name.clone())
-            .collect();
-        let service = folded(service);
-        let on_nodes = names.iter().flat_map(|node| {
-            let from = self.services.by_name.from((&service, node, ""));
-            from.take_while(|seat| **seat.row.folded_name() == *service && seat.row.folded_node() == &**node)
-        });
-        let seats: Vec<_> = on_nodes.take(most + 1).collect();
-        if names.len().max(seats.len()) > most {
-            return None;
+/// An instance that came, changed or went, or all instances of a service on one node.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ChangedPlace {
+    /// The node's name in lower case.
+    pub node: Arc<str>,
+    /// `None` if the node itself or one of its own checks changed.
+    pub id: Option<Arc<str>>,
+}
+
+/// The last changes of one service. Clones share them.
+///
+/// They form two chains, or generations. When the younger is full, the older is dropped.
+#[derive(Debug, Clone, Default)]
+pub struct RecentChanges(Option<Arc<Generations>>);
+
+#[derive(Debug, Clone)]
+struct Generations {
+    younger: Generation,
+    older: Generation,
+}
+
+#[derive(Debug, Clone)]
+struct Generation {
+    /// The service's last change before this generation began.
+    after: Index,
+    newest: Option<Arc<ChainedChange>>,
+    len: usize,
+}
+
+#[derive(Debug)]
+struct ChainedChange {
+    index: Index,
+    place: ChangedPlace,
+    before: Option<Arc<ChainedChange>>,
+}
+
+/// Snapshots leave them out, and no answer depends on them: two states are equal whatever they remember.
+impl PartialEq for RecentChanges {
+    fn eq(&self, _: &RecentChanges) -> bool {
+        true
+    }
+}
+
+impl RecentChanges {
+    /// Notes a change at `index` of a service that has so many `instances` now, and last changed at `previous`.
+    pub(super) fn note(&mut self, instances: usize, previous: Index, index: Index, node: &Arc<str>, id: Option<&str>) {
+        // A name that has just come has no previous change. It may have had other instances before it went.
+        if !is_large(instances) || previous == 0 {
+            self.0 = None;
+            return;
         }
-        let (instances, mut by_name) = (seats.len(), Ordered::default());
-        for seat in seats {
-            by_name.put(seat.clone());
+        let empty = Generation { after: previous, newest: None, len: 0 };
+        let both = self.0.get_or_insert_with(|| Arc::new(Generations { younger: empty.clone(), older: empty.clone() }));
+        let Generations { younger, older } = Arc::make_mut(both);
+        if younger.len >= (instances / INSTANCES_PER_CHANGE).clamp(GENERATION.0, GENERATION.1) {
+            *older = std::mem::replace(younger, empty);
         }
-        Some(ChangedNodes { names, state: State { services: Services { by_name, ..self.services.clone() }, ..self.clone() }, instances })
+        let place = ChangedPlace { node: node.clone(), id: id.map(Arc::from) };
+        younger.newest = Some(Arc::new(ChainedChange { index, place, before: younger.newest.take() }));
+        younger.len += 1;
+    }
+
+    /// What changed after `index`, by node and ID, and nothing twice. `None` if some of it is forgotten.
+    pub fn after(&self, index: Index) -> Option<Vec<ChangedPlace>> {
+        let Generations { younger, older } = self.0.as_deref().filter(|both| both.older.after <= index)?;
+        let chains = [younger, older].map(|chain| std::iter::successors(chain.newest.as_deref(), |change| change.before.as_deref()));
+        let changes = chains.into_iter().flatten().take_while(|change| change.index > index);
+        let mut places: Vec<_> = changes.map(|change| &change.place).collect::<BTreeSet<_>>().into_iter().cloned().collect();
+        // A whole node sorts before its instances.
+        places.dedup_by(|later, earlier| earlier.id.is_none() && earlier.node == later.node);
+        Some(places)
     }
 }

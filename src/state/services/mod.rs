@@ -3,7 +3,7 @@
 mod changed;
 mod row;
 
-pub use changed::ChangedNodes;
+pub use changed::{ChangedPlace, RecentChanges, is_large};
 pub(crate) use row::{InstanceLabel, SharedService};
 pub use row::{Service, TaggedAddress};
 
@@ -46,6 +46,17 @@ pub(super) struct NameSummary {
     pub(super) rows: Index,
     /// The last change of its instances' own checks.
     pub(super) checks: Index,
+    pub(super) recent: RecentChanges,
+}
+
+/// A node by its name in lower case, and the ID of an instance there unless all are meant.
+pub(super) type InstancePlace<'a> = (&'a Arc<str>, Option<&'a str>);
+
+impl NameSummary {
+    fn note(&mut self, index: Index, (node, id): InstancePlace<'_>) {
+        self.recent.note(self.instances as usize, self.health, index, node, id);
+        self.health = index;
+    }
 }
 
 /// By node and id.
@@ -98,14 +109,25 @@ impl Services {
 
     /// The instances of a service, by node and id.
     pub fn named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Arc<Service>> {
-        self.named_with_checks(name).map(|(row, _)| row)
+        self.named_with_checks(name, None).map(|(row, _)| row)
     }
 
-    /// The instances of a service with their own checks, by node and id.
-    pub fn named_with_checks<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a Arc<Service>, &'a [Arc<Check>])> {
-        let name = folded(name);
-        let from = self.by_name.from((&name, "", "")).take_while(move |seat| **seat.row.folded_name() == *name);
-        from.map(|seat| (&seat.row, seat.own.as_slice()))
+    /// The instances of a service with their own checks, by node and id: all of them, or those at `place`.
+    pub fn named_with_checks<'a>(
+        &'a self,
+        name: &'a str,
+        place: Option<&'a ChangedPlace>,
+    ) -> impl Iterator<Item = (&'a Arc<Service>, &'a [Arc<Check>])> {
+        let (name, node, id) = (folded(name), place.map(|place| &*place.node), place.and_then(|place| place.id.as_deref()));
+        let from = self.by_name.from((&name, node.unwrap_or(""), id.unwrap_or("")));
+        from.map(|seat| (&seat.row, seat.own.as_slice())).take_while(move |(row, _)| {
+            **row.folded_name() == *name && node.is_none_or(|node| row.folded_node() == node) && id.is_none_or(|id| row.id() == id)
+        })
+    }
+
+    /// Where a large service changed lately.
+    pub fn recent_changes(&self, name: &str) -> RecentChanges {
+        self.names.get(&*folded(name)).map(|name| name.recent.clone()).unwrap_or_default()
     }
 
     /// All instances, by node and id.
@@ -228,21 +250,29 @@ impl Services {
         }
     }
 
-    /// The rows of `name`, in lower case, or their nodes, changed.
-    pub(super) fn note_rows(&mut self, name: &Arc<str>, index: Index, touched: &mut Touched) {
+    /// The rows of `name`, in lower case, or their node, changed.
+    pub(super) fn note_rows(&mut self, name: &Arc<str>, place: InstancePlace<'_>, index: Index, touched: &mut Touched) {
         if let Some(name) = self.names.get_mut(name) {
             // A name that has just come: whatever was known of it before was another's.
             name.checks = if name.rows == 0 { index } else { name.checks };
-            (name.rows, name.health) = (index, index);
+            name.rows = index;
+            name.note(index, place);
         }
         touched.add(Topic::Service(name.clone()));
         touched.add(Topic::ServiceHealth(name.clone()));
     }
 
     /// Checks that count for the instances of `name`, in lower case, changed.
-    pub(super) fn note_health(&mut self, name: &Arc<str>, index: Index, whose: CheckOwner, touched: &mut Touched) {
+    pub(super) fn note_health(
+        &mut self,
+        name: &Arc<str>,
+        place: InstancePlace<'_>,
+        index: Index,
+        whose: CheckOwner,
+        touched: &mut Touched,
+    ) {
         if let Some(name) = self.names.get_mut(name) {
-            name.health = index;
+            name.note(index, place);
             match whose {
                 CheckOwner::Instance => name.checks = index,
                 CheckOwner::Node => {}

@@ -120,7 +120,7 @@ fn add_service(state: &mut State, (node, spec, create_index, modify_index): Cata
 fn add_name(state: &mut State, name: &str, [health, rows, checks]: [Index; 3]) -> bool {
     let Some(known) = state.services.names.get_mut(name) else { return false };
     let new = known.rows == 0;
-    *known = NameSummary { instances: known.instances, health, rows, checks };
+    *known = NameSummary { instances: known.instances, health, rows, checks, ..NameSummary::default() };
     new && rows > 0
 }
 

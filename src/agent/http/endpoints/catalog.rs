@@ -100,7 +100,9 @@ async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result
     let (rows, told) = call.ask_list::<R>(Query::CatalogService { service, choice }, options).await?;
     let reply = call.write_list::<R>(rows, |rows, sheet| {
         let Rows::Instances(instances) = rows else { return None };
-        Some(sheet.list(instances, INSTANCE, |to, one, datacenter| write_catalog_service(to, &one.node, &one.service, datacenter)))
+        Some(sheet.document(instances.len() * INSTANCE, |to| {
+            to.list(instances.iter(), |to, one| write_catalog_service(to, &one.node, &one.service, &sheet.datacenter));
+        }))
     });
     Ok(told.mark(reply.await?))
 }

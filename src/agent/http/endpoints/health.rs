@@ -70,8 +70,10 @@ async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result
         let Rows::Instances(instances) = rows else { return None };
         // Instances of one service have about as many checks each as the first has.
         let size = INSTANCE + instances.first().map_or(0, |first| first.checks.len() * CHECK);
-        Some(sheet.list(instances, size, |to, one, datacenter| {
-            write_instance(to, &one.node, &one.service, &one.checks, datacenter, EmptyList::List)
+        Some(sheet.document(instances.len() * size, |to| {
+            to.list(instances.iter(), |to, one| {
+                write_instance(to, &one.node, &one.service, &one.checks, &sheet.datacenter, EmptyList::List)
+            });
         }))
     });
     Ok(told.mark(reply.await?))

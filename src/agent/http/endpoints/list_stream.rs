@@ -120,7 +120,9 @@ fn document(sheet: &RowContext, index: Index, rows: &Rows) -> Vec<u8> {
         to.index(index);
         if let Rows::Instances(instances) = rows {
             to.raw(",\"Instances\":");
-            to.list(instances, |to, one| write_instance(to, &one.node, &one.service, &one.checks, &sheet.datacenter, EmptyList::List));
+            to.list(instances.iter(), |to, one| {
+                write_instance(to, &one.node, &one.service, &one.checks, &sheet.datacenter, EmptyList::List)
+            });
         } else if let Rows::ServiceNames(names) = rows {
             to.raw(",\"Services\":");
             to.object(names.iter().map(|(name, tags)| (&**name, tags)), |to, tags| to.texts(tags.iter().map(|tag| &**tag)));

@@ -153,7 +153,9 @@ async fn execute<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, name: &st
         to.raw("{\"Service\":");
         to.text(&found.query.service);
         to.raw(",\"Nodes\":");
-        to.list(&found.instances, |to, one| write_instance(to, &one.node, &one.service, &one.checks, &sheet.datacenter, EmptyList::Null));
+        to.list(found.instances.iter(), |to, one| {
+            write_instance(to, &one.node, &one.service, &one.checks, &sheet.datacenter, EmptyList::Null)
+        });
         to.raw(",\"DNS\":{\"TTL\":");
         to.text(&found.dns_ttl);
         to.raw("},\"Datacenter\":");

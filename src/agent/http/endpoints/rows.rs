@@ -8,7 +8,9 @@ use crate::agent::http::reply::{self, HttpReply};
 use crate::api::ApiError;
 use crate::api::document::Document;
 use crate::api::json::Layout;
-use crate::logic::query::{HealthFilter, Query, ReadMode, ReadOptions, RowFilter, RowShape, Rows, SharedRows, is_long, sort_by_distance};
+use crate::logic::query::{
+    HealthFilter, Query, ROW_BYTES, ReadMode, ReadOptions, RowFilter, RowShape, Rows, SharedRows, is_long, sort_by_distance,
+};
 use crate::model::{Datacenter, NodeName};
 use crate::runtime::Runtime;
 use http::header::{CONTENT_ENCODING, HeaderValue};
@@ -158,11 +160,15 @@ impl<B: Backend> RequestContext<'_, B> {
     async fn sorted(&self, mut rows: SharedRows) -> Result<(SharedRows, usize), ApiError> {
         match &mut *rows {
             Rows::Nodes(nodes) => self.nearest_first(nodes, |node| &node.spec.name).await?,
-            Rows::Instances(instances) => self.nearest_first(instances, |one| &one.node.spec.name).await?,
+            Rows::Instances(instances) => {
+                let mut sorted = std::mem::take(instances).into_vec();
+                self.nearest_first(&mut sorted, |one| &one.node.spec.name).await?;
+                *instances = sorted.into();
+            }
             Rows::Checks(checks) => self.nearest_first(checks, |check| check.node()).await?,
             _ => {}
         }
-        let bytes = rows.count() * 96;
+        let bytes = rows.count() * ROW_BYTES;
         Ok((rows, bytes))
     }
 

@@ -1,0 +1,150 @@
+//! All instances of a large service, brought from one state to another by what changed in between.
+
+use super::instance_list::chunk_rows;
+use super::{Instance, InstanceList, ListBuilder, Query, RowFilter, RowShape};
+use crate::model::Index;
+use crate::model::simulation::reached;
+use crate::state::nodes::fold;
+use crate::state::services::{ChangedPlace, RecentChanges, is_large};
+use crate::state::{IndexMarks, State};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Which instances a list has, and in which form.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ListSubject {
+    /// In lower case.
+    service: Arc<str>,
+    with_checks: bool,
+}
+
+impl ListSubject {
+    /// The shape of its rows for a filter.
+    pub fn shape(&self) -> RowShape {
+        if self.with_checks { RowShape::Instances } else { RowShape::CatalogServices }
+    }
+
+    /// Rises with every change of the service. Indexes from before a restore say nothing about what came after it.
+    fn version(&self, state: &State) -> (Index, Index) {
+        (state.restored_at(), state.services().marks_of_health(&self.service).index)
+    }
+
+    fn marks(&self, state: &State) -> IndexMarks {
+        let services = state.services();
+        let marks = if self.with_checks { services.marks_of_health(&self.service) } else { services.marks_of_rows(&self.service) };
+        marks.at_least(state.restored_at())
+    }
+
+    fn put(&self, list: &mut ListBuilder<'_>, state: &State, place: Option<&ChangedPlace>) {
+        for seat in super::catalog::seats_at(state, &self.service, place) {
+            list.put(if self.with_checks { seat.with_checks() } else { seat.without_checks() });
+        }
+    }
+}
+
+impl Query {
+    /// The list that this query chooses from, if it asks for the instances of a service that is large in `state`.
+    pub fn large_list(&self, state: &State) -> Option<(ListSubject, &RowFilter)> {
+        let (Query::HealthService { service, choice } | Query::CatalogService { service, choice }) = self else { return None };
+        let with_checks = matches!(self, Query::HealthService { .. });
+        is_large(state.services().count_named(service)).then(|| (ListSubject { service: fold(service), with_checks }, choice))
+    }
+}
+
+/// All instances of a service in one state. It keeps nothing else of that state alive.
+#[derive(Debug)]
+pub struct ServiceList {
+    /// What it lists.
+    pub subject: ListSubject,
+    /// By node and ID.
+    pub instances: InstanceList,
+    /// How current an answer is that is made of it.
+    pub marks: IndexMarks,
+    version: (Index, Index),
+    recent: RecentChanges,
+}
+
+/// The rows of a list that another state has otherwise, and their place.
+type Difference = (Range<usize>, ChangedPlace);
+
+/// How a [`ServiceList`] is going to be made.
+#[derive(Debug)]
+pub struct ListPlan {
+    subject: ListSubject,
+    /// A list of another state, and what differs there.
+    base: Option<(Arc<ServiceList>, Vec<Difference>)>,
+    /// About how many rows it will copy.
+    pub rows: usize,
+}
+
+impl ServiceList {
+    /// Whether it shows `state`.
+    pub fn is_of(&self, state: &State) -> bool {
+        self.version == self.subject.version(state)
+    }
+
+    /// Whether it shows a later state than `other`.
+    pub fn is_newer_than(&self, other: &ServiceList) -> bool {
+        self.version > other.version
+    }
+
+    /// What differs in `state`. That may be older: readers on two threads do not take their views in order.
+    fn differences(&self, state: &State) -> Option<Vec<Difference>> {
+        let ((own_restore, own), (restore, index)) = (self.version, self.subject.version(state));
+        if own_restore != restore {
+            return None;
+        }
+        let places = if own < index { state.services().recent_changes(&self.subject.service).after(own) } else { self.recent.after(index) };
+        Some(places?.into_iter().map(|place| (self.rows_at(&place), place)).collect())
+    }
+
+    fn rows_at(&self, place: &ChangedPlace) -> Range<usize> {
+        let order = |row: &Instance| {
+            let by_id = || place.id.as_deref().map_or(std::cmp::Ordering::Equal, |id| row.service.id().cmp(id));
+            row.service.folded_node().cmp(&place.node).then_with(by_id)
+        };
+        self.instances.count_before(|row| order(row).is_lt())..self.instances.count_before(|row| order(row).is_le())
+    }
+}
+
+impl ListPlan {
+    /// For the list in `state`: out of `known`, which has the same subject, if the changes in between are remembered.
+    pub fn new(subject: ListSubject, known: Option<Arc<ServiceList>>, state: &State) -> ListPlan {
+        let base = known.and_then(|known| known.differences(state).map(|differences| (known, differences)));
+        let instances = state.services().count_named(&subject.service);
+        let rows = base.as_ref().map_or(instances, |(known, differences)| {
+            let added = instances.saturating_sub(known.instances.len());
+            added + differences.iter().map(|(rows, _)| rows.len() + chunk_rows()).sum::<usize>()
+        });
+        ListPlan { subject, base, rows }
+    }
+
+    /// Makes the list, and tells how many rows it copied. `state` is the one that it was planned for.
+    pub fn carry_out(self, state: &State) -> (ServiceList, usize) {
+        let ListPlan { subject, base, .. } = self;
+        reached("updated-answer", base.is_some());
+        let made = match &base {
+            Some((known, differences)) => updated(known, differences, state),
+            None => {
+                let mut list = ListBuilder::new(InstanceList::EMPTY);
+                subject.put(&mut list, state, None);
+                list.finish()
+            }
+        };
+        let (instances, copied) = made.expect("the rows that differ were found in this list");
+        let (marks, version, recent) = (subject.marks(state), subject.version(state), state.services().recent_changes(&subject.service));
+        (ServiceList { subject, instances, marks, version, recent }, copied)
+    }
+}
+
+fn updated(known: &ServiceList, differences: &[Difference], state: &State) -> Option<(InstanceList, usize)> {
+    let (mut list, mut at) = (ListBuilder::new(&known.instances), 0);
+    for (rows, place) in differences {
+        list.keep(rows.start - at)?;
+        list.skip(rows.len())?;
+        known.subject.put(&mut list, state, Some(place));
+        at = rows.end;
+    }
+    list.keep(known.instances.len() - at)?;
+    list.finish()
+}
