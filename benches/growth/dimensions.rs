@@ -49,7 +49,7 @@ impl Dimension {
     }
 }
 
-pub const DIMENSIONS: [Dimension; 11] = [
+pub const DIMENSIONS: [Dimension; 12] = [
     Dimension { name: "keys", base: 10_000, fill: keys },
     Dimension { name: "services", base: 100, fill: services },
     Dimension { name: "instances", base: 100, fill: instances },
@@ -57,6 +57,7 @@ pub const DIMENSIONS: [Dimension; 11] = [
     Dimension { name: "the same, with a token that sees one node", base: 100, fill: hidden_instances },
     Dimension { name: "the same at a client agent: the server", base: 100, fill: |count| followed_instances(count, false) },
     Dimension { name: "the same at a client agent: that agent", base: 100, fill: |count| followed_instances(count, true) },
+    Dimension { name: "instances, with a filter on all services", base: 100, fill: filtered_catalog },
     Dimension { name: "watchers", base: 100, fill: watchers },
     Dimension { name: "sessions", base: 100, fill: sessions },
     Dimension { name: "checks", base: 100, fill: checks },
@@ -124,8 +125,8 @@ fn checks(count: usize) -> FilledServer {
     of_requests(count, |number| check(number, 0), move |n| check(n % count, n + 1))
 }
 
-/// Changes the instance with the tag `primary` of the service `s0`, and waits for the news at `reader`, who asks with
-/// `params`. It keeps `needed` alive.
+/// Changes the instance with the tag `primary` of the service `s0`, and waits for the news at `reader`, who asks for
+/// its health with `params`. It keeps `needed` alive.
 fn watched_change(mut writer: Connection, mut reader: Connection, params: &str, needed: impl Sized + 'static) -> Box<dyn FnMut(usize)> {
     let path = format!("/v1/health/service/s0?{params}");
     let mut index = reader.get(&path).index;
@@ -170,6 +171,19 @@ fn followed_instances(count: usize, measures_client: bool) -> FilledServer {
     let (measured, other) = if measures_client { (client, server) } else { (server, client) };
     let memory = memory_each(&measured, count, || drop(reader.get("/v1/health/service/s0?cached&tag=primary")));
     FilledServer { change: watched_change(writer, reader, "cached&tag=primary", other), server: measured, memory }
+}
+
+fn filtered_catalog(count: usize) -> FilledServer {
+    let server = Agent::server();
+    let memory = memory_each(&server, count, || server.put_all(count, |number| instance(&format!("s{number}"), number, 1)));
+    let (mut writer, mut reader, path) = (server.connect(), server.connect(), "/v1/catalog/services?filter=ServicePort==2");
+    let mut index = reader.get(path).index;
+    let change = move |n| {
+        reader.send("GET", &format!("{path}&index={index}"), "");
+        writer.put(instance("s0", 0, 2 + n % 2));
+        index = reader.receive().ok().index;
+    };
+    FilledServer { server, memory, change: Box::new(change) }
 }
 
 fn watchers(count: usize) -> FilledServer {

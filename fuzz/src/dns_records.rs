@@ -52,7 +52,7 @@ pub fn run(input: &[u8]) {
 }
 
 fn of_service(instance: &Instance, kind: RecordType) {
-    let rows = Rows::Instances(vec![instance.clone()]);
+    let rows = Rows::Instances(vec![instance.clone()].into());
     for (read, data) in told("web.service.consul", kind, &rows) {
         assert_eq!(read.to_ascii(), "web.service.consul.");
         judge(instance, &data);

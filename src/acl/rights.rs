@@ -91,6 +91,11 @@ impl Rights {
         self.0.is_none()
     }
 
+    /// Whether no node, instance or check is hidden from them.
+    pub fn reads_catalog(&self) -> bool {
+        self.reads_all(Resource::Node) && self.reads_all(Resource::Service)
+    }
+
     /// Whether both are clones of one value.
     pub fn is_same_as(&self, other: &Rights) -> bool {
         self.identity() == other.identity()

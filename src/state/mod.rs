@@ -23,6 +23,7 @@ mod node_key;
 pub mod nodes;
 mod order;
 pub mod queries;
+pub mod recent_changes;
 mod removed_names;
 mod restore;
 mod sequence;
@@ -56,6 +57,7 @@ pub struct State {
     services: services::Services,
     checks: checks::CheckTable,
     histories: checks::CheckHistories,
+    recent: recent_changes::RecentChanges,
     fences: write_order::AcceptedByAgent,
     pools: interner::RowInterner,
     autopilot: autopilot::AutopilotTable,
@@ -113,7 +115,7 @@ impl State {
     pub fn apply(&mut self, log: Index, stamped: &Stamped) -> (Reply, Touched) {
         let index = self.index_of(log);
         assert!(index > self.last_change(), "commands are applied in the order of their indexes");
-        let mut touched = Touched::default();
+        let (mut touched, catalog_index) = (Touched::default(), self.last_catalog_change());
         self.kv.history.turn(stamped.at);
         let at = AppliedAt { index, at: stamped.at, format: self.format };
         let reply = match &stamped.command {
@@ -147,6 +149,7 @@ impl State {
             }
         };
         self.clear_detached(crate::model::simulation::bound("large-delete", CLEARED_IN_PASSING, 0), &mut touched);
+        self.note_changed_nodes(catalog_index, index, &touched);
         (reply, touched)
     }
 
@@ -193,10 +196,9 @@ impl State {
 
     /// The index of the last command that changed anything.
     pub fn last_change(&self) -> Index {
-        let catalog = self.nodes.index.max(self.services.index).max(self.checks.index);
         self.kv
             .index
-            .max(catalog)
+            .max(self.last_catalog_change())
             .max(self.autopilot.index())
             .max(self.queries.index())
             .max(self.acl.index())

@@ -126,6 +126,11 @@ impl Nodes {
         self.rows.values().map(|slot| &slot.row)
     }
 
+    /// Their names in lower case, in order.
+    pub fn names(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.rows.keys()
+    }
+
     /// The first node, by name, at that address.
     pub fn at_address(&self, address: IpAddr) -> Option<&Arc<Node>> {
         self.at(self.by_address.first(address)?)

@@ -1,9 +1,10 @@
-//! The lists of large services that somebody waits for, and what each filter took from them.
+//! What makes the next answer cheap for those who wait: the lists of large services, and what each filter took.
 //!
 //! Example: a client watches `?tag=primary` among 10,000 instances. While it waits, it holds the newest list of them
 //! and its selection. A change an hour later is applied to these. When the last holder goes, they go.
 
 use crate::acl::Rights;
+use crate::logic::access::AnswerByNode;
 use crate::logic::query::{ListSubject, Query, Selection, ServiceList};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,15 +26,26 @@ pub(super) enum SelectionSource {
     Copy(Query),
 }
 
-/// Keeps a selection, and the list that it is of. Without it the next answer takes a scan.
+/// Keeps what one filter took, and the list that it is of. Without it the next answer takes a scan.
 #[derive(Clone)]
 pub(in crate::agent) struct ListHold(Arc<HeldSlot<(SelectionSource, Query), KeptSelection>>);
 
+/// What a filter took last time.
+#[derive(Clone, Default)]
+enum TakenRows {
+    #[default]
+    Forgotten,
+    OfList(Arc<Selection>),
+    ByNode(Box<AnswerByNode>),
+}
+
 struct KeptSelection {
-    newest: Mutex<(Arc<Selection>, usize)>,
+    /// With its bytes.
+    newest: Mutex<(TakenRows, usize)>,
     all_bytes: Arc<AtomicUsize>,
-    /// With the rights, so that no others get their identity.
-    _list: Option<(Arc<ListSlot>, Rights)>,
+    _list: Option<Arc<ListSlot>>,
+    /// So that no others get their identity.
+    _rights: Rights,
 }
 
 #[derive(Default)]
@@ -44,48 +56,67 @@ pub(super) struct KeptLists {
 }
 
 impl KeptLists {
-    /// For a query that a server answers.
-    pub fn of_state(&self, subject: ListSubject, query: &Query, rights: &Rights) -> (Arc<ListSlot>, ListHold) {
+    /// For a query that a server answers from the list of a service.
+    pub fn of_service(&self, subject: ListSubject, query: &Query, rights: &Rights) -> (Arc<ListSlot>, ListHold) {
         let list = self.lists.hold(subject, Default::default);
-        (list.clone(), self.hold(SelectionSource::State(rights.identity()), query, Some((list, rights.clone()))))
+        (list.clone(), self.hold(SelectionSource::State(rights.identity()), query, rights, Some(list)))
     }
 
-    /// For a query that a client agent answers from its copy of `view`.
+    /// For one that it answers node by node.
+    pub fn of_catalog(&self, query: &Query, rights: &Rights) -> ListHold {
+        self.hold(SelectionSource::State(rights.identity()), query, rights, None)
+    }
+
+    /// For one that a client agent answers from its copy of `view`.
     pub fn of_copy(&self, view: &Query, query: &Query) -> ListHold {
-        self.hold(SelectionSource::Copy(view.clone()), query, None)
+        self.hold(SelectionSource::Copy(view.clone()), query, &Rights::UNRESTRICTED, None)
     }
 
-    fn hold(&self, source: SelectionSource, query: &Query, list: Option<(Arc<ListSlot>, Rights)>) -> ListHold {
-        let empty = || KeptSelection { newest: Mutex::default(), all_bytes: self.bytes.clone(), _list: list };
+    fn hold(&self, source: SelectionSource, query: &Query, rights: &Rights, list: Option<Arc<ListSlot>>) -> ListHold {
+        let empty = || KeptSelection { newest: Mutex::default(), all_bytes: self.bytes.clone(), _list: list, _rights: rights.clone() };
         ListHold(self.selections.hold((source, query.clone()), empty))
     }
 }
 
 impl ListHold {
-    /// What was taken last time.
+    /// What was taken from a list last time.
     pub(super) fn selection(&self) -> Arc<Selection> {
-        self.0.value.newest.lock().expect("no panic while held").0.clone()
+        if let TakenRows::OfList(selection) = self.0.value.taken() { selection } else { Arc::default() }
     }
 
-    /// Keeps `selection` for the next time if there is room, else nothing.
-    pub(super) fn keep(&self, selection: Selection) {
-        self.0.value.replace(selection.bytes(), selection);
+    /// What each node gave last time.
+    pub(super) fn by_node(&self) -> AnswerByNode {
+        if let TakenRows::ByNode(answer) = self.0.value.taken() { *answer } else { AnswerByNode::default() }
+    }
+
+    /// Keeps it for the next time if there is room, else nothing.
+    pub(super) fn keep_selection(&self, selection: Selection) {
+        self.0.value.replace(selection.bytes(), TakenRows::OfList(Arc::new(selection)));
+    }
+
+    /// The same for an answer by node.
+    pub(super) fn keep_by_node(&self, answer: AnswerByNode) {
+        self.0.value.replace(answer.bytes(), TakenRows::ByNode(Box::new(answer)));
     }
 }
 
 impl KeptSelection {
-    fn replace(&self, bytes: usize, selection: Selection) {
+    fn taken(&self) -> TakenRows {
+        self.newest.lock().expect("no panic while held").0.clone()
+    }
+
+    fn replace(&self, bytes: usize, taken: TakenRows) {
         let mut newest = self.newest.lock().expect("no panic while held");
         self.all_bytes.fetch_sub(newest.1, Ordering::Relaxed);
-        let has_room =
-            self.all_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, |all| (all + bytes <= MOST_BYTES).then_some(all + bytes));
-        *newest = if has_room.is_ok() { (Arc::new(selection), bytes) } else { Default::default() };
+        let with_these = |all| (all + bytes <= MOST_BYTES).then_some(all + bytes);
+        let has_room = self.all_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, with_these).is_ok();
+        *newest = if has_room { (taken, bytes) } else { Default::default() };
     }
 }
 
 impl Drop for KeptSelection {
     fn drop(&mut self) {
-        self.replace(0, Selection::default());
+        self.replace(0, TakenRows::Forgotten);
     }
 }
 
@@ -129,7 +160,7 @@ impl<K: Ord, V> Drop for HeldSlot<K, V> {
 
 #[cfg(test)]
 mod tests {
-    use super::{KeptLists, MOST_BYTES, Ordering, Query, Selection};
+    use super::{KeptLists, MOST_BYTES, Ordering, Query, TakenRows};
 
     fn query(node: &str) -> Query {
         Query::WholeNode { node: node.to_owned() }
@@ -140,11 +171,11 @@ mod tests {
         let kept = KeptLists::default();
         let [one, same, other] = ["a", "a", "b"].map(|node| kept.of_copy(&query("view"), &query(node)));
         let used = || (kept.selections.0.lock().unwrap().len(), kept.bytes.load(Ordering::Relaxed));
-        one.0.value.replace(MOST_BYTES, Selection::default());
-        same.0.value.replace(MOST_BYTES - 5, Selection::default());
-        other.0.value.replace(5, Selection::default());
+        one.0.value.replace(MOST_BYTES, TakenRows::Forgotten);
+        same.0.value.replace(MOST_BYTES - 5, TakenRows::Forgotten);
+        other.0.value.replace(5, TakenRows::Forgotten);
         assert_eq!(used(), (2, MOST_BYTES));
-        other.0.value.replace(6, Selection::default());
+        other.0.value.replace(6, TakenRows::Forgotten);
         assert_eq!(used(), (2, MOST_BYTES - 5), "what finds no room is not kept");
         drop((one, other));
         assert_eq!(used(), (1, MOST_BYTES - 5));

@@ -1,5 +1,6 @@
 //! Reads: from the leader's proven view, or from any server's with `stale`; now, or when the answer has changed.
 
+use super::shared_answers::ReadPurpose;
 use super::unreached_index::is_beyond;
 use super::{AttemptEnd, Repeat, RouteTarget, Router};
 use crate::agent::leader_wait::LeaderWait;
@@ -187,13 +188,13 @@ impl<R: Runtime> Router<R> {
     ) -> Result<Answer, Refusal> {
         self.meters().count(AgentCount::QueryServed);
         if options.min_index == 0 {
-            return Ok(self.answer_as(&options.requester, query, &view).await?.0);
+            return Ok(self.answer_as(&options.requester, query, &view, ReadPurpose::Once).await?.0);
         }
         if !is_beyond(options.min_index, &view) {
             return Box::pin(self.answer_or_wait_until(raft, view, query, options, R::now() + self.wait_of(options))).await;
         }
         // A refusal does not wait.
-        self.answer_as(&options.requester, query, &view).await?;
+        self.answer_as(&options.requester, query, &view, ReadPurpose::Once).await?;
         drop(view);
         match proof {
             ViewProof::OfLeader => Box::pin(self.answer_after_pause(raft, query, options)).await,
@@ -218,7 +219,7 @@ impl<R: Runtime> Router<R> {
         loop {
             {
                 let mut answer;
-                (answer, _held_list) = self.answer_as(requester, query, &view).await?;
+                (answer, _held_list) = self.answer_as(requester, query, &view, ReadPurpose::Watching).await?;
                 if is_planted("index-newer-than-body") {
                     answer.rows = planted_rows.replace(answer.rows.clone()).unwrap_or(answer.rows);
                 }

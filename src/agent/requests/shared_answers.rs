@@ -11,7 +11,7 @@ use crate::agent::shared_work::{SharedWork, SideThreads};
 use crate::agent::wire::{self, AgentResponse, Answered, Refusal, RowsOffer};
 use crate::logic::access::{AccessContext, answer_for, answer_from};
 use crate::logic::query::{
-    Answer, ListExtent, ListPlan, ListSubject, Query, ROW_BYTES, RowFilter, Rows, RowsIdentity, ServiceList, SharedRows, is_long,
+    Answer, LONG_FROM, ListExtent, ListPlan, ListSubject, Query, ROW_BYTES, RowFilter, Rows, RowsIdentity, ServiceList, SharedRows, is_long,
 };
 use crate::model::{Requester, Secret};
 use crate::raft::View;
@@ -36,7 +36,15 @@ pub(super) struct SharedAnswers {
     rows_visited: AtomicU64,
 }
 
-type ListKey = (ListExtent, ListReader, Query);
+/// The flag is set if the answer is made node by node.
+type ListKey = (ListExtent, ListReader, Query, bool);
+
+/// Whether the reader will want the answer again after a change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReadPurpose {
+    Once,
+    Watching,
+}
 
 /// All that decides which rows of a list somebody sees.
 #[derive(Clone)]
@@ -78,7 +86,7 @@ impl SharedAnswers {
     fn share(&self, query: &Query, (mut answer, hold): HeldAnswer) -> (HeldAnswer, usize) {
         let (rows, mut row_bytes) = (answer.rows.count(), ROW_BYTES);
         // Many tokens see the same rows. With one pointer to them they share the document, too.
-        let other = self.made.find(|(_, _, asked), _| asked == query).map(|(other, _)| other);
+        let other = self.made.find(|(_, _, asked, _), _| asked == query).map(|(other, _)| other);
         match other.filter(|other| other.marks == answer.marks && other.rows == answer.rows) {
             Some(other) => (answer.rows, row_bytes) = (other.rows, ROW_BYTES / 16),
             None if is_long(rows) => answer.rows.prepare_for_waiting(),
@@ -90,20 +98,38 @@ impl SharedAnswers {
 
 impl<R: Runtime> Router<R> {
     /// Answers `query` from `view` with what `requester` may see.
-    pub(super) async fn answer_as(&self, requester: &Requester, query: &Query, view: &Arc<View>) -> Result<HeldAnswer, Refusal> {
+    pub(super) async fn answer_as(
+        &self,
+        requester: &Requester,
+        query: &Query,
+        view: &Arc<View>,
+        purpose: ReadPurpose,
+    ) -> Result<HeldAnswer, Refusal> {
         let rights = self.access().rights_in(&view.state, requester)?;
         if let Some(extent) = query.extent(&view.state) {
-            return Box::pin(self.answer_once(extent, rights, query, view.clone())).await;
+            return Box::pin(self.answer_once(extent, rights, query, view.clone(), purpose)).await;
         }
         let answer = answer_for(query, &view.state, &rights, self.access())?;
         self.shared.count(answer.rows.count());
         Ok((answer, None))
     }
 
-    async fn answer_once(&self, extent: ListExtent, rights: Rights, query: &Query, view: Arc<View>) -> Result<HeldAnswer, Refusal> {
+    async fn answer_once(
+        &self,
+        extent: ListExtent,
+        rights: Rights,
+        query: &Query,
+        view: Arc<View>,
+        purpose: ReadPurpose,
+    ) -> Result<HeldAnswer, Refusal> {
+        // The first answer by node takes longer than a plain scan.
+        let by_node = purpose == ReadPurpose::Watching && query.node_scan(&view.state, !rights.reads_catalog()).is_some();
         let reader = ListReader { rights, key_list_policy: self.access().key_list_policy() };
-        let key = (extent, reader.clone(), query.clone());
+        let key = (extent, reader.clone(), query.clone(), by_node);
         let work = async {
+            if by_node {
+                return Box::pin(self.answer_by_node(reader, query.clone(), view)).await;
+            }
             if let Some((subject, choice)) = query.large_list(&view.state) {
                 return Box::pin(self.answer_from_list(subject, choice.clone(), reader, query.clone(), view)).await;
             }
@@ -118,6 +144,21 @@ impl<R: Runtime> Router<R> {
         self.shared.made.once::<R, _>(key, work).await
     }
 
+    async fn answer_by_node(&self, reader: ListReader, query: Query, view: Arc<View>) -> Result<(HeldAnswer, usize), Refusal> {
+        let (shared, hold) = (self.shared.clone(), self.shared.kept.of_catalog(&query, &reader.rights));
+        let mut kept = hold.by_node();
+        let rows = query.node_scan(&view.state, true).map_or(0, |scan| kept.rows_to_visit(scan, &view.state, LONG_FROM));
+        let update = move || {
+            let scan = query.node_scan(&view.state, true).expect("the caller has found it to be one");
+            let (answer, visited) = kept.update(scan, &view.state, &reader.rights);
+            debug_assert_eq!(Ok(&answer), answer_for(&query, &view.state, &reader.rights, &reader).as_ref(), "it is as if made anew");
+            shared.count(visited);
+            hold.keep_by_node(kept);
+            shared.share(&query, (answer, Some(hold)))
+        };
+        self.apart(rows, update).await
+    }
+
     async fn answer_from_list(
         &self,
         subject: ListSubject,
@@ -126,7 +167,7 @@ impl<R: Runtime> Router<R> {
         query: Query,
         view: Arc<View>,
     ) -> Result<(HeldAnswer, usize), Refusal> {
-        let (slot, hold) = self.shared.kept.of_state(subject.clone(), &query, &reader.rights);
+        let (slot, hold) = self.shared.kept.of_service(subject.clone(), &query, &reader.rights);
         let list = self.list_in(&slot, subject, &view).await?;
         let (shared, before) = (self.shared.clone(), hold.selection());
         let rows = before.rows_to_judge(&list.instances);
@@ -134,7 +175,7 @@ impl<R: Runtime> Router<R> {
         let select = move || {
             let (answer, selection) = answer_from(&list, &choice, &reader.rights, &before);
             debug_assert_eq!(Ok(&answer), answer_for(&query, &view.state, &reader.rights, &reader).as_ref(), "it is as if made anew");
-            hold.keep(selection);
+            hold.keep_selection(selection);
             shared.share(&query, (answer, Some(hold)))
         };
         self.apart(rows, select).await
@@ -173,7 +214,7 @@ impl<R: Runtime> Router<R> {
             let select = move || {
                 let selection = query.narrow_again(&instances, &before);
                 let taken = SharedRows::from(Rows::Instances(selection.taken()));
-                hold.keep(selection);
+                hold.keep_selection(selection);
                 let bytes = taken.count() * ROW_BYTES;
                 ((taken, hold), bytes)
             };

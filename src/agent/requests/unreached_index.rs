@@ -6,6 +6,7 @@
 //! the leader can tell the two apart, so this server asks it before it answers.
 
 use super::Router;
+use super::shared_answers::ReadPurpose;
 use crate::agent::wire::{Refusal, Relay};
 use crate::api::read::ReadOptions;
 use crate::logic::query::{Answer, Query};
@@ -45,7 +46,7 @@ impl<R: Runtime> Router<R> {
             () = sleep::<R>(pause) => {}
             () = self.stopping() => {}
         }
-        Ok(self.answer_as(&options.requester, query, &raft.view()).await?.0)
+        Ok(self.answer_as(&options.requester, query, &raft.view(), ReadPurpose::Once).await?.0)
     }
 
     /// Answers a stale read after an index that this server has not reached.
@@ -58,7 +59,7 @@ impl<R: Runtime> Router<R> {
         };
         match found {
             Some(IndexLookup::Here(view)) => self.answer_or_wait_until(raft, view, query, options, until).await,
-            Some(IndexLookup::Nowhere) | None => Ok(self.answer_as(&options.requester, query, &raft.view()).await?.0),
+            Some(IndexLookup::Nowhere) | None => Ok(self.answer_as(&options.requester, query, &raft.view(), ReadPurpose::Once).await?.0),
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! The matches here name every variant, so a new query or command does not compile until it says what it needs.
 
+mod by_node;
 mod catalog;
 mod filter;
 mod local;
@@ -13,6 +14,7 @@ mod tests;
 mod update;
 mod write;
 
+pub use by_node::AnswerByNode;
 pub use filter::{filter_rows, filter_txn};
 pub use local::{authorize_local, sees_local_check, unknown_target};
 pub use outage::rights_in_outage;

@@ -124,8 +124,7 @@ impl RestrictedRead<'_> {
         answer.filtered = filter_rows(&mut answer.rows, self.rights);
         // Whether rows were hidden must not depend on `filter=`, or hidden rows could be read by guessing, one
         // expression after the other.
-        let sees_catalog = self.rights.reads_all(Resource::Node) && self.rights.reads_all(Resource::Service);
-        if let Some(all) = (!answer.filtered && !sees_catalog).then(|| without_guesses(query)).flatten() {
+        if let Some(all) = (!answer.filtered && !self.rights.reads_catalog()).then(|| without_guesses(query)).flatten() {
             answer.filtered = filter_rows(&mut all.answer(self.state).rows, self.rights);
         }
         answer

@@ -1,4 +1,4 @@
-use super::{Unprotected, answer_for, answer_from, authorize_write, rights_in_outage};
+use super::{AnswerByNode, Unprotected, answer_for, answer_from, authorize_write, rights_in_outage};
 use crate::acl::{Grant, GrantedPolicy, Resource, Rights};
 use crate::api::{registration, txn};
 use crate::config::{AclSettings, DefaultPolicy, DownPolicy};
@@ -170,11 +170,17 @@ fn the_down_policy_decides_once_the_ttl_is_over() {
 struct ListFollower {
     list: Option<Arc<ServiceList>>,
     selection: Selection,
+    by_node: AnswerByNode,
 }
 
 impl ListFollower {
     /// Compares its answer with one that is made anew. Tells how many rows it copied and judged.
     fn follow(&mut self, query: &Query, state: &State, rights: &Rights) -> usize {
+        if let Some(scan) = query.node_scan(state, true) {
+            let (answer, visited) = self.by_node.update(scan, state, rights);
+            assert_eq!(answer, read(query, state, rights), "{query:?}");
+            return visited;
+        }
         let Some((subject, choice)) = query.large_list(state) else { return 0 };
         let (list, copied) = match self.list.take() {
             Some(known) if known.is_of(state) => (known, 0),
@@ -186,7 +192,7 @@ impl ListFollower {
         let judged = self.selection.rows_to_judge(&list.instances);
         let (answer, selection) = answer_from(&list, choice, rights, &self.selection);
         assert_eq!(answer, read(query, state, rights), "{query:?}");
-        *self = ListFollower { list: Some(list), selection };
+        (self.list, self.selection) = (Some(list), selection);
         copied + judged
     }
 }
@@ -211,7 +217,16 @@ proptest! {
             RowFilter { node_meta: vec![("rack".to_owned(), "x".to_owned())], ..RowFilter::default() },
         ];
         let queries = choices.map(|choice| {
-            [Query::HealthService { service: "S".into(), choice: choice.clone() }, Query::CatalogService { service: "s".into(), choice }]
+            let (service, choice) = (|| "S".to_owned(), || choice.clone());
+            [
+                Query::HealthService { service: service(), choice: choice() },
+                Query::CatalogService { service: service(), choice: choice() },
+                Query::HealthChecks { service: service(), choice: choice() },
+                Query::HealthState { state: "any".to_owned(), choice: choice() },
+                Query::HealthState { state: "critical".to_owned(), choice: choice() },
+                Query::CatalogNodes { choice: choice() },
+                Query::CatalogServices { choice: choice() },
+            ]
         });
         let without_a = rights("service:s:read node_prefix::read node:a:deny");
         let like = |grant: Grant| Rights::of(Arc::new(grant), DefaultPolicy::Deny);
@@ -256,6 +271,26 @@ fn an_update_visits_the_rows_near_a_change_until_that_is_forgotten() {
         }
         assert_eq!(late.follow(&query, &state, &rights), 4_000, "a service of 2,000 remembers 124 changes at most");
     }
+}
+
+#[test]
+fn a_filter_over_the_catalog_visits_the_changed_node_until_that_is_forgotten() {
+    let (mut state, _) = large_service(20, "primary");
+    let query = Query::CatalogServices { choice: RowFilter { filter: "new in ServiceTags".to_owned(), ..RowFilter::default() } };
+    let follow = |follower: &mut ListFollower, state: &State| follower.follow(&query, state, &Rights::UNRESTRICTED);
+    let [mut awake, mut late] = [(); 2].map(|()| ListFollower::default());
+    assert_eq!([follow(&mut awake, &state), follow(&mut late, &state)], [2_100; 2]);
+    for changed in 0..200 {
+        apply(&mut state, tagged(changed / 2 * 7, 20, ["new", "gone"][changed % 2]));
+        assert_eq!(follow(&mut awake, &state), 21);
+    }
+    assert_eq!(follow(&mut late, &state), 2_100);
+    // One command that changes more nodes than are remembered.
+    let set = |node| format!(r#"{{"Service":{{"Verb":"set","Node":"n{}","Service":{{"Service":"s{node}","Tags":["new"]}}}}}}"#, node % 100);
+    let ops = format!("[{}]", (0..200).map(set).collect::<Vec<_>>().join(","));
+    let txn::Txn::Changes(ops) = txn::parse(ops.as_bytes(), txn::TxnLimits { ops: 200, value: 64 }).unwrap() else { panic!("it writes") };
+    state.apply(state.last_change() + 1, &Stamped { at: Timestamp::default(), command: Command::Txn(ops) });
+    assert_eq!(follow(&mut awake, &state), 2_300);
 }
 
 #[test]

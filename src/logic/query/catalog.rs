@@ -3,7 +3,8 @@
 use super::{Answer, Instance, NodeServices, RowFilter, RowShape, Rows, WholeNode};
 use crate::state::checks::Check;
 use crate::state::nodes::{Node, fold};
-use crate::state::services::{ChangedPlace, Service};
+use crate::state::recent_changes::ChangedPlace;
+use crate::state::services::Service;
 use crate::state::{IndexMarks, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -32,7 +33,11 @@ pub(super) fn services(state: &State, choice: &RowFilter) -> Answer {
         }
     }
     let names = names.into_iter().map(|(name, tags)| (name, tags.into_iter().collect())).collect();
-    Answer::new(IndexMarks::at(state.services().index().max(state.nodes().index())), Rows::ServiceNames(names))
+    Answer::new(marks_of_chosen_services(state), Rows::ServiceNames(names))
+}
+
+pub(super) fn marks_of_chosen_services(state: &State) -> IndexMarks {
+    IndexMarks::at(state.services().index().max(state.nodes().index()))
 }
 
 /// The instances of a service without their checks.

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The word that asks for checks however they stand.
-const ANY: &str = "any";
+pub(super) const ANY: &str = "any";
 
 /// The instances of a service, each with its node's checks and its own.
 pub(super) fn service(state: &State, name: &str, choice: &RowFilter) -> Answer {
@@ -27,12 +27,16 @@ pub(super) fn checks(state: &State, name: &str, choice: &RowFilter) -> Answer {
         checks.extend(seat.own.iter().filter(|check| chooser.takes_check(Some(seat.node), check)).cloned());
     }
     checks.sort_by(|one, other| one.place().cmp(&other.place()));
+    Answer::new(marks_of_checks(state, name, choice), Rows::Checks(checks))
+}
+
+pub(super) fn marks_of_checks(state: &State, name: &str, choice: &RowFilter) -> IndexMarks {
     let marks = state.services().marks_of_checks(name);
     let (table, changed) = match choice.node_meta.is_empty() {
         true => (state.checks().index(), marks.changed),
         false => (state.checks().index().max(state.nodes().index()), marks.changed.max(state.services().marks_of_rows(name).changed)),
     };
-    Answer::new(IndexMarks { index: table.max(changed), changed }, Rows::Checks(checks))
+    IndexMarks { index: table.max(changed), changed }
 }
 
 /// The checks that count for a service, with their changes. Those of a node come once, however many instances it has.
@@ -61,8 +65,12 @@ pub(super) fn state(state: &State, word: &str, choice: &RowFilter) -> Answer {
         ANY => state.checks().iter().filter(takes).cloned().collect(),
         word => state.checks().standing(&CatalogStatus::parse(word)).filter(takes).cloned().collect(),
     };
-    let nodes = if by_node { state.nodes().index() } else { 0 };
-    Answer::new(IndexMarks::at(state.checks().index().max(nodes)), Rows::Checks(checks))
+    Answer::new(marks_of_state(state, choice), Rows::Checks(checks))
+}
+
+pub(super) fn marks_of_state(state: &State, choice: &RowFilter) -> IndexMarks {
+    let nodes = if choice.node_meta.is_empty() { 0 } else { state.nodes().index() };
+    IndexMarks::at(state.checks().index().max(nodes))
 }
 
 /// The checks of a node and of its instances.

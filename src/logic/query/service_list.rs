@@ -2,10 +2,9 @@
 
 use super::instance_list::chunk_rows;
 use super::{Instance, InstanceList, ListBuilder, Query, RowFilter, RowShape};
-use crate::model::Index;
 use crate::model::simulation::reached;
 use crate::state::nodes::fold;
-use crate::state::services::{ChangedPlace, RecentChanges, is_large};
+use crate::state::recent_changes::{ChangeCursor, ChangedPlace, is_large};
 use crate::state::{IndexMarks, State};
 use std::ops::Range;
 use std::sync::Arc;
@@ -22,11 +21,6 @@ impl ListSubject {
     /// The shape of its rows for a filter.
     pub fn shape(&self) -> RowShape {
         if self.with_checks { RowShape::Instances } else { RowShape::CatalogServices }
-    }
-
-    /// Rises with every change of the service. Indexes from before a restore say nothing about what came after it.
-    fn version(&self, state: &State) -> (Index, Index) {
-        (state.restored_at(), state.services().marks_of_health(&self.service).index)
     }
 
     fn marks(&self, state: &State) -> IndexMarks {
@@ -60,8 +54,7 @@ pub struct ServiceList {
     pub instances: InstanceList,
     /// How current an answer is that is made of it.
     pub marks: IndexMarks,
-    version: (Index, Index),
-    recent: RecentChanges,
+    cursor: ChangeCursor,
 }
 
 /// The rows of a list that another state has otherwise, and their place.
@@ -80,22 +73,17 @@ pub struct ListPlan {
 impl ServiceList {
     /// Whether it shows `state`.
     pub fn is_of(&self, state: &State) -> bool {
-        self.version == self.subject.version(state)
+        self.cursor.position() == state.service_cursor(&self.subject.service).position()
     }
 
     /// Whether it shows a later state than `other`.
     pub fn is_newer_than(&self, other: &ServiceList) -> bool {
-        self.version > other.version
+        self.cursor.position() > other.cursor.position()
     }
 
-    /// What differs in `state`. That may be older: readers on two threads do not take their views in order.
     fn differences(&self, state: &State) -> Option<Vec<Difference>> {
-        let ((own_restore, own), (restore, index)) = (self.version, self.subject.version(state));
-        if own_restore != restore {
-            return None;
-        }
-        let places = if own < index { state.services().recent_changes(&self.subject.service).after(own) } else { self.recent.after(index) };
-        Some(places?.into_iter().map(|place| (self.rows_at(&place), place)).collect())
+        let places = self.cursor.changes_to(&state.service_cursor(&self.subject.service))?;
+        Some(places.into_iter().map(|place| (self.rows_at(&place), place)).collect())
     }
 
     fn rows_at(&self, place: &ChangedPlace) -> Range<usize> {
@@ -132,8 +120,8 @@ impl ListPlan {
             }
         };
         let (instances, copied) = made.expect("the rows that differ were found in this list");
-        let (marks, version, recent) = (subject.marks(state), subject.version(state), state.services().recent_changes(&subject.service));
-        (ServiceList { subject, instances, marks, version, recent }, copied)
+        let (marks, cursor) = (subject.marks(state), state.service_cursor(&subject.service));
+        (ServiceList { subject, instances, marks, cursor }, copied)
     }
 }
 

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock, Weak};
 /// Fewer rows are made again about as quickly as they are found among the shared ones.
 const SHARED_FROM: usize = 32;
 /// So many rows take about a millisecond, for which no other request should wait.
-const LONG_FROM: usize = 512;
+pub const LONG_FROM: usize = 512;
 
 /// Whether an answer of so many rows is made once for all who want it.
 pub fn is_worth_sharing(rows: usize) -> bool {

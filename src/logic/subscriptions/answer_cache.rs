@@ -2,7 +2,7 @@
 
 use super::delta::Delta;
 use crate::acl::Rights;
-use crate::logic::access::{AccessContext, answer_for, answer_from};
+use crate::logic::access::{AccessContext, AnswerByNode, answer_for, answer_from};
 use crate::logic::query::{Answer, ListPlan, ListSubject, Query, Selection, ServiceList};
 use crate::model::Index;
 use crate::state::State;
@@ -27,29 +27,31 @@ struct ViewReader {
     rows_visited: u64,
 }
 
-/// What a view took from the list of a large service.
-type ViewSelection = Option<(ListSubject, Selection)>;
+/// What makes the next answer of a view cheap.
+#[derive(Debug, Default)]
+struct ViewMemory {
+    /// What it took from the list of a large service.
+    selection: Option<(ListSubject, Selection)>,
+    by_node: Option<Box<AnswerByNode>>,
+}
 
 impl ViewReader {
     /// `kept` is from the last time, with the same rights, and is renewed.
-    fn read(
-        &mut self,
-        view: &Query,
-        kept: &mut ViewSelection,
-        state: &State,
-        rights: &Rights,
-        access: &dyn AccessContext,
-    ) -> Option<Answer> {
-        let before = kept.take().map(|(_, selection)| selection).unwrap_or_default();
+    fn read(&mut self, view: &Query, kept: &mut ViewMemory, state: &State, rights: &Rights, access: &dyn AccessContext) -> Option<Answer> {
+        let before = std::mem::take(kept);
         let query = if let Query::ViewOf { view, .. } = view { view.query() } else { view.clone() };
-        let Some((subject, choice)) = query.large_list(state) else {
+        let (answer, visited) = if let Some((subject, choice)) = query.large_list(state) {
+            let (list, before) = (self.list(&subject, state), before.selection.map(|(_, selection)| selection).unwrap_or_default());
+            let (answer, selection) = answer_from(&list, choice, rights, &before);
+            kept.selection = Some((subject, selection));
+            (answer, before.rows_to_judge(&list.instances))
+        } else if let Some(scan) = query.node_scan(state, !rights.reads_catalog()) {
+            kept.by_node.insert(before.by_node.unwrap_or_default()).update(scan, state, rights)
+        } else {
             return answer_for(view, state, rights, access).ok().inspect(|answer| self.rows_visited += answer.rows.count() as u64);
         };
-        let list = self.list(&subject, state);
-        self.rows_visited += before.rows_to_judge(&list.instances) as u64;
-        let (answer, selection) = answer_from(&list, choice, rights, &before);
         debug_assert_eq!(Some(&answer), answer_for(view, state, rights, access).ok().as_ref(), "it is as if made anew");
-        *kept = Some((subject, selection));
+        self.rows_visited += visited as u64;
         Some(answer)
     }
 
@@ -75,7 +77,7 @@ struct CacheEntry {
     checked: Index,
     /// The rights that it was filtered by.
     rights: Rights,
-    selection: ViewSelection,
+    memory: ViewMemory,
 }
 
 /// One answer of a view.
@@ -120,10 +122,10 @@ impl AnswerCache {
         let rights = access.rights_of(state, view.viewer()).ok()?;
         let Some(entry) = self.entries.get_mut(view) else {
             self.serial += 1;
-            let mut selection = None;
-            let answer = self.reader.read(view, &mut selection, state, &rights, access)?;
+            let mut memory = ViewMemory::default();
+            let answer = self.reader.read(view, &mut memory, state, &rights, access)?;
             let version = Arc::new(AnswerVersion { serial: self.serial, answer, step: None, whole: OnceLock::new() });
-            self.entries.insert(view.clone(), CacheEntry { version: version.clone(), checked: index, rights, selection });
+            self.entries.insert(view.clone(), CacheEntry { version: version.clone(), checked: index, rights, memory });
             return Some((version, index));
         };
         // A reload changes rights without a change of the state.
@@ -133,7 +135,9 @@ impl AnswerCache {
             return Some((entry.version.clone(), entry.checked));
         }
         (entry.checked, entry.rights) = (index, rights.clone());
-        entry.selection.take_if(|_| !same_rights);
+        if !same_rights {
+            entry.memory = ViewMemory::default();
+        }
         // What has not changed has the same index of its last change, as long as the history is the same; it is within
         // a server's life.
         let old = &entry.version;
@@ -141,7 +145,7 @@ impl AnswerCache {
             Some(marks) if marks == old.answer.marks => return Some((old.clone(), index)),
             // Other rows of the table changed: clients are told a higher index, but the rows need not be read again.
             Some(marks) if marks.changed == old.answer.marks.changed => Answer { marks, ..old.answer.clone() },
-            Some(_) | None => self.reader.read(view, &mut entry.selection, state, &rights, access)?,
+            Some(_) | None => self.reader.read(view, &mut entry.memory, state, &rights, access)?,
         };
         let delta = Delta::between(&old.answer, &answer);
         if answer.filtered != old.answer.filtered || delta.as_ref().is_none_or(|delta| !delta.is_idle(&old.answer)) {
@@ -160,7 +164,8 @@ impl AnswerCache {
     /// Takes down what nobody holds any more.
     pub fn tidy(&mut self) {
         self.entries.retain(|_, entry| Arc::strong_count(&entry.version) > 1);
-        let used: BTreeSet<_> = self.entries.values().filter_map(|entry| entry.selection.as_ref()).map(|(subject, _)| subject).collect();
+        let used: BTreeSet<_> =
+            self.entries.values().filter_map(|entry| entry.memory.selection.as_ref()).map(|(subject, _)| subject).collect();
         self.reader.lists.retain(|subject, _| used.contains(subject));
     }
 }

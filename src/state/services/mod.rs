@@ -1,9 +1,7 @@
 //! The catalog's service instances.
 
-mod changed;
 mod row;
 
-pub use changed::{ChangedPlace, RecentChanges, is_large};
 pub(crate) use row::{InstanceLabel, SharedService};
 pub use row::{Service, TaggedAddress};
 
@@ -13,6 +11,7 @@ use super::checks::{Check, CheckTable, OwnChecks};
 use super::invariants::count_names;
 use super::node_key::folded;
 use super::order::{Ordered, RowKey, RowOrder};
+use super::recent_changes::{ChangedPlace, RecentChanges};
 use super::removed_names::RemovedNames;
 use crate::model::{Index, Table, Topic, Touched};
 use imbl::OrdMap;
@@ -126,7 +125,7 @@ impl Services {
     }
 
     /// Where a large service changed lately.
-    pub fn recent_changes(&self, name: &str) -> RecentChanges {
+    pub(super) fn recent_changes(&self, name: &str) -> RecentChanges {
         self.names.get(&*folded(name)).map(|name| name.recent.clone()).unwrap_or_default()
     }
 

@@ -1,0 +1,109 @@
+//! Queries that filter rows from all over the catalog, answered for one node at a time.
+
+use super::catalog::{self, seats_at};
+use super::{Instance, PreparedFilter, Query, RowFilter, RowShape, Rows, health};
+use crate::model::CatalogStatus;
+use crate::state::recent_changes::{ChangeCursor, ChangedPlace, is_large};
+use crate::state::{IndexMarks, State};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A query whose answer is the sum of what each node gives to it.
+#[derive(Debug, Clone, Copy)]
+pub struct NodeScan<'a> {
+    rows: ScannedRows<'a>,
+    /// Which of the rows are wanted.
+    pub choice: &'a RowFilter,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum ScannedRows<'a> {
+    Nodes,
+    ServiceNames,
+    /// With this status, or `any`.
+    ChecksIn(&'a str),
+    /// Of the instances of this service.
+    ChecksOf(&'a str),
+}
+
+impl Query {
+    /// `None` unless it is such a query, goes through many rows in `state`, and may leave out most of them: by its
+    /// filter, or because its reader `is_restricted`.
+    pub fn node_scan(&self, state: &State, is_restricted: bool) -> Option<NodeScan<'_>> {
+        let (rows, choice, count) = match self {
+            Query::CatalogNodes { choice } => (ScannedRows::Nodes, choice, state.nodes().len()),
+            // Without a filter the state has the names ready.
+            Query::CatalogServices { choice } if !choice.takes_all() => (ScannedRows::ServiceNames, choice, state.services().len()),
+            Query::HealthState { state: word, choice } => (ScannedRows::ChecksIn(word), choice, state.checks().len()),
+            Query::HealthChecks { service, choice } => (ScannedRows::ChecksOf(service), choice, state.services().count_named(service)),
+            _ => return None,
+        };
+        (is_large(count) && (is_restricted || !choice.takes_all())).then_some(NodeScan { rows, choice })
+    }
+}
+
+impl NodeScan<'_> {
+    /// The shape of its rows for a filter.
+    pub fn shape(&self) -> RowShape {
+        match self.rows {
+            ScannedRows::Nodes => RowShape::Nodes,
+            ScannedRows::ServiceNames => RowShape::CatalogServices,
+            ScannedRows::ChecksIn(_) | ScannedRows::ChecksOf(_) => RowShape::Checks,
+        }
+    }
+
+    /// Where `state` stands among the changes that matter to it.
+    pub fn cursor(&self, state: &State) -> ChangeCursor {
+        if let ScannedRows::ChecksOf(service) = self.rows { state.service_cursor(service) } else { state.catalog_cursor() }
+    }
+
+    /// How current its answer is.
+    pub fn marks(&self, state: &State) -> IndexMarks {
+        let marks = match self.rows {
+            ScannedRows::Nodes => IndexMarks::at(state.nodes().index()),
+            ScannedRows::ServiceNames => catalog::marks_of_chosen_services(state),
+            ScannedRows::ChecksIn(_) => health::marks_of_state(state, self.choice),
+            ScannedRows::ChecksOf(service) => health::marks_of_checks(state, service, self.choice),
+        };
+        marks.at_least(state.restored_at())
+    }
+
+    /// The names, in lower case, of all nodes that may give it anything.
+    pub fn nodes(&self, state: &State) -> BTreeSet<Arc<str>> {
+        let names: BTreeSet<&str> = match self.rows {
+            ScannedRows::ChecksOf(service) => state.services().named(service).map(|row| row.folded_node()).collect(),
+            ScannedRows::Nodes | ScannedRows::ServiceNames | ScannedRows::ChecksIn(_) => return state.nodes().names().cloned().collect(),
+        };
+        names.into_iter().map(Arc::from).collect()
+    }
+
+    /// What `chooser` takes of the node `name`, which need not be there, and how many rows it saw. A service is named
+    /// once for each instance.
+    pub fn rows_of(&self, state: &State, name: &Arc<str>, chooser: &PreparedFilter<'_>) -> (Rows, usize) {
+        let (node, mut seen) = (state.nodes().at(name), 1);
+        let takes_check = |check: &&Arc<_>| chooser.takes_check(node.map(|node| &**node), check);
+        let rows = match self.rows {
+            ScannedRows::Nodes => Rows::Nodes(node.filter(|node| chooser.takes_node(node)).cloned().into_iter().collect()),
+            ScannedRows::ServiceNames => {
+                let services = state.services().on(name).inspect(|_| seen += 1);
+                let instances = services.filter_map(|row| Some(Instance { node: node?.clone(), service: row.clone(), checks: Vec::new() }));
+                let taken = instances.filter(|instance| chooser.takes_instance(instance));
+                Rows::ServiceNames(taken.map(|Instance { service, .. }| (service.name().clone(), service.tags().to_vec())).collect())
+            }
+            ScannedRows::ChecksIn(word) => {
+                let status = (word != health::ANY).then(|| CatalogStatus::parse(word));
+                let checks = state.checks().on(name).inspect(|_| seen += 1);
+                let standing = checks.filter(|check| status.as_ref().is_none_or(|status| check.status() == status));
+                Rows::Checks(standing.filter(takes_check).cloned().collect())
+            }
+            ScannedRows::ChecksOf(service) => {
+                let place = ChangedPlace { node: name.clone(), id: None };
+                let own = seats_at(state, service, Some(&place)).inspect(|_| seen += 1).flat_map(|seat| seat.own);
+                let mut checks: Vec<_> = own.filter(takes_check).cloned().collect();
+                checks.sort_by(|one, other| one.place().cmp(&other.place()));
+                Rows::Checks(checks)
+            }
+        };
+        (rows, seen)
+    }
+}
