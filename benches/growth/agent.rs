@@ -99,8 +99,14 @@ impl Agent {
 
     /// Processor time of the threads that still run.
     pub fn micros(&self) -> f64 {
+        self.micros_by_thread().iter().map(|(_, micros)| micros).sum()
+    }
+
+    /// The same with the ID of each thread, the oldest thread first.
+    pub fn micros_by_thread(&self) -> Vec<(u64, f64)> {
         let threads = fs::read_dir(format!("/proc/{}/task", self.process.id())).expect("a running agent").flatten();
-        threads.filter_map(|thread| fs::read_to_string(thread.path().join("schedstat")).ok()).map(|line| first_number(&line) / 1e3).sum()
+        let micros = |thread: &fs::DirEntry| Some(first_number(&fs::read_to_string(thread.path().join("schedstat")).ok()?) / 1e3);
+        threads.filter_map(|thread| Some((thread.file_name().to_str()?.parse().ok()?, micros(&thread)?))).collect()
     }
 
     fn counts(&self) -> Usage {

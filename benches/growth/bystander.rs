@@ -1,6 +1,6 @@
 //! One client does something large while another reads a key every 10 ms.
 
-use super::agent::{Agent, Usage};
+use super::agent::{Agent, Usage, wait_until};
 use super::dimensions::{fill_keys, instance};
 use serde_json::json;
 use std::time::{Duration, Instant};
@@ -72,6 +72,31 @@ pub fn ask_template(regexp: &str, bytes: usize) -> Disturbance {
     let query = json!({"Name": "g", "Template": template, "Service": {"Service": "${match(1)}".repeat(3_000)}});
     agent.connect().call("POST", "/v1/query", &query.to_string()).ok();
     beside_a_reader(&agent, || agent.connect().call("GET", &format!("/v1/query/g{}/execute", "a".repeat(bytes)), "").length)
+}
+
+/// Two clients at once ask for `path` with a regular expression that needs 25 ms for each of `checks` outputs.
+pub fn ask_slow_filter(checks: usize, path: &str) -> Disturbance {
+    let agent = Agent::server();
+    register_long_outputs(&agent, checks);
+    beside_a_reader(&agent, || {
+        let mut clients = [agent.connect(), agent.connect()];
+        clients.iter_mut().zip(0..).for_each(|(client, number)| client.send("GET", &slow_filter(path, number), ""));
+        clients.iter_mut().map(|client| client.receive().ok().length).sum()
+    })
+}
+
+/// Instances of `web` at `agent`, each with a check whose output is 4,000 times `a` or `b`, without a pattern.
+pub fn register_long_outputs(agent: &Agent, checks: usize) {
+    let output: String = (0..4_000_u64).map(|n| if n.pow(3) % 1_009 % 2 == 0 { 'a' } else { 'b' }).collect();
+    let service = |n| json!({"ID": format!("web{n}"), "Name": "web", "Check": {"TTL": "1h"}});
+    agent.put_all(checks, |n| ("/v1/agent/service/register".to_owned(), service(n)));
+    agent.put_all(checks, |n| (format!("/v1/agent/check/update/service:web{n}"), json!({"Status": "passing", "Output": output})));
+    wait_until("the catalog has them", || agent.connect().get("/v1/health/checks/web").length > 4_000 * checks as u64);
+}
+
+/// `path` ends where the selector of the output belongs. Different `number`s share no answer.
+pub fn slow_filter(path: &str, number: usize) -> String {
+    format!("{path}Output%20matches%20%22%5Bab%5D*a%5Bab%5D%7B200%7Dc{number}%22")
 }
 
 /// Deletes a million keys by a transaction of 100 prefixes, each of which begins and ends among other keys.

@@ -43,6 +43,8 @@ fn main() {
     show("the same, passed on to the server", bystander::change_watched(10_000, 200, catalog, true));
     show("asks a template for a name of 60 kB", bystander::ask_template("^g(.*)$", 60_000));
     show("asks a slow template for a name of 1 kB", bystander::ask_template("(.{1,253})$", 1_000));
+    show("filters 20 checks by a slow regular expression", bystander::ask_slow_filter(20, "/v1/health/checks/web?filter="));
+    show("the same among the agent's own", bystander::ask_slow_filter(20, "/v1/agent/checks?filter="));
 }
 
 fn show(what: &str, Disturbance { longest_wait, cost: Usage { micros, rows, bytes, .. }, answer }: Disturbance) {

@@ -133,20 +133,20 @@ impl<R: Runtime> Router<R> {
             if let Some((subject, choice)) = query.large_list(&view.state) {
                 return Box::pin(self.answer_from_list(subject, choice.clone(), reader, query.clone(), view)).await;
             }
-            let (shared, query) = (self.shared.clone(), query.clone());
+            let (shared, is_slow, query) = (self.shared.clone(), query.may_be_slow(), query.clone());
             let make = move || {
                 let answer = answer_for(&query, &view.state, &reader.rights, &reader)?;
                 shared.count(extent.rows.max(answer.rows.count()));
                 Ok(shared.share(&query, (answer, None)))
             };
-            self.apart(extent.rows, make).await?
+            self.filter_apart(is_slow, extent.rows, make).await?
         };
         self.shared.made.once::<R, _>(key, work).await
     }
 
     async fn answer_by_node(&self, reader: ListReader, query: Query, view: Arc<View>) -> Result<(HeldAnswer, usize), Refusal> {
         let (shared, hold) = (self.shared.clone(), self.shared.kept.of_catalog(&query, &reader.rights));
-        let mut kept = hold.by_node();
+        let (mut kept, is_slow) = (hold.by_node(), query.may_be_slow());
         let rows = query.node_scan(&view.state, true).map_or(0, |scan| kept.rows_to_visit(scan, &view.state, LONG_FROM));
         let update = move || {
             let scan = query.node_scan(&view.state, true).expect("the caller has found it to be one");
@@ -156,7 +156,7 @@ impl<R: Runtime> Router<R> {
             hold.keep_by_node(kept);
             shared.share(&query, (answer, Some(hold)))
         };
-        self.apart(rows, update).await
+        self.filter_apart(is_slow, rows, update).await
     }
 
     async fn answer_from_list(
@@ -169,7 +169,7 @@ impl<R: Runtime> Router<R> {
     ) -> Result<(HeldAnswer, usize), Refusal> {
         let (slot, hold) = self.shared.kept.of_service(subject.clone(), &query, &reader.rights);
         let list = self.list_in(&slot, subject, &view).await?;
-        let (shared, before) = (self.shared.clone(), hold.selection());
+        let (shared, before, is_slow) = (self.shared.clone(), hold.selection(), choice.may_be_slow());
         let rows = before.rows_to_judge(&list.instances);
         shared.count(rows);
         let select = move || {
@@ -178,7 +178,7 @@ impl<R: Runtime> Router<R> {
             hold.keep_selection(selection);
             shared.share(&query, (answer, Some(hold)))
         };
-        self.apart(rows, select).await
+        self.filter_apart(is_slow, rows, select).await
     }
 
     async fn list_in(&self, slot: &ListSlot, subject: ListSubject, view: &Arc<View>) -> Result<Arc<ServiceList>, Refusal> {
@@ -197,18 +197,27 @@ impl<R: Runtime> Router<R> {
     }
 
     async fn apart<T: Send + 'static>(&self, rows: usize, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
-        self.shared.threads.run::<R, T>(is_long(rows), work).await.map_err(Refusal::Refused)
+        self.filter_apart(false, rows, work).await
+    }
+
+    async fn filter_apart<T: Send + 'static>(
+        &self,
+        is_slow: bool,
+        rows: usize,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Refusal> {
+        self.shared.threads.run::<R, T>(is_long(rows) || is_slow, work).await.map_err(Refusal::Refused)
     }
 
     /// [`Query::narrow`], once for all readers of a long copy of `view`, and only where it has changed.
     pub(in crate::agent) async fn narrow(&self, query: &Query, view: &Query, wide: &Answer) -> HeldAnswer {
         let own = wide.rows.clone();
         let (Some(identity), Rows::Instances(instances)) = (own.identity().filter(|_| query.narrows()), &*own) else {
-            return (query.narrow(wide), None);
+            return (self.with_filter(query, wide, Query::narrow).await, None);
         };
         let work = async {
             let (hold, query, instances) = (self.shared.kept.of_copy(view, query), query.clone(), instances.clone());
-            let before = hold.selection();
+            let (before, is_slow) = (hold.selection(), query.may_be_slow());
             let rows = before.rows_to_judge(&instances);
             self.shared.count(rows);
             let select = move || {
@@ -218,10 +227,26 @@ impl<R: Runtime> Router<R> {
                 let bytes = taken.count() * ROW_BYTES;
                 ((taken, hold), bytes)
             };
-            self.apart(rows, select).await
+            self.filter_apart(is_slow, rows, select).await
         };
         let narrowed = Box::pin(self.shared.narrowed.once::<R, _>((identity, query.clone()), work)).await;
         narrowed.map_or_else(|_| (query.narrow(wide), None), |(rows, hold)| (Answer { rows, ..*wide }, Some(hold)))
+    }
+
+    /// What `filter` makes of `wide`. If the filter of `query` may be slow, it holds up no other request.
+    pub(in crate::agent) async fn with_filter<T: Send + 'static>(
+        &self,
+        query: &Query,
+        wide: &Answer,
+        filter: impl Fn(&Query, &Answer) -> T + Clone + Send + 'static,
+    ) -> T {
+        if query.may_be_slow() {
+            let (query, wide, filter) = (query.clone(), wide.clone(), filter.clone());
+            if let Ok(found) = Box::pin(self.filter_apart(true, 0, move || filter(&query, &wide))).await {
+                return found;
+            }
+        }
+        filter(query, wide)
     }
 
     /// Rows of another datacenter with their `wan` addresses, once for all who have the same.

@@ -77,7 +77,7 @@ impl<R: Runtime> Subscriptions<R> {
                 Ok(()) = verdicts.changed(), if options.min_index > 0 => {}
                 () = async { sleep::<R>(OUTAGE_WAIT).await }, if maybe_unseen.is_some() => unseen = maybe_unseen.take(),
             }
-            if let Ok((answered, is_news)) = Box::pin(self.read_overlaid(query, options, before.as_deref())).await
+            if let Ok((answered, is_news)) = Box::pin(self.read_overlaid(query, options, before.as_ref())).await
                 && (is_news || unseen.is_some_and(|own| own.is_revised || answered.has_own_verdicts))
             {
                 return Ok(QueryAnswer { has_own_verdicts: true, ..answered });
@@ -90,17 +90,19 @@ impl<R: Runtime> Subscriptions<R> {
         &self,
         query: &Query,
         options: &ReadOptions,
-        before: Option<&OwnVerdicts>,
+        before: Option<&Arc<OwnVerdicts>>,
     ) -> Result<(QueryAnswer, bool), Refusal> {
         // A client agent waits for a service in its copy. That is also what it has when no server answers.
         let from_copy = options.cached.is_none() && options.min_index > 0 && query.is_streamed() && self.router.raft().is_none();
         let at_once = ReadOptions { min_index: 0, cached: options.cached.or(from_copy.then(Default::default)), ..options.clone() };
         let wide = self.read_catalog(&OwnVerdicts::widen(query), &at_once).await?;
-        let with = |verdicts: Option<&OwnVerdicts>| -> Answer {
-            verdicts.map_or_else(|| query.narrow(&wide.answer), |own| own.answer(query, &wide.answer))
+        let (now, before) = (self.own_verdicts(query), before.cloned());
+        let overlay = move |query: &Query, wide: &Answer| {
+            let with = |verdicts: Option<&OwnVerdicts>| verdicts.map_or_else(|| query.narrow(wide), |own| own.answer(query, wide));
+            let answer = with(now.as_deref());
+            (answer != with(None), answer != with(before.as_deref()), answer)
         };
-        let answer = with(self.own_verdicts(query).as_deref());
-        let (has_own_verdicts, is_news) = (answer != with(None), answer != with(before));
+        let (has_own_verdicts, is_news, answer) = self.router.with_filter(query, &wide.answer, overlay).await;
         Ok((QueryAnswer { answer, has_own_verdicts, ..wide }, is_news))
     }
 }

@@ -101,6 +101,11 @@ impl RowFilter {
         PreparedFilter { choice: self, subject, tags: self.tags.iter().map(|tag| tag.to_lowercase()).collect(), expression }
     }
 
+    /// Whether a few rows may take it long. `(a|b)*a(a|b){200}c` needs 25 ms for the output of one check.
+    pub fn may_be_slow(&self) -> bool {
+        self.filter.contains("matches")
+    }
+
     /// Whether it takes everything, so that no row need be looked at.
     pub fn takes_all(&self) -> bool {
         self.health == HealthFilter::Any && self.tags.is_empty() && self.node_meta.is_empty() && self.filter.is_empty()

@@ -139,6 +139,21 @@ pub struct ListExtent {
 }
 
 impl Query {
+    /// Whether its filter [may be slow](super::RowFilter::may_be_slow).
+    pub fn may_be_slow(&self) -> bool {
+        match self {
+            Query::CatalogNodes { choice }
+            | Query::CatalogServices { choice }
+            | Query::CatalogService { choice, .. }
+            | Query::CatalogNode { choice, .. }
+            | Query::HealthService { choice, .. }
+            | Query::HealthChecks { choice, .. }
+            | Query::HealthState { choice, .. }
+            | Query::HealthNode { choice, .. } => choice.may_be_slow(),
+            _ => false,
+        }
+    }
+
     /// `None` unless the answer is a list that is worth sharing.
     pub fn extent(&self, state: &State) -> Option<ListExtent> {
         let (nodes, services, checks) = (state.nodes(), state.services(), state.checks());
@@ -159,6 +174,6 @@ impl Query {
             Query::Sessions => (state.sessions().len(), (state.sessions().marks().index, 0)),
             _ => return None,
         };
-        is_worth_sharing(rows).then(|| ListExtent { rows, version, restored_at: state.restored_at() })
+        (is_worth_sharing(rows) || self.may_be_slow()).then(|| ListExtent { rows, version, restored_at: state.restored_at() })
     }
 }

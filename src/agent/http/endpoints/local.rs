@@ -15,7 +15,7 @@ use crate::api::local::{HealthCheckShape, ServiceHealthShape, ServiceShape};
 use crate::api::read::ReadOptions;
 use crate::logic::access::sees_local_check;
 use crate::logic::local::{LocalCheck, LocalService, LocalView, ServiceStanding, check_row, content_hash, service_row};
-use crate::logic::query::{RowFilter, RowShape, patience};
+use crate::logic::query::{RowFilter, RowShape, is_long, patience};
 use crate::runtime::{Runtime, sleep, watch};
 use crate::state::checks::Check;
 use hyper::StatusCode;
@@ -32,28 +32,38 @@ const REASON: HeaderName = HeaderName::from_static("x-consul-reason");
 const DEFAULT_WAIT: Duration = Duration::from_secs(300);
 const LONGEST_WAIT: Duration = Duration::from_secs(600);
 
-pub(super) fn services<B: Backend>(call: &RequestContext<'_, B>, rights: &Rights) -> Result<HttpReply, ApiError> {
+pub(super) async fn services<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, rights: &Rights) -> Result<HttpReply, ApiError> {
     let choice = choice(call, RowShape::Services, "Failed to create boolean expression evaluator: ")?;
-    let chooser = choice.ready(RowShape::Services);
-    let (view, datacenter) = (call.backend.local(), call.backend.datacenter());
-    let visible: Vec<_> = view.services.values().filter(|service| rights.allows(Resource::Service.read(), &service.spec.name)).collect();
-    let wanted = visible.iter().filter(|service| chooser.takes_service(&service_row(call.backend.node_name(), service)));
-    let shapes: BTreeMap<&str, ServiceShape<'_>> =
-        wanted.map(|service| (service.spec.id.as_str(), ServiceShape::new(&service.spec, datacenter))).collect();
-    Ok(partly(reply::json(call.layout, &shapes), rights, visible.len(), view.services.len()))
+    let (view, datacenter, node) = (call.backend.local(), call.backend.datacenter().clone(), call.backend.node_name().clone());
+    let (all, layout, sees) = (view.services.len(), call.layout, rights.clone());
+    let written = call.documents.threads.run::<R, _>(is_long(all) || choice.may_be_slow(), move || {
+        let chooser = choice.ready(RowShape::Services);
+        let visible: Vec<_> = view.services.values().filter(|service| sees.allows(Resource::Service.read(), &service.spec.name)).collect();
+        let wanted = visible.iter().filter(|service| chooser.takes_service(&service_row(&node, service)));
+        let shapes: BTreeMap<&str, ServiceShape<'_>> =
+            wanted.map(|service| (service.spec.id.as_str(), ServiceShape::new(&service.spec, &datacenter))).collect();
+        (reply::json(layout, &shapes), visible.len())
+    });
+    let (reply, visible) = written.await.map_err(ApiError::internal)?;
+    Ok(partly(reply, rights, visible, all))
 }
 
-pub(super) fn checks<B: Backend>(call: &RequestContext<'_, B>, rights: &Rights) -> Result<HttpReply, ApiError> {
+pub(super) async fn checks<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, rights: &Rights) -> Result<HttpReply, ApiError> {
     let choice = choice(call, RowShape::Checks, "")?;
-    let chooser = choice.ready(RowShape::Checks);
-    let view = call.backend.local();
-    let visible = view.checks.values().filter(|check| sees_local_check(check, &view, call.backend.node_name(), rights));
-    let rows: Vec<Check> = visible.map(|check| check_row(call.backend.node_name(), &view, check)).collect();
-    let wanted = rows.iter().filter(|row| chooser.takes_check(None, row));
-    let document = RowContext::of(call).document(rows.len() * CHECK, |to| {
-        to.object(wanted.map(|row| (row.id(), row)), |to, row| write_check(to, row, EmptyList::List));
+    let (view, node, sheet) = (call.backend.local(), call.backend.node_name().clone(), RowContext::of(call));
+    let (all, sees) = (view.checks.len(), rights.clone());
+    let written = call.documents.threads.run::<R, _>(is_long(all) || choice.may_be_slow(), move || {
+        let chooser = choice.ready(RowShape::Checks);
+        let visible = view.checks.values().filter(|check| sees_local_check(check, &view, &node, &sees));
+        let rows: Vec<Check> = visible.map(|check| check_row(&node, &view, check)).collect();
+        let wanted = rows.iter().filter(|row| chooser.takes_check(None, row));
+        let document = sheet.document(rows.len() * CHECK, |to| {
+            to.object(wanted.map(|row| (row.id(), row)), |to, row| write_check(to, row, EmptyList::List));
+        });
+        (document, rows.len())
     });
-    Ok(partly(reply::document(StatusCode::OK, document), rights, rows.len(), view.checks.len()))
+    let (document, visible) = written.await.map_err(ApiError::internal)?;
+    Ok(partly(reply::document(StatusCode::OK, document), rights, visible, all))
 }
 
 /// The rows a client wants. Consul says which step failed for services, and not for checks.
