@@ -11,10 +11,15 @@ use std::sync::mpsc;
 /// # Panics
 /// If `work` panics, or the operating system gives no thread.
 pub fn each<T: Send>(seeds: Range<u64>, jobs: usize, work: impl Fn(u64) -> T + Sync, mut done: impl FnMut(u64, T) -> bool) {
+    if jobs <= 1 {
+        // A thread would begin the next seed before `done` can say that it is not needed.
+        seeds.into_iter().all(|seed| done(seed, work(seed)));
+        return;
+    }
     let next = AtomicU64::new(seeds.start);
     let (tx, rx) = mpsc::channel();
     std::thread::scope(|scope| {
-        for _ in 0..jobs.max(1) {
+        for _ in 0..jobs {
             let (tx, next, work) = (tx.clone(), &next, &work);
             scope.spawn(move || {
                 loop {

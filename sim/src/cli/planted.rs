@@ -24,33 +24,51 @@ A *kept plan* stands where drawn plans bring the case about too seldom: `cargo s
 |---|---|---|---|---|---|
 ";
 
+/// The runs with one fault.
+#[derive(Default)]
+struct FaultTrial {
+    /// The seeds that noticed it.
+    caught: Vec<u64>,
+    played: u64,
+    /// The invariant that did so first.
+    by: Option<&'static str>,
+}
+
 /// Plays every planted fault, or the one asked for, until it is noticed. With `--seeds` it plays all of those.
 pub fn run(args: &Args) -> Result<Ending, Failure> {
     let (jobs, json, seeds, one) = (jobs_of(args)?, json_of(args)?, args.seeds("seeds")?, planted_of(args)?);
     let (mut page, mut are_all_caught) = (HEAD.to_owned(), true);
     terminal::catch_interrupt();
-    for planted in one.map_or(ALL, std::slice::from_ref) {
-        let (name, scenario) = (planted.name, Scenario::find(planted.scenario)?.planting(planted));
-        let (mut caught, mut played, mut by) = (Vec::new(), 0u64, None);
+    let faults = one.map_or(ALL, std::slice::from_ref);
+    let scenarios =
+        faults.iter().map(|planted| Ok(Scenario::find(planted.scenario)?.planting(planted))).collect::<Result<Vec<_>, Failure>>()?;
+    // Most faults are noticed with their first seed. A second job would play the next in vain.
+    let (jobs_for_faults, jobs_for_seeds) = if one.is_some() { (1, jobs) } else { (jobs, 1) };
+    let out = out_of(args);
+    let try_fault = |number: u64| {
+        let (planted, scenario, mut trial) = (&faults[number as usize], &scenarios[number as usize], FaultTrial::default());
         let note = |seed, mut report: Report| {
-            played += 1;
+            trial.played += 1;
             if let Some(id) = planted.catch(&report).map(|violation| violation.id) {
-                keep_if_wrong(&mut report, &out_of(args));
-                by.get_or_insert(id);
-                caught.push(seed);
+                keep_if_wrong(&mut report, &out);
+                trial.by.get_or_insert(id);
+                trial.caught.push(seed);
             }
-            terminal::progress(&[format!("{name}: {played} runs")]);
-            terminal::goes_on() && (caught.is_empty() || seeds.is_some())
+            terminal::progress(&[format!("{}: {} runs", planted.name, trial.played)]);
+            terminal::goes_on() && (trial.caught.is_empty() || seeds.is_some())
         };
         let given = seeds.clone().filter(|_| planted.seeds > 0 || one.is_some());
-        parallel::each(given.unwrap_or(0..planted.seeds), jobs, |seed| scenario.play(seed), note);
+        parallel::each(given.unwrap_or(0..planted.seeds), jobs_for_seeds, |seed| scenario.play(seed), note);
+        trial
+    };
+    parallel::each(0..faults.len() as u64, jobs_for_faults, try_fault, |number, FaultTrial { caught, played, by }| {
         if !terminal::goes_on() {
-            terminal::progress(&[]);
-            return Ok(Ending::of(are_all_caught));
+            return false;
         }
-        let enough = played == 0 || !caught.is_empty();
+        let (planted, enough) = (&faults[number as usize], played == 0 || !caught.is_empty());
         are_all_caught &= enough;
         page += &row(planted, by, played);
+        let name = planted.name;
         terminal::print(match by {
             _ if json => {
                 json!({"planted": name, "played": played, "caught": caught, "needed": played.min(1), "enough": enough}).to_string()
@@ -59,6 +77,11 @@ pub fn run(args: &Args) -> Result<Ending, Failure> {
             None if enough => format!("{name}: has a kept plan, which `regressions` plays"),
             None => format!("{name}: MISSED in {played} runs"),
         });
+        true
+    });
+    if !terminal::goes_on() {
+        terminal::progress(&[]);
+        return Ok(Ending::of(are_all_caught));
     }
     if one.is_none() && seeds.is_none() {
         let path = args.text("page").unwrap_or(PAGE);
