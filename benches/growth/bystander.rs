@@ -55,7 +55,8 @@ pub fn change_watched(instances: usize, watchers: usize, path: &str, at_client: 
     let agent = client.as_ref().unwrap_or(&server);
     // A client agent has its copy before the watchers come.
     let index = agent.connect().get(&format!("{path}?cached")).index;
-    let open = std::sync::Mutex::new(agent.open_watchers(watchers, |_| format!("{path}?passing&index={index}")));
+    let from_copy = if at_client && path.contains("/health/") { "&cached" } else { "" };
+    let open = std::sync::Mutex::new(agent.open_watchers(watchers, |_| format!("{path}?passing&index={index}{from_copy}")));
     [agent, &server].into_iter().for_each(Agent::settle);
     beside_a_reader(agent, || {
         server.connect().put(instance("web", 7, 2));

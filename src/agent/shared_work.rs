@@ -102,19 +102,34 @@ impl<K: PartialEq + Send + 'static, V: Clone + Send + Sync + 'static> SharedWork
 }
 
 /// Threads for long computations, one for each core: more would only crowd out the tasks that serve requests.
-pub(super) struct SideThreads(Arc<Semaphore>);
+pub(super) struct SideThreads {
+    for_long: Arc<Semaphore>,
+    /// As many again for filters that may take seconds, so that long lists do not wait for them.
+    for_slow: Arc<Semaphore>,
+}
 
 impl SideThreads {
     pub fn new<R: Runtime>() -> SideThreads {
-        SideThreads(Arc::new(Semaphore::new(R::cores())))
+        let [for_long, for_slow] = [(); 2].map(|()| Arc::new(Semaphore::new(R::cores())));
+        SideThreads { for_long, for_slow }
     }
 
     /// Runs `work` on one of them if it `is_long`, else right here. The error is that of an agent that stops.
     pub async fn run<R: Runtime, T: Send + 'static>(&self, is_long: bool, work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
-        if !is_long {
+        self.filter::<R, T>(false, is_long, work).await
+    }
+
+    /// The same for work with a filter, which never runs here if it `is_slow`.
+    pub async fn filter<R: Runtime, T: Send + 'static>(
+        &self,
+        is_slow: bool,
+        is_long: bool,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, String> {
+        if !is_long && !is_slow {
             return Ok(work());
         }
-        let turn = self.0.clone().acquire_owned().await;
+        let turn = if is_slow { &self.for_slow } else { &self.for_long }.clone().acquire_owned().await;
         let done = R::spawn_blocking(move || {
             let _turn = turn;
             work()
@@ -125,7 +140,7 @@ impl SideThreads {
 
 #[cfg(test)]
 mod tests {
-    use super::{MOST_BYTES, SharedWork};
+    use super::{MOST_BYTES, SharedWork, SideThreads};
     use crate::runtime::{Runtime, tokio::Tokio};
     use futures_util::FutureExt;
     use std::future::{pending, ready};
@@ -140,6 +155,17 @@ mod tests {
             drop(first);
             assert_eq!(second.await, Ok("second"));
             assert_eq!(shared.once::<Tokio, ()>(1, ready(Ok(("third", 0)))).await, Ok("second"));
+        });
+    }
+
+    #[test]
+    fn long_work_does_not_wait_for_slow_filters() {
+        Tokio::block_on(async {
+            let threads = SideThreads::new::<Tokio>();
+            let _all_busy = threads.for_slow.try_acquire_many(Tokio::cores() as u32).unwrap();
+            let mut slow = Box::pin(threads.filter::<Tokio, _>(true, false, || ()));
+            assert_eq!(((&mut slow).now_or_never(), threads.for_long.available_permits()), (None, Tokio::cores()));
+            assert_eq!(threads.run::<Tokio, _>(true, || 7).await, Ok(7));
         });
     }
 

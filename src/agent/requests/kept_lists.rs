@@ -6,13 +6,21 @@
 use crate::acl::Rights;
 use crate::logic::access::AnswerByNode;
 use crate::logic::query::{ListSubject, Query, Selection, ServiceList};
+use crate::runtime::{Runtime, sleep};
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
 /// Bytes of all selections. A filter that finds no room scans its list after each change. The lists need no such bound:
 /// a service has two at most.
 const MOST_BYTES: usize = 32 << 20;
+/// What a selection is reckoned beside its rows: its query, its place in the table, and the task that lets it linger.
+const SLOT_BYTES: usize = 2 << 10;
+/// An answer by node is begun only with so much room, because its size is not known before.
+const ROOM_TO_BEGIN: usize = 1 << 20;
+/// How long a selection outlasts its last use, at least. A watcher that was answered is back within this time.
+const LINGER: Duration = Duration::from_secs(1);
 
 /// The newest list of a service. It is locked by whoever makes the next.
 pub(super) type ListSlot = HeldSlot<ListSubject, tokio::sync::Mutex<Option<Arc<ServiceList>>>>;
@@ -34,7 +42,9 @@ pub(in crate::agent) struct ListHold(Arc<HeldSlot<(SelectionSource, Query), Kept
 #[derive(Clone, Default)]
 enum TakenRows {
     #[default]
-    Forgotten,
+    Nothing,
+    /// There was no room for so many bytes.
+    TooLarge(usize),
     OfList(Arc<Selection>),
     ByNode(Box<AnswerByNode>),
 }
@@ -43,6 +53,8 @@ struct KeptSelection {
     /// With its bytes.
     newest: Mutex<(TakenRows, usize)>,
     all_bytes: Arc<AtomicUsize>,
+    /// How many more times the task that holds it will sleep; 0 if there is no such task.
+    naps_left: AtomicU8,
     _list: Option<Arc<ListSlot>>,
     /// So that no others get their identity.
     _rights: Rights,
@@ -73,7 +85,13 @@ impl KeptLists {
     }
 
     fn hold(&self, source: SelectionSource, query: &Query, rights: &Rights, list: Option<Arc<ListSlot>>) -> ListHold {
-        let empty = || KeptSelection { newest: Mutex::default(), all_bytes: self.bytes.clone(), _list: list, _rights: rights.clone() };
+        let empty = || KeptSelection {
+            newest: Mutex::default(),
+            all_bytes: self.bytes.clone(),
+            naps_left: AtomicU8::new(0),
+            _list: list,
+            _rights: rights.clone(),
+        };
         ListHold(self.selections.hold((source, query.clone()), empty))
     }
 }
@@ -84,19 +102,38 @@ impl ListHold {
         if let TakenRows::OfList(selection) = self.0.value.taken() { selection } else { Arc::default() }
     }
 
-    /// What each node gave last time.
-    pub(super) fn by_node(&self) -> AnswerByNode {
-        if let TakenRows::ByNode(answer) = self.0.value.taken() { *answer } else { AnswerByNode::default() }
+    /// What each node gave last time. `None` if there would be no room to keep it: then a plain scan is quicker.
+    pub(super) fn by_node(&self) -> Option<AnswerByNode> {
+        let needed = match self.0.value.taken() {
+            TakenRows::ByNode(answer) => return Some(*answer),
+            TakenRows::TooLarge(bytes) => bytes.max(ROOM_TO_BEGIN),
+            TakenRows::Nothing | TakenRows::OfList(_) => ROOM_TO_BEGIN,
+        };
+        (self.0.value.all_bytes.load(Ordering::Relaxed) + needed <= MOST_BYTES).then(AnswerByNode::default)
+    }
+
+    /// Holds what is kept for a little longer than the caller does.
+    pub(super) fn linger<R: Runtime>(&self) {
+        let is_kept = self.0.value.newest.lock().expect("no panic while held").1 > 0;
+        if is_kept && self.0.value.naps_left.swap(2, Ordering::Relaxed) == 0 {
+            let slot = self.0.clone();
+            drop(R::spawn(async move {
+                sleep::<R>(LINGER).await;
+                while slot.value.naps_left.fetch_sub(1, Ordering::Relaxed) > 1 {
+                    sleep::<R>(LINGER).await;
+                }
+            }));
+        }
     }
 
     /// Keeps it for the next time if there is room, else nothing.
     pub(super) fn keep_selection(&self, selection: Selection) {
-        self.0.value.replace(selection.bytes(), TakenRows::OfList(Arc::new(selection)));
+        self.0.value.replace(SLOT_BYTES + selection.bytes(), TakenRows::OfList(Arc::new(selection)));
     }
 
     /// The same for an answer by node.
     pub(super) fn keep_by_node(&self, answer: AnswerByNode) {
-        self.0.value.replace(answer.bytes(), TakenRows::ByNode(Box::new(answer)));
+        self.0.value.replace(SLOT_BYTES + answer.bytes(), TakenRows::ByNode(Box::new(answer)));
     }
 }
 
@@ -110,13 +147,13 @@ impl KeptSelection {
         self.all_bytes.fetch_sub(newest.1, Ordering::Relaxed);
         let with_these = |all| (all + bytes <= MOST_BYTES).then_some(all + bytes);
         let has_room = self.all_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, with_these).is_ok();
-        *newest = if has_room { (taken, bytes) } else { Default::default() };
+        *newest = if has_room { (taken, bytes) } else { (TakenRows::TooLarge(bytes), 0) };
     }
 }
 
 impl Drop for KeptSelection {
     fn drop(&mut self) {
-        self.replace(0, TakenRows::Forgotten);
+        self.replace(0, TakenRows::Nothing);
     }
 }
 
@@ -160,10 +197,27 @@ impl<K: Ord, V> Drop for HeldSlot<K, V> {
 
 #[cfg(test)]
 mod tests {
-    use super::{KeptLists, MOST_BYTES, Ordering, Query, TakenRows};
+    use super::{Arc, KeptLists, LINGER, MOST_BYTES, Ordering, Query, Selection, TakenRows};
+    use crate::runtime::{sleep, timeout, tokio::Tokio};
 
     fn query(node: &str) -> Query {
         Query::WholeNode { node: node.to_owned() }
+    }
+
+    #[tokio::test]
+    async fn a_selection_outlasts_its_last_holder_for_a_while() {
+        let kept = KeptLists::default();
+        let hold = kept.of_copy(&query("view"), &query("a"));
+        hold.keep_selection(Selection::default());
+        (0..2).for_each(|_| hold.linger::<Tokio>());
+        assert_eq!(Arc::strong_count(&hold.0), 2, "one task holds it");
+        drop(hold);
+        let gone = async {
+            while kept.bytes.load(Ordering::Relaxed) > 0 {
+                sleep::<Tokio>(LINGER / 10).await;
+            }
+        };
+        assert!(timeout::<Tokio, _>(LINGER * 60, gone).await.is_ok());
     }
 
     #[test]
@@ -171,15 +225,20 @@ mod tests {
         let kept = KeptLists::default();
         let [one, same, other] = ["a", "a", "b"].map(|node| kept.of_copy(&query("view"), &query(node)));
         let used = || (kept.selections.0.lock().unwrap().len(), kept.bytes.load(Ordering::Relaxed));
-        one.0.value.replace(MOST_BYTES, TakenRows::Forgotten);
-        same.0.value.replace(MOST_BYTES - 5, TakenRows::Forgotten);
-        other.0.value.replace(5, TakenRows::Forgotten);
+        one.0.value.replace(MOST_BYTES, TakenRows::Nothing);
+        same.0.value.replace(MOST_BYTES - 5, TakenRows::Nothing);
+        other.0.value.replace(5, TakenRows::Nothing);
         assert_eq!(used(), (2, MOST_BYTES));
-        other.0.value.replace(6, TakenRows::Forgotten);
+        other.0.value.replace(6, TakenRows::Nothing);
         assert_eq!(used(), (2, MOST_BYTES - 5), "what finds no room is not kept");
+        assert!(other.by_node().is_none(), "nor is it made");
         drop((one, other));
         assert_eq!(used(), (1, MOST_BYTES - 5));
         drop(same);
         assert_eq!(used(), (0, 0));
+        let large = kept.of_copy(&query("view"), &query("c"));
+        assert!(large.by_node().is_some());
+        large.0.value.replace(MOST_BYTES + 1, TakenRows::Nothing);
+        assert!(large.by_node().is_none(), "it would not fit this time either");
     }
 }

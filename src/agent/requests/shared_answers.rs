@@ -128,25 +128,43 @@ impl<R: Runtime> Router<R> {
         let key = (extent, reader.clone(), query.clone(), by_node);
         let work = async {
             if by_node {
-                return Box::pin(self.answer_by_node(reader, query.clone(), view)).await;
+                return Box::pin(self.answer_by_node(extent, reader, query.clone(), view)).await;
             }
             if let Some((subject, choice)) = query.large_list(&view.state) {
                 return Box::pin(self.answer_from_list(subject, choice.clone(), reader, query.clone(), view)).await;
             }
-            let (shared, is_slow, query) = (self.shared.clone(), query.may_be_slow(), query.clone());
-            let make = move || {
-                let answer = answer_for(&query, &view.state, &reader.rights, &reader)?;
-                shared.count(extent.rows.max(answer.rows.count()));
-                Ok(shared.share(&query, (answer, None)))
-            };
-            self.filter_apart(is_slow, extent.rows, make).await?
+            self.answer_by_scan(extent, reader, query.clone(), view, None).await
         };
-        self.shared.made.once::<R, _>(key, work).await
+        let (answer, hold) = self.shared.made.once::<R, _>(key, work).await?;
+        Ok((answer, hold.inspect(ListHold::linger::<R>)))
     }
 
-    async fn answer_by_node(&self, reader: ListReader, query: Query, view: Arc<View>) -> Result<(HeldAnswer, usize), Refusal> {
-        let (shared, hold) = (self.shared.clone(), self.shared.kept.of_catalog(&query, &reader.rights));
-        let (mut kept, is_slow) = (hold.by_node(), query.may_be_slow());
+    async fn answer_by_scan(
+        &self,
+        extent: ListExtent,
+        reader: ListReader,
+        query: Query,
+        view: Arc<View>,
+        hold: Option<ListHold>,
+    ) -> Result<(HeldAnswer, usize), Refusal> {
+        let (shared, is_slow) = (self.shared.clone(), query.may_be_slow());
+        let make = move || {
+            let answer = answer_for(&query, &view.state, &reader.rights, &reader)?;
+            shared.count(extent.rows.max(answer.rows.count()));
+            Ok(shared.share(&query, (answer, hold)))
+        };
+        self.filter_apart(is_slow, extent.rows, make).await?
+    }
+
+    async fn answer_by_node(
+        &self,
+        extent: ListExtent,
+        reader: ListReader,
+        query: Query,
+        view: Arc<View>,
+    ) -> Result<(HeldAnswer, usize), Refusal> {
+        let (shared, hold, is_slow) = (self.shared.clone(), self.shared.kept.of_catalog(&query, &reader.rights), query.may_be_slow());
+        let Some(mut kept) = hold.by_node() else { return self.answer_by_scan(extent, reader, query, view, Some(hold)).await };
         let rows = query.node_scan(&view.state, true).map_or(0, |scan| kept.rows_to_visit(scan, &view.state, LONG_FROM));
         let update = move || {
             let scan = query.node_scan(&view.state, true).expect("the caller has found it to be one");
@@ -206,7 +224,7 @@ impl<R: Runtime> Router<R> {
         rows: usize,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Refusal> {
-        self.shared.threads.run::<R, T>(is_long(rows) || is_slow, work).await.map_err(Refusal::Refused)
+        self.shared.threads.filter::<R, T>(is_slow, is_long(rows), work).await.map_err(Refusal::Refused)
     }
 
     /// [`Query::narrow`], once for all readers of a long copy of `view`, and only where it has changed.
@@ -230,7 +248,9 @@ impl<R: Runtime> Router<R> {
             self.filter_apart(is_slow, rows, select).await
         };
         let narrowed = Box::pin(self.shared.narrowed.once::<R, _>((identity, query.clone()), work)).await;
-        narrowed.map_or_else(|_| (query.narrow(wide), None), |(rows, hold)| (Answer { rows, ..*wide }, Some(hold)))
+        narrowed
+            .inspect(|(_, hold)| hold.linger::<R>())
+            .map_or_else(|_| (query.narrow(wide), None), |(rows, hold)| (Answer { rows, ..*wide }, Some(hold)))
     }
 
     /// What `filter` makes of `wide`. If the filter of `query` may be slow, it holds up no other request.

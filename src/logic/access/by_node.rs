@@ -9,27 +9,27 @@ use crate::logic::query::{Answer, NodeScan, ROW_BYTES, RowFilter, RowShape, Rows
 use crate::model::simulation::reached;
 use crate::state::State;
 use crate::state::recent_changes::ChangeCursor;
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// How many nodes with hidden rows are remembered. One is proof enough, and a token may see only one node of 20,000.
+const MOST_HIDING: usize = 64;
 
 /// The answer to one query for one reader, and what each node gave to it. Cloning is cheap.
 #[derive(Debug, Clone, Default)]
 pub struct AnswerByNode {
     /// The state that it shows, and the rows for that. `None` before the first answer.
     shown: Option<(ChangeCursor, SharedRows)>,
-    /// Only of nodes that give or hide something.
-    parts: OrdMap<Arc<str>, Arc<NodePart>>,
-    /// How many instances have each name (without a tag), and each name with each tag.
+    /// Only of nodes that give something.
+    parts: OrdMap<Arc<str>, Arc<Rows>>,
+    /// How many of these have each name (without a tag), and each name with each tag.
     names: OrdMap<(Arc<str>, Option<Arc<str>>), isize>,
-    hiding_nodes: usize,
+    /// Nodes with rows that the reader may not see.
+    hiding: OrdSet<Arc<str>>,
+    /// Whether other nodes may have such rows, too.
+    more_may_hide: bool,
     rows_in_parts: usize,
-}
-
-#[derive(Debug, PartialEq)]
-struct NodePart {
-    rows: Rows,
-    hides_rows: bool,
 }
 
 impl AnswerByNode {
@@ -56,37 +56,49 @@ impl AnswerByNode {
         for node in changed.unwrap_or_else(|| scan.nodes(state)) {
             let (mut taken, seen) = scan.rows_of(state, &node, &chooser);
             filter_rows(&mut taken, rights);
-            let hides_rows = all.as_ref().is_some_and(|all| filter_rows(&mut scan.rows_of(state, &node, all).0, rights));
-            let rows_differ = self.replace(node, NodePart { rows: taken, hides_rows });
+            if let Some(all) = &all {
+                self.note_hiding(&node, || filter_rows(&mut scan.rows_of(state, &node, all).0, rights));
+            }
+            let rows_differ = self.replace(node, taken);
             (visited, rows) = (visited + seen, rows.filter(|_| !rows_differ));
+        }
+        if self.hiding.is_empty() && self.more_may_hide {
+            // `shown` is taken, so this looks at all nodes.
+            return self.update(scan, state, rights);
         }
         let rows = rows.unwrap_or_else(|| self.joined(scan.shape()).into());
         self.shown = Some((cursor, rows.clone()));
-        (Answer { marks: scan.marks(state).at_least(rights.changed_at()), rows, filtered: self.hiding_nodes > 0 }, visited)
+        (Answer { marks: scan.marks(state).at_least(rights.changed_at()), rows, filtered: !self.hiding.is_empty() }, visited)
     }
 
     /// The memory that it takes.
     pub fn bytes(&self) -> usize {
-        self.parts.len() * (size_of::<NodePart>() + ROW_BYTES) + (self.rows_in_parts + self.names.len()) * ROW_BYTES
+        self.parts.len() * (size_of::<Rows>() + ROW_BYTES) + (self.rows_in_parts + self.names.len() + self.hiding.len()) * ROW_BYTES
     }
 
     fn changed_nodes(&self, cursor: &ChangeCursor) -> Option<BTreeSet<Arc<str>>> {
         Some(self.shown.as_ref()?.0.changes_to(cursor)?.into_iter().map(|place| place.node).collect())
     }
 
+    fn note_hiding(&mut self, node: &Arc<str>, hides_rows: impl FnOnce() -> bool) {
+        self.hiding.remove(node);
+        if self.hiding.len() >= MOST_HIDING {
+            self.more_may_hide = true;
+        } else if hides_rows() {
+            self.hiding.insert(node.clone());
+        }
+    }
+
     /// Whether the rows of the answer may be others now.
-    fn replace(&mut self, node: Arc<str>, part: NodePart) -> bool {
-        let new = (part.hides_rows || part.rows.count() > 0).then(|| Arc::new(part));
-        let old = self.parts.get(&node).cloned();
+    fn replace(&mut self, node: Arc<str>, part: Rows) -> bool {
+        let (old, new) = (self.parts.get(&node).cloned(), (part.count() > 0).then(|| Arc::new(part)));
         if old == new {
             return false;
         }
-        let [(old_hiding, old_rows), (hiding, rows)] =
-            [&old, &new].map(|part| part.as_ref().map_or((0, 0), |part| (usize::from(part.hides_rows), part.rows.count())));
-        self.hiding_nodes = self.hiding_nodes + hiding - old_hiding;
+        let [old_rows, rows] = [&old, &new].map(|part| part.as_ref().map_or(0, |part| part.count()));
         self.rows_in_parts = self.rows_in_parts + rows - old_rows;
         // The new ones first, so that a name which stays never seems to go.
-        let rows_differ = [(&new, 1), (&old, -1)].map(|(part, step)| part.as_ref().is_some_and(|part| self.count_names(&part.rows, step)));
+        let rows_differ = [(&new, 1), (&old, -1)].map(|(part, step)| part.as_ref().is_some_and(|part| self.count_names(part, step)));
         match new {
             Some(part) => self.parts.insert(node, part),
             None => self.parts.remove(&node),
@@ -116,7 +128,7 @@ impl AnswerByNode {
             return Rows::ServiceNames(names.into_iter().collect());
         }
         for part in self.parts.values() {
-            match &part.rows {
+            match &**part {
                 Rows::Nodes(rows) => nodes.extend_from_slice(rows),
                 Rows::Checks(rows) => checks.extend_from_slice(rows),
                 _ => {}

@@ -294,6 +294,25 @@ fn a_filter_over_the_catalog_visits_the_changed_node_until_that_is_forgotten() {
 }
 
 #[test]
+fn hidden_nodes_take_little_memory_and_are_told_of_until_the_last_is_gone() {
+    let mut state = State::default();
+    (0..500).for_each(|number| apply(&mut state, tagged(number, 1, "t")));
+    let (query, rights) = (Query::CatalogNodes { choice: RowFilter::default() }, rights("node_prefix:n1:read node_prefix:n2:read"));
+    let (mut follower, mut scans) = (ListFollower::default(), 0);
+    follower.follow(&query, &state, &rights);
+    let mut with_one_node = ListFollower::default();
+    with_one_node.follow(&query, &state, &self::rights("node:n1:read"));
+    assert!(with_one_node.by_node.bytes() < 8_000);
+    let hidden: Vec<_> = state.nodes().names().filter(|name| !name.starts_with("n1") && !name.starts_with("n2")).cloned().collect();
+    for name in hidden {
+        let node = crate::model::NodeName::parse(&name).unwrap();
+        apply(&mut state, Command::Catalog(crate::state::CatalogCommand::DeregisterNode { node, only_id: None }));
+        scans += usize::from(follower.follow(&query, &state, &rights) > 1);
+    }
+    assert_eq!((scans, read(&query, &state, &rights).filtered), (4, false), "one scan for 64 of the 278");
+}
+
+#[test]
 fn a_list_from_before_a_restore_is_not_updated() {
     // Both have the same indexes, and other rows.
     let ((mut state, query), (other, _)) = (large_service(20, "primary"), large_service(20, "other"));

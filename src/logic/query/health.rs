@@ -1,7 +1,7 @@
 //! Answers about checks, and about instances with theirs.
 
 use super::catalog::{PlacedInstance, seats};
-use super::{Answer, CheckHistory, RowFilter, RowShape, Rows};
+use super::{Answer, CheckHistory, LONG_FROM, RowFilter, RowShape, Rows};
 use crate::model::CatalogStatus;
 use crate::state::checks::Check;
 use crate::state::nodes::fold;
@@ -66,6 +66,14 @@ pub(super) fn state(state: &State, word: &str, choice: &RowFilter) -> Answer {
         word => state.checks().standing(&CatalogStatus::parse(word)).filter(takes).cloned().collect(),
     };
     Answer::new(marks_of_state(state, choice), Rows::Checks(checks))
+}
+
+/// How many checks stand so. Where they have to be counted, counting stops once the list is long.
+pub(super) fn count_in(state: &State, word: &str) -> usize {
+    match word {
+        ANY => state.checks().len(),
+        word => state.checks().standing(&CatalogStatus::parse(word)).take(LONG_FROM).count(),
+    }
 }
 
 pub(super) fn marks_of_state(state: &State, choice: &RowFilter) -> IndexMarks {

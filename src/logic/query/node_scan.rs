@@ -34,7 +34,7 @@ impl Query {
             Query::CatalogNodes { choice } => (ScannedRows::Nodes, choice, state.nodes().len()),
             // Without a filter the state has the names ready.
             Query::CatalogServices { choice } if !choice.takes_all() => (ScannedRows::ServiceNames, choice, state.services().len()),
-            Query::HealthState { state: word, choice } => (ScannedRows::ChecksIn(word), choice, state.checks().len()),
+            Query::HealthState { state: word, choice } => (ScannedRows::ChecksIn(word), choice, health::count_in(state, word)),
             Query::HealthChecks { service, choice } => (ScannedRows::ChecksOf(service), choice, state.services().count_named(service)),
             _ => return None,
         };
@@ -78,7 +78,7 @@ impl NodeScan<'_> {
     }
 
     /// What `chooser` takes of the node `name`, which need not be there, and how many rows it saw. A service is named
-    /// once for each instance.
+    /// once for each list of tags.
     pub fn rows_of(&self, state: &State, name: &Arc<str>, chooser: &PreparedFilter<'_>) -> (Rows, usize) {
         let (node, mut seen) = (state.nodes().at(name), 1);
         let takes_check = |check: &&Arc<_>| chooser.takes_check(node.map(|node| &**node), check);
@@ -88,7 +88,9 @@ impl NodeScan<'_> {
                 let services = state.services().on(name).inspect(|_| seen += 1);
                 let instances = services.filter_map(|row| Some(Instance { node: node?.clone(), service: row.clone(), checks: Vec::new() }));
                 let taken = instances.filter(|instance| chooser.takes_instance(instance));
-                Rows::ServiceNames(taken.map(|Instance { service, .. }| (service.name().clone(), service.tags().to_vec())).collect())
+                let taken: Vec<_> = taken.map(|instance| instance.service).collect();
+                let labels: BTreeSet<_> = taken.iter().map(|service| (service.name(), service.tags())).collect();
+                Rows::ServiceNames(labels.into_iter().map(|(name, tags)| (name.clone(), tags.to_vec())).collect())
             }
             ScannedRows::ChecksIn(word) => {
                 let status = (word != health::ANY).then(|| CatalogStatus::parse(word));

@@ -166,7 +166,7 @@ impl Query {
                 (services.count_named(service), (services.marks_of_health(service).index, 0))
             }
             Query::HealthChecks { service, .. } => (services.count_named(service), catalog),
-            Query::HealthState { .. } => (checks.len(), catalog),
+            Query::HealthState { state: word, .. } => (super::health::count_in(state, word), catalog),
             Query::HealthNode { node, .. } => (checks.on(&fold(node)).take(LONG_FROM).count(), catalog),
             Query::CatalogNode { node, .. } => (services.on(&fold(node)).take(LONG_FROM).count(), catalog),
             Query::CatalogNodes { .. } => (nodes.len(), (nodes.index(), 0)),

@@ -36,7 +36,7 @@ pub(super) async fn services<R: Runtime, B: Backend>(call: &RequestContext<'_, B
     let choice = choice(call, RowShape::Services, "Failed to create boolean expression evaluator: ")?;
     let (view, datacenter, node) = (call.backend.local(), call.backend.datacenter().clone(), call.backend.node_name().clone());
     let (all, layout, sees) = (view.services.len(), call.layout, rights.clone());
-    let written = call.documents.threads.run::<R, _>(is_long(all) || choice.may_be_slow(), move || {
+    let written = call.documents.threads.filter::<R, _>(choice.may_be_slow(), is_long(all), move || {
         let chooser = choice.ready(RowShape::Services);
         let visible: Vec<_> = view.services.values().filter(|service| sees.allows(Resource::Service.read(), &service.spec.name)).collect();
         let wanted = visible.iter().filter(|service| chooser.takes_service(&service_row(&node, service)));
@@ -52,7 +52,7 @@ pub(super) async fn checks<R: Runtime, B: Backend>(call: &RequestContext<'_, B>,
     let choice = choice(call, RowShape::Checks, "")?;
     let (view, node, sheet) = (call.backend.local(), call.backend.node_name().clone(), RowContext::of(call));
     let (all, sees) = (view.checks.len(), rights.clone());
-    let written = call.documents.threads.run::<R, _>(is_long(all) || choice.may_be_slow(), move || {
+    let written = call.documents.threads.filter::<R, _>(choice.may_be_slow(), is_long(all), move || {
         let chooser = choice.ready(RowShape::Checks);
         let visible = view.checks.values().filter(|check| sees_local_check(check, &view, &node, &sees));
         let rows: Vec<Check> = visible.map(|check| check_row(&node, &view, check)).collect();
