@@ -286,7 +286,10 @@ fn a_filter_over_the_catalog_visits_the_changed_node_until_that_is_forgotten() {
     }
     assert_eq!(follow(&mut late, &state), 2_100);
     // One command that changes more nodes than are remembered.
-    let set = |node| format!(r#"{{"Service":{{"Verb":"set","Node":"n{}","Service":{{"Service":"s{node}","Tags":["new"]}}}}}}"#, node % 100);
+    let set = |number: usize| {
+        let node = if number == 0 { 0 } else { 1 + number % 99 };
+        format!(r#"{{"Service":{{"Verb":"set","Node":"n{node}","Service":{{"Service":"s{number}","Tags":["new"]}}}}}}"#)
+    };
     let ops = format!("[{}]", (0..200).map(set).collect::<Vec<_>>().join(","));
     let txn::Txn::Changes(ops) = txn::parse(ops.as_bytes(), txn::TxnLimits { ops: 200, value: 64 }).unwrap() else { panic!("it writes") };
     state.apply(state.last_change() + 1, &Stamped { at: Timestamp::default(), command: Command::Txn(ops) });

@@ -3,14 +3,17 @@
 
 mod world;
 
-use crate::logic::access::Unprotected;
+use crate::acl::{Denial, Grant, Rights};
+use crate::config::DefaultPolicy;
+use crate::logic::access::{AccessContext, Unprotected};
 use crate::logic::query::{HealthFilter, Query, RowFilter, Rows, Selection};
 use crate::logic::subscriptions::delta::{Delta, HeldRows};
 use crate::logic::subscriptions::{
     AnswerCache, HistoryMatch, Publisher, SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionChanges, SubscriptionReply,
     SubscriptionRequest, SubscriptionTuning, UpdateBatch, ViewState, WantedView,
 };
-use crate::model::{CheckStatus, Instant, Machine};
+use crate::model::{AclId, CheckStatus, Instant, Machine, Secret};
+use crate::state::State;
 use proptest::prelude::{Strategy, any, prop_oneof, proptest};
 use std::time::Duration;
 use world::{Change, Happening, World, health, state_of};
@@ -62,6 +65,23 @@ fn a_change_of_a_large_view_visits_few_rows_at_both_ends() {
         (copy, index) = (Some(answer), index + 1);
         Change::Check { node: node * 7, service: 0, status: CheckStatus::Critical }.apply(&mut state, index);
     }
+}
+
+#[test]
+fn a_large_view_is_filtered_anew_when_the_rights_of_its_token_change() {
+    struct Fixed(Rights);
+    impl AccessContext for Fixed {
+        fn rights_of(&self, _: &State, _: &Secret) -> Result<Rights, Denial> {
+            Ok(self.0.clone())
+        }
+        fn key_list_policy(&self) -> bool {
+            false
+        }
+    }
+    let ((state, index), mut answers) = (state_of(200, "a"), AnswerCache::default());
+    let nothing = Rights::of(Grant::empty(AclId::from_u128(9)).into(), DefaultPolicy::Deny);
+    let mut rows_seen = |rights| answers.version(&health("a"), index, &state, &Fixed(rights)).unwrap().0.answer.rows.count();
+    assert_eq!([rows_seen(Rights::UNRESTRICTED), rows_seen(nothing)], [200, 0]);
 }
 
 #[test]
