@@ -75,22 +75,26 @@ fn a_template_does_not_multiply_a_long_name() {
     }
 }
 
+/// The ID of the thread that uses the most processor time during `work`.
+fn busiest_thread(agent: &agent::Agent, work: impl FnOnce()) -> u64 {
+    let before = agent.micros_by_thread();
+    work();
+    let had = |thread| before.iter().find(|(other, _)| *other == thread).map_or(0.0, |(_, micros)| *micros);
+    let used = agent.micros_by_thread().into_iter().map(|(thread, micros)| (micros - had(thread), thread));
+    used.max_by(|one, other| one.0.total_cmp(&other.0)).unwrap().1
+}
+
 #[test]
 fn a_regular_expression_runs_on_no_worker_thread() {
     let server = agent::Agent::server();
-    bystander::register_long_outputs(&server, 8);
+    bystander::register_long_outputs(&server, 24);
     let client = agent::Agent::client_of(&server);
     let copied = "/v1/health/service/web?cached&filter=Checks.";
     for (agent, path) in [(&server, "/v1/health/checks/web?filter="), (&server, "/v1/agent/checks?filter="), (&client, copied)] {
         let mut reader = agent.connect();
-        let before = agent.micros_by_thread();
-        reader.get(&bystander::slow_filter(path, 0));
-        let had = |thread| before.iter().find(|(other, _)| *other == thread).map_or(0.0, |(_, micros)| *micros);
-        let used = agent.micros_by_thread().into_iter().map(|(thread, micros)| (micros - had(thread), thread));
-        let (_, busiest) = used.max_by(|one, other| one.0.total_cmp(&other.0)).unwrap();
-        // The workers begin with the process, before any other thread.
-        let workers = std::thread::available_parallelism().unwrap().get();
-        assert!(before.iter().take(1 + workers).all(|(thread, _)| *thread != busiest), "{path}: {busiest} of {before:?}");
+        // Workers have no name of their own, and need not be the oldest threads.
+        let worker = busiest_thread(agent, || (0..300).for_each(|_| drop(reader.get("/v1/kv/bystander"))));
+        assert_ne!(busiest_thread(agent, || drop(reader.get(&bystander::slow_filter(path, 0)))), worker, "{path}");
     }
 }
 

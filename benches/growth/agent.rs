@@ -102,7 +102,7 @@ impl Agent {
         self.micros_by_thread().iter().map(|(_, micros)| micros).sum()
     }
 
-    /// The same with the ID of each thread, the oldest thread first.
+    /// The same with the ID of each thread.
     pub fn micros_by_thread(&self) -> Vec<(u64, f64)> {
         let threads = fs::read_dir(format!("/proc/{}/task", self.process.id())).expect("a running agent").flatten();
         let micros = |thread: &fs::DirEntry| Some(first_number(&fs::read_to_string(thread.path().join("schedstat")).ok()?) / 1e3);
