@@ -113,12 +113,15 @@ pub(super) struct LockHold {
     look_at: Option<Instant>,
     failures: u64,
     stage: HoldStage,
+    /// Whether the command was sent SIGTERM, or is about to be.
+    has_had_sigterm: bool,
 }
 
 impl LockHold {
     /// A lock that was just taken with a session whose last renewal was asked for at `asked`.
     pub(super) fn new(terms: HoldTerms, asked: Instant) -> LockHold {
-        LockHold { terms, asked, renew_at: Some(asked + terms.renewal()), look_at: Some(asked), failures: 0, stage: HoldStage::Holding }
+        let (renew_at, look_at) = (Some(asked + terms.renewal()), Some(asked));
+        LockHold { terms, asked, renew_at, look_at, failures: 0, stage: HoldStage::Holding, has_had_sigterm: false }
     }
 
     /// When the command is to be told to end, if nothing better is heard: what a guard has to know.
@@ -142,27 +145,38 @@ impl LockHold {
                 self.renew_at = Some(asked + self.terms.renewal());
             }
             HolderEvent::NotRenewed => self.renew_at = Some(now + RETRY.min(self.terms.renewal())),
-            HolderEvent::SessionGone => self.end(EndCause::Lost("the session has expired or was destroyed".to_owned()), Signal::TERM),
+            HolderEvent::SessionGone => self.lose("the session has expired or was destroyed".to_owned()),
             HolderEvent::StillOurs => {
                 self.failures = 0;
                 self.look_at = Some(now);
             }
-            HolderEvent::NotOurs(whose) => self.end(EndCause::Lost(whose), Signal::TERM),
+            HolderEvent::NotOurs(whose) => self.lose(whose),
             HolderEvent::NotSeen(why) => {
                 self.failures += 1;
                 self.look_at = Some(now + RETRY);
                 if self.failures > self.terms.monitor_retry {
-                    self.end(EndCause::Lost(format!("nobody can tell whether it is still ours: {why}")), Signal::TERM);
+                    self.lose(format!("nobody can tell whether it is still ours: {why}"));
                 }
             }
-            HolderEvent::Unguarded => self.end(EndCause::Lost("the process that guards it has ended".to_owned()), Signal::TERM),
+            HolderEvent::Unguarded => self.lose("the process that guards it has ended".to_owned()),
             HolderEvent::Told(signal) => self.end(EndCause::Told, signal),
+        }
+    }
+
+    /// One loss is often heard of twice, by the look and by the next renewal. The command gets one SIGTERM: many
+    /// programs take a second as the order to stop without cleaning up.
+    fn lose(&mut self, why: String) {
+        if self.has_had_sigterm {
+            self.look_at = None;
+        } else {
+            self.end(EndCause::Lost(why), Signal::TERM);
         }
     }
 
     /// The first reason counts, and so does the time it gives the command; a later signal of the user's is passed on.
     fn end(&mut self, cause: EndCause, signal: Signal) {
         self.look_at = None;
+        self.has_had_sigterm |= signal == Signal::TERM;
         match &mut self.stage {
             HoldStage::Holding => self.stage = HoldStage::Ending { cause, signal: Some(signal), kill_at: None },
             HoldStage::Ending { signal: pending, .. } => *pending = Some(signal),
@@ -174,7 +188,7 @@ impl LockHold {
     pub(super) fn next(&mut self, now: Instant) -> Option<HolderAction> {
         if self.stage == HoldStage::Holding && now >= self.lapse() {
             let silent = now.since(self.asked).as_secs();
-            self.end(EndCause::Lost(format!("the session was not renewed for {silent} s")), Signal::TERM);
+            self.lose(format!("the session was not renewed for {silent} s"));
         }
         if let HoldStage::Ending { signal, kill_at, .. } = &mut self.stage {
             if let Some(signal) = signal.take() {

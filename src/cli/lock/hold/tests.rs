@@ -122,6 +122,26 @@ fn every_loss_ends_the_command_and_the_session_is_renewed_until_it_is_dead() {
 }
 
 #[test]
+fn a_loss_sends_sigterm_only_to_a_command_that_has_had_none() {
+    let losses = || [HolderEvent::NotOurs("it is held by x".to_owned()), HolderEvent::SessionGone, HolderEvent::Unguarded];
+    let signals = |first: &HolderEvent, later: &HolderEvent| {
+        let mut hold = LockHold::new(TERMS, at(0.0));
+        hold.handle(first.clone(), at(1.0));
+        let mut all = orders(&mut hold, at(1.0));
+        hold.handle(later.clone(), at(2.0));
+        all.extend(orders(&mut hold, at(2.0)));
+        assert_eq!(orders(&mut hold, at(6.0))[0], HolderAction::Kill);
+        all
+    };
+    for later in losses() {
+        for first in losses().iter().chain(&[HolderEvent::Told(Signal::TERM)]) {
+            assert_eq!(signals(first, &later), [HolderAction::End(Signal::TERM)], "{first:?}, then {later:?}");
+        }
+        assert_eq!(signals(&HolderEvent::Told(Signal::INT), &later), [Signal::INT, Signal::TERM].map(HolderAction::End));
+    }
+}
+
+#[test]
 fn a_command_that_the_user_ends_gets_his_signals_and_no_more_time_for_the_second() {
     let mut hold = LockHold::new(TERMS, at(0.0));
     hold.handle(HolderEvent::Told(Signal::INT), at(1.0));
