@@ -50,7 +50,12 @@ impl Court {
     /// Somebody who works under the lock until he is told to end: a line in the journal each 20 ms, and one that he was
     /// told.
     fn worker(&self, name: &str) -> Worker {
-        let line = format!("trap 'echo {name} told >> $J; exit' TERM; while true; do echo {name} works >> $J; sleep 0.02; done");
+        self.worker_with_step(name, "sleep 0.02")
+    }
+
+    /// The same who does `step` after each line.
+    fn worker_with_step(&self, name: &str, step: &str) -> Worker {
+        let line = format!("trap 'echo {name} told >> $J; exit' TERM; while true; do echo {name} works >> $J; {step}; done");
         let (ttl, delay) = (format!("-ttl={}s", TTL.as_secs()), format!("-lock-delay={}s", TTL.as_secs()));
         Worker { name: name.to_owned(), process: self.lock(&[&ttl, &delay], &line).spawn().expect("the binary runs") }
     }
@@ -148,6 +153,10 @@ impl Drop for Worker {
 
 fn pid(id: u32) -> Pid {
     i32::try_from(id).ok().and_then(Pid::from_raw).expect("the id of a process")
+}
+
+fn is_stopped(process: Pid) -> bool {
+    fs::read_to_string(format!("/proc/{}/status", process.as_raw_nonzero())).expect("it is there").contains("\nState:\tT")
 }
 
 fn done(command: &mut Command) -> Output {
@@ -259,7 +268,8 @@ fn a_command_whose_holder_and_guard_are_killed_together_is_told_too() {
     first.signal(Signal::STOP);
     kill_process(guard, Signal::KILL).expect("it runs");
     first.signal(Signal::KILL);
-    eventually("its command is told", LONG, || court.lines("first told") == 1, || court.said());
+    // Linux sends the signal for each parent that goes: the guard, and the holder that adopts the command.
+    eventually("its command is told", LONG, || court.lines("first told") > 0, || court.said());
     let second = court.worker("second");
     court.works(&second);
     court.in_turn("first", "second");
@@ -284,13 +294,14 @@ fn a_holder_that_is_frozen_alone_has_no_command_any_more_when_it_wakes() {
 #[test]
 fn a_command_that_was_frozen_with_its_holder_and_guard_hears_that_the_lock_is_lost_before_it_works_again() {
     let court = Court::sitting("stopped");
-    let first = court.worker("first");
+    // The command freezes itself between two steps. Frozen from outside, a shell may be within its `echo`, which it
+    // then finishes whatever it is told.
+    let first = court.worker_with_step("first", "kill -STOP $$");
     court.works(&first);
-    let groups = first.guard_and_command();
+    let [guard, command] = first.guard_and_command();
+    eventually("the command is frozen", LONG, || is_stopped(command), || court.said());
     let second = court.worker("second");
-    for group in groups {
-        kill_process_group(group, Signal::STOP).expect("they run");
-    }
+    kill_process_group(guard, Signal::STOP).expect("it runs");
     first.signal(Signal::STOP);
     court.works(&second);
     let token = court.key()["Session"].as_str().map(str::to_owned);
