@@ -12,6 +12,7 @@ mod claim;
 
 pub(super) use claim::{CLAIM_NAME, check_claim};
 
+use self::claim::ClaimWrites;
 use super::directory::ServerEntry;
 use super::requests::{AttemptEnd, Repeat, Router};
 use super::wire::{AgentRequest, AgentResponse};
@@ -35,7 +36,7 @@ pub(super) struct Bootstrap<R: Runtime> {
     /// Keeps the claim.
     disk: R::Disk,
     /// Held while a claim is judged.
-    claims: tokio::sync::Mutex<()>,
+    claims: tokio::sync::Mutex<ClaimWrites>,
 }
 
 impl<R: Runtime> Bootstrap<R> {

@@ -176,3 +176,23 @@ fn an_agent_that_may_not_go_on_trying_to_join_ends_badly() {
     assert_eq!(agent.ended(LONG + Duration::from_secs(20)), Some(1), "{}", agent.said());
     assert!(agent.said().contains("retry_max"), "{}", agent.said());
 }
+
+#[test]
+fn a_new_server_with_a_full_disk_warns_once_and_forms_the_cluster_when_there_is_space() {
+    let site = Site::new("full-at-first");
+    let folder = site.folder.join("n1/raft");
+    let unfinished = folder.join("claim.tmp");
+    // Writes to this device fail for lack of space. Each failed attempt removes the link.
+    let fill = || std::os::unix::fs::symlink("/dev/full", &unfinished);
+    std::fs::create_dir_all(&folder).expect("a folder");
+    fill().expect("a link");
+    let agent = site.agent(1, &["-server", "-bootstrap-expect=1"]).started();
+    for _ in 0..3 {
+        let has_tried = || folder.join("claim").exists() || fill().is_ok();
+        eventually("it tries to write its claim", LONG, has_tried, || agent.said());
+    }
+    eventually("it takes writes", LONG, || agent.put("a", "1"), || agent.said());
+    let said = agent.said();
+    let counts = ["no space for raft/claim", "raft/claim can be written again", "ERROR"].map(|part| said.matches(part).count());
+    assert_eq!(counts, [1, 1, 0], "{said}");
+}

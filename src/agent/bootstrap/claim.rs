@@ -9,8 +9,9 @@ use super::Bootstrap;
 use crate::agent::hooks::StartError;
 use crate::agent::requests::{AttemptEnd, Repeat};
 use crate::agent::wire::{AgentRequest, AgentResponse};
+use crate::model::simulation::is_planted;
 use crate::model::{NodeId, codec};
-use crate::runtime::{Disk, Runtime, replace_file};
+use crate::runtime::{Disk, Runtime, is_no_room, replace_file};
 use std::io;
 use std::time::Duration;
 
@@ -53,29 +54,57 @@ fn rule(us: NodeId, held: &[NodeId], by: NodeId, wanted: &[NodeId]) -> ClaimDeci
     }
 }
 
+/// How writing the claim went last.
+#[derive(Debug, Default)]
+pub(super) struct ClaimWrites {
+    /// Why it failed, if it did.
+    failure: Option<io::ErrorKind>,
+}
+
+impl ClaimWrites {
+    /// What to do for a `decision` that went by the file. A write may fail after its rename, in the sync of the folder.
+    /// Then the file shows a claim that a power loss takes back, so it is written again.
+    fn checked(&self, decision: ClaimDecision) -> ClaimDecision {
+        if decision == ClaimDecision::Granted && self.failure.is_some() { ClaimDecision::Grant } else { decision }
+    }
+
+    /// Takes the outcome of a write. The proposer asks four times a second, so a failure is logged once while it lasts.
+    fn note(&mut self, written: &io::Result<()>) {
+        let before = std::mem::replace(&mut self.failure, written.as_ref().err().map(io::Error::kind));
+        match written {
+            _ if before == self.failure => {}
+            Ok(()) => tracing::info!("{CLAIM_FILE} can be written again"),
+            Err(error) if is_no_room(error) && !is_planted("unwritten-claim-is-error") => {
+                tracing::warn!(%error, "no space for {CLAIM_FILE}: free space in data_dir, and the cluster is formed");
+            }
+            Err(error) => tracing::error!(%error, "cannot write {CLAIM_FILE}: repair data_dir or its disk, and the cluster is formed"),
+        }
+    }
+}
+
 impl<R: Runtime> Bootstrap<R> {
     /// Grants this server's claim to the set of `servers` that `by` wants to form, durably, or refuses it.
     pub(in crate::agent) async fn grant_claim(&self, by: NodeId, servers: &[NodeId]) -> bool {
         // One at a time: two wishes must not both find the claim free.
-        let _turn = self.claims.lock().await;
+        let mut writes = self.claims.lock().await;
         let Some(raft) = self.router.raft() else { return false };
         if !matches!(raft.is_bootstrapped().await, Ok(false)) {
             return false;
         }
         let Some(held) = self.held_claim() else { return false };
-        match rule(self.node_id, &held, by, servers) {
+        match writes.checked(rule(self.node_id, &held, by, servers)) {
             ClaimDecision::Granted => true,
             ClaimDecision::Refuse => false,
-            ClaimDecision::Grant => self.write_claim(servers).await,
-            ClaimDecision::AskFirst(proposer) => self.is_given_up(proposer, held).await && self.write_claim(servers).await,
+            ClaimDecision::Grant => self.write_claim(&mut writes, servers).await,
+            ClaimDecision::AskFirst(proposer) => self.is_given_up(proposer, held).await && self.write_claim(&mut writes, servers).await,
         }
     }
 
     /// Takes back what this server has proposed.
     pub(super) async fn give_claim_up(&self) {
-        let _turn = self.claims.lock().await;
+        let mut writes = self.claims.lock().await;
         if self.held_claim().is_some_and(|held| held.first() == Some(&self.node_id)) {
-            self.write_claim(&[]).await;
+            self.write_claim(&mut writes, &[]).await;
         }
     }
 
@@ -102,11 +131,9 @@ impl<R: Runtime> Bootstrap<R> {
         }
     }
 
-    async fn write_claim(&self, servers: &[NodeId]) -> bool {
+    async fn write_claim(&self, writes: &mut ClaimWrites, servers: &[NodeId]) -> bool {
         let written = replace_file(&self.disk, CLAIM_FILE, &codec::encode(CLAIM_VERSION, &servers)).await;
-        if let Err(e) = &written {
-            tracing::error!(error = %e, "cannot write {CLAIM_FILE}");
-        }
+        writes.note(&written);
         written.is_ok()
     }
 }

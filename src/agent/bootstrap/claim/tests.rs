@@ -1,4 +1,4 @@
-use super::{ClaimDecision, rule};
+use super::{ClaimDecision, ClaimWrites, rule};
 use crate::model::NodeId;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -15,6 +15,16 @@ fn ruling(us: u64, held: &[u64], by: u64, wanted: &[u64]) -> ClaimDecision {
 fn a_free_claim_is_granted_and_granting_it_again_changes_nothing() {
     assert_eq!(ruling(2, &[], 1, &[1, 2, 3]), ClaimDecision::Grant);
     assert_eq!(ruling(2, &[1, 2, 3], 1, &[1, 2, 3]), ClaimDecision::Granted);
+}
+
+#[test]
+fn a_claim_whose_write_failed_is_written_again_before_it_is_granted() {
+    let mut writes = ClaimWrites::default();
+    writes.note(&Err(std::io::Error::other("the sync of the folder failed")));
+    assert_eq!(writes.checked(ClaimDecision::Granted), ClaimDecision::Grant);
+    assert_eq!(writes.checked(ClaimDecision::Refuse), ClaimDecision::Refuse);
+    writes.note(&Ok(()));
+    assert_eq!(writes.checked(ClaimDecision::Granted), ClaimDecision::Granted);
 }
 
 #[test]
