@@ -47,6 +47,23 @@ fn index(answer: &Answer) -> u64 {
 }
 
 #[test]
+fn a_copy_tells_no_lower_index_than_the_servers_did_in_its_place() {
+    let cluster = Cluster::formed("views-index");
+    let absent = |more: &str| read(&cluster.client, &format!("/v1/health/service/absent?cached{more}"), "");
+    eventually("there is a copy", LONG, || absent("").header("X-Cache") == Some("HIT"), || cluster.said());
+    let before = index(&absent(""));
+    // This raises the index of a service that is not there, and changes nothing in its copy.
+    register(&cluster.client, instance(1, "passing"));
+    let fetched = absent("&stale&max_stale=1ns");
+    assert!(fetched.header("X-Cache") == Some("MISS") && index(&fetched) > before, "{} after {before}", index(&fetched));
+    for more in [String::new(), format!("&tag=blue&index={}&wait=10ms", index(&fetched))] {
+        let held = absent(&more);
+        assert_eq!(held.header("X-Cache"), Some("HIT"));
+        assert!(index(&held) >= index(&fetched), "{more}: {} after {}", index(&held), index(&fetched));
+    }
+}
+
+#[test]
 fn a_clients_view_is_fetched_once_follows_every_change_and_wakes_who_waits_for_it() {
     let cluster = Cluster::formed("views");
     let client = &cluster.client;

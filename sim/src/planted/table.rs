@@ -150,4 +150,5 @@ pub const ALL: &[Planted] = &[
     planted("unsought-members", "federation", &["X1-local-promises"], 0).about("servers that come back at new addresses leave it to chance when they dial the client agents that they remember"),
     planted("late-failure-news", "federation", &["X6-quick-answers"], 0).about("a call to another datacenter hears that its server has failed only once it counts as slow"),
     planted("unwritten-claim-is-error", "chaos", &["M2-no-errors"], 0).about("a full disk is logged as an error while the first cluster is formed"),
+    planted("forgotten-server-answer", "catalog", &["C7-index-rises"], 0).about("a client agent forgets what the servers answered in place of its copy, which then tells a lower index"),
 ];

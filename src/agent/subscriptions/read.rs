@@ -13,6 +13,7 @@
 use super::Subscriptions;
 use super::subscription_cache::{CacheFreshness, CachedView, CopyTime, SubscriptionCache};
 use crate::logic::local::OwnVerdicts;
+use crate::model::simulation::is_planted;
 use crate::model::{FormatLevel, Index, Requester};
 
 use crate::agent::http::{CacheStatus, QueryAnswer, QueryBackend};
@@ -75,7 +76,7 @@ impl<R: Runtime> Subscriptions<R> {
         };
         let answered = match held {
             Some(answered) => answered,
-            None => QueryAnswer { origin: CacheStatus::Fetched, ..Box::pin(self.read_servers(query, options)).await? },
+            None => Box::pin(self.read_servers_instead(query, options, &policy)).await?,
         };
         // Consul tells of its cache only those who ask for it.
         let origin = if options.cached.is_some() { answered.origin } else { CacheStatus::Servers };
@@ -90,6 +91,15 @@ impl<R: Runtime> Subscriptions<R> {
         self.cache.saw(answered.answer.marks.index);
         let query_backend = self.query_backend(query, &options);
         Ok(shown(answered, CacheStatus::Servers, query_backend))
+    }
+
+    /// Has the servers answer a read that this agent may answer the next time.
+    async fn read_servers_instead(&self, query: &Query, options: &ReadOptions, policy: &CachePolicy) -> Result<QueryAnswer, Refusal> {
+        let answered = self.read_servers(query, options).await?;
+        if !is_planted("forgotten-server-answer") {
+            self.cache.note_shown(self.view_for(policy.view.clone(), &options.requester), answered.answer.marks);
+        }
+        Ok(QueryAnswer { origin: CacheStatus::Fetched, ..answered })
     }
 
     /// What Consul would say of how it waits, whose agents wait for a service's instances by a stream.
@@ -117,8 +127,8 @@ impl<R: Runtime> Subscriptions<R> {
                 CacheDecision::Answer => return Ok(ControlFlow::Continue(())),
                 CacheDecision::AskServers => return Ok(ControlFlow::Break(None)),
                 CacheDecision::AskForIndex => held.client_index = self.find_client_index(options.min_index).await,
-                CacheDecision::Refresh(failure) => match (self.read_servers(query, options).await, failure) {
-                    (Ok(answered), _) => return Ok(ControlFlow::Break(Some(QueryAnswer { origin: CacheStatus::Fetched, ..answered }))),
+                CacheDecision::Refresh(failure) => match (self.read_servers_instead(query, options, policy).await, failure) {
+                    (Ok(answered), _) => return Ok(ControlFlow::Break(Some(answered))),
                     (Err(refusal), RefreshFailure::Refuse) => return Err(refusal),
                     (Err(_), RefreshFailure::StandIn) => held.refresh = RefreshAttempt::Failed,
                 },
@@ -143,7 +153,8 @@ impl<R: Runtime> Subscriptions<R> {
         let age = if self.router.known_leader(raft).is_some() { Duration::ZERO } else { raft.last_contact().unwrap_or(Duration::MAX) };
         // `max_stale` and the client's index are left to `read`, which looks at them for every read of a server's own
         // state.
-        let held = HeldFreshness { age, behind: Duration::ZERO, client_index: ClientIndex::Reached, refresh: RefreshAttempt::NotTried };
+        let (client_index, refresh) = (ClientIndex::Reached, RefreshAttempt::NotTried);
+        let held = HeldFreshness { age, behind: Duration::ZERO, is_outdated: false, client_index, refresh };
         if let ControlFlow::Break(answered) = self.settle(query, options, policy, held).await? {
             return Ok(answered);
         }
@@ -173,9 +184,14 @@ impl<R: Runtime> Subscriptions<R> {
         }
         let Some(answer) = self.filled(&mut watched).await else { return Ok(None) };
         let time = CopyTime::read::<R>();
-        let held = freshness_of(copies.currency(time), time, options.min_index, awaited);
+        let is_outdated = copies.index_to_tell(&view, answer.marks).is_none();
+        let held = HeldFreshness { is_outdated, ..freshness_of(copies.currency(time), time, options.min_index, awaited) };
         if let ControlFlow::Break(answered) = self.settle(query, options, policy, held).await? {
             return Ok(answered);
+        }
+        if is_outdated {
+            // No server answered. Later reads must not each wait for one again.
+            copies.forget_shown(&view);
         }
         let Some(answer) = self.news_of_copy(query, &view, options, answer, &mut watched).await else { return Ok(None) };
         Ok(Some(self.answer_from_copy(copies, query, options, answer, awaited)))
@@ -259,8 +275,9 @@ impl<R: Runtime> Subscriptions<R> {
         let (mut until, mut is_over) = (None, false);
         let mut _held_selection = None;
         loop {
-            let answer;
+            let mut answer;
             (answer, _held_selection) = self.router.narrow(query, view, &copy).await;
+            answer.marks.index = self.cache.index_to_tell(view, copy.marks).unwrap_or(copy.marks.index);
             // A smaller index than before: the state was replaced, and every wait ends. An answer is surely right as of
             // the index it tells.
             if is_over || answer.marks.index < begun || wait.look(answer.marks.index, &answer) == BlockingDecision::Send {
@@ -301,7 +318,7 @@ fn freshness_of(currency: CacheFreshness, time: CopyTime, min_index: Index, fetc
     };
     // Clients are told index 1 of a state in which nothing ever changed.
     let client_index = if min_index > currency.reached.max(1) { ClientIndex::Unclear } else { ClientIndex::Reached };
-    HeldFreshness { age, behind, client_index, refresh: RefreshAttempt::NotTried }
+    HeldFreshness { age, behind, is_outdated: false, client_index, refresh: RefreshAttempt::NotTried }
 }
 
 fn shown(answered: wire::Answered, origin: CacheStatus, query_backend: QueryBackend) -> QueryAnswer {

@@ -7,6 +7,7 @@ use crate::logic::subscriptions::{
 };
 use crate::model::{Deadline, Index, Instant, Machine};
 use crate::runtime::{Runtime, watch};
+use crate::state::IndexMarks;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -78,6 +79,8 @@ pub(super) struct SubscriptionCache {
 struct CacheCore {
     views: SubscribedViews,
     watched: BTreeMap<Query, watch::Sender<CachedView>>,
+    /// For some of the watched views: the newest answer that the servers gave in place of the copy.
+    shown: BTreeMap<Query, IndexMarks>,
     commands: VecDeque<CacheCommand>,
     /// When the subscription was last known not to have been slept through.
     awake: CopyTime,
@@ -91,6 +94,7 @@ impl SubscriptionCache {
         let core = CacheCore {
             views: SubscribedViews::new(time.now, tuning, seed),
             watched: BTreeMap::new(),
+            shown: BTreeMap::new(),
             commands: VecDeque::new(),
             awake: time,
         };
@@ -118,6 +122,32 @@ impl SubscriptionCache {
     /// The cluster began anew at `index`.
     pub(super) fn forget_seen(&self, index: Index) {
         self.seen.store(index, Ordering::Relaxed);
+        self.core().shown.clear();
+    }
+
+    /// The servers have answered in place of the copy of `view`. A copy that is wanted only later is made from a state
+    /// that is at least as new.
+    pub(super) fn note_shown(&self, view: Query, marks: IndexMarks) {
+        let mut core = self.core();
+        if core.watched.contains_key(&view) {
+            let shown = core.shown.entry(view).or_insert(marks);
+            *shown = IndexMarks { index: shown.index.max(marks.index), changed: shown.changed.max(marks.changed) };
+        }
+    }
+
+    /// The copy of `view` has to do, whatever clients were shown.
+    pub(super) fn forget_shown(&self, view: &Query) {
+        self.core().shown.remove(view);
+    }
+
+    /// The index to tell of a copy with these marks; `None` if it lacks a change that clients were shown.
+    ///
+    /// An index may rise without a change: that of a service which is not there follows the other services, and no
+    /// update is sent for that. Example: the copy has index 9, and the servers gave the same rows with 14. The copy is
+    /// right as of 14 too, and 9 would take the client back.
+    pub(super) fn index_to_tell(&self, view: &Query, copy: IndexMarks) -> Option<Index> {
+        let shown = self.core().shown.get(view).copied().unwrap_or(copy);
+        (copy.changed >= shown.changed).then_some(copy.index.max(shown.index))
     }
 
     /// How many views are held.
@@ -223,6 +253,7 @@ impl CacheCore {
                 SubscriberOutput::Refuse(view) | SubscriberOutput::Drop(view) => {
                     self.show(&view, CachedView::Refused);
                     self.watched.remove(&view);
+                    self.shown.remove(&view);
                 }
                 SubscriberOutput::Fault(why) => tracing::warn!(why, "a server broke the rules of a subscription"),
             }
@@ -233,5 +264,47 @@ impl CacheCore {
         if let Some(watched) = self.watched.get(view) {
             watched.send(copy);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CopyTime, SubscriptionCache};
+    use crate::config::CacheTuning;
+    use crate::logic::query::{Query, RowFilter};
+    use crate::model::Instant;
+    use crate::state::IndexMarks;
+    use std::time::Duration;
+
+    fn view(service: &str) -> Query {
+        Query::HealthService { service: service.to_owned(), choice: RowFilter::default() }
+    }
+
+    /// The servers have shown `web` with index 14, last changed at 7, and then with an older answer.
+    fn cache() -> SubscriptionCache {
+        let tuning = CacheTuning { http: true, streaming: true, publish: true, fetch_interval: Duration::ZERO, fetch_burst: 1 };
+        let cache = SubscriptionCache::new(CopyTime { now: Instant::ZERO, behind: Duration::ZERO }, &tuning, 0);
+        cache.want(Instant::ZERO, &view("web"));
+        cache.note_shown(view("web"), IndexMarks { index: 14, changed: 7 });
+        cache.note_shown(view("web"), IndexMarks::at(5));
+        cache
+    }
+
+    #[test]
+    fn a_copy_tells_no_lower_index_than_was_shown_and_none_if_it_lacks_a_change() {
+        let told = |index, changed| cache().index_to_tell(&view("web"), IndexMarks { index, changed });
+        assert_eq!([told(9, 7), told(20, 7), told(20, 20), told(6, 6)], [Some(14), Some(20), Some(20), None]);
+    }
+
+    #[test]
+    fn what_was_shown_is_kept_only_with_its_view_and_its_cluster() {
+        let old = IndexMarks::at(3);
+        let (unwanted, dropped, rebuilt) = (cache(), cache(), cache());
+        unwanted.note_shown(view("db"), IndexMarks::at(14));
+        assert_eq!(unwanted.index_to_tell(&view("db"), old), Some(3));
+        dropped.fall_due(Instant::ZERO + Duration::from_secs(3_600));
+        assert_eq!(dropped.index_to_tell(&view("web"), old), Some(3));
+        rebuilt.forget_seen(3);
+        assert_eq!(rebuilt.index_to_tell(&view("web"), old), Some(3));
     }
 }

@@ -74,6 +74,8 @@ pub struct HeldFreshness {
     pub age: Duration,
     /// How far it may be behind the leader.
     pub behind: Duration,
+    /// Whether it lacks a change that the servers have shown a client in its place.
+    pub is_outdated: bool,
     /// Whether the cluster ever came to the index that the client names.
     pub client_index: ClientIndex,
     /// Whether newer data was asked for.
@@ -146,6 +148,9 @@ impl CachePolicy {
         if held.refresh == RefreshAttempt::NotTried && self.control.max_age.is_some_and(|max| held.age > max) {
             let will_do = self.control.stale_if_error.is_none_or(|max| held.age <= max);
             return CacheDecision::Refresh(if will_do { RefreshFailure::StandIn } else { RefreshFailure::Refuse });
+        }
+        if held.refresh == RefreshAttempt::NotTried && held.is_outdated {
+            return CacheDecision::Refresh(RefreshFailure::StandIn);
         }
         match held.client_index {
             ClientIndex::Reached => CacheDecision::Answer,
@@ -258,8 +263,17 @@ mod tests {
             (Plain, seconds(5), none, 6, 0, Unclear, Failed, AskForIndex),
         ] {
             let policy = CachePolicy { view: health(), control: CacheControl { max_age, stale_if_error } };
-            let held = HeldFreshness { age: Duration::from_secs(age), behind: Duration::from_secs(behind), client_index, refresh };
+            let (age, behind) = (Duration::from_secs(age), Duration::from_secs(behind));
+            let held = HeldFreshness { age, behind, is_outdated: false, client_index, refresh };
             assert_eq!(policy.decide(mode, held), expected, "{mode:?} {:?} {held:?}", policy.control);
         }
+    }
+
+    #[test]
+    fn a_copy_that_is_older_than_what_was_shown_answers_only_when_no_server_does() {
+        let policy = CachePolicy { view: health(), control: CacheControl::default() };
+        let held =
+            |refresh| HeldFreshness { age: Duration::ZERO, behind: Duration::ZERO, is_outdated: true, client_index: Reached, refresh };
+        assert_eq!([NotTried, Failed].map(|refresh| policy.decide(Plain, held(refresh))), [Refresh(RefreshFailure::StandIn), Answer]);
     }
 }
