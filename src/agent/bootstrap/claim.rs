@@ -59,17 +59,20 @@ fn rule(us: NodeId, held: &[NodeId], by: NodeId, wanted: &[NodeId]) -> ClaimDeci
 pub(super) struct ClaimWrites {
     /// Why it failed, if it did.
     failure: Option<io::ErrorKind>,
+    /// Whether it was begun and has not succeeded.
+    is_unfinished: bool,
 }
 
 impl ClaimWrites {
-    /// What to do for a `decision` that went by the file. A write may fail after its rename, in the sync of the folder.
-    /// Then the file shows a claim that a power loss takes back, so it is written again.
+    /// What to do for a `decision` that went by the file. A write may fail after its rename, or be dropped there with
+    /// its request. Then the file shows a claim that a power loss takes back, so it is written again.
     fn checked(&self, decision: ClaimDecision) -> ClaimDecision {
-        if decision == ClaimDecision::Granted && self.failure.is_some() { ClaimDecision::Grant } else { decision }
+        if decision == ClaimDecision::Granted && self.is_unfinished { ClaimDecision::Grant } else { decision }
     }
 
     /// Takes the outcome of a write. The proposer asks four times a second, so a failure is logged once while it lasts.
     fn note(&mut self, written: &io::Result<()>) {
+        self.is_unfinished = written.is_err();
         let before = std::mem::replace(&mut self.failure, written.as_ref().err().map(io::Error::kind));
         match written {
             _ if before == self.failure => {}
@@ -132,6 +135,7 @@ impl<R: Runtime> Bootstrap<R> {
     }
 
     async fn write_claim(&self, writes: &mut ClaimWrites, servers: &[NodeId]) -> bool {
+        writes.is_unfinished = true;
         let written = replace_file(&self.disk, CLAIM_FILE, &codec::encode(CLAIM_VERSION, &servers)).await;
         writes.note(&written);
         written.is_ok()
