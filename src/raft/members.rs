@@ -37,7 +37,9 @@ impl<R: Runtime> Raft<R> {
 
     /// Whether this server belongs to a cluster: it has voted, or holds entries.
     pub async fn is_bootstrapped(&self) -> Result<bool, BootstrapError> {
-        self.0.core.is_initialized().await.map_err(|fatal| BootstrapError::Stopped(fatal.to_string()))
+        self.look_at_core(|state| state.log_ids.last().is_some() || state.vote_ref().leader_id.term > 0)
+            .await
+            .map_err(|fatal| BootstrapError::Stopped(fatal.to_string()))
     }
 
     /// Makes `server` take part without a vote, or corrects its name and address if it does take part. Returns the

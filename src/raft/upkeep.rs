@@ -39,11 +39,25 @@ pub(super) async fn start<R: Runtime>(
 }
 
 impl<R: Runtime> Raft<R> {
+    /// What `look` finds in openraft's state. Its own `with_raft_state` logs an error when the caller has stopped
+    /// waiting, as the handler of a request does whose sender has given up.
+    pub(super) async fn look_at_core<T: Send + 'static>(
+        &self,
+        look: impl FnOnce(&openraft::RaftState<Types<R>>) -> T + Send + 'static,
+    ) -> Result<T, Fatal<Types<R>>> {
+        if crate::model::simulation::is_planted("abandoned-look-is-error") {
+            return self.0.core.with_raft_state(look).await;
+        }
+        let (tell, told) = tokio::sync::oneshot::channel();
+        self.0.core.external_request(move |state| drop(tell.send(look(state)))).await?;
+        told.await.map_err(|_| Fatal::Stopped)
+    }
+
     /// Ends the vote fence if this server is the only voter.
     pub(super) async fn free_if_alone(&self) -> Result<(), Fatal<Types<R>>> {
         let id = self.0.id;
         let alone = move |state: &openraft::RaftState<Types<R>>| state.membership_state.effective().voter_ids().eq([id]);
-        if self.0.core.with_raft_state(alone).await? {
+        if self.look_at_core(alone).await? {
             self.0.fence.lift();
             self.0.core.runtime_config().elect(true);
         }

@@ -151,4 +151,5 @@ pub const ALL: &[Planted] = &[
     planted("late-failure-news", "federation", &["X6-quick-answers"], 0).about("a call to another datacenter hears that its server has failed only once it counts as slow"),
     planted("unwritten-claim-is-error", "chaos", &["M2-no-errors"], 0).about("a full disk is logged as an error while the first cluster is formed"),
     planted("forgotten-server-answer", "catalog", &["C7-index-rises"], 0).about("a client agent forgets what the servers answered in place of its copy, which then tells a lower index"),
+    planted("abandoned-look-is-error", "catalog", &["M2-no-errors"], 0).about("an error is logged when the sender of a bootstrap request has given up"),
 ];
