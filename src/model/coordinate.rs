@@ -33,7 +33,7 @@ pub enum CoordinateError {
         /// How many it has.
         found: usize,
     },
-    /// Not a number, infinite, or beyond [`LARGEST`].
+    /// Not a number, infinite, or beyond `LARGEST`.
     #[error("invalid coordinate: {field} is {value}, which must be a number of at most {LARGEST} in size")]
     Number {
         /// The field that holds the number.

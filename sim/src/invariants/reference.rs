@@ -18,7 +18,7 @@ pub struct Reference {
 }
 
 impl Reference {
-    /// Plays what the servers applied; of several accounts of one index the first counts ([`super::one_log`] compares
+    /// Plays what the servers applied; of several accounts of one index the first counts (`one_log` compares
     /// them).
     pub fn of(applied: &[Applied]) -> Reference {
         let (mut written, mut replies) = (Vec::new(), BTreeMap::new());

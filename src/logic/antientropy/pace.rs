@@ -6,7 +6,7 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
 
-/// Time between full syncs in a pool of up to [`SCALE_FROM`] members; as much again is added at random.
+/// Time between full syncs in a pool of up to `SCALE_FROM` members; as much again is added at random.
 pub const FULL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Time before a full sync that failed is tried again; as much again is added at random.

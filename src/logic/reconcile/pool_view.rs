@@ -9,7 +9,7 @@ use crate::model::{Instant, NodeId, VoterSets};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a pool of up to [`SETTLING_UP_TO`] members must have been whole under this leader before it is believed on
+/// How long a pool of up to `SETTLING_UP_TO` members must have been whole under this leader before it is believed on
 /// its own. Tables are compared up to a third of the interval between syncs after a change, 10 s; whoever was wrongly
 /// buried then hears of it and denies it.
 pub const SETTLING: Duration = Duration::from_secs(15);

@@ -46,7 +46,7 @@ pub enum ResponseError {
     Status(String),
     /// A line of its head is not `name: value`.
     Header(String),
-    /// Its head is longer than [`LONGEST_HEAD`].
+    /// Its head is longer than `LONGEST_HEAD`.
     HeadTooLong,
     /// How long the body is cannot be told.
     Length(String),
