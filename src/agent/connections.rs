@@ -213,7 +213,6 @@ impl Connections {
     }
 
     /// How many are in `phase`.
-    #[cfg(test)]
     pub(super) fn count_in(&self, phase: ConnectionPhase) -> usize {
         self.shared.lock().by_number.values().filter(|activity| activity.phase() == phase).count()
     }

@@ -88,6 +88,7 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
     ("health.service.not-found", Counter, "service", "Health queries asked here that found no instance."),
     ("health.service.query", Counter, "service", "Health queries for a service that were asked here."),
     ("health.service.query-tag", Counter, "service", "Health queries asked here that named a tag."),
+    ("http.blocking_queries", Gauge, "", "Blocking queries that HTTP clients have open at this agent, wherever they wait."),
     ("http.connections", Gauge, "", "Open HTTP connections."),
     ("kvs.apply", Summary, "", "Time the leader took to commit a change of keys."),
     ("leader.barrier", Summary, "", "Time a new leader took to apply what earlier leaders committed."),

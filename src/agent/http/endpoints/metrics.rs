@@ -2,7 +2,7 @@
 
 use super::RequestContext;
 use crate::acl::{Resource, Rights};
-use crate::agent::connections::Connections;
+use crate::agent::connections::{ConnectionPhase, Connections};
 use crate::agent::http::backend::Backend;
 use crate::agent::http::documents::Documents;
 use crate::agent::http::reply::{self, HttpReply};
@@ -48,6 +48,7 @@ impl<B: Backend> MetricSources<'_, B> {
     pub fn gather(&self, now: Instant, rights: &Rights) -> Vec<Metric> {
         let mut metrics = self.backend.metrics();
         metrics.retain(|metric| metric.labels.get("service").is_none_or(|service| rights.allows(Resource::Service.read(), service)));
+        metrics.push(Metric::gauge("http.blocking_queries", self.connections.count_in(ConnectionPhase::Parked) as f64));
         metrics.push(Metric::gauge("http.connections", self.connections.count() as f64));
         metrics.push(Metric::total("work.bytes_encoded", self.documents.bytes_encoded()));
         metrics.extend(self.telemetry.metrics(now));
