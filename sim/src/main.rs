@@ -8,5 +8,5 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Runs the command line.
 pub fn main() -> ExitCode {
-    sim::cli::main(std::env::args().skip(1).collect())
+    sim::cli::main(std::env::args().skip(1).collect(), sim_agent::run)
 }

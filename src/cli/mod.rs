@@ -70,6 +70,8 @@ use supervise::{ChildExit, GRACE, run_to_end};
 use upload::FileBody;
 
 /// Carries out the command that `args` name, the program's own name left out.
+// `inline` here and on `serve` leaves the agent on tokio to be compiled in the calling crate: see `sim/agent/`.
+#[cfg_attr(feature = "simulation", inline)]
 pub fn run(args: &[String]) -> ExitCode {
     match carry_out(args, &ThisProcess) {
         CommandEnd::Report(report) => print(&report),
@@ -129,6 +131,7 @@ fn print(report: &Report) -> ExitCode {
 }
 
 /// Runs an agent until it is told to stop.
+#[cfg_attr(feature = "simulation", inline)]
 fn serve(config: Config, args: &Args) -> ExitCode {
     let product = ThisProcess.program().product();
     say(&format!("==> Starting {product} agent...\n"));

@@ -15,6 +15,7 @@ use super::{
 use crate::config::SocketAccess;
 use crate::model::{Instant, Timestamp};
 use descriptors::opened;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 use rustix::fs::{FallocateFlags, FlockOperation};
 use std::fs::{File, OpenOptions};
 use std::future::Future;
@@ -101,7 +102,9 @@ impl Runtime for Tokio {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        tokio::spawn(task)
+        // tokio compiles its task machinery four times for each type that it is given. Behind `dyn`, all tasks with
+        // the same output share one.
+        tokio::spawn(Box::pin(task) as BoxFuture<'static, F::Output>)
     }
 
     #[expect(clippy::disallowed_methods, reason = "this is the door")]
@@ -110,7 +113,7 @@ impl Runtime for Tokio {
         F: FnOnce() -> T + Send + 'static,
         T: Send + 'static,
     {
-        let task = tokio::task::spawn_blocking(work);
+        let task = tokio::task::spawn_blocking(Box::new(work) as Box<dyn FnOnce() -> T + Send>);
         async move { task.await.map_err(io::Error::other) }
     }
 
@@ -129,7 +132,7 @@ impl Runtime for Tokio {
 
     fn block_on<F: Future>(task: F) -> F::Output {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-        runtime.expect("the operating system gives threads").block_on(task)
+        runtime.expect("the operating system gives threads").block_on(Box::pin(task) as LocalBoxFuture<'_, F::Output>)
     }
 
     fn cores() -> usize {

@@ -83,7 +83,10 @@ impl From<Ending> for ExitCode {
 
 /// Runs the command that `given` names. Exit codes: 0 fine, 1 a run was wrong, 2 not understood, 3 a run did not
 /// repeat, 6 a history was too hard to judge.
-pub fn main(given: Vec<String>) -> ExitCode {
+///
+/// `muster` is Muster's own command line. It is passed in so that this crate does not link `sim-agent`: the compiler
+/// would reuse the unoptimised generic code of that crate here.
+pub fn main(given: Vec<String>, muster: fn(&[String]) -> ExitCode) -> ExitCode {
     let mut given: &[String] = &given;
     while given.first().is_some_and(|word| word == "--") {
         given = &given[1..];
@@ -97,7 +100,7 @@ pub fn main(given: Vec<String>) -> ExitCode {
         return Ending::Fine.into();
     }
     if name == "agent" {
-        return agent(rest);
+        return agent(rest, muster);
     }
     let Some((command, rest)) = find(given) else {
         terminal::complain(format!("unknown command {name:?}\n\n{}", usage()));
@@ -127,7 +130,7 @@ fn find(given: &[String]) -> Option<(&'static Command, &[String])> {
 }
 
 /// Runs Muster's agent for real, as `muster agent` does, but with the fault of a leading `--plant NAME`.
-fn agent(mut rest: &[String]) -> ExitCode {
+fn agent(mut rest: &[String], muster: fn(&[String]) -> ExitCode) -> ExitCode {
     if let [flag, name, others @ ..] = rest
         && flag == "--plant"
     {
@@ -140,7 +143,7 @@ fn agent(mut rest: &[String]) -> ExitCode {
         }
         rest = others;
     }
-    muster::cli::run(&[&["agent".to_owned()], rest].concat())
+    muster(&[&["agent".to_owned()], rest].concat())
 }
 
 fn usage() -> String {
