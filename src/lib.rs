@@ -22,6 +22,10 @@ pub mod state;
 pub mod tls;
 pub mod watch;
 
+#[cfg(test)]
+#[path = "../tests/support/skip.rs"]
+mod skip;
+
 /// This release.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 

@@ -2,8 +2,11 @@
 //! skipped, and says so.
 #![allow(clippy::disallowed_methods, reason = "a test of real processes")]
 
+#[path = "support/skip.rs"]
+mod skip;
+
+use skip::{has, has_programs, skip};
 use std::fs::{self, File};
-use std::io::Write;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -31,11 +34,6 @@ fn printed(command: &mut Command) -> Result<String, String> {
 
 fn probe(program: &str, args: &[&str]) -> Option<String> {
     printed(Command::new(program).args(args)).ok()
-}
-
-/// Not with `eprintln!`, which the harness hides when a test passes.
-fn skip(missing: &str) {
-    writeln!(std::io::stderr(), "skipped: {missing} is not installed").expect("written");
 }
 
 /// A loopback network, a folder and perhaps an agent of one test.
@@ -112,9 +110,8 @@ fn assert_interpreted(language: &str, interpreter: &str, file: &str) {
 
 #[test]
 fn the_shell_finds_a_service() {
-    match probe("dig", &["-v"]) {
-        Some(_) => assert_interpreted("bash", "sh", "srv.sh"),
-        None => skip("dig"),
+    if has_programs(&["dig"]) {
+        assert_interpreted("bash", "sh", "srv.sh");
     }
 }
 
@@ -123,30 +120,28 @@ fn python_finds_a_service() {
     let able = |python: &&str| probe(python, &["-c", "from dns.resolver import resolve"]).is_some();
     match ["python3", "/usr/bin/python3"].into_iter().find(able) {
         Some(python) => assert_interpreted("python", python, "srv.py"),
-        None => skip("Python with dnspython 2"),
+        None => skip("Python with dnspython 2 is not installed"),
     }
 }
 
 #[test]
 fn node_finds_a_service() {
-    match probe("node", &["-e", "require('node:dns/promises')"]) {
-        Some(_) => assert_interpreted("javascript", "node", "srv.mjs"),
-        None => skip("Node 16 or newer"),
+    if has("Node 16 or newer", "node -e \"require('node:dns/promises')\"") {
+        assert_interpreted("javascript", "node", "srv.mjs");
     }
 }
 
 #[test]
 fn java_finds_a_service() {
-    match probe("java", &["--list-modules"]).filter(|modules| modules.contains("jdk.compiler")) {
-        Some(_) => assert_interpreted("java", "java", "Srv.java"),
-        None => skip("Java with its compiler"),
+    if has("Java with its compiler", "java --list-modules | grep -q jdk.compiler") {
+        assert_interpreted("java", "java", "Srv.java");
     }
 }
 
 #[test]
 fn go_finds_a_service() {
-    if probe("go", &["version"]).is_none() {
-        return skip("Go");
+    if !has_programs(&["go"]) {
+        return;
     }
     let site = Site::with_lookup("go", "srv.go");
     let cache = Path::new(env!("CARGO_TARGET_TMPDIR")).join("go-cache");
@@ -161,9 +156,7 @@ fn rust_finds_a_service() {
     let built = std::env::current_exe().expect("the test's path").with_file_name("");
     let names = fs::read_dir(&built).expect("a folder").filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     let libraries: Vec<String> = names.filter(|name| name.starts_with("libhickory_proto-") && name.ends_with(".rlib")).collect();
-    if libraries.is_empty() || probe("rustc", &["-V"]).is_none() {
-        return skip("rustc with a built hickory-proto");
-    }
+    assert!(!libraries.is_empty(), "no hickory-proto in {}", built.display());
     let site = Site::with_lookup("rust", "srv.rs");
     let compile = |library: &String| {
         let mut rustc = Command::new("rustc");
@@ -185,7 +178,7 @@ fn curl_version() -> Option<(u32, u32)> {
 #[test]
 fn the_script_of_three_reads_prints_what_its_page_shows_and_leaves_nothing() {
     if probe("bash", &["--version"]).is_none() || curl_version() < Some((7, 84)) {
-        return skip("bash with curl 7.84 or newer");
+        return skip("bash with curl 7.84 or newer is not installed");
     }
     let site = Site::new();
     let path = format!("{}:{}", Path::new(MUSTER).with_file_name("").display(), std::env::var("PATH").expect("a PATH"));

@@ -5,5 +5,8 @@
 #[path = "conformance/http.rs"]
 mod http;
 
+#[path = "support/skip.rs"]
+mod skip;
+
 #[path = "process/mod.rs"]
 mod process;

@@ -1,6 +1,9 @@
 //! `check live` against real processes. The clusters are on loopback addresses of their own, or in a private network.
 #![allow(clippy::disallowed_methods, reason = "a test of real processes lives on the real clock")]
 
+#[path = "../../tests/support/skip.rs"]
+mod skip;
+
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, Stdio};
@@ -38,14 +41,6 @@ fn history(name: &str) -> String {
     std::fs::read_to_string(format!("{FOLDER}/{name}")).unwrap()
 }
 
-fn works(line: &str) -> bool {
-    let works = Command::new("sh").args(["-c", line]).output().is_ok_and(|output| output.status.success());
-    if !works {
-        eprintln!("skipped: `{line}` fails here");
-    }
-    works
-}
-
 #[test]
 fn muster_is_right_while_servers_are_killed_and_its_history_is_refused_once_a_value_is_changed() {
     let (code, text) = interrupt_after(2, "--start 3 --nemesis kill,pause --workload transactions --history killed.jsonl");
@@ -59,7 +54,7 @@ fn muster_is_right_while_servers_are_killed_and_its_history_is_refused_once_a_va
 
 #[test]
 fn a_leader_that_answers_without_proof_is_caught_when_it_is_cut_off() {
-    if works("unshare --net --map-root-user ip link add name b type bridge") {
+    if skip::has("a user namespace with a bridge", "unshare --net --map-root-user ip link add name b type bridge") {
         // On a busy machine the leader may be another one by the time it is cut off.
         let mut tries =
             (2..6).map(|faults| interrupt_after(faults, "--start 3 --nemesis partition --plant unproven-reads --history cut.jsonl"));
@@ -69,7 +64,7 @@ fn a_leader_that_answers_without_proof_is_caught_when_it_is_cut_off() {
 
 #[test]
 fn etcd_is_right_while_its_leader_is_paused() {
-    if works("etcd --version") {
+    if skip::has_programs(&["etcd"]) {
         let (code, text) = interrupt_after(2, "--etcd --start 3 --nemesis pause --history etcd.jsonl");
         assert!(code == 0 && history("etcd.jsonl").contains(r#""found":{"value":"#), "{text}");
     }

@@ -104,11 +104,13 @@ pub async fn sleeps_end_in_the_order_of_their_deadlines<R: Runtime>(_: Place) {
 }
 
 pub async fn the_wall_clock_shows_this_century<R: Runtime>(_: Place) {
-    let (before, start) = (R::wall(), R::now());
+    // The two clocks are not read at one moment, so each reading of the wall clock lies between two of the other.
+    let (outer, before, inner) = (R::now(), R::wall(), R::now());
     assert!(before.as_unix_nanos() > 1_577_836_800_000_000_000, "after 2020");
     sleep::<R>(MOMENT).await;
-    let (wall, monotonic) = (R::wall().since(before), R::now().since(start));
-    assert!(wall.abs_diff(monotonic) < Duration::from_secs(1), "{wall:?} {monotonic:?}");
+    let (least, wall, most) = (R::now().since(inner), R::wall().since(before), R::now().since(outer));
+    let drift = Duration::from_secs(1);
+    assert!(least < wall + drift && wall < most + drift, "{wall:?} is not within {least:?} and {most:?}");
 }
 
 pub async fn a_timeout_ends_what_takes_too_long_and_nothing_else<R: Runtime>(_: Place) {

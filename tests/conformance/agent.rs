@@ -186,8 +186,13 @@ impl Agent {
         has_leader && (!self.spec.ready() || is_healthy())
     }
 
+    /// How many blocking queries are open at the agent, if it has a gauge of them.
+    pub fn blocking_queries(&self) -> Option<usize> {
+        http::gauge(&self.document("/v1/agent/metrics")?, "http.blocking_queries")
+    }
+
     fn document(&self, path: &str) -> Option<Value> {
-        let mut request = Request::get(path, Duration::from_secs(2));
+        let mut request = Request::get(path, Duration::from_secs(10));
         request.headers.extend(self.spec.token().map(|token| ("X-Consul-Token".to_owned(), token.to_owned())));
         let answer = http::call(&self.variables.text_of("http"), &request).ok()?;
         serde_json::from_slice(&answer.body).ok()
@@ -197,7 +202,7 @@ impl Agent {
     pub fn ended_meanwhile(&mut self) -> Option<ExitStatus> {
         let end = Instant::now() + LONGEST_END;
         let address = self.variables.text_of("http");
-        let answers = || http::call(&address, &Request::get("/v1/status/leader", Duration::from_secs(2))).is_ok();
+        let answers = || http::call(&address, &Request::get("/v1/status/leader", Duration::from_secs(10))).is_ok();
         while self.ended().is_none() && !answers() && Instant::now() < end {
             thread::sleep(Duration::from_millis(10));
         }

@@ -9,6 +9,7 @@ use std::io::{self, BufReader, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Condvar, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -20,6 +21,8 @@ type Entries = (u64, BTreeMap<String, (u64, String)>);
 struct Store {
     entries: Mutex<Entries>,
     changed: Condvar,
+    /// Reads that wait for a change.
+    waiting: AtomicUsize,
     file: Option<PathBuf>,
     manner: String,
 }
@@ -37,8 +40,8 @@ pub fn main() -> ExitCode {
     }
     let file = config["data_dir"].as_str().map(|dir| PathBuf::from(dir).join("kv.json"));
     let kept = file.as_ref().and_then(|file| std::fs::read(file).ok()).and_then(|bytes| serde_json::from_slice(&bytes).ok());
-    let store =
-        &*Box::leak(Box::new(Store { entries: Mutex::new(kept.unwrap_or((1, BTreeMap::new()))), changed: Condvar::new(), file, manner }));
+    let entries = Mutex::new(kept.unwrap_or((1, BTreeMap::new())));
+    let store = &*Box::leak(Box::new(Store { entries, changed: Condvar::new(), waiting: AtomicUsize::new(0), file, manner }));
     let port = |name: &str| config["ports"][name].as_u64().expect("a port") as u16;
     let names = UdpSocket::bind((Ipv4Addr::LOCALHOST, port("dns"))).expect("the DNS port");
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port("http"))).expect("the HTTP port");
@@ -65,6 +68,9 @@ fn route(store: &Store, method: &str, path: &str, query: &str, body: &[u8]) -> (
     match path {
         "/v1/status/leader" if store.manner != "mute" => (200, 0, json!("127.0.0.1:8300").to_string()),
         "/v1/health/node/golden" => (200, 0, json!([{"CheckID": "serfHealth", "Status": "passing"}]).to_string()),
+        "/v1/agent/metrics" => {
+            (200, 0, json!({"Gauges": [{"Name": "consul.http.blocking_queries", "Value": store.waiting.load(SeqCst)}]}).to_string())
+        }
         "/die" if store.manner == "mortal" => {
             eprintln!("asked to die");
             std::process::exit(3)
@@ -96,7 +102,10 @@ impl Store {
         let after = query.split('&').find_map(|p| p.strip_prefix("index=")?.parse::<u64>().ok()).unwrap_or(0);
         let index_of = |entries: &Entries| entries.1.get(key).map_or(0, |(index, _)| *index);
         let entries = self.entries.lock().expect("unpoisoned");
+        let waits = usize::from(after > 0);
+        self.waiting.fetch_add(waits, SeqCst);
         let waited = self.changed.wait_timeout_while(entries, Duration::from_secs(10), |e| after > 0 && index_of(e) <= after);
+        self.waiting.fetch_sub(waits, SeqCst);
         let (entries, _) = waited.expect("unpoisoned");
         match entries.1.get(key) {
             Some((index, value)) => (200, *index, json!([{"Key": key, "Value": value, "ModifyIndex": index}]).to_string()),

@@ -92,6 +92,12 @@ pub fn call(address: &str, request: &Request) -> io::Result<Answer> {
     Ok(Answer { status, headers, body, took: start.elapsed() })
 }
 
+/// The gauge `name` in an answer of `/v1/agent/metrics`, whatever its prefix.
+pub fn gauge(metrics: &serde_json::Value, name: &str) -> Option<usize> {
+    let named = |gauge: &&serde_json::Value| gauge["Name"].as_str().is_some_and(|full| full.ends_with(&format!(".{name}")));
+    Some(metrics["Gauges"].as_array()?.iter().find(named)?["Value"].as_f64()? as usize)
+}
+
 /// A server that refuses a body may close before all of it is sent: its answer is there already.
 fn send_body(mut stream: &TcpStream, body: &[u8]) -> io::Result<()> {
     match stream.write_all(body) {

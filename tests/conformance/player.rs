@@ -14,8 +14,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
-use std::sync::mpsc::{Receiver, TryRecvError, channel};
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 /// What is judged of a DNS reply.
@@ -31,7 +30,7 @@ pub struct Player<'a> {
     fixtures: &'a Fixtures,
     patience: Patience,
     variables: Variables,
-    background: BTreeMap<String, Receiver<Result<Answer, String>>>,
+    background: BTreeMap<String, JoinHandle<Result<Answer, String>>>,
     folder: Folder,
 }
 
@@ -102,7 +101,7 @@ impl<'a> Player<'a> {
                 self.judge(&step, answer)?;
             }
             Action::Pending(id) => self.pending(id)?,
-            Action::Background { id, request } => self.start(id, request),
+            Action::Background { id, request } => self.start(id, request)?,
             Action::Http(_) | Action::Dns(_) | Action::Requests(_) => self.retry(&step)?,
         }
         Ok(())
@@ -139,31 +138,40 @@ impl<'a> Player<'a> {
         }
     }
 
-    fn start(&mut self, id: &str, request: &Request) {
-        let (sender, receiver) = channel();
+    /// Sends a request in the background, and returns once it waits at the agent or has returned.
+    fn start(&mut self, id: &str, request: &Request) -> Result<(), Failure> {
         let (address, request) = (self.variables.text_of("http"), request.clone());
-        thread::spawn(move || {
-            // Nobody waits any more when the case is over.
-            let _ = sender.send(http::call(&address, &request).map_err(|e| format!("{}: {e}", title(&request))));
-        });
-        self.background.insert(id.to_owned(), receiver);
-        thread::sleep(Duration::from_millis(150)); // lets it reach the agent before the next step: part of the format
+        let call = thread::spawn(move || http::call(&address, &request).map_err(|e| format!("{}: {e}", title(&request))));
+        self.background.insert(id.to_owned(), call);
+        let has_arrived = || {
+            let Some(waiting) = self.agent.blocking_queries() else {
+                // A peer's agent has no such gauge.
+                thread::sleep(Duration::from_millis(150));
+                return true;
+            };
+            waiting >= self.background.values().filter(|call| !call.is_finished()).count()
+        };
+        let timeout = self.patience.start();
+        let failure = || Failure::new(format!("background request {id:?} neither waits nor has returned after {timeout:?}"));
+        holds_within(timeout, has_arrived).then_some(()).ok_or_else(failure)
     }
 
     fn join(&mut self, id: &str, within: Duration) -> Result<Outcome, Failure> {
-        let receiver = self.background.remove(id).ok_or_else(|| Failure::new(format!("no background request {id:?}")))?;
-        let answer = receiver.recv_timeout(within);
-        let answer = answer.map_err(|_| Failure::new(format!("background request {id:?} has not returned within {within:?}")))?;
-        let what = format!("background request {id:?}");
+        let call = self.background.remove(id).ok_or_else(|| Failure::new(format!("no background request {id:?}")))?;
+        if !holds_within(within, || call.is_finished()) {
+            return Err(Failure::new(format!("background request {id:?} has not returned within {within:?}")));
+        }
+        let (answer, what) = (call.join().expect("a request does not panic"), format!("background request {id:?}"));
         answer.map(|answer| Outcome::Http(what.clone(), answer)).map_err(|e| Failure::new(format!("{what}: {e}")))
     }
 
     fn pending(&mut self, id: &str) -> Result<(), Failure> {
-        let receiver = self.background.get(id).ok_or_else(|| Failure::new(format!("no background request {id:?}")))?;
-        match receiver.try_recv() {
-            Err(TryRecvError::Empty) => Ok(()),
-            returned => Err(Failure::new(format!("background request {id:?} returned early: {returned:?}"))),
+        let call = self.background.remove(id).ok_or_else(|| Failure::new(format!("no background request {id:?}")))?;
+        if call.is_finished() {
+            return Err(Failure::new(format!("background request {id:?} returned early: {:?}", call.join().ok())));
         }
+        self.background.insert(id.to_owned(), call);
+        Ok(())
     }
 
     fn judge(&mut self, step: &Step, outcome: Outcome) -> Result<(), Failure> {
@@ -241,6 +249,18 @@ impl<'a> Player<'a> {
         }
         Ok(())
     }
+}
+
+/// Whether `condition` comes to hold within `timeout`.
+fn holds_within(timeout: Duration, condition: impl Fn() -> bool) -> bool {
+    let end = Instant::now() + timeout;
+    while !condition() {
+        if Instant::now() >= end {
+            return false;
+        }
+        thread::sleep(Duration::from_millis(10));
+    }
+    true
 }
 
 fn dig(document: Option<&Value>, path: &str) -> Result<Value, Failure> {

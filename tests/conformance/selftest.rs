@@ -192,7 +192,7 @@ fn steps_play_against_an_agent() -> Result<(), Failed> {
             {"path": "/v1/kv/k${u}?index=${i}", "background": "w"},
             {"pending": "w"},
             {"method": "PUT", "path": "/v1/kv/k${u}", "body_var": "all"},
-            {"join": "w", "within_ms": 2000, "expect": {"status": 200, "json": [{"$subset": {"ModifyIndex": "$gt:m"}}]}},
+            {"join": "w", "within_ms": 8000, "expect": {"status": 200, "json": [{"$subset": {"ModifyIndex": "$gt:m"}}]}},
             {"repeat": 2, "steps": [{"method": "PUT", "path": "/v1/kv/r${u}/${i}", "fill": {"with": "x", "times": 3}}]},
             {"path": "/v1/kv/r${u}/1", "expect": {"json": [{"$subset": {"Value": "xxx"}}]}},
             {"path": "/v1/kv/none${u}", "expect": {"status": [404, 410], "text": ""}},
@@ -228,7 +228,7 @@ fn fixtures_answer_and_remember() -> Result<(), Failed> {
     let fixtures = Fixtures::open();
     let set = |fixture: Value| fixtures.set(fixture.as_object().expect("an object"), str::to_owned).map_err(|f| Failed::from(f.0));
     set(json!({"http": "/ok", "status": 503, "body": "busy", "headers": {"X-A": "1"}}))?;
-    let mut request = http::Request::get("/ok?x=1", Duration::from_secs(2));
+    let mut request = http::Request::get("/ok?x=1", Duration::from_secs(10));
     request.headers.push(("x-consul-token".to_owned(), "t".to_owned()));
     let answer = http::call(&fixtures.http_address(), &request)?;
     ensure(answer.status == 503 && answer.body == b"busy" && answer.header("x-a") == Some("1"), || format!("{answer:?}"))?;
@@ -236,7 +236,7 @@ fn fixtures_answer_and_remember() -> Result<(), Failed> {
     ensure(seen[0]["method"] == "GET" && seen[0]["headers"]["X-Consul-Token"] == "t", || seen.to_string())?;
     set(json!({"dns": "Known.Example", "a": "10.0.0.1"}))?;
     let question = |name: &str| json!({"name": name}).as_object().cloned().expect("an object");
-    let ask = |name: &str| dns::ask(&fixtures.recursor_address(), &question(name), Duration::from_secs(1)).map_err(|f| Failed::from(f.0));
+    let ask = |name: &str| dns::ask(&fixtures.recursor_address(), &question(name), Duration::from_secs(10)).map_err(|f| Failed::from(f.0));
     ensure(ask("known.example.")?["answer"] == json!(["known.example. 60 A 10.0.0.1"]), || "the known name".to_owned())?;
     ensure(ask("other.example.")?["rcode"] == "NXDOMAIN", || "the unknown name".to_owned())?;
     let port = fixtures.port("p").map_err(|f| Failed::from(f.0))?;

@@ -122,6 +122,9 @@ fn tls_is_turned_on_in_a_running_cluster_without_a_failed_request() {
 
 #[test]
 fn clients_are_served_over_https_and_show_certificates_where_they_have_to() {
+    if !crate::skip::has_programs(&["curl"]) {
+        return;
+    }
     let site = Site::new("https");
     let certificates = Certificates::new(&site);
     let settings = certificates.settings("server");

@@ -1,6 +1,7 @@
 //! Containers of a real Docker engine, which register themselves. Each engine has a network, a socket and a folder of
 //! its own, and its image is made of busybox without any registry.
 
+use super::engines::has_docker;
 use super::{Agent, LONG, Site, eventually, text};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -22,12 +23,6 @@ impl DockerEngine {
     /// An engine with the image `web`, which sleeps; or why there can be none here.
     fn start(site: &Site) -> Result<DockerEngine, String> {
         static NEXT: AtomicU8 = AtomicU8::new(1);
-        for program in ["dockerd", "docker", "unshare", "ip", "busybox"] {
-            let found = Command::new("sh").args(["-c", &format!("command -v {program}")]).output();
-            if !found.is_ok_and(|found| found.status.success()) {
-                return Err(format!("{program} is not installed"));
-            }
-        }
         let mut engine = DockerEngine { folder: site.folder.join("docker"), subnet: NEXT.fetch_add(1, Ordering::Relaxed), process: None };
         fs::create_dir_all(engine.folder.join("root/bin")).map_err(|error| error.to_string())?;
         engine.run();
@@ -141,16 +136,10 @@ impl Agent {
     }
 }
 
-/// An agent beside an engine; `None` where there can be none, which is said.
+/// An agent beside an engine, or `None` if the test is skipped.
 fn beside_an_engine(test: &str) -> Option<(Agent, DockerEngine, Site)> {
-    let site = Site::new(test);
-    let engine = match DockerEngine::start(&site) {
-        Ok(engine) => engine,
-        Err(why) => {
-            println!("skipped: {why}");
-            return None;
-        }
-    };
+    let site = has_docker().then(|| Site::new(test))?;
+    let engine = DockerEngine::start(&site).unwrap_or_else(|why| panic!("the engine could not be set up: {why}"));
     let docker = format!("docker {{ enabled = true socket = \"{}\" }}", engine.socket());
     let agent = site.agent(1, &["-server", "-bootstrap-expect=1", "-hcl", &docker]).started();
     eventually("it takes writes", LONG, || agent.put("a", "1"), || agent.said());

@@ -1,8 +1,8 @@
-//! The clients that people have: dig, unbound, dnsmasq, HAProxy. A test of one that is not installed says so and
-//! passes.
+//! The clients that people have: dig, unbound, dnsmasq, HAProxy.
 
 use super::dns::{register, serving};
 use super::{Agent, LONG, Site, eventually, text};
+use crate::skip::{has_programs, program};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
@@ -10,20 +10,11 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-/// The first of these programs that is there.
-fn program(paths: &[&'static str]) -> Option<&'static str> {
-    let found = paths.iter().find(|path| Path::new(path).is_file()).copied();
-    if found.is_none() {
-        eprintln!("skipped: none of {paths:?} is installed");
-    }
-    found
-}
-
 /// A program that runs beside the agent. Dropping it kills it.
 struct Beside(Child);
 
 impl Beside {
-    fn start(program: &str, arguments: &[&str]) -> Beside {
+    fn start(program: &Path, arguments: &[&str]) -> Beside {
         let mut command = Command::new(program);
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         Beside(command.spawn().expect("it runs"))
@@ -39,37 +30,40 @@ impl Drop for Beside {
 }
 
 /// What dig prints of a question to `at`.
-fn dig(at: &str, port: u16, words: &[&str]) -> Option<String> {
-    let dig = program(&["/usr/bin/dig"])?;
-    let output = Command::new(dig).args([&format!("@{at}"), "-p", &port.to_string(), "+time=5", "+tries=2"]).args(words).output();
-    Some(text(&output.expect("it runs").stdout))
+fn dig(at: &str, port: u16, words: &[&str]) -> String {
+    let output = Command::new("dig").args([&format!("@{at}"), "-p", &port.to_string(), "+time=5", "+tries=2"]).args(words).output();
+    text(&output.expect("it runs").stdout)
 }
 
 #[test]
 fn dig_reads_every_kind_of_answer_without_a_warning() {
+    if !has_programs(&["dig"]) {
+        return;
+    }
     let site = Site::new("dns-dig");
     let agent = serving(&site, &[]);
     register(&agent, "web-2", "web", 8_002);
     let ask = |words: &[&str]| dig(&agent.address, 8600, words);
-    let Some(srv) = ask(&["web.service.consul", "SRV"]) else { return };
+    let srv = ask(&["web.service.consul", "SRV"]);
     for wanted in ["status: NOERROR", "flags: qr aa rd", "ANSWER: 2", "1 1 8001 n1.node.dc1.consul.", "1 1 8002 n1.node.dc1.consul."] {
         assert!(srv.contains(wanted), "{wanted}: {srv}");
     }
     assert!(srv.lines().any(|line| line.starts_with("n1.node.dc1.consul.") && line.ends_with(&agent.address)), "{srv}");
-    assert_eq!(ask(&["+short", "_web._tcp.service.consul", "A"]).as_deref(), Some(format!("{}\n", agent.address).as_str()));
-    assert_eq!(ask(&["+short", "+tcp", "-x", &agent.address]).as_deref(), Some("n1.node.dc1.consul.\n"));
-    assert!(ask(&["consul", "SOA"]).is_some_and(|soa| soa.contains("ns.consul. hostmaster.consul.")));
-    assert!(ask(&["none.service.consul"]).is_some_and(|none| none.contains("status: NXDOMAIN") && none.contains("SOA")));
-    assert!(ask(&["+nocookie", "+edns", "www.example"]).is_some_and(|foreign| foreign.contains("status: REFUSED")));
+    assert_eq!(ask(&["+short", "_web._tcp.service.consul", "A"]), format!("{}\n", agent.address));
+    assert_eq!(ask(&["+short", "+tcp", "-x", &agent.address]), "n1.node.dc1.consul.\n");
+    assert!(ask(&["consul", "SOA"]).contains("ns.consul. hostmaster.consul."));
+    let none = ask(&["none.service.consul"]);
+    assert!(none.contains("status: NXDOMAIN") && none.contains("SOA"), "{none}");
+    assert!(ask(&["+nocookie", "+edns", "www.example"]).contains("status: REFUSED"));
     for words in [&["web.service.consul", "ANY"][..], &["consul", "NS"], &["n1.node.consul", "TXT"], &["web.service.consul", "MX"]] {
-        let said = ask(&[words, &["+norecurse"]].concat()).unwrap_or_default();
+        let said = ask(&[words, &["+norecurse"]].concat());
         assert!(said.contains("status: NOERROR") && !said.contains("WARNING: ") && !said.to_lowercase().contains("malformed"), "{said}");
     }
 }
 
 #[test]
 fn dnsmasq_forwards_the_zone() {
-    let Some(dnsmasq) = program(&["/usr/sbin/dnsmasq"]) else { return };
+    let Some(dnsmasq) = program(&["dnsmasq"]).filter(|_| has_programs(&["dig"])) else { return };
     let site = Site::new("dns-dnsmasq");
     let agent = serving(&site, &[]);
     let at = site.address(3);
@@ -78,13 +72,13 @@ fn dnsmasq_forwards_the_zone() {
     let pid = format!("--pid-file={}", site.folder.join("dnsmasq.pid").display());
     let user = "--user=root";
     let arguments = ["--keep-in-foreground", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--bind-interfaces", "--port=5353"];
-    let _dnsmasq = Beside::start(dnsmasq, &[&arguments[..], &[&server, &listen, &pid, user]].concat());
+    let _dnsmasq = Beside::start(&dnsmasq, &[&arguments[..], &[&server, &listen, &pid, user]].concat());
     forwards(&site, &agent, &at);
 }
 
 #[test]
 fn unbound_forwards_the_zone() {
-    let Some(unbound) = program(&["/usr/sbin/unbound"]) else { return };
+    let Some(unbound) = program(&["unbound"]).filter(|_| has_programs(&["dig"])) else { return };
     let site = Site::new("dns-unbound");
     let agent = serving(&site, &[]);
     let at = site.address(4);
@@ -98,24 +92,20 @@ fn unbound_forwards_the_zone() {
         folder = site.folder.display(),
     );
     std::fs::write(&config, text).expect("written");
-    let _unbound = Beside::start(unbound, &["-d", "-c", config.to_str().expect("a name")]);
+    let _unbound = Beside::start(&unbound, &["-d", "-c", config.to_str().expect("a name")]);
     forwards(&site, &agent, &at);
 }
 
 /// A forwarder at `at` finds what the agent has, and no more than that.
 fn forwards(site: &Site, agent: &Agent, at: &str) {
     let asked = |words: &[&str]| dig(at, 5353, words);
-    if program(&["/usr/bin/dig"]).is_none() {
-        return;
-    }
     let address = format!("{}\n", agent.address);
-    let said = || format!("{:?}{}", dig(at, 5353, &["web.service.consul"]), agent.said());
-    eventually("it answers", LONG, || asked(&["+short", "web.service.consul"]).as_deref() == Some(&address), said);
-    let srv = asked(&["+short", "web.service.consul", "SRV"]);
-    assert_eq!(srv.as_deref(), Some("1 1 8001 n1.node.dc1.consul.\n"), "{}", site.folder.display());
-    assert_eq!(asked(&["+short", "n1.node.dc1.consul"]).as_deref(), Some(address.as_str()));
-    assert!(asked(&["none.service.consul"]).is_some_and(|none| none.contains("NXDOMAIN")));
-    assert!(asked(&["+tcp", "web.service.consul"]).is_some_and(|tcp| tcp.contains("status: NOERROR")));
+    let said = || dig(at, 5353, &["web.service.consul"]) + &agent.said();
+    eventually("it answers", LONG, || asked(&["+short", "web.service.consul"]) == address, said);
+    assert_eq!(asked(&["+short", "web.service.consul", "SRV"]), "1 1 8001 n1.node.dc1.consul.\n", "{}", site.folder.display());
+    assert_eq!(asked(&["+short", "n1.node.dc1.consul"]), address);
+    assert!(asked(&["none.service.consul"]).contains("NXDOMAIN"));
+    assert!(asked(&["+tcp", "web.service.consul"]).contains("status: NOERROR"));
 }
 
 /// An HTTP server that answers everything with its name.
@@ -154,7 +144,7 @@ fn shares(address: &str, names: [&str; 2]) -> [usize; 2] {
 
 #[test]
 fn haproxy_balances_by_weight_drops_a_failing_instance_and_takes_it_back() {
-    let Some(haproxy) = program(&["/usr/sbin/haproxy"]) else { return };
+    let Some(haproxy) = program(&["haproxy"]) else { return };
     let site = Site::new("dns-haproxy");
     let agent = serving(&site, &["-hcl=dns_config { srv_weight_factor = 256 }"]);
     backend(&agent.address, 9_001, "heavy");
@@ -178,7 +168,7 @@ fn haproxy_balances_by_weight_drops_a_failing_instance_and_takes_it_back() {
         agent.address
     );
     std::fs::write(&config, text).expect("written");
-    let _haproxy = Beside::start(haproxy, &["-db", "-f", config.to_str().expect("a name")]);
+    let _haproxy = Beside::start(&haproxy, &["-db", "-f", config.to_str().expect("a name")]);
     let names = ["heavy", "light"];
     eventually("both are used, three to one", LONG, || shares(&front, names) == [15, 5], || format!("{:?}", shares(&front, names)));
     let turn = |verdict: &str| agent.call("PUT", &format!("/v1/agent/check/{verdict}/app-1"), None, LONG).expect("an answer").status;

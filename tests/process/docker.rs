@@ -1,16 +1,17 @@
 //! Muster's image on real Docker engines: one line a host, names for containers, a container that is made again.
 
-use super::engines::{Engine, Engines, ran};
-use super::{LONG, Site, eventually, text};
+use super::engines::{Engine, Engines, has_docker, ran};
+use super::{LONG, SOON, Site, eventually, text};
+use crate::skip::{has_namespaces, has_programs};
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-/// The engines, unless this machine cannot run them: that is said.
+/// The engines, or `None` if the test is skipped.
 fn engines(test: &str, count: usize) -> Option<Engines> {
-    Engines::start(test, count).map_err(|why| println!("skipped: no Docker engine of our own: {why}")).ok()
+    has_docker().then(|| Engines::start(test, count).unwrap_or_else(|why| panic!("the engines could not be set up: {why}")))
 }
 
 fn voters(host: &Engine, container: &str) -> usize {
@@ -81,7 +82,7 @@ fn a_container_made_again_is_the_same_node_at_another_address() {
     host.told("stop one");
     let took = stop.elapsed();
     println!("the container stopped within {took:?}");
-    assert!(took < Duration::from_secs(2), "{took:?}{}", logs());
+    assert!(took < SOON, "{took:?}{}", logs());
     assert_eq!(host.told("inspect --format {{.State.ExitCode}} one").trim(), "0");
     host.told("rm one");
     // It takes the address that has become free.
@@ -117,7 +118,7 @@ fn a_client_agent_has_left_when_its_container_stops_and_that_is_soon() {
     let stop = Instant::now();
     host.told("stop client");
     let took = stop.elapsed();
-    assert!(took < Duration::from_secs(2), "{took:?}{}", logs());
+    assert!(took < SOON, "{took:?}{}", logs());
     assert!(member("left"), "{}{}", host.ask("server", "members"), logs());
 }
 
@@ -171,8 +172,8 @@ fn an_agent_of_the_host_answers_in_every_bridge() {
 
 #[test]
 fn the_demo_shows_it_all() {
-    if Command::new("docker-compose").arg("version").output().is_err() {
-        return println!("skipped: docker-compose is not installed");
+    if !has_programs(&["docker-compose"]) {
+        return;
     }
     let Some(engines) = engines("demo", 1) else { return };
     let host = &engines.hosts[0];
@@ -201,8 +202,8 @@ fn the_first_process_of_a_container_reaps_what_checks_leave_behind() {
     // What `docker run --user` starts, without an engine: the first process of a PID namespace.
     let user = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "--pdeathsig=KILL"];
     let container = [&["-p", "-f", "--mount-proc"][..], &user].concat();
-    if !Command::new("unshare").args(&container).arg("true").status().is_ok_and(|status| status.success()) {
-        return eprintln!("skipped: no PID namespace can be made here (unshare as root)");
+    if !(has_programs(&["setpriv"]) && has_namespaces()) {
+        return;
     }
     let site = Site::new("reaped");
     fs::set_permissions(&site.folder, fs::Permissions::from_mode(0o777)).expect("our own folder");

@@ -2,6 +2,7 @@
 //! Nothing is pulled: images are made of this machine's programs.
 
 use super::{eventually, text};
+use crate::skip::{has_namespaces, has_programs};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::fs::{self, File};
@@ -24,6 +25,11 @@ pub(super) fn ran(command: &mut Command) -> Result<String, String> {
     let name = format!("{command:?}");
     let output = command.stdin(Stdio::null()).output().map_err(|e| format!("{name}: {e}"))?;
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(format!("{name}: {}", text(&output.stderr).trim())) }
+}
+
+/// Whether this machine has what an engine of a test's own needs. If not, the test is skipped.
+pub(super) fn has_docker() -> bool {
+    has_programs(&["dockerd", "docker", "busybox", "nsenter"]) && has_namespaces()
 }
 
 fn ip(line: &str) -> Result<String, String> {
@@ -57,8 +63,6 @@ impl Engines {
         let id = std::process::id();
         let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("{test}-{id}"));
         fs::create_dir_all(&folder).map_err(|e| e.to_string())?;
-        ran(Command::new("dockerd").arg("--version"))?;
-        ran(Command::new("docker").arg("--version"))?;
         let mut engines = Engines { hosts: Vec::new(), wire: format!("muster-{id}-{test}"), folder };
         let wire = &engines.wire;
         ip(&format!("netns add {wire}"))?;

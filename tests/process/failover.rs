@@ -2,15 +2,12 @@
 
 use super::cluster::Cluster;
 use super::load::{Load, longest_gap};
-use super::{LONG, eventually, put};
+use super::{LONG, SOON, eventually, put};
 use crate::http::{Request, call};
 use rustix::process::Signal;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How soon writes must go on when a leader is gone. The promise is 2 s, and an idle machine needs less than one; the
-/// machine of a test is never idle.
-const SOON: Duration = Duration::from_secs(5);
 /// Writes to wait for before and after what happens to the leader.
 const ENOUGH: u32 = 50;
 

@@ -49,9 +49,10 @@ fn one_of_those_who_are_woken_gets_the_lock_at_once() {
             assert!(!text(&woken.body).contains(&holder), "woken by the end of the holder's session");
             take(&agent, &key, &mine, in_transaction)
         };
+        let idle = agent.gauge("rpc.queries_blocking").expect("a server has this gauge");
         let got = thread::scope(|scope| {
             let waiting = [scope.spawn(|| wait(round % 2 == 0)), scope.spawn(|| wait(round % 2 == 0))];
-            thread::sleep(Duration::from_millis(100));
+            agent.await_gauge("rpc.queries_blocking", idle + 2);
             put(&agent, &format!("/v1/session/destroy/{holder}"), "");
             waiting.map(|waiting| waiting.join().expect("it was answered"))
         });

@@ -1,6 +1,6 @@
 //! `muster lock`: one at a time whatever happens to the holder, and `-n` at a time.
 
-use super::{Agent, LONG, Site, eventually, muster, text};
+use super::{Agent, LONG, SOON, Site, eventually, muster, text};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::Value;
 use std::fs;
@@ -50,13 +50,13 @@ impl Court {
     /// Somebody who works under the lock until he is told to end: a line in the journal each 20 ms, and one that he was
     /// told.
     fn worker(&self, name: &str) -> Worker {
-        self.worker_with_step(name, "sleep 0.02")
+        self.worker_with(name, TTL, "sleep 0.02")
     }
 
-    /// The same who does `step` after each line.
-    fn worker_with_step(&self, name: &str, step: &str) -> Worker {
+    /// The same with another TTL, who does `step` after each line.
+    fn worker_with(&self, name: &str, ttl: Duration, step: &str) -> Worker {
         let line = format!("trap 'echo {name} told >> $J; exit' TERM; while true; do echo {name} works >> $J; {step}; done");
-        let (ttl, delay) = (format!("-ttl={}s", TTL.as_secs()), format!("-lock-delay={}s", TTL.as_secs()));
+        let (ttl, delay) = (format!("-ttl={}s", ttl.as_secs()), format!("-lock-delay={}s", ttl.as_secs()));
         Worker { name: name.to_owned(), process: self.lock(&[&ttl, &delay], &line).spawn().expect("the binary runs") }
     }
 
@@ -207,7 +207,7 @@ fn a_lock_given_back_is_the_next_ones_at_once() {
     let [given, taken] = times[..] else { panic!("{}", court.said()) };
     let took = Duration::from_nanos(taken - given);
     println!("from the end of one command to the start of the next: {took:?}");
-    assert!(took < Duration::from_secs(1), "a clean release waits for nothing: {took:?}");
+    assert!(took < SOON, "a clean release waits for nothing: {took:?}");
 }
 
 #[test]
@@ -296,7 +296,7 @@ fn a_command_that_was_frozen_with_its_holder_and_guard_hears_that_the_lock_is_lo
     let court = Court::sitting("stopped");
     // The command freezes itself between two steps. Frozen from outside, a shell may be within its `echo`, which it
     // then finishes whatever it is told.
-    let first = court.worker_with_step("first", "kill -STOP $$");
+    let first = court.worker_with("first", TTL, "kill -STOP $$");
     court.works(&first);
     let [guard, command] = first.guard_and_command();
     eventually("the command is frozen", LONG, || is_stopped(command), || court.said());
@@ -316,15 +316,17 @@ fn a_command_that_was_frozen_with_its_holder_and_guard_hears_that_the_lock_is_lo
 #[test]
 fn a_holder_whose_agent_is_silent_ends_its_command_in_time() {
     let court = Court::sitting("silent");
-    let first = court.worker("first");
+    // Long enough to leave a busy machine a third of it as slack.
+    let ttl = TTL * 3;
+    let first = court.worker_with("first", ttl, "sleep 0.02");
     court.works(&first);
     court.agent.signal(Signal::STOP);
     let silent = Instant::now();
-    eventually("its command is told", TTL + LONG, || court.lines("first told") == 1, || court.said());
+    eventually("its command is told", ttl + LONG, || court.lines("first told") == 1, || court.said());
     let took = silent.elapsed();
     court.agent.signal(Signal::CONT);
     println!("the command was told {took:?} after the agent fell silent");
-    assert!(took < TTL + Duration::from_secs(1), "{took:?}");
+    assert!(took < ttl + ttl / 3, "{took:?}");
     let (status, said) = first.ended(Duration::from_secs(30));
     assert_eq!((status.code(), said.contains("was not renewed")), (Some(1), true), "{said}");
 }

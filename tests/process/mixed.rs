@@ -1,46 +1,42 @@
 //! Servers of two releases in one cluster, as while it is upgraded.
 //!
-//! `OLD_BIN` names a binary of the release `fbae89b`. Without it these tests are skipped, and say so, unless
-//! `BUILD_OLD_BIN=1` asks to build that release in a git worktree below the target folder, which takes minutes.
+//! `OLD_BIN` names the binary of an older release. `.ci/full mixed` builds those and runs these tests with each.
 
 use super::cluster::Cluster;
 use super::load::Load;
 use super::{Agent, LONG, Site, eventually, text};
+use crate::skip::skip;
+use muster::model::FormatLevel;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-const RELEASE: &str = "fbae89b";
 /// Writes to wait for between two steps.
 const ENOUGH: u32 = 20;
 /// The orders in which three servers can be restarted.
 const ORDERS: [[usize; 3]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
 
-/// The binary of the release, unless there is none.
+/// The binary of the older release, or `None` if the test is skipped.
 pub(super) fn old_binary() -> Option<PathBuf> {
-    if let Some(path) = std::env::var_os("OLD_BIN") {
-        return Some(path.into());
-    }
-    if std::env::var_os("BUILD_OLD_BIN").is_some_and(|asked| asked == "1") {
-        return Some(built());
-    }
-    println!("skipped: OLD_BIN does not name a binary of {RELEASE}, and BUILD_OLD_BIN=1 does not ask to build one");
-    None
+    let Some(path) = std::env::var_os("OLD_BIN") else {
+        skip("OLD_BIN does not name the binary of an older release");
+        return None;
+    };
+    Some(Path::new(&path).canonicalize().unwrap_or_else(|error| panic!("OLD_BIN={}: {error}", path.display())))
 }
 
-/// Builds the release, once for all tests.
-fn built() -> PathBuf {
-    static BUILT: std::sync::OnceLock<PathBuf> = std::sync::OnceLock::new();
-    let build = || {
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(RELEASE);
-        let run = |command: &mut Command| assert!(command.status().expect("it runs").success(), "{command:?}");
-        if !folder.exists() {
-            let root = env!("CARGO_MANIFEST_DIR");
-            run(Command::new("git").args(["-C", root, "worktree", "add", "--detach"]).arg(&folder).arg(RELEASE));
-        }
-        run(Command::new("cargo").args(["build", "--bin", "muster"]).current_dir(&folder).env("CARGO_TARGET_DIR", folder.join("target")));
-        folder.join("target/debug/muster")
+/// The newest format level that this server announces.
+fn format_of(server: &Agent) -> FormatLevel {
+    let mut itself = None;
+    let answers = || {
+        itself = server.json("/v1/agent/self");
+        itself.is_some()
     };
-    BUILT.get_or_init(build).clone()
+    eventually("it answers", LONG, answers, || server.said());
+    FormatLevel::of_tag(itself.expect("just read")["Member"]["Tags"][FormatLevel::TAG].as_str())
+}
+
+/// Whether a server's log says that the newest format level is in force.
+fn is_newest_in_force(log: &str) -> bool {
+    log.lines().any(|line| line.contains("format level in force") && line.contains(&format!("level={}", FormatLevel::NEWEST)))
 }
 
 /// Where three servers are in Raft's configuration and vote.
@@ -107,11 +103,12 @@ fn a_cluster_is_upgraded_one_server_at_a_time_in_every_order() {
     for order in ORDERS {
         let mut cluster = Cluster::formed_by("upgrade", |agent| agent.program = old.clone());
         let load = Load::on(cluster.everyone());
+        let reads_newest = format_of(&cluster.servers[0]) == FormatLevel::NEWEST;
         for server in order {
-            assert!(!cluster.said().contains("format level in force"), "an old server is left{}", cluster.said());
+            assert!(reads_newest || !is_newest_in_force(&cluster.said()), "an old server is left{}", cluster.said());
             restart(&mut cluster, server, Some(Path::new(env!("CARGO_BIN_EXE_muster"))), &load);
         }
-        eventually("the format level rises", LONG, || cluster.said().contains("format level in force"), || cluster.said());
+        eventually("the format level rises", LONG, || is_newest_in_force(&cluster.said()), || cluster.said());
         let before = load.acknowledged();
         eventually("writes go on", LONG, || load.acknowledged() >= before + ENOUGH, || cluster.said());
         check(cluster, load);
@@ -119,15 +116,21 @@ fn a_cluster_is_upgraded_one_server_at_a_time_in_every_order() {
 }
 
 #[test]
-fn a_server_of_the_old_release_that_joins_later_is_not_added_and_the_log_says_why_once() {
+fn a_server_of_the_old_release_that_joins_later_is_added_only_if_it_reads_the_format_in_force() {
     let Some(old) = old_binary() else { return };
     let site = Site::new("late");
     let mut new = site.agent(1, &["-server", "-bootstrap-expect=1"]).started();
-    eventually("the format level rises", LONG, || new.said().contains("format level in force"), || new.said());
+    eventually("the format level rises", LONG, || is_newest_in_force(&new.said()), || new.said());
     let mut late = site.agent(2, &["-server", &format!("-retry-join={}", new.address)]);
     late.program = old;
     let mut late = late.started();
     let why = "release is too old for the cluster";
+    if format_of(&late) == FormatLevel::NEWEST {
+        eventually("it votes", LONG, || voters(&new) == 2, || new.said() + &late.said());
+        eventually("both take a write", LONG, || late.put("a", "1"), || new.said() + &late.said());
+        assert!(!new.said().contains(why), "{}", new.said());
+        return;
+    }
     eventually("the log says why", LONG, || new.said().contains(why), || new.said() + &late.said());
     // Several further looks of the leader's.
     std::thread::sleep(std::time::Duration::from_secs(7));

@@ -35,6 +35,7 @@ mod rebuilt;
 mod refusals;
 mod registrations;
 mod running;
+mod skips;
 mod snapshots;
 mod stopping;
 mod stored;
@@ -56,6 +57,9 @@ use std::time::{Duration, Instant};
 
 /// How long the agents of a test may take for what takes them a second on an idle machine.
 const LONG: Duration = Duration::from_secs(40);
+
+/// The bound for what takes milliseconds on an idle machine, where the wrong behaviour is to wait for a longer timeout.
+const SOON: Duration = Duration::from_secs(5);
 
 /// A loopback network and a folder of one test.
 struct Site {
@@ -209,6 +213,15 @@ impl Agent {
     /// The RPC address of the leader this agent knows.
     fn leader(&self) -> Option<String> {
         self.json("/v1/status/leader")?.as_str().filter(|leader| !leader.is_empty()).map(str::to_owned)
+    }
+
+    fn gauge(&self, name: &str) -> Option<usize> {
+        http::gauge(&self.json("/v1/agent/metrics")?, name)
+    }
+
+    /// Waits until the gauge `name` shows at least `count`.
+    fn await_gauge(&self, name: &str, count: usize) {
+        eventually(&format!("{name} reaches {count}"), LONG, || self.gauge(name) >= Some(count), || self.said());
     }
 
     /// Carries out a command against this agent.

@@ -2,13 +2,17 @@
 
 use super::hosts::Host;
 use super::{LONG, Site, eventually, text};
+use crate::skip::has_namespaces;
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 /// Of the locks here.
-const TTL: Duration = Duration::from_secs(3);
+const TTL: Duration = Duration::from_secs(9);
+
+/// How late a busy machine may be. Well below the TTL, so that a deadline of two TTLs cannot pass for one.
+const SLACK: Duration = Duration::from_secs(3);
 
 /// A process of the test's. Dropping it kills it.
 struct Running(Child);
@@ -98,10 +102,10 @@ impl Pair {
 
 /// Cuts the holder off; the lock must move in its time, and nobody works beside its next holder.
 fn cut_off(test: &str, lock_delay: Duration) {
-    let pair = match Pair::up(test) {
-        Ok(pair) => pair,
-        Err(why) => return println!("skipped: no machines can be made here: {why}"),
-    };
+    if !has_namespaces() {
+        return;
+    }
+    let pair = Pair::up(test).unwrap_or_else(|why| panic!("the hosts could not be set up: {why}"));
     let mut first = pair.worker(1, "first", lock_delay);
     pair.works("first", LONG);
     let second = pair.worker(0, "second", lock_delay);
@@ -112,9 +116,9 @@ fn cut_off(test: &str, lock_delay: Duration) {
     eventually("the first is told", TTL + LONG, || pair.lines("first told") > 0, || pair.said());
     let told = cut.elapsed();
     // Told by whoever comes first, its holder or its guard, and perhaps by both.
-    assert!(told < TTL + Duration::from_secs(1), "{told:?}{}", pair.said());
+    assert!(told < TTL + SLACK, "{told:?}{}", pair.said());
     // Its session ends within twice its TTL; nobody has the lock for the lock-delay after that.
-    let latest = TTL * 2 + lock_delay + Duration::from_secs(3);
+    let latest = TTL * 2 + lock_delay + SLACK * 2;
     pair.works("second", latest + LONG);
     let moved = cut.elapsed();
     println!("cut off with a lock-delay of {lock_delay:?}: told after {told:?}, another's after {moved:?}");

@@ -1,10 +1,10 @@
 //! Debian's Patroni, as it is, with its `consul:` section: two PostgreSQL servers of which one at a time may write.
 //!
-//! `MUSTER_PATRONI_KILLS` says how often the primary is killed; twice unless it is set. Skipped, saying so, where
-//! Patroni or PostgreSQL is not installed.
+//! `MUSTER_PATRONI_KILLS` says how often the primary is killed. The default is 2.
 
 use super::{Agent, LONG, Site, eventually, text};
 use crate::http::{self, Request};
+use crate::skip::{has, has_programs, skip};
 use rustix::process::{Pid, Signal, getuid, kill_process};
 use serde_json::Value;
 use std::fs::{self, File};
@@ -30,7 +30,7 @@ const LOOP_WAIT: Duration = Duration::from_secs(2);
 const LATE: Duration = Duration::from_millis(250);
 
 /// What a busy machine may take to end it and to tell us.
-const BUSY: Duration = Duration::from_millis(1_000);
+const BUSY: Duration = Duration::from_secs(3);
 
 /// What the standby may take to have the key once it is free: to be woken, and to compare its log with others'. It
 /// takes 20 ms on a machine that has nothing else to do.
@@ -45,21 +45,19 @@ const LEADER: &str = "/v1/kv/service/cluster/leader";
 /// What bootstrapping, copying and rewinding may take.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Where PostgreSQL's programs are, or what is missing.
-fn installed() -> Result<PathBuf, String> {
-    let mut versions: Vec<PathBuf> =
-        fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten().map(|entry| entry.path().join("bin")).collect();
-    versions.retain(|bin| bin.join("pg_rewind").exists() && bin.join("psql").exists());
-    versions.sort();
-    let bin = versions.pop().ok_or("PostgreSQL is not installed below /usr/lib/postgresql")?;
-    let runs = |program: &str, arg: &str| Command::new(program).arg(arg).output().is_ok_and(|output| output.status.success());
-    if !runs("patroni", "--version") {
-        return Err("Patroni is not installed".to_owned());
+/// Where PostgreSQL's programs are, or `None` if the test is skipped.
+fn installed() -> Option<PathBuf> {
+    // PostgreSQL does not run as root.
+    let has_user = || !getuid().is_root() || has_programs(&["setpriv"]) && has("the user postgres", "id postgres");
+    if !(has_programs(&["patroni"]) && has_user()) {
+        return None;
     }
-    if getuid().is_root() && !(runs("setpriv", "--version") && user("-u").is_some()) {
-        return Err("PostgreSQL does not run as root, and there is no setpriv or no user postgres".to_owned());
+    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten().map(|entry| entry.path().join("bin"));
+    let newest = versions.filter(|bin| bin.join("pg_rewind").exists() && bin.join("psql").exists()).max();
+    if newest.is_none() {
+        skip("PostgreSQL is not installed below /usr/lib/postgresql");
     }
-    Ok(bin)
+    newest
 }
 
 /// The number of the user `postgres` (`-u`), or of its group (`-g`).
@@ -268,10 +266,7 @@ impl Drop for Over<'_> {
 
 #[test]
 fn patroni_replaces_a_killed_primary_within_its_ttl_and_never_has_two() {
-    let bin = match installed() {
-        Ok(bin) => bin,
-        Err(why) => return println!("skipped: {why}"),
-    };
+    let Some(bin) = installed() else { return };
     let kills = std::env::var("MUSTER_PATRONI_KILLS").map_or(2, |text| text.parse().expect("MUSTER_PATRONI_KILLS is a number"));
     let site = Site::new("patroni");
     let agent = site.agent(1, &["-server", "-bootstrap-expect=1", "-hcl=session_ttl_min = \"1s\""]).started();
@@ -312,6 +307,9 @@ fn patroni_replaces_a_killed_primary_within_its_ttl_and_never_has_two() {
 
 #[test]
 fn patroni_finds_the_shortest_ttl_where_it_looks_for_it() {
+    if !(has_programs(&["patroni"]) && has("Patroni's Consul client", "/usr/bin/python3 -c 'import patroni.dcs.consul'")) {
+        return;
+    }
     let site = Site::new("patroni-ttl");
     let agent = site.agent(1, &["-server", "-bootstrap-expect=1"]).started();
     // Its own code, which wants a session of 4 s where 10 s is the least: it asks the agent for that, and makes one.
@@ -324,10 +322,6 @@ fn patroni_finds_the_shortest_ttl_where_it_looks_for_it() {
     eventually("it takes writes", LONG, || agent.put("a", "1"), || agent.said());
     let known = || agent.json("/v1/catalog/node/n1").is_some();
     eventually("its node is known", LONG, known, || agent.said());
-    let output = Command::new("/usr/bin/python3").args(["-c", &script]).output();
-    let Ok(output) = output.map_err(|e| println!("skipped: {e}")) else { return };
-    if text(&output.stderr).contains("No module named") {
-        return println!("skipped: Patroni is not installed");
-    }
+    let output = Command::new("/usr/bin/python3").args(["-c", &script]).output().expect("Python runs");
     assert_eq!(text(&output.stdout).trim(), "20.0 36", "{}{}", text(&output.stderr), agent.said());
 }

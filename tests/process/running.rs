@@ -1,6 +1,7 @@
 //! `muster run`: a service that is in the catalog as long as it runs.
 
 use super::{Agent, LONG, Site, eventually, muster, text};
+use crate::skip::has_programs;
 use rustix::process::{Pid, Signal, kill_process};
 use std::process::{Child, Stdio};
 use std::time::Duration;
@@ -25,6 +26,9 @@ fn serving(test: &str) -> (Agent, Site) {
 
 #[test]
 fn a_service_is_healthy_while_it_runs_and_gone_when_it_has_ended() {
+    if !has_programs(&["curl"]) {
+        return;
+    }
     let (agent, site) = serving("run");
     let told = site.folder.join("told");
     let line = format!(
@@ -32,20 +36,17 @@ fn a_service_is_healthy_while_it_runs_and_gone_when_it_has_ended() {
         agent.http,
         told.display()
     );
-    let child = run(&agent, &["-service=web", "-port=80", "-tag=a", "-check-ttl=2s"], &line);
+    let child = run(&agent, &["-service=web", "-port=80", "-tag=a", "-check-ttl=6s"], &line);
     eventually("it is healthy", LONG, || agent.healthy("web") == Some(1), || agent.said());
     // Longer than its TTL: heartbeats keep it healthy.
-    std::thread::sleep(Duration::from_secs(3));
+    std::thread::sleep(Duration::from_secs(9));
     assert_eq!(agent.healthy("web"), Some(1), "{}", agent.said());
     signal(&child, Signal::TERM);
     let output = child.wait_with_output().expect("our own child");
     assert_eq!(output.status.code(), Some(7), "{}", text(&output.stderr));
     eventually("it is gone", LONG, || agent.healthy("web") == Some(0), || agent.said());
-    if let Ok(services) = std::fs::read_to_string(&told).map(|text| text.trim().to_owned()).as_deref()
-        && !services.is_empty()
-    {
-        assert_eq!(services, "{}", "it is out of the catalog before it is told to end");
-    }
+    let services = std::fs::read_to_string(&told).expect("the command was told to end");
+    assert_eq!(services.trim(), "{}", "it is out of the catalog before it is told to end");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::cluster::Cluster;
 use super::follower::Follower;
-use super::{Agent, LONG, Site, eventually, text};
+use super::{Agent, LONG, SOON, Site, eventually, text};
 use crate::http::{Answer, Request, call};
 use flate2::write::GzEncoder;
 use serde_json::{Value, json};
@@ -16,9 +16,6 @@ use std::time::{Duration, Instant};
 
 /// Writes of the old cluster: its indexes are ahead of a young one's.
 const WRITES: u32 = 300;
-
-/// How soon everybody must hear of a restore: it takes milliseconds on a machine that has nothing else to do.
-const SOON: Duration = Duration::from_secs(5);
 
 fn index(answer: &Answer) -> u64 {
     answer.header("X-Consul-Index").expect("an index").parse().expect("a number")
@@ -88,7 +85,7 @@ fn follow_queries(http: &str, path: &str) -> (Answer, Instant) {
     }
 }
 
-/// Readers that wait for news at several agents.
+/// Starts readers at several agents, and returns once all of them wait for news.
 fn wait_for_news(cluster: &Cluster) -> Vec<(&'static str, thread::JoinHandle<(Answer, Instant)>)> {
     let server = &cluster.servers[1];
     let asked = [
@@ -106,7 +103,11 @@ fn wait_for_news(cluster: &Cluster) -> Vec<(&'static str, thread::JoinHandle<(An
         let http = agent.http.clone();
         (path, thread::spawn(move || follow_queries(&http, path)))
     };
-    asked.map(begin).into()
+    let readers = asked.map(begin).into();
+    for agent in cluster.everyone() {
+        agent.await_gauge("http.blocking_queries", asked.iter().filter(|(asked, _)| asked.http == agent.http).count());
+    }
+    readers
 }
 
 fn restored_young_cluster() -> (Cluster, PathBuf, [String; 2]) {
@@ -126,7 +127,6 @@ fn a_restore_on_another_cluster_tells_every_client_that_is_connected() {
     assert!(cluster.other.put("app/told", "1"));
     follower.hears("\"Key\":\"app/told\"", || cluster.said());
     let readers = wait_for_news(&cluster);
-    thread::sleep(Duration::from_millis(500));
     assert_eq!(restore(&cluster.client, &file), (Some(0), String::new()), "{}", cluster.said());
     let restored = Instant::now();
     for (path, reader) in readers {

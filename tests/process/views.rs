@@ -1,14 +1,11 @@
 //! What a client agent answers from the views it holds, while servers come and go.
 
 use super::cluster::Cluster;
-use super::{Agent, LONG, eventually, text};
+use super::{Agent, LONG, SOON, eventually, text};
 use crate::http::{Answer, Request, call};
 use serde_json::{Value, json};
 use std::thread;
 use std::time::Duration;
-
-/// How soon a change must be seen in a view. It takes milliseconds on a machine that has nothing else to do.
-const SOON: Duration = Duration::from_secs(5);
 
 /// Registers until it is taken: a write that is under way when its server goes has an unknown outcome.
 fn register(agent: &Agent, body: Value) {
@@ -85,7 +82,7 @@ fn a_clients_view_is_fetched_once_follows_every_change_and_wakes_who_waits_for_i
             thread::spawn(move || call(&http, &Request::get(&path, Duration::from_secs(60))).expect("an answer"))
         })
         .collect();
-    thread::sleep(Duration::from_millis(500));
+    client.await_gauge("http.blocking_queries", 3);
     register(&cluster.other, instance(1, "critical"));
     let [passing, stale, none] =
         waits.into_iter().map(|wait| wait.join().expect("a reader")).collect::<Vec<_>>().try_into().expect("three");
@@ -131,20 +128,28 @@ fn a_view_moves_to_another_server_and_without_any_answers_with_its_age() {
 
 /// With all servers known to be dead, what cannot be answered is refused at once, and who takes any age has the view.
 fn a_client_without_servers_does_not_wait(client: &Agent) {
-    let at_once = |path: &str| {
-        let answer = read(client, path, "");
-        let refused = (answer.status, text(&answer.body)) == (500, "No known Consul servers".to_owned());
-        refused && answer.took < Duration::from_secs(1)
+    let is_refusal = |answer: &Answer| (answer.status, text(&answer.body)) == (500, "No known Consul servers".to_owned());
+    // The shortest wait that must not happen is the 1 s for a view to be filled. A wait makes every attempt slow and a
+    // busy machine only some, so one quick attempt shows that there is none.
+    let is_quick = |answer: &Answer| answer.took < Duration::from_secs(1);
+    let knows = || Some(read(client, "/v1/kv/a", "")).is_some_and(|answer| is_refusal(&answer) && is_quick(&answer));
+    eventually("gossip knows that all are dead", LONG, knows, || client.said());
+    let at_once = |method: &str, path: &str, is_right: &dyn Fn(&Answer) -> bool| {
+        let attempt = || {
+            let answer = client.call(method, path, (method == "PUT").then_some("1"), LONG).expect("an answer");
+            assert!(is_right(&answer) && answer.took < SOON, "{method} {path}: {answer:?}");
+            is_quick(&answer)
+        };
+        eventually(&format!("{method} {path} is answered at once"), LONG, attempt, || client.said());
     };
-    eventually("gossip knows that all are dead", LONG, || at_once("/v1/kv/a"), || client.said());
     for path in ["/v1/health/service/web", "/v1/health/service/other?stale", "/v1/health/service/web?stale&max_stale=1ms", "/v1/kv/a?stale"]
     {
-        assert!(at_once(path), "{path}");
+        at_once("GET", path, &is_refusal);
     }
-    let put = client.call("PUT", "/v1/kv/a", Some("1"), LONG).expect("an answer");
-    assert!(put.status == 500 && put.took < Duration::from_secs(1), "{:?}", put.took);
-    let stale = read(client, "/v1/health/service/web?stale", "");
-    assert_eq!((stale.status, rows(&stale), stale.header("X-Consul-KnownLeader")), (200, 4, Some("false")));
-    let contact: u64 = stale.header("X-Consul-LastContact").expect("its age").parse().expect("milliseconds");
-    assert!(contact >= 2_000 && stale.header("X-Cache").is_none() && stale.took < Duration::from_secs(1), "{contact}");
+    at_once("PUT", "/v1/kv/a", &|put| put.status == 500);
+    at_once("GET", "/v1/health/service/web?stale", &|stale| {
+        let contact: u64 = stale.header("X-Consul-LastContact").expect("its age").parse().expect("milliseconds");
+        let is_whole = (stale.status, rows(stale), stale.header("X-Consul-KnownLeader")) == (200, 4, Some("false"));
+        is_whole && contact >= 2_000 && stale.header("X-Cache").is_none()
+    });
 }

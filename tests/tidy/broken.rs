@@ -1,7 +1,7 @@
 //! The checker must fail when the house is broken: small bad sources, each with what must be said of it.
 
 use super::source::Source;
-use super::{Breach, bans, comments, floors, names, sizes, unique};
+use super::{Breach, bans, comments, floors, names, sizes, skips, unique};
 
 type Rule = fn(&Source) -> Vec<Breach>;
 
@@ -183,4 +183,12 @@ fn a_type_name_in_two_files_is_caught_and_tests_are_free() {
     ] {
         assert!(unique::breaches(&files(other, text)).is_empty(), "{other}: {text}");
     }
+}
+
+#[test]
+fn a_skip_that_is_only_printed_is_caught() {
+    for (print, word) in [("println!", "skipped"), ("eprintln!", "Skipping")] {
+        assert_caught(skips::breaches, "tests/a.rs", &format!("fn f() {{ {print}(\"{word}: no dig\"); }}"), "a printed skip is hidden");
+    }
+    assert_clean(skips::breaches, "tests/a.rs", "fn f() { skip(\"no dig\"); }");
 }

@@ -71,6 +71,7 @@ fn may_import(from: &str, to: &str) -> bool {
 /// Modules of the root that have no place in the house.
 pub fn unknown_rooms(root: &Source) -> Vec<Breach> {
     let modules = root.tree.items.iter().filter_map(|item| if let syn::Item::Mod(m) = item { Some(m) } else { None });
-    let unknown = modules.filter(|m| place(&m.ident.to_string()).is_none());
+    let is_for_tests = |m: &syn::ItemMod| m.attrs.contains(&syn::parse_quote!(#[cfg(test)]));
+    let unknown = modules.filter(|m| !is_for_tests(m) && place(&m.ident.to_string()).is_none());
     unknown.map(|m| Breach::at(root, m.ident.span().start().line, format!("`{}` stands on no floor: give it a place", m.ident))).collect()
 }

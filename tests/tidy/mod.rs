@@ -7,12 +7,15 @@ mod floors;
 mod names;
 mod paths;
 mod sizes;
+mod skips;
 mod source;
 mod unique;
 
 #[cfg(test)]
 mod broken;
 
+use proptest::strategy::{Strategy, ValueTree};
+use proptest::test_runner::TestRunner;
 use source::Source;
 use std::fmt;
 
@@ -95,4 +98,16 @@ fn names_say_what_a_thing_is() {
 #[test]
 fn one_name_means_one_thing() {
     assert_none(unique::breaches(&source::below("src")));
+}
+
+/// `.cargo/config.toml` sets the seed, so that one commit always gets one verdict.
+#[test]
+fn property_tests_are_seeded() {
+    let draw = || proptest::prelude::any::<u128>().new_tree(&mut TestRunner::default()).expect("a value").current();
+    assert_eq!(draw(), draw());
+}
+
+#[test]
+fn a_test_is_skipped_only_by_skip() {
+    assert_none(["src", "sim", "tests"].iter().flat_map(|f| source::below(f)).flat_map(|s| skips::breaches(&s)).collect());
 }

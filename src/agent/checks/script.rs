@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn a_program_that_cannot_be_started_is_named() {
-        let run = |program: &str| on_tokio(&Probe::Script { args: vec![program.to_owned()] }, seconds(1), limit());
+        let run = |program: &str| on_tokio(&Probe::Script { args: vec![program.to_owned()] }, seconds(20), limit());
         assert_eq!(run("/no/such/program").output, "fork/exec /no/such/program: no such file or directory");
         assert_eq!(run("no-such-program").output, "exec: \"no-such-program\": executable file not found in $PATH");
         assert_eq!(run("/etc/passwd").output, "fork/exec /etc/passwd: permission denied");

@@ -45,7 +45,7 @@ fn fast() -> GossipTuning {
         probe_timeout: Duration::from_millis(50),
         gossip_interval: Duration::from_millis(20),
         push_pull_interval: Duration::from_secs(1),
-        tcp_timeout: Duration::from_secs(2),
+        tcp_timeout: PATIENCE,
         ..GossipTuning::local()
     }
 }

@@ -7,6 +7,7 @@ use super::{AUTHORITY_FLAGS, CERTIFICATE_FLAGS, authority_in, certificate_in};
 use crate::cli::args::Args;
 use crate::cli::report::CommandResult;
 use crate::model::Timestamp;
+use crate::skip::has_programs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::fs;
@@ -69,11 +70,11 @@ impl Folder {
         fs::write(self.0.join(file), text).unwrap();
     }
 
-    /// What openssl prints; `None` if it is not installed.
-    fn openssl(&self, line: &str) -> Option<String> {
-        let done = Command::new("openssl").args(line.split(' ')).current_dir(&self.0).output().ok()?;
+    /// What openssl prints.
+    fn openssl(&self, line: &str) -> String {
+        let done = Command::new("openssl").args(line.split(' ')).current_dir(&self.0).output().expect("openssl runs");
         assert!(done.status.success(), "openssl {line}: {}", String::from_utf8_lossy(&done.stderr));
-        Some(String::from_utf8(done.stdout).unwrap())
+        String::from_utf8(done.stdout).unwrap()
     }
 
     /// What stands in a certificate, a line for each thing.
@@ -220,10 +221,13 @@ fn keys_are_as_go_writes_them_and_rustls_takes_the_pair() {
 
 #[test]
 fn openssl_accepts_what_is_made() {
+    if !has_programs(&["openssl"]) {
+        return;
+    }
     let folder = Folder::new("openssl");
     folder.out("ca -name-constraint -additional-name-constraint=.b.c");
     folder.out("cert -server -additional-dnsname=a.b.c");
-    let Some(text) = folder.openssl("x509 -noout -text -in dc1-server-consul-0.pem") else { return };
+    let text = folder.openssl("x509 -noout -text -in dc1-server-consul-0.pem");
     for line in ["DNS:a.b.c, DNS:server.dc1.consul, DNS:localhost, IP Address:127.0.0.1", "Signature Algorithm: ecdsa-with-SHA256"] {
         assert!(text.contains(line), "{text}");
     }

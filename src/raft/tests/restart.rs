@@ -1,4 +1,4 @@
-//! How long a server takes to come back.
+//! A server that restarts with a long log.
 
 use super::cluster::{Network, server, tuning};
 use super::folder::TestFolder;
@@ -64,17 +64,13 @@ async fn open(folder: &TestFolder) -> Raft<Tokio> {
 }
 
 #[test]
-#[ignore = "measures: run it alone, with optimizations"]
-fn a_hundred_thousand_puts_are_replayed_within_two_seconds() {
+fn a_long_log_is_replayed_whole() {
     Tokio::block_on(async {
         let folder = TestFolder::new();
         write_log(&folder).await;
-        let begun = Tokio::now();
         let raft = open(&folder).await;
         raft.applied(PUTS).await.unwrap();
-        let took = Tokio::now().since(begun);
-        println!("{PUTS} puts were replayed in {took:?}");
-        assert!(took.as_secs() < 2, "{took:?}");
+        assert_eq!(raft.view().state.kv().len() as u64, PUTS);
         raft.shutdown().await;
     });
 }

@@ -2,7 +2,6 @@
 
 mod bad_input;
 mod commands;
-mod install;
 mod machines;
 mod pages;
 mod recovery;

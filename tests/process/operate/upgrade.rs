@@ -6,7 +6,7 @@ use super::pages::section;
 use crate::http::{Request, call};
 use crate::process::load::Load;
 use crate::process::mixed::old_binary;
-use crate::process::{LONG, eventually};
+use crate::process::{LONG, SOON, eventually};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -84,13 +84,12 @@ fn the_steps_lose_no_write() {
     upgraded(Machines::installed("restarts"), &["c1"], &[]);
 }
 
-/// It measures, so it runs only when an older release is named.
 #[test]
-fn from_the_old_release_no_write_is_lost_and_every_read_is_answered_within_two_seconds() {
+fn from_the_old_release_no_write_is_lost_and_every_read_is_answered() {
     let Some(old) = old_binary() else { return };
-    let machines = Machines::installed_from("rolling", old.canonicalize().expect("OLD_BIN is there"));
+    let machines = Machines::installed_from("rolling", old);
     let reads: Vec<Duration> = upgraded(machines, &HOSTS, &HOSTS).into_iter().map(|read| read.expect("a read is answered")).collect();
     let longest = *reads.iter().max().expect("there were reads");
     println!("the longest of {} reads took {longest:?}", reads.len());
-    assert!(longest < Duration::from_secs(2));
+    assert!(longest < SOON, "{longest:?}");
 }

@@ -38,16 +38,17 @@ document.title = JSON.stringify(["all", "zoom-in", "jump"].map(look));
 
 #[test]
 fn a_browser_draws_it_zooms_and_jumps_to_the_violation() {
+    let Some(chromium) = crate::skip::program(&["chromium"]) else { return };
     let folder = std::env::temp_dir().join(format!("muster-page-{}", std::process::id()));
     std::fs::create_dir_all(&folder).unwrap();
     std::fs::write(folder.join("page.html"), page(200, "") + VISITOR).unwrap();
     let is_root = std::fs::metadata("/proc/self").is_ok_and(|it| std::os::unix::fs::MetadataExt::uid(&it) == 0);
-    let mut browser = Command::new("chromium");
+    let mut browser = Command::new(chromium);
     browser.args(["--headless", "--disable-gpu", "--no-first-run", "--disable-background-networking", "--disable-component-update"]);
     browser.args(["--disable-quic", "--disable-sync", "--window-size=1200,800", "--dump-dom"]).args(is_root.then_some("--no-sandbox"));
     let opened = browser.arg(format!("--user-data-dir={}", folder.join("profile").display())).arg(folder.join("page.html")).output();
     let _ = std::fs::remove_dir_all(&folder);
-    let Ok(opened) = opened else { return eprintln!("skipped: chromium is not installed") };
+    let opened = opened.expect("chromium runs");
     let dom = String::from_utf8_lossy(&opened.stdout);
     let title = dom.split_once("<title>").and_then(|(_, rest)| rest.split_once("</title>")).unwrap_or_else(|| panic!("{opened:?}")).0;
     let [all, nearer, violation]: [(u64, u64); 3] = serde_json::from_str(title).unwrap_or_else(|_| panic!("{title}"));

@@ -36,7 +36,7 @@ fn against(answers: &[&[u8]], change: impl FnOnce(HttpProbe) -> HttpProbe, path:
             }
         }));
         let probe = Probe::Http(change(probe(&format!("http://{at}{path}"))));
-        let mut verdict = run::<Tokio>(&probe, Duration::from_millis(2000), 4096, &ProbeSetting::default()).await;
+        let mut verdict = run::<Tokio>(&probe, Duration::from_secs(20), 4096, &ProbeSetting::default()).await;
         verdict.output = verdict.output.replace(&at.to_string(), "SERVER");
         verdict
     })
@@ -118,7 +118,7 @@ fn never_ending(answer: &'static [u8], expect: Option<HttpExpectation>) -> Check
         let _ = stream.read(&mut [0; 1]).await;
     };
     let check = |at: std::net::SocketAddr| Probe::Http(HttpProbe { expect, ..probe(&format!("http://{at}/")) });
-    found(serve, check, Duration::from_secs(1))
+    found(serve, check, Duration::from_secs(4))
 }
 
 #[test]

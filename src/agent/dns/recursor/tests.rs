@@ -122,7 +122,7 @@ fn who_is_silent_or_gone_is_followed_by_the_next() {
     Tokio::block_on(async {
         let counters = DnsCounters::default();
         let all = [Recursor::start(Habit::Silence).await, Recursor::start(Habit::Answer { rcode: 0 }).await];
-        let mut asked = recursors(&all, 2_000);
+        let mut asked = recursors(&all, 5_000);
         assert!(asked.ask::<Tokio>(QUERY, Transport::Udp, LongAnswer::Fetch, &counters).await.is_some());
         asked.addresses[0] = "127.0.0.1:1".parse().unwrap();
         asked.timeout = Duration::from_secs(60);

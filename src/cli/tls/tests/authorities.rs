@@ -2,15 +2,19 @@
 
 use super::{DAY, Folder, NOW, seconds};
 use crate::runtime::{Runtime, tokio::Tokio};
+use crate::skip::has_programs;
 
-/// Makes an authority with openssl, `ca.pem` and `ca-key.pem`; `None` if that is not installed.
-fn foreign(folder: &Folder, key: &str, options: &str) -> Option<()> {
-    folder.openssl(&format!("genpkey -out ca-key.pem -algorithm {key}"))?;
-    folder.openssl(&format!("req -x509 -new -key ca-key.pem -out ca.pem -days 36500 {options}")).map(drop)
+/// Makes a CA with openssl: `ca.pem` and `ca-key.pem`.
+fn foreign(folder: &Folder, key: &str, options: &str) {
+    folder.openssl(&format!("genpkey -out ca-key.pem -algorithm {key}"));
+    folder.openssl(&format!("req -x509 -new -key ca-key.pem -out ca.pem -days 36500 {options}"));
 }
 
 #[test]
 fn authorities_of_openssl_sign_with_keys_of_every_kind_and_form() {
+    if !has_programs(&["openssl"]) {
+        return;
+    }
     let folder = Folder::new("foreign");
     for (kind, old_form) in [
         ("EC -pkeyopt ec_paramgen_curve:P-256", "ec"),
@@ -20,14 +24,14 @@ fn authorities_of_openssl_sign_with_keys_of_every_kind_and_form() {
         ("ED25519", "pkey"),
     ] {
         // Two parts of one kind: the issuer's name has to keep both.
-        let Some(()) = foreign(&folder, kind, "-subj /DC=com/DC=example/O=Ex/CN=Root") else { return };
+        foreign(&folder, kind, "-subj /DC=com/DC=example/O=Ex/CN=Root");
         folder.openssl(&format!("{old_form} -in ca-key.pem -out old-key.pem"));
         for key in ["ca-key.pem", "old-key.pem"] {
             let done = folder.at(seconds(Tokio::wall()), &format!("cert -client -ca=ca.pem -key={key}"));
             let printed = String::from_utf8(done.unwrap_or_else(|error| panic!("{kind}, {old_form}: {error}")).out).unwrap();
             let made = printed.lines().nth(1).unwrap().strip_prefix("==> Saved ").unwrap();
             folder.openssl(&format!("verify -CAfile ca.pem {made}"));
-            let issuer = folder.openssl(&format!("x509 -noout -issuer -nameopt RFC2253 -in {made}")).unwrap();
+            let issuer = folder.openssl(&format!("x509 -noout -issuer -nameopt RFC2253 -in {made}"));
             assert_eq!(issuer, "issuer=CN=Root,O=Ex,DC=example,DC=com\n", "{kind}, {old_form}");
         }
     }
@@ -35,9 +39,12 @@ fn authorities_of_openssl_sign_with_keys_of_every_kind_and_form() {
 
 #[test]
 fn keys_that_cannot_sign_are_refused_by_their_kind() {
+    if !has_programs(&["openssl"]) {
+        return;
+    }
     let folder = Folder::new("kinds");
     for kind in ["EC -pkeyopt ec_paramgen_curve:P-521", "RSA -pkeyopt rsa_keygen_bits:1024"] {
-        let Some(()) = foreign(&folder, kind, "-subj /CN=Root") else { return };
+        foreign(&folder, kind, "-subj /CN=Root");
         let error = folder.at(seconds(Tokio::wall()), "cert -client -ca=ca.pem -key=ca-key.pem").unwrap_err();
         let rule = "has a key of another kind than P-256, P-384, Ed25519, and RSA of 2048 to 4096 bits";
         assert_eq!(error, format!("Error reading CA key: ca-key.pem {rule}"), "{kind}");
@@ -112,9 +119,16 @@ fn an_authority_signs_only_for_names_that_it_may_sign_for() {
         let line = format!("cert -server -additional-dnsname={name}");
         assert_eq!(folder.refusal(&line), format!("the CA may not sign for {name}, {rule}"));
     }
-    // Other limits are the verifier's to know.
+}
+
+#[test]
+fn a_certificate_that_violates_an_excluded_name_constraint_is_not_issued() {
+    if !has_programs(&["openssl"]) {
+        return;
+    }
+    let folder = Folder::new("excluded");
     let limits = "-subj /CN=Root -addext nameConstraints=critical,excluded;DNS:consul";
-    let Some(()) = foreign(&folder, "ED25519", limits) else { return };
+    foreign(&folder, "ED25519", limits);
     let error = folder.at(seconds(Tokio::wall()), "cert -server -ca=ca.pem -key=ca-key.pem").unwrap_err();
     assert!(error.starts_with("no client would accept the certificate: ") && error.contains("NameConstraintViolation"), "{error}");
 }

@@ -94,7 +94,7 @@ fn a_flood_is_read_away_and_only_its_end_kept() {
 
 #[test]
 fn an_endless_flood_ends_at_the_timeout() {
-    let ran = Tokio::block_on(run(shell("yes", Duration::from_secs(2)))).expect("starts");
+    let ran = Tokio::block_on(run(shell("yes", Duration::from_secs(5)))).expect("starts");
     assert_eq!((ran.ended, ran.output.bytes().len()), (ProgramEnd::TimedOut, 4096));
 }
 

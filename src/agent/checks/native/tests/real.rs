@@ -6,6 +6,7 @@ use crate::agent::checks::tests::servers::{SERVER, SERVER_KEY, trusting};
 use crate::health::CheckResult;
 use crate::model::{CheckStatus, Protocol};
 use crate::runtime::{Runtime, sleep, tokio::Tokio};
+use crate::skip::{has_programs, program, skip};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use std::fs;
@@ -43,15 +44,6 @@ fn folder(test: &str) -> Folder {
     let _ = fs::remove_dir_all(&path);
     fs::create_dir_all(&path).expect("a folder");
     Folder(path)
-}
-
-/// The first of these programs that is there.
-fn program(names: &[&str]) -> Option<String> {
-    let found = names.iter().find(|name| Path::new(name).exists());
-    if found.is_none() {
-        eprintln!("skipped: none of {names:?} is installed");
-    }
-    found.map(|name| (*name).to_owned())
 }
 
 fn free_port() -> u16 {
@@ -97,7 +89,7 @@ fn fails(server: &Server, protocol: Protocol, params: &[(&str, &str)]) -> String
 
 #[test]
 fn a_real_redis_is_asked() {
-    let Some(redis) = program(&["/usr/bin/redis-server", "/usr/bin/valkey-server"]) else { return };
+    let Some(redis) = program(&["redis-server", "valkey-server"]) else { return };
     let (port, folder) = (free_port(), folder("redis"));
     let mut command = Command::new(redis);
     command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", "", "--requirepass", "secret"]);
@@ -131,9 +123,11 @@ const MANY_ROUNDS: &str = "SCRAM-SHA-256$200000:MDEyMzQ1Njc4OWFiY2RlZg==$vI052H2
 fn postgres() -> Option<Server> {
     let versions = fs::read_dir("/usr/lib/postgresql").ok();
     let mut folders: Vec<PathBuf> = versions.into_iter().flatten().flatten().map(|entry| entry.path().join("bin")).collect();
+    // The client's package alone makes such a folder, too.
+    folders.retain(|folder| folder.join("initdb").exists());
     folders.sort();
     let Some(programs) = folders.pop() else {
-        eprintln!("skipped: there is no /usr/lib/postgresql");
+        skip("PostgreSQL is not installed below /usr/lib/postgresql");
         return None;
     };
     let (port, folder) = (free_port(), folder("postgres"));
@@ -200,7 +194,7 @@ fn a_real_postgres_lets_every_kind_of_role_in_and_answers() {
 
 #[test]
 fn a_real_mariadb_lets_us_in_and_answers() {
-    let Some(mariadb) = program(&["/usr/sbin/mariadbd"]) else { return };
+    let Some(mariadb) = program(&["mariadbd"]) else { return };
     let (port, folder) = (free_port(), folder("mariadb"));
     let (tables, socket) = (folder.0.join("tables"), folder.0.join("socket"));
     fs::create_dir_all(&tables).expect("a folder");
@@ -237,7 +231,7 @@ fn a_real_mariadb_lets_us_in_and_answers() {
 
 #[test]
 fn a_real_name_server_is_asked() {
-    let Some(dnsmasq) = program(&["/usr/sbin/dnsmasq"]) else { return };
+    let Some(dnsmasq) = program(&["dnsmasq"]) else { return };
     let (port, folder) = (free_port(), folder("dns"));
     let mut command = Command::new(dnsmasq);
     command.args(["--keep-in-foreground", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--no-daemon", "--bind-interfaces"]);
@@ -252,8 +246,10 @@ fn a_real_name_server_is_asked() {
 
 #[test]
 fn a_real_mail_server_is_asked() {
-    let python = program(&["/usr/lib/python3/dist-packages/aiosmtpd/__init__.py"]).and_then(|_| program(&["/usr/bin/python3"]));
-    let Some(python) = python else { return };
+    let python = "/usr/bin/python3";
+    if !has_programs(&[python, "/usr/lib/python3/dist-packages/aiosmtpd/__init__.py"]) {
+        return;
+    }
     let (port, folder) = (free_port(), folder("smtp"));
     let mut command = Command::new(python);
     command.args(["-m", "aiosmtpd", "-n", "-l", &format!("127.0.0.1:{port}")]);
