@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Documents at the root; those below `docs/` come on top.
-const AT_ROOT: [&str; 3] = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md"];
+const AT_ROOT: [&str; 4] = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"];
 
 /// What paths in this repository begin with.
 const FOLDERS: [&str; 9] = ["scripts/", "src/", "sim/", "tests/", "docs/", "fuzz/", "benches/", ".ci/", ".cargo/"];
@@ -97,18 +97,18 @@ fn every_simulator_command_is_declared() {
     assert!(tried.count() >= 6);
 }
 
-/// README's first commands are also played, word for word, by `.ci/run`.
+/// `.ci/smoke` runs README's first commands word for word.
 #[test]
 fn the_first_commands_are_smoked() {
-    let script = text(".ci/run");
+    let script = text(".ci/smoke");
     let lines = commands(&text("README.md"));
-    let first: Vec<&String> = lines.iter().filter(|line| ["cargo run", "curl", "dig"].iter().any(|word| line.starts_with(word))).collect();
-    assert!(first.len() >= 6, "{first:?}");
+    let first: Vec<&String> = lines.iter().filter(|line| line.starts_with("curl ") || line.starts_with("dig ")).collect();
+    assert!(first.len() >= 5, "{first:?}");
     for line in first {
-        let typed = line.split(['&', '|', '>']).next().unwrap_or_default().trim();
-        let address = typed.split_whitespace().last().unwrap_or_default();
-        assert!(script.contains(typed) || script.contains(address), "{line}");
+        let quoted = format!(" '{}'\n", line.replace('\'', r"'\''"));
+        assert!(script.contains(&quoted), ".ci/smoke does not run{quoted}");
     }
+    assert!(lines.contains(&"cargo run --release -- agent -dev".to_owned()) && script.contains(r#""$@" agent -dev"#));
 }
 
 /// Each block of HCL is taken by an agent, alone but for the two settings that every agent needs.
