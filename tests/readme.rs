@@ -162,6 +162,8 @@ fn every_file_named_is_there() {
     for (path, document) in documents() {
         let quoted = document.lines().flat_map(|line| line.split('`').skip(1).step_by(2));
         for file in quoted.filter(|word| FOLDERS.iter().any(|folder| word.starts_with(folder)) && !word.contains("NAME")) {
+            // A script may be named with its arguments.
+            let file = file.split(' ').next().unwrap_or_default();
             assert!(root().join(file).exists(), "{path} names {file}, which is not there");
             named += 1;
         }

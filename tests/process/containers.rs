@@ -1,8 +1,9 @@
 //! Containers of a real Docker engine, which register themselves. Each engine has a network, a socket and a folder of
 //! its own, and its image is made of busybox without any registry.
 
-use super::engines::has_docker;
+use super::engines::{has_docker, install};
 use super::{Agent, LONG, Site, eventually, text};
+use crate::skip::program;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -35,7 +36,8 @@ impl DockerEngine {
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        let image = "cp \"$(command -v busybox)\" bin/ && ln -s busybox bin/sh && tar -c . | docker import - web";
+        install(&program(&["busybox"]).ok_or("busybox is gone")?, &engine.folder.join("root"), "busybox")?;
+        let image = "ln -s busybox bin/sh && tar -c . | docker import - web";
         let made = engine.command("sh").args(["-c", image]).current_dir(engine.folder.join("root")).output();
         let made = made.map_err(|error| error.to_string())?;
         let (runs, said) = engine.docker(&["run", "--rm", "web", "/bin/busybox", "true"]);

@@ -233,7 +233,7 @@ fn busybox_image(folder: &Path) -> Result<ImageFile, String> {
 }
 
 /// Copies a program, and the libraries that it needs.
-fn install(program: &Path, root: &Path, name: &str) -> Result<(), String> {
+pub(super) fn install(program: &Path, root: &Path, name: &str) -> Result<(), String> {
     for folder in ["bin", "tmp"] {
         fs::create_dir_all(root.join(folder)).map_err(|e| e.to_string())?;
     }

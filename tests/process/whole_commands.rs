@@ -33,7 +33,9 @@ impl Scene {
     }
 
     fn muster(&self, words: &[&str], arguments: &[&str]) -> Command {
-        let mut command = muster();
+        // Muster keeps ignoring a signal that it inherits as ignored, as SIGHUP is when the tests run under `nohup`.
+        let mut command = Command::new("env");
+        command.arg("--default-signal").arg(muster().get_program());
         command.args(words).arg(format!("-http-addr={}", self.agent.http)).args(arguments);
         // Unlike other shells it ignores SIGQUIT.
         command.env("SHELL", "/bin/bash").env("J", self.journal()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
