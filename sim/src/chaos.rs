@@ -3,6 +3,7 @@
 
 use crate::checker::{Action, Mode, Operation, Outcome, Verdict};
 use crate::cluster::Cluster;
+use crate::draws::Draws;
 use crate::fault::Kind;
 use crate::findings::Findings;
 use crate::invariants::observation::Trial;
@@ -21,6 +22,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Of the links between agents. The scenario `networks` has longer and narrower ones.
+const MAX_ROUND_TRIP: Duration = Duration::from_millis(150);
+
 /// What its plans are like. Users go on after the faults: promises about time are only held against a cluster that has
 /// had time to settle.
 pub const STORM: Storm = Storm {
@@ -31,7 +35,16 @@ pub const STORM: Storm = Storm {
     kinds: &[Kind::COMMON, Kind::SELDOM, Kind::ROUGH],
     jobs: &["user"],
     prefix: workload::PREFIX,
-    finish: |plan, _| workload::draw_users(plan, plan.storm + STORM.afterwards),
+    finish: |plan, _| {
+        let mut draws = Draws::new(plan.seed, "surroundings", 0);
+        if draws.chance(250_000) {
+            plan.draw_agent_settings();
+        }
+        if draws.chance(200_000) {
+            plan.draw_links(MAX_ROUND_TRIP, false);
+        }
+        workload::draw_users(plan, plan.storm + STORM.afterwards);
+    },
 };
 
 /// The same while agents leave, are removed, renamed and wiped.

@@ -107,6 +107,10 @@ impl<A: Agent> Cluster<A> {
         if world::with(|w| w.plan.is_scripted()) {
             crate::script::tell(format!("servers {}, client agents {}", plan.servers.words(), plan.clients.words()));
         }
+        world::with(|w| w.weather.links = plan.links.clone());
+        for (who, settings) in &plan.agent_settings {
+            settings.iter().for_each(|(key, value)| crate::script::configure(*who, key, value.clone()));
+        }
         for who in plan.agents() {
             let role = if plan.servers.contains(&who) { Role::Server } else { Role::Client };
             let member = Member { who, role, servers: plan.servers.clone(), exits: exits.clone() };

@@ -33,6 +33,7 @@ pub mod joining;
 pub mod live;
 pub mod locks;
 pub mod log;
+pub mod networks;
 pub mod nodes;
 pub mod outage;
 pub mod overrides;

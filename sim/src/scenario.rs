@@ -67,6 +67,8 @@ pub const ALL: &[Scenario] = &[
     with_storm("tokens", &tokens::STORM, |plan| Box::pin(tokens::tokens(plan)))
         .slanted(tokens::SLANT)
         .about("ACLs are bootstrapped, tokens made and revoked in a storm: one management token, none honoured past its bound"),
+    with_script("networks", |_| Box::pin(crate::networks::networks()))
+        .about("long and narrow links, slow disks, and faults that stay in force outside a majority: requests must succeed meanwhile"),
     with_script("dead-holder", |_| Box::pin(locks::dead_holder())).about(
         "a machine dies with the locks that its programs hold: those of sessions that stand on its health go to whoever waits, no others",
     ),
@@ -75,6 +77,8 @@ pub const ALL: &[Scenario] = &[
     with_script("promise", |_| Box::pin(promise())).about(
         "a follower restarts right after it promised its leader to elect nobody else: only the vote fence keeps default reads fresh",
     ),
+    with_script("mixed-timers", |_| Box::pin(mixed_timers()))
+        .about("servers differ in raft_multiplier, and the leader is cut off: its lease must not outlast what its followers promised"),
     with_script("suspended", |_| Box::pin(suspended())).about(
         "a leader's machine is suspended until another leads, and wakes: only a lease that ran on meanwhile keeps its default reads fresh",
     ),
@@ -207,6 +211,10 @@ pub fn play(plan: Plan, viewer: Viewer) -> Report {
 
 async fn promise() -> Findings {
     second_leaders(&forgotten_promise::<WholeAgent>().await)
+}
+
+async fn mixed_timers() -> Findings {
+    second_leaders(&crate::workload::mixed_timers::<WholeAgent>().await)
 }
 
 async fn suspended() -> Findings {

@@ -77,7 +77,9 @@ impl Shrinker<'_> {
         self.thin(|plan| plan.protection.len(), |plan, part| drop(plan.protection.drain(part)), usize::MAX);
         self.thin(|plan| plan.rare.len(), |plan, part| drop(plan.rare.drain(part)), usize::MAX);
         self.take_first([|plan: &mut Plan| plan.drifts.clear()]);
+        self.take_first([|plan: &mut Plan| plan.links.clear()]);
         self.take_first([|plan: &mut Plan| plan.settings.clear()]);
+        self.take_first([|plan: &mut Plan| plan.agent_settings.clear()]);
         self.take_first([one_user_machine]);
         for number in 0..self.best.plan.strikes.len() {
             let shorter = |by: u128| {
@@ -176,6 +178,8 @@ fn drop_agents(gone: Vec<Who>, plan: &mut Plan) {
     plan.servers.retain(stays);
     plan.clients.retain(stays);
     plan.drifts.retain(|(who, _)| stays(who));
+    plan.links.retain(|(one, other), _| stays(one) && stays(other));
+    plan.agent_settings.retain(|who, _| stays(who));
     for strike in &mut plan.strikes {
         if let Fault::Split(hosts) | Fault::Blackout(hosts) | Fault::Minority(_, hosts) = &mut strike.fault {
             hosts.retain(stays);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 /// How long a server goes on refusing changes before it closes its connections. A refusal sends a busy agent to another
-/// server. A change that meets a closing connection instead has an unknown outcome, and cannot be sent again.
+/// server. That matters to agents of release 0.2.0, which are not told which of their calls were begun.
 const NOTICE: Duration = Duration::from_millis(250);
 
 /// How many there are. Clones count together.

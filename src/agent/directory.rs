@@ -124,6 +124,17 @@ impl Directory {
         self.preferred().filter(ServerEntry::is_alive)
     }
 
+    /// Turns to the living server at `addr`.
+    pub fn prefer(&self, addr: SocketAddr) {
+        let servers = self.servers.load();
+        let place = servers.iter().filter(|server| server.is_alive()).position(|server| server.addr == addr);
+        if let Some(place) = place.filter(|_| self.preferred().is_some_and(|server| server.addr != addr)) {
+            // Keeps the drawn part of the turn, which spreads the agents when the number of servers changes.
+            let (turn, living) = (self.turn.load(Ordering::Relaxed), servers.iter().filter(|server| server.is_alive()).count());
+            self.turn.store(turn - turn % living + place, Ordering::Relaxed);
+        }
+    }
+
     /// Turns to the next server if the one kept to is at `addr`.
     pub fn distrust(&self, addr: SocketAddr) {
         if self.preferred().is_some_and(|server| server.addr == addr) {

@@ -24,17 +24,19 @@ use crate::logic::server_tags::ServerTags;
 use crate::model::{FormatLevel, NodeId};
 use crate::raft::Raft;
 use crate::rpc;
-use crate::runtime::Runtime;
+use crate::rpc::ServerStatus;
+use crate::runtime::{Runtime, watch};
 use crate::tls::AgentTls;
 use arc_swap::ArcSwap;
+use futures_util::future::OptionFuture;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-/// How long a stopping server works on what other agents asked it to change.
-const LAST_CHANGES: Duration = Duration::from_secs(1);
+/// How long a stopping server works on what other agents asked it to change. They may wait for an election.
+const LAST_CHANGES: Duration = Duration::from_secs(10);
 
 /// How an agent goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,6 +83,10 @@ pub(super) struct AgentInner<R: Runtime> {
     pub rpc_served: Arc<rpc::Counters>,
     /// What other agents asked this one to change.
     pub changes: ChangesUnderWay,
+    /// What callers are told about this server.
+    pub status: watch::Sender<ServerStatus>,
+    /// Ends when the status is [`ServerStatus::Closing`].
+    pub rpc_server: Mutex<Option<R::JoinHandle<()>>>,
     /// Held while the tags change, so that gossip gets the changes in their order.
     pub member_tags: tokio::sync::Mutex<MemberTagState>,
     /// How connections of this agent are secured.
@@ -193,7 +199,9 @@ impl<R: Runtime> Agent<R> {
             let _ = server.await;
         }
         self.0.changes.finished::<R>(LAST_CHANGES).await;
-        self.local().rest().await;
+        self.0.status.send(ServerStatus::Closing);
+        let rpc_server = self.0.rpc_server.lock().expect("no panic while held").take();
+        tokio::join!(biased; self.local().rest(), OptionFuture::from(rpc_server));
         if let Some(raft) = self.raft() {
             raft.shutdown().await;
         }

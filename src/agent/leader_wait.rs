@@ -12,6 +12,9 @@ const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// Longest pause: what a fail-over costs a held request beyond the election itself.
 const LONGEST_PAUSE: Duration = Duration::from_millis(160);
 
+/// A dial or a silent connection is given up by then, and a server without a leader has handed the request back.
+const MAX_FAILING_ATTEMPT: Duration = Duration::from_secs(3);
+
 /// The patience of one request (`rpc_hold_timeout`).
 #[derive(Debug)]
 pub(super) struct LeaderWait {
@@ -27,6 +30,14 @@ impl LeaderWait {
     /// What is left of the patience.
     pub fn left<R: Runtime>(&self) -> Duration {
         self.until.since(R::now())
+    }
+
+    /// A blocking query was sent at `sent`, and has come back without an answer. If that took longer than an attempt
+    /// that fails, it was waiting for a change and not for a leader: its time for that begins again.
+    pub fn restart_if_parked<R: Runtime>(&mut self, sent: Instant, timeout: Duration) {
+        if R::now().since(sent) > MAX_FAILING_ATTEMPT {
+            *self = LeaderWait::new::<R>(timeout);
+        }
     }
 
     /// Waits a jittered moment, or until `news` (of a leader) comes. Says whether there is time for another attempt.

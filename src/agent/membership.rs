@@ -16,8 +16,8 @@ use std::time::Duration;
 /// How long a leaving server tries to hand its duties over.
 const HAND_OVER: Duration = Duration::from_secs(5);
 
-/// The same for one that only stops, which may be because its machine does.
-const STOPPING: Duration = Duration::from_secs(1);
+/// The same for one that only stops. On a LAN a hand-over that comes to nothing is given up within a second.
+const STOPPING: Duration = Duration::from_secs(8);
 
 /// Pause after the first attempt to join; it doubles up to `retry_interval`.
 const FIRST_RETRY: Duration = Duration::from_secs(1);

@@ -7,8 +7,8 @@ use super::wire::{self, AgentRequest, AgentResponse, Refusal};
 use crate::logic::query::ReadOptions;
 use crate::model::Requester;
 use crate::raft::method;
-use crate::rpc::{Caller, Handler, Method, PeerRole};
-use crate::runtime::Runtime;
+use crate::rpc::{Caller, Handler, Method, PeerRole, ServerStatus};
+use crate::runtime::{Runtime, watch};
 use bytes::Bytes;
 
 /// What a client agent hears that asks for a part in Raft.
@@ -51,6 +51,10 @@ impl<R: Runtime> Handler for Agent<R> {
             },
             Method(number) => Err(format!("method {number} is unknown to this release")),
         }
+    }
+
+    fn status(&self) -> watch::Receiver<ServerStatus> {
+        self.0.status.subscribe()
     }
 }
 

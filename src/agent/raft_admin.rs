@@ -51,7 +51,7 @@ impl<R: Runtime> Router<R> {
                     };
                 }
                 AttemptEnd::Done(done) => return done,
-                AttemptEnd::Again => self.hold(&mut hold).await?,
+                AttemptEnd::Again => self.hold(&mut hold, relay).await?,
             }
         }
     }

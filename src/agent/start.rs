@@ -112,6 +112,8 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
         hooks,
         rpc_served: Arc::default(),
         changes: ChangesUnderWay::default(),
+        status: crate::runtime::watch::channel(rpc::ServerStatus::CutOff).0,
+        rpc_server: Mutex::default(),
         tls,
         watches_expiry: AtomicBool::new(false),
         gave_up: OnceLock::new(),
@@ -143,7 +145,8 @@ impl<R: Runtime> Agent<R> {
     fn open_to_clients(&self, settings: HttpSettings, listeners: Listeners<R>, hello: rpc::Hello) {
         if let Some(listener) = listeners.rpc {
             let served = self.0.rpc_served.clone();
-            self.keep(rpc::serve::<R, _>(listener, hello, self.clone(), (self.0.rpc_limits.clone(), self.0.tls.clone()), served));
+            let serving = rpc::serve::<R, _>(listener, hello, self.clone(), (self.0.rpc_limits.clone(), self.0.tls.clone()), served);
+            *self.0.rpc_server.lock().expect("no panic while held") = Some(R::spawn(serving));
         }
         self.0.proxies.apply(listeners.proxies, &self.0.subscriptions);
         let http = Http::<R, Agent<R>>::new(settings, self.clone());
@@ -202,10 +205,15 @@ impl<R: Runtime> Agent<R> {
         self.keep(async move {
             tokio::join!(agent.subscriptions().watch_for_outages(agent.local()), agent.router().report_majority());
         });
-        let subscriptions = self.0.subscriptions.clone();
+        let (subscriptions, router) = (self.0.subscriptions.clone(), self.0.router.clone());
         match self.raft() {
-            None => self.keep(async move { subscriptions.keep_views_current().await }),
+            None => {
+                self.keep(async move { subscriptions.keep_views_current().await });
+                self.keep(async move { router.follow_the_leader().await });
+            }
             Some(raft) => {
+                let (log, status) = (raft.clone(), self.0.status.clone());
+                self.keep(async move { router.keep_detour(&log, &status).await });
                 self.keep(async move { subscriptions.drop_idle_subscriptions().await });
                 let bootstrap = self.0.bootstrap.clone();
                 self.keep(async move { bootstrap.form_cluster().await });
@@ -423,10 +431,15 @@ fn hello_of(config: &Config) -> rpc::Hello {
 }
 
 pub(super) fn rpc_limits(config: &Config) -> rpc::RpcLimits {
+    let usual = rpc::RpcLimits::default();
+    // A client agent that waited longer for one server would be late in trying the next.
+    let scaled = |time| if config.server { config.raft.scaled(time) } else { time };
     rpc::RpcLimits {
+        dial: scaled(usual.dial),
         connections_per_address: config.limits.rpc_max_conns_per_client,
         handshake: config.limits.rpc_handshake_timeout,
-        ..rpc::RpcLimits::default()
+        unresponsive: scaled(usual.unresponsive),
+        ..usual
     }
 }
 

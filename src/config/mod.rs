@@ -237,13 +237,33 @@ pub struct RaftTuning {
 impl RaftTuning {
     /// Time between heartbeats: 75 ms, times m/5 above a multiplier of 5.
     pub fn heartbeat(&self) -> Duration {
-        Duration::from_millis(75) * self.multiplier.max(5) / 5
+        self.scaled(Duration::from_millis(75))
     }
 
     /// Shortest and longest election timeout: 250 ms and 400 ms, times m/5 above a multiplier of 5.
     pub fn election_timeout(&self) -> (Duration, Duration) {
-        let scale = |millis| Duration::from_millis(millis) * self.multiplier.max(5) / 5;
+        let scale = |millis| self.scaled(Duration::from_millis(millis));
         (scale(250), scale(400))
+    }
+
+    /// The longest supported round trip between servers: 500 ms, times m/5 above a multiplier of 5.
+    pub fn max_round_trip(&self) -> Duration {
+        self.scaled(Duration::from_millis(500))
+    }
+
+    /// `time`, times m/5 above a multiplier of 5.
+    pub fn scaled(&self, time: Duration) -> Duration {
+        time * self.multiplier.max(5) / 5
+    }
+
+    /// What to tell an operator about a measured round trip, if it is clearly beyond what this setting supports.
+    pub fn advice_for(&self, round_trip: Duration) -> Option<String> {
+        let (measured, limit) = (round_trip.as_millis(), self.max_round_trip().as_millis());
+        let remedy = match measured.div_ceil(100) {
+            needed @ ..=10 => format!("set performance.raft_multiplier = {needed} on all servers"),
+            _ => "performance.raft_multiplier = 10 supports 1000 ms, the most; federate datacenters instead".to_owned(),
+        };
+        (measured > limit + limit / 10).then(|| format!("the round trip is {measured} ms, and {limit} ms are supported: {remedy}"))
     }
 }
 

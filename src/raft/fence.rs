@@ -1,7 +1,7 @@
 //! The vote fence.
 //!
 //! A server that answered a leader has promised not to vote for another for a lease, and the leader answers reads on
-//! the strength of it. openraft keeps that promise in memory, so a restart would break it. A server therefore keeps out
+//! the strength of it. That promise is kept in memory, so a restart would break it. A server therefore keeps out
 //! of elections for a whole lease after it started: it answers no request for a vote and does not campaign. A leader
 //! that hands over releases its voters itself. It is measured on the clock that stands still while the machine is
 //! suspended: the fence may stand for longer than the promise then, never for less.
@@ -32,11 +32,6 @@ impl<R: Runtime> VoteFence<R> {
     /// Whether the server keeps out of elections now.
     pub(super) fn stands(&self) -> bool {
         !self.lifted.load(Ordering::Acquire) && R::now() < self.until
-    }
-
-    /// When it ends by itself.
-    pub(super) fn end(&self) -> Instant {
-        self.until
     }
 
     /// Ends it: this server is the only voter, so there is nobody whom its promise could concern.

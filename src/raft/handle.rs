@@ -1,6 +1,9 @@
 //! [`Raft`], the one handle to this server's part of the replicated log.
 
 use super::config;
+use super::contacts::Contacts;
+use super::currency::LogCurrency;
+use super::election::ElectionTimer;
 use super::errors::{LeaderHint, ReadError};
 use super::feed::{TopicFeed, TouchedNumbers};
 use super::fence::VoteFence;
@@ -17,7 +20,7 @@ use super::view::{PublishedViews, TooManyWaiters, View};
 use crate::config::RaftTuning;
 use crate::model::simulation::{is_planted, reached};
 use crate::model::{Index, NodeId, Topic};
-use crate::runtime::{Runtime, watch};
+use crate::runtime::{Elapsed, Runtime, watch};
 use arc_swap::ArcSwap;
 use futures_util::FutureExt;
 use openraft::LinearizerOption;
@@ -74,8 +77,15 @@ pub(super) struct RaftInner<R: Runtime> {
     /// took the first.
     pub(super) changing: Arc<tokio::sync::Mutex<()>>,
     pub(super) leadership: watch::Receiver<Leadership>,
-    /// When the leader was last heard from, in nanoseconds of [`Runtime::boot_time`]; 0 is never.
-    pub(super) heard: AtomicU64,
+    pub(super) election: tokio::sync::Mutex<ElectionTimer<R>>,
+    pub(super) contacts: Arc<Contacts>,
+    /// See [`Raft::watch_cut_off`].
+    pub(super) cut_off: watch::Sender<bool>,
+    pub(super) currency: LogCurrency,
+    /// When a message of the leader last arrived, in nanoseconds of [`Runtime::boot_time`]; 0 is never.
+    pub(super) leader_seen: AtomicU64,
+    /// Until when this leader need not look again whether it hears a quorum.
+    pub(super) has_quorum_until: AtomicU64,
     /// When this leader last offered its place for want of disk space, in nanoseconds of [`Runtime::now`]; 0 is never.
     pub(super) offered: AtomicU64,
     /// Set before openraft is asked to stop.
@@ -189,8 +199,17 @@ impl<R: Runtime> Raft<R> {
         Ok(self.view())
     }
 
+    /// [`read_view`](Raft::read_view) with a [`commit_timeout`](Raft::commit_timeout). Most reads need no timer.
+    pub async fn read_view_within(&self, time: Duration, consistency: Consistency) -> Result<Result<Arc<View>, ReadError>, Elapsed> {
+        let mut view = std::pin::pin!(self.read_view(consistency));
+        match view.as_mut().now_or_never() {
+            Some(view) => Ok(view),
+            None => Box::pin(self.commit_timeout(time, view)).await,
+        }
+    }
+
     fn prove_by_lease(&self) -> impl Future<Output = ReadProof> + use<R> {
-        let (core, recent, reuse) = (self.0.core.clone(), self.0.recent_proof.clone(), config::proof_reuse(&self.0.tuning));
+        let (core, recent, reuse) = (self.0.core.clone(), self.0.recent_proof.clone(), config::proof_reuse());
         let age = config::read_lease(&self.0.tuning) - reuse;
         async move {
             let (ticket, began) = (recent.ticket(), R::boot_time());
@@ -225,7 +244,7 @@ impl<R: Runtime> Raft<R> {
 
 /// Asks openraft, which alone knows when a quorum was heard, for the index that a linearizable read must have reached.
 async fn prove<R: Runtime>(core: OpenRaft<R>, age: Duration) -> ReadProof {
-    match core.get_read_linearizer(LinearizerOption::new(Some(age), true)).await {
+    match core.get_read_linearizer(LinearizerOption::new(Some(age), true).with_wait_timeout(config::PROOF_TIMEOUT)).await {
         Ok(linearizer) => Ok(linearizer.read_log_id().index()),
         Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(ReadError::Unsettled),
         Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => Err(match forward.reason {

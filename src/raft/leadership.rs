@@ -12,7 +12,7 @@ use openraft::metrics::RaftServerMetrics;
 use openraft::rt::watch::WatchReceiver as _;
 use openraft::vote::RaftLeaderId as _;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// What a server is at the moment.
@@ -75,29 +75,50 @@ impl<R: Runtime> Raft<R> {
         self.0.leadership.clone()
     }
 
-    /// How long ago the leader was heard from, `None` if never. Zero if this server leads and hears a quorum; if it
-    /// does not, how long ago it did: others may lead by now.
+    /// How long ago this server was known to hold all that its leader had committed, `None` if never. Zero if it leads
+    /// and hears a quorum; if it does not, how long ago it did: others may lead by now.
     pub fn last_contact(&self) -> Option<Duration> {
-        if self.leadership().is_us() {
-            return Some(self.silence_of_quorum());
-        }
-        match self.0.heard.load(Ordering::Relaxed) {
-            0 => None,
-            at => Some(R::boot_time().since(Instant::from_nanos(at))),
-        }
+        self.silence(&self.0.currency.as_of)
     }
 
-    /// For how long this leader has not heard a quorum; zero up to twice the lease, for that long silence means
-    /// nothing.
-    fn silence_of_quorum(&self) -> Duration {
-        let alone = self.voters().into_iter().eq([self.0.id]);
-        let metrics = self.0.core.data_metrics();
-        let silence = metrics.borrow_watched().last_quorum_acked.as_ref().map(|at| at.age());
-        silence.filter(|silence| !alone && *silence > config::lease(&self.0.tuning) * 2).unwrap_or_default()
+    /// The same, but a message counts when it arrives, even if this server lags or its disk is slow.
+    pub fn leader_silence(&self) -> Option<Duration> {
+        self.silence(&self.0.leader_seen)
     }
 
-    pub(super) fn heard_from_leader(&self) {
-        self.0.heard.store(R::boot_time().as_nanos().max(1), Ordering::Relaxed);
+    /// Follows whether this server has been without a working leader for longer than an election takes on a LAN.
+    pub fn watch_cut_off(&self) -> watch::Receiver<bool> {
+        self.0.cut_off.subscribe()
+    }
+
+    fn silence(&self, heard: &AtomicU64) -> Option<Duration> {
+        let (leadership, now) = (self.leadership(), R::boot_time());
+        if !leadership.is_us() {
+            return Some(heard.load(Ordering::Relaxed)).filter(|at| *at > 0).map(|at| now.since(Instant::from_nanos(at)));
+        }
+        if self.hears_quorum() {
+            return Some(Duration::ZERO);
+        }
+        let silence =
+            now.since(self.quorum_contact(leadership.term, now).unwrap_or_else(|| self.0.contacts.of(leadership.term, now).since));
+        // Up to twice the lease, silence means nothing.
+        Some(if silence > config::lease(&self.0.tuning) * 2 { silence } else { Duration::ZERO })
+    }
+
+    /// Whether this server leads, and a quorum has answered it lately. A leader that doubts it refuses writes, so that
+    /// they can go to its successor. It proves nothing.
+    pub(super) fn hears_quorum(&self) -> bool {
+        let (leadership, now) = (self.leadership(), R::boot_time());
+        if leadership.is_us() && now.as_nanos() >= self.0.has_quorum_until.load(Ordering::Relaxed) {
+            let until = self.quorum_contact(leadership.term, now).map(|at| at + config::lease(&self.0.tuning));
+            self.0.has_quorum_until.store(until.unwrap_or_default().as_nanos(), Ordering::Relaxed);
+        }
+        leadership.is_us() && now.as_nanos() < self.0.has_quorum_until.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn quorum_contact(&self, term: u64, now: Instant) -> Option<Instant> {
+        let voters = self.configuration().voter_sets;
+        self.0.contacts.of(term, now).of_quorum(self.0.id, &voters, now)
     }
 }
 
@@ -105,11 +126,7 @@ impl<R: Runtime> Raft<R> {
 pub(super) async fn follow<R: Runtime>(core: super::handle::OpenRaft<R>, out: watch::Sender<Leadership>, meters: &RaftMeters) -> String {
     let mut metrics = core.server_metrics();
     loop {
-        let now = {
-            let metrics = metrics.borrow_and_update();
-            core.runtime_config().tick(!is_leader_of_nobody::<R>(&metrics));
-            Leadership::of::<R>(&metrics)
-        };
+        let now = Leadership::of::<R>(&metrics.borrow_and_update());
         out.send_if_modified(|last| {
             meters.role_changed(*last, now);
             std::mem::replace(last, now) != now
@@ -126,9 +143,9 @@ pub(super) async fn follow<R: Runtime>(core: super::handle::OpenRaft<R>, out: wa
     why.err().map_or_else(|| "its task ended without a reason".to_owned(), |fatal| fatal.to_string())
 }
 
-/// Whether there is nobody to send heartbeats to, and nobody to be elected instead of this server: it needs no clock of
-/// openraft's then, which is most of what an idle server costs.
-fn is_leader_of_nobody<R: Runtime>(metrics: &RaftServerMetrics<Types<R>>) -> bool {
+/// Whether there is nobody to send heartbeats to, and nobody to be elected instead of this server: it needs no timer
+/// then, which is most of what an idle server costs.
+pub(super) fn is_leader_of_nobody<R: Runtime>(metrics: &RaftServerMetrics<Types<R>>) -> bool {
     let alone = |membership: &Arc<StoredMembership<R>>| membership.membership().nodes().map(|(id, _)| *id).eq([metrics.id]);
     metrics.state == ServerState::Leader && alone(&metrics.membership_config) && alone(&metrics.committed_membership_config)
 }

@@ -32,7 +32,7 @@ impl<R: Runtime> Raft<R> {
             Err(RaftError::APIError(InitializeError::NotInMembers(_))) => return Err(BootstrapError::NotIncluded { id: self.0.id }),
             Err(RaftError::Fatal(fatal)) => return Err(BootstrapError::Stopped(fatal.to_string())),
         }
-        self.free_if_alone().await.map_err(|fatal| BootstrapError::Stopped(fatal.to_string()))
+        self.free_if_alone().await.map(drop).map_err(|fatal| BootstrapError::Stopped(fatal.to_string()))
     }
 
     /// Whether this server belongs to a cluster: it has voted, or holds entries.
@@ -123,7 +123,7 @@ impl<R: Runtime> Raft<R> {
             // A leader that was just elected has to commit what it found first. openraft would refuse until then, and
             // log that as an error.
             let committed = told::<R>(raft.0.core.server_metrics(), index);
-            if timeout::<R, _>(config::lease(&raft.0.tuning), committed).await.is_err() {
+            if timeout::<R, _>(config::lease(&raft.0.tuning) + raft.slowness(), committed).await.is_err() {
                 return Err(ChangeError::InProgress { index });
             }
             // A leader that has removed itself leads on for a moment, and openraft must be given no change then.

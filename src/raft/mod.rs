@@ -3,10 +3,14 @@
 mod async_runtime;
 mod compaction;
 mod config;
+mod contacts;
+mod currency;
+mod election;
 mod errors;
 mod feed;
 mod fence;
 mod handle;
+mod heartbeats;
 mod leadership;
 mod log_disk;
 mod members;

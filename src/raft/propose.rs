@@ -8,11 +8,13 @@ use super::setup::PROPOSALS;
 use super::types::{ProposalResponder, Types};
 use crate::model::simulation::{is_planted, takes_rare_turn};
 use crate::model::{FormatLevel, Index};
+use crate::rpc::{FRAME_BYTES, transfer_time};
 use crate::runtime::{Elapsed, Runtime, timeout};
 use crate::state::acl::AclCommand;
 use crate::state::{Command, Condition, KvCommand, Reply, Stamped, TxnOp};
 use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::raft::ClientWriteResult;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -20,6 +22,8 @@ use tokio::sync::oneshot;
 /// How long a proposal may be under way. A leader that was cut off learns the outcome only when it hears from the
 /// others again.
 const PATIENCE: Duration = Duration::from_secs(15);
+/// How long a leader with a quorum may commit nothing, beside the transfer of what is under way.
+const MAX_STALL: Duration = Duration::from_secs(7);
 
 impl<R: Runtime> Raft<R> {
     /// Proposes a command, stamped with this server's wall clock, and waits until it is applied here: returns the index
@@ -36,7 +40,7 @@ impl<R: Runtime> Raft<R> {
         if !matches!(command, Command::RaiseFormat(_)) {
             self.is_read_by_all(command.needs())?;
         }
-        if takes_rare_turn("unsettled-leader", 16) {
+        if takes_rare_turn("unsettled-leader", 16) || self.leadership().is_us() && !self.hears_quorum() {
             return Err(ProposeError::Unsettled);
         }
         let answers_early =
@@ -51,7 +55,7 @@ impl<R: Runtime> Raft<R> {
         if answers_early {
             return Ok((self.view().index, Reply::Took(true)));
         }
-        match timeout::<R, _>(PATIENCE, outcome).await {
+        match self.commit_timeout(PATIENCE, outcome).await {
             Ok(Ok(outcome)) => {
                 let (log, reply) = settle::<R>(outcome)?;
                 self.0.meters.committed(kind, began, R::now());
@@ -60,6 +64,26 @@ impl<R: Runtime> Raft<R> {
             }
             Ok(Err(_)) => Err(ProposeError::Stopped("it stopped before the outcome was known".to_owned())),
             Err(Elapsed) => Err(ProposeError::Unknown),
+        }
+    }
+
+    /// Waits for `proposal` for `time`, and beyond that while this leader has a quorum and the log may still be moving:
+    /// the entry may wait behind large ones on a narrow link. So may a read, which needs a new leader's first entry.
+    pub async fn commit_timeout<F: Future>(&self, time: Duration, proposal: F) -> Result<F::Output, Elapsed> {
+        let (mut proposal, mut wait, mut bytes) = (pin!(proposal), time, 0);
+        let mut progress = (*self.0.published.applied().borrow(), R::now());
+        loop {
+            if let Ok(outcome) = timeout::<R, _>(wait, &mut proposal).await {
+                return Ok(outcome);
+            }
+            let (applied, now) = (*self.0.published.applied().borrow(), R::now());
+            progress = if applied > progress.0 { (applied, now) } else { progress };
+            bytes = (self.0.under_way.load(Ordering::Acquire) as usize).max(self.0.contacts.bytes_in_transit()).clamp(bytes, FRAME_BYTES);
+            let has_quorum = self.leadership().is_us() && !*self.0.cut_off.borrow();
+            if !has_quorum || now.since(progress.1) >= MAX_STALL + transfer_time(bytes) {
+                return Err(Elapsed);
+            }
+            wait = MAX_STALL / 7;
         }
     }
 

@@ -43,6 +43,7 @@ impl<R: Runtime> Raft<R> {
             method::SNAPSHOT => encode(self.take_part(wire::open_request(me, "snapshot", &body).map_err(text)?).await),
             method::TRANSFER => {
                 let ask: TransferLeaderRequest<Types<R>> = wire::open_request(me, "transfer", &body).map_err(text)?;
+                self.0.election.lock().await.forget_leader();
                 encode(self.0.core.handle_transfer_leader(ask).await.map_err(text))
             }
             Method(other) => Err(format!("method {other} is not one of Raft's")),
@@ -63,14 +64,7 @@ impl<R: Runtime> Raft<R> {
         if !append.entries.is_empty() && self.has_no_room_for(bytes) {
             return Err("no space left on the disk that holds this server's log: it takes no entries until there is".to_owned());
         }
-        let reply = self.0.core.append_entries(append).await.map_err(text)?;
-        match &reply {
-            AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::Conflict => {
-                self.heard_from_leader();
-            }
-            AppendEntriesResponse::HigherVote(_) => {}
-        }
-        Ok(reply)
+        self.follow_append(append).await.map_err(text)
     }
 
     /// Refuses what no leader sends: taken for one, it could make this server lead without an election.
@@ -87,7 +81,7 @@ impl<R: Runtime> Raft<R> {
             return Err("this server has just started and votes for nobody yet".to_owned());
         }
         let (term, candidate) = (ask.vote.leader_id.term, ask.vote.leader_id.voted_for);
-        let reply = self.0.core.vote(ask).await.map_err(text)?;
+        let reply = self.cast_vote(ask).await.map_err(text)?;
         self.0.recent_proof.revoke();
         if let Some(observer) = self.0.observer.as_ref().filter(|_| reply.vote_granted) {
             observer.voted(term, candidate);
@@ -100,7 +94,7 @@ impl<R: Runtime> Raft<R> {
         if self.0.fence.stands() {
             return Err("this server has just started and votes for nobody yet".to_owned());
         }
-        self.0.core.pre_vote(ask).await.map_err(text)
+        self.cast_pre_vote(ask).await.map_err(text)
     }
 
     async fn take_part(&self, part: SnapshotPart<R>) -> Result<PartReply<R>, String> {
@@ -113,7 +107,7 @@ impl<R: Runtime> Raft<R> {
         if part.vote.partial_cmp(&newest).is_none_or(Ordering::is_lt) {
             return Ok(PartReply::Settled(newest));
         }
-        self.heard_from_leader();
+        self.promise(&part.vote).await;
         // One snapshot at a time; while one is being installed, whoever repeats its last part waits here for the
         // outcome.
         let mut slot = self.0.incoming.clone().lock_owned().await;
@@ -154,7 +148,7 @@ impl<R: Runtime> Raft<R> {
     /// append of nothing.
     async fn follow(&self, vote: Vote<R>) -> Result<Vote<R>, String> {
         let nothing = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
-        match self.0.core.append_entries(nothing).await.map_err(text)? {
+        match self.follow_append(nothing).await.map_err(text)? {
             AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::Conflict => Ok(vote),
             AppendEntriesResponse::HigherVote(newer) => Ok(newer),
         }
@@ -169,6 +163,7 @@ impl<R: Runtime> Raft<R> {
         let checked = incoming.check(self.0.snapshots.disk()).await.map_err(text)?;
         let (meta, snapshot) = checked.map_err(text)?;
         let snapshot: SnapshotOf<Types<R>, _> = Snapshot { meta, snapshot };
+        self.promise(&vote).await;
         let reply = self.0.core.install_full_snapshot(vote, snapshot).await.map_err(text)?;
         drop(slot);
         Ok(PartReply::Settled(reply.vote))

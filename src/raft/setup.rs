@@ -1,21 +1,24 @@
 //! Opening a server's log.
 
+use super::contacts::Contacts;
+use super::election::ElectionTimer;
 use super::errors::OpenError;
 use super::fence::VoteFence;
 use super::handle::{OpenRaft, Raft, RaftInner};
 use super::leadership::Leadership;
 use super::log_disk::LogDisk;
-use super::network::{PeerCalls, PeerNetwork};
+use super::network::{PeerCalls, PeerNetwork, SharedByPeers};
 use super::observe::Observer;
 use super::recent_proof::RecentProof;
 use super::snapshot::{SnapshotRecovery, SnapshotStore};
 use super::state_machine::StateMachine;
-use super::types::{LogId, Types};
+use super::types::{LogId, SnapshotMeta, Types};
 use super::{config, peers_file, upkeep};
 use crate::config::RaftTuning;
 use crate::model::NodeId;
 use crate::model::simulation::is_planted;
 use crate::runtime::{Runtime, watch};
+use crate::state::State;
 use arc_swap::ArcSwap;
 use openraft::RaftLogReader;
 use openraft::storage::{LogState, RaftLogStorage};
@@ -27,7 +30,7 @@ use tokio::sync::Semaphore;
 /// Proposals under way. The next is refused as busy.
 pub const PROPOSALS: usize = 4096;
 /// Requests waiting for a change. The next is refused.
-pub const WAITERS: usize = 65_536;
+pub const WAITERS: usize = 262_144;
 
 /// Called once if the log stops although nobody asked it to: a disk that failed, or a bug. The server must not go on;
 /// an agent ends its process.
@@ -67,36 +70,33 @@ impl<R: Runtime> Raft<R> {
         L: RaftLogStorage<Types<R>>,
         P: PeerCalls,
     {
-        let disk_failed = |what: &str| {
-            let what = what.to_owned();
-            move |source| OpenError::Disk { what, source }
-        };
-        let (snapshots, recovery) = SnapshotStore::<R>::open(setup.disk.clone()).await.map_err(disk_failed("reading the snapshots"))?;
-        let log = setup.log.get_log_state().await.map_err(disk_failed("reading the log"))?;
-        let purged = log.last_purged_log_id.map_or(0, |id| id.index());
-        reaches(purged, &recovery)?;
-        let snapshot = recovery.newest.as_ref().and_then(|(meta, _)| meta.last_log_id);
-        if let Some(snapshot) = snapshot.filter(|_| !is_planted("replaced-log")) {
-            drop_replaced_entries::<R, L>(&mut setup.log, snapshot)
-                .await
-                .map_err(disk_failed("bringing the log in line with the snapshot"))?;
-        }
-        let newest = peers_file::obey(setup.id, &mut setup.log, &snapshots, recovery.newest).await?;
+        let (snapshots, newest) = recover(&mut setup).await?;
         let snapshots = Arc::new(snapshots);
         let (machine, published) = StateMachine::restore(snapshots.clone(), newest, WAITERS);
         let machine = machine.observed_by(observer.clone());
         let meters = machine.meters();
         let refused = |e: &dyn std::fmt::Display| OpenError::Refused(e.to_string());
-        let openraft = config::openraft_config(&setup.tuning).map_err(|e| refused(&e))?;
-        let recent_proof = Arc::new(RecentProof::default());
-        let network = PeerNetwork::<R, P>::new(setup.peers, setup.disk, recent_proof.clone());
-        let core = OpenRaft::<R>::new(setup.id, Arc::new(openraft), network, setup.log, machine).await.map_err(|e| refused(&e))?;
+        let openraft = config::openraft_config().map_err(|e| refused(&e))?;
+        let (recent_proof, contacts) = (Arc::new(RecentProof::default()), Arc::new(Contacts::default()));
         let (leading, leadership) = watch::channel(Leadership::UNKNOWN);
+        let urgent = setup.peers.urgent();
+        let network = PeerNetwork::<R, P>(Arc::new(SharedByPeers {
+            bulk: setup.peers.clone(),
+            urgent: urgent.clone(),
+            disk: setup.disk,
+            recent_proof: recent_proof.clone(),
+            contacts: contacts.clone(),
+            leadership: leadership.clone(),
+            heartbeat_interval: setup.tuning.heartbeat(),
+            shared_entries: Default::default(),
+        }));
+        let core = OpenRaft::<R>::new(setup.id, Arc::new(openraft), network, setup.log, machine).await.map_err(|e| refused(&e))?;
         let fence = if is_planted("no-vote-fence") { VoteFence::none() } else { VoteFence::until(R::now() + config::lease(&setup.tuning)) };
         let raft = Raft(Arc::new(RaftInner {
             core,
             id: setup.id,
             compaction: ArcSwap::from_pointee(setup.tuning.clone()),
+            election: ElectionTimer::new(setup.tuning.clone(), R::boot_time(), R::random()).into(),
             tuning: setup.tuning,
             published,
             proposals: Arc::new(Semaphore::new(PROPOSALS)),
@@ -111,15 +111,41 @@ impl<R: Runtime> Raft<R> {
             incoming: Arc::default(),
             changing: Arc::default(),
             leadership,
-            heard: AtomicU64::new(0),
+            contacts,
+            cut_off: watch::channel(true).0,
+            currency: Default::default(),
+            leader_seen: AtomicU64::new(0),
+            has_quorum_until: AtomicU64::new(0),
             offered: AtomicU64::new(0),
             closing: AtomicBool::new(false),
             meters,
             observer,
         }));
-        upkeep::start(&raft, leading, setup.on_fatal).await.map_err(|e| refused(&e))?;
+        upkeep::start(&raft, (urgent, setup.peers), leading, setup.on_fatal).await.map_err(|e| refused(&e))?;
         Ok(raft)
     }
+}
+
+/// Reads the newest snapshot, and brings the log in line with it and with `peers.json`.
+async fn recover<R, L, P>(setup: &mut LogSetup<R, L, P>) -> Result<(SnapshotStore<R>, Option<(SnapshotMeta<R>, State)>), OpenError>
+where
+    R: Runtime,
+    L: RaftLogStorage<Types<R>>,
+{
+    let disk_failed = |what: &str| {
+        let what = what.to_owned();
+        move |source| OpenError::Disk { what, source }
+    };
+    let (snapshots, recovery) = SnapshotStore::<R>::open(setup.disk.clone()).await.map_err(disk_failed("reading the snapshots"))?;
+    let log = setup.log.get_log_state().await.map_err(disk_failed("reading the log"))?;
+    let purged = log.last_purged_log_id.map_or(0, |id| id.index());
+    reaches(purged, &recovery)?;
+    let snapshot = recovery.newest.as_ref().and_then(|(meta, _)| meta.last_log_id);
+    if let Some(snapshot) = snapshot.filter(|_| !is_planted("replaced-log")) {
+        drop_replaced_entries::<R, L>(&mut setup.log, snapshot).await.map_err(disk_failed("bringing the log in line with the snapshot"))?;
+    }
+    let newest = peers_file::obey(setup.id, &mut setup.log, &snapshots, recovery.newest).await?;
+    Ok((snapshots, newest))
 }
 
 /// Drops a log that contradicts the newest snapshot.

@@ -41,7 +41,7 @@ impl Configuration {
 pub struct PeerProgress {
     /// The last entry it is known to hold.
     pub matched: Option<Index>,
-    /// How long ago the request was sent that it answered last; `None` if none was.
+    /// How long ago it last answered a heartbeat; `None` if it never has.
     pub last_contact: Option<Duration>,
 }
 
@@ -95,10 +95,10 @@ impl<R: Runtime> Raft<R> {
 
     /// How far the other servers are; empty unless this one leads.
     pub fn peers(&self) -> BTreeMap<NodeId, PeerProgress> {
-        let metrics = self.0.core.data_metrics();
-        let metrics = metrics.borrow_watched();
-        let Some(replication) = &metrics.replication else { return BTreeMap::new() };
-        let contact = |id: &NodeId| Some(metrics.heartbeat.as_ref()?.get(id)?.as_ref()?.age());
+        let Some(replication) = self.0.core.data_metrics().borrow_watched().replication.clone() else { return BTreeMap::new() };
+        let (leadership, now) = (self.leadership(), R::boot_time());
+        let contacts = leadership.is_us().then(|| self.0.contacts.of(leadership.term, now));
+        let contact = |id: &NodeId| Some(now.since(contacts.as_ref()?.followers.get(id)?.at));
         let others = replication.iter().filter(|(id, _)| **id != self.0.id);
         others.map(|(id, at)| (*id, PeerProgress { matched: at.as_ref().map(|at| at.index()), last_contact: contact(id) })).collect()
     }

@@ -1,22 +1,26 @@
-//! What a server does for its log by itself: follows who leads, ends the vote fence, makes snapshots when they are due.
+//! What a server does for its log by itself: follows who leads, campaigns, sends heartbeats, makes snapshots.
 
-use super::compaction;
 use super::handle::Raft;
 use super::leadership::{self, Leadership};
+use super::network::PeerCalls;
 use super::setup::OnFatal;
 use super::types::Types;
+use super::{compaction, election, heartbeats};
 use crate::runtime::{Runtime, watch};
 use openraft::errors::Fatal;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// Starts the tasks. They end with openraft.
-pub(super) async fn start<R: Runtime>(
+pub(super) async fn start<R: Runtime, P: PeerCalls>(
     raft: &Raft<R>,
+    peers: (P, P),
     leading: watch::Sender<Leadership>,
     on_fatal: OnFatal,
 ) -> Result<(), Fatal<Types<R>>> {
-    raft.free_if_alone().await?;
+    if raft.free_if_alone().await? {
+        raft.0.election.lock().await.expire(R::boot_time());
+    }
     let (core, meters, inner) = (raft.0.core.clone(), raft.0.meters.clone(), Arc::downgrade(&raft.0));
     drop(R::spawn(async move {
         let why = leadership::follow::<R>(core, leading, &meters).await;
@@ -25,15 +29,8 @@ pub(super) async fn start<R: Runtime>(
             on_fatal(&why);
         }
     }));
-    if raft.0.fence.stands() {
-        let (end, inner) = (raft.0.fence.end(), Arc::downgrade(&raft.0));
-        drop(R::spawn(async move {
-            R::sleep_until(end).await;
-            if let Some(inner) = inner.upgrade() {
-                inner.core.runtime_config().elect(true);
-            }
-        }));
-    }
+    drop(R::spawn(election::campaign_when_due(Arc::downgrade(&raft.0), peers)));
+    drop(R::spawn(heartbeats::keep_in_contact(Arc::downgrade(&raft.0))));
     drop(R::spawn(compaction::keep_log_short(Arc::downgrade(&raft.0))));
     Ok(())
 }
@@ -53,14 +50,14 @@ impl<R: Runtime> Raft<R> {
         told.await.map_err(|_| Fatal::Stopped)
     }
 
-    /// Ends the vote fence if this server is the only voter.
-    pub(super) async fn free_if_alone(&self) -> Result<(), Fatal<Types<R>>> {
+    /// Ends the vote fence if this server is the only voter, and says whether it is.
+    pub(super) async fn free_if_alone(&self) -> Result<bool, Fatal<Types<R>>> {
         let id = self.0.id;
         let alone = move |state: &openraft::RaftState<Types<R>>| state.membership_state.effective().voter_ids().eq([id]);
-        if self.look_at_core(alone).await? {
+        let is_alone = self.look_at_core(alone).await?;
+        if is_alone {
             self.0.fence.lift();
-            self.0.core.runtime_config().elect(true);
         }
-        Ok(())
+        Ok(is_alone)
     }
 }

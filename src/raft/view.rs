@@ -24,7 +24,7 @@ pub struct View {
 
 /// As many requests wait as this server holds; the next is answered without waiting, or refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("{limit} requests are waiting, the most this server holds")]
+#[error("busy: {limit} requests are waiting, the most this server holds")]
 pub struct TooManyWaiters {
     /// The bound.
     pub limit: usize,

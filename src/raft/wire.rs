@@ -68,15 +68,15 @@ pub(super) fn open_reply<T: DeserializeOwned>(what: &'static str, body: &[u8]) -
     codec::decode(what, VERSION, body)
 }
 
-/// The body of an append, cut to the entries that fit; returns how many those are.
-pub(super) fn append<R: Runtime>(server: NodeId, append: &mut AppendEntriesRequest<Types<R>>) -> Bytes {
+/// The body of an append, cut to the entries that fit into `limit` bytes.
+pub(super) fn append<R: Runtime>(server: NodeId, append: &mut AppendEntriesRequest<Types<R>>, limit: usize) -> Bytes {
     loop {
         let needed = append.entries.iter().map(|entry| needs::<R>(&entry.payload)).max().unwrap_or_default();
         let body = request_at(needed, server, append);
-        if body.len() <= APPEND_BYTES || append.entries.len() <= 1 {
+        if body.len() <= limit || append.entries.len() <= 1 {
             return body;
         }
-        let fit = append.entries.len() * APPEND_BYTES / body.len();
+        let fit = append.entries.len() * limit / body.len();
         append.entries.truncate(fit.clamp(1, append.entries.len() - 1));
     }
 }
@@ -148,7 +148,7 @@ mod tests {
             let mut arrived = Vec::new();
             while !left.entries.is_empty() {
                 let mut part = left.clone();
-                let body = append(NodeId::from(2), &mut part);
+                let body = append(NodeId::from(2), &mut part, APPEND_BYTES);
                 prop_assert!(body.len() <= APPEND_BYTES || part.entries.len() == 1);
                 let part: Append = open_request(NodeId::from(2), "append", &body).unwrap();
                 prop_assert!(!part.entries.is_empty());

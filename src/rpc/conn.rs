@@ -6,21 +6,33 @@ use super::frame::{Frame, FrameKind};
 use super::hello::{self, Hello};
 use super::queue::{Queue, TakenCall};
 use super::wire::FrameStream;
-use super::{CallError, Cause, RpcLimits};
+use super::{CallError, Cause, PeerRole, RpcLimits};
 use crate::model::Instant;
 use crate::model::simulation::is_at_bound;
-use crate::runtime::{Runtime, os_text, timeout};
+use crate::runtime::{Runtime, os_text, timeout, watch};
 use crate::tls::{AgentTls, MaybeTls, handshake_text, is_of_tls};
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Bytes handed to the stream's buffer ahead of what it has taken. What waits longer stays in the queue, where it can
 /// still be given up.
 const AHEAD: usize = 256 << 10;
+
+/// A client agent probes a server that it has not heard for so long before it sends a write. The link may have been cut
+/// meanwhile, and the write's outcome would be unknown. Servers know from heartbeats whether their leader is there.
+const MAX_UNPROBED: Duration = Duration::from_secs(2);
+
+/// Round trips from this on are remembered, to explain failures.
+const LONG_ROUND_TRIP: Duration = Duration::from_millis(100);
+/// Peers whose round trip is remembered.
+const MAX_ROUND_TRIPS: usize = 64;
 
 /// What every connection of a pool shares.
 pub(super) struct PoolSide {
@@ -28,6 +40,19 @@ pub(super) struct PoolSide {
     pub(super) limits: RpcLimits,
     pub(super) tls: Arc<AgentTls>,
     pub(super) counters: Counters,
+    pub(super) round_trips: Mutex<BTreeMap<SocketAddr, Duration>>,
+    /// A peer has told its status.
+    pub(super) statuses: watch::Sender<()>,
+}
+
+impl PoolSide {
+    fn note_round_trip(&self, peer: SocketAddr, took: Duration) {
+        let mut known = self.round_trips.lock().expect("no panic while held");
+        known.remove(&peer);
+        if took >= LONG_ROUND_TRIP && known.len() < MAX_ROUND_TRIPS {
+            known.insert(peer, took);
+        }
+    }
 }
 
 /// Runs the connection to `peer` from its dial to its end.
@@ -39,11 +64,11 @@ pub(super) async fn run<R: Runtime>(queue: Arc<Queue>, side: Arc<PoolSide>, peer
     match opened {
         Ok(wire) => {
             count(&side.counters.connected);
-            let now = R::now();
-            let clock = Box::pin(R::sleep_until(now + side.limits.silence));
-            let armed = now + side.limits.silence;
-            let mut carrier = ConnectionDriver::<R, _> { queue: &queue, side: &side, wire, owed_since: None, used: now, clock, armed };
+            queue.note(|peer| (peer.is_connected, peer.is_upgraded) = (true, wire.is_upgraded()));
+            let mut carrier = ConnectionDriver::<R, _>::new(&queue, &side, peer, wire);
             let cause = std::future::poll_fn(|cx| carrier.poll(cx)).await;
+            let unfinished: BTreeSet<u64> = carrier.wire.large_out().unfinished().collect();
+            queue.keep_sent(|id| !unfinished.contains(&id));
             if queue.end(&cause) > 0 {
                 count(&side.counters.lost);
             }
@@ -57,7 +82,9 @@ pub(super) async fn run<R: Runtime>(queue: Arc<Queue>, side: Arc<PoolSide>, peer
 
 /// Connects, in TLS if calls are to be, and meets the peer.
 async fn open<R: Runtime>(side: &PoolSide, peer: SocketAddr) -> Result<FrameStream<MaybeTls<R::TcpStream>>, Cause> {
+    let began = R::now();
     let stream = R::tcp_connect(peer).await.map_err(|e| Cause::Dial(e.to_string()))?;
+    side.note_round_trip(peer, R::now().since(began));
     let stream = side.tls.call(stream, peer.ip(), side.hello.datacenter.as_str()).await.map_err(Cause::Tls)?;
     let mut wire = FrameStream::new(stream, hello::LONGEST);
     // A server that refuses our certificate says so only after the handshake.
@@ -69,11 +96,14 @@ async fn open<R: Runtime>(side: &PoolSide, peer: SocketAddr) -> Result<FrameStre
     let answer = wire.receive().await.map_err(lost)?;
     wire.set_limit(side.limits.reply);
     match answer.kind {
-        FrameKind::Hello => side.hello.meet(&answer.body).map(|_| wire).map_err(Cause::Hello),
-        FrameKind::Refusal => Err(Cause::Hello(text(&answer.body))),
-        FrameKind::Request | FrameKind::Reply | FrameKind::Cancel | FrameKind::Alive | FrameKind::Busy => {
-            Err(Cause::Dial(format!("the peer began with a frame of kind {:?}", answer.kind)))
+        FrameKind::Hello => {
+            if Hello::names_newest_protocol(&answer.body) {
+                wire.upgrade(R::now);
+            }
+            side.hello.meet(&answer.body).map(|_| wire).map_err(Cause::Hello)
         }
+        FrameKind::Refusal => Err(Cause::Hello(text(&answer.body))),
+        other => Err(Cause::Dial(format!("the peer began with a frame of kind {other:?}"))),
     }
 }
 
@@ -84,22 +114,49 @@ fn text(body: &[u8]) -> String {
 struct ConnectionDriver<'a, R: Runtime, S> {
     queue: &'a Queue,
     side: &'a PoolSide,
+    peer: SocketAddr,
     wire: FrameStream<S>,
     /// Since when the peer has owed us any sign of life. Giving a call up does not end it: the peer answers a cancel,
     /// too.
     owed_since: Option<Instant>,
+    /// Whether this silence has ended the calls that need a responsive peer.
+    has_given_up: bool,
+    /// Whether calls are held back until the peer is heard.
+    is_probing: bool,
+    heard: Instant,
+    /// When a call went out on the quiet connection. The peer answers that at once, if only that it is alive.
+    pinged: Option<Instant>,
     /// Last time anything was sent or heard.
     used: Instant,
     clock: Pin<Box<R::Sleep>>,
     armed: Instant,
 }
 
-impl<R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'_, R, S> {
+impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, S> {
+    fn new(queue: &'a Queue, side: &'a PoolSide, peer: SocketAddr, wire: FrameStream<S>) -> Self {
+        let (used, armed) = (R::now(), R::now() + side.limits.silence);
+        let clock = Box::pin(R::sleep_until(armed));
+        ConnectionDriver {
+            queue,
+            side,
+            peer,
+            wire,
+            owed_since: None,
+            has_given_up: false,
+            is_probing: false,
+            heard: used,
+            pinged: None,
+            used,
+            clock,
+            armed,
+        }
+    }
+
     /// Ready with the reason to end the connection.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Cause> {
         loop {
             if let Poll::Ready(Err(e)) = self.wire.poll_write(cx) {
-                return Poll::Ready(Cause::Lost(os_text(&e)));
+                return Poll::Ready(self.last_words(cx).unwrap_or_else(|| Cause::Lost(os_text(&e))));
             }
             match self.take_calls(cx) {
                 Ok(true) => continue,
@@ -119,19 +176,44 @@ impl<R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'_, R, S> {
         }
     }
 
+    /// Reads what a peer sent before it closed: replies, and which calls it did not begin.
+    fn last_words(&mut self, cx: &mut Context<'_>) -> Option<Cause> {
+        while let Poll::Ready(Ok(())) = self.wire.poll_read(cx) {
+            if let Err(cause) = self.hear() {
+                return Some(cause);
+            }
+        }
+        None
+    }
+
     /// Moves calls to the wire while it has room; whether there were any.
     fn take_calls(&mut self, cx: &mut Context<'_>) -> Result<bool, Cause> {
-        if is_at_bound("call-buffer", self.wire.unwritten(), AHEAD, 64) {
+        let is_full = |wire: &FrameStream<S>| is_at_bound("call-buffer", wire.unwritten(), AHEAD, 64) || wire.is_backlogged();
+        let now = R::now();
+        if is_full(&self.wire) || self.is_probing {
             return Ok(false);
         }
-        let (wire, now) = (&mut self.wire, R::now());
+        if self.side.hello.role == PeerRole::Client && now.since(self.heard) > MAX_UNPROBED && self.queue.has_unsent_patient_call() {
+            // Every release answers a cancel with a sign of life, and no call has the id 0.
+            self.wire.push(&Frame::plain(FrameKind::Cancel, 0, Bytes::new()));
+            self.is_probing = true;
+            self.owed_since.get_or_insert(now);
+            return Ok(true);
+        }
+        let wire = &mut self.wire;
         let taken = self.queue.take(cx, now, |frame| {
+            if frame.kind == FrameKind::Cancel {
+                wire.withdraw(frame.id);
+            }
             wire.push(frame);
-            !is_at_bound("call-buffer", wire.unwritten(), AHEAD, 64)
+            !is_full(wire)
         });
         match taken {
             TakenCall::Frames { requests } => {
                 self.side.counters.requests.fetch_add(requests as u64, std::sync::atomic::Ordering::Relaxed);
+                if self.owed_since.is_none() && now.since(self.used) >= self.side.limits.unresponsive / 3 {
+                    self.pinged = Some(now);
+                }
                 self.used = now;
                 self.owed_since.get_or_insert(now);
                 Ok(true)
@@ -144,6 +226,10 @@ impl<R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'_, R, S> {
     /// Hands out the replies among the bytes read.
     fn hear(&mut self) -> Result<(), Cause> {
         self.used = R::now();
+        (self.heard, self.is_probing) = (self.used, false);
+        if let Some(sent) = self.pinged.take() {
+            self.side.note_round_trip(self.peer, self.used.since(sent));
+        }
         loop {
             match self.wire.next() {
                 Ok(Some(frame)) => self.hear_frame(frame)?,
@@ -151,8 +237,10 @@ impl<R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'_, R, S> {
                 Err(e) => return Err(self.malformed(e.to_string())),
             }
         }
-        self.owed_since = self.queue.is_owed().then_some(self.used);
-        Ok(())
+        let is_transferring = self.wire.is_receiving() || self.wire.large_out().waits_since().is_some();
+        let is_owed = self.queue.note(|peer| (peer.is_unresponsive, peer.is_transferring) = (false, is_transferring));
+        (self.owed_since, self.has_given_up) = (is_owed.then_some(self.used), false);
+        self.wire.check_rate(self.used).map_err(Cause::Lost)
     }
 
     fn hear_frame(&mut self, frame: Frame) -> Result<(), Cause> {
@@ -161,7 +249,16 @@ impl<R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'_, R, S> {
             FrameKind::Refusal => self.queue.answer(frame.id, Err(CallError::Refused(text(&frame.body)))),
             FrameKind::Busy => self.queue.answer(frame.id, Err(CallError::NotSent(Cause::Busy))),
             FrameKind::Alive => {}
-            FrameKind::Hello | FrameKind::Request | FrameKind::Cancel => {
+            FrameKind::CutOff | FrameKind::Serving => {
+                self.queue.note(|peer| peer.is_cut_off = frame.kind == FrameKind::CutOff);
+                self.side.statuses.send(());
+            }
+            FrameKind::GoAway => {
+                let begun: BTreeSet<u64> = frame.body.as_chunks().0.iter().map(|id| u64::from_le_bytes(*id)).collect();
+                self.queue.keep_sent(|id| begun.contains(&id));
+                return Err(Cause::Closed);
+            }
+            FrameKind::Hello | FrameKind::Request | FrameKind::Cancel | FrameKind::Part | FrameKind::PartRead => {
                 return Err(self.malformed(format!("a peer that answers sent a frame of kind {:?}", frame.kind)));
             }
         }
@@ -177,7 +274,10 @@ impl<R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'_, R, S> {
     fn poll_clock(&mut self, cx: &mut Context<'_>) -> Poll<Cause> {
         let limits = &self.side.limits;
         loop {
-            let end = self.owed_since.map_or(self.used + limits.idle, |since| since + limits.silence);
+            // To start a large transfer again elsewhere would cost more than to wait.
+            let is_patient = self.has_given_up || self.wire.is_receiving() || limits.silence <= limits.unresponsive;
+            let allowed = if is_patient { limits.silence } else { limits.unresponsive };
+            let end = self.owed_since.map_or(self.used + limits.idle, |since| since + allowed);
             if self.armed > end {
                 self.arm(end);
             }
@@ -186,6 +286,11 @@ impl<R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'_, R, S> {
             }
             if R::now() < end {
                 self.arm(end);
+            } else if self.owed_since.is_some() && !is_patient {
+                self.has_given_up = true;
+                self.queue.give_up_on_peer();
+                // The cancels have to be sent.
+                cx.waker().wake_by_ref();
             } else if self.owed_since.is_some() {
                 return Poll::Ready(Cause::Silent);
             } else if self.queue.end_if_unused(Cause::Closed) {

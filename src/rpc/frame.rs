@@ -5,13 +5,18 @@
 //! u32)`: the length counts everything behind itself, the id ties a reply to its request and is never used twice on a
 //! connection, the patience is what is left of the caller's time in milliseconds. Fields that a kind has no use for are
 //! zero.
+//!
+//! The kinds from [`FrameKind::Part`] on are sent only to a peer whose hello names protocol 2. The header is the same.
 
 use super::Method;
 use bytes::{Buf, Bytes, BytesMut};
 use std::time::Duration;
 
-/// The protocol spoken here. Two sides that share none part at the hello.
+/// The protocol that every release speaks, and that every header names. Two sides that share none part at the hello.
 pub(super) const PROTOCOL: u8 = 1;
+
+/// The newest protocol spoken here.
+pub(super) const NEWEST_PROTOCOL: u8 = 2;
 
 /// Bytes before the body.
 pub(super) const HEADER: usize = 20;
@@ -36,11 +41,23 @@ pub enum FrameKind {
     Alive,
     /// The call was not begun: too many of long patience are here already.
     Busy,
+    /// A piece of a large body. The frame of the same call that follows the pieces has the rest.
+    Part,
+    /// A piece of a large body was read.
+    PartRead,
+    /// The server has lost contact with the leader.
+    CutOff,
+    /// The server has regained contact with the leader.
+    Serving,
+    /// The server's last frame. The body lists the ids of the unanswered calls that it began; it began no others.
+    GoAway,
 }
 
 impl FrameKind {
-    const ALL: [FrameKind; 7] =
-        [FrameKind::Hello, FrameKind::Request, FrameKind::Reply, FrameKind::Refusal, FrameKind::Cancel, FrameKind::Alive, FrameKind::Busy];
+    const ALL: [FrameKind; 12] = {
+        use FrameKind::{Alive, Busy, Cancel, CutOff, GoAway, Hello, Part, PartRead, Refusal, Reply, Request, Serving};
+        [Hello, Request, Reply, Refusal, Cancel, Alive, Busy, Part, PartRead, CutOff, Serving, GoAway]
+    };
 
     fn from_byte(byte: u8) -> Option<FrameKind> {
         FrameKind::ALL.get(usize::from(byte)).copied()

@@ -1,6 +1,6 @@
 //! The first frame each side of a connection says.
 
-use super::frame::PROTOCOL;
+use super::frame::{NEWEST_PROTOCOL, PROTOCOL};
 use crate::model::{Datacenter, NodeName, codec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -44,7 +44,7 @@ impl Hello {
     /// The hello as a frame's body.
     pub(super) fn encode(&self) -> Bytes {
         let Hello { role, datacenter, node } = self.clone();
-        codec::encode(HELLO_VERSION, &HelloBody { oldest: PROTOCOL, newest: PROTOCOL, role, datacenter, node }).into()
+        codec::encode(HELLO_VERSION, &HelloBody { oldest: PROTOCOL, newest: NEWEST_PROTOCOL, role, datacenter, node }).into()
     }
 
     /// Reads `body` and decides whether `self` wants to talk to whoever sent it; the error is the text to refuse with.
@@ -58,6 +58,11 @@ impl Hello {
             return Err(format!("node {} is in datacenter {:?}, not {:?}", self.node, self.datacenter.as_str(), datacenter.as_str()));
         }
         Ok(Hello { role, datacenter, node })
+    }
+
+    /// Whether the sender of this hello speaks protocol 2.
+    pub(super) fn names_newest_protocol(body: &[u8]) -> bool {
+        codec::decode::<HelloBody>("rpc hello", HELLO_VERSION, body).is_ok_and(|hello| hello.newest >= NEWEST_PROTOCOL)
     }
 }
 

@@ -7,6 +7,14 @@ use std::time::Duration;
 /// The usual [`RpcLimits::frame`]. Whatever agents send each other has to fit.
 pub const FRAME_BYTES: usize = 8 << 20;
 
+/// Bytes a second below which a transfer is given up: an eighth of the slowest supported link, which several share.
+pub(super) const MIN_RATE: usize = 16_000;
+
+/// The longest that `bytes` take to transfer at the minimum rate.
+pub fn transfer_time(bytes: usize) -> Duration {
+    Duration::from_millis((bytes / (MIN_RATE / 1_000)) as u64)
+}
+
 /// Bounds of one side. Both sides of a cluster should agree on [`frame`](RpcLimits::frame); the others are each side's
 /// own.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,10 +45,15 @@ pub struct RpcLimits {
     pub handshake: Duration,
     /// From the first SYN to the peer's hello. Then the dial has failed.
     pub dial: Duration,
-    /// How long a peer may stay silent while it owes a reply. Then the connection is dropped; a handling side says that
-    /// it is alive at a third of this. A stream that sat through a partition goes on only after TCP's long back-off: a
-    /// new one is faster.
+    /// How long a peer may stay silent while it owes a reply, before calls that can go elsewhere do. A handling side
+    /// says that it is alive at a third of this.
+    pub unresponsive: Duration,
+    /// The same, before the connection is dropped. It outlasts packets that are held for 2 s at a round trip of 500 ms.
+    /// A stream that sat through a partition goes on only after TCP's long back-off: a new one is faster.
     pub silence: Duration,
+    /// How long a call that waits [while its peer is alive](super::CallTimeout::WhileAlive) may outlast its timeout.
+    /// The peer may be passing it on over a narrow link, and has deadlines of its own.
+    pub overtime: Duration,
     /// How long a connection without calls is kept. The answering side waits twice as long, so that no call meets a
     /// closing door.
     pub idle: Duration,
@@ -74,18 +87,20 @@ impl Default for RpcLimits {
         RpcLimits {
             frame: FRAME_BYTES,
             reply: 256 << 20,
-            calls: 16_384,
+            calls: 270_000,
             queue_bytes: 32 << 20,
             in_flight: 1_024,
             in_flight_bytes: 32 << 20,
-            waiting: 16_000,
+            waiting: 250_000,
             long_wait: Duration::from_secs(10),
             connections_per_address: 100,
             handshake: Duration::from_secs(5),
-            dial: Duration::from_secs(2),
-            silence: Duration::from_secs(1),
+            dial: Duration::from_millis(2_600),
+            unresponsive: Duration::from_secs(1),
+            silence: Duration::from_millis(2_600),
+            overtime: Duration::from_secs(600),
             idle: Duration::from_secs(120),
-            stalled: Duration::from_secs(10),
+            stalled: Duration::from_secs(30),
         }
     }
 }

@@ -16,6 +16,7 @@ mod error;
 mod frame;
 mod hello;
 mod limits;
+mod parts;
 mod pool;
 mod queue;
 mod serve;
@@ -30,10 +31,11 @@ pub use counters::{CounterValues, Counters};
 pub use error::{CallError, Cause};
 pub use frame::{Frame, FrameError, FrameKind, read_frame};
 pub use hello::{Hello, PeerRole};
-pub use limits::{FRAME_BYTES, ListenerLimits, RpcLimits};
-pub use pool::RpcPool;
+pub use limits::{FRAME_BYTES, ListenerLimits, RpcLimits, transfer_time};
+pub use pool::{CallTimeout, RpcPool};
 pub use serve::serve;
 
+use crate::runtime::watch;
 use bytes::Bytes;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -51,6 +53,17 @@ pub struct Caller {
     pub role: PeerRole,
 }
 
+/// What a server tells its callers about itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServerStatus {
+    /// It can do their work.
+    Serving,
+    /// It has no contact with a leader. Another server may have.
+    CutOff,
+    /// Graceful shutdown: [`serve`] tells each caller which calls were begun, closes the connections and returns.
+    Closing,
+}
+
 /// Answers calls.
 pub trait Handler: Clone + Send + Sync + 'static {
     /// Answers one call of `caller`. `Err` reaches the caller as [`CallError::Refused`].
@@ -60,4 +73,9 @@ pub trait Handler: Clone + Send + Sync + 'static {
     /// own. It is dropped when the caller gives up, its patience is over or the connection is lost; what must then
     /// still happen belongs in a task of its own, too.
     fn handle(&self, caller: Caller, method: Method, body: Bytes) -> impl Future<Output = Result<Bytes, String>> + Send;
+
+    /// Follows this server's status. By default it always serves.
+    fn status(&self) -> watch::Receiver<ServerStatus> {
+        watch::channel(ServerStatus::Serving).1
+    }
 }

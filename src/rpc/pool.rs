@@ -2,10 +2,10 @@
 
 use super::conn::{self, PoolSide};
 use super::counters::{CounterValues, count};
-use super::queue::Queue;
+use super::queue::{Call, PeerCondition, Queue};
 use super::{CallError, Cause, Hello, Method, PeerRole, RpcLimits};
 use crate::model::Datacenter;
-use crate::runtime::{Runtime, timeout};
+use crate::runtime::{Runtime, timeout, watch};
 use crate::tls::AgentTls;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -13,6 +13,22 @@ use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+
+/// How many blocking queries of one connection a server of protocol 1 holds.
+const MAX_WAITING_OF_PROTOCOL_1: usize = 16_000;
+
+/// How long a call waits for its reply. Each names the time that the peer needs to handle it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CallTimeout {
+    /// No longer than that, connecting and transfer included.
+    Fixed(Duration),
+    /// Beyond that while large frames move, and for [`RpcLimits::overtime`] while the peer says that it is handling the
+    /// call.
+    WhileAlive(Duration),
+    /// The same, but it ends as soon as the peer is [unresponsive](RpcLimits::unresponsive). For calls that are cheap
+    /// to repeat elsewhere.
+    WhileResponsive(Duration),
+}
 
 /// Calls to any number of peers. Clones share their connections, which end with the last clone.
 pub struct RpcPool<R> {
@@ -45,8 +61,17 @@ impl<R> Clone for RpcPool<R> {
 impl<R: Runtime> RpcPool<R> {
     /// A pool without connections, whose peers will hear `hello`. `tls` secures them.
     pub fn new(hello: Hello, limits: RpcLimits, tls: Arc<AgentTls>) -> RpcPool<R> {
-        let side = Arc::new(PoolSide { hello, limits, tls, counters: super::Counters::default() });
+        let (counters, round_trips) = Default::default();
+        RpcPool::on(Arc::new(PoolSide { hello, limits, tls, counters, round_trips, statuses: watch::channel(()).0 }))
+    }
+
+    fn on(side: Arc<PoolSide>) -> RpcPool<R> {
         RpcPool { shared: Arc::new(SharedPool { side, connections: Mutex::default() }), runtime: PhantomData }
+    }
+
+    /// A pool with connections of its own, whose calls never wait behind this one's. Both count together.
+    pub fn sibling(&self) -> RpcPool<R> {
+        RpcPool::on(self.shared.side.clone())
     }
 
     /// A pool for the servers of another datacenter, to which this agent is a client agent whatever it is at home.
@@ -64,6 +89,12 @@ impl<R: Runtime> RpcPool<R> {
     /// [`CallError::NotSent`] is safe to repeat elsewhere, [`CallError::Unknown`] is not, [`CallError::Refused`] is the
     /// handler's text.
     pub async fn call(&self, to: SocketAddr, method: Method, body: Bytes, patience: Duration) -> Result<Bytes, CallError> {
+        self.call_with(to, method, body, CallTimeout::Fixed(patience)).await
+    }
+
+    /// [`call`](RpcPool::call) with any kind of timeout.
+    pub async fn call_with(&self, to: SocketAddr, method: Method, body: Bytes, limit: CallTimeout) -> Result<Bytes, CallError> {
+        let (CallTimeout::Fixed(patience) | CallTimeout::WhileAlive(patience) | CallTimeout::WhileResponsive(patience)) = limit;
         let limits = &self.shared.side.limits;
         if body.len() > limits.frame {
             return Err(CallError::NotSent(Cause::TooLong { length: body.len(), limit: limits.frame }));
@@ -71,7 +102,7 @@ impl<R: Runtime> RpcPool<R> {
         let until = R::now() + patience;
         let mut call = loop {
             let (queue, is_new) = self.connection(to);
-            let begun = queue.begin(limits, method, body.clone(), until);
+            let begun = queue.begin(limits, method, body.clone(), (limit, until));
             // Only now: a dial that is refused before the call is queued would be made again, without a limit.
             if is_new {
                 drop(R::spawn(conn::run::<R>(queue, self.shared.side.clone(), to)));
@@ -82,13 +113,67 @@ impl<R: Runtime> RpcPool<R> {
             }
         };
         drop(body);
-        match timeout::<R, _>(patience, call.reply()).await {
-            Ok(reply) => reply,
-            Err(_) => {
-                count(&self.shared.side.counters.abandoned);
-                Err(call.expire())
+        let (mut wait, mut overtime) = (Some(patience), Some(limits.overtime));
+        while let Some(time) = wait {
+            if let Ok(reply) = timeout::<R, _>(time, call.reply()).await {
+                return reply;
             }
+            wait = self.extension(&call, &mut overtime).filter(|_| limit != CallTimeout::Fixed(patience));
         }
+        count(&self.shared.side.counters.abandoned);
+        Err(call.expire())
+    }
+
+    /// Dials `to` unless there is a connection, so that a later call need not wait for that.
+    pub fn connect(&self, to: SocketAddr) {
+        if let (queue, true) = self.connection(to) {
+            drop(R::spawn(conn::run::<R>(queue, self.shared.side.clone(), to)));
+        }
+    }
+
+    /// Ends the calls that wait for the dial of `to`, as not sent.
+    pub fn abandon_dial(&self, to: SocketAddr) {
+        let queue = self.shared.connections.lock().expect("no panic while held").get(&to).map(|(_, queue)| queue.clone());
+        queue.inspect(|queue| queue.fail_unless_connected(&Cause::Dial("another server answered first".to_owned())));
+    }
+
+    fn extension(&self, call: &Call, overtime: &mut Option<Duration>) -> Option<Duration> {
+        let peer = call.peer();
+        if peer.is_transferring { Some(self.shared.side.limits.silence) } else { overtime.take().filter(|_| peer.is_upgraded) }
+    }
+
+    /// Whether `peer` owes a reply, and has been silent for [`RpcLimits::unresponsive`].
+    pub fn is_unresponsive(&self, peer: SocketAddr) -> bool {
+        self.condition(peer).is_unresponsive
+    }
+
+    /// Whether `peer` is connected, and has said that it has no contact with a leader.
+    pub fn is_cut_off(&self, peer: SocketAddr) -> bool {
+        self.condition(peer).is_cut_off
+    }
+
+    /// Changes when a peer says that it has lost or regained contact with a leader.
+    pub fn watch_statuses(&self) -> watch::Receiver<()> {
+        self.shared.side.statuses.subscribe()
+    }
+
+    /// The last round trip measured to `peer`, if it was above 100 ms.
+    pub fn long_round_trip(&self, peer: SocketAddr) -> Option<Duration> {
+        self.shared.side.round_trips.lock().expect("no panic while held").get(&peer).copied()
+    }
+
+    /// The limit behind [`Cause::Busy`] from `peer`.
+    pub fn max_waiting(&self, peer: SocketAddr) -> usize {
+        if self.condition(peer).is_upgraded { self.shared.side.limits.waiting } else { MAX_WAITING_OF_PROTOCOL_1 }
+    }
+
+    fn condition(&self, peer: SocketAddr) -> PeerCondition {
+        self.shared.connections.lock().expect("no panic while held").get(&peer).map(|(_, queue)| queue.peer()).unwrap_or_default()
+    }
+
+    /// Its bounds.
+    pub fn limits(&self) -> &RpcLimits {
+        &self.shared.side.limits
     }
 
     /// What has happened so far.

@@ -1,7 +1,7 @@
 //! Where callers and the connection's task meet: calls waiting to be sent, calls waiting for a reply.
 
 use super::frame::{Frame, FrameKind, millis};
-use super::{CallError, Cause, Method, RpcLimits};
+use super::{CallError, CallTimeout, Cause, Method, RpcLimits};
 use crate::model::Instant;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
@@ -29,11 +29,28 @@ struct PendingCalls {
     task: Option<Waker>,
     gathering: bool,
     ended: Option<Cause>,
+    peer: PeerCondition,
+}
+
+/// What the connection's task knows of the peer.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct PeerCondition {
+    /// It has said hello.
+    pub(super) is_connected: bool,
+    /// It speaks protocol 2, so it goes on handling a call beyond the call's timeout.
+    pub(super) is_upgraded: bool,
+    /// It owes a reply, and has been silent for [`RpcLimits::unresponsive`].
+    pub(super) is_unresponsive: bool,
+    /// It has said that it has no contact with a leader.
+    pub(super) is_cut_off: bool,
+    /// A large frame is on its way, in either direction.
+    pub(super) is_transferring: bool,
 }
 
 struct Waiter {
     reply: oneshot::Sender<Result<Bytes, CallError>>,
     sent: bool,
+    timeout: CallTimeout,
 }
 
 struct Unsent {
@@ -71,12 +88,15 @@ impl Queue {
         limits: &RpcLimits,
         method: Method,
         body: Bytes,
-        until: Instant,
+        (timeout, until): (CallTimeout, Instant),
     ) -> Result<Option<Call>, CallError> {
         let (reply, answer) = oneshot::channel();
         let mut calls = self.calls();
         if calls.ended.is_some() {
             return Ok(None);
+        }
+        if calls.peer.is_unresponsive && !matches!(timeout, CallTimeout::Fixed(_)) {
+            return Err(CallError::NotSent(Cause::Silent));
         }
         let full = !calls.unsent.is_empty() && calls.unsent_bytes + body.len() > limits.queue_bytes;
         if full || calls.waiting.len() >= limits.calls {
@@ -84,7 +104,7 @@ impl Queue {
         }
         calls.last_id += 1;
         let id = calls.last_id;
-        calls.waiting.insert(id, Waiter { reply, sent: false });
+        calls.waiting.insert(id, Waiter { reply, sent: false, timeout });
         calls.unsent_bytes += body.len();
         calls.unsent.push_back(Unsent { id, method, body, until });
         let task = calls.task.take();
@@ -131,9 +151,50 @@ impl Queue {
         }
     }
 
-    /// Whether a call is without a reply.
-    pub(super) fn is_owed(&self) -> bool {
-        !self.calls().waiting.is_empty()
+    /// What is known of the peer; nothing once the connection has ended.
+    pub(super) fn peer(&self) -> PeerCondition {
+        let calls = self.calls();
+        if calls.ended.is_none() { calls.peer } else { PeerCondition::default() }
+    }
+
+    /// Notes something about the peer, and says whether a call is without a reply.
+    pub(super) fn note(&self, change: impl FnOnce(&mut PeerCondition)) -> bool {
+        let mut calls = self.calls();
+        change(&mut calls.peer);
+        !calls.waiting.is_empty()
+    }
+
+    /// Whether a call is about to be sent that would wait out a silence.
+    pub(super) fn has_unsent_patient_call(&self) -> bool {
+        let calls = self.calls();
+        calls
+            .unsent
+            .iter()
+            .filter_map(|call| calls.waiting.get(&call.id))
+            .any(|waiter| matches!(waiter.timeout, CallTimeout::WhileAlive(_)))
+    }
+
+    /// Ends the calls that can go elsewhere.
+    pub(super) fn give_up_on_peer(&self) {
+        let mut calls = self.calls();
+        calls.peer.is_unresponsive = true;
+        let ended: Vec<_> = calls.waiting.extract_if(.., |_, waiter| waiter.can_go_elsewhere()).collect();
+        calls.given_up.extend(ended.iter().filter(|(_, waiter)| waiter.sent).map(|(id, _)| *id));
+        drop(calls);
+        ended.into_iter().for_each(|(_, waiter)| waiter.fail(&Cause::Silent));
+    }
+
+    /// Ends the calls if the peer is still being dialed. The dial goes on.
+    pub(super) fn fail_unless_connected(&self, cause: &Cause) {
+        let mut calls = self.calls();
+        let waiting = if calls.peer.is_connected { BTreeMap::new() } else { std::mem::take(&mut calls.waiting) };
+        drop(calls);
+        waiting.into_values().for_each(|waiter| waiter.fail(cause));
+    }
+
+    /// Corrects which calls the peer can have begun. The connection has to end after this.
+    pub(super) fn keep_sent(&self, may_be_begun: impl Fn(u64) -> bool) {
+        self.calls().waiting.iter_mut().for_each(|(id, waiter)| waiter.sent &= may_be_begun(*id));
     }
 
     /// Whether the connection has ended.
@@ -162,10 +223,7 @@ impl Queue {
         drop(calls);
         task.inspect(Waker::wake_by_ref);
         let lost = waiting.len();
-        for waiter in waiting.into_values() {
-            let error = if waiter.sent { CallError::Unknown(cause.clone()) } else { CallError::NotSent(cause.clone()) };
-            let _ = waiter.reply.send(Err(error));
-        }
+        waiting.into_values().for_each(|waiter| waiter.fail(cause));
         lost
     }
 
@@ -180,6 +238,21 @@ impl Queue {
             task.inspect(Waker::wake_by_ref);
         }
         Some(waiter.sent)
+    }
+}
+
+impl Waiter {
+    fn can_go_elsewhere(&self) -> bool {
+        match self.timeout {
+            CallTimeout::Fixed(_) => false,
+            CallTimeout::WhileAlive(_) => !self.sent,
+            CallTimeout::WhileResponsive(_) => true,
+        }
+    }
+
+    fn fail(self, cause: &Cause) {
+        let error = if self.sent { CallError::Unknown(cause.clone()) } else { CallError::NotSent(cause.clone()) };
+        let _ = self.reply.send(Err(error));
     }
 }
 
@@ -205,6 +278,11 @@ impl Call {
         let reply = (&mut self.answer).await;
         self.over = true;
         reply.unwrap_or(Err(CallError::Unknown(Cause::Closed)))
+    }
+
+    /// What is known of the peer.
+    pub(super) fn peer(&self) -> PeerCondition {
+        self.queue.peer()
     }
 
     /// The caller's time is over.

@@ -5,7 +5,7 @@ use super::frame::{Frame, FrameKind};
 use super::hello::{self, Hello};
 use super::serving::Serving;
 use super::wire::FrameStream;
-use super::{Caller, Handler, ListenerLimits, PeerRole};
+use super::{Caller, Handler, ListenerLimits, PeerRole, ServerStatus};
 use crate::runtime::{OpenFiles, Runtime, TcpListener, TcpStream, absorb_own_wakes, sleep, timeout};
 use crate::tls::{AgentTls, MaybeTls, PeekedStream, PeerAdmission};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -51,8 +51,8 @@ impl KeptPlaces {
     }
 }
 
-/// Serves every connection of `listener` as the agent `hello`, secured as `tls` says. It never ends by itself; when it
-/// is dropped, its connections are, too.
+/// Serves every connection of `listener` as the agent `hello`, secured as `tls` says. It returns when the handler's
+/// status is [`ServerStatus::Closing`] and all connections are closed. When it is dropped, its connections are, too.
 pub async fn serve<R: Runtime, H: Handler>(
     listener: R::TcpListener,
     hello: Hello,
@@ -63,6 +63,16 @@ pub async fn serve<R: Runtime, H: Handler>(
     let kept = KeptPlaces::new(R::open_files());
     let side = Arc::new(ListenerSide { hello, handler, limits: limits.into(), tls, counters, addresses: Mutex::default(), kept });
     let mut tasks = Tasks::<R>(FuturesUnordered::new());
+    let mut status = side.handler.status();
+    tokio::select! {
+        biased;
+        Ok(_) = status.wait_for(|status| *status == ServerStatus::Closing) => {}
+        () = accept_all::<R, H>(listener, &side, &mut tasks) => {}
+    }
+    let _ = timeout::<R, _>(side.limits.current().silence, async { while tasks.0.next().await.is_some() {} }).await;
+}
+
+async fn accept_all<R: Runtime, H: Handler>(listener: R::TcpListener, side: &Arc<ListenerSide<H>>, tasks: &mut Tasks<R>) {
     // The accept under way is kept, not repeated, while tasks end.
     let mut accept = pin!(listener.accept());
     loop {
@@ -71,7 +81,7 @@ pub async fn serve<R: Runtime, H: Handler>(
             Some(_) = tasks.0.next() => {}
             accepted = &mut accept => {
                 match accepted {
-                    Ok((stream, peer)) => admit::<R, H>(&side, stream, peer, &mut tasks),
+                    Ok((stream, peer)) => admit::<R, H>(side, stream, peer, tasks),
                     Err(e) => {
                         tracing::warn!(error = %e, "rpc: cannot accept a connection");
                         sleep::<R>(ACCEPT_AGAIN).await;
@@ -168,7 +178,7 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
 ) {
     let side = &*place.side;
     let limits = side.limits.current();
-    let (mut wire, them, _place_of_client_agent) = match timeout::<R, _>(limits.handshake, meet(side, stream, kept)).await {
+    let (mut wire, them, _place_of_client_agent) = match timeout::<R, _>(limits.handshake, meet::<R, H, S>(side, stream, kept)).await {
         Ok(Ok((wire, them, place))) => {
             tracing::debug!(%peer, node = %them.node, role = ?them.role, "rpc: connected");
             (wire, them, place)
@@ -190,7 +200,7 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
         async move { (id, handler.handle(caller, method, body).await) }
     };
     let mut serving = Serving::<R, _, _, _>::new(wire, start, &limits, &side.counters);
-    let why = absorb_own_wakes(|| false, std::future::poll_fn(|cx| serving.poll(cx))).await;
+    let why = absorb_own_wakes(|| false, serving.run(side.handler.status())).await;
     if serving.in_flight() > 0 {
         count(&side.counters.lost);
     }
@@ -201,20 +211,20 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
 type AgentFrames<S> = FrameStream<MaybeTls<PeekedStream<S>>>;
 
 /// Secures the connection and meets who made it. A peer in the clear hears why it is refused.
-async fn meet<H, S: AsyncRead + AsyncWrite + Unpin>(
+async fn meet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
     side: &ListenerSide<H>,
     stream: S,
     kept: Option<OwnedSemaphorePermit>,
 ) -> Result<(AgentFrames<S>, Hello, Option<OwnedSemaphorePermit>), String> {
     let (stream, admission) = side.tls.accept_agent(stream).await.map_err(|refused| refused.to_string())?;
     let mut wire = FrameStream::new(stream, hello::LONGEST);
-    let (them, place) = greet(side, &mut wire, kept, admission).await?;
+    let (them, place) = greet::<R, H, _>(side, &mut wire, kept, admission).await?;
     Ok((wire, them, place))
 }
 
 /// Hears and answers the hello: who they are, and the place of a client agent that had to be given one that is kept.
 /// The error tells why there will be no conversation.
-async fn greet<H, S: AsyncRead + AsyncWrite + Unpin>(
+async fn greet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
     side: &ListenerSide<H>,
     wire: &mut FrameStream<S>,
     kept: Option<OwnedSemaphorePermit>,
@@ -236,9 +246,9 @@ async fn greet<H, S: AsyncRead + AsyncWrite + Unpin>(
             },
         }),
         FrameKind::Hello => side.hello.meet(&first.body).map(|them| (them, None)),
-        FrameKind::Request | FrameKind::Reply | FrameKind::Refusal | FrameKind::Cancel | FrameKind::Alive | FrameKind::Busy => {
+        other => {
             count(&side.counters.malformed);
-            return Err(format!("the first frame is of kind {:?}, not a hello", first.kind));
+            return Err(format!("the first frame is of kind {other:?}, not a hello"));
         }
     };
     let met = match met {
@@ -254,6 +264,8 @@ async fn greet<H, S: AsyncRead + AsyncWrite + Unpin>(
     wire.send(&answer).await.map_err(|e| e.to_string())?;
     if met.is_err() {
         wire.shutdown().await;
+    } else if Hello::names_newest_protocol(&first.body) {
+        wire.upgrade(R::now);
     }
     met
 }

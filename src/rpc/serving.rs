@@ -3,15 +3,15 @@
 use super::counters::{Counters, count};
 use super::frame::{Frame, FrameKind};
 use super::wire::FrameStream;
-use super::{Method, RpcLimits};
+use super::{Method, RpcLimits, ServerStatus};
 use crate::model::Instant;
 use crate::model::simulation::is_at_bound;
-use crate::runtime::Runtime;
+use crate::runtime::{Runtime, watch};
 use bytes::Bytes;
 use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -19,6 +19,16 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Bytes of replies that may wait to be written. While more do, no handler is driven and nothing is read.
 const REPLIES: usize = 1 << 20;
+
+/// Replies made before they are written and other tasks have their turn. One change may wake 100,000 handlers, and
+/// neither their caller nor this server's heartbeats can wait for all of them.
+const MAX_REPLIES_IN_A_ROW: usize = 128;
+
+/// Bytes of a waiting request that do not count against [`RpcLimits::in_flight_bytes`]: their number is bounded apart.
+const FREE_WAIT_BYTES: usize = 1 << 10;
+
+/// Between two signs of life. The callers' limits may be lower than this side's.
+const MAX_SIGN_INTERVAL: Duration = Duration::from_millis(333);
 
 /// What came of one request.
 type ServedOutcome = (u64, Result<Bytes, String>);
@@ -36,10 +46,12 @@ pub(super) struct Serving<'a, R: Runtime, S, B, F> {
     bytes: usize,
     /// A cancel was heard: the peer is owed a sign of life although nothing may be in flight.
     owes_sign: bool,
-    /// Last time a frame was pushed, a frame was heard, and the stream took bytes.
+    /// Last time a frame was pushed, a frame was heard, and expired requests were looked for.
     spoke: Instant,
     heard: Instant,
-    written: Instant,
+    swept: Instant,
+    /// Since when the stream has taken none of the bytes that wait.
+    blocked: Option<Instant>,
     clock: Pin<Box<R::Sleep>>,
     armed: Instant,
 }
@@ -82,7 +94,8 @@ where
             owes_sign: false,
             spoke: now,
             heard: now,
-            written: now,
+            swept: now,
+            blocked: None,
             clock: Box::pin(R::sleep_until(armed)),
             armed,
         }
@@ -93,19 +106,56 @@ where
         self.in_flight.len()
     }
 
+    /// Serves, and tells the caller each change of `status`. Returns the reason why the conversation is over.
+    pub(super) async fn run(&mut self, mut status: watch::Receiver<ServerStatus>) -> String {
+        let mut told = ServerStatus::Serving;
+        loop {
+            tokio::select! {
+                biased;
+                Ok(new) = status.wait_for(|status| *status != told) => told = new,
+                why = poll_fn(|cx| self.poll(cx)) => return why,
+            }
+            let kind = match told {
+                ServerStatus::Serving => FrameKind::Serving,
+                ServerStatus::CutOff => FrameKind::CutOff,
+                ServerStatus::Closing => return self.go_away().await.map_or_else(|e| e.to_string(), |()| "graceful shutdown".to_owned()),
+            };
+            if self.wire.is_upgraded() {
+                self.push(&Frame::plain(kind, 0, Bytes::new()));
+            }
+        }
+    }
+
+    /// Sends the replies that are made, then says which other calls were begun. Whoever waits for this bounds its time.
+    async fn go_away(&mut self) -> std::io::Result<()> {
+        self.running.clear();
+        self.wire.set_reading(false);
+        self.wire.flush().await?;
+        if self.wire.is_upgraded() {
+            self.wire.send(&Frame::plain(FrameKind::GoAway, 0, self.in_flight.keys().flat_map(|id| id.to_le_bytes()).collect())).await?;
+        }
+        self.wire.shutdown().await;
+        self.wire.linger().await;
+        Ok(())
+    }
+
     /// Ready with the reason why the conversation is over.
-    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
         loop {
             let heard = match self.read(cx) {
                 Ok(heard) => heard,
                 Err(why) => return Poll::Ready(why),
             };
             let full = !self.has_room();
-            self.drive_handlers(cx);
+            let has_more = self.drive_handlers(cx);
             let stuck = self.is_stuck();
             self.sign();
             if let Err(why) = self.write(cx) {
                 return Poll::Ready(why);
+            }
+            if has_more {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
             }
             if heard || (stuck && !self.is_stuck()) || (full && self.has_room()) {
                 continue;
@@ -118,21 +168,25 @@ where
         }
     }
 
-    /// Drives the handlers that were woken and queues their replies.
-    fn drive_handlers(&mut self, cx: &mut Context<'_>) {
-        while !self.is_stuck()
-            && let Poll::Ready(Some(done)) = self.running.poll_next_unpin(cx)
-        {
-            // An aborted one was accounted for when it was given up.
-            if let Ok((id, outcome)) = done {
-                self.reply(id, outcome);
+    /// Drives the handlers that were woken and queues their replies. Says whether more may be ready.
+    fn drive_handlers(&mut self, cx: &mut Context<'_>) -> bool {
+        for _ in 0..MAX_REPLIES_IN_A_ROW {
+            if self.is_stuck() {
+                return false;
+            }
+            match self.running.poll_next_unpin(cx) {
+                Poll::Ready(Some(Ok((id, outcome)))) => self.reply(id, outcome),
+                // An aborted one was accounted for when it was given up.
+                Poll::Ready(Some(Err(_))) => {}
+                Poll::Ready(None) | Poll::Pending => return false,
             }
         }
+        true
     }
 
     /// Whether the peer takes its replies too slowly for more of them to be made.
     fn is_stuck(&self) -> bool {
-        is_at_bound("reply-buffer", self.wire.unwritten(), REPLIES, 64)
+        is_at_bound("reply-buffer", self.wire.unwritten(), REPLIES, 64) || self.wire.is_backlogged()
     }
 
     fn reply(&mut self, id: u64, outcome: Result<Bytes, String>) {
@@ -155,9 +209,6 @@ where
 
     fn push(&mut self, frame: &Frame) {
         self.spoke = R::now();
-        if self.wire.unwritten() == 0 {
-            self.written = self.spoke;
-        }
         self.owes_sign = false;
         self.wire.push(frame);
     }
@@ -170,11 +221,13 @@ where
     }
 
     fn write(&mut self, cx: &mut Context<'_>) -> Result<(), String> {
+        self.wire.set_reading(self.has_room());
         let before = self.wire.unwritten();
         let done = self.wire.poll_write(cx);
-        if self.wire.unwritten() < before {
-            self.written = R::now();
-        }
+        self.blocked = match self.wire.unwritten() {
+            0 => None,
+            left => self.blocked.filter(|_| left == before).or_else(|| Some(R::now())),
+        };
         match done {
             Poll::Ready(Err(e)) => Err(e.to_string()),
             Poll::Ready(Ok(())) | Poll::Pending => Ok(()),
@@ -207,7 +260,7 @@ where
         while self.has_room() {
             match self.wire.next() {
                 Ok(Some(frame)) => self.hear_frame(frame)?,
-                Ok(None) => return Ok(()),
+                Ok(None) => return self.wire.check_rate(self.heard),
                 Err(e) => return Err(self.malformed(e.to_string())),
             }
         }
@@ -219,14 +272,13 @@ where
             FrameKind::Request => self.hear_request(frame),
             FrameKind::Cancel => {
                 self.owes_sign = true;
+                self.wire.withdraw(frame.id);
                 if self.forget(frame.id).is_some() {
                     count(&self.counters.abandoned);
                 }
                 Ok(())
             }
-            FrameKind::Hello | FrameKind::Reply | FrameKind::Refusal | FrameKind::Alive | FrameKind::Busy => {
-                Err(self.malformed(format!("a peer that asks sent a frame of kind {:?}", frame.kind)))
-            }
+            other => Err(self.malformed(format!("a peer that asks sent a frame of kind {other:?}"))),
         }
     }
 
@@ -243,10 +295,11 @@ where
             return Ok(());
         }
         let (abort, registration) = AbortHandle::new_pair();
-        let bytes = body.len();
+        let bytes = if weight == RequestWeight::Wait { body.len().saturating_sub(FREE_WAIT_BYTES) } else { body.len() };
+        let overtime = if self.wire.is_upgraded() { self.limits.overtime } else { Duration::ZERO };
         self.waits += usize::from(weight == RequestWeight::Wait);
         self.bytes += bytes;
-        self.in_flight.insert(id, RequestInProgress { until: self.heard + patience, bytes, weight, abort });
+        self.in_flight.insert(id, RequestInProgress { until: self.heard + patience + overtime, bytes, weight, abort });
         self.running.push(Abortable::new((self.begin)(id, method, body), registration));
         Ok(())
     }
@@ -286,29 +339,40 @@ where
     }
 
     fn fall_due(&mut self, now: Instant) -> Result<(), String> {
-        if self.wire.unwritten() > 0 {
+        let unacknowledged = self.wire.large_out().waits_since().filter(|_| self.has_room());
+        if self.blocked.is_some() || unacknowledged.is_some_and(|since| now.since(since) >= self.limits.stalled) {
             return Err("the peer reads nothing".to_owned());
         }
-        if self.in_flight.is_empty() {
+        if !self.is_at_work() {
             return Err("idle".to_owned());
+        }
+        if self.has_room() {
+            self.wire.check_rate(now)?;
         }
         self.drop_expired(now);
         self.push(&Frame::plain(FrameKind::Alive, 0, Bytes::new()));
         Ok(())
     }
 
+    /// Whether the caller waits for this side: a request that is still arriving counts.
+    fn is_at_work(&self) -> bool {
+        !self.in_flight.is_empty() || self.wire.is_receiving() || self.wire.large_out().unfinished().next().is_some()
+    }
+
     fn due(&self) -> Instant {
-        if self.wire.unwritten() > 0 {
-            self.written + self.limits.stalled
-        } else if self.in_flight.is_empty() {
-            self.heard.max(self.spoke) + self.limits.idle * 2
-        } else {
-            self.spoke + self.limits.silence / 3
+        match self.blocked {
+            Some(since) => since + self.limits.stalled,
+            None if self.is_at_work() => self.spoke + MAX_SIGN_INTERVAL.min(self.limits.unresponsive.min(self.limits.silence) / 3),
+            None => self.heard.max(self.spoke) + self.limits.idle * 2,
         }
     }
 
-    /// Stops the requests whose callers have stopped waiting.
+    /// Stops the requests whose callers have stopped waiting. It looks at all of them, so not at every sign of life.
     fn drop_expired(&mut self, now: Instant) {
+        if now.since(self.swept) < self.limits.silence {
+            return;
+        }
+        self.swept = now;
         let expired: Vec<u64> = self.in_flight.iter().filter(|(_, request)| request.until <= now).map(|(&id, _)| id).collect();
         for id in expired {
             count(&self.counters.abandoned);

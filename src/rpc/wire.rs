@@ -1,12 +1,16 @@
 //! Frames on a stream: buffers on both ways, as few reads and writes as the frames allow.
 
-use super::frame::{self, Frame, FrameError, HEADER};
+use super::frame::{self, Frame, FrameError, FrameKind, HEADER};
+use super::limits::MIN_RATE;
+use super::parts::{self, PartReceiver, PartSender};
+use crate::model::Instant;
 use bytes::{Buf, Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io::{self, IoSlice};
 use std::pin::pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// Room made for a read when no longer frame is known to come.
@@ -14,6 +18,12 @@ const READ: usize = 16 << 10;
 
 /// Bodies from this size on are written from where they lie; smaller ones are cheaper to copy next to their headers.
 const COPY_BELOW: usize = 4 << 10;
+
+/// Bytes of large frames that may wait behind the one that is being sent.
+const MAX_BACKLOG: usize = 8 << 20;
+
+/// The time over which the rate of an incoming frame is measured.
+const RATE_PERIOD: Duration = Duration::from_secs(20);
 
 /// A stream of frames. It is owned by one task, which polls both ways: any stream will do, TLS included.
 pub(super) struct FrameStream<S> {
@@ -23,11 +33,36 @@ pub(super) struct FrameStream<S> {
     input: BytesMut,
     output: OutgoingBytes,
     unflushed: bool,
+    /// The clock for sending parts, if the peer speaks protocol 2.
+    clock: Option<fn() -> Instant>,
+    large_out: PartSender,
+    large_in: PartReceiver,
+    is_paced: bool,
+    /// Since when a frame has been incomplete, and the bytes read since.
+    receiving: Option<(Instant, usize)>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
     pub(super) fn new(stream: S, limit: usize) -> FrameStream<S> {
-        FrameStream { stream, limit, input: BytesMut::new(), output: OutgoingBytes::default(), unflushed: false }
+        let (input, output, large_in) = Default::default();
+        let large_out = PartSender::new();
+        FrameStream { stream, limit, input, output, unflushed: false, clock: None, large_out, large_in, is_paced: true, receiving: None }
+    }
+
+    /// Speaks protocol 2 from here on.
+    pub(super) fn upgrade(&mut self, clock: fn() -> Instant) {
+        self.clock = Some(clock);
+    }
+
+    /// Whether the peer speaks protocol 2.
+    pub(super) fn is_upgraded(&self) -> bool {
+        self.clock.is_some()
+    }
+
+    /// A side that reads nothing for now sees no acknowledgements, so it must not wait for them.
+    pub(super) fn set_reading(&mut self, is_reading: bool) {
+        self.is_paced = is_reading;
+        self.receiving = self.receiving.filter(|_| is_reading);
     }
 
     /// Allows bodies up to `limit` bytes from here on.
@@ -37,17 +72,56 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
 
     /// Queues a frame. Its body must fit the limit of the other side.
     pub(super) fn push(&mut self, frame: &Frame) {
-        self.output.push(frame);
+        match self.is_upgraded() && parts::is_large(frame) {
+            true => self.large_out.push(frame.clone()),
+            false => self.output.push(frame),
+        }
     }
 
-    /// Bytes queued and not yet taken by the stream.
+    /// Stops sending the large frame of call `id`, if there is one.
+    pub(super) fn withdraw(&mut self, id: u64) {
+        self.large_out.withdraw(id).inspect(|notice| self.output.push(notice));
+    }
+
+    /// The large frames on their way out.
+    pub(super) fn large_out(&self) -> &PartSender {
+        &self.large_out
+    }
+
+    /// Whether so many large frames wait that no more should be made.
+    pub(super) fn is_backlogged(&self) -> bool {
+        self.large_out.backlog() >= MAX_BACKLOG
+    }
+
+    /// Whether a frame has arrived in part.
+    pub(super) fn is_receiving(&self) -> bool {
+        !self.input.is_empty() || self.large_in.has_begun()
+    }
+
+    /// Fails if a frame arrives below the minimum rate. To be called when all whole frames have been taken.
+    pub(super) fn check_rate(&mut self, now: Instant) -> Result<(), String> {
+        self.receiving = self.is_receiving().then(|| self.receiving.unwrap_or((now, 0)));
+        match self.receiving.take_if(|(since, _)| now.since(*since) >= RATE_PERIOD) {
+            Some((_, bytes)) if bytes < MIN_RATE * RATE_PERIOD.as_secs() as usize => {
+                Err(format!("a message arrives at less than {MIN_RATE} bytes a second"))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Moves the next part to the output, once that is empty: small frames never wait behind more than one.
+    fn take_part(&mut self) -> bool {
+        self.clock.and_then(|clock| self.large_out.next(clock, self.is_paced)).inspect(|part| self.output.push(part)).is_some()
+    }
+
+    /// Bytes queued and not yet taken by the stream, without large frames that wait for their turn.
     pub(super) fn unwritten(&self) -> usize {
         self.output.remaining()
     }
 
-    /// Writes until the queue is empty and flushed.
+    /// Writes and flushes all that may be sent now.
     pub(super) fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while self.output.has_remaining() {
+        while self.output.has_remaining() || self.take_part() {
             self.unflushed = true;
             let written = ready!(pin!(self.stream.write_buf(&mut self.output)).poll(cx))?;
             if written == 0 {
@@ -68,19 +142,48 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         self.input.reserve(missing.clamp(READ, READ.max(self.input.len())));
         match ready!(pin!(self.stream.read_buf(&mut self.input)).poll(cx))? {
             0 => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
-            _ => Poll::Ready(Ok(())),
+            read => {
+                self.receiving.iter_mut().for_each(|(_, bytes)| *bytes += read);
+                Poll::Ready(Ok(()))
+            }
         }
     }
 
     /// The next whole frame among the bytes read.
     pub(super) fn next(&mut self) -> Result<Option<Frame>, FrameError> {
-        frame::read_frame(&mut self.input, self.limit)
+        while let Some(frame) = frame::read_frame(&mut self.input, self.limit)? {
+            if let (FrameKind::PartRead, Some(clock)) = (frame.kind, self.clock) {
+                self.large_out.acknowledged(clock());
+                continue;
+            }
+            let received = self.large_in.take(frame, self.limit)?;
+            if received.is_part {
+                self.output.push(&Frame::plain(FrameKind::PartRead, 0, Bytes::new()));
+            }
+            if received.whole.is_some() {
+                return Ok(received.whole);
+            }
+        }
+        Ok(None)
     }
 
     /// Writes one frame and waits until it is out.
     pub(super) async fn send(&mut self, frame: &Frame) -> io::Result<()> {
         self.push(frame);
+        self.flush().await
+    }
+
+    /// Writes all that may be sent now.
+    pub(super) async fn flush(&mut self) -> io::Result<()> {
         std::future::poll_fn(|cx| self.poll_write(cx)).await
+    }
+
+    /// Drops what arrives until the peer closes. To close with unread bytes would reset the connection, and the peer
+    /// could lose what it has not read yet.
+    pub(super) async fn linger(&mut self) {
+        while std::future::poll_fn(|cx| self.poll_read(cx)).await.is_ok() {
+            self.input.clear();
+        }
     }
 
     /// Waits for one frame.

@@ -5,7 +5,7 @@ use crate::draws::Draws;
 use crate::fault::{Fault, Kind};
 use crate::overrides::{Logs, Slant};
 use crate::rare;
-use crate::world::Who;
+use crate::world::{Link, Who};
 use serde_json::json;
 use std::ops::Range;
 use std::time::Duration;
@@ -74,6 +74,30 @@ impl Plan {
         self.clients = (0..draws.within(fewest_clients.into()..6) as u8).map(|n| Who(FIRST_CLIENT + n)).collect();
         self.users = (0..draws.within(2..6) as u8).map(|n| Who(FIRST_USER + n)).collect();
         self.latency = Duration::from_micros(100)..Duration::from_micros(draws.within(500..5_000));
+    }
+
+    /// Draws a link between each two agents. Half of them are at the limit, since that is where deadlines break.
+    pub fn draw_links(&mut self, max_round_trip: Duration, are_narrow: bool) {
+        let agents = self.agents();
+        for (one, other) in agents.iter().flat_map(|one| agents.iter().filter(move |other| one < other).map(move |other| (*one, *other))) {
+            let mut draws = Draws::new(self.seed, "link", u64::from(one.0) << 8 | u64::from(other.0));
+            let limit = max_round_trip.as_millis() as u64;
+            let round_trip = if draws.chance(500_000) { max_round_trip } else { draws.millis(0..limit.max(1)) };
+            let megabits = if are_narrow { *draws.pick(&[1, 1, 2, 5, 10, 100]) } else { 1_000 };
+            let link = Link { round_trip, bandwidth: megabits * Link::MIN_BANDWIDTH, queue: draws.millis(50..1_000) };
+            self.links.insert((one, other), link);
+        }
+    }
+
+    /// Draws for each agent apart the settings on which a safety argument or a deadline rests.
+    pub fn draw_agent_settings(&mut self) {
+        for who in self.agents() {
+            let mut draws = Draws::new(self.seed, "agent-settings", who.0.into());
+            let performance = json!({"raft_multiplier": draws.pick(&[1, 5, 6, 10]), "rpc_hold_timeout": draws.pick(&["7s", "7s", "9s"])});
+            let max_query_time = json!(draws.pick(&["10m", "10m", "30s"]));
+            let settings = [("performance".to_owned(), performance), ("max_query_time".to_owned(), max_query_time)];
+            self.agent_settings.insert(who, settings.into_iter().collect());
+        }
     }
 
     /// Two lanes of faults, each with pauses, so that some overlap and the cluster breathes now and then.

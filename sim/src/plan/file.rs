@@ -28,6 +28,10 @@ impl fmt::Display for Plan {
             return Ok(());
         }
         writeln!(f, "\nservers {}\nclients {}\nusers {}", self.servers.words(), self.clients.words(), self.users.words())?;
+        self.links.iter().try_for_each(|((one, other), link)| writeln!(f, "link {one} {other} {}", link.words()))?;
+        for (who, settings) in &self.agent_settings {
+            settings.iter().try_for_each(|(key, value)| writeln!(f, "set-on {who} {key} {value}"))?;
+        }
         self.drifts.iter().try_for_each(|(who, ppm)| writeln!(f, "drift {who} {ppm} ppm"))?;
         writeln!(f, "\nstorm {}", self.storm.words())?;
         for Strike { at, lasts, fault } in &self.strikes {
@@ -94,22 +98,22 @@ impl Plan {
             "latency" => self.latency = line.read()?,
             "protection" => self.protection = line.read()?,
             "rare" => self.rare = line.read::<Vec<Arc<str>>>()?.iter().map(|name| rare::find(name)).collect::<Result<_, _>>()?,
-            "set" => return self.setting(line.word("a key of the configuration")?, rest),
-            "servers" | "clients" | "users" | "drift" | "storm" | "fault" | "program" | "at" => {
+            "set" => return set(&mut self.settings, rest),
+            "set-on" if scenario.storm.is_some() => {
+                let who = rules::agent(self, line.read()?)?;
+                return set(
+                    self.agent_settings.entry(who).or_default(),
+                    rest.split_once(char::is_whitespace).map_or("", |(_, rest)| rest.trim()),
+                );
+            }
+            "servers" | "clients" | "users" | "link" | "set-on" | "drift" | "storm" | "fault" | "program" | "at" => {
                 let script =
                     || format!("`{word}` cannot stand here: {} has a script that decides nodes, faults and programs", scenario.name);
                 self.statement_of_storm(scenario.storm.ok_or_else(script)?, word, line)?;
             }
-            _ => return Err(format!("{word:?} must be a statement: {}, set, drift, fault, program, at", SINGLE.join(", "))),
+            _ => return Err(format!("{word:?} must be a statement: {}, set, set-on, link, drift, fault, program, at", SINGLE.join(", "))),
         }
         line.end()
-    }
-
-    fn setting(&mut self, key: &str, rest: &str) -> Result<(), String> {
-        let text = rest[key.len()..].trim();
-        let value = serde_json::from_str(text).or_else(|_| serde_json::from_str(without_comment(text)));
-        self.settings.insert(key.to_owned(), value.map_err(|_| format!("{text:?} must be a JSON value such as 32 or \"5s\""))?);
-        whole_agent::check_settings(&self.settings)
     }
 
     fn statement_of_storm(&mut self, storm: &super::Storm, word: &str, line: &mut Line<'_>) -> Result<(), String> {
@@ -118,6 +122,13 @@ impl Plan {
             "clients" => self.clients = rules::new_machines(self, line.read()?)?,
             "users" => self.users = rules::new_machines(self, line.read()?)?,
             "storm" => self.storm = line.read()?,
+            "link" => {
+                let (one, other) = (rules::agent(self, line.read()?)?, rules::agent(self, line.read()?)?);
+                if one == other {
+                    return Err(format!("a link must join two agents, not {one} with itself"));
+                }
+                self.links.insert((one.min(other), one.max(other)), rules::link(line.read()?)?);
+            }
             "drift" => {
                 let (who, ppm, ()) = (line.read()?, line.read()?, line.expect("ppm")?);
                 rules::drift(self, who, ppm)?;
@@ -143,6 +154,15 @@ impl Plan {
         }
         Ok(())
     }
+}
+
+/// Reads `KEY VALUE` into `settings`.
+fn set(settings: &mut serde_json::Map<String, serde_json::Value>, statement: &str) -> Result<(), String> {
+    let key = Line::new(without_comment(statement)).word("a key of the configuration")?;
+    let text = statement[key.len()..].trim();
+    let value = serde_json::from_str(text).or_else(|_| serde_json::from_str(without_comment(text)));
+    settings.insert(key.to_owned(), value.map_err(|_| format!("{text:?} must be a JSON value such as 32 or \"5s\""))?);
+    whole_agent::check_settings(settings)
 }
 
 fn without_comment(text: &str) -> &str {

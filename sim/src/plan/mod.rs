@@ -17,7 +17,8 @@ pub use schedule::Schedule;
 
 use crate::fault::Fault;
 use crate::words::words;
-use crate::world::{Climate, Who};
+use crate::world::{Climate, Link, Who};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -66,12 +67,16 @@ pub struct Plan {
     pub users: Vec<Who>,
     /// One-way latency without faults.
     pub latency: Range<Duration>,
+    /// The links that are not those of a LAN, by their hosts, the lower first.
+    pub links: BTreeMap<(Who, Who), Link>,
     /// Clock drift of machines, in parts per million.
     pub drifts: Vec<(Who, i64)>,
     /// What guards the cluster.
     pub protection: Vec<Protection>,
     /// Keys of every agent's configuration.
     pub settings: serde_json::Map<String, serde_json::Value>,
+    /// Keys that single agents have instead, as during a rolling change.
+    pub agent_settings: BTreeMap<Who, serde_json::Map<String, serde_json::Value>>,
     /// The rare turns of the product that are made likely.
     pub rare: Vec<&'static str>,
     /// How long faults may strike. Work goes on for a while after it.
@@ -95,9 +100,11 @@ impl Plan {
             clients: Vec::new(),
             users: Vec::new(),
             latency: Climate::calm().latency,
+            links: BTreeMap::new(),
             drifts: Vec::new(),
             protection: Vec::new(),
             settings: serde_json::Map::new(),
+            agent_settings: BTreeMap::new(),
             rare: Vec::new(),
             storm: Duration::ZERO,
             strikes: Vec::new(),

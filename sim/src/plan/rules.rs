@@ -4,7 +4,7 @@ use super::{Job, Op, Plan, Program, Step, Storm, Strike};
 use crate::fault::Fault;
 use crate::invariants::catalog::observed::Probe;
 use crate::words::Words;
-use crate::world::Who;
+use crate::world::{Link, Who};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -31,6 +31,16 @@ pub(super) fn new_machines(plan: &Plan, new: Vec<Who>) -> Result<Vec<Who>, Strin
         Some(who) => Err(format!("{who} must be named once among servers, clients and users")),
         None => Ok(new),
     }
+}
+
+pub(super) fn agent(plan: &Plan, who: Who) -> Result<Who, String> {
+    among("agents", &[who], &plan.agents()).map(|()| who)
+}
+
+pub(super) fn link(link: Link) -> Result<Link, String> {
+    within("the round trip", link.round_trip, Duration::ZERO..=60 * SECOND)?;
+    within("the queue", link.queue, Duration::ZERO..=60 * SECOND)?;
+    within("the bandwidth", link.bandwidth, 1_000..=u32::MAX).map(|()| link)
 }
 
 pub(super) fn drift(plan: &Plan, who: Who, ppm: i64) -> Result<(), String> {

@@ -16,6 +16,8 @@ pub const ALL: &[Planted] = &[
         .about("a restarted leader that lost the end of its log goes on in its old term and writes other entries at committed indexes"),
     planted("no-vote-fence", "promise", &["K2-real-time-order", "K1-linearizable"], 20)
         .about("a restarted server votes at once although it promised a leader not to: that leader, cut off, answers from its lease"),
+    planted("own-lease", "mixed-timers", &["K2-real-time-order", "K1-linearizable"], 60)
+        .about("a leader takes its lease from its own raft_multiplier, and not from what its followers promised"),
     planted("monotonic-lease", "suspended", &["K2-real-time-order", "K1-linearizable"], 20)
         .about("leases are measured on a clock that stands still while the machine is suspended: a leader that wakes answers from before"),
     planted("hasty-deaths", "comeback", &["C2-living-stays"], 20)

@@ -37,13 +37,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The scenarios that come with the program, by name.
-pub const SHIPPED: [(&str, &str); 6] = [
+pub const SHIPPED: [(&str, &str); 7] = [
     ("zone-cut", include_str!("../../scenarios/zone-cut.toml")),
     ("leader-crash", include_str!("../../scenarios/leader-crash.toml")),
     ("rolling-restart", include_str!("../../scenarios/rolling-restart.toml")),
     ("lossy-network", include_str!("../../scenarios/lossy-network.toml")),
     ("slow-disk", include_str!("../../scenarios/slow-disk.toml")),
     ("two-zones", include_str!("../../scenarios/two-zones.toml")),
+    ("three-regions", include_str!("../../scenarios/three-regions.toml")),
 ];
 
 /// How often the leader is looked for.

@@ -17,7 +17,7 @@ mod work;
 
 pub use asking::{Asking, Went};
 pub use connection::{Connection, Feed, More, Reply, Silence};
-pub use promise::forgotten_promise;
+pub use promise::{forgotten_promise, mixed_timers};
 pub use recording::{Recorder, Recording};
 pub use trial::trials;
 pub use user::action;

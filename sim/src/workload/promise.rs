@@ -1,9 +1,10 @@
-//! The one case in which nothing but the vote fence keeps default reads fresh.
+//! The cases in which nothing but a follower's promise keeps default reads fresh.
 //!
 //! A leader answers default reads for as long as a quorum has promised to elect nobody else. Here it is cut off from
 //! one follower, hears the other's promise, is cut off from that one too, and the promiser restarts at that very
 //! moment. The follower that was cut off before asks it for its vote. A promiser that has forgotten its promise elects
-//! a second leader, which takes writes while the first still answers reads from before them.
+//! a second leader, which takes writes while the first still answers reads from before them. So does one
+//! that does not restart, if the leader takes its promise for longer than it is.
 
 use super::asking::{Asking, Went};
 use super::connection::Connection;
@@ -14,7 +15,7 @@ use crate::cluster::{Agent, Cluster};
 use crate::nodes::Crash;
 use crate::plan::Plan;
 use crate::runtime::{KernelWait, Sim};
-use crate::script::{cut, mend};
+use crate::script::{configure, cut, mend};
 use crate::world::Who;
 use muster::runtime::sleep;
 use std::time::Duration;
@@ -39,13 +40,33 @@ pub(super) fn on_three() -> Plan {
 /// Brings the case about several times and returns what users were told. Fewer rounds than wanted are played if there
 /// is no leader.
 pub async fn forgotten_promise<A: Agent>() -> History {
-    let plan = on_three();
+    rounds::<A>(on_three(), Promiser::Restarts).await
+}
+
+/// The same among servers whose timers differ. The promiser restarts only in some runs, with another setting.
+pub async fn mixed_timers<A: Agent>() -> History {
+    let mut plan = on_three();
+    plan.draw_agent_settings();
+    let promiser = if plan.seed.is_multiple_of(4) { Promiser::RestartsFaster } else { Promiser::Stays };
+    rounds::<A>(plan, promiser).await
+}
+
+/// What the last follower does when the leader loses it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Promiser {
+    Stays,
+    Restarts,
+    /// With the shortest timers.
+    RestartsFaster,
+}
+
+async fn rounds<A: Agent>(plan: Plan, promiser: Promiser) -> History {
     let cluster = Cluster::<A>::start(&plan);
     let recorder = Recorder::new();
     for round in 0..ROUNDS {
         let Some(leader) = settled_leader(&cluster, &plan, &recorder, round).await else { break };
         let followers: Vec<Who> = plan.servers.iter().copied().filter(|who| *who != leader).collect();
-        play(&cluster, &recorder, round, leader, [followers[0], followers[1]]).await;
+        play(&cluster, &recorder, (round, promiser), leader, [followers[0], followers[1]]).await;
     }
     recorder.take().history
 }
@@ -73,12 +94,23 @@ pub(super) async fn settled_leader<A: Agent>(cluster: &Cluster<A>, plan: &Plan, 
     None
 }
 
-async fn play<A: Agent>(cluster: &Cluster<A>, recorder: &Recorder, round: u32, leader: Who, [promiser, rival]: [Who; 2]) {
+async fn play<A: Agent>(
+    cluster: &Cluster<A>,
+    recorder: &Recorder,
+    (round, fate): (u32, Promiser),
+    leader: Who,
+    [promiser, rival]: [Who; 2],
+) {
     cut(leader, &[rival]);
     KernelWait::after(DEAF).await;
     cut(leader, &[promiser]);
-    cluster.nodes.crash(promiser, Crash::Process);
-    cluster.nodes.restart(promiser);
+    if fate == Promiser::RestartsFaster {
+        configure(promiser, "performance", serde_json::json!({"raft_multiplier": 1}));
+    }
+    if fate != Promiser::Stays {
+        cluster.nodes.crash(promiser, Crash::Process);
+        cluster.nodes.restart(promiser);
+    }
     let until = now() + WATCHED.as_nanos() as u64;
     let reading = cluster.nodes.spawn(READER, read(2, leader, recorder.clone(), until));
     let writing = cluster.nodes.spawn(WRITER, write(rival, recorder.clone(), round, until));

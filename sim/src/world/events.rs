@@ -56,6 +56,15 @@ pub enum Event {
         /// What arrives at the other end.
         segment: Segment,
     },
+    /// One side of a connection over a [`Link`](super::Link) hears that bytes have arrived.
+    Acknowledgement {
+        /// The connection.
+        id: ConnectionId,
+        /// The sending side.
+        side: SideOf,
+        /// How many.
+        bytes: usize,
+    },
     /// One side of a connection tries again to send what did not get through.
     Retransmission {
         /// The connection.
@@ -152,7 +161,7 @@ impl World {
             _ if self.weather.climate.clogged.is_empty() => None,
             Event::Datagram { to, from, .. } => Who::behind(from.ip(), *to).map(|from| (from, *to)),
             Event::Segment { id, side, .. } => self.connections.find(*id).map(|connection| connection.way(side.other())),
-            Event::Timer { .. } | Event::Refusal { .. } | Event::Retransmission { .. } => None,
+            Event::Timer { .. } | Event::Refusal { .. } | Event::Acknowledgement { .. } | Event::Retransmission { .. } => None,
         };
         way.is_some_and(|(from, to)| self.weather.is_clogged(from, to))
     }
@@ -169,6 +178,7 @@ impl World {
             Event::Datagram { to, addr, from, content } => udp::arrive(self, to, addr, from, content),
             Event::Refusal { to, addr, peer } => udp::refusal(self, to, addr, peer),
             Event::Segment { id, side, segment } => tcp::arrive(self, id, side, segment),
+            Event::Acknowledgement { id, side, bytes } => tcp::widen(self, id, side, bytes),
             Event::Retransmission { id, side } => tcp::retransmit(self, id, side),
         }
     }

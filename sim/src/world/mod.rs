@@ -8,6 +8,7 @@ mod clock;
 mod events;
 mod host;
 mod journal;
+mod link;
 mod weather;
 
 pub use clock::NodeClock;
@@ -15,6 +16,7 @@ pub use events::{Event, EventKey, drive};
 pub use host::{Host, Power, SUPERVISOR, Who};
 pub(crate) use host::{collide, takes};
 pub use journal::{Happening, Topic};
+pub use link::{Congestion, Link};
 pub use weather::{Climate, FIRST_RETRANSMISSION, Traffic, Weather};
 
 use crate::drawing::Drawing;

@@ -1,6 +1,6 @@
 //! What the network does to what is sent: cuts, latency, loss, duplicates, reordering.
 
-use super::Who;
+use super::{Link, Who};
 use crate::draws::Draws;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -78,6 +78,8 @@ pub struct Weather {
     pub climate: Climate,
     /// The ways between datacenters, which have a climate of their own.
     pub long_ways: BTreeMap<(Who, Who), Climate>,
+    /// The links that are not those of a LAN, by their hosts, the lower first.
+    pub links: BTreeMap<(Who, Who), Link>,
     /// How many faults cut the way from one host to another.
     cuts: BTreeMap<(Who, Who), u32>,
     ways: BTreeMap<(Who, Who), Way>,
@@ -114,7 +116,22 @@ impl Climate {
 impl Weather {
     /// Calm, drawing from `draws`.
     pub fn new(draws: Draws) -> Weather {
-        Weather { climate: Climate::calm(), long_ways: BTreeMap::new(), cuts: BTreeMap::new(), ways: BTreeMap::new(), now: 0, draws }
+        let (long_ways, links, cuts, ways) = Default::default();
+        Weather { climate: Climate::calm(), long_ways, links, cuts, ways, now: 0, draws }
+    }
+
+    /// The link between two hosts, unless they share a LAN.
+    pub fn link(&self, one: Who, other: Who) -> Option<Link> {
+        self.links.get(&(one.min(other), one.max(other))).copied()
+    }
+
+    /// What the link adds to the latency of each way, in nanoseconds.
+    pub fn distance(&self, from: Who, to: Who) -> u64 {
+        self.link(from, to).map_or(0, |link| link.round_trip.as_nanos() as u64 / 2)
+    }
+
+    fn bandwidth(&self, from: Who, to: Who) -> Option<u32> {
+        self.climate.bandwidth.into_iter().chain(self.link(from, to).map(|link| link.bandwidth)).min().filter(|_| from != to)
     }
 
     /// Cuts the way `from` one host `to` another, one fault more.
@@ -164,13 +181,14 @@ impl Weather {
 
     /// One-way latency of TCP, drawn anew.
     pub fn latency(&mut self, from: Who, to: Who) -> u64 {
+        let distance = self.distance(from, to);
         let (way, climate) = self.way(from, to);
-        if from == to { way.segments.duration(&LOOPBACK).as_nanos() as u64 } else { climate.draw_latency(&mut way.segments) }
+        if from == to { way.segments.duration(&LOOPBACK).as_nanos() as u64 } else { distance + climate.draw_latency(&mut way.segments) }
     }
 
     /// When `bytes` that are sent at `now` have left their host.
     pub fn departure(&mut self, now: u64, from: Who, to: Who, bytes: usize) -> u64 {
-        let Some(rate) = self.climate.bandwidth.filter(|_| from != to) else { return now };
+        let Some(rate) = self.bandwidth(from, to) else { return now };
         let way = self.way(from, to).0;
         way.free_at = way.free_at.max(now) + bytes as u64 * 1_000_000_000 / u64::from(rate);
         way.free_at
@@ -178,13 +196,15 @@ impl Weather {
 
     /// [`departure`](Weather::departure) of a datagram; `None` if the link's queue is too long for it.
     pub fn queue(&mut self, now: u64, from: Who, to: Who, bytes: usize) -> Option<u64> {
-        let is_full = self.climate.bandwidth.is_some() && self.way(from, to).0.free_at > now + LONGEST_QUEUE;
+        let room = LONGEST_QUEUE.max(self.link(from, to).map_or(0, |link| link.queue.as_nanos() as u64));
+        let is_full = self.bandwidth(from, to).is_some() && self.way(from, to).0.free_at > now + room;
         (!is_full).then(|| self.departure(now, from, to, bytes))
     }
 
     /// What becomes of a datagram that leaves at `now`.
     pub fn fly(&mut self, now: u64, from: Who, to: Who) -> Flight {
         let is_open = self.is_open(from, to) && !self.blocks(from, to, Traffic::Udp);
+        let now = now + self.distance(from, to);
         let (mut flight, loopback) = (Flight::default(), Climate { latency: LOOPBACK, ..Climate::default() });
         let (Way { datagrams: draws, latest, .. }, climate) = self.way(from, to);
         let climate = if from == to { &loopback } else { climate };

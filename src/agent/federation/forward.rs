@@ -69,7 +69,7 @@ impl<R: Runtime> Router<R> {
             let call = (wire::AGENT_FOR_DATACENTER, wire::encode_for_datacenter(datacenter, requester, request));
             match self.ask_encoded(server.addr, call, repeat, patience).await {
                 AttemptEnd::Done(done) => return done,
-                AttemptEnd::Again => self.hold(&mut hold).await?,
+                AttemptEnd::Again => self.hold(&mut hold, None).await?,
             }
         }
     }
@@ -109,8 +109,7 @@ impl<R: Runtime> Router<R> {
     ) -> Result<Answered, Refusal> {
         self.meters().count(AgentCount::CallToDatacenter);
         let (config, requester) = (self.config(), self.abroad(&options.requester));
-        let wait = options.wait.filter(|wait| !wait.is_zero()).unwrap_or(config.default_query_time).min(config.max_query_time);
-        let (wait_ends, mut min_index) = (R::now() + wait, options.min_index);
+        let (wait_ends, mut min_index) = (R::now() + self.plain_wait(options), options.min_index);
         loop {
             let request = &move |format| {
                 // A wait that moves to another server does not begin anew.

@@ -1,12 +1,14 @@
 //! A server's calls to the servers of other datacenters.
 
+use crate::agent::leader_wait::LeaderWait;
+use crate::agent::requests::busy;
 use crate::agent::wire::{AgentRequest, AgentResponse, RaftPeers};
 use crate::agent::{Refusal, wire};
 use crate::logic::federation::{DatacenterRoutes, NoRoute, RouteChoice, ServerStanding, WanServer};
 use crate::model::simulation::is_planted;
 use crate::model::{Datacenter, FormatLevel, Instant, Requester, Timestamp};
-use crate::rpc::{CallError, Cause, Method, RpcLimits, RpcPool};
-use crate::runtime::{Runtime, timeout, watch};
+use crate::rpc::{CallError, CallTimeout, Cause, Method, RpcLimits, RpcPool};
+use crate::runtime::{Runtime, sleep, timeout, watch};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -17,11 +19,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// With the 100 ms after which a slow call has all servers pinged, a cut link is known within a second.
-const SILENCE: Duration = Duration::from_millis(850);
-/// A dial takes three round trips with TLS. Nobody waits for it longer than a ping does.
-const DIAL: Duration = Duration::from_secs(2);
-const PING_PATIENCE: Duration = Duration::from_millis(880);
+/// How long a ping outlasts the silence after which its connection is dropped, so that it learns of that.
+const PING_MARGIN: Duration = Duration::from_millis(30);
+/// A slow call has all servers pinged after this at the latest. With their silence, a cut link is known within 3 s.
+const MAX_PING_DELAY: Duration = Duration::from_millis(300);
+/// How often a query that waits at a server without a leader looks for one that has.
+const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// Archives that are being fetched from other datacenters.
 const MOST_ARCHIVES: usize = 64;
 
@@ -60,6 +63,8 @@ enum CallMiss {
 pub(in crate::agent) struct DatacenterLinks<R: Runtime> {
     routes: Mutex<DatacenterRoutes>,
     own_pool: RpcPool<R>,
+    /// `rpc_hold_timeout`.
+    hold_timeout: Duration,
     pools: ArcSwap<BTreeMap<String, RpcPool<R>>>,
     /// A server has failed.
     failures: watch::Sender<()>,
@@ -71,9 +76,9 @@ pub(in crate::agent) struct DatacenterLinks<R: Runtime> {
 }
 
 impl<R: Runtime> DatacenterLinks<R> {
-    pub fn new(own_pool: RpcPool<R>) -> DatacenterLinks<R> {
+    pub fn new(own_pool: RpcPool<R>, hold_timeout: Duration) -> DatacenterLinks<R> {
         let (routes, pools, pings_due, healed, archives) = Default::default();
-        DatacenterLinks { routes, own_pool, pools, failures: watch::channel(()).0, pings_due, healed, archives }
+        DatacenterLinks { routes, own_pool, hold_timeout, pools, failures: watch::channel(()).0, pings_due, healed, archives }
     }
 
     pub fn routes(&self) -> MutexGuard<'_, DatacenterRoutes> {
@@ -81,7 +86,7 @@ impl<R: Runtime> DatacenterLinks<R> {
     }
 
     pub(super) fn learn(&self, members: &[WanServer], known: &BTreeMap<Datacenter, Option<Timestamp>>) {
-        let (before, limits) = (self.pools.load(), RpcLimits { silence: SILENCE, dial: DIAL, calls: 20_000, ..RpcLimits::default() });
+        let (before, limits) = (self.pools.load(), RpcLimits::default());
         let pool = |name: &Datacenter| {
             before.get(name.as_str()).cloned().unwrap_or_else(|| self.own_pool.to_datacenter(name.clone(), limits.clone()))
         };
@@ -90,14 +95,32 @@ impl<R: Runtime> DatacenterLinks<R> {
         self.pings_due.notify_one();
     }
 
-    /// Carries a call out; says which server answered.
+    /// Carries a call out; says which server answered. It is held here while the servers there have no leader, since
+    /// they hand it back.
     pub(super) async fn call(&self, call: &RemoteCall<'_>) -> Result<(SocketAddr, AgentResponse), Refusal> {
+        let mut hold = LeaderWait::new::<R>(self.hold_timeout);
+        loop {
+            let sent = R::now();
+            match self.try_servers(call).await {
+                Err(Refusal::NotLeader(_)) if call.delivery == Delivery::InTurn && R::now() < call.until => {
+                    hold.restart_if_parked::<R>(sent, self.hold_timeout);
+                }
+                Err(Refusal::NotLeader(_)) => {}
+                done => return done,
+            }
+            if !hold.pause::<R>(std::future::pending()).await {
+                return Err(Refusal::NoLeader);
+            }
+        }
+    }
+
+    async fn try_servers(&self, call: &RemoteCall<'_>) -> Result<(SocketAddr, AgentResponse), Refusal> {
         if call.delivery != Delivery::Once || is_planted("repeated-remote-writes") {
             return self.ask_until_answered(call, Vec::new()).await;
         }
         let (mut tried, mut last) = (Vec::new(), Refusal::NoLeader);
         loop {
-            let mut server = self.choose(call, &tried).map_err(|why| no_route(call.datacenter, why, last))?;
+            let mut server = self.choose(call, &tried).map_err(|why| no_route(call.datacenter, why, last.clone()))?;
             if !server.is_fresh {
                 let ping =
                     RemoteCall { requester: &Requester::Anonymous, request: &|_| AgentRequest::Peers, delivery: Delivery::Hedged, ..*call };
@@ -109,7 +132,7 @@ impl<R: Runtime> DatacenterLinks<R> {
             last = match self.attempt(call, server).await {
                 Ok((_, AgentResponse::Refused(refusal))) => return Err(refusal),
                 Ok(answered) => return Ok(answered),
-                Err(CallMiss::NotTaken(refusal)) => refusal,
+                Err(CallMiss::NotTaken(refusal)) => more_hopeful(last, refusal),
                 Err(CallMiss::Lost(why)) => {
                     return Err(Refusal::Unknown(format!("{why}; the outcome is unknown, it may still take effect")));
                 }
@@ -137,15 +160,15 @@ impl<R: Runtime> DatacenterLinks<R> {
             last = match ended {
                 Some(Ok((_, AgentResponse::Refused(refusal)))) => return Err(refusal),
                 Some(Ok(answered)) => return Ok(answered),
-                Some(Err(CallMiss::NotTaken(refusal))) => refusal,
-                Some(Err(CallMiss::Lost(why))) => Refusal::Refused(why),
+                Some(Err(CallMiss::NotTaken(refusal))) => more_hopeful(last, refusal),
+                Some(Err(CallMiss::Lost(why))) => more_hopeful(last, Refusal::Refused(why)),
                 None => last,
             };
-            if R::now() >= call.until {
+            if R::now() >= call.until && attempts.is_empty() {
                 return Err(last);
             }
             // One blocking query may see every server restart in turn.
-            if attempts.is_empty() && R::now().since(std::mem::replace(&mut began, R::now())) > DIAL {
+            if attempts.is_empty() && R::now().since(std::mem::replace(&mut began, R::now())) > RpcLimits::default().dial + PING_MARGIN {
                 tried.drain(..tried.len() - 1);
             }
         }
@@ -166,34 +189,64 @@ impl<R: Runtime> DatacenterLinks<R> {
             // hear of that before it counts as slow.
             let has_failed = || self.routes().has_failed(datacenter, addr) && !is_planted("late-failure-news");
             let fails = async { while failures.changed().await.is_ok() && !has_failed() {} };
-            if timeout::<R, _>(server.slow_after, fails).await.is_ok() {
+            if timeout::<R, _>(server.slow_after.min(MAX_PING_DELAY), fails).await.is_ok() && call.delivery != Delivery::Once {
                 return;
             }
-            self.routes().slow(sent, datacenter, addr);
+            self.routes().ping_all(datacenter, Duration::ZERO);
             self.pings_due.notify_one();
+            R::sleep_until(sent + server.slow_after).await;
+            self.routes().slow(sent, datacenter, addr);
+            if call.delivery == Delivery::Once {
+                // Its own connection knows better whether it was begun.
+                std::future::pending::<()>().await;
+            }
             // One that has left the pool is still heard out.
             while !self.routes().has_failed(datacenter, addr) && failures.changed().await.is_ok() {}
         };
         let reply = tokio::select! {
             biased;
-            reply = self.send(datacenter, addr, method, body, call.until.since(sent)) => reply,
+            reply = self.send(datacenter, addr, method, body, CallTimeout::WhileAlive(call.until.since(sent).max(self.hold_timeout))) => reply,
             () = found_failed => Err(CallError::Unknown(Cause::Silent)),
+            () = self.left_behind(datacenter, addr, call.delivery == Delivery::InTurn) => return Err(CallMiss::NotTaken(Refusal::NotLeader(None))),
         };
         let text = |why: &dyn std::fmt::Display| format!("rpc error making call: server {addr} of datacenter {datacenter}: {why}");
         match reply.map(|body| wire::decode_response(&body)) {
-            Ok(Ok(AgentResponse::Refused(Refusal::NotLeader(_)))) => Err(CallMiss::NotTaken(Refusal::NoLeader)),
+            Ok(Ok(AgentResponse::Refused(Refusal::NotLeader(_)))) => Err(CallMiss::NotTaken(Refusal::NotLeader(None))),
             Ok(Ok(response)) => Ok((addr, response)),
             Ok(Err(why)) => Err(CallMiss::Lost(text(&why))),
             Err(CallError::Refused(why)) => Ok((addr, AgentResponse::Refused(Refusal::Refused(text(&why))))),
+            Err(CallError::NotSent(Cause::Busy)) => Err(CallMiss::NotTaken(busy(&self.own_pool, addr))),
+            // Held like a call for a datacenter without a leader: the silence ends, or the connection does.
+            Err(CallError::NotSent(Cause::Silent)) if !self.routes().has_failed(datacenter, addr) => {
+                Err(CallMiss::NotTaken(Refusal::NotLeader(None)))
+            }
             Err(CallError::NotSent(why)) => Err(CallMiss::NotTaken(Refusal::Refused(text(&why)))),
             Err(CallError::Unknown(why)) => Err(CallMiss::Lost(text(&why))),
         }
     }
 
+    /// Tells the routes while the server at `addr` is cut off. Completes if a call `may_move`, and another server has a
+    /// leader.
+    async fn left_behind(&self, datacenter: &str, addr: SocketAddr, may_move: bool) {
+        let Some(pool) = self.pools.load().get(datacenter).cloned() else { return std::future::pending().await };
+        let mut statuses = pool.watch_statuses();
+        loop {
+            while !pool.is_cut_off(addr) {
+                let _ = statuses.changed().await;
+            }
+            let has_alternative = self.routes().leaderless(datacenter, addr);
+            self.pings_due.notify_one();
+            if has_alternative && may_move {
+                return;
+            }
+            sleep::<R>(LOOK_AGAIN).await;
+        }
+    }
+
     /// Calls, and tells the routes what that showed of the server.
-    async fn send(&self, datacenter: &str, addr: SocketAddr, method: Method, body: Bytes, patience: Duration) -> Result<Bytes, CallError> {
+    async fn send(&self, datacenter: &str, addr: SocketAddr, method: Method, body: Bytes, limit: CallTimeout) -> Result<Bytes, CallError> {
         let pool = self.pools.load().get(datacenter).cloned().ok_or(CallError::NotSent(Cause::Closed))?;
-        let reply = pool.call(addr, method, body, patience).await;
+        let reply = pool.call_with(addr, method, body, limit).await;
         match &reply {
             Ok(_) | Err(CallError::Refused(_)) => {
                 if self.routes().answered(R::now(), datacenter, addr) {
@@ -203,6 +256,7 @@ impl<R: Runtime> DatacenterLinks<R> {
             }
             // The connection lives. A ping, for one, may be waiting behind a long answer.
             Err(CallError::Unknown(Cause::Patience) | CallError::NotSent(Cause::TooLong { .. } | Cause::QueueFull | Cause::Busy)) => {}
+            Err(CallError::NotSent(Cause::Silent)) if pool.is_unresponsive(addr) => {}
             Err(CallError::NotSent(why) | CallError::Unknown(why)) => {
                 if self.routes().failed((R::now(), R::wall()), datacenter, addr, &why.to_string()) {
                     tracing::warn!(datacenter, server = %addr, %why, "RPC failed to server in DC");
@@ -231,7 +285,8 @@ impl<R: Runtime> DatacenterLinks<R> {
 
     async fn ping(&self, server: WanServer) {
         let (sent, body) = (R::now(), wire::encode_request(&AgentRequest::Peers));
-        let reply = self.send(server.datacenter.as_str(), server.addr, wire::AGENT, body, PING_PATIENCE).await;
+        let limit = CallTimeout::Fixed(RpcLimits::default().silence + PING_MARGIN);
+        let reply = self.send(server.datacenter.as_str(), server.addr, wire::AGENT, body, limit).await;
         let standing = reply.ok().map(|body| match wire::decode_response(&body) {
             Ok(AgentResponse::Peers(RaftPeers { leader: Some(leader), .. })) if leader.id == server.id => ServerStanding::Leads,
             Ok(AgentResponse::Peers(RaftPeers { leader: Some(_), .. })) => ServerStanding::Follows,
@@ -261,6 +316,11 @@ fn encode(call: &RemoteCall<'_>, format: FormatLevel) -> Result<(Method, Bytes),
         Requester::Token(_) if format >= FormatLevel::ACL => (wire::AGENT_WITH_TOKEN, wire::encode_with_token(call.requester, &request)),
         Requester::Token(_) | Requester::Anonymous | Requester::Server => (wire::AGENT, wire::encode_request(&request)),
     })
+}
+
+/// A server that lacks a leader may soon have one, so the call is held whatever the others did.
+fn more_hopeful(earlier: Refusal, later: Refusal) -> Refusal {
+    if matches!(earlier, Refusal::NotLeader(_)) { earlier } else { later }
 }
 
 /// `last` is what the last server that was tried led to.

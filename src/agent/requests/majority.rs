@@ -11,8 +11,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify};
 
-/// How long a server may take to count as answering.
-const PATIENCE: Duration = Duration::from_millis(300);
+/// How long a server may take to count as answering: two of the longest supported round trips.
+const PATIENCE: Duration = Duration::from_millis(1_100);
+/// Between two looks for a leader.
+const LOOK_AGAIN: Duration = Duration::from_millis(300);
 /// How long a count is used: thousands of requests may fail together.
 const COUNT_LIFE: Duration = Duration::from_secs(1);
 
@@ -41,12 +43,23 @@ impl<R: Runtime> Router<R> {
     /// What to add to "No cluster leader", if that is because too few servers answer.
     pub(in crate::agent) async fn explain_no_leader(&self) -> Option<String> {
         let lost = self.lost_majority().await?;
+        if let Some(advice) = self.distant_server() {
+            return Some(format!("{lost}; {advice}"));
+        }
         // A server that has not heard a leader since it started cannot tell how old its state is.
         if lost.answering == 0 {
             return Some(format!("{lost}; reads with ?cached still work for what this agent has seen"));
         }
         let serves_stale = self.raft().is_none_or(|raft| raft.last_contact().is_some());
         Some(format!("{lost}; {}", if serves_stale { "reads with ?stale still work" } else { "start the others" }))
+    }
+
+    /// What to do about the farthest server, if it is beyond the supported round trip.
+    fn distant_server(&self) -> Option<String> {
+        let servers = self.directory.all();
+        let (round_trip, name) =
+            servers.iter().filter_map(|server| Some((self.rpc_pool.long_round_trip(server.addr)?, &server.name))).max()?;
+        Some(format!("server {name} is too far away: {}", self.config().raft.advice_for(round_trip)?))
     }
 
     /// Notes whether a leader is known.
@@ -64,10 +77,14 @@ impl<R: Runtime> Router<R> {
             let since = R::now();
             // Most elections are over by then.
             sleep::<R>(COUNT_LIFE).await;
-            let Some(lost) = self.lost_majority().await else { continue };
+            // The first count may have been over before a distant server was dialed.
+            let Some(_) = self.lost_majority().await else { continue };
+            let Some(lost) = self.count_voters().await else { continue };
             tracing::warn!("the majority of servers is gone: {lost}. Writes and default reads fail until it is back");
+            let mut has_advised = false;
             while self.known_leader(raft).is_none() {
-                sleep::<R>(PATIENCE).await;
+                has_advised = has_advised || self.distant_server().inspect(|advice| tracing::warn!("{advice}")).is_some();
+                sleep::<R>(LOOK_AGAIN).await;
             }
             tracing::warn!(seconds = R::now().since(since).as_secs(), "the majority of servers is back, and has a leader");
         }

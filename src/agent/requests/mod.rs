@@ -2,6 +2,7 @@
 //!
 //! [`Router`] needs Raft (on a server), the directory of servers, the calls to them and access control.
 
+mod detour;
 mod kept_lists;
 mod lock_delay;
 mod majority;
@@ -20,12 +21,12 @@ pub(super) use route::RouteTarget;
 use super::access::AccessControl;
 use super::federation::{DatacenterLinks, ReplicationProgress};
 use super::meters::{AgentCount, AgentMeters};
-use super::wire::{self, AgentRequest, AgentResponse, Refusal};
+use super::wire::{self, AgentRequest, AgentResponse, Refusal, Relay};
 use super::{directory::Directory, leader::LeaderState, leader_wait::LeaderWait, lifecycle::Lifecycle};
 use crate::config::Config;
 use crate::model::Requester;
 use crate::raft::Raft;
-use crate::rpc::{CallError, Cause, RpcPool};
+use crate::rpc::{CallError, CallTimeout, Cause, RpcPool};
 use crate::runtime::{Runtime, sleep};
 use bytes::Bytes;
 use refusing_servers::RefusingServers;
@@ -37,7 +38,7 @@ use std::time::Duration;
 /// How long a leader that was replaced may take to answer what it was asked before.
 const LAST_WORD: Duration = Duration::from_millis(100);
 /// The same for a write, which cannot be sent again. Its answer waits for the election and the successor's first
-/// commit: several fsyncs in a row.
+/// commit: several fsyncs in a row. Beyond this it is waited for as long as the old leader is responsive.
 const LAST_WORD_OF_WRITE: Duration = Duration::from_millis(500);
 
 /// A request that fails so soon after a server refused this agent's connection fails of that: attempts are closer.
@@ -63,6 +64,9 @@ impl<T> AttemptEnd<T> {
 pub(super) enum Repeat {
     /// It changes nothing, so asking again is harmless.
     Always,
+    /// The same for a blocking query. It stays with an unresponsive server until the connection ends, because there may
+    /// be 100,000 of them.
+    WhenLost,
     /// It may have taken effect.
     OnlyIfNotSent,
 }
@@ -79,6 +83,7 @@ pub(super) struct Router<R: Runtime> {
     lifecycle: Lifecycle,
     refusing: RefusingServers,
     majority: majority::MajorityWatch,
+    detours: detour::Detours,
     access: AccessControl<R>,
     shared: Arc<shared_answers::SharedAnswers>,
     links: DatacenterLinks<R>,
@@ -98,7 +103,7 @@ impl<R: Runtime> Router<R> {
         lifecycle: Lifecycle,
     ) -> Router<R> {
         Router {
-            links: DatacenterLinks::new(rpc_pool.clone()),
+            links: DatacenterLinks::new(rpc_pool.clone(), config.rpc_hold_timeout),
             replication: Mutex::default(),
             meters: AgentMeters::default(),
             budget: Mutex::new(rpc_rate::RpcBudget::new(&config.limits)),
@@ -110,6 +115,7 @@ impl<R: Runtime> Router<R> {
             lifecycle,
             refusing: RefusingServers::default(),
             majority: Default::default(),
+            detours: detour::Detours::new(),
             shared: shared_answers::SharedAnswers::new::<R>(),
             access,
         }
@@ -214,7 +220,8 @@ impl<R: Runtime> Router<R> {
         patience: Duration,
     ) -> AttemptEnd<AgentResponse> {
         self.meters.count(AgentCount::CallSent);
-        match self.rpc_pool.call(to, method, body, patience).await.inspect_err(|_| self.meters.count(AgentCount::CallFailed)) {
+        let limit = if repeat == Repeat::Always { CallTimeout::WhileResponsive(patience) } else { CallTimeout::WhileAlive(patience) };
+        match self.rpc_pool.call_with(to, method, body, limit).await.inspect_err(|_| self.meters.count(AgentCount::CallFailed)) {
             Ok(body) => match wire::decode_response(&body) {
                 Ok(AgentResponse::Refused(Refusal::NotLeader(None))) => {
                     // It stops, or knows no leader: others may.
@@ -222,14 +229,21 @@ impl<R: Runtime> Router<R> {
                     AttemptEnd::Again
                 }
                 Ok(AgentResponse::Refused(Refusal::NotLeader(_))) => AttemptEnd::Again,
+                Ok(AgentResponse::Refused(refusal @ (Refusal::NoLeader | Refusal::Unknown(_)))) => {
+                    self.distrust(to);
+                    AttemptEnd::refused(refusal)
+                }
                 Ok(AgentResponse::Refused(refusal)) => AttemptEnd::refused(refusal),
                 Ok(response) => AttemptEnd::Done(Ok(response)),
                 Err(e) => AttemptEnd::refused(Refusal::Unknown(format!("rpc error making call: {e}"))),
             },
+            Err(CallError::NotSent(Cause::Busy)) => AttemptEnd::refused(busy(&self.rpc_pool, to)),
             Err(CallError::NotSent(why)) => {
                 tracing::debug!(%to, %why, "request not sent");
-                if let Cause::Hello(why) | Cause::Tls(why) = &why {
-                    self.refusing.note(R::now(), to, why);
+                match &why {
+                    Cause::Hello(why) | Cause::Tls(why) => self.refusing.note(R::now(), to, why),
+                    Cause::QueueFull => self.refusing.note(R::now(), to, &queue_full(&self.rpc_pool)),
+                    _ => {}
                 }
                 self.distrust(to);
                 AttemptEnd::Again
@@ -237,7 +251,7 @@ impl<R: Runtime> Router<R> {
             Err(CallError::Unknown(why)) => {
                 self.distrust(to);
                 match repeat {
-                    Repeat::Always => AttemptEnd::Again,
+                    Repeat::Always | Repeat::WhenLost => AttemptEnd::Again,
                     Repeat::OnlyIfNotSent => AttemptEnd::refused(Refusal::Unknown(format!("rpc error making call: {why}"))),
                 }
             }
@@ -258,13 +272,16 @@ impl<R: Runtime> Router<R> {
         let replaced = async {
             self.leader_changed().await;
             // One that hands over in order still answers what it has taken.
-            sleep::<R>(if matches!(repeat, Repeat::Always) { LAST_WORD } else { LAST_WORD_OF_WRITE }).await;
+            sleep::<R>(if repeat == Repeat::OnlyIfNotSent { LAST_WORD_OF_WRITE } else { LAST_WORD }).await;
+            while repeat == Repeat::OnlyIfNotSent && !self.rpc_pool.is_unresponsive(to) {
+                sleep::<R>(LAST_WORD).await;
+            }
         };
         tokio::select! {
             biased;
             step = self.ask_as(requester, to, request, repeat, patience) => step,
             () = replaced => match repeat {
-                Repeat::Always => AttemptEnd::Again,
+                Repeat::Always | Repeat::WhenLost => AttemptEnd::Again,
                 Repeat::OnlyIfNotSent => {
                     AttemptEnd::refused(Refusal::Unknown("rpc error making call: the leader was replaced before it answered".to_owned()))
                 }
@@ -272,8 +289,12 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// Waits a moment after an attempt that led nowhere. The error ends the request.
-    pub(super) async fn hold(&self, hold: &mut LeaderWait) -> Result<(), Refusal> {
+    /// Waits a moment after an attempt that led nowhere. The error ends the request. A server that is cut off hands
+    /// another agent's request back, because that agent may reach a server that is not.
+    pub(super) async fn hold(&self, hold: &mut LeaderWait, relay: Option<Relay>) -> Result<(), Refusal> {
+        if relay.is_some() && self.raft().is_some_and(|raft| *raft.watch_cut_off().borrow()) && self.detours.via().is_none() {
+            return Err(Refusal::NotLeader(None));
+        }
         let mut stopped = false;
         let news = self.leader_news();
         let goes_on = hold.pause::<R>(async { stopped = !news.await }).await;
@@ -289,6 +310,19 @@ impl<R: Runtime> Router<R> {
             None => Refusal::NoLeader,
         })
     }
+}
+
+/// The refusal of a blocking query for which the server at `to` has no room.
+pub(super) fn busy<R: Runtime>(pool: &RpcPool<R>, to: SocketAddr) -> Refusal {
+    Refusal::Full(format!("busy: server {to} holds {} blocking queries of one agent, its limit", pool.max_waiting(to)))
+}
+
+fn queue_full<R: Runtime>(pool: &RpcPool<R>) -> String {
+    format!(
+        "busy: the limit of {} calls or {} MiB that wait for one server is reached",
+        pool.limits().calls,
+        pool.limits().queue_bytes >> 20
+    )
 }
 
 /// An answer of a kind that the request cannot have: the peer's bug, not ours to crash on.

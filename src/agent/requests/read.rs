@@ -11,7 +11,7 @@ use crate::logic::query::{Answer, BlockingDecision, Query, ReadSource, ReaderRol
 use crate::model::simulation::{is_planted, takes_rare_turn};
 use crate::model::{FormatLevel, Instant, Requester, Topic};
 use crate::raft::{Consistency, Raft, ReadError, Retry, View};
-use crate::runtime::{Runtime, sleep, timeout};
+use crate::runtime::{Runtime, sleep};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +19,9 @@ use std::time::Duration;
 /// What a peer is given on top of its own patience to bring its answer home: a server that holds a request may ask the
 /// leader once more at the end, which takes as long again.
 const SLACK: Duration = Duration::from_secs(1);
+
+/// What is left to a blocking query that is sent again when its wait is over. Zero would mean the default.
+const MIN_WAIT: Duration = Duration::from_millis(1);
 
 /// What vouches for a view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,10 +50,15 @@ impl<R: Runtime> Router<R> {
             Box::pin(self.acls_ready(raft)).await?;
         }
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
+        let (first, began, mut resumed) = (options, R::now(), None::<Box<ReadOptions>>);
         loop {
-            // Decided anew for each attempt: an election may have made this server the leader, or another.
+            let (options, sent) = (resumed.as_deref().unwrap_or(first), R::now());
+            // Decided for each attempt: an election may have made this server the leader, or another.
             let step = match (self.read_source(options.mode), self.raft()) {
-                (ReadSource::OwnState { last_contact }, Some(raft)) => self.read_stale(raft, query, options, last_contact).await,
+                (ReadSource::OwnState { last_contact }, Some(raft)) => match self.detours.via().filter(|_| options.min_index > 0) {
+                    None => self.read_stale(raft, query, options, last_contact).await,
+                    Some(via) => Box::pin(self.wait_by_detour(via, query, options, &hold)).await,
+                },
                 (ReadSource::LeaderInstead, _) => {
                     // As a default read: a stale one would be answered by the leader without a proof that it still
                     // leads.
@@ -64,11 +72,23 @@ impl<R: Runtime> Router<R> {
                     RouteTarget::Nobody => AttemptEnd::Again,
                 },
             };
-            match step {
-                AttemptEnd::Done(done) => return done,
-                AttemptEnd::Again => self.hold(&mut hold).await?,
+            if let AttemptEnd::Done(done) = step {
+                return done;
             }
+            if options.min_index > 0 {
+                let wait = self.plain_wait(first).saturating_sub(R::now().since(began));
+                if options.wait != Some(MIN_WAIT) {
+                    hold.restart_if_parked::<R>(sent, self.config().rpc_hold_timeout);
+                }
+                resumed = Some(Box::new(ReadOptions { wait: Some(wait.max(MIN_WAIT)), ..first.clone() }));
+            }
+            Box::pin(self.hold(&mut hold, relay)).await?;
         }
+    }
+
+    /// How long a blocking query waits, without the jitter.
+    pub(in crate::agent) fn plain_wait(&self, options: &ReadOptions) -> Duration {
+        options.wait.filter(|wait| !wait.is_zero()).unwrap_or(self.config().default_query_time).min(self.config().max_query_time)
     }
 
     /// What this agent is to its readers.
@@ -104,10 +124,12 @@ impl<R: Runtime> Router<R> {
                 (query, options) => AgentRequest::Read { query, options, relay },
             });
             let patience = self.patience(relay, hold) + self.longest_wait(options);
+            let repeat = if min_index == 0 { Repeat::Always } else { Repeat::WhenLost };
             let asked = match (relay, min_index) {
-                (Relay::Server, 0) => Box::pin(self.ask_leader(&options.requester, addr, &request, Repeat::Always, patience)).await,
-                // A wait goes on at a server that no longer leads: it hears of changes as well.
-                (Relay::Server | Relay::Client, _) => self.ask_as(&options.requester, addr, &request, Repeat::Always, patience).await,
+                (Relay::Server, 0) => Box::pin(self.ask_leader(&options.requester, addr, &request, repeat, patience)).await,
+                // A wait goes on at a server that no longer leads: it hears of changes as well, or hands the query
+                // back.
+                _ => self.unless_abandoned(addr, self.ask_as(&options.requester, addr, &request, repeat, patience)).await,
             };
             let fetching = match asked {
                 AttemptEnd::Done(Ok(AgentResponse::Offered(offer))) if takes_offer => {
@@ -129,6 +151,24 @@ impl<R: Runtime> Router<R> {
         }
     }
 
+    /// A stale blocking query on a server that is cut off: its own state would never change.
+    async fn wait_by_detour(&self, via: SocketAddr, query: &Query, options: &ReadOptions, hold: &LeaderWait) -> AttemptEnd<Answered> {
+        tokio::select! {
+            biased;
+            end = self.read_there(via, Relay::Client, query, options, hold) => end,
+            () = self.detours.other_than(Some(via)) => AttemptEnd::Again,
+        }
+    }
+
+    /// Completes when a blocking query would hear of a change only elsewhere.
+    async fn must_move(&self, raft: &Raft<R>, mode: ReadMode) {
+        if matches!(mode, ReadMode::Stale { .. }) {
+            return self.detours.other_than(None).await;
+        }
+        let mut cut_off = raft.watch_cut_off();
+        while cut_off.changed().await.is_ok() && !*cut_off.borrow() {}
+    }
+
     async fn read_proven(&self, raft: &Raft<R>, query: &Query, options: &ReadOptions) -> AttemptEnd<Answered> {
         let consistency = match options.mode {
             ReadMode::Consistent => Consistency::Consistent,
@@ -136,17 +176,14 @@ impl<R: Runtime> Router<R> {
         };
         // A leader that was cut off never gets its proof. Once it knows, another attempt finds the one that was elected
         // meanwhile.
-        let patience = self.config().rpc_hold_timeout;
-        match timeout::<R, _>(patience, raft.read_view(consistency)).await {
-            Ok(Ok(view)) => {
-                let answer = self.answer_or_wait(raft, view, ViewProof::OfLeader, query, options).await;
-                AttemptEnd::Done(answer.map(|answer| Answered {
-                    answer,
-                    known_leader: true,
-                    last_contact: Duration::ZERO,
-                    mode: options.mode,
-                }))
-            }
+        match raft.read_view_within(self.config().rpc_hold_timeout, consistency).await {
+            Ok(Ok(view)) => match self.answer_or_wait(raft, view, ViewProof::OfLeader, query, options).await {
+                Ok(answer) => {
+                    AttemptEnd::Done(Ok(Answered { answer, known_leader: true, last_contact: Duration::ZERO, mode: options.mode }))
+                }
+                Err(Refusal::NotLeader(_)) => AttemptEnd::Again,
+                Err(refusal) => AttemptEnd::refused(refusal),
+            },
             Ok(Err(e)) => match e.retry() {
                 Retry::At(_) | Retry::Soon => AttemptEnd::Again,
                 Retry::Never => AttemptEnd::Done(Err(refusal_of(&e))),
@@ -168,6 +205,7 @@ impl<R: Runtime> Router<R> {
         }
         let answer = match self.answer_or_wait(raft, raft.view(), ViewProof::None, query, options).await {
             Ok(answer) => answer,
+            Err(Refusal::NotLeader(_)) => return AttemptEnd::Again,
             Err(refusal) => return AttemptEnd::refused(refusal),
         };
         // Its age when it leaves, not when it was asked for.
@@ -252,6 +290,7 @@ impl<R: Runtime> Router<R> {
                     () = R::sleep_until(until) => None,
                     view = change => Some(view),
                     () = self.stopping() => None,
+                    () = self.must_move(raft, options.mode) => return Err(Refusal::NotLeader(None)),
             };
             is_over = woken_by.is_none();
             // All whom one change wakes look at the same view, and so share their answer.

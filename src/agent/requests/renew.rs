@@ -7,7 +7,7 @@ use crate::logic::access::authorize_renewal;
 use crate::logic::expiry::{Renewal, RenewalResult};
 use crate::model::Requester;
 use crate::raft::{Consistency, Raft, Retry, View};
-use crate::runtime::{Runtime, timeout};
+use crate::runtime::Runtime;
 use crate::state::timers::Timer;
 use std::net::SocketAddr;
 
@@ -30,7 +30,7 @@ impl<R: Runtime> Router<R> {
             };
             match step {
                 AttemptEnd::Done(done) => return done,
-                AttemptEnd::Again => self.hold(&mut hold).await?,
+                AttemptEnd::Again => self.hold(&mut hold, relay).await?,
             }
         }
     }
@@ -46,7 +46,7 @@ impl<R: Runtime> Router<R> {
         let request = AgentRequest::Renew { timer: timer.clone(), relay };
         let patience = self.patience(relay, hold);
         let asked = match relay {
-            Relay::Client => self.ask_as(requester, addr, &request, Repeat::Always, patience).await,
+            Relay::Client => self.unless_abandoned(addr, self.ask_as(requester, addr, &request, Repeat::Always, patience)).await,
             Relay::Server => self.ask_leader(requester, addr, &request, Repeat::Always, patience).await,
         };
         match asked {
@@ -59,7 +59,7 @@ impl<R: Runtime> Router<R> {
 
     async fn renew_here(&self, requester: &Requester, raft: &Raft<R>, timer: &Timer) -> AttemptEnd<RenewalResult> {
         let term = raft.leadership().term;
-        match timeout::<R, _>(self.config().rpc_hold_timeout, raft.read_view(Consistency::Default)).await {
+        match raft.read_view_within(self.config().rpc_hold_timeout, Consistency::Default).await {
             Ok(Ok(view)) => {
                 match self.access().rights_in(&view.state, requester).and_then(|rights| authorize_renewal(timer, &view.state, &rights)) {
                     Ok(()) => self.renew_in(term, &view, timer),

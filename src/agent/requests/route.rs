@@ -6,6 +6,7 @@ use crate::model::NodeId;
 use crate::raft::{LeaderHint, Raft};
 use crate::runtime::Runtime;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 /// Where a request goes next.
 pub(in crate::agent) enum RouteTarget<'a, R: Runtime> {
@@ -31,13 +32,14 @@ impl<R: Runtime> Router<R> {
         if leadership.is_us() {
             return Ok(RouteTarget::Here(raft));
         }
-        match (relay, leadership.leader) {
-            (Some(Relay::Server), hint) => Err(Refusal::NotLeader(hint)),
-            (Some(Relay::Client) | None, Some(leader)) => {
+        // What is sent to a leader that has fallen silent would have an unknown outcome.
+        match (relay, self.known_leader(raft)) {
+            (Some(Relay::Server), _) => Err(Refusal::NotLeader(leadership.leader)),
+            (_, Some(leader)) => {
                 let addr = self.address_of(leader.id).unwrap_or(leader.addr);
                 Ok(RouteTarget::There { addr, relay: Relay::Server })
             }
-            (Some(Relay::Client) | None, None) => Ok(RouteTarget::Nobody),
+            _ => Ok(self.detours.via().map_or(RouteTarget::Nobody, |addr| RouteTarget::There { addr, relay: Relay::Client })),
         }
     }
 
@@ -57,8 +59,16 @@ impl<R: Runtime> Router<R> {
     /// never replaced, and one that was cut off goes on believing that it leads: who has been silent for so long is
     /// known no more.
     pub(in crate::agent) fn known_leader(&self, raft: &Raft<R>) -> Option<LeaderHint> {
-        let silence = self.config().raft.election_timeout().1 * 2;
-        raft.leadership().leader.filter(|_| raft.last_contact().is_some_and(|age| age <= silence))
+        raft.leadership().leader.filter(|_| self.is_recent(raft.leader_silence()))
+    }
+
+    /// Whether this server knows a leader and keeps up with it, so that its state counts as current.
+    pub(in crate::agent) fn keeps_up(&self, raft: &Raft<R>) -> bool {
+        raft.leadership().leader.is_some() && self.is_recent(raft.last_contact())
+    }
+
+    fn is_recent(&self, age: Option<Duration>) -> bool {
+        age.is_some_and(|age| age <= self.config().raft.election_timeout().1 * 2)
     }
 
     /// Where gossip says that server is now; a server may come back with another address than the configuration has.
@@ -69,5 +79,6 @@ impl<R: Runtime> Router<R> {
     /// A call to `addr` did not come through: client agents turn to another server.
     pub(in crate::agent) fn distrust(&self, addr: SocketAddr) {
         self.directory().distrust(addr);
+        self.detours.search_due.notify_one();
     }
 }

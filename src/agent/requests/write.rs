@@ -10,7 +10,7 @@ use crate::logic::access::{WriteDenial, authorize_write, filter_txn};
 use crate::model::simulation::is_planted;
 use crate::model::{FormatLevel, Index, Requester};
 use crate::raft::{Consistency, ProposeError, Raft, Retry};
-use crate::runtime::{Runtime, timeout};
+use crate::runtime::Runtime;
 use crate::state::acl::AclCommand;
 use crate::state::{Command, Reply, SessionCommand, TxnReply};
 use std::net::SocketAddr;
@@ -42,7 +42,7 @@ impl<R: Runtime> Router<R> {
             };
             match step {
                 AttemptEnd::Done(done) => return done,
-                AttemptEnd::Again => self.hold(&mut hold).await?,
+                AttemptEnd::Again => self.hold(&mut hold, relay).await?,
             }
         }
     }
@@ -63,7 +63,7 @@ impl<R: Runtime> Router<R> {
         hold: &LeaderWait,
     ) -> AttemptEnd<(Index, Reply)> {
         // Without the proof, a new leader that has yet to apply a revocation would let the token write behind it.
-        let Ok(Ok(view)) = timeout::<R, _>(self.config().rpc_hold_timeout, raft.read_view(Consistency::Default)).await else {
+        let Ok(Ok(view)) = raft.read_view_within(self.config().rpc_hold_timeout, Consistency::Default).await else {
             return AttemptEnd::Again;
         };
         if let Command::Acl(change) = &command
@@ -136,7 +136,7 @@ impl<R: Runtime> Router<R> {
 
     async fn propose(&self, raft: &Raft<R>, command: Command, hold: &LeaderWait) -> AttemptEnd<(Index, Reply)> {
         // A leader that lost its quorum never commits: the proposal is given up, and its outcome with it.
-        match timeout::<R, _>(hold.left::<R>().max(self.config().raft.election_timeout().1), raft.propose(command)).await {
+        match raft.commit_timeout(hold.left::<R>().max(self.config().raft.election_timeout().1), raft.propose(command)).await {
             Ok(Ok((index, reply))) => AttemptEnd::Done(Ok((index, reply))),
             Ok(Err(e)) => match e.retry() {
                 Retry::At(_) | Retry::Soon => AttemptEnd::Again,

@@ -18,7 +18,8 @@ use std::time::Duration;
 const PATIENCE: Duration = HEARTBEAT.saturating_mul(2);
 /// How long a change may take to be taken.
 const CHANGE_PATIENCE: Duration = Duration::from_secs(5);
-/// A server that has not heard of a leader for so long is left for another.
+/// A server that has not heard of a leader for so long is left for another. One of release 0.2.0 does not say so
+/// itself.
 const CUT_OFF: Duration = Duration::from_secs(10);
 
 const _: () = assert!(CATCH_UP.as_nanos() < CHANGE_PATIENCE.as_nanos(), "a server that catches up first can still take a change");
@@ -117,7 +118,7 @@ impl<R: Runtime> Subscriptions<R> {
 }
 
 async fn put_question<R: Runtime>(router: Arc<Router<R>>, server: SocketAddr, ask: SubscriptionRequest) -> SubscriberInput {
-    match router.ask(server, &AgentRequest::Subscribe(ask), Repeat::Always, PATIENCE).await {
+    match router.unless_abandoned(server, router.ask(server, &AgentRequest::Subscribe(ask), Repeat::Always, PATIENCE)).await {
         AttemptEnd::Done(Ok(AgentResponse::Subscription(reply))) => {
             match reply {
                 // Asked again at once it would say the same, so the next question goes to another server.

@@ -34,7 +34,7 @@ impl<R: Runtime> Subscriptions<R> {
             Some(raft) => {
                 let view = raft.view();
                 // Without a leader nothing newer will be applied, so there is no point in waiting for it.
-                let shown = view.index >= self.cache.seen() || self.router.known_leader(raft).is_none();
+                let shown = view.index >= self.cache.seen() || !self.router.keeps_up(raft);
                 if shown { self.viewed(raft, query, rights) } else { None }
             }
             None => self.copied(query, requester),
@@ -52,7 +52,7 @@ impl<R: Runtime> Subscriptions<R> {
     /// What a server has; `None` before it heard of a leader, for until then it knows nothing of what was decided.
     fn viewed(&self, raft: &Raft<R>, query: &Query, rights: &Rights) -> Option<LocalAnswer> {
         let behind = raft.last_contact()?;
-        let age = if self.router.known_leader(raft).is_some() { Duration::ZERO } else { behind };
+        let age = if self.router.keeps_up(raft) { Duration::ZERO } else { behind };
         Some(LocalAnswer { answer: Arc::new(answer_for(query, &raft.view().state, rights, self.router.access()).ok()?), behind, age })
     }
 

@@ -46,7 +46,7 @@ impl<R: Runtime> Subscriptions<R> {
 
     fn lacks_leader(&self) -> bool {
         if let Some(raft) = self.router.raft() {
-            return self.router.known_leader(raft).is_none();
+            return !self.router.keeps_up(raft);
         }
         let freshness = self.cache.currency(CopyTime::read::<R>());
         self.held() > 0 && (!freshness.age.is_zero() || !freshness.contact.known_leader)

@@ -54,7 +54,7 @@ impl<R: Runtime> Subscriptions<R> {
         // This is how a client agent learns that its tokens are no longer vouched for.
         let last_contact = last_contact.max(unconfirmed.unwrap_or_default());
         poll.answer(R::now());
-        let known_leader = self.router.known_leader(raft).is_some();
+        let known_leader = self.router.keeps_up(raft);
         SubscriptionReply::Batch(UpdateBatch {
             subscription: id,
             index: found.index,

@@ -150,7 +150,7 @@ impl<R: Runtime> Subscriptions<R> {
         if !matches!(applied, Ok(Ok(()))) {
             return Ok(None);
         }
-        let age = if self.router.known_leader(raft).is_some() { Duration::ZERO } else { raft.last_contact().unwrap_or(Duration::MAX) };
+        let age = if self.router.keeps_up(raft) { Duration::ZERO } else { raft.last_contact().unwrap_or(Duration::MAX) };
         // `max_stale` and the client's index are left to `read`, which looks at them for every read of a server's own
         // state.
         let (client_index, refresh) = (ClientIndex::Reached, RefreshAttempt::NotTried);

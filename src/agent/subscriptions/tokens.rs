@@ -23,7 +23,7 @@ use std::time::Duration;
 /// Of more tokens, the one that was used longest ago is forgotten.
 const MOST_TOKENS: usize = MOST_VIEWS / 2;
 /// How long a server may have been silent when its subscription is found broken.
-const UNNOTICED: Duration = Duration::from_secs(2);
+const UNNOTICED: Duration = Duration::from_secs(3);
 /// How often the subscription is told that a token is still in use.
 const STILL_USED: Duration = Duration::from_secs(60);
 

@@ -170,15 +170,30 @@ impl DatacenterRoutes {
     }
 
     /// A call that was sent at `sent` is slow. The server goes last, unless it answered another one since. All are
-    /// pinged, so that a whole datacenter is found frozen in the time that it takes for one server.
+    /// pinged.
     pub fn slow(&mut self, sent: Instant, datacenter: &str, addr: SocketAddr) {
-        let Some(found) = self.0.get_mut(datacenter) else { return };
-        if let Some(calls) = found.calls_of(addr).filter(|calls| calls.answered <= Some(sent)) {
+        if let Some(calls) = self.0.get_mut(datacenter).and_then(|found| found.calls_of(addr)).filter(|calls| calls.answered <= Some(sent))
+        {
             calls.is_slow = true;
         }
-        for RemoteServer { calls, .. } in found.servers.iter_mut().filter(|server| !server.calls.has_failed) {
-            calls.next_ping = calls.next_ping.min(calls.last_ping + SLOW_AT_LEAST);
+        self.ping_all(datacenter, Duration::ZERO);
+    }
+
+    /// Has all servers pinged that were not within `interval`, so that a whole datacenter is found frozen in the time
+    /// that it takes for one server.
+    pub fn ping_all(&mut self, datacenter: &str, interval: Duration) {
+        let servers = self.0.get_mut(datacenter).into_iter().flat_map(|found| &mut found.servers);
+        for RemoteServer { calls, .. } in servers.filter(|server| !server.calls.has_failed) {
+            calls.next_ping = calls.next_ping.min(calls.last_ping + interval.max(SLOW_AT_LEAST));
         }
+    }
+
+    /// A server has said that it has no leader. All are pinged. Says whether another had one when it last answered.
+    pub fn leaderless(&mut self, datacenter: &str, addr: SocketAddr) -> bool {
+        self.ping_all(datacenter, PING_FAILED);
+        let Some(found) = self.0.get_mut(datacenter) else { return false };
+        found.calls_of(addr).into_iter().for_each(|calls| calls.standing = ServerStanding::Leaderless);
+        found.servers.iter().any(|server| !server.calls.has_failed && server.calls.standing != ServerStanding::Leaderless)
     }
 
     /// Whether a slow read may be sent to a second server. An overloaded datacenter must not get everything twice.

@@ -8,6 +8,7 @@
 //! the newest of them as heard: its sending time extends the leader's lease. So a reply is passed on only once no
 //! request behind it could be mistaken for answered.
 
+use super::matching::{AppendStep, Matching};
 use super::{Peer, PeerCalls};
 use crate::model::Instant;
 use crate::model::simulation::takes_rare_turn;
@@ -18,15 +19,14 @@ use futures_util::stream::{FuturesOrdered, StreamExt, unfold};
 use futures_util::{FutureExt, Stream};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::RPCError;
-use openraft::network::RPCOption;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
 use std::collections::VecDeque;
 use std::future::Future;
+use std::sync::MutexGuard;
 use std::time::Duration;
 
-/// How long an append with entries may take: the follower's disk is in it, and a dead peer is noticed sooner by its
-/// silence.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Entries up to this size are sent along when the follower may not hold what they build on.
+const MAX_PROBE_BYTES: usize = 16 << 10;
 /// Requests under way to one server, those without entries included.
 const UNDER_WAY: usize = 4;
 
@@ -43,23 +43,60 @@ pub(super) type AppendReplies<'s, R> = BoxStream<'s, Appended<R>>;
 pub(super) type Appending<'s, R> = BoxFuture<'s, Result<AppendReplies<'s, R>, RPCError<Types<R>>>>;
 
 impl<R: Runtime, P: PeerCalls> Peer<R, P> {
-    /// Sends one request, cut to what fits, and waits for the reply.
+    /// Sends what the follower lacks of one request, cut to what fits, and waits for the reply.
     pub(super) fn append(
         &self,
         mut append: AppendEntriesRequest<Types<R>>,
-        option: &RPCOption,
     ) -> impl Future<Output = Result<AppendEntriesResponse<Types<R>>, RPCError<Types<R>>>> + Send + use<R, P> {
-        let asked = append.entries.len();
-        let patience = if asked == 0 { option.hard_ttl() } else { PATIENCE };
-        let body = wire::append(self.id, &mut append);
-        let cut: Option<Option<LogId<R>>> = (append.entries.len() < asked).then(|| wire::last_of::<R>(&append));
-        let reply = self.call(method::APPEND, body, patience);
+        let (peer, asked) = (self.clone(), wire::last_of::<R>(&append));
         async move {
-            Ok(match (reply.await?, cut) {
-                (AppendEntriesResponse::Success, Some(last)) => AppendEntriesResponse::PartialSuccess(last),
+            let guess = peer.matching().guess(&append, peer.shared_entry(append.vote.leader_id.term));
+            if guess.is_some() {
+                let question = AppendEntriesRequest { prev_log_id: guess, entries: Vec::new(), ..append };
+                Box::pin(peer.exchange(question, AppendStep::Send, false)).await?;
+                peer.matching().guessed();
+            }
+            let step = peer.matching().step(&mut append);
+            if step == AppendStep::Confirm {
+                return Ok(AppendEntriesResponse::PartialSuccess(append.prev_log_id));
+            }
+            Ok(match peer.exchange(append, step, true).await? {
+                (AppendEntriesResponse::Success, last) if last < asked => AppendEntriesResponse::PartialSuccess(last),
                 (reply, _) => reply,
             })
         }
+    }
+
+    /// Makes the call. Returns the reply, and where what was sent ends.
+    async fn exchange(
+        &self,
+        mut append: AppendEntriesRequest<Types<R>>,
+        step: AppendStep,
+        is_reported: bool,
+    ) -> Result<(AppendEntriesResponse<Types<R>>, Option<LogId<R>>), RPCError<Types<R>>> {
+        let mut body = wire::append(self.id, &mut append, self.batch.bytes());
+        if step == AppendStep::Probe && body.len() > MAX_PROBE_BYTES {
+            append.entries.clear();
+            body = wire::request(self.id, &append);
+        }
+        let (prev, last) = (append.prev_log_id, wire::last_of::<R>(&append));
+        drop(append);
+        let reply = self.send_batch(method::APPEND, body, Duration::ZERO).await?;
+        match reply {
+            AppendEntriesResponse::Success => self.matching().accepted(last, is_reported),
+            AppendEntriesResponse::Conflict => self.matching().lacks(prev),
+            AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::HigherVote(_) => {}
+        }
+        Ok((reply, last))
+    }
+
+    fn shared_entry(&self, term: u64) -> Option<LogId<R>> {
+        let shared = self.shared.shared_entries.lock().expect("no panic while held");
+        shared.get(&(term, self.id)).copied()
+    }
+
+    fn matching(&self) -> MutexGuard<'_, Matching<R>> {
+        self.matching.lock().expect("no panic while held")
     }
 }
 
@@ -82,7 +119,6 @@ struct AppendStream<'s, R: Runtime, P, S> {
     peer: &'s Peer<R, P>,
     /// `None` once it has ended, or must not go on.
     input: Option<S>,
-    option: RPCOption,
     under_way: FuturesOrdered<AppendsInFlight<R>>,
     /// Where each of those ends.
     ends: VecDeque<Option<LogId<R>>>,
@@ -96,24 +132,15 @@ struct AppendStream<'s, R: Runtime, P, S> {
 
 /// Sends what `input` gives and yields replies in order: success that a later request will confirm as well is left to
 /// that one. Ends after the first that is no success, or of which only a part fitted.
-pub(super) fn stream<'s, R, P, S>(peer: &'s Peer<R, P>, input: S, option: RPCOption) -> impl Stream<Item = Appended<R>> + Send + 's
+pub(super) fn stream<'s, R, P, S>(peer: &'s Peer<R, P>, input: S) -> impl Stream<Item = Appended<R>> + Send + 's
 where
     R: Runtime,
     P: PeerCalls,
     S: Stream<Item = AppendEntriesRequest<Types<R>>> + Send + Unpin + 'static,
 {
     let (under_way, ends) = (FuturesOrdered::new(), VecDeque::new());
-    let sending = AppendStream {
-        peer,
-        input: Some(input),
-        option,
-        under_way,
-        ends,
-        carrying: false,
-        lingering: None,
-        soon: Instant::default(),
-        followed: 0,
-    };
+    let sending =
+        AppendStream { peer, input: Some(input), under_way, ends, carrying: false, lingering: None, soon: Instant::default(), followed: 0 };
     unfold(sending, |mut sending| async move { sending.next().await.map(|reply| (reply, sending)) })
 }
 
@@ -169,7 +196,7 @@ where
         let load = if request.entries.is_empty() { AppendContent::CommitOnly } else { AppendContent::Entries };
         self.carrying = load == AppendContent::Entries;
         let (prev, last) = (request.prev_log_id, wire::last_of::<R>(&request));
-        let reply = self.peer.append(request, &self.option);
+        let reply = self.peer.append(request);
         let settled = reply.map(move |reply| match reply {
             Err(error) => (load, Err(error), AfterReply::Stop),
             Ok(reply) => {

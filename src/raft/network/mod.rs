@@ -1,22 +1,28 @@
 //! openraft's calls to other servers.
 
 mod append;
+mod batch;
+mod heartbeat;
+mod matching;
 mod rpc;
 mod snapshot;
 
 pub use rpc::{AddressBook, RpcPeers};
 
-use super::method;
+use super::contacts::Contacts;
+use super::leadership::Leadership;
 use super::recent_proof::RecentProof;
 use super::snapshot::SnapshotFile;
-use super::types::{Server, Types};
-use super::wire;
+use super::types::{LogId, Server, Types};
+use super::{config, method, wire};
 use crate::model::NodeId;
 use crate::rpc::Method;
-use crate::runtime::Runtime;
+use crate::runtime::{Runtime, watch};
 use append::{AppendReplies, Appending};
+use batch::BatchSize;
 use bytes::Bytes;
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt};
+use matching::Matching;
 use openraft::OptionalSend;
 use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -27,10 +33,11 @@ use openraft::raft::{
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Why a server gave no reply.
@@ -59,59 +66,104 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
         body: Bytes,
         patience: Duration,
     ) -> impl Future<Output = Result<Bytes, PeerError>> + Send;
+
+    /// The way for heartbeats and votes, on which nothing waits behind entries or snapshots. By default the same.
+    fn urgent(&self) -> Self {
+        self.clone()
+    }
+
+    /// Opens a connection that a call will soon need. By default there is none to open.
+    fn connect(&self, _id: NodeId, _known: SocketAddr) {}
 }
 
 /// Makes openraft's clients.
-pub(super) struct PeerNetwork<R: Runtime, P> {
-    peers: P,
-    disk: R::Disk,
-    recent_proof: Arc<RecentProof>,
-}
+pub(super) struct PeerNetwork<R: Runtime, P>(pub(super) Arc<SharedByPeers<R, P>>);
 
-impl<R: Runtime, P: PeerCalls> PeerNetwork<R, P> {
-    /// The way to other servers; this one's snapshots lie on `disk`.
-    pub(super) fn new(peers: P, disk: R::Disk, recent_proof: Arc<RecentProof>) -> PeerNetwork<R, P> {
-        PeerNetwork { peers, disk, recent_proof }
-    }
+/// What the ways to all servers have in common.
+pub(super) struct SharedByPeers<R: Runtime, P> {
+    /// For entries and snapshots.
+    pub(super) bulk: P,
+    /// See [`PeerCalls::urgent`].
+    pub(super) urgent: P,
+    /// Where this server's snapshots lie.
+    pub(super) disk: R::Disk,
+    pub(super) recent_proof: Arc<RecentProof>,
+    pub(super) contacts: Arc<Contacts>,
+    pub(super) leadership: watch::Receiver<Leadership>,
+    pub(super) heartbeat_interval: Duration,
+    /// By the term of this server's last campaign and the voter: see [`matching::shared_entry`].
+    pub(super) shared_entries: Mutex<BTreeMap<(u64, NodeId), LogId<R>>>,
 }
 
 impl<R: Runtime, P: PeerCalls> RaftNetworkFactory<Types<R>> for PeerNetwork<R, P> {
     type Network = Peer<R, P>;
 
     async fn new_client(&mut self, target: NodeId, server: &Server) -> Peer<R, P> {
-        Peer { id: target, addr: server.addr, peers: self.peers.clone(), disk: self.disk.clone(), recent_proof: self.recent_proof.clone() }
+        Peer {
+            id: target,
+            addr: server.addr,
+            shared: self.0.clone(),
+            batch: Arc::default(),
+            matching: Arc::default(),
+            is_for_heartbeats: false,
+        }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: NodeId, server: &Server) -> Peer<R, P> {
+        Peer { is_for_heartbeats: true, ..self.new_client(target, server).await }
     }
 }
 
 /// The way to one server.
+#[derive(Clone)]
 pub(super) struct Peer<R: Runtime, P> {
     id: NodeId,
     addr: SocketAddr,
-    peers: P,
-    disk: R::Disk,
-    recent_proof: Arc<RecentProof>,
+    shared: Arc<SharedByPeers<R, P>>,
+    batch: Arc<BatchSize>,
+    matching: Arc<Mutex<Matching<R>>>,
+    is_for_heartbeats: bool,
 }
 
 impl<R: Runtime, P: PeerCalls> Peer<R, P> {
     fn call<A: DeserializeOwned>(
         &self,
+        way: &P,
         method: Method,
         body: Bytes,
-        patience: Duration,
+        timeout: Duration,
     ) -> impl Future<Output = Result<A, RPCError<Types<R>>>> + Send + use<A, R, P> {
-        let (peers, id, known) = (self.peers.clone(), self.id, self.addr);
+        let (way, id, known) = (way.clone(), self.id, self.addr);
         async move {
-            let reply = peers.call(id, known, method, body, patience).await.map_err(rpc_error)?;
+            let reply = way.call(id, known, method, body, timeout).await.map_err(rpc_error)?;
             wire::open_reply("raft reply", &reply).map_err(|e| Unreachable::new(&e).into())
         }
     }
 
-    async fn ask<T, A>(&self, method: Method, request: &T, option: &RPCOption) -> Result<A, RPCError<Types<R>>>
+    /// Sends entries or a part of a snapshot, and sizes the next batch by how that went.
+    fn send_batch<A: DeserializeOwned>(
+        &self,
+        method: Method,
+        body: Bytes,
+        more_time: Duration,
+    ) -> impl Future<Output = Result<A, RPCError<Types<R>>>> + Send + use<A, R, P> {
+        let (batch, bytes, sent) = (self.batch.clone(), body.len(), R::now());
+        let reply = self.call(&self.shared.bulk, method, body, batch::timeout_for(bytes) + more_time);
+        let in_transit = self.shared.contacts.send(bytes);
+        async move {
+            let reply = reply.await;
+            drop(in_transit);
+            batch.observe(bytes, reply.is_ok().then(|| R::now().since(sent)));
+            reply
+        }
+    }
+
+    async fn ask<T, A>(&self, method: Method, request: &T, timeout: Duration) -> Result<A, RPCError<Types<R>>>
     where
         T: Serialize + Sync,
         A: DeserializeOwned,
     {
-        self.call(method, wire::request(self.id, request), option.soft_ttl()).await
+        self.call(&self.shared.urgent, method, wire::request(self.id, request), timeout).await
     }
 }
 
@@ -129,25 +181,29 @@ impl<R: Runtime, P: PeerCalls> RaftNetworkV2<Types<R>> for Peer<R, P> {
     async fn append_entries(
         &mut self,
         append: AppendEntriesRequest<Types<R>>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types<R>>, RPCError<Types<R>>> {
-        self.append(append, &option).await
+        self.append(append).await
     }
 
-    fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> Appending<'s, R>
+    fn stream_append<'s, S>(&'s mut self, input: S, _option: RPCOption) -> Appending<'s, R>
     where
         S: Stream<Item = AppendEntriesRequest<Types<R>>> + OptionalSend + Unpin + 'static,
     {
-        let replies: AppendReplies<'s, R> = Box::pin(append::stream(self, input, option));
+        let peer = &*self;
+        let replies: AppendReplies<'s, R> = match peer.is_for_heartbeats {
+            true => Box::pin(input.then(move |request| peer.heartbeat(request))),
+            false => Box::pin(append::stream(peer, input)),
+        };
         Box::pin(async move { Ok(replies) })
     }
 
-    async fn vote(&mut self, ask: VoteRequest<Types<R>>, option: RPCOption) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
-        self.ask(method::VOTE, &ask, &option).await
-    }
-
-    async fn pre_vote(&mut self, ask: VoteRequest<Types<R>>, option: RPCOption) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
-        self.ask(method::PRE_VOTE, &ask, &option).await
+    async fn vote(&mut self, ask: VoteRequest<Types<R>>, _option: RPCOption) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
+        let (reply, term) = (self.ask(method::VOTE, &ask, config::VOTE_TIMEOUT).await?, ask.vote.leader_id.term);
+        let mut shared = self.shared.shared_entries.lock().expect("no panic while held");
+        shared.retain(|(of, _), _| *of >= term);
+        shared.extend(matching::shared_entry::<R>(&ask, &reply).map(|entry| ((term, self.id), entry)));
+        Ok(reply)
     }
 
     async fn full_snapshot(
@@ -168,10 +224,10 @@ impl<R: Runtime, P: PeerCalls> RaftNetworkV2<Types<R>> for Peer<R, P> {
     async fn transfer_leader(
         &mut self,
         ask: TransferLeaderRequest<Types<R>>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types<R>>, RPCError<Types<R>>> {
         // Here, because openraft also hands over by itself, when its leader has lost its vote.
-        self.recent_proof.revoke();
-        self.ask(method::TRANSFER, &ask, &option).await
+        self.shared.recent_proof.revoke();
+        self.ask(method::TRANSFER, &ask, config::HEARTBEAT_TIMEOUT).await
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Where a server is now, if that is known better than from the configuration.
 pub type AddressBook = Arc<dyn Fn(NodeId) -> Option<SocketAddr> + Send + Sync>;
 
-/// The way to other servers over a pool of connections, which may carry other calls too.
+/// The way to other servers over a pool of connections of its own.
 ///
 /// A server is its id and not its address: when all of a cluster come back with new addresses, the configuration still
 /// has the old ones, and to correct it they must first elect.
@@ -22,9 +22,9 @@ pub struct RpcPeers<R: Runtime> {
 }
 
 impl<R: Runtime> RpcPeers<R> {
-    /// Calls through `pool`, each server where `whereabouts` finds it, else where the configuration says.
+    /// Calls through a sibling of `pool`, each server where `whereabouts` finds it, else where the configuration says.
     pub fn new(pool: RpcPool<R>, whereabouts: AddressBook) -> RpcPeers<R> {
-        RpcPeers { pool, whereabouts }
+        RpcPeers { pool: pool.sibling(), whereabouts }
     }
 }
 
@@ -42,5 +42,13 @@ impl<R: Runtime> PeerCalls for RpcPeers<R> {
             CallError::Unknown(_) => PeerError::Silent(error.to_string()),
             CallError::Refused(text) => PeerError::Refused(text),
         })
+    }
+
+    fn connect(&self, id: NodeId, known: SocketAddr) {
+        self.pool.connect((self.whereabouts)(id).unwrap_or(known));
+    }
+
+    fn urgent(&self) -> RpcPeers<R> {
+        RpcPeers::new(self.pool.clone(), self.whereabouts.clone())
     }
 }

@@ -13,12 +13,8 @@ use openraft::raft::SnapshotResponse;
 use std::io;
 use std::time::Duration;
 
-/// Bytes of one part.
-const PART_BYTES: u64 = 256 * 1024;
-/// How long a part may take.
-const PART_PATIENCE: Duration = Duration::from_secs(5);
-/// How long the last part may take: the receiver checks and installs all of it.
-const LAST_PATIENCE: Duration = Duration::from_secs(60);
+/// What the last part may take more than others: the receiver checks and installs all of it.
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl<R: Runtime, P: PeerCalls> Peer<R, P> {
     /// Sends all of a snapshot. After an error openraft begins again, with the newest snapshot: if that is the same
@@ -31,18 +27,18 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         let SnapshotFile { name, bytes, sum, .. } = snapshot.snapshot;
         let offer = SnapshotOffer::<R> { last: snapshot.meta.last_log_id, bytes, sum };
         // It may have been replaced by a newer one and removed meanwhile: not this server's end, only of this attempt.
-        let file = self.disk.open(&name).map_err(|e| unreadable::<R>(&name, &e))?;
+        let file = self.shared.disk.open(&name).map_err(|e| unreadable::<R>(&name, &e))?;
         let mut offset = 0;
         let mut length = 0;
         loop {
             let part = read_part(&file, offset, length).map_err(|e| unreadable::<R>(&name, &e))?;
-            let patience = if offset + length == bytes { LAST_PATIENCE } else { PART_PATIENCE };
+            let install = if offset + length == bytes { INSTALL_TIMEOUT } else { Duration::ZERO };
             let part = SnapshotPart::<R> { vote, offer: offer.clone(), offset, sum: crc32fast::hash(&part), bytes: part };
-            match self.call(method::SNAPSHOT, wire::request(self.id, &part), patience).await? {
+            match self.send_batch(method::SNAPSHOT, wire::request(self.id, &part), install).await? {
                 PartReply::<R>::Settled(vote) => return Ok(SnapshotResponse::new(vote)),
                 PartReply::<R>::Wants(wanted) if wanted < bytes => {
                     offset = wanted;
-                    length = bound("snapshot-part", PART_BYTES, 2_048).min(bytes - wanted);
+                    length = bound("snapshot-part", self.batch.bytes() as u64, 2_048).min(bytes - wanted);
                     reached("snapshot-part", offset > 0);
                 }
                 PartReply::<R>::Wants(wanted) => {

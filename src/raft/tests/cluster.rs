@@ -10,6 +10,7 @@ use crate::runtime::tokio::Tokio;
 use crate::runtime::{Elapsed, timeout};
 use crate::state::{Command, Condition, KvCommand, Reply};
 use bytes::Bytes;
+use openraft::rt::watch::WatchReceiver as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -242,7 +243,9 @@ impl Cluster {
         let leader = self.leader().await;
         let index = self.raft(leader).view().index;
         for node in self.nodes.values() {
-            timeout::<Tokio, _>(SOON, node.raft.applied(index)).await.expect("every server catches up").unwrap();
+            let applied = timeout::<Tokio, _>(SOON, node.raft.applied(index)).await;
+            let metrics = || self.nodes.values().map(|node| node.raft.0.core.metrics().borrow_watched().to_string()).collect::<Vec<_>>();
+            applied.unwrap_or_else(|_| panic!("a server does not catch up: {:#?}", metrics())).unwrap();
         }
         index
     }

@@ -88,7 +88,11 @@ pub async fn connections_of_an_address_are_bounded<R: Runtime>(host: IpAddr) {
 
 /// A request's own patience ends it on the server even if its caller never says that it gave up.
 pub async fn expired_work_is_dropped_without_being_told<R: Runtime>(host: IpAddr) {
-    let server = Server::<R>::start(host, RpcLimits { silence: Duration::from_millis(60), ..RpcLimits::default() }).await;
+    let server = Server::<R>::start(
+        host,
+        RpcLimits { silence: Duration::from_millis(60), overtime: Duration::from_millis(30), ..RpcLimits::default() },
+    )
+    .await;
     let mut wire = met::<R>(server.addr).await;
     wire.send(&Frame { kind: FrameKind::Request, method: GATED, id: 1, patience: 30, body: Bytes::new() }).await.expect("the server reads");
     soon::<R, _>("the call begun", server.handler.until(|c| c.begun == 1)).await;

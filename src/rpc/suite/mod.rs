@@ -6,6 +6,7 @@
 mod calls;
 mod faults;
 mod hostile;
+mod progress;
 
 pub use calls::{
     a_reply_beyond_the_limit_is_refused_in_its_stead, a_wait_does_not_hold_back_other_calls, handlers_in_flight_are_bounded,
@@ -22,12 +23,16 @@ pub use hostile::{
     another_datacenter_is_refused, connections_of_an_address_are_bounded, expired_work_is_dropped_without_being_told,
     garbage_closes_its_connection_and_no_other,
 };
+pub use progress::{
+    a_living_peer_gets_overtime, a_request_on_its_way_is_answered_with_signs_of_life, a_server_tells_when_it_is_cut_off,
+    a_short_silence_fails_only_calls_that_can_go_elsewhere, a_small_call_passes_large_ones, a_stopping_server_tells_which_calls_it_began,
+};
 
 use super::frame::{Frame, FrameKind};
 use super::wire::FrameStream;
-use super::{CallError, Caller, Counters, Handler, Hello, Method, PeerRole, RpcLimits, RpcPool, serve};
+use super::{CallError, Caller, Counters, Handler, Hello, Method, PeerRole, RpcLimits, RpcPool, ServerStatus, serve};
 use crate::model::{Datacenter, NodeName};
-use crate::runtime::{Runtime, TcpListener, sleep, timeout};
+use crate::runtime::{Runtime, TcpListener, sleep, timeout, watch};
 use bytes::Bytes;
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
@@ -62,6 +67,12 @@ pub async fn every_law<R: Runtime>(host: IpAddr) {
     a_connection_that_says_nothing_is_closed::<R>(host).await;
     connections_of_an_address_are_bounded::<R>(host).await;
     expired_work_is_dropped_without_being_told::<R>(host).await;
+    a_small_call_passes_large_ones::<R>(host).await;
+    a_request_on_its_way_is_answered_with_signs_of_life::<R>(host).await;
+    a_living_peer_gets_overtime::<R>(host).await;
+    a_short_silence_fails_only_calls_that_can_go_elsewhere::<R>(host).await;
+    a_server_tells_when_it_is_cut_off::<R>(host).await;
+    a_stopping_server_tells_which_calls_it_began::<R>(host).await;
 }
 
 /// Replies with the body.
@@ -77,10 +88,16 @@ const SWELL: Method = Method(4);
 #[derive(Clone, Default)]
 struct Watched(Arc<Seen>);
 
-#[derive(Default)]
 struct Seen {
     counts: Mutex<Counts>,
     changed: Notify,
+    status: watch::Sender<ServerStatus>,
+}
+
+impl Default for Seen {
+    fn default() -> Seen {
+        Seen { counts: Mutex::default(), changed: Notify::new(), status: watch::channel(ServerStatus::Serving).0 }
+    }
 }
 
 #[derive(Default, Clone, Copy)]
@@ -144,6 +161,10 @@ impl Handler for Watched {
             REFUSE => Err(String::from_utf8_lossy(&body).into_owned()),
             Method(unknown) => Err(format!("no method {unknown}")),
         }
+    }
+
+    fn status(&self) -> watch::Receiver<ServerStatus> {
+        self.0.status.subscribe()
     }
 }
 

@@ -3,8 +3,9 @@
 use super::{BrokenPromise, MILLISECOND, WanCall, WanHistory, WanOp, WanTrouble};
 use std::collections::BTreeMap;
 
-/// The first request to find a datacenter away.
-const FIRST_MILLIS: u64 = 1_200;
+/// The first request to find a datacenter away. It cannot be much less, since packets that are held for 2 s fail no
+/// write.
+const FIRST_MILLIS: u64 = 3_000;
 /// Later ones: the ways from the user to a server and back.
 const LATER_MILLIS: u64 = 25;
 /// The longest round trip, and what one frozen server may add.

@@ -1,6 +1,6 @@
 //! What the two kernels know of a connection.
 
-use crate::world::Who;
+use crate::world::{Congestion, Who};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -86,6 +86,8 @@ pub struct Side {
     pub backoff: Option<Duration>,
     /// Latest arrival of anything sent: a stream stays in order.
     pub latest_arrival: u64,
+    /// What it may have in flight over a link.
+    pub congestion: Congestion,
 }
 
 impl Side {
@@ -105,6 +107,7 @@ impl Side {
             stalled: VecDeque::new(),
             backoff: None,
             latest_arrival: 0,
+            congestion: Congestion::default(),
         }
     }
 }

@@ -41,8 +41,22 @@ fn fly(w: &mut World, id: ConnectionId, from: SideOf, segment: Segment) {
     let (at, port) = (side.latest_arrival, connection.side(SideOf::Acceptor).addr.port());
     if let Segment::Content(bytes, _) = &segment {
         crate::drawing::message(w, (me, peer), port, bytes.len(), Some(at));
+        if w.weather.link(me, peer).is_some() {
+            w.schedule(at + w.weather.distance(peer, me), Event::Acknowledgement { id, side: from, bytes: bytes.len() });
+        }
     }
     w.schedule(at, Event::Segment { id, side: from.other(), segment });
+}
+
+/// `bytes` of a side are no longer in flight: its congestion window has room again.
+pub(crate) fn widen(w: &mut World, id: ConnectionId, side: SideOf, bytes: usize) {
+    let now = w.now();
+    let Some((me, peer)) = w.connections.find(id).map(|c| c.way(side)) else { return };
+    let (Some(link), Some(connection)) = (w.weather.link(me, peer), w.connections.find(id)) else { return };
+    let side = connection.side(side);
+    side.congestion.acknowledged(now, &link, bytes);
+    let writer = side.writer.take();
+    w.wake_any(writer);
 }
 
 fn stall(w: &mut World, id: ConnectionId, from: SideOf, segment: Segment) {

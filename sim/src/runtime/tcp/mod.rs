@@ -12,4 +12,4 @@ pub use dial::connect;
 pub use listener::{Listener, Listening};
 pub use stream::Stream;
 
-pub(crate) use flow::{arrive, kill_process, lose_power, reset_all, retransmit};
+pub(crate) use flow::{arrive, kill_process, lose_power, reset_all, retransmit, widen};

@@ -14,6 +14,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Longest content of one segment event.
 const LONGEST_SEGMENT: usize = 64 * 1024;
+/// The same over a link, where connections take turns.
+const LINK_SEGMENT: usize = 8 * 1024;
 
 /// A connected stream. Dropping it closes the side.
 #[derive(Debug)]
@@ -81,8 +83,9 @@ impl Stream {
     }
 
     fn write(&self, w: &mut World, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let most =
-            w.weather_now().short_transfer(self.who, self.peer_host).unwrap_or(LONGEST_SEGMENT).min(LONGEST_SEGMENT).min(bytes.len());
+        let (now, link) = (w.now(), w.weather.link(self.who, self.peer_host));
+        let segment = if link.is_some() { LINK_SEGMENT } else { LONGEST_SEGMENT };
+        let most = w.weather_now().short_transfer(self.who, self.peer_host).unwrap_or(segment).min(bytes.len());
         let room = self.with_side(w, |side| {
             if let Some(kind) = side.broken {
                 return Poll::Ready(Err(kind.into()));
@@ -91,6 +94,7 @@ impl Stream {
                 return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
             }
             let room = WINDOW.saturating_sub(side.outstanding).min(most);
+            let room = link.map_or(room, |link| side.congestion.send(now, &link, room));
             if room == 0 && most > 0 {
                 side.writer = Some(cx.waker().clone());
                 return Poll::Pending;

@@ -1,4 +1,5 @@
-use super::super::{Peer, PeerCalls, PeerError};
+use super::super::matching::shared_entry;
+use super::super::{Peer, PeerCalls, PeerError, SharedByPeers};
 use super::{Appended, stream};
 use crate::model::NodeId;
 use crate::raft::tests::folder::TestFolder;
@@ -9,8 +10,7 @@ use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
 use bytes::Bytes;
 use futures_util::Stream;
-use openraft::network::RPCOption;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -70,7 +70,17 @@ impl Bench {
     fn new() -> Bench {
         let (follower, folder) = (Follower::default(), TestFolder::new());
         let addr = SocketAddr::from(([127, 0, 0, 1], 1));
-        let peer = Peer { id: NodeId::from(2), addr, peers: follower.clone(), disk: folder.disk(), recent_proof: Default::default() };
+        let shared = Arc::new(SharedByPeers {
+            bulk: follower.clone(),
+            urgent: follower.clone(),
+            disk: folder.disk(),
+            recent_proof: Arc::default(),
+            contacts: Arc::default(),
+            leadership: crate::runtime::watch::channel(crate::raft::Leadership::UNKNOWN).1,
+            heartbeat_interval: Duration::from_millis(75),
+            shared_entries: Mutex::default(),
+        });
+        let peer = Peer { id: NodeId::from(2), addr, shared, batch: Arc::default(), matching: Arc::default(), is_for_heartbeats: false };
         Bench { follower, peer, _folder: folder }
     }
 
@@ -78,7 +88,7 @@ impl Bench {
     fn send(&self, requests: Vec<Request>) -> Pin<Box<dyn Stream<Item = Appended<Tokio>> + Send + '_>> {
         use futures_util::StreamExt;
         let input = Box::pin(futures_util::stream::iter(requests).chain(futures_util::stream::pending()));
-        Box::pin(stream(&self.peer, input, RPCOption::new(Duration::from_millis(75))))
+        Box::pin(stream(&self.peer, input))
     }
 }
 
@@ -185,4 +195,37 @@ fn lingering_news_of_a_commit_goes_with_the_next_entries_or_alone() {
             assert_eq!(asked, [count]);
         }
     });
+}
+
+#[test]
+fn a_new_leader_asks_for_the_committed_entry_and_sends_nothing_that_the_follower_holds() {
+    let bench = Bench::new();
+    let step = |prev, count| bench.send(vec![Request { leader_commit: Some(id(100)), ..request(prev, count) }]);
+    let sent =
+        || bench.follower.0.lock().unwrap().iter().map(|(it, _)| (it.prev_log_id.unwrap().index(), it.entries.len())).collect::<Vec<_>>();
+    let mut replies = step(48, 10);
+    assert!(poll(&mut replies).is_pending());
+    assert_eq!(sent(), [(100, 0)]);
+    bench.follower.answer(0, AppendEntriesResponse::Success);
+    // Only what it builds on: more would count as contact, and renew the lease.
+    assert_eq!(matched(poll(&mut replies)), 48);
+    assert_eq!((matched(poll(&mut step(88, 14))), sent()), (88, vec![]));
+    let mut replies = step(88, 14);
+    assert!(poll(&mut replies).is_pending());
+    assert_eq!(sent(), [(100, 2)]);
+    bench.follower.answer(0, AppendEntriesResponse::Success);
+    assert_eq!(matched(poll(&mut replies)), 102);
+}
+
+#[test]
+fn the_first_question_is_for_the_entry_that_this_terms_election_showed_in_both_logs() {
+    let (ours, of_term) = (request(48, 10), |term, index| Some(LogId::<Tokio>::new_term_index(term, index)));
+    let shared = |theirs| shared_entry::<Tokio>(&VoteRequest::new(ours.vote, of_term(3, 90)), &VoteResponse::new(ours.vote, theirs, true));
+    assert_eq!([of_term(3, 80), of_term(3, 95), of_term(2, 80), None].map(shared), [of_term(3, 80), of_term(3, 90), None, None]);
+    for (age, asked) in [(0, 80), (1, 48)] {
+        let bench = Bench::new();
+        bench.peer.shared.shared_entries.lock().unwrap().insert((ours.vote.leader_id.term - age, bench.peer.id), id(80));
+        assert!(poll(&mut bench.send(vec![Request { leader_commit: None, ..ours.clone() }])).is_pending());
+        assert_eq!(bench.follower.0.lock().unwrap()[0].0.prev_log_id, Some(id(asked)));
+    }
 }

@@ -1,0 +1,120 @@
+//! When each follower last answered a heartbeat of this leader.
+//!
+//! openraft knows when the last answered heartbeat was *sent*, which is what a lease needs. That is one to two round
+//! trips ago even when all is well, so it cannot tell a distant follower from a lost one. Nothing here bears on safety.
+
+use crate::model::{Instant, NodeId, VoterSets};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+/// A later reply may have lain in a socket while this process stood still, and counts as of then.
+const MAX_REPLY_AGE: Duration = Duration::from_secs(2);
+
+/// Times are those of [`boot_time`](crate::runtime::Runtime::boot_time).
+#[derive(Debug, Default)]
+pub(super) struct Contacts {
+    term: Mutex<TermContacts>,
+    /// Bytes of entries and snapshots that followers have not confirmed yet.
+    in_transit: AtomicUsize,
+}
+
+/// Counts bytes as in transit until it is dropped.
+pub(super) struct InTransit(Arc<Contacts>, usize);
+
+impl Drop for InTransit {
+    fn drop(&mut self) {
+        self.0.in_transit.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
+/// The contacts of one term.
+#[derive(Debug, Default)]
+pub(super) struct TermContacts {
+    term: u64,
+    /// When this server was first seen to lead in it.
+    pub(super) since: Instant,
+    /// How long its election took, which tells how slow links and disks are.
+    pub(super) election_took: Duration,
+    /// The term and the start of its last campaign.
+    campaigned: Option<(u64, Instant)>,
+    pub(super) followers: BTreeMap<NodeId, Contact>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Contact {
+    pub(super) at: Instant,
+    /// The shortest since it was last taken.
+    pub(super) min_round_trip: Option<Duration>,
+    pub(super) round_trip: Duration,
+}
+
+impl Contacts {
+    /// The contacts of `term`, in which this server leads, or of a later one.
+    pub(super) fn of(&self, term: u64, now: Instant) -> MutexGuard<'_, TermContacts> {
+        let mut contacts = self.term.lock().expect("no panic while held");
+        if term > contacts.term {
+            let election_took =
+                contacts.campaigned.filter(|(of, _)| *of == term).map_or(contacts.election_took, |(_, began)| now.since(began));
+            *contacts = TermContacts { term, since: now, election_took, ..TermContacts::default() };
+        }
+        contacts
+    }
+
+    /// A batch of `bytes` leaves for a follower.
+    pub(super) fn send(self: &Arc<Contacts>, bytes: usize) -> InTransit {
+        self.in_transit.fetch_add(bytes, Ordering::Relaxed);
+        InTransit(self.clone(), bytes)
+    }
+
+    pub(super) fn bytes_in_transit(&self) -> usize {
+        self.in_transit.load(Ordering::Relaxed)
+    }
+
+    /// This server begins a campaign.
+    pub(super) fn campaigns(&self, term: u64, now: Instant) {
+        self.term.lock().expect("no panic while held").campaigned = Some((term, now));
+    }
+
+    /// A follower has answered a heartbeat of `term`.
+    pub(super) fn answered(&self, term: u64, follower: NodeId, (sent, now): (Instant, Instant)) {
+        let mut contacts = self.of(term, now);
+        if contacts.term == term {
+            let (at, round_trip) = (now.min(sent + MAX_REPLY_AGE), now.since(sent));
+            let known = contacts.followers.entry(follower).or_insert(Contact { at, min_round_trip: None, round_trip });
+            let min_round_trip = Some(known.min_round_trip.map_or(round_trip, |min| min.min(round_trip)));
+            *known = Contact { at: at.max(known.at), min_round_trip, round_trip };
+        }
+    }
+}
+
+impl TermContacts {
+    /// The latest time since which a majority has answered. The leader itself counts as of `now`.
+    pub(super) fn of_quorum(&self, leader: NodeId, voters: &VoterSets, now: Instant) -> Option<Instant> {
+        let has_answered = |id, since| id == leader || self.followers.get(&id).is_some_and(|contact| contact.at >= since);
+        let times = self.followers.values().map(|contact| contact.at).chain([now]);
+        times.filter(|since| voters.has_majority(|id| has_answered(id, *since))).max()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Contacts, Instant, NodeId, VoterSets};
+
+    #[test]
+    fn a_quorum_was_heard_when_its_slowest_member_answered_in_this_term() {
+        let (contacts, at) = (Contacts::default(), |millis: u64| Instant::from_nanos(millis * 1_000_000));
+        let quorum = |term, servers| {
+            let voters = VoterSets::uniform((1..=servers).map(NodeId::from).collect());
+            contacts.of(term, at(9_000)).of_quorum(NodeId::from(1), &voters, at(9_000))
+        };
+        contacts.answered(1, NodeId::from(2), (at(100), at(600)));
+        assert_eq!([1, 3, 5].map(|servers| quorum(1, servers)), [Some(at(9_000)), Some(at(600)), None]);
+        contacts.answered(1, NodeId::from(3), (at(100), at(8_000)));
+        assert_eq!([3, 5].map(|servers| quorum(1, servers)), [Some(at(2_100)), Some(at(600))], "a very late reply is old news");
+        assert_eq!(quorum(2, 3), None);
+        contacts.answered(1, NodeId::from(2), (at(8_500), at(8_600)));
+        assert_eq!(quorum(2, 3), None, "a reply to an earlier term");
+    }
+}

@@ -1,0 +1,47 @@
+//! How old a follower's log is: what `X-Consul-Lastcontact` tells, and what `max_stale` is held against.
+//!
+//! Heartbeats have a connection of their own, so they may arrive while entries do not. A message of the leader
+//! therefore counts only when this server holds all that was committed by then.
+
+use crate::model::{Index, Instant};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Times are those of [`boot_time`](crate::runtime::Runtime::boot_time).
+#[derive(Debug, Default)]
+pub(super) struct LogCurrency {
+    /// When the last message that counts came, in nanoseconds; 0 is never.
+    pub(super) as_of: AtomicU64,
+    /// The oldest message that does not count yet, and the index that it called committed.
+    awaited: Mutex<Option<(Instant, Index)>>,
+}
+
+impl LogCurrency {
+    /// This server holds the leader's log up to `held`, and has just heard that `committed` is committed.
+    pub(super) fn note(&self, now: Instant, held: Index, committed: Option<Index>) {
+        let mut awaited = self.awaited.lock().expect("no panic while held");
+        let mut reached = awaited.take_if(|(_, index)| *index <= held).map(|(at, _)| at);
+        match committed {
+            Some(committed) if committed <= held => (reached, *awaited) = (Some(now), None),
+            Some(committed) => _ = awaited.get_or_insert((now, committed)),
+            None => {}
+        }
+        reached.inspect(|at| self.as_of.store(at.as_nanos().max(1), Ordering::Relaxed));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Instant, LogCurrency, Ordering};
+
+    #[test]
+    fn a_follower_that_lags_is_as_old_as_the_last_commit_that_it_has_reached() {
+        let currency = LogCurrency::default();
+        let note = |(now, held, committed)| {
+            currency.note(Instant::from_nanos(now), held, committed);
+            currency.as_of.load(Ordering::Relaxed)
+        };
+        let heard = [(1, 0, None), (2, 5, Some(5)), (3, 5, Some(8)), (4, 5, Some(9)), (5, 8, Some(12)), (6, 12, Some(12))];
+        assert_eq!(heard.map(note), [0, 2, 2, 2, 3, 6]);
+    }
+}

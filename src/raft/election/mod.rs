@@ -1,0 +1,129 @@
+//! Elections: when this server campaigns, and whom it may vote for.
+//!
+//! openraft has one timer for a follower's promise, the election timeout and the time that it waits for a vote. A value
+//! that fails over within a second cannot wait for a distant voter or a slow disk. So openraft's timers are set far out
+//! (`config`), and the promise, the timeout and the pre-vote (Ongaro's dissertation, section 9.6) are kept here. Terms,
+//! votes and the comparison of logs stay with openraft.
+//!
+//! The promise is what a leader's lease rests on, so the order of things matters. [`ElectionTimer`] is under a lock. An
+//! append renews the promise under it before openraft sees the append. A vote or a campaign checks the promise under
+//! it, and holds it until openraft has seen the vote. So openraft never gets a vote within a promise after an append.
+
+mod campaign;
+mod timer;
+
+pub(super) use campaign::campaign_when_due;
+pub(super) use timer::ElectionTimer;
+
+use super::handle::Raft;
+use super::types::{LogId, Types, Vote};
+use super::wire;
+use crate::model::{NodeId, VoterSets};
+use crate::runtime::{Runtime, timeout};
+use openraft::ServerState;
+use openraft::errors::{Fatal, RaftError};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::rt::watch::WatchReceiver as _;
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// How long the reply to a heartbeat waits for openraft, which first syncs all earlier entries.
+const MAX_HEARTBEAT_DELAY: Duration = Duration::from_millis(40);
+
+/// What openraft knows that matters to an election.
+struct Candidacy<R: Runtime> {
+    vote: Vote<R>,
+    last_log_id: Option<LogId<R>>,
+    leads: bool,
+    may_campaign: bool,
+    voters: VoterSets,
+    addresses: Vec<(NodeId, std::net::SocketAddr)>,
+}
+
+impl<R: Runtime> Raft<R> {
+    /// Promises the leader of `vote` to elect nobody else, unless it is deposed. Returns the timer's epoch.
+    pub(super) async fn promise(&self, vote: &Vote<R>) -> Option<u64> {
+        if *vote < self.0.core.server_metrics().borrow_watched().vote {
+            return None;
+        }
+        let mut timer = self.0.election.lock().await;
+        let now = R::boot_time();
+        self.0.leader_seen.store(now.as_nanos().max(1), Ordering::Relaxed);
+        Some(timer.heard(now, vote))
+    }
+
+    /// Hands an append to openraft. A heartbeat does not wait for the disk if all that its reply says is durable
+    /// already.
+    pub(super) async fn follow_append(
+        &self,
+        append: AppendEntriesRequest<Types<R>>,
+    ) -> Result<AppendEntriesResponse<Types<R>>, RaftError<Types<R>>> {
+        let (vote, last, is_heartbeat) = (append.vote, wire::last_of::<R>(&append), append.entries.is_empty());
+        let committed = append.leader_commit.map(|id| id.index());
+        let epoch = self.promise(&vote).await;
+        let mut reply = pin!(self.0.core.append_entries(append));
+        let reply = match epoch.filter(|_| is_heartbeat) {
+            None => reply.await,
+            Some(epoch) => match timeout::<R, _>(MAX_HEARTBEAT_DELAY, &mut reply).await {
+                Ok(reply) => reply,
+                Err(_) if self.has_confirmed(epoch, &vote, last).await => return Ok(AppendEntriesResponse::Success),
+                Err(_) => reply.await,
+            },
+        }?;
+        if let (AppendEntriesResponse::Success, Some(epoch)) = (&reply, epoch) {
+            let held = self.0.election.lock().await.confirm(epoch, last);
+            self.0.currency.note(R::boot_time(), held.map_or(0, |id| id.index()), committed);
+        }
+        Ok(reply)
+    }
+
+    async fn has_confirmed(&self, epoch: u64, vote: &Vote<R>, last: Option<LogId<R>>) -> bool {
+        // The target of a leadership transfer campaigns inside openraft, without the lock.
+        self.0.election.lock().await.has_confirmed(epoch, last) && self.0.core.server_metrics().borrow_watched().vote == *vote
+    }
+
+    /// Answers a request for a vote.
+    pub(super) async fn cast_vote(&self, ask: VoteRequest<Types<R>>) -> Result<VoteResponse<Types<R>>, RaftError<Types<R>>> {
+        let mut timer = self.0.election.lock().await;
+        if !ask.leadership_transfer && (timer.has_promised(R::boot_time()) || self.hears_quorum()) {
+            let vote = self.0.core.server_metrics().borrow_watched().vote;
+            return Ok(VoteResponse::new(vote, self.0.core.data_metrics().borrow_watched().last_log, false));
+        }
+        timer.forget_leader();
+        let began = R::boot_time();
+        // The flag only switches off openraft's own promise, which is far longer than the one checked above.
+        let reply = self.0.core.vote(VoteRequest { leadership_transfer: true, ..ask }).await?;
+        if reply.vote_granted {
+            timer.voted(began, R::boot_time(), R::random());
+        }
+        Ok(reply)
+    }
+
+    /// Says whether this server would vote.
+    pub(super) async fn cast_pre_vote(&self, ask: VoteRequest<Types<R>>) -> Result<VoteResponse<Types<R>>, Fatal<Types<R>>> {
+        let own = self.candidacy().await?;
+        let is_eligible = !own.leads && ask.last_log_id >= own.last_log_id && ask.vote >= own.vote;
+        let outranks_asker = ask.last_log_id == own.last_log_id && self.0.id < ask.vote.leader_id.voted_for;
+        let is_granted = is_eligible && self.0.election.lock().await.grants_pre_vote(R::boot_time(), outranks_asker);
+        Ok(VoteResponse::new(own.vote, own.last_log_id, is_granted))
+    }
+
+    /// Asks openraft itself and not its metrics, which lag while it syncs a vote.
+    async fn candidacy(&self) -> Result<Candidacy<R>, Fatal<Types<R>>> {
+        let id = self.0.id;
+        self.look_at_core(move |state| {
+            let (effective, committed) = (state.membership_state.effective(), state.membership_state.committed());
+            Candidacy {
+                vote: *state.vote_ref(),
+                last_log_id: state.log_ids.last().copied(),
+                leads: state.server_state == ServerState::Leader,
+                // One whose removal is not committed yet may be the only server that can commit it.
+                may_campaign: effective.voter_ids().chain(committed.voter_ids()).any(|voter| voter == id),
+                voters: VoterSets::new(effective.membership().get_joint_config().clone()),
+                addresses: effective.membership().nodes().map(|(id, server)| (*id, server.addr)).collect(),
+            }
+        })
+        .await
+    }
+}

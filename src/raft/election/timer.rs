@@ -1,0 +1,255 @@
+//! A server's promise to its leader, and its election timeout. Times are those of
+//! [`boot_time`](crate::runtime::Runtime::boot_time).
+
+use crate::config::RaftTuning;
+use crate::model::{Instant, NodeId};
+use crate::raft::config;
+use crate::raft::types::{LogId, Vote};
+use crate::runtime::Runtime;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How often the time for an election doubles while none brings a leader.
+const MAX_DOUBLINGS: u32 = 5;
+/// The longest `fsync` of a vote that is taken for the disk's usual speed.
+const MAX_USUAL_FSYNC: Duration = Duration::from_secs(1);
+
+/// See the module's documentation.
+pub(in crate::raft) struct ElectionTimer<R: Runtime> {
+    tuning: RaftTuning,
+    /// Until when this server votes for nobody.
+    promised_until: Instant,
+    /// Until when an election in which it has voted is left undisturbed.
+    voting_until: Instant,
+    /// When it asks for pre-votes.
+    deadline: Instant,
+    /// The random part of the timeout.
+    spread: Duration,
+    /// Votes cast since a leader was last heard.
+    elections: u32,
+    round: Option<PreVoteRound>,
+    rounds: u64,
+    /// Whether it has let another candidate go first since it last heard a leader or voted.
+    has_yielded: bool,
+    /// The leader that it last heard, unless it may have voted since.
+    leader: Option<Vote<R>>,
+    /// Rises when `leader` changes.
+    epoch: u64,
+    /// How far openraft has told that leader that the log is durable.
+    confirmed: Option<Option<LogId<R>>>,
+}
+
+/// The pre-votes since the election timeout was first over.
+struct PreVoteRound {
+    since: Instant,
+    granted: BTreeSet<NodeId>,
+}
+
+impl<R: Runtime> ElectionTimer<R> {
+    pub(in crate::raft) fn new(tuning: RaftTuning, now: Instant, chance: u64) -> ElectionTimer<R> {
+        let mut timer = ElectionTimer {
+            tuning,
+            promised_until: Instant::ZERO,
+            voting_until: Instant::ZERO,
+            deadline: now,
+            spread: Duration::ZERO,
+            elections: 0,
+            round: None,
+            rounds: 0,
+            has_yielded: false,
+            leader: None,
+            epoch: 0,
+            confirmed: None,
+        };
+        timer.draw_spread(chance);
+        timer.restart(now);
+        timer
+    }
+
+    fn draw_spread(&mut self, chance: u64) {
+        let (min, max) = self.tuning.election_timeout();
+        self.spread = min + Duration::from_micros(chance % (max - min).as_micros() as u64);
+    }
+
+    fn postpone(&mut self, until: Instant) {
+        (self.deadline, self.round) = (until + self.spread, None);
+    }
+
+    /// Begins a whole timeout.
+    pub(in crate::raft) fn restart(&mut self, now: Instant) {
+        self.postpone(self.voting_until.max(now + config::lease(&self.tuning)));
+    }
+
+    /// Ends the timeout: the only voter waits for nobody.
+    pub(in crate::raft) fn expire(&mut self, now: Instant) {
+        self.deadline = now;
+    }
+
+    /// A message of the leader of `vote` has arrived. Returns the epoch.
+    pub(super) fn heard(&mut self, now: Instant, vote: &Vote<R>) -> u64 {
+        if self.leader != Some(*vote) {
+            self.forget_leader();
+            self.leader = Some(*vote);
+        }
+        (self.promised_until, self.voting_until) = (now + config::lease(&self.tuning), Instant::ZERO);
+        (self.elections, self.has_yielded) = (0, false);
+        self.restart(now);
+        self.epoch
+    }
+
+    pub(super) fn has_promised(&self, now: Instant) -> bool {
+        now <= self.promised_until
+    }
+
+    /// openraft is about to see something that may change its vote.
+    pub(in crate::raft) fn forget_leader(&mut self) {
+        (self.leader, self.confirmed) = (None, None);
+        self.epoch += 1;
+    }
+
+    /// openraft has accepted an append that arrived in `epoch`, and ends at `last`. Returns how much of that leader's
+    /// log this server is known to hold.
+    pub(super) fn confirm(&mut self, epoch: u64, last: Option<LogId<R>>) -> Option<LogId<R>> {
+        if epoch != self.epoch {
+            return last;
+        }
+        self.confirmed = self.confirmed.max(Some(last));
+        self.confirmed.flatten()
+    }
+
+    /// Whether openraft would accept a heartbeat that arrived in `epoch` and builds on `last`.
+    pub(super) fn has_confirmed(&self, epoch: u64, last: Option<LogId<R>>) -> bool {
+        epoch == self.epoch && self.confirmed >= Some(last)
+    }
+
+    /// This server has voted, for itself or another, and its disk took from `began` to `now` for that. The candidate's
+    /// and the voters' disks still have to sync before a leader is heard.
+    pub(super) fn voted(&mut self, began: Instant, now: Instant, chance: u64) {
+        let backoff = config::lease(&self.tuning) * (1 << self.elections.min(MAX_DOUBLINGS));
+        self.voting_until = now + backoff + now.since(began).min(MAX_USUAL_FSYNC) * 2;
+        (self.elections, self.has_yielded) = (self.elections + 1, false);
+        self.draw_spread(chance);
+        self.postpone(self.voting_until);
+    }
+
+    /// Whether to grant a pre-vote to a candidate whose log and term are good enough.
+    ///
+    /// On a long link several servers time out before any hears of the others, and would split the vote. So of two
+    /// whose requests cross, the one that is outranked yields. Both rules end soon, because the other may be unable to
+    /// win.
+    pub(super) fn grants_pre_vote(&mut self, now: Instant, outranks_asker: bool) -> bool {
+        let have_crossed = self.round.as_ref().is_some_and(|round| now.since(round.since) < self.tuning.max_round_trip() * 2);
+        if self.has_promised(now) || now < self.voting_until || have_crossed && outranks_asker {
+            return false;
+        }
+        let goes_first = outranks_asker && self.round.is_some();
+        if !goes_first && !std::mem::replace(&mut self.has_yielded, true) {
+            self.restart(now);
+        }
+        true
+    }
+
+    pub(super) fn time_left(&self, now: Instant) -> Duration {
+        self.deadline.since(now)
+    }
+
+    /// If the timeout is over, begins the next one. Returns the round in which to ask for pre-votes, if `may_ask`.
+    pub(super) fn time_out(&mut self, now: Instant, may_ask: bool, chance: u64) -> Option<u64> {
+        if now < self.deadline {
+            return None;
+        }
+        self.draw_spread(chance);
+        self.deadline = now + self.spread;
+        if !may_ask {
+            self.round = None;
+        } else if self.round.is_none() {
+            (self.round, self.rounds) = (Some(PreVoteRound { since: now, granted: BTreeSet::new() }), self.rounds + 1);
+        }
+        self.round.as_ref().map(|_| self.rounds)
+    }
+
+    /// Takes a voter's newest answer. Says whether it is a grant that counts.
+    pub(super) fn count(&mut self, round: u64, voter: NodeId, is_granted: bool) -> bool {
+        let Some(PreVoteRound { granted, .. }) = self.round.as_mut().filter(|_| round == self.rounds) else { return false };
+        granted.remove(&voter);
+        is_granted && granted.insert(voter)
+    }
+
+    /// Who would vote for this server, while it is asking.
+    pub(super) fn granted(&self) -> Option<&BTreeSet<NodeId>> {
+        self.round.as_ref().map(|round| &round.granted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ElectionTimer, Instant, LogId, NodeId, RaftTuning, Vote};
+    use crate::runtime::tokio::Tokio;
+    use std::time::Duration;
+
+    fn at(millis: u64) -> Instant {
+        Instant::from_nanos(millis * 1_000_000)
+    }
+
+    /// With the default timing and the shortest spread, 250 ms.
+    fn timer() -> ElectionTimer<Tokio> {
+        let tuning = RaftTuning { multiplier: 5, snapshot_threshold: 1, snapshot_interval: Duration::ZERO, trailing_logs: 0 };
+        ElectionTimer::new(tuning, at(0), 0)
+    }
+
+    fn leader(term: u64) -> Vote<Tokio> {
+        Vote::<Tokio>::new_committed(term, NodeId::from(1))
+    }
+
+    #[test]
+    fn a_leaders_message_is_a_promise_of_400_ms_and_voids_all_pre_votes() {
+        let mut timer = timer();
+        let round = timer.time_out(at(1_000), true, 0).unwrap();
+        timer.heard(at(1_100), &leader(1));
+        assert!(!timer.count(round, NodeId::from(2), true) && timer.granted().is_none());
+        assert!(timer.has_promised(at(1_500)) && !timer.grants_pre_vote(at(1_500), false) && !timer.has_promised(at(1_501)));
+        assert_eq!(timer.time_out(at(1_749), true, 0), None);
+        assert!(timer.time_out(at(1_750), true, 0).is_some_and(|later| later != round));
+        assert!(!timer.count(round, NodeId::from(2), true), "an answer from before the leader was heard");
+    }
+
+    #[test]
+    fn elections_back_off_and_allow_for_the_disk_until_a_leader_is_heard() {
+        let mut timer = timer();
+        let mut wait = |fsync: u64| {
+            timer.voted(at(0), at(fsync), 0);
+            timer.time_left(at(fsync)).as_millis() - 250
+        };
+        assert_eq!([0, 500, 0, 0, 0, 0, 30_000].map(&mut wait), [400, 1_800, 1_600, 3_200, 6_400, 12_800, 14_800]);
+        assert!(!timer.grants_pre_vote(at(44_000), false));
+        timer.heard(at(31_000), &leader(1));
+        assert_eq!(timer.time_left(at(31_000)), Duration::from_millis(650));
+    }
+
+    #[test]
+    fn of_two_whose_pre_votes_cross_one_goes_on_and_neither_blocks_the_other_for_long() {
+        let (mut first, mut second) = (timer(), timer());
+        assert!(first.time_out(at(700), true, 0).is_some() && second.time_out(at(710), true, 0).is_some());
+        assert!(!first.grants_pre_vote(at(960), true) && second.grants_pre_vote(at(950), false));
+        assert!(first.granted().is_some() && second.granted().is_none());
+        assert!(second.time_out(at(1_600), true, 0).is_some());
+        assert!(second.grants_pre_vote(at(1_650), false) && second.granted().is_some(), "it yields once");
+        assert!(first.grants_pre_vote(at(1_850), true) && first.granted().is_some(), "a slow dial must not make both yield");
+    }
+
+    #[test]
+    fn what_was_confirmed_counts_only_while_no_vote_and_no_other_leader_came_between() {
+        let (mut timer, entry) = (timer(), |index| Some(LogId::<Tokio>::new_term_index(1, index)));
+        let epoch = timer.heard(at(1), &leader(1));
+        assert!(!timer.has_confirmed(epoch, None));
+        timer.confirm(epoch, entry(5));
+        assert!(timer.has_confirmed(epoch, entry(5)) && !timer.has_confirmed(epoch, entry(6)));
+        timer.forget_leader();
+        let later = timer.heard(at(2), &leader(1));
+        timer.confirm(epoch, entry(5));
+        assert!(!timer.has_confirmed(epoch, entry(5)) && !timer.has_confirmed(later, entry(5)));
+        timer.confirm(later, entry(5));
+        timer.heard(at(3), &leader(2));
+        assert!(!timer.has_confirmed(later, entry(5)));
+    }
+}

@@ -1,0 +1,111 @@
+//! The task that sends a leader's heartbeats, has a leader without a quorum give way, and tells whether this server is
+//! cut off.
+
+use super::handle::{Raft, RaftInner};
+use super::leadership::{Leadership, RaftRole, is_leader_of_nobody};
+use crate::model::Instant;
+use crate::runtime::{Runtime, sleep};
+use openraft::rt::watch::WatchReceiver as _;
+use std::sync::Weak;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// A server that has not been in contact with a leader for so long is cut off. An election on a LAN is over by then.
+const CUT_OFF_AFTER: Duration = Duration::from_millis(1_500);
+/// So is one that hears the leader, and whose log is so far behind.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
+/// How often a follower looks whether it is cut off.
+const FOLLOWER_INTERVAL: Duration = Duration::from_millis(250);
+/// A leader gives way after so many heartbeats without a quorum. They are counted and not timed, so that a pause of the
+/// whole cluster costs no election.
+const MAX_UNANSWERED: u32 = 40;
+/// A leader whose removal is committed leads on for so many heartbeats, in which openraft hands over.
+const MAX_WHILE_REMOVED: u32 = 4;
+/// How often round trips are held against the limit.
+const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(30);
+
+/// What the task counts within one term.
+#[derive(Default)]
+struct TermCounts {
+    term: u64,
+    unanswered: u32,
+    while_removed: u32,
+    round_trips_due: Option<Instant>,
+}
+
+/// Runs until the log stops.
+pub(super) async fn keep_in_contact<R: Runtime>(inner: Weak<RaftInner<R>>) -> Option<()> {
+    let (mut leadership, mut metrics) = inner.upgrade().map(|inner| (inner.leadership.clone(), inner.core.server_metrics()))?;
+    let mut counts = TermCounts::default();
+    loop {
+        let (raft, now) = (Raft(inner.upgrade()?), *leadership.borrow_and_update());
+        let is_idle = now.is_us() && is_leader_of_nobody::<R>(&metrics.borrow_and_update());
+        let is_longer = |silence: Option<Duration>, limit| silence.is_none_or(|silence| silence > limit);
+        let is_cut_off = is_longer(raft.leader_silence(), CUT_OFF_AFTER) || is_longer(raft.last_contact(), STALLED_AFTER);
+        raft.0.cut_off.send_if_modified(|was| std::mem::replace(was, is_cut_off) != is_cut_off);
+        if now.role == RaftRole::Stopped {
+            return None;
+        } else if now.is_us() && !is_idle {
+            counts = if counts.term == now.term { counts } else { TermCounts { term: now.term, ..TermCounts::default() } };
+            raft.lead(now, &mut counts).await?;
+        }
+        let interval = if now.is_us() || is_cut_off { raft.0.tuning.heartbeat() } else { FOLLOWER_INTERVAL };
+        drop(raft);
+        tokio::select! {
+            biased;
+            changed = leadership.changed() => changed.ok()?,
+            _ = metrics.changed(), if is_idle => {}
+            () = async { sleep::<R>(interval).await }, if !is_idle => {}
+        }
+    }
+}
+
+impl<R: Runtime> Raft<R> {
+    /// What a leader does once in each heartbeat interval.
+    async fn lead(&self, leadership: Leadership, counts: &mut TermCounts) -> Option<()> {
+        self.0.core.trigger().heartbeat().await.ok()?;
+        self.warn_of_long_round_trips(leadership.term, &mut counts.round_trips_due);
+        self.step_down_if_removed(&mut counts.while_removed).await?;
+        let now = R::boot_time();
+        // What counts for stale reads when this server no longer leads.
+        self.quorum_contact(leadership.term, now).inspect(|at| _ = self.0.currency.as_of.fetch_max(at.as_nanos(), Ordering::Relaxed));
+        // A follower syncs a new leader's vote and first entry before it answers.
+        let is_starting = {
+            let contacts = self.0.contacts.of(leadership.term, now);
+            now.since(contacts.since) < contacts.election_took * 2
+        };
+        counts.unanswered = if is_starting || self.hears_quorum() { 0 } else { counts.unanswered + 1 };
+        if let Some(other) = self.successor(None).filter(|_| counts.unanswered >= MAX_UNANSWERED) {
+            tracing::warn!(term = leadership.term, "no quorum answers this leader's heartbeats: stepping down");
+            self.step_down(leadership, other).await.ok()?;
+        }
+        Some(())
+    }
+
+    /// openraft would wait one of its own heartbeat intervals for this, which are long.
+    async fn step_down_if_removed(&self, while_removed: &mut u32) -> Option<()> {
+        let (vote, committed) = {
+            let metrics = self.0.core.server_metrics();
+            let metrics = metrics.borrow_watched();
+            (metrics.vote, metrics.committed_membership_config.clone())
+        };
+        *while_removed = if committed.membership().get_node(&self.0.id).is_none() { *while_removed + 1 } else { 0 };
+        if let Some(log_id) = committed.log_id().filter(|_| *while_removed > MAX_WHILE_REMOVED) {
+            self.0.core.trigger().refresh_server_state(Some(vote), Some(log_id)).await.ok()?;
+        }
+        Some(())
+    }
+
+    fn warn_of_long_round_trips(&self, term: u64, due: &mut Option<Instant>) {
+        let now = R::boot_time();
+        if now < *due.get_or_insert(now + ROUND_TRIP_INTERVAL / 6) {
+            return;
+        }
+        *due = Some(now + ROUND_TRIP_INTERVAL);
+        for (id, contact) in &mut self.0.contacts.of(term, now).followers {
+            if let Some(advice) = contact.min_round_trip.take().and_then(|round_trip| self.0.tuning.advice_for(round_trip)) {
+                tracing::warn!(server = %id, "a follower is too far away: {advice}");
+            }
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! A heartbeat to one server.
+//!
+//! openraft sends the next heartbeat only when the last is answered, so over a long link a follower would hear its
+//! leader once in a round trip. Copies fill the gaps. Their replies renew no lease, and only count as contact.
+
+use super::append::Appended;
+use super::{Peer, PeerCalls};
+use crate::raft::config::HEARTBEAT_TIMEOUT;
+use crate::raft::types::Types;
+use crate::raft::{method, wire};
+use crate::runtime::{Runtime, timeout};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use std::pin::pin;
+
+impl<R: Runtime, P: PeerCalls> Peer<R, P> {
+    /// Sends a heartbeat, and copies of it until it is answered.
+    pub(super) async fn heartbeat(&self, request: AppendEntriesRequest<Types<R>>) -> Appended<R> {
+        let (term, body) = (request.vote.leader_id.term, wire::request(self.id, &request));
+        let send = || {
+            let (id, contacts, sent) = (self.id, self.shared.contacts.clone(), R::boot_time());
+            let reply = self.call(&self.shared.urgent, method::APPEND, body.clone(), HEARTBEAT_TIMEOUT);
+            async move {
+                let reply: AppendEntriesResponse<Types<R>> = reply.await?;
+                if !matches!(reply, AppendEntriesResponse::HigherVote(_)) {
+                    contacts.answered(term, id, (sent, R::boot_time()));
+                }
+                Ok(reply.into_stream_result(request.prev_log_id, request.prev_log_id))
+            }
+        };
+        let mut first = pin!(send());
+        loop {
+            if let Ok(reply) = timeout::<R, _>(self.shared.heartbeat_interval, &mut first).await {
+                return reply;
+            }
+            // Those of a leader that has stepped down would keep the followers from electing.
+            let leadership = *self.shared.leadership.borrow();
+            if leadership.is_us() && leadership.term == term {
+                drop(R::spawn(send()));
+            }
+        }
+    }
+}

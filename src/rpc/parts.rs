@@ -1,0 +1,248 @@
+//! Large bodies in parts, so that small frames pass them and the link's queue stays short.
+//!
+//! TCP fills whatever queue a link has, and everything else on that link then waits behind it, heartbeats too. So the
+//! receiver acknowledges each part, and the sender keeps only as much unacknowledged as adds little delay (the idea of
+//! LEDBAT, RFC 6817). The acknowledgements also show the sender that its peer is alive.
+
+use super::frame::{Frame, FrameError, FrameKind};
+use crate::model::Instant;
+use bytes::{Bytes, BytesMut};
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// The window of a new transfer, and the longest body that is sent whole: a quarter of a second at 1 Mbit/s.
+const MIN_WINDOW: usize = 32 << 10;
+const MAX_WINDOW: usize = 16 << 20;
+const MAX_PART: usize = 256 << 10;
+/// The delay that a transfer may add, beyond one round trip. That one is left to TCP's own slow start.
+const TARGET_DELAY: Duration = Duration::from_millis(150);
+/// The link time of what may be sent at once when a transfer resumes.
+const MAX_BURST: Duration = Duration::from_millis(250);
+/// After a longer pause the link may have changed.
+const RESTART_AFTER: Duration = Duration::from_secs(1);
+
+/// Whether `frame` is sent in parts to a peer that reads them.
+pub(super) fn is_large(frame: &Frame) -> bool {
+    frame.body.len() > MIN_WINDOW && ends_parts(frame.kind)
+}
+
+fn ends_parts(kind: FrameKind) -> bool {
+    matches!(kind, FrameKind::Request | FrameKind::Reply | FrameKind::Refusal)
+}
+
+/// Sends large frames one after the other. The last part of each has the frame's own kind.
+pub(super) struct PartSender {
+    frames: VecDeque<Frame>,
+    /// Whether parts of the first frame have been sent.
+    has_begun: bool,
+    bytes: usize,
+    /// When each unacknowledged part was sent, and its length.
+    unacknowledged: VecDeque<(Instant, usize)>,
+    in_flight: usize,
+    window: usize,
+    min_delay: Duration,
+    /// When the last acknowledgement came, and how long it took.
+    last: (Instant, Duration),
+}
+
+impl PartSender {
+    pub(super) fn new() -> PartSender {
+        let (frames, unacknowledged, last) = Default::default();
+        PartSender { frames, has_begun: false, bytes: 0, unacknowledged, in_flight: 0, window: MIN_WINDOW, min_delay: Duration::MAX, last }
+    }
+
+    pub(super) fn push(&mut self, frame: Frame) {
+        self.bytes += frame.body.len();
+        self.frames.push_back(frame);
+    }
+
+    /// The calls whose frames have not been sent to their end.
+    pub(super) fn unfinished(&self) -> impl Iterator<Item = u64> {
+        self.frames.iter().map(|frame| frame.id)
+    }
+
+    /// Bytes that wait behind the frame that is being sent.
+    pub(super) fn backlog(&self) -> usize {
+        self.bytes - self.frames.front().map_or(0, |frame| frame.body.len())
+    }
+
+    /// Since when the oldest part has been waiting for its acknowledgement.
+    pub(super) fn waits_since(&self) -> Option<Instant> {
+        self.unacknowledged.front().map(|(sent, _)| *sent)
+    }
+
+    /// Drops the frame of call `id`. If it was begun, the empty part that is returned tells the receiver.
+    pub(super) fn withdraw(&mut self, id: u64) -> Option<Frame> {
+        let at = self.frames.iter().position(|frame| frame.id == id)?;
+        self.bytes -= self.frames.remove(at)?.body.len();
+        (at == 0 && std::mem::take(&mut self.has_begun)).then(|| Frame::plain(FrameKind::Part, id, Bytes::new()))
+    }
+
+    /// The next part, if the window has room or `is_paced` is false.
+    pub(super) fn next(&mut self, now: impl FnOnce() -> Instant, is_paced: bool) -> Option<Frame> {
+        if self.frames.is_empty() || is_paced && self.in_flight >= self.window {
+            return None;
+        }
+        let now = now();
+        if self.unacknowledged.is_empty() && !self.has_begun {
+            self.resume(now);
+        }
+        let first = self.frames.front_mut()?;
+        let length = (self.window / 4).clamp(MIN_WINDOW / 2, MAX_PART);
+        // The receiver acknowledges a last part only if it knows that there were others.
+        self.has_begun = first.body.len() > length || !self.has_begun;
+        let part = match self.has_begun {
+            true => Frame::plain(FrameKind::Part, first.id, first.body.split_to(length.min(first.body.len() - 1))),
+            false => self.frames.pop_front()?,
+        };
+        self.bytes -= part.body.len();
+        self.in_flight += part.body.len();
+        self.unacknowledged.push_back((now, part.body.len()));
+        Some(part)
+    }
+
+    /// A whole window at once would queue at the link, where acknowledgements had spread it over a round trip.
+    fn resume(&mut self, now: Instant) {
+        let (at, delay) = self.last;
+        if now.since(at) > RESTART_AFTER {
+            (self.window, self.min_delay) = (MIN_WINDOW, Duration::MAX);
+        } else if delay > MAX_BURST {
+            self.window = ((self.window as u128 * MAX_BURST.as_micros() / delay.as_micros()) as usize).max(MIN_WINDOW);
+        }
+    }
+
+    /// The receiver has read the oldest unacknowledged part.
+    pub(super) fn acknowledged(&mut self, now: Instant) {
+        let Some((sent, length)) = self.unacknowledged.pop_front() else { return };
+        let delay = now.since(sent);
+        (self.min_delay, self.last) = (self.min_delay.min(delay), (now, delay));
+        if delay > self.min_delay * 2 + TARGET_DELAY {
+            self.window = self.window.saturating_sub(length / 2).max(MIN_WINDOW);
+        } else if !self.frames.is_empty() {
+            self.window = (self.window + length).min(MAX_WINDOW);
+        }
+        self.in_flight -= length;
+    }
+}
+
+/// Joins parts to the frames that they were cut from.
+#[derive(Default)]
+pub(super) struct PartReceiver {
+    begun: Option<(u64, BytesMut)>,
+}
+
+/// What a frame was to a [`PartReceiver`].
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Received {
+    /// The frame itself, or the one that it completes.
+    pub(super) whole: Option<Frame>,
+    /// Whether the sender waits for an acknowledgement.
+    pub(super) is_part: bool,
+}
+
+impl PartReceiver {
+    /// Whether a frame has arrived in part.
+    pub(super) fn has_begun(&self) -> bool {
+        self.begun.is_some()
+    }
+
+    /// Takes any frame. Joined bodies may have up to `limit` bytes.
+    pub(super) fn take(&mut self, frame: Frame, limit: usize) -> Result<Received, FrameError> {
+        let is_last = ends_parts(frame.kind) && self.begun.as_ref().is_some_and(|(id, _)| *id == frame.id);
+        if frame.kind != FrameKind::Part && !is_last {
+            return Ok(Received { whole: Some(frame), is_part: false });
+        }
+        let mut body = self.begun.take().filter(|(id, _)| *id == frame.id).map(|(_, body)| body).unwrap_or_default();
+        if frame.body.is_empty() && !is_last {
+            return Ok(Received { whole: None, is_part: false });
+        }
+        let length = body.len() + frame.body.len();
+        if length > limit {
+            return Err(FrameError::Length { length: u32::try_from(length).unwrap_or(u32::MAX), limit });
+        }
+        body.extend_from_slice(&frame.body);
+        if is_last {
+            return Ok(Received { whole: Some(Frame { body: body.freeze(), ..frame }), is_part: true });
+        }
+        self.begun = Some((frame.id, body));
+        Ok(Received { whole: None, is_part: true })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Frame, FrameError, FrameKind, Instant, MIN_WINDOW, PartReceiver, PartSender};
+    use proptest::prelude::*;
+    use std::collections::VecDeque;
+    use std::time::Duration;
+
+    fn reply(id: u64, bytes: usize) -> Frame {
+        Frame::plain(FrameKind::Reply, id, (0..bytes).map(|n| (n % 251) as u8).collect())
+    }
+
+    /// Sends `bytes` over a link. Returns how long that took, and how long anything else would have queued behind each
+    /// part.
+    fn transfer(bytes: usize, bandwidth: u64, round_trip: Duration) -> (Duration, Vec<Duration>) {
+        let start = Instant::from_nanos(10_000_000_000);
+        let (mut sender, mut acknowledgements) = (PartSender::new(), VecDeque::new());
+        let (mut now, mut free, mut queues) = (start, start, Vec::new());
+        sender.push(reply(1, bytes));
+        loop {
+            while let Some(part) = sender.next(|| now, true) {
+                free = free.max(now) + Duration::from_nanos(part.body.len() as u64 * 1_000_000_000 / bandwidth);
+                queues.push(free.since(now));
+                acknowledgements.push_back(free + round_trip);
+            }
+            let Some(next) = acknowledgements.pop_front() else { return (now.since(start), queues) };
+            now = next;
+            sender.acknowledged(now);
+        }
+    }
+
+    #[test]
+    fn a_narrow_link_is_kept_busy_and_its_queue_short() {
+        let (took, queues) = transfer(2_000_000, 125_000, Duration::from_millis(20));
+        assert!(took < Duration::from_millis(16_500), "{took:?} for 16 s of the link's time");
+        // The window overshoots once, by the round trip that its delay takes to show.
+        let (early, late) = queues.split_at(queues.len() / 2);
+        assert!(early.iter().all(|queue| queue.as_millis() < 1_200) && late.iter().all(|queue| queue.as_millis() < 700), "{queues:?}");
+    }
+
+    #[test]
+    fn a_long_and_wide_link_is_filled_within_a_few_round_trips() {
+        let (took, _) = transfer(8_000_000, 125_000_000, Duration::from_millis(500));
+        assert!(took < Duration::from_secs(5), "{took:?}");
+    }
+
+    #[test]
+    fn parts_beyond_the_limit_are_refused_and_a_withdrawn_frame_is_forgotten() {
+        let (mut sender, mut receiver) = (PartSender::new(), PartReceiver::default());
+        sender.push(reply(1, 100_000));
+        let part = sender.next(Instant::default, false).unwrap();
+        assert_eq!(receiver.take(part.clone(), 20_000).unwrap().whole, None);
+        assert_eq!(receiver.take(part.clone(), 20_000), Err(FrameError::Length { length: 32_768, limit: 20_000 }));
+        receiver.take(part, 20_000).unwrap();
+        assert!(!receiver.take(sender.withdraw(1).unwrap(), 20_000).unwrap().is_part);
+        assert!(!receiver.has_begun() && sender.next(Instant::default, false).is_none());
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+        #[test]
+        fn frames_arrive_whole_between_small_ones_and_every_part_is_acknowledged(
+            sizes in proptest::collection::vec(MIN_WINDOW + 1..400_000, 1..8),
+        ) {
+            let frames: Vec<Frame> = (1..).zip(sizes).map(|(id, bytes)| reply(id, bytes)).collect();
+            let (mut sender, mut receiver, mut arrived) = (PartSender::new(), PartReceiver::default(), Vec::new());
+            frames.iter().for_each(|frame| sender.push(frame.clone()));
+            while let Some(part) = sender.next(Instant::default, true) {
+                let received = receiver.take(part, 400_000).unwrap();
+                prop_assert!(received.is_part);
+                arrived.extend(received.whole);
+                sender.acknowledged(Instant::default());
+                prop_assert_eq!(receiver.take(reply(99, 5), 400_000).unwrap().whole, Some(reply(99, 5)));
+            }
+            prop_assert_eq!((arrived, sender.waits_since()), (frames, None));
+        }
+    }
+}
