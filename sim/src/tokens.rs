@@ -6,7 +6,7 @@ use crate::cluster::Cluster;
 use crate::draws::Draws;
 use crate::fault::Kind;
 use crate::findings::Findings;
-use crate::invariants::Violation;
+use crate::invariants::{Violation, snapshot_equality};
 use crate::overrides::Slant;
 use crate::plan::{Plan, Storm};
 use crate::runtime::KernelWait;
@@ -48,6 +48,17 @@ const PROBES: [(Method, &str, bool); 5] = [
     (Method::GET, "/v1/catalog/service/consul?cached&", false),
 ];
 
+/// What that token asks, while a node that it may not read comes, changes and goes.
+const GUESSES: [&str; 7] = [
+    "/v1/catalog/services?filter=ServiceMeta.pin==even&",
+    "/v1/catalog/services?node-meta=pin:odd&cached&",
+    "/v1/catalog/service/db?stale&",
+    "/v1/catalog/node/vault?",
+    "/v1/health/state/any?filter=Output==odd&",
+    "/v1/internal/ui/services?",
+    "/v1/kv/?keys&",
+];
+
 /// What the users of a run know together.
 #[derive(Default)]
 struct TokenBook {
@@ -55,6 +66,8 @@ struct TokenBook {
     tokens: Vec<(u128, Option<u64>, Option<u64>)>,
     /// The operators whose secrets manage the cluster.
     managers: Vec<Who>,
+    /// The secret of a token that reads all services and one node, and its first answer to each of [`GUESSES`].
+    narrow: Option<(String, BTreeMap<&'static str, Reply>)>,
     /// Since when nothing is broken.
     calm_since: Option<u64>,
     is_over: bool,
@@ -116,6 +129,9 @@ pub async fn tokens(plan: Arc<Plan>) -> Findings {
         let says = format!("{stored} management tokens are stored, and those of {:?} work", book.managers);
         book.blame("T1-one-bootstrap", says);
     }
+    let record = world::with(|w| w.seen.take());
+    book.counts.insert("snapshots", record.loaded.len() as u64);
+    book.violations.extend(snapshot_equality::violations(&record));
     Findings { violations: book.violations.clone(), counts: book.counts.clone() }
 }
 
@@ -164,6 +180,7 @@ impl TokenUser {
         let brief_since = self.ask(Method::PUT, &create, &brief).await.filter(|reply| reply.status == 200).map(|_| now());
         while self.pause(1..200).await {
             number += 1;
+            self.change_hidden_rows(&own, number).await;
             if self.ask(Method::PUT, &create, &spec(number)).await.is_none_or(|reply| reply.status != 200) {
                 continue;
             }
@@ -179,6 +196,35 @@ impl TokenUser {
         }
     }
 
+    async fn change_hidden_rows(&mut self, manager: &str, number: u128) {
+        if self.book().narrow.is_none() {
+            let spec = json!({"SecretID": secret(number << 20), "NodeIdentities": [{"NodeName": "open", "Datacenter": "dc1"}]});
+            let made = self.ask(Method::PUT, &format!("/v1/acl/token?token={manager}"), &spec).await;
+            self.book().narrow = made.filter(|reply| reply.status == 200).map(|_| (secret(number << 20), BTreeMap::new()));
+            return;
+        }
+        let meta = json!({"pin": if number.is_multiple_of(2) { "even" } else { "odd" }});
+        let (service, check) = (json!({"Service": "db", "Meta": meta}), json!({"Name": "c", "Output": meta["pin"]}));
+        let row = json!({"Node": "vault", "Address": "10.7.7.7", "NodeMeta": meta, "Service": service, "Check": check});
+        let verb = if number.is_multiple_of(3) { "deregister" } else { "register" };
+        let body = if verb == "register" { row } else { json!({"Node": "vault"}) };
+        self.ask(Method::PUT, &format!("/v1/catalog/{verb}?token={manager}"), &body).await;
+    }
+
+    async fn guess(&mut self) {
+        let Some(token) = self.book().narrow.as_ref().map(|(token, _)| token.clone()) else { return };
+        let path = *self.draws.pick(&GUESSES);
+        let reply = self.ask(Method::GET, &format!("{path}token={token}"), &Value::Null).await;
+        let Some(reply) = reply.filter(|reply| matches!(reply.status, 200 | 404)) else { return };
+        let mut book = self.book();
+        *book.counts.entry("guesses").or_default() += 1;
+        let first = book.narrow.as_mut().expect("it stays").1.entry(path).or_insert_with(|| reply.clone());
+        if (first.status, &first.body) != (reply.status, &reply.body) {
+            let says = format!("{} answered {path} with {:?}, and earlier it was {:?}", self.agents[0], reply.body, first.body);
+            book.blame("T6-hidden-rows-change-nothing", says);
+        }
+    }
+
     async fn check_expired(&mut self, expired: &str, manager: &str) {
         for (token, word, expected) in [(expired, "expired at", true), (manager, expired, false)] {
             let reply = self.ask(Method::GET, &format!("/v1/acl/tokens?token={token}"), &Value::Null).await;
@@ -190,6 +236,9 @@ impl TokenUser {
 
     async fn probe(mut self) {
         while self.pause(50..700).await {
+            if self.draws.chance(300_000) {
+                self.guess().await;
+            }
             let (method, path, by_leader) = self.draws.pick(&PROBES).clone();
             // Mostly the newest token, so that the agent knows it when it is revoked.
             let back = *self.draws.pick(&[1, 1, 1, 2, 2, 3, 4, 5, usize::MAX]);

@@ -6,9 +6,14 @@ use crate::config::DefaultPolicy;
 use std::collections::BTreeMap;
 
 /// Decides by a set of rules. An exact rule beats a prefix, and a longer prefix beats a shorter one.
+///
+/// Where lookups ignore case, the rules also have to allow a name when all is in lower case. Otherwise `DB` would get
+/// past a rule that denies `db`, and be found under that name.
 #[derive(Debug)]
 pub struct Authorizer {
     tables: [RuleTable; Resource::ALL.len()],
+    /// The rules in lower case, of those resources where that changes one.
+    caseless: [Option<Box<RuleTable>>; Resource::ALL.len()],
     default: DefaultPolicy,
 }
 
@@ -47,30 +52,24 @@ pub(super) fn implied<'a>(rules: impl Iterator<Item = &'a Rule>) -> impl Fn(&Rul
 impl Authorizer {
     /// Merges `rules`. Where none matches, `default` decides.
     pub fn new(rules: &[Rule], default: DefaultPolicy) -> Authorizer {
-        let mut merged = BTreeMap::new();
-        for rule in rules.iter().flat_map(implied(rules.iter())) {
-            let strongest = merged.entry((rule.resource, rule.scope, rule.name)).or_insert(rule.disposition);
-            *strongest = rule.disposition.max(*strongest);
-        }
-        let mut tables: [RuleTable; Resource::ALL.len()] = Default::default();
-        for ((resource, scope, name), disposition) in merged {
-            let (table, name) = (&mut tables[resource as usize], name.into_bytes().into_boxed_slice());
-            table.has_denials |= disposition == Disposition::Deny;
-            match scope {
-                RuleScope::Exact => table.exact.push((name, disposition)),
-                RuleScope::Prefix => table.prefixes.push(PrefixRule { parent: table.longest_prefix(&name), prefix: name, disposition }),
-            }
-        }
-        Authorizer { tables, default }
+        let rules: Vec<Rule> = rules.iter().flat_map(implied(rules.iter())).collect();
+        let of = |resource| rules.iter().filter(move |rule: &&Rule| rule.resource == resource);
+        let caseless = Resource::ALL.map(|(resource, _)| {
+            let differs = resource.ignores_case() && of(resource).any(|rule| !is_lower_case(rule.name.as_bytes()));
+            differs.then(|| Box::new(RuleTable::new(of(resource), lower_case)))
+        });
+        Authorizer { tables: Resource::ALL.map(|(resource, _)| RuleTable::new(of(resource), str::to_owned)), caseless, default }
     }
 
     /// Whether `permission` is given on `name`.
     pub fn allows(&self, permission: Permission, name: &[u8]) -> bool {
-        let exact = &self.tables[permission.resource as usize].exact;
-        match exact.binary_search_by(|(ruled, _)| (**ruled).cmp(name)) {
-            Ok(at) => exact[at].1.allows(permission.access),
-            Err(_) => self.allows_by_prefix(permission, name),
-        }
+        let (table, caseless) = (&self.tables[permission.resource as usize], self.caseless[permission.resource as usize].as_deref());
+        let allows = |table: &RuleTable, name: &[u8]| self.decides(permission, table.find(name));
+        allows(table, name)
+            && match permission.resource.ignores_case() && !is_lower_case(name) {
+                true => allows(caseless.unwrap_or(table), lower_case(&String::from_utf8_lossy(name)).as_bytes()),
+                false => caseless.is_none_or(|caseless| allows(caseless, name)),
+            }
     }
 
     /// Whether every name of `resource` may be read, so that a list of them needs no filter.
@@ -90,15 +89,53 @@ impl Authorizer {
     }
 
     fn allows_by_prefix(&self, permission: Permission, name: &[u8]) -> bool {
-        let table = &self.tables[permission.resource as usize];
-        match table.longest_prefix(name) {
-            Some(at) => table.prefixes[at].disposition.allows(permission.access),
-            None => self.default == DefaultPolicy::Allow && permission.resource != Resource::Acl,
-        }
+        self.decides(permission, self.tables[permission.resource as usize].by_prefix(name))
+    }
+
+    fn decides(&self, permission: Permission, rule: Option<Disposition>) -> bool {
+        let by_default = self.default == DefaultPolicy::Allow && permission.resource != Resource::Acl;
+        rule.map_or(by_default, |rule| rule.allows(permission.access))
     }
 }
 
+fn is_lower_case(name: &[u8]) -> bool {
+    name.iter().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase())
+}
+
+/// Lookups write a final sigma as `ς`. That depends on what follows, so a prefix would not stay one.
+pub(super) fn lower_case(name: &str) -> String {
+    let lower = name.to_lowercase();
+    if lower.is_ascii() { lower } else { lower.replace('ς', "σ") }
+}
+
 impl RuleTable {
+    fn new<'a>(rules: impl Iterator<Item = &'a Rule>, spell: fn(&str) -> String) -> RuleTable {
+        let (mut merged, mut table) = (BTreeMap::new(), RuleTable::default());
+        for rule in rules {
+            let strongest = merged.entry((rule.scope, spell(&rule.name))).or_insert(rule.disposition);
+            *strongest = rule.disposition.max(*strongest);
+        }
+        for ((scope, name), disposition) in merged {
+            let name = name.into_bytes().into_boxed_slice();
+            table.has_denials |= disposition == Disposition::Deny;
+            match scope {
+                RuleScope::Exact => table.exact.push((name, disposition)),
+                RuleScope::Prefix => table.prefixes.push(PrefixRule { parent: table.longest_prefix(&name), prefix: name, disposition }),
+            }
+        }
+        table
+    }
+
+    /// What the deciding rule says.
+    fn find(&self, name: &[u8]) -> Option<Disposition> {
+        let exact = self.exact.binary_search_by(|(ruled, _)| (**ruled).cmp(name)).ok();
+        exact.map(|at| self.exact[at].1).or_else(|| self.by_prefix(name))
+    }
+
+    fn by_prefix(&self, name: &[u8]) -> Option<Disposition> {
+        self.longest_prefix(name).map(|at| self.prefixes[at].disposition)
+    }
+
     fn longest_prefix(&self, name: &[u8]) -> Option<usize> {
         // Whatever sorts between a prefix of the name and the name begins with that prefix, too. Example: among `a`,
         // `ab` and `abd`, the last one before `abx` is `abd`. It does not match, but its parent `ab` does.

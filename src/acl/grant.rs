@@ -1,8 +1,8 @@
 //! All that one token is given in one datacenter. It travels to client agents, and has no secret.
 
-use super::authorizer::implied;
+use super::authorizer::{implied, lower_case};
 use super::permission::Resource;
-use super::rules::{Rule, RulesError, UnknownWords, parse_rules};
+use super::rules::{Disposition, Rule, RulesError, UnknownWords, parse_rules};
 use crate::model::{AclId, Index, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -61,10 +61,25 @@ impl Grant {
     pub fn matches(&self, resource: Resource, name: &str) -> Result<Vec<RuleMatch<'_>>, RulesError> {
         let rules = self.rules()?;
         let implied = implied(rules.iter().map(|found| &found.rule));
-        let is_about =
-            |found: &&RuleMatch<'_>| found.rule.covers(name) && implied(&found.rule).iter().any(|rule| rule.resource == resource);
-        let mut matches: Vec<RuleMatch<'_>> = rules.iter().filter(is_about).cloned().collect();
-        matches.sort_by_key(|RuleMatch { rule, .. }| Reverse((rule.scope, rule.name.len(), rule.disposition)));
+        let about = |spell: fn(&str) -> String| {
+            let is_about = |found: &&RuleMatch<'_>| {
+                Rule { name: spell(&found.rule.name), ..found.rule.clone() }.covers(&spell(name))
+                    && implied(&found.rule).iter().any(|rule| rule.resource == resource)
+            };
+            let mut matches: Vec<RuleMatch<'_>> = rules.iter().filter(is_about).cloned().collect();
+            matches.sort_by_key(|RuleMatch { rule, .. }| Reverse((rule.scope, rule.name.len(), rule.disposition)));
+            matches
+        };
+        let mut matches = about(str::to_owned);
+        // A rule for another spelling decides if it allows less.
+        let withholds = |other: &RuleMatch<'_>| match (other.rule.disposition, matches.first().map(|first| first.rule.disposition)) {
+            (other, Some(Disposition::Allow(given))) => !other.allows(given),
+            (other, first) => other == Disposition::Deny && first.is_none(),
+        };
+        if let Some(other) = about(lower_case).into_iter().next().filter(|other| resource.ignores_case() && withholds(other)) {
+            matches.retain(|found| *found != other);
+            matches.insert(0, other);
+        }
         Ok(matches)
     }
 }

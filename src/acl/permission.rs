@@ -67,6 +67,11 @@ impl Resource {
         !matches!(self, Resource::Acl | Resource::Keyring | Resource::Mesh | Resource::Operator | Resource::Peering)
     }
 
+    /// Whether lookups of its names ignore letter case. Sessions go by the names of nodes.
+    pub const fn ignores_case(self) -> bool {
+        matches!(self, Resource::Node | Resource::Query | Resource::Service | Resource::Session)
+    }
+
     /// The permission to see it.
     pub const fn read(self) -> Permission {
         Permission { resource: self, access: Access::Read }

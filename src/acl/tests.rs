@@ -162,3 +162,17 @@ fn templates_make_sound_rules_and_take_only_names() {
         assert!(template.check_name("a\" {} b").is_err());
     }
 }
+
+#[test]
+fn letter_case_gets_past_no_rule_where_lookups_ignore_it() {
+    let text = r#"service_prefix "" { policy = "write" } service "db" { policy = "deny" } service_prefix "Pay" { policy = "read" }
+        query_prefix "" { policy = "write" } query_prefix "οσ" { policy = "deny" } key_prefix "" { policy = "write" } key "db" { policy = "deny" }"#;
+    let policies = vec![super::GrantedPolicy { name: "p".to_owned(), role: None, rules: text.into() }];
+    let grant = super::Grant { policies, ..super::Grant::empty(crate::model::AclId::from_u128(9)) };
+    let rights = super::Rights::of(grant.clone().into(), DefaultPolicy::Deny);
+    let writes = |resource: Resource, name| rights.allows(resource.write(), name);
+    assert_eq!(["db", "DB", "pay", "PAYroll", "Web"].map(|name| writes(Resource::Service, name)), [false, false, false, false, true]);
+    assert!(rights.allows(Resource::Service.read(), "pay") && !rights.allows(Resource::Service.read(), "Db"));
+    assert!(!writes(Resource::Query, "ΟΣ") && !writes(Resource::Query, "ΟΣΑ") && writes(Resource::Key, "DB"));
+    assert_eq!(grant.matches(Resource::Service, "DB").unwrap()[0].rule.name, "db", "`acl why` names the rule");
+}

@@ -2,9 +2,14 @@
 
 use super::Agent;
 use super::hooks::AgentHooks;
+use super::start::{hello_of, rpc_limits};
+use super::wire::{self, AgentRequest};
 use crate::config::Config;
+use crate::rpc::{CallError, Cause, RpcPool};
 use crate::runtime::{Runtime, sleep};
 use crate::tls::{AgentTls, TlsFileError, TlsSetup};
+use futures_util::FutureExt;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use ring::digest::{Context, SHA256};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,6 +19,9 @@ use std::time::Duration;
 
 /// Longest file of certificates that is read. A system's bundle of all authorities has a quarter of a mebibyte.
 const LONGEST_FILE: u64 = 16 << 20;
+
+/// Files below `ca_path`.
+const MAX_FILES: usize = 10_000;
 
 /// Tells whether two readings of certificates and keys found the same.
 pub(super) type CertificatesDigest = Vec<u8>;
@@ -46,7 +54,7 @@ const EXPIRY_NOTICE: Duration = Duration::from_secs(28 * 24 * 3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 impl<R: Runtime> Agent<R> {
-    /// Says in time that the certificates in use expire: now, and once a day for as long as the agent runs.
+    /// Says in time that the certificates in use expire: now, once a day, and when it happens.
     pub(super) fn watch_expiry(&self) {
         warn_of_expiry::<R>(&self.0.tls);
         if self.0.tls.expires().is_none() || self.0.watches_expiry.swap(true, Ordering::SeqCst) {
@@ -55,30 +63,71 @@ impl<R: Runtime> Agent<R> {
         let tls = self.0.tls.clone();
         self.keep(async move {
             loop {
-                sleep::<R>(DAY).await;
+                let left = time_left::<R>(&tls).filter(|left| !left.is_zero());
+                // Its last second still counts.
+                sleep::<R>(left.map_or(DAY, |left| DAY.min(left + Duration::from_secs(2)))).await;
                 warn_of_expiry::<R>(&tls);
             }
         });
     }
+
+    /// Refuses `setup` if no other server takes it, while one takes the setup in use. Open connections would hide that
+    /// until the next restart.
+    pub(super) async fn try_certificates(&self, setup: &TlsSetup) -> Result<(), String> {
+        let Err(Some(refusal)) = self.call_servers(Arc::new(AgentTls::new(setup.clone()))).await else { return Ok(()) };
+        self.call_servers(self.0.tls.clone()).await.map_or(Ok(()), |()| Err(refusal))
+    }
+
+    /// Dials the other living servers with `tls` until one answers. The error has a refusal, if there was one.
+    async fn call_servers(&self, tls: Arc<AgentTls>) -> Result<(), Option<String>> {
+        let (pool, servers) = (RpcPool::<R>::new(hello_of(self.config()), rpc_limits(self.config()), tls), self.router().directory().all());
+        let others = servers.iter().filter(|server| server.is_alive() && server.id != self.node_id());
+        let call = |addr| pool.call(addr, wire::AGENT, wire::encode_request(&AgentRequest::Peers), pool.limits().dial * 2);
+        let mut calls: FuturesUnordered<_> = others.map(|server| call(server.addr).map(move |reply| (server, reply))).collect();
+        let mut refusal = None;
+        while let Some((server, reply)) = calls.next().await {
+            match reply {
+                Ok(_) => return Ok(()),
+                Err(CallError::NotSent(Cause::Tls(why) | Cause::Hello(why))) => refusal = Some(format!("server {}: {why}", server.name)),
+                Err(_) => {}
+            }
+        }
+        Err(refusal)
+    }
+}
+
+fn time_left<R: Runtime>(tls: &AgentTls) -> Option<Duration> {
+    Some(Duration::from_nanos(tls.expires()?.as_unix_nanos().saturating_sub(R::wall().as_unix_nanos())))
 }
 
 fn warn_of_expiry<R: Runtime>(tls: &AgentTls) {
-    let Some(expires) = tls.expires() else { return };
-    let left = Duration::from_nanos(expires.as_unix_nanos().saturating_sub(R::wall().as_unix_nanos()));
-    if left < EXPIRY_NOTICE {
+    for fault in tls.outside_dates::<R>() {
+        tracing::error!("{fault}. TLS connections that need it fail: replace it, and run 'muster reload'");
+    }
+    if let Some(left) = time_left::<R>(tls).filter(|left| !left.is_zero() && *left < EXPIRY_NOTICE) {
         let days = left.as_secs() / DAY.as_secs();
         tracing::warn!("cert_file: the certificate of this agent expires in {days} days: replace it, and run 'muster reload'");
     }
 }
 
-/// Reads the file at `path`, or all files of the folder there in the order of their names.
+/// Reads the file at `path`, or all files below the folder there in the order of their names. Links to folders are not
+/// followed.
 pub fn read_certificates(path: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
-    let mut files = vec![path.to_owned()];
-    if path.is_dir() {
-        files = std::fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
-        files.retain(|file| file.is_file());
-        files.sort();
+    let (mut folders, mut files): (Vec<_>, Vec<_>) = [path.to_owned()].into_iter().partition(|path| path.is_dir());
+    while let Some(folder) = folders.pop() {
+        for entry in std::fs::read_dir(folder)? {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
+                folders.push(entry.path());
+            } else if entry.path().is_file() {
+                files.push(entry.path());
+            }
+        }
+        if files.len() + folders.len() > MAX_FILES {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("it has more than {MAX_FILES} files and folders")));
+        }
     }
+    files.sort();
     files.into_iter().map(|file| Ok((file.clone(), read_file(&file)?))).collect()
 }
 

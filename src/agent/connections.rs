@@ -63,6 +63,7 @@ pub(super) struct ConnectionActivity {
     order: AtomicU8,
     ordered: Notify,
     sending: AtomicBool,
+    is_tls: AtomicBool,
 }
 
 impl ConnectionActivity {
@@ -73,7 +74,16 @@ impl ConnectionActivity {
             order: AtomicU8::new(0),
             ordered: Notify::new(),
             sending: AtomicBool::new(false),
+            is_tls: AtomicBool::new(false),
         }
+    }
+
+    pub(super) fn mark_tls(&self) {
+        self.is_tls.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_tls(&self) -> bool {
+        self.is_tls.load(Ordering::Relaxed)
     }
 
     /// Whether something is to be sent that the socket has not taken yet.

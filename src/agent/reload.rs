@@ -32,6 +32,11 @@ pub enum ReloadError {
     /// A certificate or key cannot be used.
     #[error("Failed reloading tls configuration: {0}")]
     Tls(#[from] TlsFileError),
+    /// With the new TLS settings this agent could connect to no server.
+    #[error(
+        "Failed reloading tls configuration: it would cut this agent off: {0}. A new CA has to be in ca_file everywhere first, beside the old one"
+    )]
+    CutOff(String),
     /// A header that answers should carry cannot be sent.
     #[error(transparent)]
     Header(#[from] HeaderRefused),
@@ -135,6 +140,10 @@ impl<R: Runtime> Agent<R> {
         check_scripts(&config, self.config().check_tuning.scripts)?;
         let http = LiveHttpSettings::of(self.config(), &config)?;
         let (tls, certificates) = load_certificates::<R>(&config, &self.0.hooks).await?;
+        self.0.tls.check_replacement::<R>(&tls)?;
+        if *certificates_in_use != certificates || config.tls != self.0.reloaded.load().tls {
+            Box::pin(self.try_certificates(&tls)).await.map_err(ReloadError::CutOff)?;
+        }
         let proxies = self.0.proxies.bind::<R>(&config.proxies).await.map_err(ReloadError::Unreadable)?;
         // The last step that can fail, and the first that changes anything.
         let applied = self.local().apply_definitions(config.services.clone(), config.checks.clone()).await;
@@ -148,6 +157,9 @@ impl<R: Runtime> Agent<R> {
             changes.live.push(CERTIFICATES);
         }
         tls.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        let of_files = config.warnings.iter().filter(|warning| !config.is_remark(warning)).cloned();
+        changes.warnings = of_files.chain(tls.warnings.clone()).chain(tls.outside_dates::<R>()).collect();
+        changes.warnings.extend(advice(&config.services, &config.checks));
         self.0.tls.replace(tls);
         self.watch_expiry();
         self.0.http_settings.store(Arc::new(http));

@@ -3,7 +3,7 @@
 use super::access::AccessControl;
 use super::archives::{SnapshotArchives, TemporaryFiles};
 use super::bootstrap::{Bootstrap, CLAIM_NAME, check_claim};
-use super::certificates::load_certificates;
+use super::certificates::{CertificatesDigest, load_certificates};
 use super::changes_under_way::ChangesUnderWay;
 use super::checks::ProbeSetting;
 use super::containers::{ContainerRegistrar, LocalRegistry};
@@ -62,10 +62,7 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
     super::federation::check_primary(&config, &disk).await?;
     check_scripts(&config, config.check_tuning.scripts)?;
     let scratches = TemporaryFiles::open(disk.clone()).map_err(|source| DataDirError::Io { path: path.clone(), source })?;
-    let local = LocalAgent::open(&config, node_id, disk.clone(), ProbeSetting::at(docker_socket(&config, &hooks))).await?;
-    let (tls, certificates) = load_certificates::<R>(&config, &hooks).await?;
-    say_what_to_know(&config, node_id, &tls.warnings);
-    let tls = Arc::new(AgentTls::new(tls));
+    let (tls, certificates, local) = open_local::<R>(&config, node_id, &disk, &hooks).await?;
     let listeners = Listeners::<R>::open(&config).await?;
     let dns = Arc::new(dns::SharedDns::new::<R>(&config)?);
     let hello = hello_of(&config);
@@ -280,6 +277,21 @@ pub(super) fn docker_socket(config: &Config, hooks: &AgentHooks) -> Option<PathB
     config.docker.socket.clone().or_else(|| hooks.docker.clone())
 }
 
+/// Reads the certificates, and then the registrations, whose checks may use them.
+async fn open_local<R: Runtime>(
+    config: &Config,
+    node_id: NodeId,
+    disk: &R::Disk,
+    hooks: &AgentHooks,
+) -> Result<(Arc<AgentTls>, CertificatesDigest, LocalAgent<R>), StartError> {
+    let (setup, certificates) = load_certificates::<R>(config, hooks).await?;
+    let (warnings, tls) = (setup.warnings.clone(), Arc::new(AgentTls::new(setup)));
+    let probes = ProbeSetting::at(docker_socket(config, hooks)).with_agent_tls(tls.clone());
+    let local = LocalAgent::open(config, node_id, disk.clone(), probes).await?;
+    say_what_to_know(config, node_id, &warnings);
+    Ok((tls, certificates, local))
+}
+
 fn say_what_to_know(config: &Config, node_id: NodeId, of_certificates: &[String]) {
     tracing::info!(node = %config.node_name, id = %node_id, datacenter = %config.datacenter, server = config.server, "starting");
     say_warnings(config);
@@ -425,7 +437,7 @@ pub(super) fn wan_name(config: &Config) -> Result<NodeName, StartError> {
     NodeName::parse(&format!("{}.{}", config.node_name, config.datacenter)).map_err(StartError::WanName)
 }
 
-fn hello_of(config: &Config) -> rpc::Hello {
+pub(super) fn hello_of(config: &Config) -> rpc::Hello {
     let role = if config.server { rpc::PeerRole::Server } else { rpc::PeerRole::Client };
     rpc::Hello { role, datacenter: config.datacenter.clone(), node: config.node_name.clone() }
 }

@@ -10,6 +10,9 @@ pub const REPORT_REQUEST: &str = r#"{"Report":true}"#;
 /// What is listed as changed when the files of certificates or keys hold something else than before.
 pub const CERTIFICATES: &str = "certificates";
 
+/// Proxies refuse a head of more than 4 KiB.
+const MAX_WARNING_HEADER: usize = 2_000;
+
 /// What a reload did, by the dotted names of keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
@@ -20,6 +23,9 @@ pub struct ReloadReport {
     pub needs_restart: Vec<String>,
     /// Changed, and without effect in this release.
     pub ignored: Vec<String>,
+    /// What was taken over although it may not be what the operator wants.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 impl ReloadReport {
@@ -35,13 +41,20 @@ impl ReloadReport {
             ("x-muster-reload-needs-restart", &self.needs_restart),
             ("x-muster-reload-ignored", &self.ignored),
         ];
-        lists.into_iter().filter(|(_, keys)| !keys.is_empty()).map(|(name, keys)| (name, keys.join(", ")))
+        let printable = |letter: char| if (' '..='~').contains(&letter) { letter } else { '?' };
+        let warnings = ("x-muster-reload-warnings", self.warnings.join("; ").chars().map(printable).take(MAX_WARNING_HEADER).collect());
+        lists.into_iter().map(|(name, keys)| (name, keys.join(", "))).chain([warnings]).filter(|(_, value)| !value.is_empty())
     }
 }
 
 impl From<ChangedKeys> for ReloadReport {
     fn from(changes: ChangedKeys) -> ReloadReport {
         let owned = |keys: Vec<&str>| keys.into_iter().map(str::to_owned).collect();
-        ReloadReport { changed: owned(changes.live), needs_restart: owned(changes.at_restart), ignored: owned(changes.ignored) }
+        ReloadReport {
+            changed: owned(changes.live),
+            needs_restart: owned(changes.at_restart),
+            ignored: owned(changes.ignored),
+            warnings: changes.warnings,
+        }
     }
 }

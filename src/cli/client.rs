@@ -258,7 +258,7 @@ struct GivenAddress {
 /// `host`, `host:port`, `http://host:port`, `https://host:port`, `[ip6]:port` or `ip6:port`. Without a port it is the
 /// scheme's, or 8500 without a scheme.
 fn endpoint(address: &str) -> Result<GivenAddress, String> {
-    let refused = |why: &str| format!("-http-addr {address:?} {why}");
+    let refused = |why: &str| format!("-http-addr {:?} {why}", crate::model::without_credentials(address));
     let (rest, default_port, scheme) = match address.split_once("://") {
         None => (address, 8500, None),
         Some(("http" | "tcp", rest)) => (rest, 80, Some(AddressScheme::Http)),

@@ -40,7 +40,8 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     }
     let missing = missing_here(&config);
     let loaded = TlsSetup::load::<Tokio>(&config.tls, config.server, &read_certificates).map_err(|error| failed(error.to_string()))?;
-    config.warnings.extend(loaded.warnings);
+    loaded.validate().map_err(|error| failed(error.to_string()))?;
+    config.warnings.extend(loaded.outside_dates::<Tokio>().into_iter().chain(loaded.warnings));
     let advice = advice(&config.services, &config.checks);
     let err: String = config.warnings.iter().chain(&advice).chain(&missing).map(|warning| format!("{warning}\n")).collect();
     let out = if call.args.is_on("quiet") { "" } else { "Configuration is valid!\n" };

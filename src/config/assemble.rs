@@ -18,7 +18,7 @@ use std::time::Duration;
 /// Reads the whole configuration.
 pub(super) fn config(settings: &Settings, host: &Host, profile: DefaultsProfile) -> Result<Config, ConfigError> {
     let is_part = profile == DefaultsProfile::Files && settings.text("data_dir").is_none_or(str::is_empty);
-    let mut reader = SettingsReader { settings, host, is_part, problems: settings.unprotected(), warnings: Vec::new() };
+    let mut reader = SettingsReader { settings, host, is_part, problems: Vec::new(), warnings: Vec::new() };
     let config = read(&mut reader, profile).inspect(|config| warn_of_open_exec(&mut reader, config));
     let (problems, warnings) = (reader.problems, reader.warnings);
     match config {

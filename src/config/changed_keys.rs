@@ -16,6 +16,8 @@ pub struct ChangedKeys {
     pub at_restart: Vec<&'static str>,
     /// Those that are accepted and have no effect.
     pub ignored: Vec<&'static str>,
+    /// What a reload took over although it may not be what the operator wants.
+    pub warnings: Vec<String>,
 }
 
 impl MergedSettings {
@@ -25,7 +27,7 @@ impl MergedSettings {
         for key in keys::all().filter(|key| !self.0.agrees(&later.0, key.path)) {
             match key.effect {
                 keys::KeyEffect::Live => changes.live.push(key.path),
-                keys::KeyEffect::Used | keys::KeyEffect::Unprotected(_) => changes.at_restart.push(key.path),
+                keys::KeyEffect::Used => changes.at_restart.push(key.path),
                 keys::KeyEffect::NotYet => changes.ignored.push(key.path),
             }
         }

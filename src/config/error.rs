@@ -1,5 +1,6 @@
 //! Why a configuration was refused: everything that is wrong with it at once, each by key, value and rule.
 
+use crate::model::{Secret, without_credentials};
 use std::fmt;
 
 /// One thing wrong with a configuration.
@@ -46,9 +47,11 @@ fn hint(nearest: &Option<&'static str>) -> String {
 }
 
 impl Problem {
-    /// A value that breaks a rule.
+    /// A value that breaks a rule. It is not shown if it may be a secret.
     pub(super) fn value(key: &str, value: impl fmt::Display, rule: impl Into<String>) -> Problem {
-        Problem::Value { key: key.to_owned(), value: value.to_string(), rule: rule.into() }
+        let is_secret = ["encrypt", "acl"].contains(&key) || key.starts_with("acl.tokens") || key.ends_with("token");
+        let value = if is_secret { Secret::HIDDEN.to_owned() } else { without_credentials(&value.to_string()) };
+        Problem::Value { key: key.to_owned(), value, rule: rule.into() }
     }
 }
 

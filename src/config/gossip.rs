@@ -1,6 +1,7 @@
 //! SWIM's and Lifeguard's parameters, the three profiles operators know from memberlist, and how gossip is encrypted.
 
 use super::error::Problem;
+use super::network::Network;
 use super::reader::SettingsReader;
 use crate::model::GossipKey;
 use std::time::Duration;
@@ -67,6 +68,8 @@ pub struct GossipTuning {
     pub udp_buffer: usize,
     /// After this long a failed member's name may be taken by a new address.
     pub dead_node_reclaim: Duration,
+    /// `serf_lan_allowed_cidrs` or `serf_wan_allowed_cidrs`: where members may be; empty is everywhere.
+    pub allowed_cidrs: Vec<Network>,
 }
 
 impl GossipTuning {
@@ -87,36 +90,35 @@ impl GossipTuning {
             awareness_max: 8,
             udp_buffer: 1400,
             dead_node_reclaim: Duration::from_secs(30),
+            allowed_cidrs: Vec::new(),
         }
     }
 
     /// Between datacenters.
     pub const fn wan() -> GossipTuning {
-        GossipTuning {
-            probe_interval: Duration::from_secs(5),
-            probe_timeout: Duration::from_secs(3),
-            suspicion_mult: 6,
-            gossip_interval: Duration::from_millis(500),
-            gossip_nodes: 4,
-            push_pull_interval: Duration::from_secs(60),
-            gossip_to_the_dead: Duration::from_secs(60),
-            tcp_timeout: Duration::from_secs(30),
-            ..GossipTuning::lan()
-        }
+        let mut tuning = GossipTuning::lan();
+        tuning.probe_interval = Duration::from_secs(5);
+        tuning.probe_timeout = Duration::from_secs(3);
+        tuning.suspicion_mult = 6;
+        tuning.gossip_interval = Duration::from_millis(500);
+        tuning.gossip_nodes = 4;
+        tuning.push_pull_interval = Duration::from_secs(60);
+        tuning.gossip_to_the_dead = Duration::from_secs(60);
+        tuning.tcp_timeout = Duration::from_secs(30);
+        tuning
     }
 
     /// On one host (`-dev`).
     pub const fn local() -> GossipTuning {
-        GossipTuning {
-            probe_timeout: Duration::from_millis(200),
-            indirect_checks: 1,
-            suspicion_mult: 3,
-            gossip_interval: Duration::from_millis(100),
-            retransmit_mult: 2,
-            push_pull_interval: Duration::from_secs(15),
-            gossip_to_the_dead: Duration::from_secs(15),
-            tcp_timeout: Duration::from_secs(1),
-            ..GossipTuning::lan()
-        }
+        let mut tuning = GossipTuning::lan();
+        tuning.probe_timeout = Duration::from_millis(200);
+        tuning.indirect_checks = 1;
+        tuning.suspicion_mult = 3;
+        tuning.gossip_interval = Duration::from_millis(100);
+        tuning.retransmit_mult = 2;
+        tuning.push_pull_interval = Duration::from_secs(15);
+        tuning.gossip_to_the_dead = Duration::from_secs(15);
+        tuning.tcp_timeout = Duration::from_secs(1);
+        tuning
     }
 }

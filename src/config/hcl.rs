@@ -57,12 +57,12 @@ impl HclParser<'_> {
         Ok(std::mem::replace(&mut self.token, next))
     }
 
+    /// What was found is not quoted: it may be a token or a key.
     fn expected<T>(&self, what: &str, found: &Token) -> Result<T, String> {
         let found = match found {
-            Token::Word(word) => format!("{word:?}"),
-            Token::Text(text) => format!("the string {text:?}"),
-            Token::Int(n) => n.to_string(),
-            Token::Float(x) => x.to_string(),
+            Token::Word(_) => "a word without quotes".to_owned(),
+            Token::Text(_) => "a string".to_owned(),
+            Token::Int(_) | Token::Float(_) => "a number".to_owned(),
             Token::Mark(mark) => format!("{mark:?}"),
             Token::End => "the end".to_owned(),
         };
@@ -241,11 +241,11 @@ mod tests {
             ("server = ", "line 1, column 10: expected a value, found the end"),
             ("a = 1\nserver true", "line 2, column 12: expected = or {, found the end"),
             ("ports {\n http = 1", "line 2, column 10: expected a key or }, found the end"),
-            ("a = yes", "line 1, column 5: expected a value, found \"yes\""),
+            ("a = yes", "line 1, column 5: expected a value, found a word without quotes"),
             ("a = \"x", "line 1, column 5: string not closed"),
-            ("a = [1 2]", "line 1, column 8: expected , or ], found 2"),
+            ("a = [1 2]", "line 1, column 8: expected , or ], found a number"),
             ("}", "line 1, column 1: expected a key, found '}'"),
-            ("a = 1x", "line 1, column 5: \"1x\" is not a number"),
+            ("a = 1x", "line 1, column 5: this is not a number, and a string needs quotes"),
         ] {
             assert_eq!(parse(text), Err(error.to_owned()), "{text}");
         }

@@ -132,7 +132,7 @@ impl<'a> Lexer<'a> {
             Some(n) => Ok(Token::Int(sign * n)),
             None => match word.parse::<f64>() {
                 Ok(x) if x.is_finite() => Ok(Token::Float(x)),
-                Ok(_) | Err(_) => Err(format!("{place}: {word:?} is not a number")),
+                Ok(_) | Err(_) => Err(format!("{place}: this is not a number, and a string needs quotes")),
             },
         }
     }

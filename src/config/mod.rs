@@ -52,6 +52,7 @@ pub use keys::key_reference;
 pub use load::{ConfigSource, DefaultsProfile, SourceFormat, Sources, load};
 pub use log::{LogFileSettings, LogOutputSettings, SyslogSettings};
 pub use nearest::nearest;
+pub use network::Network;
 pub use proxy::{ListenAddress, ProxyProblem, ProxyProtocol, ProxySettings};
 pub use registration::{CheckTuning, ScriptChecks, runs_programs};
 pub use source_location::{SourceLocation, SourceLocations};
@@ -340,6 +341,8 @@ pub struct HttpTuning {
     pub response_headers: BTreeMap<String, String>,
     /// `allow_write_http_from`: networks that may write, as `(address, prefix length)`; empty is everyone.
     pub allow_write_http_from: Vec<(IpAddr, u8)>,
+    /// `allowed_hosts` (not in Consul), in lower case: names that a browser may give in `Host`; empty is all.
+    pub allowed_hosts: Vec<String>,
     /// `max_header_bytes`.
     pub max_header_bytes: usize,
     /// `disable_http_unprintable_char_filter`.

@@ -4,18 +4,23 @@ use std::net::IpAddr;
 
 /// A network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Network {
+pub struct Network {
     pub(super) ip: IpAddr,
     pub(super) length: u8,
 }
 
 impl Network {
     /// Parses `10.0.0.0/8`; `None` if it is not of that form.
-    pub(super) fn parse(text: &str) -> Option<Network> {
+    pub fn parse(text: &str) -> Option<Network> {
         let (ip, length) = text.split_once('/')?;
         let ip: IpAddr = ip.parse().ok()?;
         let longest = if ip.is_ipv4() { 32 } else { 128 };
         length.parse().ok().filter(|length| *length <= longest).map(|length| Network { ip, length })
+    }
+
+    /// Whether `ip` lies in one of `allowed`. An empty list allows every address.
+    pub fn any_allows(allowed: &[Network], ip: IpAddr) -> bool {
+        allowed.is_empty() || allowed.iter().any(|network| network.holds(ip) || network.holds(ip.to_canonical()))
     }
 
     /// Whether the address lies in it.

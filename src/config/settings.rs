@@ -28,26 +28,6 @@ pub(super) enum SettingValue {
     Open(Vec<ConfigTree>),
 }
 
-impl SettingValue {
-    /// Whether it asks for something: true, above zero, not empty.
-    fn says_something(&self) -> bool {
-        match self {
-            SettingValue::Bool(on) => *on,
-            SettingValue::Int(n) => *n > 0,
-            SettingValue::Float(x) => *x > 0.0,
-            SettingValue::Text(text) => !text.is_empty(),
-            SettingValue::Span(d) => !d.is_zero(),
-            SettingValue::Texts(texts) => !texts.is_empty(),
-            SettingValue::TextMap(map) => !map.is_empty(),
-            SettingValue::Services(services) => !services.is_empty(),
-            SettingValue::Checks(checks) => !checks.is_empty(),
-            SettingValue::Watches(watches) => !watches.is_empty(),
-            SettingValue::Proxies(proxies) => !proxies.is_empty(),
-            SettingValue::Open(trees) => !trees.iter().all(ConfigTree::is_blank),
-        }
-    }
-}
-
 /// Settings by dotted name.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Settings(BTreeMap<&'static str, SettingValue>);
@@ -152,16 +132,6 @@ impl Settings {
             (Some(SettingValue::Open(trees)), SettingValue::Open(more)) => trees.extend(more),
             (Some(_) | None, setting) => drop(self.0.insert(path, setting)),
         }
-    }
-
-    /// Keys that ask for protection there is none of.
-    pub(super) fn unprotected(&self) -> Vec<Problem> {
-        let asked = |key: &&ConfigKey| self.0.get(key.path).is_some_and(SettingValue::says_something);
-        let refused = |key: &'static ConfigKey| match key.effect {
-            KeyEffect::Unprotected(what) => Some(Problem::Unprotected { key: key.path, what }),
-            KeyEffect::Used | KeyEffect::Live | KeyEffect::NotYet => None,
-        };
-        keys::all().filter(asked).filter_map(refused).collect()
     }
 
     /// Keys that were set and have no effect, by name.

@@ -233,9 +233,11 @@ fn a_missing_data_dir_is_told() {
 }
 
 #[test]
-fn keys_that_ask_for_protection_there_is_none_of_refuse_the_start() {
-    let refusal = parse("serf_lan_allowed_cidrs = [\"10.0.0.0/8\"]").unwrap_err();
-    assert!(refusal.starts_with("serf_lan_allowed_cidrs asks for ") && refusal.contains("refusing to start"), "{refusal}");
+fn a_protection_that_cannot_be_read_refuses_the_start() {
+    assert_eq!(parse("serf_lan_allowed_cidrs = [\"10.0.0.0/8\"]").unwrap().gossip_lan.allowed_cidrs.len(), 1);
+    let refusal = parse("serf_wan_allowed_cidrs = [\"10.0.0.1\"]").unwrap_err();
+    assert_eq!(refusal, "serf_wan_allowed_cidrs \"10.0.0.1\" must be a network such as 10.0.0.0/8");
+    assert!(parse("http_config { allowed_hosts = [\"https://ui\"] }").unwrap_err().contains("must be a name without scheme"));
     let open = "acl { enabled = false } encrypt = \"\" verify_incoming = false ca_file = \"\" ports { https = -1 } tls { defaults { ca_file = \"\" } }";
     assert!(parse(open).is_ok());
 }
@@ -344,4 +346,28 @@ fn the_old_acl_keys_mean_what_the_block_means() {
     assert!(!acl(r#"acl_default_policy = "deny""#).enabled);
     let refused = parse(r#"acl { default_policy = "Deny" }"#).unwrap_err();
     assert_eq!(refused, "acl.default_policy \"Deny\" must be one of allow, deny");
+}
+
+#[test]
+fn no_refusal_shows_a_secret() {
+    for text in [
+        "encrypt = s3cr3t",
+        "encrypt = 7331337",
+        "encrypt = \"s3cr3t\"",
+        "acl = \"s3cr3t\"",
+        "acl { tokens = \"s3cr3t\" }",
+        "acl { tokens { agent = 1s3cr3t } }",
+        "acl { tokens { agent = 7331337 } }",
+        "acl { tokens { agent = [\"a\" \"s3cr3t\"] } }",
+        "cert_file = \"a\" key_file = \"-----BEGIN PRIVATE KEY-----s3cr3t\"",
+        "retry_join = [\"provider=aws secret_access_key=s3cr3t\"]",
+        "retry_join = \"provider=aws secret_access_key=s3cr3t\"",
+        "retry_join = [\"http://me:s3cr3t@host\"]",
+        "check { name = \"a\" interval = \"1s\" postgres = \"postgres://me:s3cr3t@host:x/\" }",
+        "check { name = \"a\" interval = \"1s\" mysql = \"me:s3cr3t@tcp(host)/\" }",
+        "watches = [{ type = \"nodes\" handler_type = \"http\" http_handler_config { path = \"x://me:s3cr3t@host\" } }]",
+    ] {
+        let refusal = parse(text).expect_err(text);
+        assert!(!refusal.contains("s3cr3t") && !refusal.contains("7331337"), "{refusal}");
+    }
 }

@@ -1,8 +1,9 @@
 //! Which certificates an agent shows, and which it asks for: `ca_file` and its kin, or the block `tls` of newer files.
 
+use super::error::Problem;
 use super::reader::SettingsReader;
 use super::tls_names::{CipherSuites, TlsVersion, cipher_suites, min_version};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// TLS of an agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -17,6 +18,9 @@ pub struct TlsSettings {
     pub verify_server_hostname: bool,
     /// The name that certificates of this datacenter's servers have.
     pub server_name: String,
+    /// `enable_agent_tls_for_checks`: health checks trust the CAs of [`rpc`](TlsSettings::rpc), and show its
+    /// certificate.
+    pub for_checks: bool,
 }
 
 /// Certificates and rules of one kind of connections.
@@ -24,7 +28,7 @@ pub struct TlsSettings {
 pub struct TlsFiles {
     /// `ca_file`: authorities that are trusted.
     pub ca_file: Option<PathBuf>,
-    /// `ca_path`: a folder of such files.
+    /// `ca_path`: a folder of such files. It counts only without `ca_file`.
     pub ca_path: Option<PathBuf>,
     /// `cert_file` and `key_file`: what this agent shows, and the key of it.
     pub identity: Option<(PathBuf, PathBuf)>,
@@ -39,7 +43,12 @@ pub struct TlsFiles {
 impl TlsFiles {
     /// Whether authorities are named.
     pub fn has_authorities(&self) -> bool {
-        self.ca_file.is_some() || self.ca_path.is_some()
+        self.trusted_path().is_some()
+    }
+
+    /// The file or folder of the trusted CAs.
+    pub fn trusted_path(&self) -> Option<&Path> {
+        self.ca_file.as_deref().or(self.ca_path.as_deref())
     }
 }
 
@@ -57,8 +66,45 @@ impl KeyNames<'_, '_> {
         blocks.into_iter().find(is_set).unwrap_or_else(|| old.to_owned())
     }
 
-    fn path(&self, key: &str) -> Option<PathBuf> {
-        self.reader.settings.text(&self.place(key, key)).filter(|path| !path.is_empty()).map(PathBuf::from)
+    fn path(&mut self, key: &str) -> Option<PathBuf> {
+        let place = self.place(key, key);
+        let path = self.reader.settings.text(&place).filter(|path| !path.is_empty())?;
+        // Messages name a path, and this would be the key.
+        if path.contains("-----BEGIN") {
+            let problem = Problem::Rule(format!("{place} must be the path of a file, not PEM text"));
+            self.reader.problems.retain(|known| *known != problem);
+            self.reader.problems.push(problem);
+        }
+        Some(PathBuf::from(path))
+    }
+
+    /// As in Consul, `old` stands for `key` of this block, so it is stronger than `tls.defaults`.
+    fn switch_or_old(&self, key: &str, old: &str) -> Option<bool> {
+        [format!("{}.{key}", self.block), old.to_owned(), format!("tls.defaults.{key}")]
+            .iter()
+            .find_map(|path| self.reader.settings.switch(path))
+    }
+
+    fn verify_incoming(&mut self, old: &str) -> bool {
+        let flat = self.reader.switch("verify_incoming", false);
+        let verifies = match self.switch("verify_incoming") {
+            Some(_) => self.switch_or_old("verify_incoming", old) == Some(true),
+            // A file without the block `tls` may be of Consul 1.11 or older, where either key is enough.
+            None => flat || self.reader.switch(old, false),
+        };
+        if self.reader.settings.switch(old) == Some(false)
+            && self.reader.settings.switch(&format!("{}.verify_incoming", self.block)).is_none()
+        {
+            if verifies {
+                let block = self.block;
+                self.reader
+                    .warnings
+                    .push(format!("{old} = false has no effect beside verify_incoming = true: set {block}.verify_incoming"));
+            } else if self.switch("verify_incoming") == Some(true) {
+                self.reader.warnings.push(format!("{old} = false turns tls.defaults.verify_incoming off"));
+            }
+        }
+        verifies
     }
 
     fn switch(&self, key: &str) -> Option<bool> {
@@ -67,14 +113,13 @@ impl KeyNames<'_, '_> {
     }
 
     fn files(mut self, verify_incoming_old: &str) -> TlsFiles {
-        let flat = self.reader.switch("verify_incoming", false) || self.reader.switch(verify_incoming_old, false);
         let version = self.place("tls_min_version", "tls_min_version");
         let suites = self.place("tls_cipher_suites", "tls_cipher_suites");
         TlsFiles {
             ca_file: self.path("ca_file"),
             ca_path: self.path("ca_path"),
             identity: self.identity(),
-            verify_incoming: self.switch("verify_incoming").unwrap_or(flat),
+            verify_incoming: self.verify_incoming(verify_incoming_old),
             min_version: min_version(self.reader, &version),
             cipher_suites: cipher_suites(self.reader, &suites),
         }
@@ -104,11 +149,17 @@ pub(super) fn tls(reader: &mut SettingsReader<'_>, server: bool, server_name: St
     let rpc = KeyNames { reader: &mut *reader, block: "tls.internal_rpc" }.files("verify_incoming_rpc");
     let https = KeyNames { reader: &mut *reader, block: "tls.https" }.files("verify_incoming_https");
     let names = KeyNames { reader: &mut *reader, block: "tls.internal_rpc" };
-    let verify_server_hostname =
-        names.switch("verify_server_hostname").unwrap_or_else(|| names.reader.switch("verify_server_hostname", false));
+    let verify_server_hostname = names.switch_or_old("verify_server_hostname", "verify_server_hostname").unwrap_or(false);
     let verify_outgoing = names.switch("verify_outgoing").unwrap_or_else(|| names.reader.switch("verify_outgoing", false));
-    let settings =
-        TlsSettings { rpc, https, verify_outgoing: verify_outgoing || verify_server_hostname, verify_server_hostname, server_name };
+    let for_checks = reader.switch("enable_agent_tls_for_checks", false);
+    let settings = TlsSettings {
+        rpc,
+        https,
+        verify_outgoing: verify_outgoing || verify_server_hostname,
+        verify_server_hostname,
+        server_name,
+        for_checks,
+    };
     refuse_what_cannot_be_verified(reader, &settings);
     refuse_automatic_certificates(reader, server);
     if (settings.verify_outgoing || settings.rpc.verify_incoming) && !settings.verify_server_hostname {

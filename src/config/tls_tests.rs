@@ -88,3 +88,19 @@ fn https_is_served_on_the_addresses_of_clients() {
     assert_eq!(config.listen.https, ["127.0.0.1:8501".parse().unwrap(), "127.0.0.2:8501".parse().unwrap()]);
     assert!(config.listen.http.is_empty() && config.warnings.is_empty(), "{:?}", config.warnings);
 }
+
+#[test]
+fn an_old_key_for_one_side_is_stronger_than_the_defaults() {
+    let of = |keys: &str| {
+        let config = config(&format!("{FILES} {keys}"));
+        let is_told = config.warnings.iter().any(|warning| warning.contains("= false"));
+        (config.tls.rpc.verify_incoming, config.tls.https.verify_incoming, is_told)
+    };
+    assert_eq!(of("verify_incoming_rpc = true tls { defaults { verify_incoming = false } }"), (true, false, false));
+    assert_eq!(of("verify_incoming_https = true tls { defaults { verify_incoming = false } }"), (false, true, false));
+    assert_eq!(of("verify_incoming_https = false tls { defaults { verify_incoming = true } }"), (true, false, true));
+    assert_eq!(of("verify_incoming_rpc = true tls { internal_rpc { verify_incoming = false } }"), (false, false, false));
+    assert_eq!(of("verify_incoming_https = false verify_incoming = true"), (true, true, true));
+    let named = config(&format!("{FILES} verify_server_hostname = true tls {{ defaults {{ verify_server_hostname = false }} }}"));
+    assert!(named.tls.verify_server_hostname);
+}

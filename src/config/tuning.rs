@@ -24,7 +24,7 @@ pub(super) fn gossip_lan(reader: &mut SettingsReader<'_>, profile: DefaultsProfi
         "gossip_lan.retransmit_mult",
         "gossip_lan.suspicion_mult",
     ];
-    gossip(reader, base, keys)
+    GossipTuning { allowed_cidrs: networks(reader, "serf_lan_allowed_cidrs"), ..gossip(reader, base, keys) }
 }
 
 /// `gossip_wan` on top of the WAN profile.
@@ -37,7 +37,29 @@ pub(super) fn gossip_wan(reader: &mut SettingsReader<'_>) -> GossipTuning {
         "gossip_wan.retransmit_mult",
         "gossip_wan.suspicion_mult",
     ];
-    gossip(reader, GossipTuning::wan(), keys)
+    GossipTuning { allowed_cidrs: networks(reader, "serf_wan_allowed_cidrs"), ..gossip(reader, GossipTuning::wan(), keys) }
+}
+
+fn networks(reader: &mut SettingsReader<'_>, key: &str) -> Vec<Network> {
+    let parse = |text: &String| {
+        Network::parse(text.trim()).ok_or_else(|| Problem::value(key, format!("{text:?}"), "must be a network such as 10.0.0.0/8"))
+    };
+    reader.settings.texts(key).iter().filter_map(|text| reader.or(parse(text).map(Some), None)).collect()
+}
+
+fn host_names(reader: &mut SettingsReader<'_>, key: &str) -> Vec<String> {
+    let parse = |text: &String| {
+        let name = text.strip_prefix("*.").unwrap_or(text);
+        match !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)) {
+            true => Ok(Some(text.trim_end_matches('.').to_ascii_lowercase())),
+            false => Err(Problem::value(
+                key,
+                format!("{text:?}"),
+                "must be a name without scheme and port, such as ui.example.com or *.example.com",
+            )),
+        }
+    };
+    reader.settings.texts(key).iter().filter_map(|text| reader.or(parse(text), None)).collect()
 }
 
 fn gossip(reader: &mut SettingsReader<'_>, base: GossipTuning, keys: [&str; 6]) -> GossipTuning {
@@ -159,17 +181,7 @@ fn connections(reader: &mut SettingsReader<'_>, path: &str, unless_set: u32) -> 
 
 /// `http_config`; 0 header bytes is the default, 1 MiB.
 pub(super) fn http(reader: &mut SettingsReader<'_>) -> HttpTuning {
-    let mut networks = Vec::new();
-    for text in reader.settings.texts("http_config.allow_write_http_from") {
-        match Network::parse(text.trim()) {
-            Some(network) => networks.push((network.ip, network.length)),
-            None => reader.problems.push(Problem::value(
-                "http_config.allow_write_http_from",
-                format!("{text:?}"),
-                "must be a network such as 10.0.0.0/8",
-            )),
-        }
-    }
+    let writers = networks(reader, "http_config.allow_write_http_from");
     let mebibyte = 1024 * 1024;
     let max_header_bytes = match reader.int("http_config.max_header_bytes", 0, 0, 64 * mebibyte) {
         0 => mebibyte,
@@ -178,7 +190,8 @@ pub(super) fn http(reader: &mut SettingsReader<'_>) -> HttpTuning {
     HttpTuning {
         block_endpoints: reader.settings.texts("http_config.block_endpoints").to_vec(),
         response_headers: reader.settings.map("http_config.response_headers"),
-        allow_write_http_from: networks,
+        allow_write_http_from: writers.into_iter().map(|network| (network.ip, network.length)).collect(),
+        allowed_hosts: host_names(reader, "http_config.allowed_hosts"),
         max_header_bytes: max_header_bytes as usize,
         allow_unprintable: reader.switch("disable_http_unprintable_char_filter", false),
     }

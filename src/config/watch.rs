@@ -270,7 +270,9 @@ fn http(fields: &Fields<'_>) -> Result<WatchHandler, DefinitionError> {
     let config = Fields::open(given, &HTTP, Dialect::File, fields.path_of("HTTPHandlerConfig"))?;
     let url = config.text("Path")?;
     if !url.starts_with("http://") && !url.starts_with("https://") {
-        return Err(config.broken("Path", format!("{url:?} must be an address: http://host:port/path")));
+        return Err(
+            config.broken("Path", format!("{:?} must be an address: http://host:port/path", crate::model::without_credentials(&url)))
+        );
     }
     let method = Some(config.text("Method")?).filter(|method| !method.is_empty()).unwrap_or_else(|| "POST".to_owned());
     let timeout = Some(config.span("Timeout")?).filter(|timeout| !timeout.is_zero()).unwrap_or(HTTP_TIMEOUT);

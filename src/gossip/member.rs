@@ -316,6 +316,14 @@ pub enum JoinRefusal {
         /// The address it gives.
         addr: SocketAddr,
     },
+    /// Its address is outside the networks that may join.
+    #[error("Member '{name}' at {addr} is outside serf_lan_allowed_cidrs, or serf_wan_allowed_cidrs in the WAN pool")]
+    NotAllowed {
+        /// The member that was refused.
+        name: NodeName,
+        /// The address it gives.
+        addr: SocketAddr,
+    },
     /// See [`IdentityConflict`].
     #[error(transparent)]
     Conflict(#[from] IdentityConflict),

@@ -35,7 +35,7 @@ pub use machine::{Deadline, Machine};
 pub use member_tags::{MemberTags, TagEdit, TagSelector};
 pub use pairs::Pairs;
 pub use quote::{quote, visible};
-pub use secret::{Requester, Secret, SecretDigest};
+pub use secret::{Requester, Secret, SecretDigest, without_credentials};
 pub use service::{Mesh, ServiceAddress, ServiceSpec, TagAuthority, Weights};
 pub use status::{CatalogStatus, CheckStatus};
 pub use text::{TextError, decode_text, json_fault};

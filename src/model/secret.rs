@@ -47,6 +47,20 @@ impl Secret {
     }
 }
 
+/// An address as a message may show it: without the password of `user:password@host`, and without the credentials that
+/// follow `provider=aws`.
+pub fn without_credentials(address: &str) -> String {
+    if let Some(provider) = address.split([' ', '"']).find(|word| word.starts_with("provider=")) {
+        let quote = if address.starts_with('"') { "\"" } else { "" };
+        return format!("{quote}{provider} ...{quote}");
+    }
+    let user = address.find("://").map_or(0, |scheme| scheme + 3);
+    match (address[user..].find(':'), address[user..].rfind('@')) {
+        (Some(password), Some(host)) if password < host => format!("{}:***{}", &address[..user + password], &address[user + host..]),
+        _ => address.to_owned(),
+    }
+}
+
 impl PartialEq for Secret {
     fn eq(&self, other: &Secret) -> bool {
         self.digest() == other.digest()

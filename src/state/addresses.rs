@@ -28,9 +28,9 @@ impl<K: Ord + Clone> AddressIndex<K> {
         }
     }
 
-    /// The row at an address; of several the one whose key comes first.
-    pub(super) fn first(&self, address: IpAddr) -> Option<&K> {
-        self.0.range(AddressBound(address)..).next().filter(|(at, _)| *at == address).map(|(_, key)| key)
+    /// The rows at an address, in the order of their keys.
+    pub(super) fn at(&self, address: IpAddr) -> impl Iterator<Item = &K> {
+        self.0.range(AddressBound(address)..).take_while(move |(at, _)| *at == address).map(|(_, key)| key)
     }
 }
 

@@ -23,11 +23,10 @@ impl DottedNames {
         }
     }
 
-    /// One of the names that end with a dot and `end`.
-    pub(super) fn below(&self, end: &str) -> Option<String> {
+    /// The names that end with a dot and `end`.
+    pub(super) fn below(&self, end: &str) -> impl Iterator<Item = String> + use<'_> {
         let start = backwards(&format!(".{end}"));
-        let found = self.0.range(start.clone()..).next().filter(|name| name.starts_with(&*start))?;
-        Some(found.chars().rev().collect())
+        self.0.range(start.clone()..).take_while(move |name| name.starts_with(&*start)).map(|name| name.chars().rev().collect())
     }
 
     /// How many there are.
@@ -49,13 +48,13 @@ mod tests {
         let mut names = DottedNames::default();
         ["db.example.com", "plain", "b\u{e4}r.net"].iter().for_each(|name| names.put(name));
         for end in ["com", "example.com"] {
-            assert_eq!(names.below(end).as_deref(), Some("db.example.com"), "{end}");
+            assert_eq!(names.below(end).next().as_deref(), Some("db.example.com"), "{end}");
         }
-        assert_eq!(names.below("net").as_deref(), Some("b\u{e4}r.net"));
+        assert_eq!(names.below("net").next().as_deref(), Some("b\u{e4}r.net"));
         for end in ["db.example.com", "ample.com", "plain", "om", "org"] {
-            assert_eq!(names.below(end), None, "{end}");
+            assert_eq!(names.below(end).next(), None, "{end}");
         }
         names.take("db.example.com");
-        assert_eq!((names.below("com"), names.len()), (None, 1));
+        assert_eq!((names.below("com").next(), names.len()), (None, 1));
     }
 }

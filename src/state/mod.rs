@@ -40,7 +40,7 @@ pub use queries::QueryCommand;
 pub use restore::RestoreCommand;
 pub use sessions::SessionCommand;
 pub use txn::{CatalogOp, TxnOp, TxnRead, TxnReply};
-pub use write_order::MOST_OPEN;
+pub use write_order::{MAX_LIFE_STEP, MOST_OPEN};
 
 use crate::model::{FormatLevel, Index, Timestamp};
 use serde::{Deserialize, Serialize};

@@ -109,10 +109,14 @@ impl Nodes {
     /// The node of that name, or else with that id, or else the only one whose id begins so, given two characters or
     /// more of it.
     pub fn find(&self, text: &str) -> Option<&Arc<Node>> {
-        self.get(text).or_else(|| {
-            let mut within = self.names.range(NodeId::beginning(text)?);
-            let (_, name) = within.next()?;
-            within.next().is_none().then(|| self.at(name))?
+        self.find_among(text, |_| true)
+    }
+
+    /// The same as if there were only the nodes that count.
+    pub fn find_among(&self, text: &str, counts: impl Fn(&Node) -> bool) -> Option<&Arc<Node>> {
+        self.get(text).filter(|node| counts(node)).or_else(|| {
+            let mut within = self.names.range(NodeId::beginning(text)?).filter_map(|(_, name)| self.at(name)).filter(|node| counts(node));
+            within.next().filter(|_| within.next().is_none())
         })
     }
 
@@ -133,12 +137,22 @@ impl Nodes {
 
     /// The first node, by name, at that address.
     pub fn at_address(&self, address: IpAddr) -> Option<&Arc<Node>> {
-        self.at(self.by_address.first(address)?)
+        self.all_at_address(address).next()
+    }
+
+    /// All nodes at an address, by name.
+    pub fn all_at_address(&self, address: IpAddr) -> impl Iterator<Item = &Arc<Node>> {
+        self.by_address.at(address).filter_map(|name| self.at(name))
     }
 
     /// One of the nodes whose names, in lower case, end with a dot and `end`.
     pub fn below(&self, end: &str) -> Option<&Arc<Node>> {
-        self.at(&self.dotted.below(&fold(end))?)
+        self.all_below(end).next()
+    }
+
+    /// All of those.
+    pub fn all_below(&self, end: &str) -> impl Iterator<Item = &Arc<Node>> + use<'_> {
+        self.dotted.below(&fold(end)).filter_map(|name| self.at(&name))
     }
 
     /// How many there are.

@@ -5,7 +5,7 @@
 //! clock is trusted.
 
 use super::removed_names::REMEMBERED;
-use super::{Reply, WriteOrder};
+use super::{Reply, State, WriteOrder};
 use crate::model::{Index, NodeId};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,29 @@ use std::sync::Arc;
 
 /// The most writes that one may say are still waited for.
 pub const MOST_OPEN: usize = 16;
+
+/// How far an agent may move its life in one write. Using up the numbers then takes 2^43 writes.
+pub const MAX_LIFE_STEP: u64 = 1 << 20;
+/// A fence beyond this was set by a release without [`MAX_LIFE_STEP`], and may have no numbers left.
+const MAX_LIFE: u64 = 1 << 63;
+
+/// Odd and without a pattern, since operators number their node IDs.
+const SPARE_ID_STEP: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
+
+impl State {
+    /// What a leader checks before it proposes an agent's write. The error tells the agent which life to go on from.
+    ///
+    /// A fence never goes back, so an agent whose fence is used up gets another, under an ID that no node has. All this
+    /// happens before the log: servers of every release then apply the same.
+    pub fn admit_order(&self, order: &mut WriteOrder) -> Result<(), Reply> {
+        let life_of = |node| self.fences.by_node.get(&node).map_or(0, |fence| fence.life);
+        while life_of(order.node) > MAX_LIFE {
+            order.node = NodeId::from_u128(order.node.as_u128().wrapping_add(SPARE_ID_STEP));
+        }
+        let life = life_of(order.node);
+        if order.life > life + MAX_LIFE_STEP { Err(Reply::Superseded { life }) } else { Ok(()) }
+    }
+}
 
 /// The fences of all nodes that are there and of the last [`REMEMBERED`] that are not: a write may arrive after its
 /// node was removed, and must not bring it back.

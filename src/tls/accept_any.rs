@@ -5,7 +5,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, SignatureScheme};
 
 /// Takes any certificate (`tls_skip_verify`) without reading it: one that webpki cannot read (X.509 version 1) or whose
-/// key ring does not know (RSA of 1024 bits, P-521) does as well. So its holder's signature is not verified either.
+/// key ring does not know (RSA of 1024 bits) does as well. So its holder's signature is not verified either.
 /// That loses nothing: whoever stands between could show a certificate of their own.
 #[derive(Debug)]
 pub struct AcceptAny;

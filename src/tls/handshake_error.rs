@@ -55,7 +55,7 @@ pub fn error_text(refused: &rustls::Error) -> String {
 /// What webpki calls the certificate of an authority that is shown as a server's.
 pub const AUTHORITY: &str = "CaUsedAsEndEntity";
 
-fn certificate_text(fault: &CertificateError) -> String {
+pub(super) fn certificate_text(fault: &CertificateError) -> String {
     match fault {
         CertificateError::UnknownIssuer => "x509: certificate signed by unknown authority".to_owned(),
         CertificateError::Expired
@@ -82,6 +82,9 @@ fn certificate_text(fault: &CertificateError) -> String {
         }
         CertificateError::Other(fault) if fault.0.to_string() == AUTHORITY => {
             "x509: the certificate is that of an authority, not of a server".to_owned()
+        }
+        CertificateError::Other(fault) if fault.0.to_string() == "EndEntityUsedAsCa" => {
+            "x509: invalid signature: parent certificate cannot sign this kind of certificate".to_owned()
         }
         CertificateError::Other(fault) => format!("x509: the certificate is not good: {}", words(&fault.0)),
         other => format!("x509: the certificate is not good: {}", words(other)),

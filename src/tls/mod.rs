@@ -8,9 +8,13 @@
 //! the other while it runs. The first two bytes tell which one it is.
 
 mod accept_any;
+mod certificate;
 mod clock;
+mod ecdsa;
+mod faults;
 mod files;
 mod handshake_error;
+mod keys;
 mod setup;
 mod stream;
 #[cfg(test)]
@@ -19,17 +23,21 @@ mod verifier;
 
 pub use accept_any::AcceptAny;
 pub use clock::WallClock;
+pub use ecdsa::crypto_provider;
 pub use files::{ReadFiles, TlsFileError};
 pub use handshake_error::{AUTHORITY, error_text, handshake_text, is_of_tls};
-pub use setup::{ServerTrust, TlsSetup, https_client};
+pub(crate) use keys::{ELLIPTIC, P256, P384, RSA, whole_pkcs8};
+pub use setup::{CheckCredentials, ServerTrust, TlsSetup, https_client};
 pub use stream::{MaybeTls, PeekedStream};
 pub use verifier::{Authorities, CertificateNames};
 
 use crate::model::Timestamp;
+use crate::runtime::Runtime;
 use arc_swap::ArcSwap;
 use rustls::client::verify_server_name;
 use rustls::pki_types::ServerName;
 use rustls::server::ParsedCertificate;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -73,6 +81,21 @@ impl AgentTls {
     pub fn replace(&self, setup: TlsSetup) {
         self.setup.store(Arc::new(setup));
         self.generation.fetch_add(1, Ordering::Release);
+    }
+
+    /// Refuses a setup that would replace working certificates by faulty ones.
+    pub fn check_replacement<R: Runtime>(&self, setup: &TlsSetup) -> Result<(), TlsFileError> {
+        setup.check_replaces::<R>(&self.setup.load())
+    }
+
+    /// See [`TlsSetup::outside_dates`].
+    pub fn outside_dates<R: Runtime>(&self) -> BTreeSet<String> {
+        self.setup.load().outside_dates::<R>()
+    }
+
+    /// What health checks trust and show. Nothing without `enable_agent_tls_for_checks`.
+    pub fn for_checks(&self) -> CheckCredentials {
+        self.setup.load().for_checks.clone()
     }
 
     /// When the first of the certificates in use expires, if there is one.

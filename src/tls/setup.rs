@@ -1,7 +1,10 @@
 //! From the configuration and its files to what rustls needs.
 
 use super::accept_any::AcceptAny;
+use super::certificate::TlsRole;
 use super::clock::WallClock;
+use super::ecdsa::crypto_provider;
+use super::faults::{DatedFile, OwnRefusal, own_refusal};
 use super::files::{self, ReadFiles, TlsFileError};
 use super::verifier::{Authorities, CertificateNames};
 use crate::config::{CipherSuites, TlsFiles, TlsSettings, TlsVersion};
@@ -14,7 +17,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CipherSuite, ClientConfig, ServerConfig, SupportedProtocolVersion};
-use std::path::Path;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// What an agent shows and asks for, ready for handshakes. The default speaks and takes no TLS.
@@ -30,14 +33,29 @@ pub struct TlsSetup {
     pub(super) refuses_plain: bool,
     /// The name that certificates of servers have, if they need one.
     pub(super) server_name: Option<ServerName<'static>>,
+    /// What health checks trust and show, with `enable_agent_tls_for_checks`.
+    pub(super) for_checks: CheckCredentials,
+    dated: Vec<DatedFile>,
+    own_refusal: Option<OwnRefusal>,
     /// When the first of its certificates expires.
     pub expires: Option<Timestamp>,
     /// What the operator should know.
     pub warnings: Vec<String>,
 }
 
+/// What a health check takes from its agent.
+#[derive(Debug, Clone, Default)]
+pub struct CheckCredentials {
+    /// Trusted in place of the machine's CAs.
+    pub authorities: Option<Authorities>,
+    /// Shown to a service that asks for a client certificate.
+    pub identity: Option<Arc<CertifiedKey>>,
+}
+
 /// One side's certificates, read and checked.
 struct LoadedFiles {
+    trusted: Vec<CertificateDer<'static>>,
+    dated: Vec<DatedFile>,
     authorities: Option<Authorities>,
     identity: Option<Arc<CertifiedKey>>,
     provider: Arc<CryptoProvider>,
@@ -56,16 +74,21 @@ impl TlsSetup {
         let https = LoadedFiles::read::<R>(&settings.https, read, &mut warnings)?;
         warnings.sort();
         warnings.dedup();
-        let name = ServerName::try_from(settings.server_name.clone()).ok().filter(|_| settings.verify_server_hostname);
+        let name = settings.verify_server_hostname.then(|| server_name(settings)).transpose()?;
         if let (Some(name), Some(identity), true, Some((path, _))) = (&name, &rpc.identity, server, &settings.rpc.identity) {
             check_name(identity, name).map_err(|why| TlsFileError::Identity { path: path.clone(), why })?;
         }
-        if let (Some(identity), Some((path, _))) = (&rpc.identity, &settings.rpc.identity) {
-            warnings.extend(rpc.foreign::<R>(identity, path));
-        }
-        let shown = [&rpc.identity, &https.identity].into_iter().flatten().filter_map(|identity| files::expiry(identity.cert.first()?));
+        let own_refusal = rpc.own_refusal::<R>(settings, server);
+        warnings.extend(own_refusal.iter().map(|refusal| refusal.error.path_and_cause()));
+        let dated = [&rpc.dated[..], &https.dated].concat();
+        let ends = dated.iter().filter(|file| file.is_own).flat_map(|file| &file.certificates).map(|(_, own)| own.not_after.timestamp());
+        let for_checks = CheckCredentials { authorities: rpc.authorities.clone(), identity: rpc.identity.clone() };
         Ok(TlsSetup {
-            expires: shown.min(),
+            expires: ends.min().map(|end| Timestamp::from_unix_nanos(u64::try_from(end).unwrap_or(0).saturating_mul(1_000_000_000))),
+            dated,
+            // A certificate that only HTTPS clients see need not suit agents.
+            own_refusal: own_refusal.filter(|_| settings.verify_outgoing || settings.rpc.verify_incoming),
+            for_checks: if settings.for_checks { for_checks } else { CheckCredentials::default() },
             rpc: rpc.server::<R>(TlsResumption::EachNew, &[]),
             https: https.server::<R>(TlsResumption::Resumed, &[b"http/1.1"]),
             calls: if settings.verify_outgoing {
@@ -78,6 +101,35 @@ impl TlsSetup {
             warnings,
         })
     }
+
+    /// The files whose certificates are outside their dates now, each with its cause.
+    pub fn outside_dates<R: Runtime>(&self) -> BTreeSet<String> {
+        self.dated.iter().filter_map(|file| file.fault(WallClock::<R>::unix_time())).map(|fault| fault.path_and_cause()).collect()
+    }
+
+    /// Refuses a certificate that no agent can take, if agents are to see it.
+    pub fn validate(&self) -> Result<(), TlsFileError> {
+        self.own_refusal.iter().filter(|refusal| refusal.is_certain).try_for_each(|refusal| Err(refusal.error.clone()))
+    }
+
+    /// Refuses to take the place of `running` with a fault that it does not have.
+    pub(super) fn check_replaces<R: Runtime>(&self, running: &TlsSetup) -> Result<(), TlsFileError> {
+        let is_new = |file: &&DatedFile| !running.dated.iter().any(|old| old.has_same_certificates(file));
+        let now = WallClock::<R>::unix_time();
+        if let Some(fault) = self.dated.iter().filter(is_new).find_map(|file| file.fault(now)) {
+            return Err(fault);
+        }
+        let is_in_use = running.calls.is_some() || running.refuses_plain;
+        match &self.own_refusal {
+            Some(refusal) if running.own_refusal.is_none() && (is_in_use || refusal.is_certain) => Err(refusal.error.clone()),
+            Some(_) if self.dated.iter().any(|file| is_new(&file)) => self.validate(),
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+fn server_name(settings: &TlsSettings) -> Result<ServerName<'static>, TlsFileError> {
+    ServerName::try_from(settings.server_name.clone()).map_err(|_| TlsFileError::ServerName(settings.server_name.clone()))
 }
 
 fn check_name(identity: &CertifiedKey, name: &ServerName<'_>) -> Result<(), String> {
@@ -101,38 +153,43 @@ enum TlsResumption {
 
 impl LoadedFiles {
     fn read<R: Runtime>(files: &TlsFiles, read: &ReadFiles, warnings: &mut Vec<String>) -> Result<LoadedFiles, TlsFileError> {
-        let mut provider = R::crypto();
+        let mut provider = crypto_provider::<R>();
         if let CipherSuites::Only(numbers) = &files.cipher_suites {
             provider
                 .cipher_suites
                 .retain(|suite| suite.tls13().is_some() || numbers.iter().any(|n| suite.suite() == CipherSuite::from(*n)));
         }
-        let (authorities, skipped) = files::authorities(files, read, R::wall())?;
-        warnings.extend(skipped);
-        let identity = files::identity(files, read, &provider, R::wall())?;
+        let (trusted, identity) = (files::authorities(files, read, warnings)?, files::identity(files, read, &provider)?);
         let provider = Arc::new(provider);
-        let trusted = Authorities::new(authorities, provider.clone());
-        if files.has_authorities() && trusted.is_none() {
-            let path = files.ca_file.clone().or_else(|| files.ca_path.clone()).unwrap_or_default();
-            return Err(TlsFileError::Authority { path, why: "no certificate in it can be that of an authority".to_owned() });
+        let authorities = Authorities::new(trusted.clone(), provider.clone());
+        if let (Some(path), None) = (files.trusted_path(), &authorities) {
+            return Err(TlsFileError::Authority {
+                path: path.to_owned(),
+                why: "no certificate in it can be that of an authority".to_owned(),
+            });
         }
+        let own = files.identity.iter().zip(&identity).map(|((path, _), identity)| DatedFile::new(path, true, &identity.cert[..1]));
+        let dated: Vec<_> = own.chain(files.trusted_path().map(|path| DatedFile::new(path, false, &trusted))).collect();
+        warnings.extend(dated.iter().flat_map(|file| file.warnings(WallClock::<R>::unix_time())));
         let versions = match files.min_version {
             TlsVersion::Tls12 => BOTH,
             TlsVersion::Tls13 => NEWEST,
         };
-        Ok(LoadedFiles { authorities: trusted, identity, provider, versions, verify_incoming: files.verify_incoming })
+        Ok(LoadedFiles { trusted, dated, authorities, identity, provider, versions, verify_incoming: files.verify_incoming })
     }
 
-    /// A warning if no authority that this agent trusts has signed its own certificate: others most likely trust the
-    /// same ones.
-    fn foreign<R: Runtime>(&self, identity: &CertifiedKey, path: &Path) -> Option<String> {
-        let [leaf, between @ ..] = identity.cert.as_slice() else { return None };
-        let why = self.authorities.as_ref()?.vouch(leaf, between, WallClock::<R>::unix_time()).err()?;
-        Some(format!(
-            "{}: other agents will most likely refuse this certificate, for this agent would, too: {}",
-            path.display(),
-            super::error_text(&why)
-        ))
+    /// Dates are left to [`TlsSetup::outside_dates`].
+    fn own_refusal<R: Runtime>(&self, settings: &TlsSettings, server: bool) -> Option<OwnRefusal> {
+        let ((path, _), now) = (settings.rpc.identity.as_ref()?, WallClock::<R>::unix_time());
+        let roles = match (server, self.verify_incoming) {
+            (true, true) => &[TlsRole::Server, TlsRole::Client][..],
+            (true, false) => &[TlsRole::Server],
+            // Whether its servers ask for a certificate is not known here.
+            (false, _) => &[TlsRole::Client],
+        };
+        let refusal = own_refusal(path, &self.identity.as_ref()?.cert, (self.authorities.as_ref()?, &self.trusted), roles, now)?;
+        let is_certain = refusal.is_certain && (server || self.verify_incoming);
+        self.dated.iter().all(|file| file.fault(now).is_none()).then_some(OwnRefusal { is_certain, ..refusal })
     }
 
     fn server<R: Runtime>(&self, sessions: TlsResumption, inside: &[&[u8]]) -> Option<Arc<ServerConfig>> {
@@ -183,6 +240,9 @@ pub enum ServerTrust {
 /// How a client speaks HTTPS that has these files.
 pub async fn https_client<R: Runtime>(files: &TlsFiles, trust: ServerTrust, read: &ReadFiles) -> Result<Arc<ClientConfig>, TlsFileError> {
     let loaded = LoadedFiles::read::<R>(files, read, &mut Vec::new())?;
+    if let Some(fault) = loaded.dated.iter().find_map(|file| file.fault(WallClock::<R>::unix_time())) {
+        return Err(fault);
+    }
     let verifier = match (trust, &loaded.authorities) {
         (ServerTrust::Anybody, _) => Arc::new(AcceptAny),
         (ServerTrust::Verified, Some(trusted)) => trusted.for_servers(CertificateNames::Called),

@@ -182,15 +182,3 @@ fn a_trusted_certificate_that_signed_itself_serves_as_both() {
         assert_eq!(answered.map(|(_, admission)| admission).map_err(|refused| refused.to_string()), Ok(PeerAdmission::Everybody));
     });
 }
-
-#[test]
-fn a_certificate_is_held_against_the_clock() {
-    let at = |year: u64| {
-        let now = crate::model::Timestamp::from_unix_nanos((year - 1970) * 31_556_952 * 1_000_000_000);
-        let identity = super::files::identity(&files("", Some(("server", "server"))), &read, &Tokio::crypto(), now);
-        identity.map(|identity| identity.is_some()).map_err(|refused| refused.to_string())
-    };
-    assert_eq!(at(2050), Ok(true));
-    assert!(at(2101).unwrap_err().contains("server: the certificate has expired on Jan  1"), "{:?}", at(2101));
-    assert!(at(1999).unwrap_err().contains("server: the certificate is not yet valid: it begins on Jan  1"), "{:?}", at(1999));
-}

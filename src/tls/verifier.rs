@@ -1,69 +1,135 @@
 //! Whose certificates are trusted, on both sides of a connection.
 //!
-//! As in Go's `crypto/x509`, a trusted certificate that signed itself need not be an authority's only: many clusters
-//! have a single one, which is `ca_file` and `cert_file` of all agents. webpki refuses it for being an authority, after
-//! it has looked at its validity.
+//! webpki builds chains and verifies them. As in Go's `crypto/x509`, a certificate that stands in `ca_file` is also
+//! trusted itself, whoever signed it: many clusters have a single one, which is `ca_file` and `cert_file` of all
+//! agents. But only a CA's certificate vouches for others.
 
-use super::AUTHORITY;
+use super::certificate::{CertificateHash, CertificateLimits, TlsRole, hash_of};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::client::verify_server_name;
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
-use std::collections::BTreeSet;
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme};
+use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter, VerifiedPath};
 
-/// The authorities that somebody trusts: one at least.
+/// The certificates that somebody trusts: one at least.
 #[derive(Debug, Clone)]
-pub struct Authorities {
-    pub(super) roots: Arc<RootCertStore>,
-    /// SHA-256 of their certificates.
-    known: Arc<BTreeSet<[u8; 32]>>,
-    provider: Arc<CryptoProvider>,
+pub struct Authorities(Arc<TrustStore>);
+
+#[derive(Debug)]
+struct TrustStore {
+    /// Those that may sign, and the limits of each in the same order.
+    anchors: Vec<TrustAnchor<'static>>,
+    anchor_limits: Vec<CertificateLimits>,
+    all: BTreeMap<CertificateHash, CertificateLimits>,
+    subjects: Vec<DistinguishedName>,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
-fn fingerprint(certificate: &[u8]) -> [u8; 32] {
-    let sum = ring::digest::digest(&ring::digest::SHA256, certificate);
-    sum.as_ref().try_into().expect("SHA-256 has 32 bytes")
+/// webpki's own check knows no `anyExtendedKeyUsage`, so [`TrustStore::check_path`] makes it.
+struct UsageCheckedLater;
+
+impl ExtendedKeyUsageValidator for UsageCheckedLater {
+    fn validate(&self, _: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
+        Ok(())
+    }
 }
 
 impl Authorities {
     /// Those among `certificates` that can be read; `None` if there is none.
     pub fn new(certificates: Vec<CertificateDer<'static>>, provider: Arc<CryptoProvider>) -> Option<Authorities> {
-        let known = certificates.iter().map(|certificate| fingerprint(certificate)).collect();
-        let mut roots = RootCertStore::empty();
-        let (added, _) = roots.add_parsable_certificates(certificates);
-        (added > 0).then(|| Authorities { roots: Arc::new(roots), known: Arc::new(known), provider })
-    }
-
-    /// Whether `error` only says that `certificate` is an authority's, and it is one of these.
-    fn is_one_of_them(&self, error: &Error, certificate: &CertificateDer<'_>) -> bool {
-        let Error::InvalidCertificate(CertificateError::Other(fault)) = error else { return false };
-        fault.0.to_string() == AUTHORITY && self.known.contains(&fingerprint(certificate))
-    }
-
-    /// Whether one of them vouches for a server's certificate, whatever names that has.
-    pub(super) fn vouch(&self, certificate: &CertificateDer<'_>, between: &[CertificateDer<'_>], now: UnixTime) -> Result<(), Error> {
-        let algorithms = self.provider.signature_verification_algorithms.all;
-        let parsed = ParsedCertificate::try_from(certificate)?;
-        match verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, between, now, algorithms) {
-            Err(error) if self.is_one_of_them(&error, certificate) => Ok(()),
-            verified => verified,
+        let (anchors, anchor_limits, all, subjects) = Default::default();
+        let mut store = TrustStore { anchors, anchor_limits, all, subjects, algorithms: provider.signature_verification_algorithms };
+        for certificate in &certificates {
+            let (Ok(anchor), Some(limits)) = (webpki::anchor_from_trusted_cert(certificate), CertificateLimits::of(certificate)) else {
+                continue;
+            };
+            store.subjects.push(DistinguishedName::in_sequence(&anchor.subject));
+            if limits.may_sign {
+                store.anchors.push(anchor.to_owned());
+                store.anchor_limits.push(limits.clone());
+            }
+            store.all.insert(hash_of(certificate), limits);
         }
+        (!store.all.is_empty()).then(|| Authorities(Arc::new(store)))
+    }
+
+    /// Whether they vouch for a certificate in this role, whatever names it has.
+    pub(super) fn vouch(
+        &self,
+        certificate: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+        role: TlsRole,
+        now: UnixTime,
+    ) -> Result<(), CertificateError> {
+        let (store, leaf) = (&*self.0, EndEntityCert::try_from(certificate).map_err(certificate_error)?);
+        if let Some(limits) = store.all.get(&hash_of(certificate)) {
+            return limits.check_dates(now).map_err(certificate_error).and_then(|()| limits.check_role(role));
+        }
+        let refused = Cell::new(None);
+        let check = |path: &VerifiedPath<'_>| {
+            store.check_path(path, role, now).map_err(|why| {
+                refused.set(Some(why));
+                webpki::Error::UnknownIssuer
+            })
+        };
+        let verified = leaf.verify_for_usage(store.algorithms.all, &store.anchors, between, now, UsageCheckedLater, None, Some(&check));
+        verified.map(drop).map_err(|error| refused.take().unwrap_or_else(|| certificate_error(error)))
     }
 
     /// What servers have to show.
     pub fn for_servers(&self, names: CertificateNames) -> Arc<dyn ServerCertVerifier> {
-        let signatures = WebPkiServerVerifier::builder_with_provider(self.roots.clone(), self.provider.clone()).build();
-        Arc::new(ServersCertificate { authorities: self.clone(), names, signatures: signatures.expect("there is an authority") })
+        Arc::new(ServersCertificate { authorities: self.clone(), names })
     }
 
     /// What clients have to show.
     pub(super) fn for_clients(&self) -> Arc<dyn ClientCertVerifier> {
-        let chains = WebPkiClientVerifier::builder_with_provider(self.roots.clone(), self.provider.clone()).build();
-        Arc::new(ClientsCertificate { authorities: self.clone(), chains: chains.expect("there is an authority") })
+        Arc::new(ClientsCertificate(self.clone()))
+    }
+}
+
+impl TrustStore {
+    /// Holds a chain that webpki has verified against the limits that webpki does not look at.
+    fn check_path(&self, path: &VerifiedPath<'_>, role: TlsRole, now: UnixTime) -> Result<(), CertificateError> {
+        let limits_of = |certificate: &[u8]| CertificateLimits::of(certificate).ok_or(CertificateError::BadEncoding);
+        limits_of(&path.end_entity().der())?.check_role(role)?;
+        for intermediate in path.intermediate_certificates() {
+            let limits = Some(limits_of(&intermediate.der())?).filter(|limits| limits.may_sign);
+            limits.ok_or_else(|| certificate_error(webpki::Error::EndEntityUsedAsCa))?.check_role(role)?;
+        }
+        // A renewed CA equals its predecessor as an anchor, and has other dates.
+        let anchor = self.anchors.iter().position(|anchor| std::ptr::eq(anchor, path.anchor()));
+        let limits = &self.anchor_limits[anchor.ok_or(CertificateError::UnknownIssuer)?];
+        if path.intermediate_certificates().count() > limits.max_path_length {
+            return Err(certificate_error(webpki::Error::PathLenConstraintViolated));
+        }
+        limits.check_dates(now).map_err(certificate_error).and_then(|()| limits.check_role(role))
+    }
+}
+
+/// Decides which alert the peer gets.
+fn certificate_error(error: webpki::Error) -> CertificateError {
+    match error {
+        webpki::Error::BadDer | webpki::Error::BadDerTime | webpki::Error::TrailingData(_) => CertificateError::BadEncoding,
+        webpki::Error::CertNotValidYet { .. } => CertificateError::NotValidYet,
+        webpki::Error::CertExpired { .. } | webpki::Error::InvalidCertValidity => CertificateError::Expired,
+        webpki::Error::UnknownIssuer => CertificateError::UnknownIssuer,
+        webpki::Error::InvalidSignatureForPublicKey => CertificateError::BadSignature,
+        webpki::Error::UnsupportedCriticalExtension => CertificateError::UnhandledCriticalExtension,
+        webpki::Error::UnsupportedSignatureAlgorithmContext(webpki::UnsupportedSignatureAlgorithmContext {
+            signature_algorithm_id,
+            ..
+        })
+        | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(webpki::UnsupportedSignatureAlgorithmForPublicKeyContext {
+            signature_algorithm_id,
+            ..
+        }) => CertificateError::UnsupportedSignatureAlgorithmContext { signature_algorithm_id, supported_algorithms: Vec::new() },
+        other => CertificateError::Other(OtherError(Arc::new(other))),
     }
 }
 
@@ -80,7 +146,6 @@ pub enum CertificateNames {
 struct ServersCertificate {
     authorities: Authorities,
     names: CertificateNames,
-    signatures: Arc<WebPkiServerVerifier>,
 }
 
 impl ServerCertVerifier for ServersCertificate {
@@ -92,7 +157,7 @@ impl ServerCertVerifier for ServersCertificate {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.authorities.vouch(certificate, between, now)?;
+        self.authorities.vouch(certificate, between, TlsRole::Server, now)?;
         if self.names == CertificateNames::Called {
             verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
         }
@@ -105,7 +170,7 @@ impl ServerCertVerifier for ServersCertificate {
         c: &CertificateDer<'_>,
         s: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.signatures.verify_tls12_signature(m, c, s)
+        verify_tls12_signature(m, c, s, &self.authorities.0.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -114,23 +179,20 @@ impl ServerCertVerifier for ServersCertificate {
         c: &CertificateDer<'_>,
         s: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.signatures.verify_tls13_signature(m, c, s)
+        verify_tls13_signature(m, c, s, &self.authorities.0.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.signatures.supported_verify_schemes()
+        self.authorities.0.algorithms.supported_schemes()
     }
 }
 
 #[derive(Debug)]
-struct ClientsCertificate {
-    authorities: Authorities,
-    chains: Arc<dyn ClientCertVerifier>,
-}
+struct ClientsCertificate(Authorities);
 
 impl ClientCertVerifier for ClientsCertificate {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.chains.root_hint_subjects()
+        &self.0.0.subjects
     }
 
     fn verify_client_cert(
@@ -139,10 +201,8 @@ impl ClientCertVerifier for ClientsCertificate {
         between: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        match self.chains.verify_client_cert(certificate, between, now) {
-            Err(error) if self.authorities.is_one_of_them(&error, certificate) => Ok(ClientCertVerified::assertion()),
-            verified => verified,
-        }
+        self.0.vouch(certificate, between, TlsRole::Client, now)?;
+        Ok(ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -151,7 +211,7 @@ impl ClientCertVerifier for ClientsCertificate {
         c: &CertificateDer<'_>,
         s: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls12_signature(m, c, s)
+        verify_tls12_signature(m, c, s, &self.0.0.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -160,10 +220,10 @@ impl ClientCertVerifier for ClientsCertificate {
         c: &CertificateDer<'_>,
         s: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls13_signature(m, c, s)
+        verify_tls13_signature(m, c, s, &self.0.0.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chains.supported_verify_schemes()
+        self.0.0.algorithms.supported_schemes()
     }
 }

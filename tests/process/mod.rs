@@ -39,6 +39,7 @@ mod skips;
 mod snapshots;
 mod stopping;
 mod stored;
+mod trust;
 mod views;
 mod waiting;
 mod whole_commands;

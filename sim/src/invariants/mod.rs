@@ -29,7 +29,7 @@ pub mod packet_size;
 mod reference;
 mod rows;
 mod seat;
-mod snapshot_equality;
+pub(crate) mod snapshot_equality;
 mod stale;
 mod standing;
 pub mod state_model;

@@ -27,6 +27,10 @@ pub struct Record {
     pub installed: Vec<Installed>,
     /// What those snapshots held, and when they were installed.
     pub loaded: Vec<(Nanos, End)>,
+    /// The ACL rows after each entry that may have changed them.
+    pub acls: BTreeMap<Index, Vec<String>>,
+    /// The ACL rows of those snapshots.
+    pub loaded_acls: Vec<(Nanos, Who, Index, Vec<String>)>,
     /// The sets of voters that entries name, by index.
     pub voters: BTreeMap<Index, Vec<BTreeSet<NodeId>>>,
     /// What got to the servers' disks.

@@ -3,6 +3,7 @@
 use super::End;
 use super::observation::{Applied, Boot, Gauge, Granted, Installed, Record, RoleChange, Tables};
 use super::rows::Rows;
+use super::snapshot_equality::acl_rows;
 use super::state_model::Board;
 use crate::checker::Nanos;
 use crate::runtime::Sim;
@@ -147,6 +148,9 @@ impl Observer for Seat {
         let command = entry.command.map_or(0, |stamped| digest(&codec::encode(1, stamped)));
         let changes = entry.command.filter(|stamped| !matches!(stamped.command, Command::Nothing));
         changes.into_iter().for_each(|stamped| self.judge_rows(entry.index, &stamped.command, entry.state));
+        if changes.is_some_and(|stamped| matches!(stamped.command, Command::Acl(_) | Command::Restore(_))) {
+            self.records.with(|r| _ = r.acls.entry(entry.index).or_insert_with(|| acl_rows(entry.state)));
+        }
         let whole = changes.map(|stamped| Arc::new(stamped.command.clone()));
         let state = entry.index.is_multiple_of(DIGEST_EVERY).then(|| {
             entry.state.check_invariants();
@@ -170,6 +174,7 @@ impl Observer for Seat {
         *self.rows.lock().expect("no panic while held") = Rows::of(state);
         world::try_with(|w| w.tell(Topic::Cluster, format!("{} loads a snapshot of index {index}", self.who)));
         self.records.with(|r| r.loaded.push((now(), End { server: self.who, log: index, board: Board::of(state) })));
+        self.records.with(|r| r.loaded_acls.push((now(), self.who, index, acl_rows(state))));
         let installed = Installed { at: now(), server: self.who, process: self.process, index, term, state: digest(&state.encode()) };
         self.records.with(|r| r.installed.push(installed));
     }

@@ -1,12 +1,28 @@
 //! R11: a snapshot that a server takes over or starts from holds what the log up to its index makes of keys, sessions,
-//! lock-delays and TTLs.
+//! lock-delays, TTLs, tokens, policies and roles.
 
 use super::{Record, Violation, state_model};
+use muster::state::State;
 
-pub(super) fn violations(record: &Record) -> Vec<Violation> {
+/// The ACL rows of a state, as text.
+pub(super) fn acl_rows(state: &State) -> Vec<String> {
+    let acl = state.acl();
+    let tokens = acl.tokens().map(|token| format!("{token:?} with the secret {}", token.secret.reveal()));
+    let named = acl.policies().iter().map(|policy| format!("{policy:?}")).chain(acl.roles().iter().map(|role| format!("{role:?}")));
+    tokens.chain(named).chain(acl.is_bootstrapped().then(|| "the mark of the bootstrap".to_owned())).collect()
+}
+
+pub(crate) fn violations(record: &Record) -> Vec<Violation> {
     let mut found = Vec::new();
     if record.loaded.is_empty() {
         return found;
+    }
+    for (at, server, index, rows) in &record.loaded_acls {
+        let expected = record.acls.range(..=index).next_back().map_or(&[][..], |(_, rows)| rows);
+        let lacking = expected.iter().find(|row| !rows.contains(row)).map(|row| format!("lacks {row}"));
+        let how = lacking.or_else(|| rows.iter().find(|row| !expected.contains(row)).map(|row| format!("also has {row}")));
+        let says = how.map(|how| format!("{server}'s snapshot of index {index} {how}"));
+        found.extend(says.map(|says| Violation { id: "R11-snapshot-is-the-log", says, at: *at }));
     }
     state_model::play(&record.applied, |entry, board, _| {
         for (at, loaded) in record.loaded.iter().filter(|(_, loaded)| loaded.log == entry.index) {

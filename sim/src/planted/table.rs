@@ -34,6 +34,8 @@ pub const ALL: &[Planted] = &[
         .about("a leader never believes that a member died: whatever stands on the health of a dead machine stays, its locks too"),
     planted("early-founders", "founding", &["J1-one-cluster"], 20)
         .about("a server that expects others does not wait for them: two parts of a pool that has not found together yet form a cluster each"),
+    planted("filter-before-hiding", "tokens", &["T6-hidden-rows-change-nothing"], 10)
+        .about("a filter runs on all rows, and hidden ones are taken out of its result: names of services tell what hidden instances hold"),
     planted("unconfirmed-tokens", "tokens", &["T2-revoked-tokens-end"], 30)
         .about("a server honours tokens by its own state, however old: one that is cut off goes on honouring those that were revoked"),
     planted("free-names", "replaced", &["J3-living-keep-their-names"], 20)

@@ -4,7 +4,7 @@ mod identity;
 mod members;
 mod metrics;
 
-use super::events::ask_everybody;
+use super::events::ask_for;
 use super::federation::{FederationRequest, FederationResponse};
 use super::wire::{AgentRequest, AgentResponse, Operation, RaftPeers, Refusal, Relay};
 use super::{Agent, FailoverResult};
@@ -261,7 +261,10 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn ask_everybody(&self, requester: &Requester, ask: QuestionSpec, dc: Option<String>) -> Result<GossipAnswers, RequestError> {
-        let Some(datacenter) = self.router().other_datacenter(dc.as_deref()) else { return Ok(ask_everybody(self.lan(), ask).await) };
+        let Some(datacenter) = self.router().other_datacenter(dc.as_deref()) else {
+            let rights = self.subscriptions().rights(requester).await?;
+            return Ok(ask_for(&rights, self.lan(), ask).await.map_err(Refusal::from)?);
+        };
         match self.router().within_rate()?.ask_datacenter(datacenter, requester, FederationRequest::AskEverybody(ask).into()).await? {
             AgentResponse::Federation(FederationResponse::Answers(answers)) => Ok(answers),
             other => Err(unlike(&other)),

@@ -3,7 +3,9 @@
 use super::http::Patterns;
 use super::tls::TlsClients;
 use crate::agent::docker::USUAL_SOCKET;
+use crate::tls::AgentTls;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// What runs have in common on one agent. Made once; runs share it.
 #[derive(Debug)]
@@ -19,6 +21,12 @@ impl ProbeSetting {
     pub fn at(docker: Option<PathBuf>) -> ProbeSetting {
         let usual = ProbeSetting::default();
         ProbeSetting { docker: docker.unwrap_or(usual.docker), ..usual }
+    }
+
+    /// With what `enable_agent_tls_for_checks` gives to checks.
+    #[must_use]
+    pub fn with_agent_tls(self, agent: Arc<AgentTls>) -> ProbeSetting {
+        ProbeSetting { tls: TlsClients::of(agent), ..self }
     }
 }
 

@@ -4,9 +4,10 @@ use super::dial::{self, DialError};
 use crate::model::{CertificateTrust, TlsProbe};
 use crate::runtime::Runtime;
 pub use crate::tls::MaybeTls;
-use crate::tls::{AcceptAny, Authorities, CertificateNames, WallClock, handshake_text};
+use crate::tls::{AcceptAny, AgentTls, Authorities, CertificateNames, CheckCredentials, WallClock, crypto_provider, handshake_text};
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, RootCertStore};
 use std::fmt;
 use std::io;
@@ -28,8 +29,12 @@ pub enum ApplicationProtocol {
 /// The settings of clients, made when they are first used: reading the machine's authorities takes milliseconds.
 #[derive(Debug, Default)]
 pub struct TlsClients {
-    made: tokio::sync::Mutex<Vec<(CertificateTrust, ApplicationProtocol, Arc<ClientConfig>)>>,
+    agent: Arc<AgentTls>,
+    /// With the generation of `agent` that they are of.
+    made: tokio::sync::Mutex<(u64, Vec<MadeClient>)>,
 }
+
+type MadeClient = (CertificateTrust, ApplicationProtocol, Arc<ClientConfig>);
 
 /// Why there is no connection in TLS.
 #[derive(Debug)]
@@ -91,16 +96,22 @@ pub async fn secure<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 impl TlsClients {
+    pub(super) fn of(agent: Arc<AgentTls>) -> TlsClients {
+        TlsClients { agent, made: Default::default() }
+    }
+
     async fn config<R: Runtime>(&self, trust: CertificateTrust, inside: ApplicationProtocol) -> Arc<ClientConfig> {
-        let mut made = self.made.lock().await;
+        let (generation, made) = &mut *self.made.lock().await;
+        if std::mem::replace(generation, self.agent.generation()) != *generation {
+            made.clear();
+        }
         if let Some((_, _, config)) = made.iter().find(|one| (one.0, one.1) == (trust, inside)) {
             return config.clone();
         }
-        let authorities = match trust {
-            CertificateTrust::Verified => R::trusted_authorities().await,
-            CertificateTrust::Any => Vec::new(),
-        };
-        let config = Arc::new(new_config::<R>(trust, inside, authorities));
+        let of_agent = self.agent.for_checks();
+        let needs_machines = trust == CertificateTrust::Verified && of_agent.authorities.is_none();
+        let machines = if needs_machines { R::trusted_authorities().await } else { Vec::new() };
+        let config = Arc::new(new_config::<R>(trust, inside, machines, of_agent));
         made.push((trust, inside, config.clone()));
         config
     }
@@ -110,31 +121,36 @@ impl TlsClients {
     pub async fn trust<R: Runtime>(&self, authorities: Vec<Vec<u8>>) {
         let mut made = self.made.lock().await;
         for inside in [ApplicationProtocol::Unnamed, ApplicationProtocol::Http1, ApplicationProtocol::Http2] {
-            made.push((
+            made.1.push((
                 CertificateTrust::Verified,
                 inside,
-                Arc::new(new_config::<R>(CertificateTrust::Verified, inside, authorities.clone())),
+                Arc::new(new_config::<R>(CertificateTrust::Verified, inside, authorities.clone(), CheckCredentials::default())),
             ));
         }
     }
 }
 
-fn new_config<R: Runtime>(trust: CertificateTrust, inside: ApplicationProtocol, authorities: Vec<Vec<u8>>) -> ClientConfig {
-    let provider = Arc::new(R::crypto());
+fn new_config<R: Runtime>(
+    trust: CertificateTrust,
+    inside: ApplicationProtocol,
+    machines: Vec<Vec<u8>>,
+    of_agent: CheckCredentials,
+) -> ClientConfig {
+    let provider = Arc::new(crypto_provider::<R>());
     let builder = ClientConfig::builder_with_details(provider.clone(), Arc::new(WallClock::<R>::new()));
     let builder = builder.with_safe_default_protocol_versions().expect("ring's suites cover both versions");
-    let mut config = match trust {
-        CertificateTrust::Verified => {
-            match Authorities::new(authorities.into_iter().map(CertificateDer::from).collect(), provider) {
-                Some(trusted) => {
-                    let verifier = trusted.for_servers(CertificateNames::Called);
-                    builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth()
-                }
-                // There is no authority, and so nothing to be trusted.
-                None => builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth(),
-            }
+    let trusted = of_agent.authorities.or_else(|| Authorities::new(machines.into_iter().map(CertificateDer::from).collect(), provider));
+    let builder = match (trust, trusted) {
+        (CertificateTrust::Verified, Some(trusted)) => {
+            builder.dangerous().with_custom_certificate_verifier(trusted.for_servers(CertificateNames::Called))
         }
-        CertificateTrust::Any => builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAny)).with_no_client_auth(),
+        // There is no authority, and so nothing to be trusted.
+        (CertificateTrust::Verified, None) => builder.with_root_certificates(RootCertStore::empty()),
+        (CertificateTrust::Any, _) => builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAny)),
+    };
+    let mut config = match of_agent.identity {
+        Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
+        None => builder.with_no_client_auth(),
     };
     // A resumed session shows no certificate: a check would not see that it has expired.
     config.resumption = Resumption::disabled();

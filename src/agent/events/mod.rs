@@ -9,11 +9,14 @@ use super::gossip::{GossipPool, PublicPool, QueryReply};
 use super::keyring;
 use super::local::LocalAgent;
 use super::watches::ConfiguredWatches;
+use crate::acl::{Denial, Resource, Rights};
 use crate::api::event::GossipAnswers;
 use crate::api::remote_exec::EVENT as EXEC_EVENT;
 use crate::config::Config;
-use crate::gossip::{Question, QuestionReply, QuestionSpec, UserEvent};
+use crate::gossip::{MemberStatus, Question, QuestionReply, QuestionSpec, UserEvent};
+use crate::logic::access::authorize_scope;
 use crate::logic::events::{Concern, EventRing};
+use crate::model::NodeName;
 use crate::runtime::{Runtime, watch};
 use std::sync::Arc;
 use tokio::sync::{Mutex, Semaphore, mpsc};
@@ -138,4 +141,17 @@ pub(super) async fn ask_everybody<R: Runtime>(lan: &GossipPool<R>, ask: Question
         }
     }
     answers
+}
+
+/// The same for a token. Only nodes that it may read are told of, and counted.
+pub(super) async fn ask_for<R: Runtime>(rights: &Rights, lan: &GossipPool<R>, mut ask: QuestionSpec) -> Result<GossipAnswers, Denial> {
+    authorize_scope(&mut ask.scope, rights)?;
+    let is_visible = |node: &NodeName| rights.allows(Resource::Node.read(), node.as_str());
+    let living = lan.members().iter().filter(|member| member.status == MemberStatus::Alive && is_visible(member.name())).count();
+    let mut answers = ask_everybody(lan, ask).await;
+    answers.members = if rights.reads_all(Resource::Node) { answers.members } else { living };
+    answers.concerned.retain(is_visible);
+    answers.silent.retain(is_visible);
+    answers.answers.retain(|node, _| is_visible(node));
+    Ok(answers)
 }

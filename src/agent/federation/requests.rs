@@ -2,7 +2,7 @@
 
 use crate::acl::Resource;
 use crate::agent::access::CallAccess;
-use crate::agent::events::ask_everybody;
+use crate::agent::events::ask_for;
 use crate::agent::gossip::GossipPool;
 use crate::agent::keyring::{ask_ring, in_words, parse};
 use crate::agent::wire::{AgentRequest, AgentResponse};
@@ -91,7 +91,7 @@ impl<R: Runtime> Agent<R> {
             }
             FederationRequest::AskEverybody(ask) => {
                 check_size(&ask.name, &ask.payload, &ask.scope)?;
-                FederationResponse::Answers(ask_everybody(self.lan(), ask).await)
+                FederationResponse::Answers(ask_for(&self.subscriptions().rights(requester).await?, self.lan(), ask).await?)
             }
             FederationRequest::Keyring { sealed, relays } => {
                 FederationResponse::Keyring(self.answer_for_keyring(requester, &sealed, relays).await?)

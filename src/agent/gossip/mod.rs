@@ -10,6 +10,7 @@ mod member_file;
 mod member_memory;
 mod pool;
 mod query_replies;
+mod sources;
 mod start;
 mod streams;
 #[cfg(test)]

@@ -7,6 +7,7 @@ use super::event_relay::{WAITING, relay_events};
 use super::member_file::{MemberFileRequest, MemberFileWriter};
 use super::member_memory::{LeftInOrder, MemberFile};
 use super::pool::{COMMAND_QUEUE, GossipPool, PublicPool, PublishedPool};
+use super::sources::AllowedSources;
 use super::streams::{StreamContext, accept};
 use super::wire::{MAX_DATAGRAM, receive_datagram};
 use crate::config::GossipTuning;
@@ -112,7 +113,8 @@ pub async fn start<R: Runtime>(setup: PoolSetup<R>) -> io::Result<GossipPool<R>>
         drop(R::spawn(member_file.run::<R>(inbox, published.clone(), memory)));
         requests
     });
-    let sockets = PoolSockets::<R> { listener, udp, patience: setup.tuning.tcp_timeout, encryption: setup.encryption.clone() };
+    let sources = AllowedSources::new(setup.tuning.allowed_cidrs.clone());
+    let sockets = PoolSockets::<R> { listener, udp, sources, patience: setup.tuning.tcp_timeout, encryption: setup.encryption.clone() };
     let commands = run(machine, sockets, published.clone(), member_file, public);
     Ok(GossipPool { commands, published, addr, encryption: setup.encryption })
 }
@@ -137,6 +139,7 @@ fn tell_agent<R: Runtime>(setup: &PoolSetup<R>) -> io::Result<(Option<mpsc::Send
 struct PoolSockets<R: Runtime> {
     listener: R::TcpListener,
     udp: R::UdpSocket,
+    sources: AllowedSources,
     patience: Duration,
     encryption: Arc<PoolEncryption<R>>,
 }
@@ -148,14 +151,14 @@ fn run<R: Runtime>(
     member_file: Option<mpsc::Sender<MemberFileRequest>>,
     public: Option<mpsc::Sender<PublicPool>>,
 ) -> mpsc::Sender<super::pool::PoolCommand> {
-    let PoolSockets { listener, udp, patience, encryption } = sockets;
+    let PoolSockets { listener, udp, sources, patience, encryption } = sockets;
     let (sender, commands) = mpsc::channel(COMMAND_QUEUE);
     let (datagram_sender, datagrams) = mpsc::channel(DATAGRAM_QUEUE);
     let (arrival_sender, arrivals) = mpsc::channel(ARRIVAL_QUEUE);
     let (udp, line) = (Arc::new(udp), StreamContext { arrivals: arrival_sender, patience, encryption: encryption.clone() });
     let socket_tasks = vec![
-        R::spawn(listen::<R>(udp.clone(), datagram_sender, published.clone(), encryption)),
-        R::spawn(accept::<R>(line.clone(), listener)),
+        R::spawn(listen::<R>(udp.clone(), sources.clone(), datagram_sender, published.clone(), encryption)),
+        R::spawn(accept::<R>(line.clone(), listener, sources)),
     ];
     let driver = Driver::<R> { member_file, socket_tasks, public, ..Driver::new(machine, udp, line, published) };
     drop(R::spawn(driver.run(Inbox { commands, datagrams, arrivals })));
@@ -218,6 +221,7 @@ fn named(error: &io::Error, what: &str) -> io::Error {
 /// Receives for ever: no error of one datagram is the end of the next.
 async fn listen<R: Runtime>(
     udp: Arc<R::UdpSocket>,
+    mut sources: AllowedSources,
     datagrams: mpsc::Sender<(SocketAddr, Bytes)>,
     published: Arc<PublishedPool>,
     encryption: Arc<PoolEncryption<R>>,
@@ -225,6 +229,7 @@ async fn listen<R: Runtime>(
     let mut buf = vec![0; MAX_DATAGRAM];
     loop {
         match receive_datagram(&*udp, &mut buf).await {
+            Ok((_, from)) if !sources.admits(from, R::now) => {}
             Ok((bytes, from)) => match encryption.incoming(bytes) {
                 Ok(bytes) => {
                     if datagrams.try_send((from, bytes)).is_err() {

@@ -8,6 +8,7 @@ mod answer;
 mod authorize;
 mod backend;
 mod body;
+mod browser;
 mod documents;
 mod endpoints;
 mod finish;
@@ -214,7 +215,10 @@ impl<R: Runtime, B: Backend> Http<R, B> {
     async fn secure(self, tls: Arc<AgentTls>, stream: R::TcpStream, client: SocketAddr, guest: AdmittedConnection) {
         let patience = self.shared.settings.live.load().tls_handshake;
         match Box::pin(timeout::<R, _>(patience, tls.accept_client(stream))).await {
-            Ok(Ok(stream @ MaybeTls::Tls(_))) => self.converse(ClientStream::Tcp(stream), client, guest).await,
+            Ok(Ok(stream @ MaybeTls::Tls(_))) => {
+                guest.activity.mark_tls();
+                self.converse(ClientStream::Tcp(stream), client, guest).await
+            }
             Ok(Ok(stream @ MaybeTls::Plain(_))) => {
                 self.shared.turn_away.answer::<R>(ClientStream::Tcp(stream), TurnAwayReason::PlainToHttps)
             }

@@ -7,7 +7,7 @@ use super::endpoints::{self, RequestContext};
 use super::parking::may_wait;
 use super::reply::{self, HttpReply};
 use super::routes::{Catalog, Endpoint, HealthRoute, ROUTES, Route, RoutePattern, Verb, find};
-use super::{SharedHttp, finish};
+use super::{SharedHttp, browser, finish};
 use crate::agent::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use crate::api::json::Layout;
 use crate::api::params::Params;
@@ -205,12 +205,14 @@ fn check_stream<B>(call: &RequestContext<'_, B>, route: &Route) -> Result<(), Ap
     Err(ApiError::bad_request(format!("{} {} has no stream: {rule}", call.verb.as_str(), route.path)))
 }
 
-/// Refuses a write from a network that may not.
+/// Refuses a write from a network that may not, and what a foreign web page asks for.
 fn permit<B>(call: &RequestContext<'_, B>, client: IpAddr) -> Result<(), ApiError> {
+    let live = call.settings.live.load();
+    browser::check_host(call.headers, &live)?;
     match call.verb {
         Verb::Get => Ok(()),
-        Verb::Put | Verb::Post | Verb::Delete if call.settings.may_write(client) => Ok(()),
-        Verb::Put | Verb::Post | Verb::Delete => Err(ApiError::new(403, "Access is restricted")),
+        _ if !call.settings.may_write(client) => Err(ApiError::new(403, "Access is restricted")),
+        Verb::Put | Verb::Post | Verb::Delete => browser::check_origin(call.headers, call.activity.is_tls(), &live),
     }
 }
 

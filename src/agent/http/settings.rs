@@ -50,6 +50,8 @@ pub struct LiveHttpSettings {
     pub metric_filter: MetricFilter,
     /// Added to every answer.
     pub response_headers: Vec<(HeaderName, HeaderValue)>,
+    /// Names that a browser may give in `Host`, in lower case; empty is all.
+    pub allowed_hosts: Vec<String>,
 }
 
 /// A header of `http_config.response_headers` cannot be sent.
@@ -74,6 +76,7 @@ impl LiveHttpSettings {
         Ok(LiveHttpSettings {
             max_connections_per_client: reread.limits.http_max_conns_per_client,
             enable_debug: reread.enable_debug,
+            allowed_hosts: reread.http.allowed_hosts.clone(),
             metric_filter: reread.telemetry.filter.clone(),
             tls_handshake: reread.limits.https_handshake_timeout,
             response_headers: headers.chain(started.federation.translate_addresses.then_some(Ok(translates))).collect::<Result<_, _>>()?,

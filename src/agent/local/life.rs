@@ -6,6 +6,7 @@
 
 use super::LocalAgent;
 use crate::runtime::{Disk, Runtime, replace_file};
+use crate::state::MAX_LIFE_STEP;
 use std::io;
 
 /// Holds the number of the last life.
@@ -40,10 +41,11 @@ async fn keep<D: Disk>(disk: &D, life: u64) {
 }
 
 impl<R: Runtime> LocalAgent<R> {
-    /// Makes sure that the next life has a greater number than `life`, before anything is written in it.
+    /// Makes sure that the next life has a greater number than `life`, before anything is written in it. A number
+    /// that the catalog found too far ahead is forgotten.
     pub(super) async fn keep_life(&self, life: u64) {
         let mut kept = self.0.life.lock().await;
-        if *kept < life {
+        if *kept < life || *kept - life > MAX_LIFE_STEP {
             keep(&self.0.disk, life).await;
             *kept = life;
         }

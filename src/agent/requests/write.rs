@@ -6,13 +6,13 @@ use crate::acl::Rights;
 use crate::agent::leader_wait::LeaderWait;
 use crate::agent::wire::{AgentRequest, AgentResponse, Refusal, Relay};
 use crate::api::session;
-use crate::logic::access::{WriteDenial, authorize_write, filter_txn};
+use crate::logic::access::{WriteDenial, authorize_write, filter_txn, hide_txn_reads};
 use crate::model::simulation::is_planted;
 use crate::model::{FormatLevel, Index, Requester};
 use crate::raft::{Consistency, ProposeError, Raft, Retry};
 use crate::runtime::Runtime;
 use crate::state::acl::AclCommand;
-use crate::state::{Command, Reply, SessionCommand, TxnReply};
+use crate::state::{Command, Reply, SessionCommand, TxnOp, TxnReply};
 use std::net::SocketAddr;
 
 impl<R: Runtime> Router<R> {
@@ -59,7 +59,7 @@ impl<R: Runtime> Router<R> {
         &self,
         raft: &Raft<R>,
         requester: &Requester,
-        command: Command,
+        mut command: Command,
         hold: &LeaderWait,
     ) -> AttemptEnd<(Index, Reply)> {
         // Without the proof, a new leader that has yet to apply a revocation would let the token write behind it.
@@ -73,6 +73,9 @@ impl<R: Runtime> Router<R> {
         }
         let rights = self.access().rights_in(&view.state, requester).map_err(WriteDenial::Whole);
         let (index, allowed) = (view.index, rights.and_then(|rights| authorize_write(&command, &view.state, &rights).map(|()| rights)));
+        if let (Ok(rights), Command::Txn(ops)) = (&allowed, &mut command) {
+            hide_txn_reads(ops.iter_mut().filter_map(|op| if let TxnOp::Read(read) = op { Some(read) } else { None }), &view.state, rights);
+        }
         drop(view);
         match allowed {
             Ok(rights) => self.write_here(raft, &rights, command, hold).await,
@@ -86,6 +89,11 @@ impl<R: Runtime> Router<R> {
             return AttemptEnd::refused(Refusal::Refused(why));
         }
         if let Some(refused) = self.directory.refuse_taken_name(&command).filter(|_| !is_planted("taken-name")) {
+            return AttemptEnd::Done(Ok((raft.view().index, refused)));
+        }
+        if let Command::Ordered { order, .. } = &mut command
+            && let Err(refused) = raft.view().state.admit_order(order)
+        {
             return AttemptEnd::Done(Ok((raft.view().index, refused)));
         }
         if asks_for_lock(&command) {

@@ -46,6 +46,7 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
     ("agent.sync.waiting", Gauge, "", "Changes of registrations that are not in the catalog yet."),
     ("agent.sync.writes", Counter, "", "Writes of registrations to the catalog."),
     ("agent.tls.cert.expiry", Gauge, "", "Seconds until this agent's certificate expires."),
+    ("agent.tls.cert.invalid", Gauge, "", "Files of certificates in use that have expired or are not yet valid."),
     ("api.http", Summary, "method path", "Time to answer an HTTP request, the wait of a blocking query included."),
     ("autopilot.failure_tolerance", Gauge, "", "Voters that may fail before writes stop. On the leader only."),
     ("autopilot.healthy", Gauge, "", "1 if all servers are healthy. On the leader only."),

@@ -24,7 +24,10 @@ pub(super) fn flags() -> Vec<FlagSpec> {
 /// The configuration the command line asks for.
 pub(super) fn configuration(args: &Args) -> Result<Config, String> {
     if !args.words.is_empty() {
-        return Err(format!("Unexpected extra arguments: {:?}. Flags begin with a dash", args.words));
+        // As after `-encrypt= KEY`.
+        let shown =
+            args.words.iter().map(|word| if crate::model::GossipKey::parse(word).is_ok() { crate::model::Secret::HIDDEN } else { word });
+        return Err(format!("Unexpected extra arguments: {:?}. Flags begin with a dash", shown.collect::<Vec<_>>()));
     }
     let sources = sources::read(args)?;
     load(&sources, &host::ask()).map_err(|e| e.to_string())

@@ -1,18 +1,15 @@
 //! Keys: new ones as Go programs write them, and those of authorities in every form that Consul and openssl write.
 
 use super::pem;
+use crate::tls::{ELLIPTIC, P256, P384, RSA, whole_pkcs8};
 use pkcs8::spki::SubjectPublicKeyInfoRef;
 use pkcs8::{ObjectIdentifier, PrivateKeyInfoRef};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ED25519, PKCS_RSA_SHA256, PublicKeyData, SignatureAlgorithm};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
-use sec1::der::asn1::{OctetStringRef, UintRef};
-use sec1::der::{self, Decode, Encode, EncodePem};
+use sec1::der::asn1::UintRef;
+use sec1::der::{self, Decode, EncodePem};
 use sec1::{EcParameters, EcPrivateKey, LineEnding};
 
-const ELLIPTIC: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.2.1");
-const P256: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.3.1.7");
-const P384: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.132.0.34");
-const RSA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1");
 const ED25519: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.101.112");
 
 /// Bytes of an RSA modulus that `ring` signs with.
@@ -38,7 +35,7 @@ pub(super) fn belonging(file: Vec<u8>, public: &[u8]) -> Result<KeyPair, String>
     let foreign = || "has a key that does not belong to the CA's certificate".to_owned();
     let public = SubjectPublicKeyInfoRef::from_der(public).map_err(|_| foreign())?;
     let algorithm = algorithm(&public)?;
-    let pkcs8 = pkcs8(&key, &public).map_err(|_| "has a damaged private key".to_owned())?.ok_or_else(foreign)?;
+    let pkcs8 = whole_pkcs8(&key, &public).map_err(|_| "has a damaged private key".to_owned())?.ok_or_else(foreign)?;
     let key = KeyPair::from_pkcs8_der_and_sign_algo(&PrivatePkcs8KeyDer::from(pkcs8), algorithm);
     key.ok().filter(|key| key.der_bytes() == public.subject_public_key.raw_bytes()).ok_or_else(foreign)
 }
@@ -54,26 +51,4 @@ fn algorithm(public: &SubjectPublicKeyInfoRef<'_>) -> Result<&'static SignatureA
         RSA if modulus().is_some_and(|bytes| MODULUS.contains(&bytes)) => Ok(&PKCS_RSA_SHA256),
         _ => Err("has a key of another kind than P-256, P-384, Ed25519, and RSA of 2048 to 4096 bits".to_owned()),
     }
-}
-
-/// A key in the one form that `ring` reads; `None` if it is of another kind than the public key.
-fn pkcs8(key: &PrivateKeyDer<'_>, public: &SubjectPublicKeyInfoRef<'_>) -> der::Result<Option<Vec<u8>>> {
-    let (kind, secret) = match key {
-        PrivateKeyDer::Pkcs8(key) => {
-            let outer = PrivateKeyInfoRef::from_der(key.secret_pkcs8_der())?;
-            (outer.algorithm.oid, outer.private_key.as_bytes())
-        }
-        PrivateKeyDer::Sec1(key) => (ELLIPTIC, key.secret_sec1_der()),
-        PrivateKeyDer::Pkcs1(key) => (RSA, key.secret_pkcs1_der()),
-        _ => return Ok(None),
-    };
-    if kind != public.algorithm.oid {
-        return Ok(None);
-    }
-    if kind != ELLIPTIC {
-        return PrivateKeyInfoRef::new(public.algorithm, OctetStringRef::new(secret)?).to_der().map(Some);
-    }
-    // The public half may be left out of the file, and `ring` wants it.
-    let whole = EcPrivateKey { parameters: None, public_key: public.subject_public_key.as_bytes(), ..EcPrivateKey::from_der(secret)? };
-    PrivateKeyInfoRef::new(public.algorithm, OctetStringRef::new(&whole.to_der()?)?).to_der().map(Some)
 }

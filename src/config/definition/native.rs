@@ -28,7 +28,8 @@ pub(super) fn read(fields: &Fields<'_>, field: &'static str) -> Result<Option<Pr
         block => parameters(&Fields::open(block, shape, fields.dialect, fields.path_of(field))?, shape)?,
     };
     if !is_address(&addr) {
-        return Err(fields.broken(field, format!("{field} must be an address, host or host:port, not {}", crate::model::quote(&addr))));
+        let shown = crate::model::quote(&crate::model::without_credentials(&addr));
+        return Err(fields.broken(field, format!("{field} must be an address, host or host:port, not {shown}")));
     }
     Ok(Some(Probe::Native(NativeProbe { protocol, addr, params })))
 }

@@ -1,7 +1,7 @@
 //! Keys at the top level.
 
 use super::ValueType::{Bool, Checks, Float, Int, Proxies, Services, Span, Text, TextMap, Texts, Watches};
-use super::{CIDRS, ConfigKey, guard, later, live, used};
+use super::{ConfigKey, later, live, used};
 
 pub(super) const KEYS: &[ConfigKey] = &[
     used("advertise_addr", Text, "", "address that other agents connect to; `bind_addr` or the private address unless set"),
@@ -17,7 +17,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     used("bootstrap", Bool, "false", "this server forms a cluster by itself"),
     used("bootstrap_expect", Int, "0", "so many servers form the first cluster; with 0 a server waits to be added"),
     live("ca_file", Text, "", "file of the authorities that are trusted"),
-    live("ca_path", Text, "", "folder of such files"),
+    live("ca_path", Text, "", "folder of such files; counts only without `ca_file`"),
     live("cert_file", Text, "", "this agent's certificate"),
     live("key_file", Text, "", "the key of `cert_file`"),
     live("check", Checks, "", "a [check](services.md)"),
@@ -38,7 +38,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     live("discard_check_output", Bool, "false", "the output of checks is not kept"),
     used("discovery_max_stale", Span, "0s", "above 0, catalog and health are read from any server that is so current"),
     used("domain", Text, "consul", "the DNS domain"),
-    later("enable_agent_tls_for_checks", Bool),
+    live("enable_agent_tls_for_checks", Bool, "false", "checks trust `ca_file` and show this agent's certificate"),
     later("enable_central_service_config", Bool),
     live("enable_debug", Bool, "false", "serve [profiles](metrics.md#profiles)"),
     used("enable_local_script_checks", Bool, "false", "checks in files may run programs"),
@@ -82,8 +82,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
     used("retry_max_wan", Int, "0", "the same for `retry_join_wan`"),
     used("serf_lan", Text, "", "address for LAN gossip; `bind_addr` unless set"),
     used("serf_wan", Text, "", "address for WAN gossip; `bind_addr` unless set"),
-    guard("serf_lan_allowed_cidrs", Texts, CIDRS),
-    guard("serf_wan_allowed_cidrs", Texts, CIDRS),
+    used("serf_lan_allowed_cidrs", Texts, "", "networks that may [join the LAN pool](security.md#limit-who-may-join); all unless set"),
+    used("serf_wan_allowed_cidrs", Texts, "", "the same for the WAN pool"),
     used("server", Bool, "false", "take part in Raft"),
     later("server_name", Text),
     later("server_rejoin_age_max", Span),

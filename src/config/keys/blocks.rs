@@ -107,6 +107,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     used("gossip_wan.retransmit_mult", Int, "4", "factor of how often news is passed on"),
     used("gossip_wan.suspicion_mult", Int, "6", "factor of how long a suspected member may object"),
     used("http_config.allow_write_http_from", Texts, "", "networks that may write; all unless set"),
+    live("http_config.allowed_hosts", Texts, "", "[names](security.md#browsers) by which a browser may reach this agent; all unless set"),
     used("http_config.block_endpoints", Texts, "", "beginnings of paths that are answered 403"),
     used("http_config.max_header_bytes", Int, "1048576", "longest head of a request"),
     live("http_config.response_headers", TextMap, "", "added to every answer"),

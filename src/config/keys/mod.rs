@@ -50,8 +50,6 @@ pub(super) enum KeyEffect {
     Live,
     /// Accepted without effect in this version.
     NotYet,
-    /// Accepted while it says nothing; otherwise it asks for this protection, and the start is refused.
-    Unprotected(&'static str),
 }
 
 /// One key.
@@ -78,12 +76,6 @@ const fn live(path: &'static str, kind: ValueType, default: &'static str, about:
 const fn later(path: &'static str, kind: ValueType) -> ConfigKey {
     ConfigKey { path, kind, effect: KeyEffect::NotYet, default: "", about: "" }
 }
-
-const fn guard(path: &'static str, kind: ValueType, what: &'static str) -> ConfigKey {
-    ConfigKey { path, kind, effect: KeyEffect::Unprotected(what), default: "", about: "" }
-}
-
-const CIDRS: &str = "limiting which networks may join";
 
 /// What a look-up of a dotted name found.
 pub(super) enum KeyLookup {

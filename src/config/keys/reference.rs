@@ -17,7 +17,6 @@ pub fn key_reference() -> String {
         let (reload, about) = match key.effect {
             KeyEffect::Live => ("yes", key.about.to_owned()),
             KeyEffect::Used => ("", key.about.to_owned()),
-            KeyEffect::Unprotected(what) => ("", format!("refuses the start: {what} does not exist")),
             KeyEffect::NotYet => {
                 ignored.push(key.path);
                 continue;

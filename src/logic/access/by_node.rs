@@ -4,10 +4,11 @@
 //! instances of its node are filtered again. What all other nodes gave is remembered.
 
 use super::filter::filter_rows;
-use crate::acl::Rights;
+use crate::acl::{Resource, Rights};
 use crate::logic::query::{Answer, NodeScan, ROW_BYTES, RowFilter, RowShape, Rows, SharedRows};
 use crate::model::simulation::reached;
 use crate::state::State;
+use crate::state::nodes::Node;
 use crate::state::recent_changes::ChangeCursor;
 use imbl::{OrdMap, OrdSet};
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,8 +57,17 @@ impl AnswerByNode {
         for node in changed.unwrap_or_else(|| scan.nodes(state)) {
             let (mut taken, seen) = scan.rows_of(state, &node, &chooser);
             filter_rows(&mut taken, rights);
+            // Names carry no node, and the filter has looked at the instances behind them.
+            let is_hidden = |row: &Arc<Node>| !rights.allows(Resource::Node.read(), row.spec.name.as_str());
+            let has_hidden_names = matches!(taken, Rows::ServiceNames(_)) && state.nodes().at(&node).is_some_and(is_hidden);
+            if has_hidden_names {
+                taken = Rows::ServiceNames(Vec::new());
+            }
             if let Some(all) = &all {
-                self.note_hiding(&node, || filter_rows(&mut scan.rows_of(state, &node, all).0, rights));
+                self.note_hiding(&node, || {
+                    let mut rows = scan.rows_of(state, &node, all).0;
+                    has_hidden_names && rows.count() > 0 || filter_rows(&mut rows, rights)
+                });
             }
             let rows_differ = self.replace(node, taken);
             (visited, rows) = (visited + seen, rows.filter(|_| !rows_differ));

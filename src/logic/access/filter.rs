@@ -1,7 +1,7 @@
 //! Which rows a token sees. All others are taken out of its answers.
 
 use crate::acl::{Resource, Rights};
-use crate::logic::query::{Instance, Rows, WholeNode};
+use crate::logic::query::{Instance, Rows, VisibleRows, WholeNode};
 use crate::model::Secret;
 use crate::state::TxnReply;
 use crate::state::acl::AclRow;
@@ -65,7 +65,7 @@ pub fn filter_rows(rows: &mut Rows, rights: &Rights) -> bool {
 /// The same for the rows of a transaction.
 pub fn filter_txn(reply: &mut TxnReply, rights: &Rights) -> bool {
     let (TxnReply::Done(rows), sees) = (reply, Visibility::of(rights)) else { return false };
-    // As in Consul, a service needs no right on its node here: whoever may write it gets its row back.
+    // Whoever may write a service gets its row back without a right on the node. Reads of it were replaced before.
     keep(rows, |row| match row {
         TxnRow::Entry(entry) => sees.key(&entry.key),
         TxnRow::Node(node) => sees.node(node),
@@ -91,6 +91,16 @@ pub(super) struct Visibility<'a> {
     last_service: RefCell<(String, Option<bool>)>,
 }
 
+impl VisibleRows for Visibility<'_> {
+    fn has_node(&self, node: &Node) -> bool {
+        self.node(node)
+    }
+
+    fn has_service(&self, service: &Service) -> bool {
+        self.service(service)
+    }
+}
+
 impl Visibility<'_> {
     pub(super) fn of(rights: &Rights) -> Visibility<'_> {
         Visibility {
@@ -101,11 +111,11 @@ impl Visibility<'_> {
         }
     }
 
-    fn key(&self, key: &[u8]) -> bool {
+    pub(super) fn key(&self, key: &[u8]) -> bool {
         self.rights.allows(Resource::Key.read(), key)
     }
 
-    fn node_name(&self, name: &str) -> bool {
+    pub(super) fn node_name(&self, name: &str) -> bool {
         self.all_nodes || self.rights.allows(Resource::Node.read(), name)
     }
 
@@ -129,7 +139,7 @@ impl Visibility<'_> {
         self.service_name(service.name())
     }
 
-    fn check(&self, check: &Check) -> bool {
+    pub(super) fn check(&self, check: &Check) -> bool {
         self.node_name(check.node().as_str()) && (check.service_id().is_empty() || self.service_name(check.service_name()))
     }
 

@@ -1,9 +1,15 @@
 //! What an agent's own registrations need. A check is protected like what it belongs to: its service, or the node.
 
 use crate::acl::{Denial, Resource, Rights};
-use crate::logic::local::{LocalChange, LocalCheck, LocalError, LocalView, NODE_MAINTENANCE, SERVICE_MAINTENANCE};
-use crate::model::NodeName;
+use crate::gossip::Scope;
+use crate::logic::local::{
+    AliasTarget, LocalChange, LocalCheck, LocalError, LocalService, LocalView, NODE_MAINTENANCE, SERVICE_MAINTENANCE, alias_target,
+};
+use crate::model::{CheckDefinition, NodeName, Probe, quote};
 use crate::state::checks::SERF_HEALTH;
+
+/// Bounds the work for a very long ID.
+const MAX_NAME_IN_ID: usize = 256;
 
 /// Refuses `change` unless `rights` allow what it writes and what it replaces. To remove or update what is not there
 /// needs no permission: it changes nothing.
@@ -20,17 +26,33 @@ pub fn authorize_local(change: &LocalChange, view: &LocalView, node: &NodeName, 
         None if id == NODE_MAINTENANCE || id == SERF_HEALTH => owner(""),
         None => Ok(()),
     };
+    // An alias check tells how its target stands, and what the target's checks say.
+    let alias = |check: &CheckDefinition| match alias_target(&check.probe, node) {
+        Some(AliasTarget::Here { service }) if service.is_empty() => rights.require(Resource::Node.read(), node.as_str()),
+        // Until the target is registered, its ID stands in for its name.
+        Some(AliasTarget::Here { service }) => {
+            let name = view.services.get(&service).map_or(&*service, |target| &target.spec.name);
+            let denial = || Denial::Forbidden(format!("an alias check needs 'service:read' on its target {}", quote(&service)));
+            rights.require(Resource::Service.read(), name).map_err(|_| denial())
+        }
+        // It is looked up with the check's token.
+        Some(AliasTarget::Elsewhere { .. }) | None => Ok(()),
+    };
     match change {
         // Its checks replace none of another service: they get other IDs.
         LocalChange::RegisterService { definition, .. } => {
             rights.require(Resource::Service.write(), &definition.spec.name)?;
             definition.checks.iter().try_for_each(|check| reserved_id(&check.id))?;
+            let is_of_itself =
+                |check: &&CheckDefinition| matches!(&check.probe, Probe::Alias { service, .. } if *service == definition.spec.id);
+            definition.checks.iter().filter(|check| !is_of_itself(check)).try_for_each(alias)?;
             known_service(&definition.spec.id)
         }
         LocalChange::DeregisterService { id } | LocalChange::ServiceMaintenance { id, .. } => known_service(id),
         LocalChange::RegisterCheck { definition } => {
             owner(&definition.service_id)?;
             reserved_id(&definition.id)?;
+            alias(definition)?;
             let is_of_node = view.checks.get(definition.id.as_str()).is_some_and(|old| old.definition.service_id.is_empty());
             // A check moves between its node and a service, but never from one service to another.
             if is_of_node || definition.service_id.is_empty() { known_check(&definition.id) } else { Ok(()) }
@@ -38,6 +60,22 @@ pub fn authorize_local(change: &LocalChange, view: &LocalView, node: &NodeName, 
         LocalChange::DeregisterCheck { id } | LocalChange::Heartbeat { id, .. } => known_check(id),
         LocalChange::NodeMaintenance(_) => owner(""),
     }
+}
+
+/// Keeps a question from telling where a hidden service runs. Agents match its expression against all their services,
+/// so a token that may not read all must name one, and that one alone is matched.
+pub fn authorize_scope(scope: &mut Scope, rights: &Rights) -> Result<(), Denial> {
+    if scope.service.is_empty() || rights.reads_all(Resource::Service) {
+        return Ok(());
+    }
+    let name = scope.service.trim_start_matches('^').trim_end_matches('$');
+    if !name.chars().all(|letter| letter.is_alphanumeric() || "-_.".contains(letter)) || !rights.allows(Resource::Service.read(), name) {
+        return Err(Denial::Forbidden(
+            "a service filter needs 'service:read' on that service, or on all if it is an expression".to_owned(),
+        ));
+    }
+    scope.service = format!("^{}$", regex::escape(name));
+    Ok(())
 }
 
 /// The error of a change that is about a service or check which `view` does not have.
@@ -50,6 +88,17 @@ pub fn unknown_target(change: &LocalChange, view: &LocalView) -> Option<LocalErr
             (!view.checks.contains_key(id.as_str())).then(|| LocalError::UnknownCheck(id.clone()))
         }
         LocalChange::RegisterService { .. } | LocalChange::RegisterCheck { .. } | LocalChange::NodeMaintenance(_) => None,
+    }
+}
+
+/// The instance `id`, if `rights` may see it. A hidden one is answered like a missing one: as unknown if the ID begins
+/// with the name of a service that may be read, as `web-1` does with `web`, and with a denial otherwise.
+pub fn local_service<'a>(view: &'a LocalView, id: &str, rights: &Rights) -> Result<Option<&'a LocalService>, Denial> {
+    let reads = |name: &[u8]| rights.allows(Resource::Service.read(), name);
+    match view.services.get(id).filter(|service| reads(service.spec.name.as_bytes())) {
+        Some(service) => Ok(Some(service)),
+        None if (1..id.len().min(MAX_NAME_IN_ID)).any(|end| reads(&id.as_bytes()[..end])) => Ok(None),
+        None => rights.require(Resource::Service.read(), id).map(|()| None),
     }
 }
 

@@ -5,20 +5,24 @@
 mod by_node;
 mod catalog;
 mod filter;
+#[cfg(test)]
+mod hiding_tests;
 mod local;
 mod outage;
 mod read;
 mod resolver;
 #[cfg(test)]
 mod tests;
+mod txn_reads;
 mod update;
 mod write;
 
 pub use by_node::AnswerByNode;
 pub use filter::{filter_rows, filter_txn};
-pub use local::{authorize_local, sees_local_check, unknown_target};
+pub use local::{authorize_local, authorize_scope, local_service, sees_local_check, unknown_target};
 pub use outage::rights_in_outage;
 pub use read::{AccessContext, Unprotected, answer_for};
 pub use resolver::RightsCache;
+pub use txn_reads::hide_txn_reads;
 pub use update::answer_from;
 pub use write::{WriteDenial, authorize_renewal, authorize_write};

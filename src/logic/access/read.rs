@@ -1,9 +1,11 @@
 //! A query answered for a token: refused, or answered with the rows that the token may see.
 
-use super::filter::filter_rows;
+use super::filter::{Visibility, filter_rows};
+use super::txn_reads::hide_txn_reads;
 use super::write::{authorize_txn_read, txn_errors};
 use crate::acl::{Access, Denial, Permission, Resource, Rights};
-use crate::logic::query::{AclQuery, Answer, Execution, Query, RowFilter, Rows, kv};
+use crate::logic::query::{AclQuery, Answer, Execution, Query, RowFilter, Rows, VisibleRows, kv};
+use crate::model::simulation::is_planted;
 use crate::model::{Key, Secret};
 use crate::state::queries::{PreparedQuery, QuerySpec, Resolved};
 use crate::state::{IndexMarks, State, TxnReply};
@@ -100,7 +102,12 @@ impl RestrictedRead<'_> {
             Query::ExecuteForOther { .. } => Answer { filtered: false, ..self.filtered(query) },
             Query::Txn { reads } => match txn_errors(reads, |read| authorize_txn_read(read, rights)) {
                 Some(errors) => Answer::new(IndexMarks::at(state.last_change()), Rows::Txn(TxnReply::Failed(errors))),
-                None => self.filtered(query),
+                None => {
+                    let mut reads = reads.clone();
+                    let has_hidden = hide_txn_reads(&mut reads, state, rights);
+                    let answer = self.filtered(&Query::Txn { reads });
+                    Answer { filtered: answer.filtered || has_hidden, ..answer }
+                }
             },
             Query::Acl(
                 AclQuery::Token(_)
@@ -120,14 +127,34 @@ impl RestrictedRead<'_> {
     }
 
     fn filtered(&self, query: &Query) -> Answer {
-        let mut answer = query.answer(self.state);
-        answer.filtered = filter_rows(&mut answer.rows, self.rights);
-        // Whether rows were hidden must not depend on `filter=`, or hidden rows could be read by guessing, one
-        // expression after the other.
-        if let Some(all) = (!answer.filtered && !self.rights.reads_catalog()).then(|| without_guesses(query)).flatten() {
-            answer.filtered = filter_rows(&mut all.answer(self.state).rows, self.rights);
-        }
+        let is_late = is_planted("filter-before-hiding");
+        let mut answer = if is_late { query.answer(self.state) } else { query.answer_among(self.state, &Visibility::of(self.rights)) };
+        answer.filtered = filter_rows(&mut answer.rows, self.rights) || !self.rights.reads_catalog() && self.hides_rows(query);
         answer
+    }
+
+    /// Whether there are hidden rows that never got into the answer. It must not depend on `filter=`, or they could be
+    /// read by guessing, one expression after the other.
+    fn hides_rows(&self, query: &Query) -> bool {
+        let RestrictedRead { state, rights, .. } = *self;
+        let has_hidden = |query: &Query| filter_rows(&mut query.answer(state).rows, rights);
+        match query {
+            Query::CatalogServices { choice } if !choice.takes_all() => {
+                let visible = Visibility::of(rights);
+                state.nodes().names().any(|name| {
+                    state.services().on(name).any(|service| state.nodes().at(name).is_some_and(|node| !visible.has_instance(node, service)))
+                })
+            }
+            Query::CatalogNode { node, .. } => has_hidden(&Query::CatalogNode { node: node.clone(), choice: RowFilter::default() }),
+            Query::HealthHistory { .. } => has_hidden(query),
+            // Anybody may have written the query, so its conditions are guesses, too.
+            Query::ExecutePrepared { name, execution } => {
+                let explained = Query::ExplainPrepared { name: name.clone(), segment: execution.segment.clone() }.answer(state);
+                let Rows::Explained(Ok(found)) = &*explained.rows else { return false };
+                has_hidden(&Query::CatalogService { service: found.spec.service.service.clone(), choice: RowFilter::default() })
+            }
+            _ => without_guesses(query).is_some_and(|all| has_hidden(&all)),
+        }
     }
 
     /// A list also changes when the token's rights do.
@@ -170,12 +197,8 @@ impl RestrictedRead<'_> {
             Resolved::TemplateById | Resolved::Nothing => None,
         };
         let rights = stored.map_or_else(|| Ok(self.rights.clone()), |secret| self.context.rights_of(self.state, &secret))?;
-        let unlimited = Query::ExecutePrepared { name: name.to_owned(), execution: Execution { limit: 0, ..execution.clone() } };
-        let mut answer = RestrictedRead { rights: &rights, ..*self }.filtered(&unlimited);
-        if let (Rows::Executed(Ok(found)), Ok(limit @ 1..)) = (&mut *answer.rows, usize::try_from(execution.limit)) {
-            found.instances.change(|rows| rows.truncate(limit));
-        }
-        Ok(answer)
+        Ok(RestrictedRead { rights: &rights, ..*self }
+            .filtered(&Query::ExecutePrepared { name: name.to_owned(), execution: execution.clone() }))
     }
 }
 
@@ -183,9 +206,7 @@ impl RestrictedRead<'_> {
 fn without_guesses(query: &Query) -> Option<Query> {
     let mut wider = query.clone();
     let (Query::CatalogNodes { choice }
-    | Query::CatalogServices { choice }
     | Query::CatalogService { choice, .. }
-    | Query::CatalogNode { choice, .. }
     | Query::HealthService { choice, .. }
     | Query::HealthChecks { choice, .. }
     | Query::HealthState { choice, .. }

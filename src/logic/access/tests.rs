@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Rights from a short form: `service:web:write node_prefix::read`.
-fn rights(rules: &str) -> Rights {
+pub(super) fn rights(rules: &str) -> Rights {
     let words = rules.split_whitespace().map(|rule| rule.split(':').collect::<Vec<_>>());
     let rules: String = words.map(|rule| format!("{} {:?} {{ policy = {:?} }}\n", rule[0], rule[1], rule[2])).collect();
     let policies = vec![GrantedPolicy { name: "p".to_owned(), role: None, rules: rules.into() }];

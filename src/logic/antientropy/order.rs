@@ -6,7 +6,7 @@
 
 use super::interface::{FetchId, WriteId};
 use crate::model::NodeId;
-use crate::state::WriteOrder;
+use crate::state::{MAX_LIFE_STEP, WriteOrder};
 
 #[derive(Debug)]
 pub(super) struct WriteNumbers {
@@ -51,9 +51,10 @@ impl WriteNumbers {
         self.adrift.is_some()
     }
 
-    /// No write of `life` is taken any more: a newer one begins, unless it has already.
+    /// No write of `life` is taken any more: a newer one begins, unless it has already. If ours is too far ahead
+    /// to be taken, it goes back.
     pub fn outlive(&mut self, life: u64) {
-        if life >= self.life {
+        if life >= self.life || self.life - life > MAX_LIFE_STEP {
             self.life = life.saturating_add(1);
             self.began = self.last;
             self.adrift = Some(self.last);
@@ -68,5 +69,37 @@ impl WriteNumbers {
     /// The fetch this write went ahead of.
     pub fn take_barrier(&mut self, write: WriteId) -> Option<FetchId> {
         self.barrier.take_if(|(barrier, _)| *barrier == write).map(|(_, fetch)| fetch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NodeId, WriteNumbers};
+    use crate::model::{NodeName, Timestamp};
+    use crate::state::{CatalogCommand, Command, Reply, Stamped, State};
+
+    /// Writes until one is taken, and returns how many were not. A leader of an older release does not check.
+    fn refusals(state: &mut State, life: u64, is_checked: bool) -> usize {
+        let mut numbers = WriteNumbers::new(NodeId::from(7), life);
+        let attempt = |_: &usize| {
+            let (_, mut order) = numbers.next([].iter());
+            let refused = is_checked.then(|| state.admit_order(&mut order).err()).flatten();
+            let command = CatalogCommand::DeregisterCheck { node: NodeName::parse("n").unwrap(), check: "c".to_owned() };
+            let stamped = Stamped { at: Timestamp::default(), command: Command::Ordered { order, command } };
+            let reply = refused.unwrap_or_else(|| state.apply(state.last_change() + 1, &stamped).0);
+            if let Reply::Superseded { life } = reply {
+                numbers.outlive(life);
+            }
+            reply.settled().is_ok()
+        };
+        (0..9).find(attempt).expect("the node is frozen")
+    }
+
+    #[test]
+    fn no_life_freezes_a_node_and_a_frozen_one_recovers() {
+        let mut state = State::default();
+        assert_eq!([1, u64::MAX - 1, u64::MAX, 2].map(|life| refusals(&mut state, life, true)), [0, 1, 1, 1]);
+        assert_eq!(refusals(&mut state, u64::MAX - 1, false), 0);
+        assert_eq!([u64::MAX, 2, 1].map(|life| refusals(&mut state, life, true)), [1, 0, 1], "and its writes are still ordered");
     }
 }

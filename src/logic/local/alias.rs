@@ -3,7 +3,7 @@
 use super::effects::Effects;
 use super::registry::Local;
 use crate::health::{self, CheckResult};
-use crate::model::{CheckDefinition, CheckStatus, NodeName, Probe};
+use crate::model::{CheckDefinition, CheckStatus, NodeName, Probe, Secret};
 use crate::state::checks::Check;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -121,6 +121,13 @@ impl Local {
                 }
             }
         }
-        worst(found.into_iter().map(|check| (check.status, check.definition.name.as_str(), check.output.as_str())))
+        // The token that registered the alias was checked against the target alone.
+        let has_token = self.view.checks.get(alias).map(|check| &check.definition).is_some_and(|alias| {
+            !alias.token.is_empty() || self.view.services.get(alias.service_id.as_str()).is_some_and(|service| !service.token.is_empty())
+        });
+        worst(found.into_iter().map(|check| match has_token && *check.definition.service_id != **target {
+            true => (check.status, Secret::HIDDEN, "it belongs to the node or to another service"),
+            false => (check.status, check.definition.name.as_str(), check.output.as_str()),
+        }))
     }
 }

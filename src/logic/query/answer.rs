@@ -1,6 +1,7 @@
 //! Answers: rows shared with the view they come from, and how current they are.
 
 use super::prepared::{self, NotExecuted, PreparedResult, ResolvedQuery};
+use super::visible::{AllRows, VisibleRows};
 use super::{InstanceList, Query, SharedRows, catalog, health, kv, near, past};
 use crate::acl::Grant;
 use crate::model::{Index, Key};
@@ -141,26 +142,31 @@ impl Query {
     /// Answers from a view. After a restore everything counts as changed then, so that indexes go on rising and whoever
     /// waits hears of it.
     pub fn answer(&self, state: &State) -> Answer {
-        let Answer { marks, rows, .. } = self.found(state);
+        self.answer_among(state, &AllRows)
+    }
+
+    /// The same, but no row that is not `visible` decides anything. Lists may still hold such rows.
+    pub fn answer_among(&self, state: &State, visible: &dyn VisibleRows) -> Answer {
+        let Answer { marks, rows, .. } = self.found(state, visible);
         Answer::new(marks.at_least(state.restored_at()), rows)
     }
 
-    fn found(&self, state: &State) -> Answer {
+    fn found(&self, state: &State, visible: &dyn VisibleRows) -> Answer {
         match self {
             Query::KvGet { key } => kv::entry(state.kv(), key),
             Query::KvList { prefix } => kv::list(state.kv(), prefix, |_| true),
             Query::KvKeys { prefix, separator } => kv::keys(state.kv(), prefix, separator, |_| true),
             Query::CatalogNodes { choice } => catalog::nodes(state, choice),
-            Query::CatalogServices { choice } => catalog::services(state, choice),
+            Query::CatalogServices { choice } => catalog::services(state, choice, visible),
             Query::CatalogService { service, choice } => catalog::service(state, service, choice),
-            Query::CatalogNode { node, choice } => catalog::node(state, node, choice),
+            Query::CatalogNode { node, choice } => catalog::node(state, node, choice, visible),
             Query::WholeNode { node } => catalog::whole_node(state, node),
-            Query::AtAddress { address } => catalog::at_address(state, *address),
+            Query::AtAddress { address } => catalog::at_address(state, *address, visible),
             Query::WholeCatalog => catalog::whole(state),
             Query::HealthService { service, choice } => health::service(state, service, choice),
             Query::HealthChecks { service, choice } => health::checks(state, service, choice),
             Query::HealthState { state: word, choice } => health::state(state, word, choice),
-            Query::HealthHistory { service } => health::history(state, service),
+            Query::HealthHistory { service } => health::history(state, service, visible),
             Query::HealthNode { node, choice } => health::node(state, node, choice),
             Query::AutopilotConfiguration => {
                 Answer::new(IndexMarks::at(state.autopilot().index()), Rows::Autopilot(state.autopilot().row().cloned()))
@@ -175,13 +181,13 @@ impl Query {
             Query::KvHistory { key } => past::of_key(state, key),
             Query::KvChanges { prefix, after } => past::changes(state, prefix, *after),
             Query::PreparedQueries { id } => prepared::list(state, id.as_deref()),
-            Query::ExecutePrepared { name, execution } => prepared::execute(state, name, execution),
-            Query::ExecuteForOther { query, execution } => prepared::execute_for_other(state, query, execution),
-            Query::NodeBelow { name } => catalog::node_below(state, name),
+            Query::ExecutePrepared { name, execution } => prepared::execute(state, name, execution, visible),
+            Query::ExecuteForOther { query, execution } => prepared::execute_for_other(state, query, execution, visible),
+            Query::NodeBelow { name } => catalog::node_below(state, name, visible),
             Query::PreparedBelow { name } => prepared::below(state, name),
             Query::ExplainPrepared { name, segment } => prepared::explain(state, name, segment),
             Query::Acl(query) => query.answer(state),
-            Query::ViewOf { view, .. } => view.query().found(state),
+            Query::ViewOf { view, .. } => view.query().found(state, visible),
             Query::LastChange => Answer::new(IndexMarks::at(state.last_change()), Rows::Absent),
         }
     }

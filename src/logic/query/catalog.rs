@@ -1,6 +1,6 @@
 //! Answers about nodes and instances, healthy or not.
 
-use super::{Answer, Instance, NodeServices, RowFilter, RowShape, Rows, WholeNode};
+use super::{Answer, Instance, NodeServices, RowFilter, RowShape, Rows, VisibleRows, WholeNode};
 use crate::state::checks::Check;
 use crate::state::nodes::{Node, fold};
 use crate::state::recent_changes::ChangedPlace;
@@ -18,7 +18,7 @@ pub(super) fn nodes(state: &State, choice: &RowFilter) -> Answer {
 }
 
 /// The names of services. Only a choice makes it look at instances.
-pub(super) fn services(state: &State, choice: &RowFilter) -> Answer {
+pub(super) fn services(state: &State, choice: &RowFilter, visible: &dyn VisibleRows) -> Answer {
     if choice.takes_all() {
         let names = state.services_listed().collect();
         return Answer::new(state.services().marks_of_list(), Rows::ServiceNames(names));
@@ -26,7 +26,7 @@ pub(super) fn services(state: &State, choice: &RowFilter) -> Answer {
     let chooser = choice.ready(RowShape::CatalogServices);
     let mut names = BTreeMap::new();
     for name in state.services().names() {
-        let chosen = bare_instances(state, name).filter(|instance| chooser.takes_instance(instance));
+        let chosen = bare_instances(state, name).filter(|one| visible.has_instance(&one.node, &one.service) && chooser.takes_instance(one));
         for instance in chosen {
             let tags: &mut BTreeSet<Arc<str>> = names.entry(instance.service.name().clone()).or_default();
             tags.extend(instance.service.tags().iter().cloned());
@@ -91,9 +91,9 @@ pub(super) fn seats_at<'a>(state: &'a State, name: &'a str, place: Option<&'a Ch
 }
 
 /// A node by name or id, with the instances that are chosen.
-pub(super) fn node(state: &State, text: &str, choice: &RowFilter) -> Answer {
+pub(super) fn node(state: &State, text: &str, choice: &RowFilter, visible: &dyn VisibleRows) -> Answer {
     let chooser = choice.ready(RowShape::Services);
-    let rows = state.nodes().find(text).map(|node| {
+    let rows = state.nodes().find_among(text, |node| visible.has_node(node)).map(|node| {
         let folded = fold(node.spec.name.as_str());
         let services = state.services().on(&folded).filter(|service| chooser.takes_service(service)).cloned().collect();
         NodeServices { node: node.clone(), services }
@@ -102,22 +102,25 @@ pub(super) fn node(state: &State, text: &str, choice: &RowFilter) -> Answer {
 }
 
 /// The first node at an address; if there is none, the first instance with that address of its own.
-pub(super) fn at_address(state: &State, address: IpAddr) -> Answer {
+pub(super) fn at_address(state: &State, address: IpAddr, visible: &dyn VisibleRows) -> Answer {
     let marks = IndexMarks::at(state.nodes().index().max(state.services().index()));
-    if let Some(node) = state.nodes().at_address(address) {
+    if let Some(node) = state.nodes().all_at_address(address).find(|node| visible.has_node(node)) {
         return Answer::new(marks, Rows::Nodes(vec![node.clone()]));
     }
-    let instance = state.services().at_address(address).and_then(|service| {
-        let node = state.nodes().at(service.folded_node())?.clone();
+    let instance = state.services().all_at_address(address).find_map(|service| {
+        let node = state.nodes().at(service.folded_node()).filter(|node| visible.has_instance(node, service))?.clone();
         Some(Instance { node, service: service.clone(), checks: Vec::new() })
     });
     Answer::new(marks, Rows::Instances(instance.into_iter().collect()))
 }
 
 /// One of the nodes whose names end with a dot and `name`.
-pub(super) fn node_below(state: &State, name: &str) -> Answer {
+pub(super) fn node_below(state: &State, name: &str, visible: &dyn VisibleRows) -> Answer {
     let nodes = state.nodes();
-    Answer::new(IndexMarks::at(nodes.index()), Rows::Nodes(nodes.below(name).cloned().into_iter().collect()))
+    Answer::new(
+        IndexMarks::at(nodes.index()),
+        Rows::Nodes(nodes.all_below(name).find(|node| visible.has_node(node)).cloned().into_iter().collect()),
+    )
 }
 
 /// All there is of a node.

@@ -1,7 +1,7 @@
 //! Answers about checks, and about instances with theirs.
 
 use super::catalog::{PlacedInstance, seats};
-use super::{Answer, CheckHistory, LONG_FROM, RowFilter, RowShape, Rows};
+use super::{Answer, CheckHistory, LONG_FROM, RowFilter, RowShape, Rows, VisibleRows};
 use crate::model::CatalogStatus;
 use crate::state::checks::Check;
 use crate::state::nodes::fold;
@@ -40,9 +40,9 @@ pub(super) fn marks_of_checks(state: &State, name: &str, choice: &RowFilter) -> 
 }
 
 /// The checks that count for a service, with their changes. Those of a node come once, however many instances it has.
-pub(super) fn history(state: &State, name: &str) -> Answer {
+pub(super) fn history(state: &State, name: &str, visible: &dyn VisibleRows) -> Answer {
     let mut checks = BTreeMap::new();
-    for seat in seats(state, name) {
+    for seat in seats(state, name).filter(|seat| visible.has_instance(seat.node, seat.service)) {
         checks.extend(seat.above.iter().chain(seat.own).map(|check| (check.place(), (seat.service.name(), check))));
     }
     let rows = checks.into_values().map(|(service, check)| CheckHistory {

@@ -20,6 +20,7 @@ mod selection;
 mod service_list;
 mod sharing;
 mod source;
+mod visible;
 
 pub use crate::api::read::{CacheControl, ReadMode, ReadOptions};
 pub use acl::{AclQuery, topics_of_holder};
@@ -35,6 +36,7 @@ pub use selection::{ROW_BYTES, RowVerdict, Selection};
 pub use service_list::{ListPlan, ListSubject, ServiceList};
 pub use sharing::{LONG_FROM, ListExtent, RowsIdentity, SharedRows, is_long, is_worth_sharing};
 pub use source::{CacheDecision, CachePolicy, ClientIndex, HeldFreshness, ReadSource, ReaderRole, RefreshAttempt, RefreshFailure};
+pub use visible::VisibleRows;
 
 use crate::model::{Index, Key, Secret, SessionId, Table, Topic};
 use crate::state::nodes::fold;

@@ -1,7 +1,7 @@
 //! Prepared queries carried out: what a name leads to, and the instances it asks for.
 
 use super::catalog::seats;
-use super::{Answer, Instance, InstanceList, Rows, sort_by_distance};
+use super::{Answer, Instance, InstanceList, Rows, VisibleRows, sort_by_distance};
 use crate::state::queries::{QuerySpec, Resolved, ServiceQuery, TemplateInput};
 use crate::state::{IndexMarks, State};
 use rand::SeedableRng;
@@ -95,17 +95,17 @@ pub(super) fn explain(state: &State, name: &str, segment: &str) -> Answer {
 }
 
 /// The instances that the query with this id or name asks for.
-pub(super) fn execute(state: &State, name: &str, execution: &Execution) -> Answer {
+pub(super) fn execute(state: &State, name: &str, execution: &Execution, visible: &dyn VisibleRows) -> Answer {
     let executed = resolve(state, name, &execution.segment).map(|ResolvedQuery { spec, .. }| {
         let QuerySpec { service, dns_ttl, .. } = spec;
-        Box::new(run(state, service, dns_ttl, execution))
+        Box::new(run(state, service, dns_ttl, execution, visible))
     });
     Answer::new(IndexMarks::at(1), Rows::Executed(executed))
 }
 
 /// The instances that a query of another datacenter asks for.
-pub(super) fn execute_for_other(state: &State, query: &ServiceQuery, execution: &Execution) -> Answer {
-    Answer::new(IndexMarks::at(1), Rows::Executed(Ok(Box::new(run(state, query.clone(), String::new(), execution)))))
+pub(super) fn execute_for_other(state: &State, query: &ServiceQuery, execution: &Execution, visible: &dyn VisibleRows) -> Answer {
+    Answer::new(IndexMarks::at(1), Rows::Executed(Ok(Box::new(run(state, query.clone(), String::new(), execution, visible)))))
 }
 
 fn resolve(state: &State, name: &str, segment: &str) -> Result<ResolvedQuery, NotExecuted> {
@@ -118,11 +118,12 @@ fn resolve(state: &State, name: &str, segment: &str) -> Result<ResolvedQuery, No
     Ok(ResolvedQuery { id: query.id.clone(), spec, indexes: (query.create_index, query.modify_index) })
 }
 
-fn run(state: &State, query: ServiceQuery, dns_ttl: String, execution: &Execution) -> PreparedResult {
+fn run(state: &State, query: ServiceQuery, dns_ttl: String, execution: &Execution, visible: &dyn VisibleRows) -> PreparedResult {
     let mut instances = instances(state, &query);
+    instances.retain(|instance| visible.has_instance(&instance.node, &instance.service));
     instances.shuffle(&mut ChaCha8Rng::seed_from_u64(execution.seed));
     let near = if execution.near.is_empty() { query.near.as_str() } else { execution.near.as_str() };
-    if let Some(node) = origin(state, near, execution) {
+    if let Some(node) = origin(state, near, execution, visible) {
         let names = instances.iter().map(|instance| instance.node.spec.name.as_str()).chain([node]);
         let located: Vec<_> = names.filter_map(|name| state.coordinates().get(name).cloned()).collect();
         sort_by_distance(&mut instances, node, &located, |instance| instance.node.spec.name.as_str());
@@ -138,12 +139,16 @@ fn run(state: &State, query: ServiceQuery, dns_ttl: String, execution: &Executio
 }
 
 /// The node that `near` means, if there is one.
-fn origin<'a>(state: &'a State, near: &'a str, execution: &'a Execution) -> Option<&'a str> {
+fn origin<'a>(state: &'a State, near: &'a str, execution: &'a Execution, visible: &dyn VisibleRows) -> Option<&'a str> {
+    let named = |name: &'a str| state.nodes().get(name).filter(|node| visible.has_node(node)).map(|_| name);
     match near {
         "" => None,
-        "_agent" => Some(execution.agent.as_str()),
-        "_ip" => state.nodes().iter().find(|node| node.spec.address == execution.client).map(|node| node.spec.name.as_str()),
-        node => Some(node),
+        "_agent" => named(&execution.agent),
+        "_ip" => {
+            let node = state.nodes().iter().find(|node| node.spec.address == execution.client && visible.has_node(node));
+            node.map(|node| node.spec.name.as_str())
+        }
+        node => named(node),
     }
 }
 

@@ -136,8 +136,12 @@ impl Services {
 
     /// The first instance, by node and id, with that address of its own.
     pub fn at_address(&self, address: IpAddr) -> Option<&Arc<Service>> {
-        let (node, id) = self.by_address.first(address)?;
-        self.at(node, id)
+        self.all_at_address(address).next()
+    }
+
+    /// All instances with this address of their own, by node and id.
+    pub fn all_at_address(&self, address: IpAddr) -> impl Iterator<Item = &Arc<Service>> {
+        self.by_address.at(address).filter_map(|(node, id)| self.at(node, id))
     }
 
     /// How many there are.

@@ -3,6 +3,7 @@
 mod agents;
 mod commands;
 mod health_history;
+mod hiding;
 mod locks;
 mod member_events;
 mod routes;

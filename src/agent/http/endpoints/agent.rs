@@ -72,7 +72,7 @@ pub(super) async fn reload<R: Runtime, B: Backend>(call: &RequestContext<'_, B>,
     let report = ReloadReport::from(call.backend.reload().await?);
     let mut reply = if is_asked { reply::json(call.layout, &report) } else { reply::empty(StatusCode::OK) };
     for (name, keys) in report.headers() {
-        reply.headers_mut().insert(name, HeaderValue::from_str(&keys).expect("names of keys are ASCII"));
+        reply.headers_mut().insert(name, HeaderValue::from_str(&keys).expect("they are printable ASCII"));
     }
     Ok(reply)
 }

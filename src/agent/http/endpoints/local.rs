@@ -13,8 +13,8 @@ use crate::api::health::write_check;
 use crate::api::json::to_vec;
 use crate::api::local::{HealthCheckShape, ServiceHealthShape, ServiceShape};
 use crate::api::read::ReadOptions;
-use crate::logic::access::sees_local_check;
-use crate::logic::local::{LocalCheck, LocalService, LocalView, ServiceStanding, check_row, content_hash, service_row};
+use crate::logic::access::{local_service, sees_local_check};
+use crate::logic::local::{LocalCheck, LocalService, LocalView, NODE_MAINTENANCE, ServiceStanding, check_row, content_hash, service_row};
 use crate::logic::query::{RowFilter, RowShape, is_long, patience};
 use crate::runtime::{Runtime, sleep, watch};
 use crate::state::checks::Check;
@@ -83,9 +83,8 @@ pub(super) async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>
     let mut over = pin!(sleep::<R>(patience(wait, DEFAULT_WAIT, LONGEST_WAIT, R::random())));
     loop {
         let view = views.borrow_and_update().clone();
-        let found = view.services.get(&*id).ok_or_else(|| ApiError::new(404, format!("unknown service ID: {id}")))?;
         let rights = call.rights().await?;
-        rights.require(Resource::Service.read(), &found.spec.name)?;
+        let found = local_service(&view, &id, &rights)?.ok_or_else(|| ApiError::new(404, format!("unknown service ID: {id}")))?;
         let hash = content_hash(&found.spec);
         if hash != known || !changed::<R, B>(call, &rights, &mut views, over.as_mut()).await {
             let shape = ServiceShape::new(&found.spec, call.backend.datacenter()).with_hash(&hash);
@@ -115,15 +114,14 @@ async fn changed<R: Runtime, B: Backend>(
 /// `/v1/agent/health/service/id/:id`.
 pub(super) fn health_by_id<B: Backend>(call: &RequestContext<'_, B>, rights: &Rights) -> Result<HttpReply, ApiError> {
     let (view, id) = (call.backend.local(), call.needed("Missing service ID")?);
-    let Some(service) = view.services.get(&*id) else {
+    let Some(service) = local_service(&view, &id, rights)? else {
         let reason = format!("ServiceId {id} not found");
         let unknown = ServiceHealthShape { aggregated_status: ServiceStanding::Critical.as_str(), service: None, checks: None };
         // Consul says it in quotes, as JSON.
         let body = if wants_text(call) { to_vec(call.layout, &reason) } else { to_vec(call.layout, &unknown) };
         return Ok(with_reason(reply::document(StatusCode::NOT_FOUND, body), &reason));
     };
-    rights.require(Resource::Service.read(), &service.spec.name)?;
-    let (standing, rows) = health(call, &view, service);
+    let (standing, rows) = health(call, &view, service, rights);
     if wants_text(call) {
         return Ok(as_text(standing));
     }
@@ -132,10 +130,10 @@ pub(super) fn health_by_id<B: Backend>(call: &RequestContext<'_, B>, rights: &Ri
 }
 
 /// `/v1/agent/health/service/name/:name`.
-pub(super) fn health_by_name<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+pub(super) fn health_by_name<B: Backend>(call: &RequestContext<'_, B>, rights: &Rights) -> Result<HttpReply, ApiError> {
     let (view, name) = (call.backend.local(), call.needed("Missing service name")?);
     let named = view.services.values().filter(|service| service.spec.name == *name);
-    let healths: Vec<_> = named.map(|service| (service, health(call, &view, service))).collect();
+    let healths: Vec<_> = named.map(|service| (service, health(call, &view, service, rights))).collect();
     let Some(worst) = healths.iter().map(|(_, (standing, _))| *standing).max() else {
         let reason = format!("ServiceName {name} Not Found");
         let reply = match wants_text(call) {
@@ -152,12 +150,22 @@ pub(super) fn health_by_name<B: Backend>(call: &RequestContext<'_, B>) -> Result
 }
 
 /// How a service stands with its node, and the checks that say so: its own and its node's.
-fn health<B: Backend>(call: &RequestContext<'_, B>, view: &LocalView, service: &LocalService) -> (ServiceStanding, Vec<Check>) {
+///
+/// Checks of the node that `rights` may not see do not count. Its maintenance does, without its reason: load balancers
+/// have to follow it.
+fn health<B: Backend>(
+    call: &RequestContext<'_, B>,
+    view: &LocalView,
+    service: &LocalService,
+    rights: &Rights,
+) -> (ServiceStanding, Vec<Check>) {
+    let node = call.backend.node_name();
     let concern = |id: &str| id.is_empty() || id == service.spec.id;
-    let checks: Vec<&LocalCheck> =
-        view.checks.values().map(|check| &**check).filter(|check| concern(&check.definition.service_id)).collect();
-    let rows = checks.iter().map(|check| check_row(call.backend.node_name(), view, check)).collect();
-    (ServiceStanding::of(checks.into_iter()), rows)
+    let checks = view.checks.values().map(|check| &**check).filter(|check| concern(&check.definition.service_id));
+    let (visible, hidden): (Vec<&LocalCheck>, Vec<_>) = checks.partition(|check| sees_local_check(check, view, node, rights));
+    let rows = visible.iter().map(|check| check_row(node, view, check)).collect();
+    let maintenance = hidden.into_iter().filter(|check| check.definition.id == NODE_MAINTENANCE);
+    (ServiceStanding::of(visible.into_iter().chain(maintenance)), rows)
 }
 
 fn shape<'a, B: Backend>(

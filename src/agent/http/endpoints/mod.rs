@@ -147,7 +147,7 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::AgentCheckFail => registration::told(call, CheckStatus::Critical).await,
         Endpoint::AgentCheckUpdate => registration::update::<R, B>(call, body).await,
         Endpoint::AgentHealthById => local::health_by_id(call, &call.rights().await?),
-        Endpoint::AgentHealthByName => local::health_by_name(call),
+        Endpoint::AgentHealthByName => local::health_by_name(call, &call.rights().await?),
         Endpoint::Catalog(one) => Box::pin(catalog::answer::<R, B>(one, call, body)).await,
         Endpoint::Health(one) => Box::pin(health::answer::<R, B>(one, call)).await,
         Endpoint::HealthHistory => check_history::answer::<R, B>(call).await,

@@ -47,6 +47,7 @@ pub(super) fn settings() -> HttpSettings {
 /// The usual settings that can be reloaded, with what `change` makes of them.
 pub(super) fn live(change: impl FnOnce(&mut LiveHttpSettings)) -> Arc<ArcSwap<LiveHttpSettings>> {
     let mut live = LiveHttpSettings {
+        allowed_hosts: Vec::new(),
         max_connections_per_client: 200,
         tls_handshake: Duration::from_secs(5),
         enable_debug: false,

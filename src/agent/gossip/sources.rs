@@ -1,0 +1,31 @@
+//! From which addresses a pool takes packets and connections: `serf_lan_allowed_cidrs`, `serf_wan_allowed_cidrs`.
+
+use crate::config::Network;
+use crate::model::Instant;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The filter of one socket. A member names its own address, so checking that alone would keep nobody out.
+#[derive(Debug, Clone, Default)]
+pub(super) struct AllowedSources {
+    networks: Vec<Network>,
+    next_log: Instant,
+}
+
+impl AllowedSources {
+    pub(super) fn new(networks: Vec<Network>) -> AllowedSources {
+        AllowedSources { networks, next_log: Instant::ZERO }
+    }
+
+    /// Whether `from` may be heard. Refusals are logged now and then.
+    pub(super) fn admits(&mut self, from: SocketAddr, now: fn() -> Instant) -> bool {
+        let is_allowed = Network::any_allows(&self.networks, from.ip());
+        if !is_allowed && now() >= self.next_log {
+            self.next_log = now() + LOG_INTERVAL;
+            tracing::warn!(%from, "gossip: refused an address outside serf_lan_allowed_cidrs or serf_wan_allowed_cidrs");
+        }
+        is_allowed
+    }
+}

@@ -1,0 +1,48 @@
+//! Reads in a transaction. One of a missing row fails the transaction, so it could tell that a hidden row exists.
+
+use super::filter::Visibility;
+use crate::acl::{Resource, Rights};
+use crate::logic::query::VisibleRows;
+use crate::model::Key;
+use crate::state::nodes::fold;
+use crate::state::{State, TxnRead, TxnReply, txn};
+
+/// Replaces the reads whose outcome would depend on hidden rows. Says whether one was of a name that may not be read.
+///
+/// Such a read only lacks its row, whether there is one or not. Where the request does not tell the name that rules go
+/// by, as with the ID of an instance, a hidden row counts as missing.
+pub fn hide_txn_reads<'a>(reads: impl IntoIterator<Item = &'a mut TxnRead>, state: &State, rights: &Rights) -> bool {
+    let (visible, mut has_denied) = (Visibility::of(rights), false);
+    for read in reads {
+        let on_node = |name: &str| state.nodes().get(name).is_none_or(|node| visible.has_node(node));
+        let (is_denied, is_hidden) = match &*read {
+            TxnRead::Get { key } => (!visible.key(key), false),
+            TxnRead::Node { node } => match node.id {
+                Some(id) => (false, state.nodes().with_id(id).is_some_and(|node| !visible.has_node(node))),
+                None => (!visible.node_name(&node.name), !on_node(&node.name)),
+            },
+            TxnRead::Service { node, service } => {
+                let is_hidden = state.services().at(&fold(node.as_str()), service).is_some_and(|row| !visible.has_service(row));
+                (!rights.allows(Resource::Node.read(), node.as_str()), is_hidden || !on_node(node.as_str()))
+            }
+            TxnRead::Check { node, check } => {
+                (!visible.node_name(node.as_str()), state.checks().get(node.as_str(), check).is_some_and(|row| !visible.check(row)))
+            }
+            // These never fail, or were authorized as conditions.
+            TxnRead::GetOrEmpty { .. }
+            | TxnRead::GetTree { .. }
+            | TxnRead::CheckIndex { .. }
+            | TxnRead::CheckSession { .. }
+            | TxnRead::CheckNotExists { .. }
+            | TxnRead::CheckToken { .. }
+            | TxnRead::Refused { .. } => (false, false),
+        };
+        if is_denied {
+            // No key is empty, so this does nothing, and the other operations keep their numbers.
+            (*read, has_denied) = (TxnRead::CheckNotExists { key: Key::default() }, true);
+        } else if is_hidden && let TxnReply::Failed(mut missing) = txn::read(&State::default(), std::slice::from_ref(read)) {
+            *read = TxnRead::Refused { what: missing.remove(0).what };
+        }
+    }
+    has_denied
+}
