@@ -36,8 +36,8 @@ pub(super) struct PartSender {
     /// Whether parts of the first frame have been sent.
     has_begun: bool,
     bytes: usize,
-    /// When each unacknowledged part was sent, and its length.
-    unacknowledged: VecDeque<(Instant, usize)>,
+    /// When each unacknowledged part was sent, its length, and the bytes in flight then.
+    unacknowledged: VecDeque<(Instant, usize, usize)>,
     in_flight: usize,
     window: usize,
     min_delay: Duration,
@@ -68,7 +68,7 @@ impl PartSender {
 
     /// Since when the oldest part has been waiting for its acknowledgement.
     pub(super) fn waits_since(&self) -> Option<Instant> {
-        self.unacknowledged.front().map(|(sent, _)| *sent)
+        self.unacknowledged.front().map(|(sent, ..)| *sent)
     }
 
     /// Drops the frame of call `id`. If it was begun, the empty part that is returned tells the receiver.
@@ -97,7 +97,7 @@ impl PartSender {
         };
         self.bytes -= part.body.len();
         self.in_flight += part.body.len();
-        self.unacknowledged.push_back((now, part.body.len()));
+        self.unacknowledged.push_back((now, part.body.len(), self.in_flight));
         Some(part)
     }
 
@@ -113,12 +113,15 @@ impl PartSender {
 
     /// The receiver has read the oldest unacknowledged part.
     pub(super) fn acknowledged(&mut self, now: Instant) {
-        let Some((sent, length)) = self.unacknowledged.pop_front() else { return };
+        let Some((sent, length, in_flight)) = self.unacknowledged.pop_front() else { return };
         let delay = now.since(sent);
         (self.min_delay, self.last) = (self.min_delay.min(delay), (now, delay));
-        if delay > self.min_delay * 2 + TARGET_DELAY {
+        let max_delay = self.min_delay * 2 + TARGET_DELAY;
+        // The window has grown since that part left, and a full link's delay with it.
+        let delay_now = delay.mul_f64(self.window as f64 / in_flight.max(self.window / 2) as f64);
+        if delay > max_delay {
             self.window = self.window.saturating_sub(length / 2).max(MIN_WINDOW);
-        } else if !self.frames.is_empty() {
+        } else if delay_now <= max_delay && !self.frames.is_empty() {
             self.window = (self.window + length).min(MAX_WINDOW);
         }
         self.in_flight -= length;
@@ -203,9 +206,7 @@ mod tests {
     fn a_narrow_link_is_kept_busy_and_its_queue_short() {
         let (took, queues) = transfer(2_000_000, 125_000, Duration::from_millis(20));
         assert!(took < Duration::from_millis(16_500), "{took:?} for 16 s of the link's time");
-        // The window overshoots once, by the round trip that its delay takes to show.
-        let (early, late) = queues.split_at(queues.len() / 2);
-        assert!(early.iter().all(|queue| queue.as_millis() < 1_200) && late.iter().all(|queue| queue.as_millis() < 700), "{queues:?}");
+        assert!(queues.iter().all(|queue| *queue < Duration::from_millis(600)), "{queues:?}");
     }
 
     #[test]

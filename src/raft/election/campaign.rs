@@ -29,6 +29,7 @@ pub(in crate::raft) async fn campaign_when_due<R: Runtime, P: PeerCalls>(inner: 
     loop {
         let role = leadership.borrow_and_update().role;
         if role == RaftRole::Leader {
+            answers.clear();
             leadership.wait_for(|now| !now.is_us()).await.ok()?;
             inner.upgrade()?.election.lock().await.restart(R::boot_time());
             continue;

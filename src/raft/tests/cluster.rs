@@ -7,7 +7,7 @@ use crate::model::{Index, Key, NodeId, NodeName};
 use crate::raft::{Consistency, DiskSpace, LogSetup, PeerCalls, PeerError, ProposeError, Raft, Server};
 use crate::rpc::Method;
 use crate::runtime::tokio::Tokio;
-use crate::runtime::{Elapsed, timeout};
+use crate::runtime::{Elapsed, Runtime, timeout};
 use crate::state::{Command, Condition, KvCommand, Reply};
 use bytes::Bytes;
 use openraft::rt::watch::WatchReceiver as _;
@@ -106,7 +106,9 @@ impl PeerCalls for Wire {
             wires.servers.get(&to).cloned()
         };
         let target = target.ok_or_else(|| PeerError::Unreachable("nobody there".to_owned()))?;
-        match timeout::<Tokio, _>(patience, target.handle_rpc(method, body)).await {
+        // In a task, as behind a socket: a caller that does not poll its call must not hold the callee's locks.
+        let handling = Tokio::spawn(async move { timeout::<Tokio, _>(patience, target.handle_rpc(method, body)).await });
+        match handling.await.expect("no handler panics") {
             Ok(Ok(reply)) if !self.network.wires().cut.contains(&(to, self.from)) => Ok(reply),
             Ok(Ok(_)) => Err(PeerError::Silent("the reply was lost".to_owned())),
             Ok(Err(text)) => Err(PeerError::Refused(text)),
