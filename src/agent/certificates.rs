@@ -5,6 +5,7 @@ use super::hooks::AgentHooks;
 use super::start::{hello_of, rpc_limits};
 use super::wire::{self, AgentRequest};
 use crate::config::Config;
+use crate::gossip::MemberStatus;
 use crate::rpc::{CallError, Cause, RpcPool};
 use crate::runtime::{Runtime, sleep};
 use crate::tls::{AgentTls, TlsFileError, TlsSetup};
@@ -74,8 +75,14 @@ impl<R: Runtime> Agent<R> {
     /// Refuses `setup` if no other server takes it, while one takes the setup in use. Open connections would hide that
     /// until the next restart.
     pub(super) async fn try_certificates(&self, setup: &TlsSetup) -> Result<(), String> {
+        // A server cannot dial itself as others do.
+        self.0.tls.refusal_of::<R>(setup).filter(|_| self.is_called_by_others()).map_or(Ok(()), Err)?;
         let Err(Some(refusal)) = self.call_servers(Arc::new(AgentTls::new(setup.clone()))).await else { return Ok(()) };
         self.call_servers(self.0.tls.clone()).await.map_or(Ok(()), |()| Err(refusal))
+    }
+
+    pub(super) fn is_called_by_others(&self) -> bool {
+        self.config().server && self.lan().members().iter().filter(|member| member.status == MemberStatus::Alive).count() > 1
     }
 
     /// Dials the other living servers with `tls` until one answers. The error has a refusal, if there was one.

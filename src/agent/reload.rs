@@ -139,10 +139,13 @@ impl<R: Runtime> Agent<R> {
         }
         check_scripts(&config, self.config().check_tuning.scripts)?;
         let http = LiveHttpSettings::of(self.config(), &config)?;
-        let (tls, certificates) = load_certificates::<R>(&config, &self.0.hooks).await?;
+        let (mut tls, certificates) = load_certificates::<R>(&config, &self.0.hooks).await?;
         self.0.tls.check_replacement::<R>(&tls)?;
         if *certificates_in_use != certificates || config.tls != self.0.reloaded.load().tls {
             Box::pin(self.try_certificates(&tls)).await.map_err(ReloadError::CutOff)?;
+        }
+        if self.is_called_by_others() && self.0.tls.would_refuse_its_like(&tls) {
+            tls.warnings.push("verify_incoming: agents without verify_outgoing are refused from their next connection on".to_owned());
         }
         let proxies = self.0.proxies.bind::<R>(&config.proxies).await.map_err(ReloadError::Unreadable)?;
         // The last step that can fail, and the first that changes anything.

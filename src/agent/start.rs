@@ -187,6 +187,8 @@ impl<R: Runtime> Agent<R> {
         if !self.config().disable_coordinates {
             self.keep(send_coordinates(self.lan().clone(), self.0.router.clone()));
         }
+        let agent = self.clone();
+        self.keep(async move { agent.local().resolve_alias_tokens(agent.router(), agent.subscriptions()).await });
         let registrations = RegistrationDriver {
             local: self.local().clone(),
             router: self.0.router.clone(),

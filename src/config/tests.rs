@@ -187,7 +187,7 @@ fn a_refusal_says_the_key_the_value_and_the_rule() {
         ("ports { serf_lan = -1 }", "ports.serf_lan must be a valid port from 1 to 65535"),
         (
             "retry_join = [\"provider=aws tag_key=x\"]",
-            "retry_join \"provider=aws tag_key=x\" asks a cloud provider for addresses, \
+            "retry_join \"provider=aws ...\" asks a cloud provider for addresses, \
             which this version cannot: list hosts, or a DNS name that has them all",
         ),
         ("retry_join = [\"a:99999\"]", "retry_join \"a:99999\" must have a port from 1 to 65535, or none"),
@@ -365,6 +365,7 @@ fn no_refusal_shows_a_secret() {
         "retry_join = [\"http://me:s3cr3t@host\"]",
         "check { name = \"a\" interval = \"1s\" postgres = \"postgres://me:s3cr3t@host:x/\" }",
         "check { name = \"a\" interval = \"1s\" mysql = \"me:s3cr3t@tcp(host)/\" }",
+        "check { name = \"a\" interval = \"1s\" postgres = \"host=db password=s3cr3t\" }",
         "watches = [{ type = \"nodes\" handler_type = \"http\" http_handler_config { path = \"x://me:s3cr3t@host\" } }]",
     ] {
         let refusal = parse(text).expect_err(text);

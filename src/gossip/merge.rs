@@ -25,7 +25,6 @@ use super::member::{EventKind, IdentityConflict, JoinRefusal, MemberEvent, Profi
 use super::packet::{Alive, Claim, ClaimKind, Rumor};
 use super::suspicion::{Confirmation, Suspicion, shortest};
 use super::table::{LeaveIntent, Liveness, SlotId};
-use crate::config::Network;
 use crate::model::simulation::is_planted;
 use crate::model::{Instant, NodeName};
 use rand::RngExt;
@@ -79,9 +78,6 @@ impl Gossip {
         }
         if profile.addr.port() == 0 || profile.addr.ip().is_unspecified() || profile.addr.ip().is_multicast() {
             return Err(JoinRefusal::Address { name: name(), addr: profile.addr });
-        }
-        if !Network::any_allows(&self.setup.tuning.allowed_cidrs, profile.addr.ip()) {
-            return Err(JoinRefusal::NotAllowed { name: name(), addr: profile.addr });
         }
         // A node id belongs to one living name. A dead holder does not keep it: the node may have been renamed.
         match profile.id().and_then(|id| self.table.find_id(id).map(|holder| (id, &self.table[holder]))) {

@@ -3,6 +3,7 @@
 use super::frame::LastingCondition;
 use super::member::{IdentityConflict, JoinRefusal};
 use super::{Gossip, Profile};
+use crate::config::Network;
 use crate::model::NodeName;
 use std::collections::BTreeMap;
 
@@ -28,6 +29,9 @@ impl Profile {
 impl Gossip {
     pub(super) fn vet_pool(&self, profile: &Profile) -> Result<(), JoinRefusal> {
         let (name, own) = (|| profile.name.clone(), &self.table.own().profile);
+        if !Network::any_allows(&self.setup.tuning.allowed_cidrs, profile.addr.ip()) {
+            return Err(JoinRefusal::NotAllowed { name: name(), addr: profile.addr });
+        }
         match (self.setup.datacenter.is_some(), profile.tags.get("role")) {
             (true, _) if !profile.is_of_wan() => Ok(()),
             (true, _) => Err(match own.tags.get("wan_join_port") {

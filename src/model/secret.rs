@@ -47,12 +47,15 @@ impl Secret {
     }
 }
 
-/// An address as a message may show it: without the password of `user:password@host`, and without the credentials that
-/// follow `provider=aws`.
+/// An address as a message may show it: without the password of `user:password@host` or `password=`, and without the
+/// credentials that follow `provider=aws`.
 pub fn without_credentials(address: &str) -> String {
     if let Some(provider) = address.split([' ', '"']).find(|word| word.starts_with("provider=")) {
         let quote = if address.starts_with('"') { "\"" } else { "" };
         return format!("{quote}{provider} ...{quote}");
+    }
+    if let Some((before, _)) = address.split_once("password=") {
+        return format!("{before}password=***");
     }
     let user = address.find("://").map_or(0, |scheme| scheme + 3);
     match (address[user..].find(':'), address[user..].rfind('@')) {

@@ -44,7 +44,9 @@ impl CertificateLimits {
         Some(CertificateLimits {
             not_before: parsed.validity().not_before,
             not_after: parsed.validity().not_after,
-            may_sign: is_ca && parsed.key_usage().ok()?.is_none_or(|usage| usage.value.key_cert_sign()),
+            may_sign: is_ca
+                && unknown_critical_extensions(&parsed).all(|name| name == POLICIES)
+                && parsed.key_usage().ok()?.is_none_or(|usage| usage.value.key_cert_sign()),
             max_path_length: constraints.and_then(|constraints| constraints.path_len_constraint).map_or(usize::MAX, |max| max as usize),
             for_servers: usage.is_none_or(|usage| usage.any || usage.server_auth),
             for_clients: usage.is_none_or(|usage| usage.any || usage.client_auth),
@@ -75,6 +77,26 @@ impl CertificateLimits {
     }
 }
 
+const POLICIES: &str = "certificatePolicies";
+
+/// The critical extensions that webpki does not know. It refuses them everywhere but on a trust anchor. Policies bind
+/// nobody there, so Go takes them.
+fn unknown_critical_extensions(certificate: &X509Certificate<'_>) -> impl Iterator<Item = String> {
+    let known = ["2.5.29.15", "2.5.29.17", "2.5.29.19", "2.5.29.30", "2.5.29.31", "2.5.29.37"];
+    let critical = certificate.extensions().iter().filter(|extension| extension.critical).map(|extension| extension.oid.to_id_string());
+    critical.filter(move |oid| !known.contains(&oid.as_str())).map(|oid| if oid == "2.5.29.32" { POLICIES.to_owned() } else { oid })
+}
+
+/// Why `ca` vouches for nobody, if it is the issuer that `leaf` or one of its intermediates names.
+pub(super) fn why_no_issuer(ca: &[u8], chain: &[CertificateDer<'_>]) -> Option<String> {
+    let (_, parsed) = X509Certificate::from_der(ca).ok().filter(|_| CertificateLimits::of(ca).is_some_and(|limits| !limits.may_sign))?;
+    chain.iter().find(|one| X509Certificate::from_der(one).is_ok_and(|(_, one)| one.issuer() == parsed.subject()))?;
+    Some(match unknown_critical_extensions(&parsed).find(|name| name != POLICIES) {
+        Some(name) => format!("its CA has the critical extension {name}, which is not supported. Reissue the CA without 'critical' there"),
+        None => "its issuer may not sign. Reissue that with basicConstraints=CA:TRUE and keyUsage=keyCertSign".to_owned(),
+    })
+}
+
 /// The certificate's `SubjectPublicKeyInfo`.
 pub(super) fn public_key<'a>(certificate: &'a CertificateDer<'_>) -> &'a [u8] {
     X509Certificate::from_der(certificate).map_or(&[], |(_, parsed)| parsed.tbs_certificate.subject_pki.raw)
@@ -88,10 +110,7 @@ pub(super) fn unreadable(certificate: &CertificateDer<'_>) -> Option<String> {
             "it is of X.509 version 1, which TLS does not take: 'openssl x509 -req' makes version 3 with -extfile".to_owned()
         }
         webpki::Error::UnsupportedCriticalExtension => {
-            let known = ["2.5.29.15", "2.5.29.17", "2.5.29.19", "2.5.29.30", "2.5.29.31", "2.5.29.37"];
-            let critical = parsed.extensions().iter().filter(|extension| extension.critical).map(|extension| extension.oid.to_id_string());
-            let named = critical.filter(|oid| !known.contains(&oid.as_str()));
-            let named: Vec<_> = named.map(|oid| if oid == "2.5.29.32" { "certificatePolicies".to_owned() } else { oid }).collect();
+            let named: Vec<_> = unknown_critical_extensions(&parsed).collect();
             format!("it has the critical extension {}, which is not supported: reissue it without 'critical' there", named.join(", "))
         }
         other => format!("malformed certificate ({other}): reissue it"),

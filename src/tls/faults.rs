@@ -72,6 +72,11 @@ pub(super) fn own_refusal(
         (CertificateError::UnsupportedSignatureAlgorithmContext { .. }, _) => {
             Some("reissue it with SHA-256, SHA-384 or SHA-512, under a CA with a P-256, P-384, P-521, Ed25519 or RSA key".to_owned())
         }
+        (CertificateError::UnknownIssuer, _) => trusted.iter().find_map(|ca| certificate::why_no_issuer(ca, chain)),
+        (CertificateError::Other(fault), _) if fault.0.to_string() == "NameConstraintViolation" => Some(
+            "a CA's name constraints exclude one of its names, or are on URIs, which is not supported. Reissue it without that name"
+                .to_owned(),
+        ),
         (CertificateError::InvalidPurpose, _) => Some("reissue it with extendedKeyUsage=serverAuth,clientAuth".to_owned()),
         (CertificateError::UnhandledCriticalExtension, _) => {
             between.iter().find_map(certificate::unreadable).map(|why| format!("of an intermediate CA, {why}"))

@@ -111,7 +111,7 @@ pub(super) fn identity(files: &TlsFiles, read: &ReadFiles, provider: &CryptoProv
     let key = signing_key(&key, certificate::public_key(leaf), provider).map_err(|fault| match fault {
         KeyFault::Mismatch => of_key(format!("tls: private key does not match public key of {}", certificate_file.display())),
         KeyFault::Unsupported => of_key(
-            "a key of this kind cannot be used: make one with ECDSA (P-256, P-384, P-521), Ed25519 or RSA of 2048 to 4096 bits".to_owned(),
+            "a key of this kind cannot be used: make one with ECDSA (P-256, P-384, P-521), Ed25519, or RSA of 2048, 3072 or 4096 bits with exponent 65537".to_owned(),
         ),
     })?;
     Ok(Some(Arc::new(CertifiedKey::new(chain, key))))

@@ -88,6 +88,17 @@ impl AgentTls {
         setup.check_replaces::<R>(&self.setup.load())
     }
 
+    /// Why agents that are set up as this server is now could not call it with `setup`.
+    pub fn refusal_of<R: Runtime>(&self, setup: &TlsSetup) -> Option<String> {
+        setup.refusal_by::<R>(&self.setup.load())
+    }
+
+    /// Whether `setup` refuses plaintext, which agents that are set up as this one is now still speak.
+    pub fn would_refuse_its_like(&self, setup: &TlsSetup) -> bool {
+        let running = self.setup.load();
+        setup.refuses_plain && !running.refuses_plain && running.calls.is_none()
+    }
+
     /// See [`TlsSetup::outside_dates`].
     pub fn outside_dates<R: Runtime>(&self) -> BTreeSet<String> {
         self.setup.load().outside_dates::<R>()
@@ -95,7 +106,8 @@ impl AgentTls {
 
     /// What health checks trust and show. Nothing without `enable_agent_tls_for_checks`.
     pub fn for_checks(&self) -> CheckCredentials {
-        self.setup.load().for_checks.clone()
+        let setup = self.setup.load();
+        if setup.is_for_checks { setup.credentials.clone() } else { CheckCredentials::default() }
     }
 
     /// When the first of the certificates in use expires, if there is one.

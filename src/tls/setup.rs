@@ -6,6 +6,7 @@ use super::clock::WallClock;
 use super::ecdsa::crypto_provider;
 use super::faults::{DatedFile, OwnRefusal, own_refusal};
 use super::files::{self, ReadFiles, TlsFileError};
+use super::handshake_error::certificate_text;
 use super::verifier::{Authorities, CertificateNames};
 use crate::config::{CipherSuites, TlsFiles, TlsSettings, TlsVersion};
 use crate::model::Timestamp;
@@ -33,8 +34,10 @@ pub struct TlsSetup {
     pub(super) refuses_plain: bool,
     /// The name that certificates of servers have, if they need one.
     pub(super) server_name: Option<ServerName<'static>>,
-    /// What health checks trust and show, with `enable_agent_tls_for_checks`.
-    pub(super) for_checks: CheckCredentials,
+    /// What this agent trusts and shows between agents.
+    pub(super) credentials: CheckCredentials,
+    /// `enable_agent_tls_for_checks`.
+    pub(super) is_for_checks: bool,
     dated: Vec<DatedFile>,
     own_refusal: Option<OwnRefusal>,
     /// When the first of its certificates expires.
@@ -82,13 +85,14 @@ impl TlsSetup {
         warnings.extend(own_refusal.iter().map(|refusal| refusal.error.path_and_cause()));
         let dated = [&rpc.dated[..], &https.dated].concat();
         let ends = dated.iter().filter(|file| file.is_own).flat_map(|file| &file.certificates).map(|(_, own)| own.not_after.timestamp());
-        let for_checks = CheckCredentials { authorities: rpc.authorities.clone(), identity: rpc.identity.clone() };
+        let credentials = CheckCredentials { authorities: rpc.authorities.clone(), identity: rpc.identity.clone() };
         Ok(TlsSetup {
             expires: ends.min().map(|end| Timestamp::from_unix_nanos(u64::try_from(end).unwrap_or(0).saturating_mul(1_000_000_000))),
             dated,
             // A certificate that only HTTPS clients see need not suit agents.
             own_refusal: own_refusal.filter(|_| settings.verify_outgoing || settings.rpc.verify_incoming),
-            for_checks: if settings.for_checks { for_checks } else { CheckCredentials::default() },
+            credentials,
+            is_for_checks: settings.for_checks,
             rpc: rpc.server::<R>(TlsResumption::EachNew, &[]),
             https: https.server::<R>(TlsResumption::Resumed, &[b"http/1.1"]),
             calls: if settings.verify_outgoing {
@@ -110,6 +114,18 @@ impl TlsSetup {
     /// Refuses a certificate that no agent can take, if agents are to see it.
     pub fn validate(&self) -> Result<(), TlsFileError> {
         self.own_refusal.iter().filter(|refusal| refusal.is_certain).try_for_each(|refusal| Err(refusal.error.clone()))
+    }
+
+    /// Why agents that are set up like `running` would not take this server's certificate, although they take its last.
+    pub(super) fn refusal_by<R: Runtime>(&self, running: &TlsSetup) -> Option<String> {
+        let trusted = running.credentials.authorities.as_ref().filter(|_| running.calls.is_some())?;
+        let vouch = |setup: &TlsSetup| {
+            let (leaf, between) = setup.credentials.identity.as_ref()?.cert.split_first()?;
+            Some(trusted.vouch(leaf, between, TlsRole::Server, WallClock::<R>::unix_time()))
+        };
+        vouch(running)?.ok()?;
+        let why = vouch(self).map_or(Some("there is none".to_owned()), |vouched| Some(certificate_text(&vouched.err()?)))?;
+        Some(format!("agents with the CAs in use would refuse its certificate: {why}"))
     }
 
     /// Refuses to take the place of `running` with a fault that it does not have.

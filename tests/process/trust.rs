@@ -52,8 +52,10 @@ impl Pki {
         let tls = AgentTls::new(TlsSetup::load::<Tokio>(&settings, true, &read_certificates).map_err(|error| error.to_string())?);
         Tokio::block_on(async {
             let (near, far) = tokio::io::duplex(64 << 10);
-            let (called, accepted) = futures_util::future::join(tls.call(near, [10, 0, 0, 1].into(), "dc1"), tls.accept_agent(far)).await;
-            called.and_then(|_| accepted.map(drop).map_err(|refused| refused.to_string()))
+            // A server that refuses reads on until its caller closes.
+            let calling = async { tls.call(near, [10, 0, 0, 1].into(), "dc1").await.map(drop) };
+            let (called, accepted) = futures_util::future::join(calling, tls.accept_agent(far)).await;
+            called.and_then(|()| accepted.map(drop).map_err(|refused| refused.to_string()))
         })
     }
 
@@ -136,6 +138,12 @@ fn validate_names_the_cause_of_a_certificate_that_cannot_work() {
         ("make own ca prime256v1 $USES -sha1", "", "reissue it with SHA-256"),
         ("make own ca secp224r1 $USES", "", "a key of this kind cannot be used"),
         ("make own ca secp521r1 $USES; make next ca secp521r1 $USES; mv next.key own.key", "", "does not match"),
+        (
+            "make ca - prime256v1 \"$CA\\n1.2.3.4=critical,ASN1:NULL\"; make own ca prime256v1 $USES",
+            "",
+            "CA has the critical extension 1.2.3.4",
+        ),
+        ("make ca - prime256v1 basicConstraints=CA:FALSE; make own ca prime256v1 $USES", "", "its issuer may not sign"),
         (version_1, "", "version 1"),
         ("true", "datacenter = \"eu-\"", "verify_server_hostname cannot work"),
     ] {
@@ -152,7 +160,7 @@ fn a_certificate_outside_its_dates_stops_no_start_and_replaces_no_other() {
     let Some(pki) = Pki::new(&site) else { return };
     pki.run(&format!("{USUAL}; make old ca prime256v1 $USES -days -1"));
     let server = server(&site, &pki.configure(1, "ca", "old", ""));
-    let invalid = || text(&server.get("/v1/agent/metrics?format=prometheus").expect("an answer").body).contains("tls_cert_invalid 1");
+    let invalid = || text(&server.get("/v1/agent/metrics").expect("an answer").body).contains("tls.cert.invalid\",\"Value\":1");
     assert!(invalid() && server.said().lines().any(|line| line.contains("ERROR") && line.contains("has expired")), "{}", server.said());
     assert!(
         matches!(reload(&server), (true, told) if told.starts_with("Warning: ") && told.contains("old.pem: the certificate has expired"))
@@ -183,6 +191,8 @@ fn a_reload_that_would_cut_the_agent_off_is_refused() {
         let (is_taken, told) = reload(&client);
         assert!(!is_taken && told.contains(why), "{ca} {own}: {told}");
     }
+    pki.configure(1, "both", "new", VERIFY);
+    assert!(matches!(reload(&server), (false, told) if told.contains("agents with the CAs in use would refuse")));
     for (ca, own) in [("both", "own"), ("both", "new"), ("next", "new")] {
         for (host, agent) in [(1, &server), (2, &client)] {
             pki.configure(host, ca, own, VERIFY);

@@ -1,4 +1,4 @@
-//! From which addresses a pool takes packets and connections: `serf_lan_allowed_cidrs`, `serf_wan_allowed_cidrs`.
+//! From which addresses a pool takes datagrams: `serf_lan_allowed_cidrs`, `serf_wan_allowed_cidrs`.
 
 use crate::config::Network;
 use crate::model::Instant;
@@ -7,8 +7,9 @@ use std::time::Duration;
 
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The filter of one socket. A member names its own address, so checking that alone would keep nobody out.
-#[derive(Debug, Clone, Default)]
+/// The filter of a pool's UDP socket. Connections are judged by the address that their member advertises, as in Consul:
+/// the routing table chooses their source, not `bind_addr`.
+#[derive(Debug)]
 pub(super) struct AllowedSources {
     networks: Vec<Network>,
     next_log: Instant,

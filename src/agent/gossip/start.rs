@@ -157,8 +157,8 @@ fn run<R: Runtime>(
     let (arrival_sender, arrivals) = mpsc::channel(ARRIVAL_QUEUE);
     let (udp, line) = (Arc::new(udp), StreamContext { arrivals: arrival_sender, patience, encryption: encryption.clone() });
     let socket_tasks = vec![
-        R::spawn(listen::<R>(udp.clone(), sources.clone(), datagram_sender, published.clone(), encryption)),
-        R::spawn(accept::<R>(line.clone(), listener, sources)),
+        R::spawn(listen::<R>(udp.clone(), sources, datagram_sender, published.clone(), encryption)),
+        R::spawn(accept::<R>(line.clone(), listener)),
     ];
     let driver = Driver::<R> { member_file, socket_tasks, public, ..Driver::new(machine, udp, line, published) };
     drop(R::spawn(driver.run(Inbox { commands, datagrams, arrivals })));

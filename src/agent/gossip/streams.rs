@@ -1,7 +1,6 @@
 //! One task a stream: it turns frames and ends into the machine's events, and writes what the machine says.
 
 use super::encryption::PoolEncryption;
-use super::sources::AllowedSources;
 use super::wire::{take_frame, write_frame};
 use crate::gossip::frame::{SyncFrame, encode};
 use crate::gossip::{MAX_ACCEPTED, MAX_FRAMES_AT_ONCE, StreamEvent, StreamId};
@@ -111,14 +110,13 @@ fn in_consuls_words(error: &io::Error) -> String {
 }
 
 /// Takes connections for ever, numbering them.
-pub(super) async fn accept<R: Runtime>(line: StreamContext<R>, listener: R::TcpListener, mut sources: AllowedSources) {
+pub(super) async fn accept<R: Runtime>(line: StreamContext<R>, listener: R::TcpListener) {
     let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     // Members are heard even when clients have all the descriptors that they may have.
     let kept_room = Arc::new(Semaphore::new(R::open_files().at_most(MAX_CONNECTIONS, 8)));
     let mut number = 0;
     loop {
         let (stream, peer) = match listener.accept().await {
-            Ok((_, peer)) if !sources.admits(peer, R::now) => continue,
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::debug!(%error, "gossip connection not accepted");

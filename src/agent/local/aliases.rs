@@ -1,6 +1,9 @@
-//! Alias checks of services on other nodes: one blocking query a node and token, however many checks follow it.
+//! What alias checks need from servers. For targets on other nodes, one blocking query a node and token, however many
+//! checks follow it. For targets on this agent, the rights of their tokens.
 
 use super::{LocalAgent, RegistrationDriver};
+use crate::agent::requests::Router;
+use crate::agent::subscriptions::Subscriptions;
 use crate::health::{CheckId, CheckResult};
 use crate::logic::local::{AliasTarget, LocalView, alias_target, verdict_of_rows};
 use crate::logic::query::{Answer, Query, ReadMode, ReadOptions, Rows};
@@ -18,6 +21,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Pause after a first failure; it doubles up to [`LONGEST_PAUSE`], and up to as much again is added by chance.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+
+/// How often the tokens of alias checks are resolved again.
+const TOKEN_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The alias checks that follow a node: each with the id of the service it follows, empty for the node itself.
 type Followers = BTreeSet<(CheckId, String)>;
@@ -106,6 +112,29 @@ impl<R: Runtime> RegistrationDriver<R> {
 }
 
 impl<R: Runtime> LocalAgent<R> {
+    /// Keeps the rights current by which alias checks of this agent's own services are judged.
+    pub(in crate::agent) async fn resolve_alias_tokens(&self, router: &Router<R>, subscriptions: &Subscriptions<R>) {
+        let (access, mut news) = (router.access(), router.access().news());
+        loop {
+            let (has_acls, mut rights) = (access.is_enabled(), imbl::OrdMap::new());
+            let tokens = if has_acls { self.step(|core, _| core.alias_tokens()) } else { BTreeSet::new() };
+            for token in &tokens {
+                let found = subscriptions.rights(&access.or_default(token.clone())).await;
+                rights.extend(found.ok().map(|found| (token.clone(), found)));
+            }
+            self.step(|core, now| {
+                let effects = core.authorize_aliases(has_acls, rights);
+                core.carry_out(now, effects, self);
+            });
+            tokio::select! {
+                biased;
+                _ = news.changed() => {}
+                () = self.0.alias_tokens.notified(), if has_acls && tokens.is_empty() => {}
+                () = async { sleep::<R>(TOKEN_INTERVAL).await }, if !tokens.is_empty() => {}
+            }
+        }
+    }
+
     fn settle_aliases(&self, node: &str, followers: &Followers, answer: &Answer) {
         for (check, service) in followers {
             let verdict = verdict(node, service, answer);

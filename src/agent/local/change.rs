@@ -50,6 +50,7 @@ impl<R: Runtime> LocalAgent<R> {
         }
         drop(turn);
         self.0.aliases.notify_one();
+        self.0.alias_tokens.notify_one();
         // No more than one attempt: what does not get through now goes on being tried.
         let _ = timeout::<R, _>(self.0.attempt, attempted).await;
         Ok(())
@@ -67,6 +68,7 @@ impl<R: Runtime> LocalAgent<R> {
             Ok(())
         })?;
         self.0.aliases.notify_one();
+        self.0.alias_tokens.notify_one();
         Ok(())
     }
 

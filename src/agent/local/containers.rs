@@ -49,6 +49,7 @@ impl<R: Runtime> LocalAgent<R> {
             }
         });
         self.0.aliases.notify_one();
+        self.0.alias_tokens.notify_one();
         Ok(refused)
     }
 

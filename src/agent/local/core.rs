@@ -4,6 +4,7 @@
 use super::records::file_of;
 use super::runs::{MOST_CONNECTIONS, MOST_PROGRAMS, RunStart, RunningChecks};
 use crate::acl::Denial;
+use crate::acl::Rights;
 use crate::config::CheckTuning;
 use crate::health::{self, CheckId, CheckResult, Checks, RunNumber};
 use crate::logic::antientropy::{self, AntiEntropy};
@@ -134,6 +135,16 @@ impl<T> LocalCore<T> {
         self.runs.done(now.at, run, |start| executor.begin(start));
         let verdict = self.kept(found);
         self.feed(now, health::HealthInput::Done { check, run, verdict }, executor);
+    }
+
+    /// See [`Local::alias_tokens`].
+    pub fn alias_tokens(&self) -> BTreeSet<Option<Secret>> {
+        self.local.alias_tokens()
+    }
+
+    /// See [`Local::authorize_aliases`].
+    pub fn authorize_aliases(&mut self, has_acls: bool, rights: imbl::OrdMap<Option<Secret>, Rights>) -> Effects {
+        self.local.authorize_aliases(has_acls, rights)
     }
 
     /// An alias check's target stands so.

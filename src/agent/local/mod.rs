@@ -59,6 +59,8 @@ struct SharedLocal<R: Runtime> {
     urgent: Notify,
     /// Alias checks may follow other nodes than before.
     aliases: Notify,
+    /// The same, for the task that resolves the tokens of alias checks of this agent's own services.
+    alias_tokens: Notify,
     disk: R::Disk,
     /// The last life that was written down. Held while another is.
     life: tokio::sync::Mutex<u64>,
@@ -108,7 +110,7 @@ impl<R: Runtime> LocalAgent<R> {
         records::make_folders(&disk).map_err(StartError::Registrations)?;
         let known = records::read_all(&disk).map_err(StartError::Registrations)?;
         let now = now::<R>();
-        let settings = LocalSettings::of(config.node_name.clone());
+        let settings = LocalSettings { has_acls: config.acl.enabled, ..LocalSettings::of(config.node_name.clone()) };
         let services = config.services.iter().cloned().map(change::complete).collect();
         let checks = config.checks.clone();
         let resumed = Local::resume(settings, now.wall, known, services, checks);
@@ -132,6 +134,7 @@ impl<R: Runtime> LocalAgent<R> {
             states: Notify::new(),
             urgent: Notify::new(),
             aliases: Notify::new(),
+            alias_tokens: Notify::new(),
             disk,
             life: tokio::sync::Mutex::new(life),
             writing: Arc::default(),

@@ -34,9 +34,12 @@ impl<R: Runtime> ConfiguredWatches<R> {
                 request.headers.insert("X-Consul-Index".to_owned(), vec![index.to_string()]);
                 request.headers.entry("Content-Type".to_owned()).or_insert_with(|| vec!["application/json".to_owned()]);
                 let setting = ProbeSetting::at(self.docker.clone());
+                // Webhooks carry their secret there.
+                let query = request.url.find('?').map(|start| request.url[start..].to_owned());
                 let verdict = checks::run::<R>(&Probe::Http(*request), *timeout, OUTPUT, &setting).await;
                 if verdict.status != CheckStatus::Passing {
-                    tracing::warn!(watch = watch.target.label(), output = verdict.output, "the watch's handler did not take the news");
+                    let output = query.map_or(verdict.output.clone(), |query| verdict.output.replace(&query, "?***"));
+                    tracing::warn!(watch = watch.target.label(), output, "the watch's handler did not take the news");
                 }
             }
         }

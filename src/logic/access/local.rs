@@ -5,7 +5,7 @@ use crate::gossip::Scope;
 use crate::logic::local::{
     AliasTarget, LocalChange, LocalCheck, LocalError, LocalService, LocalView, NODE_MAINTENANCE, SERVICE_MAINTENANCE, alias_target,
 };
-use crate::model::{CheckDefinition, NodeName, Probe, quote};
+use crate::model::{CheckDefinition, NodeName, quote};
 use crate::state::checks::SERF_HEALTH;
 
 /// Bounds the work for a very long ID.
@@ -29,12 +29,11 @@ pub fn authorize_local(change: &LocalChange, view: &LocalView, node: &NodeName, 
     // An alias check tells how its target stands, and what the target's checks say.
     let alias = |check: &CheckDefinition| match alias_target(&check.probe, node) {
         Some(AliasTarget::Here { service }) if service.is_empty() => rights.require(Resource::Node.read(), node.as_str()),
-        // Until the target is registered, its ID stands in for its name.
-        Some(AliasTarget::Here { service }) => {
-            let name = view.services.get(&service).map_or(&*service, |target| &target.spec.name);
+        // One that is registered later is judged then.
+        Some(AliasTarget::Here { service }) => view.services.get(&service).map_or(Ok(()), |target| {
             let denial = || Denial::Forbidden(format!("an alias check needs 'service:read' on its target {}", quote(&service)));
-            rights.require(Resource::Service.read(), name).map_err(|_| denial())
-        }
+            rights.require(Resource::Service.read(), &target.spec.name).map_err(|_| denial())
+        }),
         // It is looked up with the check's token.
         Some(AliasTarget::Elsewhere { .. }) | None => Ok(()),
     };
@@ -43,9 +42,7 @@ pub fn authorize_local(change: &LocalChange, view: &LocalView, node: &NodeName, 
         LocalChange::RegisterService { definition, .. } => {
             rights.require(Resource::Service.write(), &definition.spec.name)?;
             definition.checks.iter().try_for_each(|check| reserved_id(&check.id))?;
-            let is_of_itself =
-                |check: &&CheckDefinition| matches!(&check.probe, Probe::Alias { service, .. } if *service == definition.spec.id);
-            definition.checks.iter().filter(|check| !is_of_itself(check)).try_for_each(alias)?;
+            definition.checks.iter().try_for_each(alias)?;
             known_service(&definition.spec.id)
         }
         LocalChange::DeregisterService { id } | LocalChange::ServiceMaintenance { id, .. } => known_service(id),

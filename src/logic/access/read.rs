@@ -146,7 +146,7 @@ impl RestrictedRead<'_> {
                 })
             }
             Query::CatalogNode { node, .. } => has_hidden(&Query::CatalogNode { node: node.clone(), choice: RowFilter::default() }),
-            Query::HealthHistory { .. } => has_hidden(query),
+            Query::HealthHistory { .. } | Query::Coordinates { .. } => has_hidden(query),
             // Anybody may have written the query, so its conditions are guesses, too.
             Query::ExecutePrepared { name, execution } => {
                 let explained = Query::ExplainPrepared { name: name.clone(), segment: execution.segment.clone() }.answer(state);

@@ -38,8 +38,8 @@ pub fn hide_txn_reads<'a>(reads: impl IntoIterator<Item = &'a mut TxnRead>, stat
             | TxnRead::Refused { .. } => (false, false),
         };
         if is_denied {
-            // No key is empty, so this does nothing, and the other operations keep their numbers.
-            (*read, has_denied) = (TxnRead::CheckNotExists { key: Key::default() }, true);
+            // This finds nothing and cannot fail, and the other operations keep their numbers.
+            (*read, has_denied) = (TxnRead::GetTree { prefix: Key::new(b"\xff\0no key\0") }, true);
         } else if is_hidden && let TxnReply::Failed(mut missing) = txn::read(&State::default(), std::slice::from_ref(read)) {
             *read = TxnRead::Refused { what: missing.remove(0).what };
         }

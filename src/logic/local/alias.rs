@@ -2,9 +2,12 @@
 
 use super::effects::Effects;
 use super::registry::Local;
+use super::view::{Embedding, LocalCheck, RegistrationOrigin};
+use crate::acl::{Resource, Rights};
 use crate::health::{self, CheckResult};
 use crate::model::{CheckDefinition, CheckStatus, NodeName, Probe, Secret};
 use crate::state::checks::Check;
+use imbl::OrdMap;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -100,9 +103,44 @@ impl Local {
         }
     }
 
+    /// The token by which an alias check is judged; `None` if it sees everything.
+    fn token_of(&self, alias: &LocalCheck) -> Option<Option<Secret>> {
+        let service = self.view.services.get(alias.definition.service_id.as_str()).filter(|_| alias.embedding == Embedding::InService);
+        let token = || Secret::given(&alias.definition.token).or_else(|| Secret::given(&service?.token));
+        (alias.origin == RegistrationOrigin::Api).then(token)
+    }
+
+    /// The tokens whose rights [`authorize_aliases`](Local::authorize_aliases) needs.
+    pub fn alias_tokens(&self) -> BTreeSet<Option<Secret>> {
+        self.aliases.values().flatten().filter_map(|alias| self.token_of(self.view.checks.get(alias)?)).collect()
+    }
+
+    /// Takes the newest rights of those tokens. A target may come, and a token change, long after the registration.
+    pub fn authorize_aliases(&mut self, has_acls: bool, rights: OrdMap<Option<Secret>, Rights>) -> Effects {
+        let (mut effects, known) = (Effects::default(), &self.alias_rights);
+        let is_known = |(token, rights): (&Option<Secret>, &Rights)| known.get(token).is_some_and(|known| known.is_same_as(rights));
+        if has_acls != self.settings.has_acls || rights.len() != known.len() || !rights.iter().all(is_known) {
+            (self.settings.has_acls, self.alias_rights) = (has_acls, rights);
+            self.retarget("", &mut effects);
+        }
+        effects
+    }
+
     /// How a target stands: as the worst of the checks that are found through it. An alias among them stands for what
     /// it follows itself, so that two that follow each other do not keep each other critical.
+    ///
+    /// A target that the alias's token may not read counts as missing. Other hidden checks count without their name and
+    /// output. So do all while the token's rights are not known: an outage must not make a service critical.
     fn verdict_of(&self, alias: &str, target: &Arc<str>) -> CheckResult {
+        let token = self.view.checks.get(alias).and_then(|alias| self.token_of(alias)).filter(|_| self.settings.has_acls);
+        let rights = token.map_or(Some(&Rights::UNRESTRICTED), |token| self.alias_rights.get(&token));
+        let reads = |owner: &str| match self.view.services.get(owner) {
+            Some(service) => rights.map(|rights| rights.allows(Resource::Service.read(), &service.spec.name)),
+            None => rights.map(|rights| rights.allows(Resource::Node.read(), self.settings.node.as_str())),
+        };
+        if !target.is_empty() && reads(target) == Some(false) {
+            return missing(self.settings.node.as_str(), target);
+        }
         let mut seen: BTreeSet<Arc<str>> = BTreeSet::new();
         let mut found = Vec::new();
         let mut targets: Vec<Arc<str>> = vec![target.clone(), "".into()];
@@ -121,13 +159,9 @@ impl Local {
                 }
             }
         }
-        // The token that registered the alias was checked against the target alone.
-        let has_token = self.view.checks.get(alias).map(|check| &check.definition).is_some_and(|alias| {
-            !alias.token.is_empty() || self.view.services.get(alias.service_id.as_str()).is_some_and(|service| !service.token.is_empty())
-        });
-        worst(found.into_iter().map(|check| match has_token && *check.definition.service_id != **target {
-            true => (check.status, Secret::HIDDEN, "it belongs to the node or to another service"),
-            false => (check.status, check.definition.name.as_str(), check.output.as_str()),
+        worst(found.into_iter().map(|check| match reads(&check.definition.service_id) {
+            Some(true) => (check.status, check.definition.name.as_str(), check.output.as_str()),
+            Some(false) | None => (check.status, Secret::HIDDEN, "the token of this alias check may not read it"),
         }))
     }
 }

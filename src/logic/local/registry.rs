@@ -6,8 +6,9 @@ use super::effects::{Effects, RecordFolder, TouchedRegistration};
 use super::maintenance::{MaintenanceTarget, is_maintenance};
 use super::record::{CheckState, SignOfLife, StoredRecord};
 use super::view::{Embedding, LocalCheck, LocalService, LocalView, RegistrationOrigin};
+use crate::acl::Rights;
 use crate::health::{self, CheckResult, examine};
-use crate::model::{CheckDefinition, CheckStatus, NodeName, Probe, ServiceDefinition, ServiceSpec, Timestamp};
+use crate::model::{CheckDefinition, CheckStatus, NodeName, Probe, Secret, ServiceDefinition, ServiceSpec, Timestamp};
 use imbl::{OrdMap, OrdSet};
 use std::sync::Arc;
 
@@ -26,12 +27,14 @@ pub struct LocalSettings {
     pub services: usize,
     /// The most checks; [`MAX_CHECKS`] but in tests.
     pub checks: usize,
+    /// Whether ACLs are on. An alias check that came over HTTP then tells only what its token may read.
+    pub has_acls: bool,
 }
 
 impl LocalSettings {
     /// The settings of an agent with that node.
     pub const fn of(node: NodeName) -> LocalSettings {
-        LocalSettings { node, services: MAX_SERVICES, checks: MAX_CHECKS }
+        LocalSettings { node, services: MAX_SERVICES, checks: MAX_CHECKS, has_acls: false }
     }
 }
 
@@ -47,6 +50,8 @@ pub struct Local {
     pub(super) owned: ByService,
     /// Alias checks by the service of this agent that they follow.
     pub(super) aliases: ByService,
+    /// What the tokens of those checks may do, as far as it is known. `None` is the agent's default token.
+    pub(super) alias_rights: OrdMap<Option<Secret>, Rights>,
     /// How checks stood in an earlier life that were not registered in this one yet.
     pub(super) past: OrdMap<Arc<str>, Arc<CheckState>>,
     /// The last sign of the life before this one, if it can be read.
@@ -81,6 +86,7 @@ impl Local {
             view: LocalView::default(),
             owned: OrdMap::new(),
             aliases: OrdMap::new(),
+            alias_rights: OrdMap::new(),
             past: OrdMap::new(),
             last_life: None,
             kept: OrdMap::new(),

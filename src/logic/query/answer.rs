@@ -175,7 +175,7 @@ impl Query {
             Query::Sessions => sessions(state, state.sessions().iter()),
             Query::SessionsOfNode { node } => sessions(state, state.sessions().of_node(node)),
             Query::Txn { reads } => Answer::new(IndexMarks::at(state.last_change()), Rows::Txn(txn::read(state, reads))),
-            Query::Coordinates { nodes } => near::coordinates(state, nodes.as_deref()),
+            Query::Coordinates { nodes } => near::coordinates(state, nodes.as_deref(), visible),
             Query::KvAt { key, at } => past::entry(state, key, *at),
             Query::KvListAt { prefix, at } => past::list(state, prefix, *at),
             Query::KvHistory { key } => past::of_key(state, key),

@@ -1,6 +1,6 @@
 //! Where nodes lie, and who is nearest (`near=`).
 
-use super::{Answer, Rows};
+use super::{Answer, Rows, VisibleRows};
 use crate::model::Coordinate;
 use crate::state::State;
 use crate::state::coordinates::Located;
@@ -8,15 +8,17 @@ use crate::state::nodes::fold;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(super) fn coordinates(state: &State, nodes: Option<&[String]>) -> Answer {
+pub(super) fn coordinates(state: &State, nodes: Option<&[String]>, visible: &dyn VisibleRows) -> Answer {
     let table = state.coordinates();
-    let rows = match nodes {
+    let mut rows: Vec<Arc<Located>> = match nodes {
         None => table.iter().cloned().collect(),
         Some(names) => {
             let found: BTreeMap<_, _> = names.iter().filter_map(|name| Some((fold(name), table.get(name)?.clone()))).collect();
             found.into_values().collect()
         }
     };
+    // A coordinate may spell its node's name in another case than the catalog.
+    rows.retain(|row| state.nodes().get(row.node.as_str()).is_none_or(|node| visible.has_node(node)));
     Answer::new(table.marks(), Rows::Located(rows))
 }
 

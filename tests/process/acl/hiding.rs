@@ -9,6 +9,13 @@ const OF_NO_ROWS: [&str; 2] = ["/v1/coordinate/datacenters", "/v1/acl/replicatio
 const PARAMETERS: [&str; 8] =
     ["", "stale", "cached", "node-meta=pin:7", "filter=ServiceMeta.pin==7", "filter=Meta.pin==7", "tag=hidden&near=db", "recurse&passing"];
 
+/// A transaction's answer tells the Raft index.
+fn without_index(body: &[u8]) -> String {
+    let Ok(Value::Object(mut fields)) = serde_json::from_slice(body) else { return text(body) };
+    fields.remove("Index");
+    json!(fields).to_string()
+}
+
 #[test]
 fn hidden_rows_change_the_answer_of_no_route() {
     let site = Site::new("acl-hiding");
@@ -30,12 +37,11 @@ fn hidden_rows_change_the_answer_of_no_route() {
         let stale_write = json!({"Service": {"Verb": "delete-cas", "Node": "open", "Service": {"ID": "web", "ModifyIndex": 1}}});
         asked.extend([json!([read]), json!([read, stale_write])].map(|ops| ("PUT /v1/txn".to_owned(), ops)));
     }
-    asked.push(("PUT /v1/agent/check/register".to_owned(), json!({"Name": "spy", "ServiceID": "web", "AliasService": "db"})));
     let answers = || {
         let answer = |(line, body): &(String, Value)| {
             server.ask(&token.secret, line, &if body.is_null() { String::new() } else { body.to_string() })
         };
-        asked.iter().map(answer).map(|answer| (answer.status, text(&answer.body))).collect::<Vec<_>>()
+        asked.iter().map(answer).map(|answer| (answer.status, without_index(&answer.body))).collect::<Vec<_>>()
     };
     let before = answers();
 
@@ -73,6 +79,11 @@ fn an_alias_check_tells_of_its_target_alone() {
     server.must(ROOT, "PUT /v1/agent/check/fail/disk?note=of-the-node", &Value::Null);
     server.until("it follows the node", || says("is critical"));
     assert!(!says("of-the-node") && !says("disk"));
+    server.must(ROOT, "PUT /v1/agent/check/deregister/disk", &Value::Null);
+    server.must(ROOT, "PUT /v1/agent/service/register", &json!({"ID": "db-1", "Name": "vault", "Check": {"TTL": "1h"}}));
+    server.until("a hidden service under its target's ID counts as missing", || says("is not registered"));
+    let spy = json!({"Name": "spy", "ServiceID": "web", "AliasService": "db-1"});
+    assert_eq!(server.ask(&token, "PUT /v1/agent/check/register", &spy.to_string()).status, 403);
 }
 
 #[test]
