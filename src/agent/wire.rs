@@ -26,6 +26,8 @@ pub(super) const AGENT: Method = Method(100);
 pub(super) const AGENT_WITH_TOKEN: Method = Method(101);
 /// A request with its token and the datacenter that is to answer it.
 pub(super) const AGENT_FOR_DATACENTER: Method = Method(102);
+/// Asks a server which other server is too far away. The reply is text, empty if none is.
+pub(super) const DISTANT_SERVER: Method = Method(103);
 /// The newest version of requests: [`AgentRequest::needs`] tells which one each is written in.
 const REQUEST_VERSION: u8 = FormatLevel::NEWEST.version();
 /// The newest version of responses. They are as new as what they answer: only a new request may have a new kind of

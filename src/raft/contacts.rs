@@ -11,6 +11,10 @@ use std::time::Duration;
 
 /// A later reply may have lain in a socket while this process stood still, and counts as of then.
 const MAX_REPLY_AGE: Duration = Duration::from_secs(2);
+/// A follower that has answered a heartbeat within this time is reachable.
+const RECENT_REPLY: Duration = Duration::from_secs(1);
+/// So many lost batches are no accident.
+const MAX_LOST_BATCHES: u32 = 2;
 
 /// Times are those of [`boot_time`](crate::runtime::Runtime::boot_time).
 #[derive(Debug, Default)]
@@ -48,6 +52,8 @@ pub(super) struct Contact {
     /// The shortest since it was last taken.
     pub(super) min_round_trip: Option<Duration>,
     pub(super) round_trip: Duration,
+    /// Batches in a row that got no reply while it answered heartbeats.
+    lost_batches: u32,
 }
 
 impl Contacts {
@@ -82,14 +88,31 @@ impl Contacts {
         let mut contacts = self.of(term, now);
         if contacts.term == term {
             let (at, round_trip) = (now.min(sent + MAX_REPLY_AGE), now.since(sent));
-            let known = contacts.followers.entry(follower).or_insert(Contact { at, min_round_trip: None, round_trip });
+            let known = contacts.followers.entry(follower).or_insert(Contact { at, min_round_trip: None, round_trip, lost_batches: 0 });
             let min_round_trip = Some(known.min_round_trip.map_or(round_trip, |min| min.min(round_trip)));
-            *known = Contact { at: at.max(known.at), min_round_trip, round_trip };
+            *known = Contact { at: at.max(known.at), min_round_trip, round_trip, ..*known };
+        }
+    }
+
+    /// A batch for `follower` got no reply. That counts only if heartbeats get through.
+    pub(super) fn lost_batch(&self, follower: NodeId, now: Instant) {
+        if let Some(contact) = self.term.lock().expect("no panic while held").followers.get_mut(&follower) {
+            contact.lost_batches = if now.since(contact.at) < RECENT_REPLY { contact.lost_batches + 1 } else { 0 };
         }
     }
 }
 
 impl TermContacts {
+    /// Something was committed, so entries get through.
+    pub(super) fn forget_lost_batches(&mut self) {
+        self.followers.values_mut().for_each(|contact| contact.lost_batches = 0);
+    }
+
+    /// Whether every majority has a follower that heartbeats reach and entries do not, as with a wrong MTU.
+    pub(super) fn cannot_replicate(&self, voters: &VoterSets) -> bool {
+        !voters.has_majority(|id| self.followers.get(&id).is_none_or(|contact| contact.lost_batches < MAX_LOST_BATCHES))
+    }
+
     /// The latest time since which a majority has answered. The leader itself counts as of `now`.
     pub(super) fn of_quorum(&self, leader: NodeId, voters: &VoterSets, now: Instant) -> Option<Instant> {
         let has_answered = |id, since| id == leader || self.followers.get(&id).is_some_and(|contact| contact.at >= since);

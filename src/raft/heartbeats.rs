@@ -3,7 +3,7 @@
 
 use super::handle::{Raft, RaftInner};
 use super::leadership::{Leadership, RaftRole, is_leader_of_nobody};
-use crate::model::Instant;
+use crate::model::{Index, Instant};
 use crate::runtime::{Runtime, sleep};
 use openraft::rt::watch::WatchReceiver as _;
 use std::sync::Weak;
@@ -21,6 +21,8 @@ const FOLLOWER_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_UNANSWERED: u32 = 40;
 /// A leader whose removal is committed leads on for so many heartbeats, in which openraft hands over.
 const MAX_WHILE_REMOVED: u32 = 4;
+/// How long a leader that could not replicate does not campaign. It has the longest log, and would win again.
+const ABSTENTION: Duration = Duration::from_secs(5);
 /// How often round trips are held against the limit.
 const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -30,6 +32,7 @@ struct TermCounts {
     term: u64,
     unanswered: u32,
     while_removed: u32,
+    committed: Option<Index>,
     round_trips_due: Option<Instant>,
 }
 
@@ -77,6 +80,31 @@ impl<R: Runtime> Raft<R> {
         counts.unanswered = if is_starting || self.hears_quorum() { 0 } else { counts.unanswered + 1 };
         if let Some(other) = self.successor(None).filter(|_| counts.unanswered >= MAX_UNANSWERED) {
             tracing::warn!(term = leadership.term, "no quorum answers this leader's heartbeats: stepping down");
+            self.step_down(leadership, other).await.ok()?;
+        }
+        self.step_down_if_stuck(leadership, &mut counts.committed).await
+    }
+
+    /// Heartbeats that get through would keep a leader in office whose entries do not.
+    async fn step_down_if_stuck(&self, leadership: Leadership, known: &mut Option<Index>) -> Option<()> {
+        let (committed, last) = {
+            let metrics = self.0.core.data_metrics();
+            let metrics = metrics.borrow_watched();
+            (metrics.local_committed.map(|id| id.index()), metrics.last_log.map(|id| id.index()))
+        };
+        let is_stuck = {
+            let (voters, mut contacts) = (self.configuration().voter_sets, self.0.contacts.of(leadership.term, R::boot_time()));
+            if std::mem::replace(known, committed) != committed || committed == last {
+                contacts.forget_lost_batches();
+            }
+            contacts.cannot_replicate(&voters)
+        };
+        if let Some(other) = self.successor(None).filter(|_| is_stuck) {
+            tracing::warn!(
+                term = leadership.term,
+                "heartbeats reach a quorum but entries do not: stepping down. Check the MTU of this server's links"
+            );
+            self.0.election.lock().await.abstain(R::boot_time() + ABSTENTION);
             self.step_down(leadership, other).await.ok()?;
         }
         Some(())

@@ -1,5 +1,6 @@
 //! What an operator is shown.
 
+use super::contacts::Contact;
 use super::handle::Raft;
 use super::leadership::RaftRole;
 use super::types::{LogId, Server};
@@ -98,7 +99,9 @@ impl<R: Runtime> Raft<R> {
         let Some(replication) = self.0.core.data_metrics().borrow_watched().replication.clone() else { return BTreeMap::new() };
         let (leadership, now) = (self.leadership(), R::boot_time());
         let contacts = leadership.is_us().then(|| self.0.contacts.of(leadership.term, now));
-        let contact = |id: &NodeId| Some(now.since(contacts.as_ref()?.followers.get(id)?.at));
+        // Replies from afar come in bunches, up to two heartbeats apart. That is no sign of ill health.
+        let silence = |contact: &Contact| now.since(contact.at).saturating_sub(contact.round_trip.min(self.0.tuning.heartbeat() * 2));
+        let contact = |id: &NodeId| contacts.as_ref()?.followers.get(id).map(silence);
         let others = replication.iter().filter(|(id, _)| **id != self.0.id);
         others.map(|(id, at)| (*id, PeerProgress { matched: at.as_ref().map(|at| at.index()), last_contact: contact(id) })).collect()
     }

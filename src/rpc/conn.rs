@@ -227,6 +227,10 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
     fn hear(&mut self) -> Result<(), Cause> {
         self.used = R::now();
         (self.heard, self.is_probing) = (self.used, false);
+        if self.has_given_up {
+            // Before the replies: their callers may call again at once.
+            self.queue.note(|peer| peer.is_unresponsive = false);
+        }
         if let Some(sent) = self.pinged.take() {
             self.side.note_round_trip(self.peer, self.used.since(sent));
         }
@@ -238,7 +242,7 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
             }
         }
         let is_transferring = self.wire.is_receiving() || self.wire.large_out().waits_since().is_some();
-        let is_owed = self.queue.note(|peer| (peer.is_unresponsive, peer.is_transferring) = (false, is_transferring));
+        let is_owed = self.queue.note(|peer| peer.is_transferring = is_transferring);
         (self.owed_since, self.has_given_up) = (is_owed.then_some(self.used), false);
         self.wire.check_rate(self.used).map_err(Cause::Lost)
     }

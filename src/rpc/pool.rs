@@ -142,6 +142,11 @@ impl<R: Runtime> RpcPool<R> {
         if peer.is_transferring { Some(self.shared.side.limits.silence) } else { overtime.take().filter(|_| peer.is_upgraded) }
     }
 
+    /// Whether a call to `peer` would need no dial.
+    pub fn is_connected(&self, peer: SocketAddr) -> bool {
+        self.condition(peer).is_connected
+    }
+
     /// Whether `peer` owes a reply, and has been silent for [`RpcLimits::unresponsive`].
     pub fn is_unresponsive(&self, peer: SocketAddr) -> bool {
         self.condition(peer).is_unresponsive

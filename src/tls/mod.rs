@@ -2,7 +2,7 @@
 //! take the parts that they need.
 //!
 //! rustls speaks TLS 1.2 and 1.3 over the Runtime's streams, clock and cryptography
-//! ([`Runtime::crypto`](crate::runtime::Runtime::crypto)), so that a simulated handshake repeats byte for byte.
+//! ([`Runtime::crypto`]), so that a simulated handshake repeats byte for byte.
 //!
 //! On a server's port for other agents both kinds of connections may arrive, so that a cluster can change from one to
 //! the other while it runs. The first two bytes tell which one it is.

@@ -223,6 +223,9 @@ fn only_agents_of_the_allowed_networks_join() {
     let allowed = format!("-hcl=serf_lan_allowed_cidrs = {:?}", [1, 2].map(|host| format!("{}/32", site.address(host))));
     let server = site.agent(1, &["-server", "-bootstrap-expect=1", &allowed]).started();
     let [inside, outside] = [2, 3].map(|host| site.agent(host, &[]).started());
+    for agent in [&server, &inside, &outside] {
+        eventually("it answers", LONG, || agent.json("/v1/agent/self").is_some(), || agent.said());
+    }
     let joins = |agent: &Agent, host| agent.command(&["join"], &[&site.address(host)]).status.success();
     assert!(!joins(&outside, 1) && !joins(&server, 3) && joins(&inside, 1), "{}", server.said());
     assert!(joins(&outside, 2), "that one has no list");

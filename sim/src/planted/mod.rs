@@ -3,6 +3,7 @@
 mod table;
 
 pub use table::ALL;
+use table::HARMLESS;
 
 use crate::fault::Kind;
 use crate::invariants::Violation;
@@ -53,7 +54,10 @@ impl Planted {
     /// The planted fault called `name`.
     pub fn find(name: &str) -> Result<&'static Planted, String> {
         let names = || ALL.iter().map(|planted| planted.name).collect::<Vec<_>>().join(", ");
-        ALL.iter().find(|planted| planted.name == name).ok_or_else(|| format!("there is no fault {name:?} to plant; there are {}", names()))
+        ALL.iter()
+            .chain(HARMLESS)
+            .find(|planted| planted.name == name)
+            .ok_or_else(|| format!("there is no fault {name:?} to plant; there are {}", names()))
     }
 
     /// The first violation of a run by one of the promises that must notice this fault.
@@ -64,7 +68,7 @@ impl Planted {
 
 #[cfg(test)]
 mod tests {
-    use super::ALL;
+    use super::{ALL, HARMLESS};
     use crate::rare::{PLACES, TURNS};
     use crate::scenario::Scenario;
     use std::collections::BTreeSet;
@@ -84,7 +88,7 @@ mod tests {
             let asked = calls.iter().flat_map(|call| product.split(&format!("{call}(\"")).skip(1).collect::<Vec<_>>());
             asked.filter_map(|rest| rest.split('"').next()).collect()
         };
-        let unlisted = &names(&["is_planted", "is_planted_every"]) - &ALL.iter().map(|planted| planted.switch).collect();
+        let unlisted = &names(&["is_planted", "is_planted_every"]) - &ALL.iter().chain(HARMLESS).map(|planted| planted.switch).collect();
         assert_eq!(unlisted, BTreeSet::new());
         assert_eq!(names(&[" bound", "is_at_bound", "takes_rare_turn"]), TURNS.iter().map(|(name, _)| *name).collect());
         assert_eq!(

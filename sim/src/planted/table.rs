@@ -152,8 +152,12 @@ pub const ALL: &[Planted] = &[
     planted("unsynced-snapshot-name", "chaos", &["R8-monotonic"], 0).about("a start relies on a snapshot whose name a killed process had not synced, and a power loss takes it away"),
     planted("unchecked-gossip", "chaos", &["G9-never-in-clear"], 0).about("gossip in clear has no checksum, so that a flipped bit gives a member another address"),
     planted("unsought-members", "federation", &["X1-local-promises"], 0).about("servers that come back at new addresses leave it to chance when they dial the client agents that they remember"),
-    planted("late-failure-news", "federation", &["X6-quick-answers"], 0).about("a call to another datacenter hears that its server has failed only once it counts as slow"),
     planted("unwritten-claim-is-error", "chaos", &["M2-no-errors"], 0).about("a full disk is logged as an error while the first cluster is formed"),
     planted("forgotten-server-answer", "catalog", &["C7-index-rises"], 0).about("a client agent forgets what the servers answered in place of its copy, which then tells a lower index"),
     planted("abandoned-look-is-error", "catalog", &["M2-no-errors"], 0).about("an error is logged when the sender of a bootstrap request has given up"),
 ];
+
+/// Faults that can be planted, as older plan files do, and break no promise: this one costs at most 250 ms of the 3 s
+/// that `X6-quick-answers` allows.
+pub const HARMLESS: &[Planted] = &[planted("late-failure-news", "federation", &["X6-quick-answers"], 0)
+    .about("a call to another datacenter hears that its server has failed only once it counts as slow")];

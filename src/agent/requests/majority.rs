@@ -5,6 +5,7 @@ use crate::agent::wire::{self, AgentRequest};
 use crate::gossip::MemberStatus;
 use crate::model::{Instant, majority};
 use crate::runtime::{Runtime, sleep, timeout};
+use bytes::Bytes;
 use futures_util::future::join_all;
 use std::fmt;
 use std::net::SocketAddr;
@@ -36,16 +37,18 @@ impl fmt::Display for LostMajority {
 #[derive(Debug, Default)]
 pub(super) struct MajorityWatch {
     last_count: Mutex<Option<(Instant, Option<LostMajority>)>>,
+    last_advice: Mutex<Option<(Instant, Option<String>)>>,
     leader_missing: Notify,
 }
 
 impl<R: Runtime> Router<R> {
-    /// What to add to "No cluster leader", if that is because too few servers answer.
+    /// What to add to "No cluster leader", if that is because too few servers answer, or they are too far apart.
     pub(in crate::agent) async fn explain_no_leader(&self) -> Option<String> {
-        let lost = self.lost_majority().await?;
-        if let Some(advice) = self.distant_server() {
-            return Some(format!("{lost}; {advice}"));
-        }
+        let lost = match tokio::join!(biased; self.lost_majority(), self.round_trip_advice()) {
+            (Some(lost), Some(advice)) => return Some(format!("{lost}; {advice}")),
+            (None, advice) => return advice,
+            (Some(lost), None) => lost,
+        };
         // A server that has not heard a leader since it started cannot tell how old its state is.
         if lost.answering == 0 {
             return Some(format!("{lost}; reads with ?cached still work for what this agent has seen"));
@@ -54,8 +57,26 @@ impl<R: Runtime> Router<R> {
         Some(format!("{lost}; {}", if serves_stale { "reads with ?stale still work" } else { "start the others" }))
     }
 
+    /// A client agent asks its server: the long link may be one between servers.
+    async fn round_trip_advice(&self) -> Option<String> {
+        let mut last = self.majority.last_advice.lock().await;
+        if last.as_ref().is_none_or(|(at, _)| R::now().since(*at) >= COUNT_LIFE) {
+            let mut advice = self.distant_server();
+            if let Some(server) = self
+                .directory
+                .to_ask()
+                .filter(|server| advice.is_none() && self.raft().is_none() && self.rpc_pool.is_connected(server.addr))
+            {
+                let reply = timeout::<R, _>(PATIENCE, self.rpc_pool.call(server.addr, wire::DISTANT_SERVER, Bytes::new(), PATIENCE)).await;
+                advice = reply.ok().and_then(Result::ok).filter(|text| !text.is_empty()).map(|text| String::from_utf8_lossy(&text).into());
+            }
+            *last = Some((R::now(), advice));
+        }
+        last.as_ref()?.1.clone()
+    }
+
     /// What to do about the farthest server, if it is beyond the supported round trip.
-    fn distant_server(&self) -> Option<String> {
+    pub(in crate::agent) fn distant_server(&self) -> Option<String> {
         let servers = self.directory.all();
         let (round_trip, name) =
             servers.iter().filter_map(|server| Some((self.rpc_pool.long_round_trip(server.addr)?, &server.name))).max()?;

@@ -225,7 +225,7 @@ impl<R: Runtime> Router<R> {
             Ok(body) => match wire::decode_response(&body) {
                 Ok(AgentResponse::Refused(Refusal::NotLeader(None))) => {
                     // It stops, or knows no leader: others may.
-                    self.distrust(to);
+                    self.turn_to_connected(to);
                     AttemptEnd::Again
                 }
                 Ok(AgentResponse::Refused(Refusal::NotLeader(_))) => AttemptEnd::Again,

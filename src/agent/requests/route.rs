@@ -81,4 +81,16 @@ impl<R: Runtime> Router<R> {
         self.directory().distrust(addr);
         self.detours.search_due.notify_one();
     }
+
+    /// Leaves `addr`, which answers, only for a server that is connected. The others are dialed meanwhile: a request
+    /// that waited for the dials of unreachable servers would be out of time when an election is over.
+    pub(super) fn turn_to_connected(&self, addr: SocketAddr) {
+        let was_in_use = self.raft().is_none() && self.directory().to_ask().is_some_and(|server| server.addr == addr);
+        self.distrust(addr);
+        for _ in self.directory().all().iter().filter(|_| was_in_use) {
+            let Some(next) = self.directory().to_ask().filter(|next| !self.rpc_pool.is_connected(next.addr)) else { break };
+            self.rpc_pool.connect(next.addr);
+            self.directory().distrust(next.addr);
+        }
+    }
 }

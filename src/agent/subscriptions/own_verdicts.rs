@@ -7,6 +7,7 @@ use crate::agent::local::LocalAgent;
 use crate::agent::wire::Refusal;
 use crate::logic::local::OwnVerdicts;
 use crate::logic::query::{Answer, Query, ReadOptions};
+use crate::model::Index;
 use crate::runtime::{Runtime, sleep};
 use std::pin::pin;
 use std::sync::Arc;
@@ -18,6 +19,9 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest wait once verdicts have changed an answer. They have no index, so nothing tells whether a client has
 /// seen them or was between two requests.
 const OUTAGE_WAIT: Duration = Duration::from_secs(2);
+
+/// How long a server that has just lost its detour waits for its own state to be as new.
+const CATCH_UP_WAIT: Duration = Duration::from_millis(250);
 
 impl<R: Runtime> Subscriptions<R> {
     /// Keeps the verdicts of `local` at hand for as long as answers may lack them.
@@ -62,7 +66,7 @@ impl<R: Runtime> Subscriptions<R> {
         let mut verdicts = self.own_verdicts.subscribe();
         let before = verdicts.borrow_and_update().clone();
         if before.is_some() && options.min_index == 0 {
-            return Ok(Box::pin(self.read_overlaid(query, options, None)).await?.0);
+            return Ok(Box::pin(self.read_overlaid(query, options, 0, None)).await?.0);
         }
         let mut reading = pin!(self.read_catalog(query, options));
         let mut maybe_unseen = before.as_deref().filter(|_| self.lacks_leader());
@@ -72,12 +76,12 @@ impl<R: Runtime> Subscriptions<R> {
                 biased;
                 answered = &mut reading => return match answered? {
                     answered if options.min_index == 0 || self.own_verdicts(query).is_none() => Ok(answered),
-                    _ => Ok(Box::pin(self.read_overlaid(query, options, None)).await?.0),
+                    answered => Ok(Box::pin(self.read_overlaid(query, options, answered.answer.marks.index, None)).await?.0),
                 },
                 Ok(()) = verdicts.changed(), if options.min_index > 0 => {}
                 () = async { sleep::<R>(OUTAGE_WAIT).await }, if maybe_unseen.is_some() => unseen = maybe_unseen.take(),
             }
-            if let Ok((answered, is_news)) = Box::pin(self.read_overlaid(query, options, before.as_ref())).await
+            if let Ok((answered, is_news)) = Box::pin(self.read_overlaid(query, options, options.min_index, before.as_ref())).await
                 && (is_news || unseen.is_some_and(|own| own.is_revised || answered.has_own_verdicts))
             {
                 return Ok(QueryAnswer { has_own_verdicts: true, ..answered });
@@ -85,16 +89,21 @@ impl<R: Runtime> Subscriptions<R> {
         }
     }
 
-    /// The answer now, and whether it would be another with the verdicts `before`.
+    /// The answer now, and whether it would be another with the verdicts `before`. `reached` is an index that the
+    /// query is known to have reached.
     async fn read_overlaid(
         &self,
         query: &Query,
         options: &ReadOptions,
+        reached: Index,
         before: Option<&Arc<OwnVerdicts>>,
     ) -> Result<(QueryAnswer, bool), Refusal> {
         // A client agent waits for a service in its copy. That is also what it has when no server answers.
         let from_copy = options.cached.is_none() && options.min_index > 0 && query.is_streamed() && self.router.raft().is_none();
-        let at_once = ReadOptions { min_index: 0, cached: options.cached.or(from_copy.then(Default::default)), ..options.clone() };
+        // A server that is cut off has that index from its detour, which only blocking queries take.
+        let min_index = if self.router.raft().is_some() { reached.saturating_sub(1) } else { 0 };
+        let cached = options.cached.or(from_copy.then(Default::default));
+        let at_once = ReadOptions { min_index, wait: Some(CATCH_UP_WAIT), cached, ..options.clone() };
         let wide = self.read_catalog(&OwnVerdicts::widen(query), &at_once).await?;
         let (now, before) = (self.own_verdicts(query), before.cloned());
         let overlay = move |query: &Query, wide: &Answer| {

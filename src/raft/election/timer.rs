@@ -21,6 +21,8 @@ pub(in crate::raft) struct ElectionTimer<R: Runtime> {
     promised_until: Instant,
     /// Until when an election in which it has voted is left undisturbed.
     voting_until: Instant,
+    /// Until when it does not campaign.
+    abstains_until: Instant,
     /// When it asks for pre-votes.
     deadline: Instant,
     /// The random part of the timeout.
@@ -51,6 +53,7 @@ impl<R: Runtime> ElectionTimer<R> {
             tuning,
             promised_until: Instant::ZERO,
             voting_until: Instant::ZERO,
+            abstains_until: Instant::ZERO,
             deadline: now,
             spread: Duration::ZERO,
             elections: 0,
@@ -78,6 +81,11 @@ impl<R: Runtime> ElectionTimer<R> {
     /// Begins a whole timeout.
     pub(in crate::raft) fn restart(&mut self, now: Instant) {
         self.postpone(self.voting_until.max(now + config::lease(&self.tuning)));
+    }
+
+    /// Leaves elections to the others until then.
+    pub(in crate::raft) fn abstain(&mut self, until: Instant) {
+        self.abstains_until = until;
     }
 
     /// Ends the timeout: the only voter waits for nobody.
@@ -160,7 +168,7 @@ impl<R: Runtime> ElectionTimer<R> {
         }
         self.draw_spread(chance);
         self.deadline = now + self.spread;
-        if !may_ask {
+        if !may_ask || now < self.abstains_until {
             self.round = None;
         } else if self.round.is_none() {
             (self.round, self.rounds) = (Some(PreVoteRound { since: now, granted: BTreeSet::new() }), self.rounds + 1);

@@ -149,10 +149,13 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
     ) -> impl Future<Output = Result<A, RPCError<Types<R>>>> + Send + use<A, R, P> {
         let (batch, bytes, sent) = (self.batch.clone(), body.len(), R::now());
         let reply = self.call(&self.shared.bulk, method, body, batch::timeout_for(bytes) + more_time);
-        let in_transit = self.shared.contacts.send(bytes);
+        let (in_transit, contacts, id) = (self.shared.contacts.send(bytes), self.shared.contacts.clone(), self.id);
         async move {
             let reply = reply.await;
             drop(in_transit);
+            if matches!(reply, Err(RPCError::Network(_))) {
+                contacts.lost_batch(id, R::boot_time());
+            }
             batch.observe(bytes, reply.is_ok().then(|| R::now().since(sent)));
             reply
         }

@@ -41,6 +41,8 @@ struct Wires {
     calls: Vec<(SocketAddr, SocketAddr, Method)>,
     /// Calls of this method that still go through before the rest of them are lost.
     allowance: BTreeMap<Method, usize>,
+    /// Servers whose messages of more than a packet are lost.
+    black_holes: BTreeSet<SocketAddr>,
 }
 
 /// The network. Cut links lose calls at once, as an unreachable address does.
@@ -64,11 +66,17 @@ impl Network {
         }
     }
 
+    /// Loses all that server `n` sends and that is larger than a packet.
+    pub(super) fn lose_large_messages(&self, n: u64) {
+        self.wires().black_holes.insert(addr(n));
+    }
+
     /// Repairs everything.
     pub(super) fn heal(&self) {
         let mut wires = self.wires();
         wires.cut.clear();
         wires.allowance.clear();
+        wires.black_holes.clear();
     }
 
     /// Lets `calls` more calls of `method` through, then loses them.
@@ -95,6 +103,9 @@ impl PeerCalls for Wire {
             let mut wires = self.network.wires();
             if wires.cut.contains(&(self.from, to)) {
                 return Err(PeerError::Unreachable("cut".to_owned()));
+            }
+            if wires.black_holes.contains(&self.from) && body.len() > 1_500 {
+                return Err(PeerError::Silent("lost".to_owned()));
             }
             if let Some(left) = wires.allowance.get_mut(&method) {
                 if *left == 0 {
@@ -207,7 +218,7 @@ impl Cluster {
         &self.nodes[&n].raft
     }
 
-    /// The number of the leader, once one answers a linearizable read.
+    /// The number of the leader, once one takes writes and answers a linearizable read.
     pub(super) async fn leader(&self) -> u64 {
         self.leader_among(self.nodes.keys().copied().collect()).await
     }
@@ -217,7 +228,7 @@ impl Cluster {
         let search = async {
             loop {
                 for n in &some {
-                    if self.raft(*n).leadership().is_us() && self.raft(*n).read_view(Consistency::Consistent).await.is_ok() {
+                    if self.raft(*n).hears_quorum() && self.raft(*n).read_view(Consistency::Consistent).await.is_ok() {
                         return *n;
                     }
                 }

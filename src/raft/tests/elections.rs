@@ -55,6 +55,20 @@ fn without_the_fence_a_restarted_server_votes_at_once() {
 }
 
 #[test]
+fn a_leader_whose_entries_are_lost_gives_way_although_its_heartbeats_arrive() {
+    Tokio::block_on(async {
+        let cluster = Cluster::of(3).await;
+        let old = cluster.leader().await;
+        cluster.settle().await;
+        cluster.network.lose_large_messages(old);
+        let large = "x".repeat(10_000);
+        assert!(timeout::<Tokio, _>(SOON, write(cluster.raft(old), "a", &large)).await.expect("it gives way").is_err());
+        let new = cluster.leader_among((1..=3).filter(|n| *n != old).collect()).await;
+        write(cluster.raft(new), "a", &large).await.unwrap();
+    });
+}
+
+#[test]
 fn the_only_voter_is_not_fenced() {
     Tokio::block_on(async {
         let mut cluster = Cluster::of(1).await;
