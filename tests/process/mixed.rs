@@ -104,6 +104,8 @@ fn a_cluster_is_upgraded_one_server_at_a_time_in_every_order() {
         let mut cluster = Cluster::formed_by("upgrade", |agent| agent.program = old.clone());
         let load = Load::on(cluster.everyone());
         let reads_newest = format_of(&cluster.servers[0]) == FormatLevel::NEWEST;
+        // A leader that is killed while it raises the level never logs that.
+        eventually("the old servers raise the level", LONG, || !reads_newest || is_newest_in_force(&cluster.said()), || cluster.said());
         for server in order {
             assert!(reads_newest || !is_newest_in_force(&cluster.said()), "an old server is left{}", cluster.said());
             restart(&mut cluster, server, Some(Path::new(env!("CARGO_BIN_EXE_muster"))), &load);
