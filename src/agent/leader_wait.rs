@@ -32,8 +32,8 @@ impl LeaderWait {
         self.until.since(R::now())
     }
 
-    /// A blocking query was sent at `sent`, and has come back without an answer. If that took longer than an attempt
-    /// that fails, it was waiting for a change and not for a leader: its time for that begins again.
+    /// A read was sent at `sent`, and has come back without an answer. If that took longer than an attempt that fails,
+    /// it was waiting for a change or a transfer, and not for a leader: its time for that begins again.
     pub fn restart_if_parked<R: Runtime>(&mut self, sent: Instant, timeout: Duration) {
         if R::now().since(sent) > MAX_FAILING_ATTEMPT {
             *self = LeaderWait::new::<R>(timeout);

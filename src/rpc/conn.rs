@@ -25,10 +25,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 /// still be given up.
 const AHEAD: usize = 256 << 10;
 
-/// A client agent probes a server that it has not heard for so long before it sends a write. The link may have been cut
-/// meanwhile, and the write's outcome would be unknown. Servers know from heartbeats whether their leader is there.
-const MAX_UNPROBED: Duration = Duration::from_secs(2);
-
 /// Round trips from this on are remembered, to explain failures.
 const LONG_ROUND_TRIP: Duration = Duration::from_millis(100);
 /// Peers whose round trip is remembered.
@@ -193,7 +189,10 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
         if is_full(&self.wire) || self.is_probing {
             return Ok(false);
         }
-        if self.side.hello.role == PeerRole::Client && now.since(self.heard) > MAX_UNPROBED && self.queue.has_unsent_patient_call() {
+        if self.side.hello.role == PeerRole::Client
+            && now.since(self.heard) > self.side.limits.unprobed
+            && self.queue.has_unsent_patient_call()
+        {
             // Every release answers a cancel with a sign of life, and no call has the id 0.
             self.wire.push(&Frame::plain(FrameKind::Cancel, 0, Bytes::new()));
             self.is_probing = true;

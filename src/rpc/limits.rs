@@ -48,6 +48,10 @@ pub struct RpcLimits {
     /// How long a peer may stay silent while it owes a reply, before calls that can go elsewhere do. A handling side
     /// says that it is alive at a third of this.
     pub unresponsive: Duration,
+    /// A client agent probes a server that it has not heard for so long before it sends a write. The link may have been
+    /// cut meanwhile, and the write's outcome would be unknown. Servers know from heartbeats that their leader is
+    /// there.
+    pub unprobed: Duration,
     /// The same, before the connection is dropped. It outlasts packets that are held for 2 s at a round trip of 500 ms.
     /// A stream that sat through a partition goes on only after TCP's long back-off: a new one is faster.
     pub silence: Duration,
@@ -97,6 +101,7 @@ impl Default for RpcLimits {
             handshake: Duration::from_secs(5),
             dial: Duration::from_millis(2_600),
             unresponsive: Duration::from_secs(1),
+            unprobed: Duration::from_secs(2),
             silence: Duration::from_millis(2_600),
             overtime: Duration::from_secs(600),
             idle: Duration::from_secs(120),

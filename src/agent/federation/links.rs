@@ -86,7 +86,8 @@ impl<R: Runtime> DatacenterLinks<R> {
     }
 
     pub(super) fn learn(&self, members: &[WanServer], known: &BTreeMap<Datacenter, Option<Timestamp>>) {
-        let (before, limits) = (self.pools.load(), RpcLimits::default());
+        // Writes have a ping of their own before them, and a probe would cost a read a round trip.
+        let (before, limits) = (self.pools.load(), RpcLimits { unprobed: Duration::MAX, ..RpcLimits::default() });
         let pool = |name: &Datacenter| {
             before.get(name.as_str()).cloned().unwrap_or_else(|| self.own_pool.to_datacenter(name.clone(), limits.clone()))
         };

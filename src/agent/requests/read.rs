@@ -51,6 +51,7 @@ impl<R: Runtime> Router<R> {
         }
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         let (first, began, mut resumed) = (options, R::now(), None::<Box<ReadOptions>>);
+        let mut is_first_attempt = true;
         loop {
             let (options, sent) = (resumed.as_deref().unwrap_or(first), R::now());
             // Decided for each attempt: an election may have made this server the leader, or another.
@@ -81,6 +82,9 @@ impl<R: Runtime> Router<R> {
                     hold.restart_if_parked::<R>(sent, self.config().rpc_hold_timeout);
                 }
                 resumed = Some(Box::new(ReadOptions { wait: Some(wait.max(MIN_WAIT)), ..first.clone() }));
+            } else if self.raft().is_none() && std::mem::take(&mut is_first_attempt) {
+                // A large answer may have been on its way for long when its server was lost.
+                hold.restart_if_parked::<R>(sent, self.config().rpc_hold_timeout);
             }
             Box::pin(self.hold(&mut hold, relay)).await?;
         }
