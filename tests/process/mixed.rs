@@ -67,12 +67,14 @@ fn restart(cluster: &mut Cluster, server: usize, program: Option<&Path>, load: &
 /// Ends the load and looks for every acknowledged write, on every server.
 fn check(mut cluster: Cluster, load: Load) {
     let written = load.stop();
-    let last = written.last().expect("writes were acknowledged").number;
+    assert!(!written.is_empty(), "no write was acknowledged");
+    // The write that was acknowledged last need not be the last in the log.
+    eventually("a mark is written", LONG, || cluster.client.put("w/end", ""), || cluster.said());
     for server in 0..3 {
         assert!(cluster.servers[server].is_running(), "server {server} has stopped{}", cluster.said());
         let keys = || cluster.servers[server].json("/v1/kv/w/?keys&stale").unwrap_or_default();
-        let has = |keys: &serde_json::Value, number: u32| keys.as_array().is_some_and(|keys| keys.contains(&format!("w/{number}").into()));
-        eventually("it has the last write", LONG, || has(&keys(), last), || cluster.said());
+        let has_mark = || keys().as_array().is_some_and(|keys| keys.contains(&"w/end".into()));
+        eventually("it has the last write", LONG, has_mark, || cluster.said());
         let keys: std::collections::BTreeSet<String> = serde_json::from_value(keys()).expect("a list of keys");
         let lost: Vec<u32> = written.iter().map(|write| write.number).filter(|number| !keys.contains(&format!("w/{number}"))).collect();
         assert!(lost.is_empty(), "server {server} lost acknowledged writes {lost:?}{}", cluster.said());
