@@ -23,6 +23,12 @@ const TTL: &str = "-ttl=90s";
 impl Waiting {
     /// Starts every command that goes on for as long as nobody ends it.
     fn begin(folder: &Path, agent: &Agent) -> Waiting {
+        // A session needs its node in the catalog, which may come after the first write.
+        let is_registered = || {
+            let node = agent.json("/v1/agent/self")?["Config"]["NodeName"].as_str()?.to_owned();
+            Some(agent.json(&format!("/v1/health/node/{node}"))?.as_array()?.iter().any(|check| check["CheckID"] == "serfHealth"))
+        };
+        eventually("its node is in the catalog", LONG, || is_registered() == Some(true), || agent.said());
         let start = |words: &[&str], arguments: &[&str]| {
             let log = fs::File::options().create(true).append(true).open(folder.join("waiting.log")).expect("a log");
             let mut command = muster();
