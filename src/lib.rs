@@ -31,3 +31,13 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The release of Consul whose surface this one has. Clients look at it to know what they may ask for.
 pub const CONSUL_VERSION: &str = "1.10.11";
+
+/// Keeps the released name of a public constant as a deprecated alias.
+macro_rules! renamed_constant {
+    ($old:ident: $type:ty = $new:ident) => {
+        #[doc = concat!("Renamed to [`", stringify!($new), "`].")]
+        #[deprecated(since = "0.3.0", note = "renamed: its documentation links to the new name")]
+        pub const $old: $type = $new;
+    };
+}
+pub(crate) use renamed_constant;

@@ -42,7 +42,7 @@ const TARGETS: &[Target] = &[
 ];
 
 /// Longest input generated.
-const LONGEST: usize = 8192;
+const MAX_INPUT_BYTES: usize = 8192;
 
 impl Target {
     fn folder(&self) -> PathBuf {
@@ -112,7 +112,7 @@ fn changed(draws: &mut ChaCha8Rng, start: &[u8], other: &[u8]) -> Vec<u8> {
             }
             _ => input.insert(at.min(input.len()), draws.next_u32() as u8),
         }
-        input.truncate(LONGEST);
+        input.truncate(MAX_INPUT_BYTES);
     }
     input
 }

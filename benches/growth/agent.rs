@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A running agent. It is killed when dropped.
 pub struct Agent {
@@ -163,7 +163,7 @@ pub fn first_number(text: &str) -> f64 {
 pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();
     while !holds() {
-        assert!(start.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}");
+        assert!(start.elapsed() < TIMEOUT, "{what}: not within {TIMEOUT:?}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -189,7 +189,7 @@ impl Answer {
 impl Connection {
     pub fn to(address: impl ToSocketAddrs) -> Connection {
         let stream = TcpStream::connect(address).expect("the agent listens");
-        stream.set_nodelay(true).and_then(|()| stream.set_read_timeout(Some(PATIENCE))).expect("an open socket");
+        stream.set_nodelay(true).and_then(|()| stream.set_read_timeout(Some(TIMEOUT))).expect("an open socket");
         Connection(BufReader::new(stream))
     }
 

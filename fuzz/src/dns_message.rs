@@ -2,7 +2,7 @@
 
 use hickory_proto::op::Message;
 use muster::dns::{
-    Composer, DnsRequest, DnsSettings, Domain, InstanceOrder, LONGEST_UDP, LookupResult, Name, OwnedName, QuestionContext, QuestionPlan,
+    Composer, DnsRequest, DnsSettings, Domain, InstanceOrder, LookupResult, MAX_UDP_BYTES, Name, OwnedName, QuestionContext, QuestionPlan,
     RecordType, Recursion, Transport, judge, question, read_records,
 };
 use muster::model::{CheckStatus, Datacenter, NodeName, ServiceSpec, Timestamp};
@@ -49,7 +49,7 @@ fn answer(request: &DnsRequest<'_>, how: u8) {
     composer.choose(&inquiry, &mut draws);
     let composed = composer.compose(&inquiry, &inquiry.records(&mut draws), Timestamp::default());
     let written = composer.message();
-    let longest = if request.transport == Transport::Udp { LONGEST_UDP } else { 65_535 };
+    let longest = if request.transport == Transport::Udp { MAX_UDP_BYTES } else { 65_535 };
     assert!(written.len() <= request.limit() && request.limit() <= longest);
     let read = Message::from_vec(written).expect("an answer that another parser reads");
     assert_eq!((read.metadata.id, u16::from(read.metadata.response_code)), (request.id, composed.rcode.number()));

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Most outputs one datagram may cause: a packet is bounded, so is what it makes a member say.
-const MOST_OUTPUTS: usize = 10_000;
+const MAX_OUTPUTS: usize = 10_000;
 
 /// Takes `input` as a datagram and as frames of a stream, on a member of a small pool. Whatever is understood survives
 /// being written again.
@@ -46,8 +46,8 @@ fn hear(member: &mut Gossip, now: Instant, input: GossipInput) {
 }
 
 fn drain(member: &mut Gossip) {
-    let said: Vec<GossipOutput> = std::iter::from_fn(|| member.poll_output()).take(MOST_OUTPUTS).collect();
-    assert!(said.len() < MOST_OUTPUTS, "one input made the member say {} things", said.len());
+    let said: Vec<GossipOutput> = std::iter::from_fn(|| member.poll_output()).take(MAX_OUTPUTS).collect();
+    assert!(said.len() < MAX_OUTPUTS, "one input made the member say {} things", said.len());
     member.check_invariants();
 }
 

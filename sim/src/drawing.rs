@@ -10,7 +10,7 @@ use muster::raft::RaftRole;
 use std::collections::BTreeMap;
 
 /// A page holds far fewer; it is not known yet which ones it will want.
-const MOST_MESSAGES: usize = 2_000_000;
+const MAX_MESSAGES: usize = 2_000_000;
 /// A server whose role was not seen for longer was dead or frozen meanwhile.
 const UNSEEN: Nanos = 600_000_000;
 
@@ -39,7 +39,7 @@ pub fn name(who: Who, name: String) {
 /// A message leaves now, and arrives then or never.
 pub fn message(world: &mut World, (from, to): (Who, Who), port: u16, bytes: usize, arrives: Option<Nanos>) {
     let what = match port {
-        _ if world.drawing.as_ref().is_none_or(|it| it.page.messages.len() >= MOST_MESSAGES) => return,
+        _ if world.drawing.as_ref().is_none_or(|it| it.page.messages.len() >= MAX_MESSAGES) => return,
         8300 => "Raft or a call",
         8301 | 8302 => "gossip",
         _ => return,

@@ -8,12 +8,12 @@ use crate::world::Topic;
 use std::time::Duration;
 
 /// The longest explanation.
-pub const MOST_LINES: usize = 20;
+pub const MAX_LINES: usize = 20;
 const WIDTH: usize = 116;
 /// Lines of the violation's own sentence.
 const SENTENCE_LINES: usize = 3;
 
-/// Explains a run in at most [`MOST_LINES`] lines. It names requests only if the run kept them.
+/// Explains a run in at most [`MAX_LINES`] lines. It names requests only if the run kept them.
 pub fn explain(report: &Report) -> Vec<String> {
     let plan = &report.plan;
     let mut lines = vec![format!("Scenario {}, seed {}: {}.", plan.scenario, plan.seed, plan.size())];
@@ -32,7 +32,7 @@ pub fn explain(report: &Report) -> Vec<String> {
     if let Some(first) = report.violations.first().filter(|first| first.at < violation.at) {
         lines.extend(wrap(&format!("Wrong before that, at {} s, by {}: {}", seconds(first.at), first.id, first.says), 1));
     }
-    let (chosen, all) = causes(report, violation, MOST_LINES - lines.len() - 1);
+    let (chosen, all) = causes(report, violation, MAX_LINES - lines.len() - 1);
     match chosen.len() {
         0 => {}
         shown if shown < all => lines.push(format!("What led to it, {shown} of {all} events (`replay` shows all):")),

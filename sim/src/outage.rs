@@ -25,7 +25,7 @@ const SERVERS: [Who; 3] = [Who(1), Who(2), Who(3)];
 const PASSING: &str = "/v1/health/service/web?passing&cached";
 /// How long a verdict, or a watch's news, may take.
 const SOON: Duration = Duration::from_secs(2);
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 type Step<T> = Result<T, (&'static str, String)>;
 
@@ -68,9 +68,9 @@ struct OutageUser {
 impl OutageUser {
     async fn before(mut self) -> Step<OutageUser> {
         let web = json!({"Name": "web", "Port": 80, "Check": {"TTL": "1h", "Status": "passing"}}).to_string();
-        self.until(Method::PUT, "/v1/kv/k", "true", PATIENCE).await?;
+        self.until(Method::PUT, "/v1/kv/k", "true", TIMEOUT).await?;
         self.ask(Method::PUT, "/v1/agent/service/register", &web).await;
-        self.until(Method::GET, PASSING, "web", PATIENCE).await?;
+        self.until(Method::GET, PASSING, "web", TIMEOUT).await?;
         self.feed = Connection::follow(self.agent, &format!("{PASSING}&stream"), &[], SOON).await.ok();
         // Gossip settles, so that restarted servers remember their pool.
         KernelWait::after(Duration::from_secs(5)).await;
@@ -99,7 +99,7 @@ impl OutageUser {
 
     async fn after(mut self) -> Step<()> {
         let shown_before = self.streamed.matches("\"Instances\":[{").count();
-        self.until(Method::PUT, "/v1/kv/k?flags=77", "true", PATIENCE).await?;
+        self.until(Method::PUT, "/v1/kv/k?flags=77", "true", TIMEOUT).await?;
         self.until(Method::GET, "/v1/kv/told?raw", "\"Flags\": 77", SOON).await?;
         for _ in 0..100 {
             self.expect_shown(false).await?;
@@ -110,7 +110,7 @@ impl OutageUser {
     }
 
     async fn ask(&mut self, method: Method, path: &str, body: &str) -> String {
-        let reply = Connection::new(self.agent).ask(method, path, body.to_owned().into(), PATIENCE).await;
+        let reply = Connection::new(self.agent).ask(method, path, body.to_owned().into(), TIMEOUT).await;
         reply.map(|reply| String::from_utf8_lossy(&reply.body).into_owned()).unwrap_or_default()
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Time between looks.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// How long anything is waited for: longer than any invariant allows, so that a violation says how late it was.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Ten times the longest election timeout.
 const ELECTION_BOUND: Duration = Duration::from_millis(4_000);
 
@@ -45,7 +45,7 @@ fn now() -> u64 {
 
 /// Waits until `is_so`, and says when; `None` if it never is.
 async fn until(is_so: impl Fn() -> bool) -> Option<u64> {
-    let end = now() + PATIENCE.as_nanos() as u64;
+    let end = now() + TIMEOUT.as_nanos() as u64;
     while !is_so() {
         if now() > end {
             return None;

@@ -27,7 +27,7 @@ use std::time::Duration;
 /// How often the keys are changed in a run.
 const ROUNDS: u8 = 2;
 /// How long anything may take once nothing is broken any more.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 /// Time between attempts of the operator.
 const TRY_AGAIN: Duration = Duration::from_millis(500);
 /// How long an agent stays down or cut off.
@@ -40,7 +40,7 @@ pub async fn new_keys() -> Findings {
     let cluster = Cluster::<WholeAgent>::start(&plan);
     let mut draws = Draws::new(plan.seed, "rotation", 0);
     let (mut changed, mut violations) = (0, Vec::new());
-    if !until(PATIENCE, || everyone_alive(&cluster, &plan)).await {
+    if !until(TIMEOUT, || everyone_alive(&cluster, &plan)).await {
         violations.push(violation("the pool did not form".to_owned()));
     }
     for round in 1..=ROUNDS {
@@ -54,14 +54,14 @@ pub async fn new_keys() -> Findings {
             let broken = trouble(&cluster, &plan, &mut draws).await;
             let done = everywhere(&cluster, &plan, &mut draws, &change, TROUBLE.end).await;
             broken.mend(&cluster, &plan);
-            if !done && !everywhere(&cluster, &plan, &mut draws, &change, PATIENCE).await {
+            if !done && !everywhere(&cluster, &plan, &mut draws, &change, TIMEOUT).await {
                 violations.push(violation(format!("{change:?} did not reach everybody")));
                 // The next step would part those who missed this one.
                 break;
             }
         }
         let is_new = |agent: &WholeAgent| agent.0.lan().encryption().keyring().is_some_and(|ring| ring.keys().eq([&new]));
-        if !until(PATIENCE, || everyone_alive(&cluster, &plan) && cluster.agents().values().all(is_new)).await {
+        if !until(TIMEOUT, || everyone_alive(&cluster, &plan) && cluster.agents().values().all(is_new)).await {
             violations.push(violation(format!("after change {round} somebody is missing or has another key")));
         }
         changed += 1;

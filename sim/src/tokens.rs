@@ -37,7 +37,7 @@ const SETTLING: Duration = Duration::from_secs(35);
 const CALM: Duration = Duration::from_secs(10);
 /// `acl.token_ttl`, in seconds.
 const TTL: u64 = 3;
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What is tried, and whether the leader answers it.
 const PROBES: [(Method, &str, bool); 5] = [
@@ -151,7 +151,7 @@ impl TokenUser {
     }
 
     async fn ask(&mut self, method: Method, path: &str, body: &Value) -> Option<Reply> {
-        Connection::new(*self.draws.pick(&self.agents)).ask(method, path, body.to_string().into(), PATIENCE).await.ok()
+        Connection::new(*self.draws.pick(&self.agents)).ask(method, path, body.to_string().into(), TIMEOUT).await.ok()
     }
 
     /// Repeats a request until it is allowed or denied; whether it was allowed.

@@ -24,7 +24,7 @@ use std::time::Duration;
 /// How often a case is brought about in a run.
 const ROUNDS: usize = 2;
 /// How long anything is waited for.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// Time between looks.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 /// Time between looks at what a leader has just begun: less than the network takes.
@@ -111,7 +111,7 @@ impl Trial {
     }
 
     async fn until(&self, pause: Duration, is_so: impl Fn(&Trial) -> bool) -> bool {
-        let end = now() + PATIENCE.as_nanos() as u64;
+        let end = now() + TIMEOUT.as_nanos() as u64;
         while !is_so(self) {
             if now() > end {
                 return false;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The longest time that a plan may name.
-const LONGEST: Duration = Duration::from_secs(24 * 3600);
+const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
 
 /// What is left of a line.
 pub struct Line<'a> {
@@ -140,7 +140,7 @@ impl Words for Duration {
 
     fn read(line: &mut Line<'_>) -> Result<Duration, String> {
         let word = line.word("a time")?;
-        let time = duration::parse(word).ok().filter(|time| *time <= LONGEST);
+        let time = duration::parse(word).ok().filter(|time| *time <= MAX_DURATION);
         time.ok_or_else(|| format!("{word:?} must be a time such as 250ms, 1.5s or 5m, and at most 24h"))
     }
 }

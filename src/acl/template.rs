@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// Stands for the variable in a template's text.
 const VARIABLE: &str = "{{.Name}}";
-const LONGEST_NAME: usize = 256;
+const MAX_NAME_LEN: usize = 256;
 
 /// A built-in templated policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -69,7 +69,7 @@ impl PolicyTemplate {
         let is_node = self == Self::Node;
         let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || is_node && c.is_ascii_uppercase();
         let inside = |c: char| plain(c) || c == '-' || c == '_' || is_node && c == '.';
-        match name.starts_with(plain) && name.ends_with(plain) && name.chars().all(inside) && name.len() <= LONGEST_NAME {
+        match name.starts_with(plain) && name.ends_with(plain) && name.chars().all(inside) && name.len() <= MAX_NAME_LEN {
             _ if !self.takes_name() => {
                 if name.is_empty() {
                     Ok(())

@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// Longest file of certificates that is read. A system's bundle of all authorities has a quarter of a mebibyte.
-const LONGEST_FILE: u64 = 16 << 20;
+const MAX_FILE_BYTES: u64 = 16 << 20;
 
 /// Files below `ca_path`.
 const MAX_FILES: usize = 10_000;
@@ -141,10 +141,10 @@ pub fn read_certificates(path: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let told = |error: io::Error| io::Error::new(error.kind(), format!("open {}: {}", path.display(), crate::runtime::os_text(&error)));
     let length = std::fs::metadata(path).map_err(told)?.len();
-    if length > LONGEST_FILE {
+    if length > MAX_FILE_BYTES {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            format!("it has {length} bytes, and a file of certificates {LONGEST_FILE} at most"),
+            format!("it has {length} bytes, and a file of certificates {MAX_FILE_BYTES} at most"),
         ));
     }
     std::fs::read(path).map_err(told)

@@ -10,7 +10,7 @@ use std::time::Duration;
 /// Pause after the first refusal; it doubles with each further one.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// Longest pause: what a fail-over costs a held request beyond the election itself.
-const LONGEST_PAUSE: Duration = Duration::from_millis(160);
+const MAX_BACKOFF: Duration = Duration::from_millis(160);
 
 /// A dial or a silent connection is given up by then, and a server without a leader has handed the request back.
 const MAX_FAILING_ATTEMPT: Duration = Duration::from_secs(3);
@@ -51,7 +51,7 @@ impl LeaderWait {
         }
         let half = self.pause.as_nanos() as u64 / 2;
         let pause = Duration::from_nanos(half + R::random() % half.max(1)).min(left);
-        self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+        self.pause = (self.pause * 2).min(MAX_BACKOFF);
         tokio::select! {
             biased;
             () = news => {}
@@ -63,7 +63,7 @@ impl LeaderWait {
 
 #[cfg(test)]
 mod tests {
-    use super::{FIRST_PAUSE, LONGEST_PAUSE, LeaderWait};
+    use super::{FIRST_PAUSE, LeaderWait, MAX_BACKOFF};
     use crate::runtime::Runtime;
     use crate::runtime::tokio::Tokio;
     use std::future::{pending, ready};
@@ -88,9 +88,9 @@ mod tests {
             for _ in 0..10 {
                 assert_eq!(hold.pause, expected);
                 assert!(hold.pause::<Tokio>(ready(())).await);
-                expected = (expected * 2).min(LONGEST_PAUSE);
+                expected = (expected * 2).min(MAX_BACKOFF);
             }
-            assert_eq!(hold.pause, LONGEST_PAUSE);
+            assert_eq!(hold.pause, MAX_BACKOFF);
         });
     }
 

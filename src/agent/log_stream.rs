@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 /// Lines that may wait for one reader.
 const QUEUE: usize = 512;
 /// Most readers at a time.
-const MOST_READERS: usize = 64;
+const MAX_READERS: usize = 64;
 
 /// What the log's writer does when it is told to: the level of the agent's own log, and the least grave line that any
 /// reader wants.
@@ -52,7 +52,7 @@ struct LogSubscriber {
 
 /// There are as many readers as there may be.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the log has {MOST_READERS} readers already, which is the most it may have")]
+#[error("the log has {MAX_READERS} readers already, which is the most it may have")]
 pub struct TooManyReaders;
 
 impl LogStream {
@@ -85,7 +85,7 @@ impl LogStream {
         let (queue, lines) = mpsc::channel(QUEUE);
         let number = {
             let mut readers = self.0.lock();
-            if readers.open.len() >= MOST_READERS {
+            if readers.open.len() >= MAX_READERS {
                 return Err(TooManyReaders);
             }
             readers.begun += 1;
@@ -166,7 +166,7 @@ impl Drop for LogLines {
 
 #[cfg(test)]
 mod tests {
-    use super::{LogLines, LogStream, LogWriter, MOST_READERS, QUEUE};
+    use super::{LogLines, LogStream, LogWriter, MAX_READERS, QUEUE};
     use crate::api::monitor::{Level, LineFormat, LogLine, Monitor};
     use crate::model::Timestamp;
     use std::sync::{Arc, Mutex};
@@ -232,7 +232,7 @@ mod tests {
     #[test]
     fn one_reader_too_many_is_refused_until_another_goes() {
         let journal = LogStream::new();
-        let mut readers: Vec<LogLines> = (0..MOST_READERS).map(|_| journal.read(TEXT).unwrap()).collect();
+        let mut readers: Vec<LogLines> = (0..MAX_READERS).map(|_| journal.read(TEXT).unwrap()).collect();
         assert!(journal.read(TEXT).is_err());
         readers.pop();
         assert!(journal.read(TEXT).is_ok());

@@ -26,7 +26,7 @@ const FIRST_RETRY: Duration = Duration::from_secs(1);
 const OTHERS_START: Duration = Duration::from_secs(30);
 
 /// Patience at the start with a name that a dead node still has, and the pause between attempts.
-const NAME_PATIENCE: Duration = Duration::from_secs(20);
+const NAME_TIMEOUT: Duration = Duration::from_secs(20);
 const NAME_AGAIN: Duration = Duration::from_secs(1);
 
 /// Why nobody was joined.
@@ -51,7 +51,7 @@ impl<R: Runtime> Agent<R> {
     /// Joins `start_join`: one attempt, unless our name is taken. If that is by the dead node whose place we take, the
     /// pool finds out within seconds.
     pub(super) async fn join_at_start(&self) -> Result<usize, JoinRefused> {
-        let end = R::now() + NAME_PATIENCE;
+        let end = R::now() + NAME_TIMEOUT;
         loop {
             match self.join_lan(&self.config().start_join).await {
                 Err(why) if IdentityConflict::is_of_a_name(&why.0) && R::now() < end => tracing::warn!(%why, "waiting for the node's name"),

@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 /// Services that have series of their own. Clients can ask for any name, so there has to be an end.
-const MOST_SERVICES: usize = 1_000;
+const MAX_SERVICES: usize = 1_000;
 /// Longest name of a service that has series of its own.
-const LONGEST_NAME: usize = 128;
+const MAX_NAME_LEN: usize = 128;
 /// The label of all other services.
 const OTHER_SERVICES: &str = "_other";
 
@@ -129,7 +129,7 @@ impl ServiceQueryCounts {
         if let Some(counts) = services.get_mut(service) {
             return add(counts);
         }
-        let has_room = services.len() < MOST_SERVICES && service.len() <= LONGEST_NAME;
+        let has_room = services.len() < MAX_SERVICES && service.len() <= MAX_NAME_LEN;
         add(services.entry(if has_room { service } else { OTHER_SERVICES }.to_owned()).or_default());
     }
 
@@ -146,17 +146,17 @@ impl ServiceQueryCounts {
 
 #[cfg(test)]
 mod tests {
-    use super::{LONGEST_NAME, MOST_SERVICES, OTHER_SERVICES, ServiceQueryCounts};
+    use super::{MAX_NAME_LEN, MAX_SERVICES, OTHER_SERVICES, ServiceQueryCounts};
     use crate::api::metrics::Metric;
 
     #[test]
     fn services_beyond_the_bounds_are_counted_together() {
         let counts = ServiceQueryCounts::default();
-        (0..MOST_SERVICES + 5).for_each(|number| counts.add(&number.to_string(), [true, false, false]));
-        counts.add(&"x".repeat(LONGEST_NAME + 1), [true, false, false]);
+        (0..MAX_SERVICES + 5).for_each(|number| counts.add(&number.to_string(), [true, false, false]));
+        counts.add(&"x".repeat(MAX_NAME_LEN + 1), [true, false, false]);
         counts.add("0", [true, false, true]);
         let metrics = counts.metrics("health");
-        assert_eq!(metrics.len(), MOST_SERVICES + 2);
+        assert_eq!(metrics.len(), MAX_SERVICES + 2);
         for (name, service, count) in [("query", OTHER_SERVICES, 6), ("query", "0", 2), ("not-found", "0", 1)] {
             assert!(metrics.contains(&Metric::total(&format!("health.service.{name}"), count).labelled("service", service)), "{name}");
         }

@@ -10,9 +10,9 @@ use tokio::sync::Semaphore;
 /// How long a result is kept after its last use, at least. Watchers that got it come back to wait within this time.
 const KEPT_FOR: Duration = Duration::from_secs(1);
 /// Results of one table. They are found by comparing keys one by one.
-const MOST_RESULTS: usize = 256;
+const MAX_RESULTS: usize = 256;
 /// Bytes of one table, apart from the result that was used last.
-const MOST_BYTES: usize = 16 << 20;
+const MAX_BYTES: usize = 16 << 20;
 
 /// Recent results by key. A key has to say all that its result depends on: nothing is ever invalidated.
 pub(super) struct SharedWork<K, V>(Arc<Mutex<WorkTable<K, V>>>);
@@ -57,7 +57,7 @@ impl<K: PartialEq + Send + 'static, V: Clone + Send + Sync + 'static> SharedWork
         self.table().slots.retain(|slot| {
             let Some((_, size)) = slot.result.made.get() else { return true };
             bytes += if std::mem::take(&mut is_newest) { 0 } else { *size };
-            bytes <= MOST_BYTES || Arc::strong_count(&slot.result) > 1
+            bytes <= MAX_BYTES || Arc::strong_count(&slot.result) > 1
         });
         Ok(value)
     }
@@ -77,7 +77,7 @@ impl<K: PartialEq + Send + 'static, V: Clone + Send + Sync + 'static> SharedWork
             .and_then(|place| table.slots.remove(place))
             .map_or_else(|| Arc::new(WorkResult { made: OnceLock::new(), turn: ().into() }), |slot| slot.result);
         table.slots.push_front(WorkSlot { key, result: result.clone(), used: R::now() });
-        table.slots.truncate(MOST_RESULTS);
+        table.slots.truncate(MAX_RESULTS);
         if !std::mem::replace(&mut table.is_swept, true) {
             drop(R::spawn(SharedWork(self.0.clone()).sweep_until_empty::<R>()));
         }
@@ -140,7 +140,7 @@ impl SideThreads {
 
 #[cfg(test)]
 mod tests {
-    use super::{MOST_BYTES, SharedWork, SideThreads};
+    use super::{MAX_BYTES, SharedWork, SideThreads};
     use crate::runtime::{Runtime, tokio::Tokio};
     use futures_util::FutureExt;
     use std::future::{pending, ready};
@@ -174,7 +174,7 @@ mod tests {
         Tokio::block_on(async {
             let shared = SharedWork::<u8, u8>::default();
             for key in 0..2 {
-                shared.once::<Tokio, ()>(key, ready(Ok((key, MOST_BYTES + 1)))).await.unwrap();
+                shared.once::<Tokio, ()>(key, ready(Ok((key, MAX_BYTES + 1)))).await.unwrap();
             }
             assert_eq!([0, 1].map(|wanted| shared.find(|key, _| *key == wanted)), [None, Some(1)]);
         });

@@ -5,7 +5,7 @@ use super::federation::{FederationRequest, FederationResponse};
 use crate::acl::Denial;
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
 use crate::api::read::{ReadMode, ReadOptions};
-use crate::config::LONGEST_VALUE;
+use crate::config::MAX_VALUE_BYTES;
 use crate::logic::expiry::RenewalResult;
 use crate::logic::query::{Answer, Query, SharedRows};
 use crate::logic::subscriptions::{self, SubscriptionReply, SubscriptionRequest};
@@ -37,7 +37,7 @@ const VERSION: u8 = 1;
 /// Room in a frame for all that a request has beside its long field.
 const OTHER_FIELDS: usize = 64 << 10;
 
-const _: () = assert!(LONGEST_VALUE as usize + OTHER_FIELDS < FRAME_BYTES, "a write with the longest value reaches the leader");
+const _: () = assert!(MAX_VALUE_BYTES as usize + OTHER_FIELDS < FRAME_BYTES, "a write with the longest value reaches the leader");
 const _: () = assert!(subscriptions::REQUEST_BYTES + OTHER_FIELDS < FRAME_BYTES, "an agent can name its views and what it holds of them");
 
 /// Who passed a request on, which says how far it may still go.

@@ -7,7 +7,7 @@ use crate::state::coordinates::Located;
 use serde::{Deserialize, Serialize};
 
 /// Longest body of an update that is read.
-pub const LONGEST: BodyLimit = BodyLimit::fixed(64 * 1024);
+pub const MAX_BODY: BodyLimit = BodyLimit::fixed(64 * 1024);
 
 /// The refusal where coordinates are turned off.
 pub const DISABLED: &str = "Coordinate support disabled";
@@ -90,6 +90,8 @@ pub fn parse_update(body: &[u8]) -> Result<Located, ApiError> {
     let coordinate = Coordinate::parse(&vec, error, adjustment, height).map_err(|error| ApiError::internal(error.to_string()))?;
     Ok(Located { node, coordinate })
 }
+
+crate::renamed_constant!(LONGEST: BodyLimit = MAX_BODY);
 
 #[cfg(test)]
 mod tests {

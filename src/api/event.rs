@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 const EVENT_LIMIT: usize = 512;
 
 /// Longest payload of an event or a question that is read at all.
-pub const LONGEST: BodyLimit = BodyLimit::fixed(64 * 1024);
+pub const MAX_BODY: BodyLimit = BodyLimit::fixed(64 * 1024);
 
 /// An event as Consul's clients see it.
 #[derive(Debug, Serialize)]
@@ -191,6 +191,8 @@ impl<'a> From<&'a GossipAnswers> for AnswersShape<'a> {
         }
     }
 }
+
+crate::renamed_constant!(LONGEST: BodyLimit = MAX_BODY);
 
 #[cfg(test)]
 mod tests {

@@ -80,7 +80,7 @@ pub enum Put {
 }
 
 /// The shortest TTL of a key: it ends within a second of it.
-pub const SHORTEST_TTL: Duration = Duration::from_secs(1);
+pub const MIN_TTL: Duration = Duration::from_secs(1);
 
 /// Reads the parameters of a `PUT` to the path `key`.
 pub fn put(key: &[u8], params: &Params<'_>) -> Result<Put, ApiError> {
@@ -105,7 +105,7 @@ pub fn put(key: &[u8], params: &Params<'_>) -> Result<Put, ApiError> {
 }
 
 fn ttl(text: &str) -> Result<Duration, ApiError> {
-    let bounds = SHORTEST_TTL..=super::session::LONGEST_TTL;
+    let bounds = MIN_TTL..=super::session::MAX_TTL;
     let broken = |why: &str| {
         let (least, most) = (duration::format(*bounds.start()), duration::format(*bounds.end()));
         ApiError::bad_request(format!("Invalid ttl {}: {why}must be between {least} and {most}", crate::model::quote(text)))
@@ -211,6 +211,8 @@ fn display<S: Serializer>(session: &Option<SessionId>, to: S) -> Result<S::Ok, S
         None => to.serialize_none(),
     }
 }
+
+crate::renamed_constant!(SHORTEST_TTL: Duration = MIN_TTL);
 
 #[cfg(test)]
 mod tests {

@@ -110,7 +110,7 @@ pub struct LogLine {
 }
 
 /// Longest line sent, in bytes; what is above is cut.
-const LONGEST: usize = 16 * 1024;
+const MAX_LINE_BYTES: usize = 16 * 1024;
 
 impl LogLine {
     /// The line with its newline.
@@ -119,8 +119,8 @@ impl LogLine {
             LineFormat::Text => self.text(),
             LineFormat::Json => serde_json::to_string(&LogObject(self)).expect("names and texts"),
         };
-        if form == LineFormat::Text && line.len() > LONGEST {
-            line.truncate(line.floor_char_boundary(LONGEST));
+        if form == LineFormat::Text && line.len() > MAX_LINE_BYTES {
+            line.truncate(line.floor_char_boundary(MAX_LINE_BYTES));
             line.push_str("...");
         }
         line.push('\n');
@@ -173,7 +173,7 @@ impl Serialize for LogObject<'_> {
 }
 
 fn cut(text: &str) -> &str {
-    &text[..text.floor_char_boundary(LONGEST)]
+    &text[..text.floor_char_boundary(MAX_LINE_BYTES)]
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The longest CPU profile, in seconds.
-const LONGEST_PROFILE: u64 = 3_600;
+const MAX_PROFILE_DURATION: u64 = 3_600;
 
 /// How long a request wants the processor to be watched.
 ///
@@ -18,8 +18,10 @@ pub fn profile_length(params: &Params<'_>) -> Result<Duration, ApiError> {
     match text.parse() {
         // As in Go.
         Ok(0) => Ok(Duration::from_secs(30)),
-        Ok(seconds @ 1..=LONGEST_PROFILE) => Ok(Duration::from_secs(seconds)),
-        Ok(_) | Err(_) => Err(ApiError::bad_request(format!("seconds {} must be a whole number from 1 to {LONGEST_PROFILE}", quote(text)))),
+        Ok(seconds @ 1..=MAX_PROFILE_DURATION) => Ok(Duration::from_secs(seconds)),
+        Ok(_) | Err(_) => {
+            Err(ApiError::bad_request(format!("seconds {} must be a whole number from 1 to {MAX_PROFILE_DURATION}", quote(text))))
+        }
     }
 }
 

@@ -15,7 +15,7 @@ use std::net::IpAddr;
 
 /// The longest body of a registration. Consul has no bound; a registration is one entry of the Raft log, and this is
 /// what it suggests for those.
-pub const LONGEST: BodyLimit = BodyLimit::fixed(512 * 1_024);
+pub const MAX_BODY: BodyLimit = BodyLimit::fixed(512 * 1_024);
 
 /// What a body asks for.
 #[derive(Debug, Clone, PartialEq)]
@@ -358,3 +358,5 @@ pub fn parse_deregistration(body: &[u8]) -> Result<CatalogWrite, ApiError> {
 
 #[cfg(test)]
 mod tests;
+
+crate::renamed_constant!(LONGEST: BodyLimit = MAX_BODY);

@@ -10,8 +10,8 @@ use std::time::Duration;
 pub const EVENT: &str = "_rexec";
 
 /// Bounds of the time between two signs of life. Each is a write of every agent that runs the job.
-const SHORTEST_SILENCE: Duration = Duration::from_millis(100);
-const LONGEST_SILENCE: Duration = Duration::from_secs(30);
+const MIN_SILENCE: Duration = Duration::from_millis(100);
+const MAX_SILENCE: Duration = Duration::from_secs(30);
 
 /// Where a job stands, and where its results go.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,7 +92,7 @@ impl RemoteJob {
             _ => return Err("the job has none of Command, Args and Script".to_owned()),
         };
         let wait = shape.wait.filter(|nanos| *nanos > 0).map_or(Duration::from_secs(2), |nanos| Duration::from_nanos(nanos.unsigned_abs()));
-        Ok(RemoteJob { program, silence: (wait / 2).clamp(SHORTEST_SILENCE, LONGEST_SILENCE) })
+        Ok(RemoteJob { program, silence: (wait / 2).clamp(MIN_SILENCE, MAX_SILENCE) })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::ApiError;
 /// The longest TTL of a session, and of a key.
-pub use crate::config::LONGEST_SESSION_TTL as LONGEST_TTL;
+pub use crate::config::MAX_SESSION_TTL as MAX_TTL;
 use crate::config::definition::{self as bodies, DefinitionError, DefinitionValue, Dialect, Fields, ObjectShape, field};
 use crate::model::{NodeName, SessionId, duration};
 use crate::state::checks::SERF_HEALTH;
@@ -130,8 +130,8 @@ fn parse_ttl(text: String) -> Result<Option<SessionTtl>, ApiError> {
 /// The refusal, in words that clients of Consul look for.
 pub fn check_ttl(ttl: Option<&SessionTtl>, least: Duration) -> Result<(), String> {
     match ttl.map(|ttl| ttl.length) {
-        Some(length) if !length.is_zero() && !(least..=LONGEST_TTL).contains(&length) => {
-            let (least, most) = (duration::format(least), duration::format(LONGEST_TTL));
+        Some(length) if !length.is_zero() && !(least..=MAX_TTL).contains(&length) => {
+            let (least, most) = (duration::format(least), duration::format(MAX_TTL));
             Err(format!("Invalid Session TTL '{}', must be between [{least}={most}]", length.as_nanos()))
         }
         Some(_) | None => Ok(()),
@@ -228,3 +228,5 @@ impl<'a> From<&'a Session> for SessionShape<'a> {
 
 #[cfg(test)]
 mod tests;
+
+crate::renamed_constant!(LONGEST_TTL: Duration = MAX_TTL);

@@ -30,7 +30,7 @@ pub(super) const CLIENT_FLAGS: &[FlagSpec] = &[
 ];
 
 /// Longest file with a token, in bytes.
-const LONGEST_TOKEN_FILE: u64 = 64 << 10;
+const MAX_TOKEN_FILE_BYTES: u64 = 64 << 10;
 
 const ASKED_DATACENTER: FlagSpec = value("datacenter", "Datacenter to ask; the agent's own unless set.");
 
@@ -223,7 +223,7 @@ fn token(args: &Args, surroundings: &dyn CommandEnvironment) -> Result<Option<St
 
 fn read_token(file: &str) -> Result<String, String> {
     let failed = |e: &dyn std::fmt::Display| format!("Error loading token file {file:?}: {e}");
-    let text = decode_text(read_file(file, LONGEST_TOKEN_FILE).map_err(|e| failed(&e))?).map_err(|e| failed(&e))?;
+    let text = decode_text(read_file(file, MAX_TOKEN_FILE_BYTES).map_err(|e| failed(&e))?).map_err(|e| failed(&e))?;
     Ok(text.trim().to_owned())
 }
 

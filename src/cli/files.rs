@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 /// Longest value, script or export that is read, in bytes.
-pub(super) const LONGEST_INPUT: u64 = 1 << 30;
+pub(super) const MAX_INPUT_BYTES: u64 = 1 << 30;
 
 /// All that `source` has, unless that is more than `most` bytes.
 pub(super) fn read_at_most(source: impl Read, most: u64) -> io::Result<Vec<u8>> {

@@ -25,7 +25,7 @@ const ANSWER: Duration = Duration::from_secs(120);
 /// What is sent and worked on goes on at so many bytes a second at least.
 const SLOWEST: u64 = 1 << 20;
 /// Longest answer read.
-const LONGEST: usize = 1 << 30;
+const MAX_RESPONSE_BYTES: usize = 1 << 30;
 
 /// A connection to an agent, of whichever kind.
 trait AgentConnection: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -168,7 +168,7 @@ async fn print_while_it_comes(
         let (head, mut body) = head.map_err(io::Error::other)?.into_parts();
         let response = HttpResponse::headed(&head);
         if !head.status.is_success() {
-            let body = Limited::new(body, LONGEST).collect().await.map_err(io::Error::other)?;
+            let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(io::Error::other)?;
             return Ok(HttpResponse { body: body.to_bytes().to_vec(), ..response });
         }
         // A server that ends in a hurry breaks off the last chunk: that is an end like any other.
@@ -233,7 +233,7 @@ where
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
     let answer = async move {
         let (head, body) = sender.send_request(message).await.map_err(io::Error::other)?.into_parts();
-        let body = Limited::new(body, LONGEST).collect().await.map_err(io::Error::other)?;
+        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(io::Error::other)?;
         Ok(HttpResponse { body: body.to_bytes().to_vec(), ..HttpResponse::headed(&head) })
     };
     match future::join(answer, connection).await {

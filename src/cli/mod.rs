@@ -167,7 +167,7 @@ impl CommandEnvironment for ThisProcess {
     }
 
     fn stdin(&self) -> io::Result<Vec<u8>> {
-        files::read_at_most(io::stdin().lock(), files::LONGEST_INPUT)
+        files::read_at_most(io::stdin().lock(), files::MAX_INPUT_BYTES)
     }
 
     fn send(&self, to: &HttpAddress, request: HttpRequest) -> io::Result<HttpResponse> {

@@ -8,7 +8,7 @@ use std::io;
 use std::time::Duration;
 
 /// Patience with an answer that the agent need not wait for.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why something did not work.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,7 +94,7 @@ impl<T: AgentTransport> RemoteAgent<T> {
         let QueryParams(query) = query.with_some("dc", self.datacenter.as_deref());
         let request = HttpRequest { method, target: format!("{path}{query}"), headers: self.headers.clone(), body };
         // An agent spreads waits by up to a sixteenth.
-        let patience = PATIENCE + wait + wait / 16;
+        let patience = TIMEOUT + wait + wait / 16;
         let sent = self.endpoint.send(request, patience).await;
         judged(sent.map_err(|e| RemoteError::Passing(unanswered(self, &e)))?)
     }

@@ -25,7 +25,7 @@ const WAIT: &str = "60s";
 /// Pause after the first failure in a row; it grows with their number, up to the longest. An agent that is back after a
 /// restart has its watchers back soon.
 const PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let args = &call.args;
@@ -109,7 +109,7 @@ impl WatchLoop<'_> {
                 }
                 Err(error) => {
                     failures = failures.saturating_add(1);
-                    let pause = (PAUSE * failures).min(LONGEST_PAUSE);
+                    let pause = (PAUSE * failures).min(MAX_BACKOFF);
                     self.call.surroundings.pause(pause, &error).map_err(|_| error)?;
                 }
             }

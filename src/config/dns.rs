@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Where recursors listen unless they name a port (RFC 1035 section 4.2).
 const PORT: u16 = 53;
 /// Most recursors: each costs its timeout when all are silent.
-const MOST_RECURSORS: usize = 16;
+const MAX_RECURSORS: usize = 16;
 /// Ten years: any server may answer.
 const MAX_STALE: Duration = Duration::from_secs(87_600 * 3_600);
 
@@ -78,10 +78,10 @@ fn recursors(reader: &mut SettingsReader<'_>) -> Vec<SocketAddr> {
         }
     }
     if recursors.is_empty() && reader.switch("docker.dns", false) {
-        recursors.extend(reader.host.resolvers.iter().take(MOST_RECURSORS).map(|ip| SocketAddr::new(*ip, PORT)));
+        recursors.extend(reader.host.resolvers.iter().take(MAX_RECURSORS).map(|ip| SocketAddr::new(*ip, PORT)));
     }
-    if recursors.len() > MOST_RECURSORS {
-        reader.broken(format!("recursors cannot be more than {MOST_RECURSORS}"));
+    if recursors.len() > MAX_RECURSORS {
+        reader.broken(format!("recursors cannot be more than {MAX_RECURSORS}"));
     }
     recursors
 }

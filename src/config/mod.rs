@@ -60,7 +60,7 @@ pub use telemetry::{MetricFilter, StatsdAddress, TelemetryTuning};
 pub use tls::{TlsFiles, TlsSettings};
 pub use tls_names::{CipherSuites, TlsVersion};
 pub(crate) use tree::ConfigTree;
-pub use tuning::{LONGEST_SESSION_TTL, LONGEST_VALUE};
+pub use tuning::{MAX_SESSION_TTL, MAX_VALUE_BYTES};
 pub use watch::{HandlerInput, HandlerProgram, MemberTransition, WatchConfig, WatchHandler, WatchTarget};
 
 use crate::model::{CheckDefinition, Datacenter, MemberTags, NodeId, NodeName, ServiceDefinition};
@@ -417,3 +417,6 @@ pub struct SoaTuning {
     /// `min_ttl`: how long others may remember that there is no such name (RFC 2308).
     pub min_ttl: u32,
 }
+
+crate::renamed_constant!(LONGEST_SESSION_TTL: Duration = MAX_SESSION_TTL);
+crate::renamed_constant!(LONGEST_VALUE: u32 = MAX_VALUE_BYTES);

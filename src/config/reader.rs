@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// What `sockaddr_un` holds on Linux (unix(7)).
-const LONGEST_SOCKET_PATH: usize = 107;
+const MAX_SOCKET_PATH_LEN: usize = 107;
 
 /// The settings being read.
 pub(super) struct SettingsReader<'a> {
@@ -114,9 +114,9 @@ impl SettingsReader<'_> {
         let (mut addresses, mut sockets) = (Vec::new(), Vec::new());
         for word in expanded.split_whitespace() {
             match (word.strip_prefix("unix://"), word.trim_start_matches('[').trim_end_matches(']').parse()) {
-                (Some(socket), _) if (1..=LONGEST_SOCKET_PATH).contains(&socket.len()) => sockets.push(socket.into()),
+                (Some(socket), _) if (1..=MAX_SOCKET_PATH_LEN).contains(&socket.len()) => sockets.push(socket.into()),
                 (Some(_), _) => {
-                    let rule = format!("must have a path of 1 to {LONGEST_SOCKET_PATH} bytes");
+                    let rule = format!("must have a path of 1 to {MAX_SOCKET_PATH_LEN} bytes");
                     self.problems.push(Problem::value(path, format!("{word:?}"), rule));
                 }
                 (None, Ok(ip)) => addresses.push(ip),

@@ -8,7 +8,7 @@ use super::{AutopilotTuning, CacheTuning, GossipTuning, HttpTuning, Limits, Raft
 use std::time::Duration;
 
 /// The longest TTL a session can have.
-pub const LONGEST_SESSION_TTL: Duration = Duration::from_secs(24 * 60 * 60);
+pub const MAX_SESSION_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// `gossip_lan` on top of the LAN profile, or the local one with `-dev`.
 pub(super) fn gossip_lan(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> GossipTuning {
@@ -134,20 +134,20 @@ pub(super) fn cache(reader: &mut SettingsReader<'_>) -> CacheTuning {
 }
 
 /// One day, in seconds. A lower rate counts as one request a day, or the limit's clock would overflow.
-const LONGEST_RPC_INTERVAL: f64 = 86_400.0;
+const MAX_RPC_INTERVAL: f64 = 86_400.0;
 
 /// `limits`. As in Consul, 0 connections or a rate of 0 or less is no limit, and a burst of 0 or less is the default.
 pub(super) fn limits(reader: &mut SettingsReader<'_>) -> Limits {
     let rate = reader.settings.float("limits.rpc_rate").filter(|rate| *rate > 0.0);
     let burst = Some(reader.int("limits.rpc_max_burst", 0, i64::MIN, i64::MAX)).filter(|burst| *burst > 0);
     Limits {
-        rpc_interval: rate.map_or(Duration::ZERO, |rate| Duration::from_secs_f64(rate.recip().min(LONGEST_RPC_INTERVAL))),
+        rpc_interval: rate.map_or(Duration::ZERO, |rate| Duration::from_secs_f64(rate.recip().min(MAX_RPC_INTERVAL))),
         rpc_burst: burst.map_or(1_000, |burst| u32::try_from(burst).unwrap_or(u32::MAX)),
         http_max_conns_per_client: connections(reader, "limits.http_max_conns_per_client", 200),
         rpc_max_conns_per_client: connections(reader, "limits.rpc_max_conns_per_client", 100),
         https_handshake_timeout: reader.span("limits.https_handshake_timeout", Duration::from_secs(5), Duration::from_millis(1)),
         rpc_handshake_timeout: reader.span("limits.rpc_handshake_timeout", Duration::from_secs(5), Duration::ZERO),
-        kv_max_value_size: u64::from(reader.count_within("limits.kv_max_value_size", 512 * 1024, 0, LONGEST_VALUE)),
+        kv_max_value_size: u64::from(reader.count_within("limits.kv_max_value_size", 512 * 1024, 0, MAX_VALUE_BYTES)),
         txn_max_ops: reader.count_within("limits.txn_max_ops", 128, 1, 4_096),
         txn_max_req_len: u64::from(reader.count("limits.txn_max_req_len", 512 * 1024, 0)),
     }
@@ -156,7 +156,7 @@ pub(super) fn limits(reader: &mut SettingsReader<'_>) -> Limits {
 /// `session_*`; a TTL of 0 is the default, as in Consul.
 pub(super) fn sessions(reader: &mut SettingsReader<'_>) -> SessionTuning {
     let default_min = Duration::from_secs(10);
-    let ttl_min = reader.span_within("session_ttl_min", default_min, Duration::ZERO, LONGEST_SESSION_TTL);
+    let ttl_min = reader.span_within("session_ttl_min", default_min, Duration::ZERO, MAX_SESSION_TTL);
     let key = "session_ttl_multiplier";
     let multiplier = reader.settings.float(key).unwrap_or(2.0);
     if !(1.0..=2.0).contains(&multiplier) {
@@ -170,7 +170,7 @@ pub(super) fn sessions(reader: &mut SettingsReader<'_>) -> SessionTuning {
 
 /// Longest value an operator can allow: a write travels between servers in one frame of at most 8 MiB, with its key and
 /// the frame's own fields.
-pub const LONGEST_VALUE: u32 = 7 << 20;
+pub const MAX_VALUE_BYTES: u32 = 7 << 20;
 
 fn connections(reader: &mut SettingsReader<'_>, path: &str, unless_set: u32) -> usize {
     match reader.count(path, unless_set, 0) {

@@ -3,7 +3,7 @@
 use super::choose::ChosenInstance;
 use super::edns::Opt;
 use super::explain;
-use super::follow::MOST_HOPS;
+use super::follow::MAX_HOPS;
 use super::grammar::NameMeaning;
 use super::inquiry::{FollowedTarget as Followed, LookedUpRecord, LookupResult, QuestionContext};
 use super::kind::{Rcode, RecordType};
@@ -18,9 +18,9 @@ use crate::model::Timestamp;
 use rand::Rng;
 
 /// Most answers over UDP without EDNS, whatever is configured (Consul's limit, which fits 512 bytes).
-const MOST_PLAIN: usize = 8;
+const MAX_PLAIN: usize = 8;
 /// Most records that following a name adds to an answer without EDNS (Consul's limit).
-const MOST_FOLLOWED: usize = 5;
+const MAX_FOLLOWED: usize = 5;
 
 /// Writes answers, one after the other, into buffers that it keeps.
 #[derive(Debug, Default)]
@@ -218,7 +218,7 @@ impl ResponseBuilder<'_, '_> {
     /// The most answers, of which there could be more.
     pub(super) fn most_answers(&self) -> usize {
         let limit = self.inquiry.settings.udp_answer_limit;
-        if self.is_plain() { limit.clamp(1, MOST_PLAIN) } else { usize::MAX }
+        if self.is_plain() { limit.clamp(1, MAX_PLAIN) } else { usize::MAX }
     }
 
     /// Appends an answer.
@@ -241,7 +241,7 @@ impl ResponseBuilder<'_, '_> {
         if self.answer(ttl, RecordContent::Cname(NameTarget::Whole(name.as_name()))).is_err() {
             return;
         }
-        let most = if self.inquiry.request.edns.is_some() { usize::MAX } else { MOST_FOLLOWED };
+        let most = if self.inquiry.request.edns.is_some() { usize::MAX } else { MAX_FOLLOWED };
         for record in self.followed.iter().take(most) {
             let content = match &record.content {
                 Followed::Address(address) => RecordContent::Address(*address),
@@ -267,7 +267,7 @@ impl ResponseBuilder<'_, '_> {
     /// Appends what was found under the name of a target to the additional section.
     pub(super) fn target_addresses(&mut self, target: Name<'_>) -> Result<(), RecordTooLong> {
         let mut next = Some(target);
-        for _ in 0..=MOST_HOPS {
+        for _ in 0..=MAX_HOPS {
             let Some(owner) = next.take() else { break };
             for record in self.followed.iter().filter(|record| record.owner.as_name() == owner) {
                 let content = match &record.content {

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// An older answer is called stale; Consul counts from the same age on (`dns.stale_queries`).
 pub(super) const STALE: Duration = Duration::from_secs(5);
 /// Bytes of the longest text.
-const LONGEST: usize = 160;
+const MAX_TEXT_BYTES: usize = 160;
 
 /// Writes the reason into `why`, if there is one to tell.
 pub(super) fn explain(inquiry: &QuestionContext<'_>, rcode: Rcode, why: &mut String) -> Option<ExtendedError> {
@@ -34,8 +34,8 @@ pub(super) fn explain(inquiry: &QuestionContext<'_>, rcode: Rcode, why: &mut Str
         (_, LookupResult::Rows { .. } | LookupResult::Executed { .. }) if rcode == Rcode::NxDomain => of_none(inquiry, why),
         (_, LookupResult::Rows { .. } | LookupResult::Executed { .. }) => None,
     };
-    if why.len() > LONGEST {
-        let end = (0..=LONGEST).rev().find(|at| why.is_char_boundary(*at)).unwrap_or(0);
+    if why.len() > MAX_TEXT_BYTES {
+        let end = (0..=MAX_TEXT_BYTES).rev().find(|at| why.is_char_boundary(*at)).unwrap_or(0);
         why.truncate(end);
     }
     explained

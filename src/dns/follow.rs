@@ -14,10 +14,10 @@ use rand::Rng;
 use std::net::IpAddr;
 
 /// How many names are followed from one question, as in Consul.
-pub const MOST_HOPS: usize = 3;
+pub const MAX_HOPS: usize = 3;
 
 /// Most targets of one answer whose addresses are looked for; more are the asker's to resolve.
-const MOST_TARGETS: usize = 8;
+const MAX_TARGETS: usize = 8;
 
 impl<'a> DnsRequest<'a> {
     /// The same asker's question for another name: for addresses, of both families if it does not ask for one.
@@ -42,7 +42,7 @@ impl<'a> QuestionContext<'a> {
                     let name = self.name_at(address_of(&self.instances()[pick.row]));
                     let name = name.filter(|name| self.settings.zone_of(name.as_name()).is_some() && !names.contains(name));
                     names.extend(name);
-                    if names.len() == MOST_TARGETS {
+                    if names.len() == MAX_TARGETS {
                         break;
                     }
                 }

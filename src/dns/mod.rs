@@ -31,15 +31,20 @@ pub use between::NamesBelow;
 pub use composer::{ComposedAnswer, Composer, Truncation};
 pub use cookie::{CookieSecret, CookieStatus, FullCookie};
 pub use edns::{Cookie, Edns, ExtendedError, Subnet};
-pub use follow::MOST_HOPS;
+pub use follow::MAX_HOPS;
 pub use inquiry::{FollowedTarget, InstanceOrder, LookedUpRecord, LookupResult, QuestionContext};
 pub use kind::{Rcode, RecordType};
-pub use name::{LONGEST_NAME, Name, OwnedName};
+pub use name::{MAX_NAME_LEN, Name, OwnedName};
 pub use plan::{CatalogLookup, KnownAnswer, NoSuchName, QuestionPlan, found_nothing};
 pub use relay::{cut_short, relay};
-pub use request::{DnsRequest, LONGEST_TCP, LONGEST_UDP, PLAIN_UDP, RefusalReason, Refused, Transport};
+pub use request::{DnsRequest, MAX_TCP_BYTES, MAX_UDP_BYTES, PLAIN_UDP, RefusalReason, Refused, Transport};
 pub use settings::{DnsSettings, DnsTtl, Domain, DomainError, Recursion, ServiceTtls, Soa};
 pub use upstream::{RecursorReply, judge, question, read_records, upstream_question, with_id, without_opt};
 
 #[cfg(test)]
 mod tests;
+
+crate::renamed_constant!(LONGEST_NAME: usize = MAX_NAME_LEN);
+crate::renamed_constant!(LONGEST_TCP: usize = MAX_TCP_BYTES);
+crate::renamed_constant!(LONGEST_UDP: usize = MAX_UDP_BYTES);
+crate::renamed_constant!(MOST_HOPS: usize = MAX_HOPS);

@@ -3,9 +3,9 @@
 use std::fmt;
 
 /// Bytes of the longest name.
-pub const LONGEST_NAME: usize = 255;
+pub const MAX_NAME_LEN: usize = 255;
 /// Bytes of the longest label.
-const LONGEST_LABEL: usize = 63;
+const MAX_LABEL_LEN: usize = 63;
 
 /// An uncompressed name in somebody's buffer: labels of 1 to 63 bytes and the root's, 255 bytes at most. Bytes are kept
 /// as they came; names are compared without the case of ASCII letters (RFC 4343).
@@ -22,11 +22,11 @@ impl<'a> Name<'a> {
         let mut at = 0;
         loop {
             let length = usize::from(*bytes.get(at)?);
-            if length > LONGEST_LABEL {
+            if length > MAX_LABEL_LEN {
                 return None;
             }
             at += 1 + length;
-            if at > LONGEST_NAME {
+            if at > MAX_NAME_LEN {
                 return None;
             }
             if length == 0 {
@@ -120,7 +120,7 @@ impl OwnedName {
     /// Ends labels that were pushed one after the other with the root's.
     pub(super) fn from_labels(mut labels: Vec<u8>) -> Option<OwnedName> {
         labels.push(0);
-        (labels.len() <= LONGEST_NAME).then(|| OwnedName(labels.into_boxed_slice()))
+        (labels.len() <= MAX_NAME_LEN).then(|| OwnedName(labels.into_boxed_slice()))
     }
 
     /// The name.
@@ -131,7 +131,7 @@ impl OwnedName {
     /// The same labels up to `offset` of its bytes, below another domain. `None` if that is too long for a name.
     pub(super) fn moved(&self, offset: usize, domain: Name<'_>) -> Option<OwnedName> {
         let moved = [&self.0[..offset], domain.as_bytes()].concat();
-        (moved.len() <= LONGEST_NAME).then(|| OwnedName(moved.into_boxed_slice()))
+        (moved.len() <= MAX_NAME_LEN).then(|| OwnedName(moved.into_boxed_slice()))
     }
 
     /// The same name in lower case.
@@ -154,7 +154,7 @@ impl fmt::Debug for OwnedName {
 
 /// Appends one label. `None`, with nothing appended, if it can be none.
 pub(super) fn push_label(to: &mut Vec<u8>, label: &[u8]) -> Option<()> {
-    if label.is_empty() || label.len() > LONGEST_LABEL {
+    if label.is_empty() || label.len() > MAX_LABEL_LEN {
         return None;
     }
     to.push(label.len() as u8);
@@ -166,7 +166,7 @@ pub(super) fn push_label(to: &mut Vec<u8>, label: &[u8]) -> Option<()> {
 /// by then is the caller's to take back.
 pub(super) fn push_text(to: &mut Vec<u8>, text: &str) -> Option<()> {
     let text = text.strip_suffix('.').unwrap_or(text);
-    if text.len() + 2 > LONGEST_NAME {
+    if text.len() + 2 > MAX_NAME_LEN {
         return None;
     }
     text.split('.').try_for_each(|label| push_label(to, label.as_bytes()))

@@ -11,9 +11,9 @@ pub(super) const HEADER: usize = 12;
 pub const PLAIN_UDP: usize = 512;
 /// Bytes of the longest datagram we send, whatever an asker says it takes: what it has to reassemble, and what a forged
 /// question can have us send.
-pub const LONGEST_UDP: usize = 4096;
+pub const MAX_UDP_BYTES: usize = 4096;
 /// Bytes of the longest message over TCP, whose length has two bytes before it.
-pub const LONGEST_TCP: usize = 65_535;
+pub const MAX_TCP_BYTES: usize = 65_535;
 
 /// How a question came.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -151,9 +151,9 @@ impl<'a> DnsRequest<'a> {
     /// How many bytes the answer may have.
     pub fn limit(&self) -> usize {
         match (self.transport, &self.edns) {
-            (Transport::Tcp, _) => LONGEST_TCP,
+            (Transport::Tcp, _) => MAX_TCP_BYTES,
             (Transport::Udp, None) => PLAIN_UDP,
-            (Transport::Udp, Some(edns)) => usize::from(edns.udp_size).clamp(PLAIN_UDP, LONGEST_UDP),
+            (Transport::Udp, Some(edns)) => usize::from(edns.udp_size).clamp(PLAIN_UDP, MAX_UDP_BYTES),
         }
     }
 }
@@ -210,7 +210,7 @@ impl<'a> QuestionRecord<'a> {
                 0 => break at += 1,
                 // A pointer ends a name; where it points does not matter.
                 length if length >= 0xC0 => break at += 2,
-                length if length <= 63 && at <= super::name::LONGEST_NAME => at += 1 + length,
+                length if length <= 63 && at <= super::name::MAX_NAME_LEN => at += 1 + length,
                 _ => return None,
             }
         }
@@ -232,8 +232,15 @@ impl Refused {
             reply.extend_from_slice(&[0, u8::from(!question.is_empty()), 0, 0, 0, 0, 0, u8::from(is_versioned)]);
             reply.extend_from_slice(question);
             if is_versioned {
-                Opt { udp_size: LONGEST_UDP as u16, rcode: rcode.number(), dnssec_ok: false, subnet: None, cookie: None, explained: None }
-                    .write(&mut reply);
+                Opt {
+                    udp_size: MAX_UDP_BYTES as u16,
+                    rcode: rcode.number(),
+                    dnssec_ok: false,
+                    subnet: None,
+                    cookie: None,
+                    explained: None,
+                }
+                .write(&mut reply);
             }
             reply.into_boxed_slice()
         });

@@ -105,7 +105,7 @@ pub struct DomainError {
 }
 
 /// Bytes of the longest domain: 32 hex digits, `addr` and a datacenter must find room below it.
-const LONGEST_DOMAIN: usize = 180;
+const MAX_DOMAIN_LEN: usize = 180;
 
 impl Domain {
     /// The domain that `text` names, with or without the dots around it.
@@ -115,7 +115,7 @@ impl Domain {
     pub fn parse(text: &str) -> Result<Domain, DomainError> {
         let refused = || DomainError { value: text.to_owned() };
         let bare = text.trim_matches('.');
-        OwnedName::parse(bare).filter(|_| bare.len() <= LONGEST_DOMAIN).map(|name| Domain(name.to_folded())).ok_or_else(refused)
+        OwnedName::parse(bare).filter(|_| bare.len() <= MAX_DOMAIN_LEN).map(|name| Domain(name.to_folded())).ok_or_else(refused)
     }
 
     /// Its name, in lower case.

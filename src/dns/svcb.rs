@@ -13,13 +13,13 @@ const KEY_PORT: u16 = 3;
 const KEY_IPV4_HINT: u16 = 4;
 const KEY_IPV6_HINT: u16 = 6;
 /// Bytes that all protocols together may have.
-const LONGEST_ALPN: usize = 1024;
+const MAX_ALPN_BYTES: usize = 1024;
 
 /// The protocols of an instance. `None` if it says none, or something that cannot be written: an empty one, one of more
 /// than 255 bytes, or very many.
 pub(super) fn alpn_of(instance: &Instance) -> Option<&str> {
     let alpn = instance.service.meta().get(ALPN)?;
-    let sound = alpn.len() <= LONGEST_ALPN && protocols(alpn).all(|protocol| (1..=255).contains(&protocol.len()));
+    let sound = alpn.len() <= MAX_ALPN_BYTES && protocols(alpn).all(|protocol| (1..=255).contains(&protocol.len()));
     sound.then_some(alpn)
 }
 

@@ -11,7 +11,7 @@ use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{Name as ReadName, RData};
 
 /// Most records that are taken from an answer.
-const MOST_RECORDS: usize = 64;
+const MAX_RECORDS: usize = 64;
 
 /// What a recursor's message is to a question.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,7 +109,7 @@ pub fn read_records(reply: &[u8], name: Name<'_>) -> Vec<LookedUpRecord> {
     let Ok(message) = Message::from_vec(reply) else { return Vec::new() };
     let mut records: Vec<LookedUpRecord> = Vec::new();
     let mut looked_for = name.to_owned();
-    for answer in message.answers.iter().take(MOST_RECORDS) {
+    for answer in message.answers.iter().take(MAX_RECORDS) {
         let Some(owner) = owned(&answer.name).filter(|owner| owner.as_name() == looked_for.as_name()) else { continue };
         let content = match &answer.data {
             RData::A(address) => FollowedTarget::Address(address.0.into()),

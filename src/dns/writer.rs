@@ -13,7 +13,7 @@ use super::settings::DnsTtl;
 use names::WrittenNames;
 
 /// The last place of a message that a pointer can point to.
-const LONGEST_POINTER: usize = 0x3FFF;
+const MAX_POINTER: usize = 0x3FFF;
 
 /// Where a record stands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -123,7 +123,7 @@ impl<'w> MessageWriter<'w> {
     pub(super) fn name_in(&self, record: usize, skipped: usize) -> Option<usize> {
         let owner = if self.message[record] >= 0xC0 { 2 } else { self.question.as_bytes().len() };
         let at = record + owner + 10 + skipped;
-        (at <= LONGEST_POINTER && self.naming.compression == Compression::On).then_some(at)
+        (at <= MAX_POINTER && self.naming.compression == Compression::On).then_some(at)
     }
 
     /// Bytes of the message without the additional section.

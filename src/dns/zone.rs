@@ -10,14 +10,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Most servers that are named, as in Consul.
-const MOST_SERVERS: usize = 3;
+const MAX_SERVERS: usize = 3;
 
 /// SOA and NS. Without servers there is still the zone.
 pub(super) fn apex(sheet: &mut ResponseBuilder<'_, '_>) {
     let instances = sheet.inquiry.instances();
     sheet.picks.retain(|pick| instances[pick.row].node.spec.name.is_dns_safe());
     distinct(sheet.picks, |one, other| instances[one.row].node.spec.name.cmp(&instances[other.row].node.spec.name));
-    sheet.picks.truncate(MOST_SERVERS);
+    sheet.picks.truncate(MAX_SERVERS);
     let section = match sheet.kind() {
         RecordType::Ns => MessageSection::Answer,
         RecordType::Soa | RecordType::Any => {

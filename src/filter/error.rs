@@ -1,6 +1,6 @@
 //! Why an expression was refused.
 
-use super::{DEEPEST, LONGEST, MOST_REGEXES};
+use super::{MAX_DEPTH, MAX_EXPRESSION_BYTES, MAX_REGEXES};
 use crate::model::quote;
 
 /// Why an expression was refused, in the words clients of Consul know.
@@ -39,12 +39,12 @@ pub enum FilterError {
         why: String,
     },
     /// It is too long (ours).
-    #[error("filter: expression of {0} bytes is longer than the {LONGEST} that are taken")]
+    #[error("filter: expression of {0} bytes is longer than the {MAX_EXPRESSION_BYTES} that are taken")]
     TooLong(usize),
     /// It is nested too deeply (ours).
-    #[error("filter: expression is nested more deeply than the {DEEPEST} levels that are taken")]
+    #[error("filter: expression is nested more deeply than the {MAX_DEPTH} levels that are taken")]
     TooDeep,
     /// It holds too many regular expressions (ours).
-    #[error("filter: expression has {0} regular expressions, more than the {MOST_REGEXES} that are taken")]
+    #[error("filter: expression has {0} regular expressions, more than the {MAX_REGEXES} that are taken")]
     TooManyRegexes(usize),
 }

@@ -2,7 +2,7 @@
 
 use super::coerce::{boolean, integer};
 use super::fields::{self, Field, FieldType, SelectorStep};
-use super::{Expression, FieldValue, FilterError, Filterable, LARGEST_REGEX, Match, Operator};
+use super::{Expression, FieldValue, FilterError, Filterable, MAX_REGEX_BYTES, Match, Operator};
 use regex::{Regex, RegexBuilder};
 
 /// How deeply groups of a regular expression may be nested.
@@ -150,7 +150,7 @@ impl FieldPredicate {
 
 /// A regular expression of RE2's language, matched in linear time.
 fn regex(expression: &str) -> Result<Regex, FilterError> {
-    let built = RegexBuilder::new(expression).size_limit(LARGEST_REGEX).nest_limit(DEEPEST_REGEX).build();
+    let built = RegexBuilder::new(expression).size_limit(MAX_REGEX_BYTES).nest_limit(DEEPEST_REGEX).build();
     built.map_err(|error| {
         let why = match &error {
             regex::Error::CompiledTooBig(_) => "expression too large".to_owned(),

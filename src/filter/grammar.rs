@@ -7,11 +7,11 @@
 use super::coerce::unquote;
 use super::expression::{Expression, Match, Operator};
 use super::scan::{BLANK, Cursor, DIGIT, FROM_ONE, LETTER, WORD};
-use super::{DEEPEST, FilterError, LONGEST};
+use super::{FilterError, MAX_DEPTH, MAX_EXPRESSION_BYTES};
 
 /// Parses an expression.
 pub(super) fn parse(text: &str) -> Result<Expression, FilterError> {
-    if text.len() > LONGEST {
+    if text.len() > MAX_EXPRESSION_BYTES {
         return Err(FilterError::TooLong(text.len()));
     }
     let mut parser = FilterParser { cursor: Cursor::new(text), depth: 0, too_deep: false };
@@ -42,7 +42,7 @@ impl<'t> FilterParser<'t> {
 
     /// The same one level deeper.
     fn deeper<T>(&mut self, inner: impl FnOnce(&mut Self) -> Option<T>) -> Option<T> {
-        if self.depth == DEEPEST {
+        if self.depth == MAX_DEPTH {
             self.too_deep = true;
             return None;
         }

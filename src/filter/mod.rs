@@ -21,16 +21,16 @@ pub use record::{FieldValue, Filterable, RecordMap, Records, TextList, TextMap};
 use evaluate::BoundExpression;
 
 /// The longest expression, in bytes.
-pub const LONGEST: usize = 8 * 1_024;
+pub const MAX_EXPRESSION_BYTES: usize = 8 * 1_024;
 
 /// How deeply parentheses and `not`s may be nested.
-pub const DEEPEST: usize = 64;
+pub const MAX_DEPTH: usize = 64;
 
 /// The most memory a compiled regular expression may take, in bytes.
-pub const LARGEST_REGEX: usize = 256 * 1_024;
+pub const MAX_REGEX_BYTES: usize = 256 * 1_024;
 
 /// How many regular expressions there may be in one expression.
-pub const MOST_REGEXES: usize = 16;
+pub const MAX_REGEXES: usize = 16;
 
 /// An expression made ready for records of one kind.
 #[derive(Debug, Clone)]
@@ -47,7 +47,7 @@ impl Filter {
     pub fn parse(text: &str, fields: &'static [Field]) -> Result<Filter, FilterError> {
         let expression = Expression::parse(text)?;
         let regexes = expression.regexes();
-        if regexes > MOST_REGEXES {
+        if regexes > MAX_REGEXES {
             return Err(FilterError::TooManyRegexes(regexes));
         }
         Ok(Filter { root: BoundExpression::compile(&expression, fields)? })
@@ -61,3 +61,8 @@ impl Filter {
 
 #[cfg(test)]
 mod tests;
+
+crate::renamed_constant!(DEEPEST: usize = MAX_DEPTH);
+crate::renamed_constant!(LARGEST_REGEX: usize = MAX_REGEX_BYTES);
+crate::renamed_constant!(LONGEST: usize = MAX_EXPRESSION_BYTES);
+crate::renamed_constant!(MOST_REGEXES: usize = MAX_REGEXES);

@@ -2,7 +2,7 @@ mod grammar;
 mod reference;
 mod sample;
 
-use super::{DEEPEST, FieldValue, Filter, FilterError, Filterable, LONGEST, MOST_REGEXES};
+use super::{FieldValue, Filter, FilterError, Filterable, MAX_DEPTH, MAX_EXPRESSION_BYTES, MAX_REGEXES};
 use sample::{FIELDS, sample};
 
 fn takes(expression: &str) -> bool {
@@ -123,17 +123,17 @@ fn what_a_field_cannot_tell_is_refused_by_name() {
 #[test]
 fn expressions_are_bounded_in_length_depth_and_the_memory_of_their_regular_expressions() {
     let padded = |length: usize| format!("Port == 80{}", " ".repeat(length - 10));
-    assert!(takes(&padded(LONGEST)));
-    assert_eq!(Filter::parse(&padded(LONGEST + 1), FIELDS).unwrap_err(), FilterError::TooLong(LONGEST + 1));
+    assert!(takes(&padded(MAX_EXPRESSION_BYTES)));
+    assert_eq!(Filter::parse(&padded(MAX_EXPRESSION_BYTES + 1), FIELDS).unwrap_err(), FilterError::TooLong(MAX_EXPRESSION_BYTES + 1));
     let nested = |depth: usize| format!("{}Port == 80{}", "(".repeat(depth), ")".repeat(depth));
-    assert!(takes(&nested(DEEPEST)));
-    assert_eq!(Filter::parse(&nested(DEEPEST + 1), FIELDS).unwrap_err(), FilterError::TooDeep);
-    assert_eq!(Filter::parse(&"(".repeat(LONGEST), FIELDS).unwrap_err(), FilterError::TooDeep);
-    assert_eq!(Filter::parse(&format!("{}Port == 80", "not ".repeat(DEEPEST + 1)), FIELDS).unwrap_err(), FilterError::TooDeep);
+    assert!(takes(&nested(MAX_DEPTH)));
+    assert_eq!(Filter::parse(&nested(MAX_DEPTH + 1), FIELDS).unwrap_err(), FilterError::TooDeep);
+    assert_eq!(Filter::parse(&"(".repeat(MAX_EXPRESSION_BYTES), FIELDS).unwrap_err(), FilterError::TooDeep);
+    assert_eq!(Filter::parse(&format!("{}Port == 80", "not ".repeat(MAX_DEPTH + 1)), FIELDS).unwrap_err(), FilterError::TooDeep);
     assert!(refusal("Name matches \"(a{1000}){1000}\"").ends_with("error parsing regexp: expression too large"));
     let matched = |times: usize| vec!["Name matches web"; times].join(" or ");
-    assert!(takes(&matched(MOST_REGEXES)));
-    assert_eq!(Filter::parse(&matched(MOST_REGEXES + 1), FIELDS).unwrap_err(), FilterError::TooManyRegexes(MOST_REGEXES + 1));
+    assert!(takes(&matched(MAX_REGEXES)));
+    assert_eq!(Filter::parse(&matched(MAX_REGEXES + 1), FIELDS).unwrap_err(), FilterError::TooManyRegexes(MAX_REGEXES + 1));
     let many = vec!["Port == 80"; 540].join(" and ");
     assert!(takes(&many));
 }

@@ -26,7 +26,7 @@ const MAX_WAITING: usize = 256;
 
 /// How long an event waits for those it comes after, in gossip intervals: 2 s on a LAN. What has not come by then,
 /// after that many attempts to get it, is most likely lost with whoever knew it.
-const PATIENCE_INTERVALS: u32 = 10;
+const TIMEOUT_INTERVALS: u32 = 10;
 
 /// An event in short: its logical time and the top of its id.
 pub type EventMark = (u64, u32);
@@ -100,7 +100,7 @@ pub(super) enum OverdueEvent {
 impl Gossip {
     /// An event was taken: it is told in its turn.
     pub(super) fn line_up(&mut self, now: Instant, event: Arc<UserEvent>, teller: Option<SocketAddr>) {
-        let until = now + self.setup.tuning.gossip_interval * PATIENCE_INTERVALS;
+        let until = now + self.setup.tuning.gossip_interval * TIMEOUT_INTERVALS;
         self.order.waiting.insert(event.place(), WaitingEvent { event, until, teller });
         self.tell_ready(now, OverdueEvent::Waits);
         if self.order.waiting.len() > MAX_WAITING

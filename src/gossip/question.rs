@@ -18,10 +18,10 @@ const MAX_ASKED: usize = 64;
 
 /// How long is waited by default, in gossip intervals for each digit of the pool's size (Serf's query timeout
 /// multiplier).
-const PATIENCE_INTERVALS: u32 = 16;
+const TIMEOUT_INTERVALS: u32 = 16;
 
 /// Longest patience.
-const MAX_PATIENCE: Duration = Duration::from_secs(600);
+const MAX_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Members an answer may be passed through besides going straight.
 const MAX_RELAYS: u8 = 5;
@@ -153,7 +153,7 @@ impl Gossip {
             let tally = QuestionResult { members: members.len(), silent: members.into_iter().collect() };
             return self.output(GossipOutput::Finished { ticket, tally });
         }
-        let patience = ask.patience.unwrap_or_else(|| self.usual_patience()).min(MAX_PATIENCE);
+        let patience = ask.patience.unwrap_or_else(|| self.usual_patience()).min(MAX_TIMEOUT);
         let question = Question {
             id,
             at: self.question_clock.tick(),
@@ -181,7 +181,7 @@ impl Gossip {
 
     fn usual_patience(&self) -> Duration {
         let digits = ((self.table.alive_count() as f64 + 1.0).log10().ceil() as u32).max(1);
-        self.setup.tuning.gossip_interval * (PATIENCE_INTERVALS * digits)
+        self.setup.tuning.gossip_interval * (TIMEOUT_INTERVALS * digits)
     }
 
     /// A question, our own too.

@@ -51,13 +51,13 @@ const WAN_SYNC_PEERS: usize = 3;
 const ROWS_FRAME: usize = 192 * 1024;
 
 /// The longest row: names have at most 512 bytes, and no tag takes less than two.
-const LONGEST_ROW: usize = MAX_TAG_BYTES * 4 + 512 + 64;
+const MAX_ROW_BYTES: usize = MAX_TAG_BYTES * 4 + 512 + 64;
 
-const _: () = assert!(ROWS_FRAME + LONGEST_ROW < frame::MAX_FRAME, "a frame takes one more row after it counts as full");
+const _: () = assert!(ROWS_FRAME + MAX_ROW_BYTES < frame::MAX_FRAME, "a frame takes one more row after it counts as full");
 const _: () = assert!(MAX_ANSWERED < MAX_ACCEPTED, "some streams can wait for a place");
 
 /// Most frames that are sent at once on a stream: one about events, and all the rows of a full table.
-pub const MAX_FRAMES_AT_ONCE: usize = 1 + MAX_MEMBERS.div_ceil(ROWS_FRAME / LONGEST_ROW);
+pub const MAX_FRAMES_AT_ONCE: usize = 1 + MAX_MEMBERS.div_ceil(ROWS_FRAME / MAX_ROW_BYTES);
 
 /// What a stream of ours is for.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -24,7 +24,7 @@ const GRAVITY_RHO: f64 = 150.0;
 /// Lengths below this are no length, in seconds.
 const ZERO: f64 = 1e-6;
 /// A longer round trip is no measurement.
-const LONGEST_RTT: Duration = Duration::from_secs(10);
+const MAX_RTT: Duration = Duration::from_secs(10);
 
 /// Our own coordinate in the making.
 #[derive(Debug)]
@@ -61,7 +61,7 @@ impl Vivaldi {
 
     /// A round trip to `peer` was measured, which says that it lies at `at`. Says whether it counted.
     pub fn measure(&mut self, peer: u64, at: &Coordinate, rtt: Duration) -> bool {
-        if at.check().is_err() || at.error < 0.0 || at.height < 0.0 || rtt > LONGEST_RTT {
+        if at.check().is_err() || at.error < 0.0 || at.height < 0.0 || rtt > MAX_RTT {
             return false;
         }
         let rtt = self.usual(peer, rtt.as_secs_f64());

@@ -3,7 +3,7 @@
 use super::first_run::FirstRun;
 use super::interface::{CheckId, CheckResult, HealthSetup, RunNumber};
 use super::leaf::{Leaf, NOT_RUN, RunSpec};
-use super::machine::SHORTEST_GIVE_UP;
+use super::machine::MIN_DEREGISTER_AFTER;
 use super::output::expired;
 use super::timers::TimerKind;
 use super::tree::{TreeShape, spoken};
@@ -86,7 +86,7 @@ impl CheckEntry {
     /// How long the service may be critical, if there is an end to it.
     pub fn patience(&self) -> Option<Duration> {
         let after = self.definition.deregister_after.filter(|after| !after.is_zero() && !self.definition.service_id.is_empty())?;
-        Some(after.max(SHORTEST_GIVE_UP))
+        Some(after.max(MIN_DEREGISTER_AFTER))
     }
 
     /// What the check says once its TTL is over.

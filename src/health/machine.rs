@@ -20,7 +20,7 @@ pub const STALL: Duration = Duration::from_secs(1);
 pub const GRACE: Duration = Duration::from_secs(1);
 
 /// A service is given up after this long at the earliest (Consul's minimum of `deregister_critical_service_after`).
-pub const SHORTEST_GIVE_UP: Duration = Duration::from_secs(60);
+pub const MIN_DEREGISTER_AFTER: Duration = Duration::from_secs(60);
 
 /// Time between looks at a service that is still there after it was given up (Consul's reap interval).
 pub const GIVE_UP_LOOK: Duration = Duration::from_secs(30);

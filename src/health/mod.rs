@@ -22,6 +22,8 @@ mod tree;
 
 pub use first_run::{FIRST_RUN, FIRST_RUN_GAP};
 pub use interface::{CheckId, CheckResult, HealthInput, HealthOutput, HealthSetup, RunNumber};
-pub use machine::{Checks, GIVE_UP_LOOK, GRACE, SHORTEST_GIVE_UP, STALL};
+pub use machine::{Checks, GIVE_UP_LOOK, GRACE, MIN_DEREGISTER_AFTER, STALL};
 pub use output::capped;
 pub use tree::{MAX_TREE_DEPTH, MAX_TREE_LEAVES, TreeFault, examine};
+
+crate::renamed_constant!(SHORTEST_GIVE_UP: std::time::Duration = MIN_DEREGISTER_AFTER);

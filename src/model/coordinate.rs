@@ -8,7 +8,7 @@ pub const DIMENSIONS: usize = 8;
 
 /// The largest number believed in a coordinate, in seconds: over eleven days of light. What is larger is damage or a
 /// lie.
-pub const LARGEST: f64 = 1e6;
+pub const MAX_MAGNITUDE: f64 = 1e6;
 
 /// A height-vector coordinate (Dabek et al. 2004, section 5.4) with the adjustment term of Lee et al. 2006. All numbers
 /// are in seconds, but for `error`, which is a ratio.
@@ -33,8 +33,8 @@ pub enum CoordinateError {
         /// How many it has.
         found: usize,
     },
-    /// Not a number, infinite, or beyond `LARGEST`.
-    #[error("invalid coordinate: {field} is {value}, which must be a number of at most {LARGEST} in size")]
+    /// Not a number, infinite, or beyond `MAX_MAGNITUDE`.
+    #[error("invalid coordinate: {field} is {value}, which must be a number of at most {MAX_MAGNITUDE} in size")]
     Number {
         /// The field that holds the number.
         field: &'static str,
@@ -62,7 +62,7 @@ impl Coordinate {
     pub fn check(&self) -> Result<(), CoordinateError> {
         let parts = self.vec.iter().map(|value| ("Vec", *value));
         let rest = [("Error", self.error), ("Adjustment", self.adjustment), ("Height", self.height)];
-        let bad = parts.chain(rest).find(|(_, value)| !value.is_finite() || value.abs() > LARGEST);
+        let bad = parts.chain(rest).find(|(_, value)| !value.is_finite() || value.abs() > MAX_MAGNITUDE);
         bad.map_or(Ok(()), |(field, value)| Err(CoordinateError::Number { field, value }))
     }
 
@@ -87,7 +87,7 @@ impl Coordinate {
 
 #[cfg(test)]
 mod tests {
-    use super::{Coordinate, CoordinateError, LARGEST};
+    use super::{Coordinate, CoordinateError, MAX_MAGNITUDE};
     use std::time::Duration;
 
     fn at(x: f64, height: f64, adjustment: f64) -> Coordinate {
@@ -110,13 +110,13 @@ mod tests {
             numbers[at] = value;
             Coordinate::parse(&numbers[..8], numbers[8], numbers[9], numbers[10])
         };
-        for value in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY, LARGEST * 2.0, -LARGEST * 2.0] {
+        for value in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY, MAX_MAGNITUDE * 2.0, -MAX_MAGNITUDE * 2.0] {
             for at in 0..11 {
                 let error = broken(at, value).unwrap_err();
                 let field = ["Vec"; 8].into_iter().chain(["Error", "Adjustment", "Height"]).nth(at).unwrap();
                 assert!(error.to_string().contains(field), "{error}");
             }
         }
-        assert!(broken(3, LARGEST).is_ok());
+        assert!(broken(3, MAX_MAGNITUDE).is_ok());
     }
 }

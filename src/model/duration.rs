@@ -9,7 +9,7 @@ const SECOND: u64 = 1_000_000_000;
 const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
 /// The longest duration Go can hold, about 292 years.
-const LONGEST: u64 = i64::MAX as u64;
+const MAX_NANOS: u64 = i64::MAX as u64;
 
 /// Why a text is no duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -51,7 +51,7 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     let mut rest = body;
     while !rest.is_empty() {
         let (nanos, behind) = parse_part(rest, text)?;
-        total = total.checked_add(nanos).filter(|total| *total <= LONGEST).ok_or_else(|| DurationError::Invalid(quoted()))?;
+        total = total.checked_add(nanos).filter(|total| *total <= MAX_NANOS).ok_or_else(|| DurationError::Invalid(quoted()))?;
         rest = behind;
     }
     if negative && total > 0 {
@@ -105,7 +105,7 @@ fn part_of(fraction: &str, scale: u64) -> u64 {
 
 /// Writes a duration as Go prints it: `1h0m0s`, `1.5s`, `200ms`, `0s`.
 pub fn format(duration: Duration) -> String {
-    let nanos = u64::try_from(duration.as_nanos()).unwrap_or(LONGEST).min(LONGEST);
+    let nanos = u64::try_from(duration.as_nanos()).unwrap_or(MAX_NANOS).min(MAX_NANOS);
     match nanos {
         0 => "0s".to_owned(),
         nanos if nanos < MICRO => format!("{nanos}ns"),

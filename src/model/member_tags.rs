@@ -10,11 +10,11 @@ const PREFIX: &str = "tag.";
 /// The agent's own tags, which must not be hidden from handlers. `role` is left to the operator, as it is in Serf.
 const RESERVED: &str = "acls bootstrap build dc expect format ft_fs ft_si id nonvoter port raft_vsn read_replica segment use_tls \
     vsn vsn_max vsn_min wan_addr wan_join_port";
-const MOST_TAGS: usize = 16;
+const MAX_TAGS: usize = 16;
 /// Names and values together. The rest of what gossip allows is for the prefixes and the agent's own tags.
-const MOST_BYTES: usize = 240;
+const MAX_BYTES: usize = 240;
 /// The largest compiled expression, in bytes: any member can send one.
-const LARGEST_EXPRESSION: usize = 256 << 10;
+const MAX_EXPRESSION_BYTES: usize = 256 << 10;
 
 /// The operator's tags of one member, within the limits.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -40,13 +40,13 @@ impl MemberTags {
                 return Err(format!("value {value:?} of tag {name:?} must have no commas or control characters"));
             }
         }
-        if pairs.len() > MOST_TAGS {
-            return Err(format!("{} tags are too many; the limit is {MOST_TAGS}", pairs.len()));
+        if pairs.len() > MAX_TAGS {
+            return Err(format!("{} tags are too many; the limit is {MAX_TAGS}", pairs.len()));
         }
         let sizes = pairs.iter().map(|(name, value)| (name.len() + value.len(), name));
         let total: usize = sizes.clone().map(|(size, _)| size).sum();
-        if let Some((size, name)) = sizes.max().filter(|_| total > MOST_BYTES) {
-            return Err(format!("tags take {total} bytes, {size} of them in {name:?}; the limit is {MOST_BYTES} for all names and values"));
+        if let Some((size, name)) = sizes.max().filter(|_| total > MAX_BYTES) {
+            return Err(format!("tags take {total} bytes, {size} of them in {name:?}; the limit is {MAX_BYTES} for all names and values"));
         }
         Ok(MemberTags(pairs))
     }
@@ -103,12 +103,12 @@ impl TagSelector {
     pub fn parse<'a>(filters: impl IntoIterator<Item = &'a str>) -> Result<TagSelector, String> {
         let mut parsed = Vec::new();
         for filter in filters {
-            if parsed.len() == MOST_TAGS {
-                return Err(format!("too many tag filters; the limit is {MOST_TAGS}"));
+            if parsed.len() == MAX_TAGS {
+                return Err(format!("too many tag filters; the limit is {MAX_TAGS}"));
             }
             let pair = filter.split_once('=').filter(|(name, _)| !name.is_empty() && !filter.contains('\n'));
             let (name, text) = pair.ok_or_else(|| format!("tag filter {filter:?} must be name=expression, in one line"))?;
-            let built = RegexBuilder::new(&format!("^(?:{text})$")).size_limit(LARGEST_EXPRESSION).build();
+            let built = RegexBuilder::new(&format!("^(?:{text})$")).size_limit(MAX_EXPRESSION_BYTES).build();
             let expression = built.map_err(|error| {
                 let error = error.to_string();
                 let why = error.lines().last().unwrap_or_default().trim_start_matches("error: ");

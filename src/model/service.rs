@@ -76,11 +76,11 @@ impl Default for Weights {
 impl Weights {
     /// The rule that these weights break, in Consul's words; `None` if they may be.
     pub fn broken_rule(self) -> Option<&'static str> {
-        const MOST: i64 = 65_535;
+        const MAX_WEIGHT: i64 = 65_535;
         match self {
             Weights { passing, .. } if passing < 1 => Some("Passing must be greater than 0"),
             Weights { warning, .. } if warning < 0 => Some("Warning must be greater or equal than 0"),
-            Weights { passing, warning } if passing > MOST || warning > MOST => Some("DNS Weight must be between 0 and 65535"),
+            Weights { passing, warning } if passing > MAX_WEIGHT || warning > MAX_WEIGHT => Some("DNS Weight must be between 0 and 65535"),
             Weights { .. } => None,
         }
     }

@@ -3,7 +3,7 @@
 //! Entries alone say little: one key of 500 kB that is written over and over fills gigabytes before 16,384 of them are
 //! there. So a snapshot is also due once the log behind the last one is as long as the state, and no more than that of
 //! it is kept for followers that are behind. Each byte written to the log then costs at most one more in a snapshot,
-//! however large the state is. What is small (below [`LEAST_LOG`]) is left alone.
+//! however large the state is. What is small (below [`MIN_LOG_BYTES`]) is left alone.
 //!
 //! On a small disk the log must not take the room that the next snapshot needs, since only that gives the log's own
 //! back. The next snapshot is at most as long as the last one and the log behind it together. So much is kept free: the
@@ -26,7 +26,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// A log up to this long is no reason for a snapshot, and is kept behind one.
-const LEAST_LOG: u64 = 32 << 20;
+const MIN_LOG_BYTES: u64 = 32 << 20;
 /// So much before the log has to stop the snapshot is begun: it grows by segments of 4 MiB, each of which the next
 /// snapshot may be longer by, too.
 const HEAD_START: u64 = 16 << 20;
@@ -127,13 +127,13 @@ impl CompactionState {
 
     /// Bytes of log kept behind the snapshot, for followers.
     fn trailing_bytes(&self) -> u64 {
-        if self.is_tight() { 0 } else { LEAST_LOG.max(self.snapshot_bytes).min(self.free / 4) }
+        if self.is_tight() { 0 } else { MIN_LOG_BYTES.max(self.snapshot_bytes).min(self.free / 4) }
     }
 
     fn is_due(&self, threshold: Option<u64>, space: DiskSpace) -> bool {
         let entries = self.entries();
         let by_entries = threshold.is_some_and(|threshold| entries >= threshold);
-        let by_bytes = self.log_bytes >= LEAST_LOG.max(self.snapshot_bytes);
+        let by_bytes = self.log_bytes >= MIN_LOG_BYTES.max(self.snapshot_bytes);
         // A large state on a disk that is nearly full is not written again for every segment.
         let by_space =
             space == DiskSpace::Short || (self.is_tight() && self.log_bytes >= HEAD_START.min(self.free / 4).max(self.snapshot_bytes / 4));
@@ -245,7 +245,7 @@ fn index<R: Runtime>(id: &Option<LogId<R>>) -> Index {
 
 #[cfg(test)]
 mod tests {
-    use super::{CompactionState, DiskSpace, LEAST_LOG};
+    use super::{CompactionState, DiskSpace, MIN_LOG_BYTES};
 
     const MIB: u64 = 1 << 20;
 
@@ -263,7 +263,7 @@ mod tests {
     #[test]
     fn a_snapshot_is_due_once_the_log_is_as_long_as_the_state_however_few_its_entries() {
         let due = |snapshot, log| standing(snapshot, log, 100_000).is_due(Some(16_384), DiskSpace::Enough);
-        assert!(!due(0, 31) && due(0, 32), "{LEAST_LOG}");
+        assert!(!due(0, 31) && due(0, 32), "{MIN_LOG_BYTES}");
         assert!(!due(1000, 999) && due(1000, 1000), "a large state is not written for little");
         assert!(standing(0, 0, 100_000).is_due(Some(400), DiskSpace::Enough));
         assert!(!standing(0, 0, 100_000).is_due(None, DiskSpace::Enough));
@@ -280,7 +280,7 @@ mod tests {
 
     #[test]
     fn what_is_kept_behind_it_is_bounded_by_the_state_and_by_the_disk() {
-        assert_eq!(standing(1, 0, 100_000).trailing_bytes(), LEAST_LOG);
+        assert_eq!(standing(1, 0, 100_000).trailing_bytes(), MIN_LOG_BYTES);
         assert_eq!(standing(1000, 0, 100_000).trailing_bytes(), 1000 * MIB);
         assert_eq!(standing(1, 0, 80).trailing_bytes(), 20 * MIB);
         assert_eq!(standing(1000, 0, 1000).trailing_bytes(), 0);

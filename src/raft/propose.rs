@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 
 /// How long a proposal may be under way. A leader that was cut off learns the outcome only when it hears from the
 /// others again.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a leader with a quorum may commit nothing, beside the transfer of what is under way.
 const MAX_STALL: Duration = Duration::from_secs(7);
 
@@ -55,7 +55,7 @@ impl<R: Runtime> Raft<R> {
         if answers_early {
             return Ok((self.view().index, Reply::Took(true)));
         }
-        match self.commit_timeout(PATIENCE, outcome).await {
+        match self.commit_timeout(TIMEOUT, outcome).await {
             Ok(Ok(outcome)) => {
                 let (log, reply) = settle::<R>(outcome)?;
                 self.0.meters.committed(kind, began, R::now());

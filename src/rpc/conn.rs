@@ -82,7 +82,7 @@ async fn open<R: Runtime>(side: &PoolSide, peer: SocketAddr) -> Result<FrameStre
     let stream = R::tcp_connect(peer).await.map_err(|e| Cause::Dial(e.to_string()))?;
     side.note_round_trip(peer, R::now().since(began));
     let stream = side.tls.call(stream, peer.ip(), side.hello.datacenter.as_str()).await.map_err(Cause::Tls)?;
-    let mut wire = FrameStream::new(stream, hello::LONGEST);
+    let mut wire = FrameStream::new(stream, hello::MAX_HELLO_BYTES);
     // A server that refuses our certificate says so only after the handshake.
     let lost = |e: std::io::Error| match is_of_tls(&e) {
         true => Cause::Tls(handshake_text(&e)),

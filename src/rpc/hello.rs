@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 const HELLO_VERSION: u8 = 1;
 
 /// Longest hello in bytes. Before it was heard nobody is given more memory.
-pub(super) const LONGEST: usize = 1 << 10;
+pub(super) const MAX_HELLO_BYTES: usize = 1 << 10;
 
 /// What kind of agent speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -22,7 +22,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
 
 /// Places of each kind for those who connect when clients have all the descriptors that they may have.
-const MOST_KEPT_PLACES: usize = 256;
+const MAX_KEPT_PLACES: usize = 256;
 
 /// What every connection of a listener shares.
 struct ListenerSide<H> {
@@ -46,7 +46,7 @@ struct KeptPlaces {
 
 impl KeptPlaces {
     fn new(files: OpenFiles) -> KeptPlaces {
-        let places = || Arc::new(Semaphore::new(files.at_most(MOST_KEPT_PLACES, 16)));
+        let places = || Arc::new(Semaphore::new(files.at_most(MAX_KEPT_PLACES, 16)));
         KeptPlaces { unknown: places(), client_agents: places() }
     }
 }
@@ -163,7 +163,7 @@ impl<H> Drop for ConnectionSlot<H> {
 
 /// Says why and closes, without waiting: a fresh stream has room for one frame, and if not there is nothing to be done.
 fn turn_away<S: AsyncRead + AsyncWrite + Unpin>(stream: S, why: String) {
-    let mut wire = FrameStream::new(stream, hello::LONGEST);
+    let mut wire = FrameStream::new(stream, hello::MAX_HELLO_BYTES);
     wire.push(&Frame::plain(FrameKind::Refusal, 0, why.into()));
     let _ = wire.poll_write(&mut Context::from_waker(Waker::noop()));
 }
@@ -217,7 +217,7 @@ async fn meet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
     kept: Option<OwnedSemaphorePermit>,
 ) -> Result<(AgentFrames<S>, Hello, Option<OwnedSemaphorePermit>), String> {
     let (stream, admission) = side.tls.accept_agent(stream).await.map_err(|refused| refused.to_string())?;
-    let mut wire = FrameStream::new(stream, hello::LONGEST);
+    let mut wire = FrameStream::new(stream, hello::MAX_HELLO_BYTES);
     let (them, place) = greet::<R, H, _>(side, &mut wire, kept, admission).await?;
     Ok((wire, them, place))
 }

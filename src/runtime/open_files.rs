@@ -5,8 +5,8 @@
 //! they are, and a client has to go. Its log, its peers and its checks then always find a number.
 
 /// The fewest and the most files that are kept from clients, and the largest share of the limit.
-const FEWEST_KEPT: usize = 128;
-const MOST_KEPT: usize = 4_096;
+const MIN_KEPT: usize = 128;
+const MAX_KEPT: usize = 4_096;
 
 /// How many files a process may have open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +25,7 @@ impl OpenFiles {
 
     /// How many are kept for the process itself: a quarter of the limit, within bounds, but never more than half.
     fn kept(self) -> usize {
-        (self.limit / 4).clamp(FEWEST_KEPT, MOST_KEPT).min(self.limit / 2)
+        (self.limit / 4).clamp(MIN_KEPT, MAX_KEPT).min(self.limit / 2)
     }
 
     /// Whether a client's socket may have this number.

@@ -96,7 +96,7 @@ pub struct WriteOrder {
     /// Grows with every write of a life.
     pub number: u64,
     /// Older writes of the same life that the agent had not given up when it sent this one. None is about anything that
-    /// this one is about. At most [`super::MOST_OPEN`].
+    /// this one is about. At most [`super::MAX_OPEN_WRITES`].
     pub open: Vec<u64>,
 }
 

@@ -8,7 +8,7 @@ mod tombstones;
 mod tree_delete;
 
 pub use entry::{Entry, LockAndTtl};
-pub use history::{Change, History, HistoryWindow, LIFE as HISTORY_LIFE, MOST_BYTES as HISTORY_BYTES, MOST_CHANGES as HISTORY_CHANGES};
+pub use history::{Change, History, HistoryWindow, LIFE as HISTORY_LIFE, MAX_BYTES as HISTORY_BYTES, MAX_CHANGES as HISTORY_CHANGES};
 pub use locks::{LockLost, LockRefused, token_holds};
 pub(super) use tombstones::TreeTombstone;
 pub use tombstones::{REAP_STEP, TOMBSTONE_LIFE};

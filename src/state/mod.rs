@@ -40,7 +40,7 @@ pub use queries::QueryCommand;
 pub use restore::RestoreCommand;
 pub use sessions::SessionCommand;
 pub use txn::{CatalogOp, TxnOp, TxnRead, TxnReply};
-pub use write_order::{MAX_LIFE_STEP, MOST_OPEN};
+pub use write_order::{MAX_LIFE_STEP, MAX_OPEN_WRITES};
 
 use crate::model::{FormatLevel, Index, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -280,3 +280,5 @@ impl State {
 
 #[cfg(test)]
 mod tests;
+
+crate::renamed_constant!(MOST_OPEN: usize = MAX_OPEN_WRITES);

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// A restore that has not gone on for so long is given up.
-pub const PATIENCE: Duration = Duration::from_secs(5 * 60);
+pub const STAGING_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// Rows that claim a higher index leave no room for those to come.
 const HIGHEST: Index = u64::MAX / 4;
 
@@ -110,7 +110,7 @@ impl State {
     pub fn abandoned_restore(&self, now: Timestamp) -> Option<u128> {
         let on = self.restoring.as_ref()?;
         // One stamped far ahead was stamped by a clock that was wrong.
-        let idle = now.since(on.at) > PATIENCE || on.at.since(now) > PATIENCE;
+        let idle = now.since(on.at) > STAGING_TIMEOUT || on.at.since(now) > STAGING_TIMEOUT;
         idle.then_some(on.restore)
     }
 

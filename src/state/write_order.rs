@@ -13,7 +13,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 /// The most writes that one may say are still waited for.
-pub const MOST_OPEN: usize = 16;
+pub const MAX_OPEN_WRITES: usize = 16;
 
 /// How far an agent may move its life in one write. Using up the numbers then takes 2^43 writes.
 pub const MAX_LIFE_STEP: u64 = 1 << 20;
@@ -69,8 +69,8 @@ impl AcceptedWrites {
 impl AcceptedByAgent {
     /// Lets a write through, and supersedes what its agent had given up; or the answer to a write that is not taken.
     pub(super) fn pass(&mut self, order: &WriteOrder) -> Result<(), Reply> {
-        if order.open.len() > MOST_OPEN {
-            return Err(Reply::Refused(format!("a write waits for {} older ones, the most are {MOST_OPEN}", order.open.len())));
+        if order.open.len() > MAX_OPEN_WRITES {
+            return Err(Reply::Refused(format!("a write waits for {} older ones, the most are {MAX_OPEN_WRITES}", order.open.len())));
         }
         if order.life == u64::MAX {
             return Err(Reply::Refused(format!("the life of a write is {}, the last number there is", order.life)));
@@ -143,7 +143,7 @@ impl AcceptedByAgent {
     /// What a snapshot says of one; whether it comes in order and within bounds. `there` are the nodes that are there.
     pub(super) fn restore(&mut self, node: NodeId, fence: Arc<AcceptedWrites>, there: &OrdMap<NodeId, Arc<str>>) -> bool {
         let ascends = self.by_node.get_max().is_none_or(|(last, _)| *last < node);
-        let sound = fence.open.len() <= MOST_OPEN && fence.life < u64::MAX && fence.gone.is_none() == there.contains_key(&node);
+        let sound = fence.open.len() <= MAX_OPEN_WRITES && fence.life < u64::MAX && fence.gone.is_none() == there.contains_key(&node);
         self.gone.extend(fence.gone.map(|index| (index, node)));
         self.by_node.insert(node, fence);
         ascends && sound && self.gone.len() <= REMEMBERED

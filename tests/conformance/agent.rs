@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 const TAIL: usize = 3000;
 
 /// How long an agent that was asked to end may take before it is killed.
-const LONGEST_END: Duration = Duration::from_secs(10);
+const MAX_END: Duration = Duration::from_secs(10);
 
 /// A folder of its own, removed with its owner.
 #[derive(Debug)]
@@ -200,7 +200,7 @@ impl Agent {
 
     /// How the process ended, when a case has failed. One that is ending answers nothing any more, and is waited for.
     pub fn ended_meanwhile(&mut self) -> Option<ExitStatus> {
-        let end = Instant::now() + LONGEST_END;
+        let end = Instant::now() + MAX_END;
         let address = self.variables.text_of("http");
         let answers = || http::call(&address, &Request::get("/v1/status/leader", Duration::from_secs(10))).is_ok();
         while self.ended().is_none() && !answers() && Instant::now() < end {
@@ -214,7 +214,7 @@ impl Agent {
         if process.try_wait().expect("our own child").is_none() {
             let pid = i32::try_from(process.id()).ok().and_then(Pid::from_raw).expect("the id of a process");
             kill_process(pid, signal).expect("our own child, not waited for yet");
-            let end = Instant::now() + LONGEST_END;
+            let end = Instant::now() + MAX_END;
             while process.try_wait().expect("our own child").is_none() && Instant::now() < end {
                 thread::sleep(Duration::from_millis(10));
             }

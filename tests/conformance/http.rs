@@ -8,7 +8,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 /// Longest body read, far above what any agent answers to the corpus.
-const LONGEST_BODY: u64 = 64 << 20;
+const MAX_BODY_BYTES: u64 = 64 << 20;
 
 /// One request.
 #[derive(Debug, Clone)]
@@ -133,7 +133,7 @@ pub fn read_body(reader: &mut impl BufRead, headers: &[(String, String)]) -> io:
     let length =
         header(headers, "content-length").map(|v| v.parse::<u64>().map_err(|_| malformed(&format!("length {v:?}")))).transpose()?;
     let mut body = Vec::new();
-    reader.take(length.unwrap_or(LONGEST_BODY).min(LONGEST_BODY)).read_to_end(&mut body)?;
+    reader.take(length.unwrap_or(MAX_BODY_BYTES).min(MAX_BODY_BYTES)).read_to_end(&mut body)?;
     match length {
         Some(length) if length != body.len() as u64 => Err(malformed(&format!("{} of {length} bytes of body", body.len()))),
         Some(_) | None => Ok(body),
@@ -151,7 +151,7 @@ fn read_chunks(reader: &mut impl BufRead) -> io::Result<Vec<u8>> {
             return Ok(body);
         }
         reader.take(size).read_to_end(&mut body)?;
-        if !read_line(reader)?.is_empty() || body.len() as u64 > LONGEST_BODY {
+        if !read_line(reader)?.is_empty() || body.len() as u64 > MAX_BODY_BYTES {
             return Err(malformed("a chunk is longer than its size"));
         }
     }

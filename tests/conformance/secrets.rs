@@ -5,13 +5,13 @@ use std::path::Path;
 use std::sync::Mutex;
 
 /// Shorter ones are words such as `root` and `anonymous`, which a log may have for other reasons.
-const SHORTEST: usize = 12;
+const MIN_SECRET_LEN: usize = 12;
 
 static SECRETS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 /// Remembers a secret.
 pub fn note(secret: &str) {
-    if secret.len() >= SHORTEST && !secret.contains("hidden") {
+    if secret.len() >= MIN_SECRET_LEN && !secret.contains("hidden") {
         SECRETS.lock().expect("no panic while held").insert(secret.to_owned());
     }
 }

@@ -9,10 +9,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 /// Outputs of one call beyond which a machine counts as never drained.
-const MOST_OUTPUTS: usize = 100_000;
+const MAX_OUTPUTS: usize = 100_000;
 
 /// Calls at one instant beyond which a machine's deadline counts as standing still.
-const MOST_CALLS_AT_ONE_INSTANT: usize = 1000;
+const MAX_CALLS_AT_ONE_INSTANT: usize = 1000;
 
 /// Lives on which the machine must be seen to refuse an undrained driver.
 const REFUSALS: u32 = 3;
@@ -120,7 +120,7 @@ impl<S: Specimen> Driver<S> {
 
     /// Handles what is due until nothing is.
     fn wake(&mut self) -> Result<(), TestCaseError> {
-        for _ in 0..MOST_CALLS_AT_ONE_INSTANT {
+        for _ in 0..MAX_CALLS_AT_ONE_INSTANT {
             self.machine.handle_timeout(self.now);
             self.settle()?;
             if self.machine.poll_timeout().is_none_or(|deadline| deadline.at > self.now) {
@@ -157,7 +157,7 @@ impl<S: Specimen> Driver<S> {
     }
 
     fn drain(&mut self) -> Result<(), TestCaseError> {
-        for _ in 0..MOST_OUTPUTS {
+        for _ in 0..MAX_OUTPUTS {
             match self.machine.poll_output() {
                 Some(output) => self.heard.push((self.now, Said::Output(output))),
                 None if self.machine.poll_output().is_some() => {
@@ -166,7 +166,7 @@ impl<S: Specimen> Driver<S> {
                 None => return Ok(()),
             }
         }
-        Err(TestCaseError::fail(format!("outputs are drained to None: {MOST_OUTPUTS} came without it")))
+        Err(TestCaseError::fail(format!("outputs are drained to None: {MAX_OUTPUTS} came without it")))
     }
 }
 

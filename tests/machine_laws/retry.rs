@@ -49,7 +49,7 @@ pub struct Retry {
     hidden: Option<(u8, u64)>,
 }
 
-const MOST_WAITING: usize = 8;
+const MAX_WAITING: usize = 8;
 
 impl Retry {
     fn send(&mut self, request: u8) {
@@ -67,7 +67,7 @@ impl Machine for Retry {
         assert!(self.outputs.is_empty() || self.fault == Fault::TakesUndrained, "outputs were not drained");
         match input {
             Input::Ask(request) if self.waiting.iter().any(|(r, _, _)| *r == request) => {}
-            Input::Ask(_) if self.waiting.len() >= MOST_WAITING && self.fault != Fault::OutgrowsItself => {}
+            Input::Ask(_) if self.waiting.len() >= MAX_WAITING && self.fault != Fault::OutgrowsItself => {}
             Input::Ask(request) => {
                 self.waiting.push((request, Cell::new(now + Duration::from_secs(1)), 0));
                 self.send(request);
@@ -106,7 +106,7 @@ impl Machine for Retry {
     }
 
     fn check_invariants(&self) {
-        assert!(self.waiting.len() <= MOST_WAITING, "more than {MOST_WAITING} requests wait");
+        assert!(self.waiting.len() <= MAX_WAITING, "more than {MAX_WAITING} requests wait");
     }
 }
 

@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 const A: u16 = 1;
 
 /// A server with a service `web` of one instance.
@@ -19,7 +19,7 @@ pub(super) fn serving(site: &Site, flags: &[&str]) -> Agent {
 
 pub(super) fn register(agent: &Agent, id: &str, service: &str, port: u16) {
     let body = format!(r#"{{"ID":"{id}","Name":"{service}","Port":{port}}}"#);
-    let put = || agent.call("PUT", "/v1/agent/service/register", Some(&body), PATIENCE).is_ok_and(|answer| answer.status == 200);
+    let put = || agent.call("PUT", "/v1/agent/service/register", Some(&body), TIMEOUT).is_ok_and(|answer| answer.status == 200);
     eventually("it is registered", LONG, put, || agent.said());
 }
 
@@ -41,7 +41,7 @@ pub(super) fn answers(reply: &[u8]) -> (u8, u16) {
 
 pub(super) fn ask_udp(agent: &Agent, query: &[u8]) -> Option<Vec<u8>> {
     let socket = UdpSocket::bind((agent.address.as_str(), 0)).expect("a port");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     socket.send_to(query, (agent.address.as_str(), 8600)).expect("sent");
     let mut reply = vec![0; 65_535];
     let (length, _) = socket.recv_from(&mut reply).ok()?;
@@ -51,7 +51,7 @@ pub(super) fn ask_udp(agent: &Agent, query: &[u8]) -> Option<Vec<u8>> {
 
 fn connect(agent: &Agent) -> TcpStream {
     let stream = TcpStream::connect((agent.address.as_str(), 8600)).expect("the port is open");
-    stream.set_read_timeout(Some(PATIENCE * 6)).expect("a timeout");
+    stream.set_read_timeout(Some(TIMEOUT * 6)).expect("a timeout");
     stream
 }
 
@@ -98,7 +98,7 @@ fn questions_of_one_connection_are_answered_in_order_however_their_bytes_come() 
 fn a_service_whose_address_is_the_name_of_a_query_is_where_the_query_finds_it() {
     let site = Site::new("dns-query");
     let agent = serving(&site, &[]);
-    let made = agent.call("POST", "/v1/query", Some(r#"{"Name":"nearest","Service":{"Service":"web"}}"#), PATIENCE);
+    let made = agent.call("POST", "/v1/query", Some(r#"{"Name":"nearest","Service":{"Service":"web"}}"#), TIMEOUT);
     assert!(made.is_ok_and(|answer| answer.status == 200), "{}", agent.said());
     agent.change("/v1/agent/service/register", r#"{"Name":"front","Address":"nearest.query.consul","Port":80}"#);
     let mut reply = Vec::new();
@@ -176,7 +176,7 @@ fn garbage_is_answered_with_its_code_or_not_at_all_and_counted() {
 fn recursors_are_asked_for_foreign_names_alone_and_a_reload_changes_them() {
     let site = Site::new("dns-recursor");
     let upstream = UdpSocket::bind((site.address(9).as_str(), 5353)).expect("a port");
-    upstream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    upstream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     let file = site.folder.join("dns.json");
     let with = |recursors: &str| {
         let text = format!(r#"{{"recursors": [{recursors}], "dns_config": {{"recursor_timeout": "2s"}}}}"#);
@@ -188,9 +188,9 @@ fn recursors_are_asked_for_foreign_names_alone_and_a_reload_changes_them() {
     let asked = |reply: Option<Vec<u8>>| reply.map(|reply| (reply[3] & 0x8f, reply[2] & 4)).expect("an answer");
     assert_eq!(asked(ask_udp(&agent, &foreign)), (5, 0), "refused, and recursion is not offered");
     with(&format!("\"{}:5353\"", site.address(9)));
-    assert!(agent.call("PUT", "/v1/agent/reload", None, PATIENCE).is_ok_and(|answer| answer.status == 200), "{}", agent.said());
+    assert!(agent.call("PUT", "/v1/agent/reload", None, TIMEOUT).is_ok_and(|answer| answer.status == 200), "{}", agent.said());
     let socket = UdpSocket::bind((agent.address.as_str(), 0)).expect("a port");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     socket.send_to(&foreign, (agent.address.as_str(), 8600)).expect("sent");
     let mut query = [0; 512];
     let (length, from) = upstream.recv_from(&mut query).expect("the question is passed on");
@@ -214,7 +214,7 @@ fn silent_recursors_do_not_delay_names_of_ours() {
     let recursor = format!("-recursor={}", silent.local_addr().expect("bound"));
     let agent = serving(&site, &[&recursor, "-hcl=dns_config { recursor_timeout = \"5m\" }"]);
     let query = r#"{"Name":"find","Service":{"Service":"web"}}"#;
-    assert!(agent.call("POST", "/v1/query", Some(query), PATIENCE).is_ok_and(|answer| answer.status == 200), "{}", agent.said());
+    assert!(agent.call("POST", "/v1/query", Some(query), TIMEOUT).is_ok_and(|answer| answer.status == 200), "{}", agent.said());
     let crowd = UdpSocket::bind((agent.address.as_str(), 0)).expect("a port");
     // More than may wait at the same time.
     let crowded = || {
@@ -242,7 +242,7 @@ fn a_client_agent_answers_what_it_knew_last_while_servers_are_away() {
     for _ in 0..20 {
         assert!(known(&web), "{}", client.said());
     }
-    assert!(start.elapsed() < PATIENCE, "known answers are at hand: {:?}", start.elapsed());
+    assert!(start.elapsed() < TIMEOUT, "known answers are at hand: {:?}", start.elapsed());
     for _ in 0..5 {
         assert!(known(&node), "{}", client.said());
     }

@@ -15,7 +15,7 @@ use std::thread;
 use std::time::Duration;
 
 /// How long an engine may take to start, and to stop its containers.
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Where the hosts' DNS server answers.
 const RESOLVER: &str = "10.78.0.254";
@@ -141,7 +141,7 @@ impl Engine {
         let start = std::time::Instant::now();
         while ran(&mut self.docker(&["version"])).is_err() {
             let failed = log().lines().rev().find(|line| line.starts_with("failed to start daemon")).map(str::to_owned);
-            if failed.is_some() || start.elapsed() > PATIENCE {
+            if failed.is_some() || start.elapsed() > TIMEOUT {
                 return Err(failed.unwrap_or_else(|| format!("the engine does not start: {}", log())));
             }
             thread::sleep(Duration::from_millis(50));
@@ -185,7 +185,7 @@ impl Engine {
             let _ = kill_process(id, Signal::TERM);
         }
         if !thread::panicking() {
-            eventually("the engine ends", PATIENCE, || process.try_wait().is_ok_and(|end| end.is_some()), String::new);
+            eventually("the engine ends", TIMEOUT, || process.try_wait().is_ok_and(|end| end.is_some()), String::new);
         }
     }
 }

@@ -5,7 +5,7 @@ use super::{Agent, LONG, Site, eventually, text};
 use std::thread;
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn server(site: &Site) -> Agent {
     let agent = site.agent(1, &["-server", "-bootstrap-expect=1"]).started();
@@ -15,7 +15,7 @@ fn server(site: &Site) -> Agent {
 }
 
 fn put(agent: &Agent, path: &str, body: &str) -> String {
-    let answer = agent.call("PUT", path, Some(body), PATIENCE).expect("an answer");
+    let answer = agent.call("PUT", path, Some(body), TIMEOUT).expect("an answer");
     text(&answer.body).trim().to_owned()
 }
 
@@ -45,7 +45,7 @@ fn one_of_those_who_are_woken_gets_the_lock_at_once() {
         let held = agent.json(&format!("/v1/kv/{key}")).expect("the key")[0]["ModifyIndex"].as_u64().expect("a number");
         let wait = |in_transaction: bool| {
             let mine = session(&agent, "1ms");
-            let woken = agent.call("GET", &format!("/v1/kv/{key}?index={held}&wait=15s"), None, PATIENCE).expect("an answer");
+            let woken = agent.call("GET", &format!("/v1/kv/{key}?index={held}&wait=15s"), None, TIMEOUT).expect("an answer");
             assert!(!text(&woken.body).contains(&holder), "woken by the end of the holder's session");
             take(&agent, &key, &mine, in_transaction)
         };

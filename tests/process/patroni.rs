@@ -43,7 +43,7 @@ const PROMOTION: Duration = Duration::from_secs(8);
 const LEADER: &str = "/v1/kv/service/cluster/leader";
 
 /// What bootstrapping, copying and rewinding may take.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Where PostgreSQL's programs are, or `None` if the test is skipped.
 fn installed() -> Option<PathBuf> {
@@ -238,7 +238,7 @@ impl Pair {
     /// Kills the primary; how the other one took over.
     fn fail_over(&self, primary: usize) -> TakeOver {
         let other = 1 - primary;
-        eventually("the standby follows", PATIENCE, || self.follows(primary), || self.said());
+        eventually("the standby follows", TIMEOUT, || self.follows(primary), || self.said());
         self.at(primary).kill();
         let killed = Instant::now();
         eventually("the standby takes over", TTL + PROMOTION + LONG, || self.watched[other].is_primary(), || self.said());
@@ -285,12 +285,12 @@ fn patroni_replaces_a_killed_primary_within_its_ttl_and_never_has_two() {
     let all = thread::scope(|scope| {
         let _over = Over(&pair.over);
         pair.at(0).start();
-        eventually("the first is primary", PATIENCE, || pair.watched[0].is_primary(), || pair.said() + &agent.said());
+        eventually("the first is primary", TIMEOUT, || pair.watched[0].is_primary(), || pair.said() + &agent.said());
         pair.at(1).start();
         scope.spawn(|| pair.look());
         scope.spawn(|| pair.record.keep(&agent.http, &pair.over));
         let all: Vec<TakeOver> = (0..kills).map(|kill| pair.fail_over(kill % 2)).collect();
-        eventually("the last one killed follows", PATIENCE, || pair.follows(kills % 2), || pair.said());
+        eventually("the last one killed follows", TIMEOUT, || pair.follows(kills % 2), || pair.said());
         all
     });
     println!("after a kill: {all:?}; {} looks", pair.looks.load(Ordering::SeqCst));

@@ -120,10 +120,10 @@ fn waiting_and_locking_below_the_runtime_is_caught() {
 
 #[test]
 fn a_long_file_and_a_long_function_are_caught() {
-    let long = format!("fn long() {{\n{}}}\n", "    f();\n".repeat(sizes::LONGEST_FUNCTION - 1));
+    let long = format!("fn long() {{\n{}}}\n", "    f();\n".repeat(sizes::MAX_FUNCTION_LINES - 1));
     assert_caught(sizes::breaches, "src/model/a.rs", &long, "`long` has 71 lines");
     assert_caught(sizes::breaches, "src/model/a.rs", &format!("impl A {{ {long} }}"), "`long` has 71 lines");
-    let right = format!("fn right() {{\n{}}}\n", "    f();\n".repeat(sizes::LONGEST_FUNCTION - 2));
+    let right = format!("fn right() {{\n{}}}\n", "    f();\n".repeat(sizes::MAX_FUNCTION_LINES - 2));
     assert_clean(sizes::breaches, "src/model/a.rs", &right);
     assert_caught(sizes::breaches, "src/model/a.rs", &"// line\n".repeat(501), "501 lines");
     assert_clean(sizes::breaches, "src/model/a.rs", &"// line\n".repeat(500));

@@ -6,16 +6,16 @@ use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 
 /// Lines of a file.
-pub const LONGEST_FILE: usize = 500;
+pub const MAX_FILE_LINES: usize = 500;
 /// Lines of a function, from its signature to its closing brace.
-pub const LONGEST_FUNCTION: usize = 70;
+pub const MAX_FUNCTION_LINES: usize = 70;
 
 /// Files and functions over the bounds.
 pub fn breaches(source: &Source) -> Vec<Breach> {
     let mut functions = Functions { source, found: Vec::new() };
     functions.visit_file(&source.tree);
-    if source.lines > LONGEST_FILE {
-        let what = format!("{} lines, more than {LONGEST_FILE}", source.lines);
+    if source.lines > MAX_FILE_LINES {
+        let what = format!("{} lines, more than {MAX_FILE_LINES}", source.lines);
         functions.found.push(Breach::at(source, source.lines, what));
     }
     functions.found
@@ -30,8 +30,8 @@ impl Functions<'_> {
     fn measure(&mut self, signature: &syn::Signature, block: &syn::Block) {
         let (start, end) = (signature.span().start().line, block.span().end().line);
         let lines = end - start + 1;
-        if lines > LONGEST_FUNCTION {
-            let what = format!("`{}` has {lines} lines, more than {LONGEST_FUNCTION}", signature.ident);
+        if lines > MAX_FUNCTION_LINES {
+            let what = format!("`{}` has {lines} lines, more than {MAX_FUNCTION_LINES}", signature.ident);
             self.found.push(Breach::at(self.source, start, what));
         }
     }

@@ -30,9 +30,9 @@ pub fn label(operation: &Operation) -> String {
 
 /// A text from a history, safe to show in a terminal and not endless.
 pub fn printable(text: &str) -> String {
-    const LONGEST: usize = 200;
-    let shown: String = text.chars().take(LONGEST).map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect();
-    if text.chars().nth(LONGEST).is_some() { shown + "..." } else { shown }
+    const MAX_LEN: usize = 200;
+    let shown: String = text.chars().take(MAX_LEN).map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect();
+    if text.chars().nth(MAX_LEN).is_some() { shown + "..." } else { shown }
 }
 
 fn entry(found: Option<&Found>) -> String {

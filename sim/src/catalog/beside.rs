@@ -17,9 +17,9 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// How long a service waits for its agent's answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest request an endpoint reads.
-const LONGEST: usize = 4_096;
+const MAX_REQUEST_BYTES: usize = 4_096;
 
 /// Everything beside the agent of `who`, until its machine dies.
 pub async fn beside(who: Who, plan: Arc<CatalogPlan>, book: Book) {
@@ -52,7 +52,7 @@ async fn answer(mut stream: tcp::Stream, number: usize, book: Book) {
         let Some(end) = end else {
             let mut more = [0; 512];
             match stream.read(&mut more).await {
-                Ok(1..) if read.len() > LONGEST => return,
+                Ok(1..) if read.len() > MAX_REQUEST_BYTES => return,
                 Ok(n @ 1..) => read.extend_from_slice(&more[..n]),
                 Ok(0) | Err(_) => return,
             }
@@ -87,8 +87,8 @@ async fn speak(who: Who, number: usize, ttl: Duration, plan: Arc<CatalogPlan>, b
             return;
         }
         if !plan.silences[number].iter().any(|silence| covers(silence, passed)) {
-            let written = book.heartbeat(number, CheckStatus::Passing, now() + PATIENCE.as_nanos() as u64);
-            let told = match connection.ask(Method::PUT, &path, Bytes::new(), PATIENCE).await {
+            let written = book.heartbeat(number, CheckStatus::Passing, now() + TIMEOUT.as_nanos() as u64);
+            let told = match connection.ask(Method::PUT, &path, Bytes::new(), TIMEOUT).await {
                 Ok(reply) if reply.status == 200 => Told::Done,
                 Ok(_) | Err(NoReply::NotSent) => Told::Refused,
                 Err(NoReply::Unknown) => Told::Unknown,

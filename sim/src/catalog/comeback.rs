@@ -28,7 +28,7 @@ use std::time::Duration;
 /// How often the case is brought about in a run.
 const ROUNDS: usize = 3;
 /// How long anything is waited for.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the new leader is watched: longer than it waits with a death it knows of.
 const WATCHED: Duration = Duration::from_secs(12);
 /// How long the pool has to heal between rounds.
@@ -42,16 +42,16 @@ pub async fn comeback() -> Findings {
     // From when to when, and whose death is real.
     let mut watched: Vec<(u64, u64, Who)> = Vec::new();
     for _ in 0..ROUNDS {
-        if !until(PATIENCE, || everyone_alive(&cluster, &plan)).await {
+        if !until(TIMEOUT, || everyone_alive(&cluster, &plan)).await {
             break;
         }
         let Some(leader) = cluster.leader() else { break };
         let others: Vec<Who> = plan.servers.iter().copied().filter(|who| *who != leader).collect();
         let [lost, third] = others[..] else { break };
         cut(lost, &plan.agents());
-        let alone = until(PATIENCE, || sees_nobody(&cluster, &plan, lost)).await;
+        let alone = until(TIMEOUT, || sees_nobody(&cluster, &plan, lost)).await;
         mend(lost, &[leader]);
-        let level = alone && until(PATIENCE, || caught_up(&cluster, leader, lost)).await;
+        let level = alone && until(TIMEOUT, || caught_up(&cluster, leader, lost)).await;
         let from = now();
         cluster.nodes.crash(leader, Crash::Process);
         mend(lost, &[third]);

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long an answer is waited for: a registration waits for a leader for 7 s.
-const PATIENCE: Duration = Duration::from_secs(12);
+const TIMEOUT: Duration = Duration::from_secs(12);
 /// Pause before an order is given again.
 const AGAIN: Duration = Duration::from_millis(500);
 /// How long after the end of work an order is still tried.
@@ -40,7 +40,7 @@ pub async fn deploy(number: usize, plan: Arc<CatalogPlan>, book: Book) {
             if book.passed() > plan.until + OVERTIME {
                 return;
             }
-            if let Ok(reply) = connection.ask(Method::PUT, &path, body.clone(), PATIENCE).await {
+            if let Ok(reply) = connection.ask(Method::PUT, &path, body.clone(), TIMEOUT).await {
                 match reply.status {
                     200 => break,
                     // An attempt that was not answered had its effect.
@@ -103,7 +103,7 @@ pub async fn meddle(plan: Arc<CatalogPlan>, book: Book) {
             Meddling::External(which, passes) => ("/v1/catalog/register", external(which, passes)),
             Meddling::Gone(which) => ("/v1/catalog/deregister", json!({"Node": external_name(which)})),
         };
-        if let Ok(reply) = connection.ask(Method::PUT, path, body.to_string().into(), PATIENCE).await
+        if let Ok(reply) = connection.ask(Method::PUT, path, body.to_string().into(), TIMEOUT).await
             && (400..500).contains(&reply.status)
         {
             book.malformed(format!("{path} {body} was refused: {} {}", reply.status, reply.body.escape_ascii()));

@@ -115,4 +115,4 @@ fn counts(seen: &Seen, leaders: usize) -> BTreeMap<&'static str, u64> {
 }
 
 /// How long the catalog may take to agree with the agents before the run gives up.
-const PATIENCE: Duration = Duration::from_secs(150);
+const TIMEOUT: Duration = Duration::from_secs(150);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long an answer is waited for: as resolvers do.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 const NOERROR: u8 = 0;
 const SERVFAIL: u8 = 2;
 const NXDOMAIN: u8 = 3;
@@ -33,7 +33,7 @@ pub async fn resolve(number: u32, asked: Who, plan: Arc<CatalogPlan>, book: Book
 async fn look(asked: Who, service: &str, over: Over, draws: &mut Draws, book: &Book) {
     let name = format!("{service}.service.consul");
     let invoked = now();
-    let found = match ask(SocketAddr::new(asked.ip(), DNS), &name, over, draws, PATIENCE).await {
+    let found = match ask(SocketAddr::new(asked.ip(), DNS), &name, over, draws, TIMEOUT).await {
         Ok(Some(named)) => targets(&named),
         Ok(None) => return,
         Err(says) => Err(says),

@@ -1,6 +1,6 @@
 //! Comparing the catalog with what the agents have registered.
 
-use super::PATIENCE;
+use super::TIMEOUT;
 use super::book::{Book, now};
 use super::plan::CatalogPlan;
 use crate::cluster::{Agent, Cluster};
@@ -29,7 +29,7 @@ pub async fn settle(cluster: &Cluster<WholeAgent>, plan: &CatalogPlan, book: &Bo
     loop {
         let differences = differences(cluster, &plan.base);
         let at = now();
-        if differences.is_empty() || at > from + PATIENCE.as_nanos() as u64 {
+        if differences.is_empty() || at > from + TIMEOUT.as_nanos() as u64 {
             let agreed = differences.is_empty().then_some(at);
             return Union { from, agreed, differences, forgotten: forgotten(cluster, plan, book) };
         }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long an answer is waited for beyond the wait that was asked for: without a leader the answer takes 7 s.
-const PATIENCE: Duration = Duration::from_secs(9);
+const TIMEOUT: Duration = Duration::from_secs(9);
 /// Pause after a bad answer.
 const AGAIN: Duration = Duration::from_millis(400);
 
@@ -41,7 +41,7 @@ async fn look(number: u32, watcher: &Watcher, connection: &mut Connection, book:
     let wait = watcher.wait.filter(|_| after > 0).unwrap_or_default();
     let path = path(watcher, after, wait);
     let invoked = now();
-    let reply = connection.ask(Method::GET, &path, Bytes::new(), PATIENCE + wait + wait / 16).await.ok()?;
+    let reply = connection.ask(Method::GET, &path, Bytes::new(), TIMEOUT + wait + wait / 16).await.ok()?;
     match read(&reply, &watcher.subject) {
         // It says that it is not the catalog's at its index. The scenario `outage` judges such answers.
         Ok(Some((index, _))) if watcher.staleness != Staleness::Fresh && reply.headers.contains_key("x-muster-own-checks") => Some(index),

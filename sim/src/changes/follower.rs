@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long the head of an answer is waited for: a read waits for a leader for 7 s.
-const PATIENCE: Duration = Duration::from_secs(9);
+const TIMEOUT: Duration = Duration::from_secs(9);
 /// A stream that says nothing for longer has lost its agent, for one that is there shows it every 15 s. Nobody tells a
 /// follower that an agent's machine lost power: it sends nothing that could be refused.
 const SILENCE: Duration = Duration::from_secs(20);
@@ -93,7 +93,7 @@ impl Follower {
             None => {}
         }
         let invoked = now();
-        let Ok(feed) = Connection::follow(asked, &path, &headers, PATIENCE.min(self.left())).await else { return };
+        let Ok(feed) = Connection::follow(asked, &path, &headers, TIMEOUT.min(self.left())).await else { return };
         let told = feed.headers.get("x-consul-index").and_then(|text| text.to_str().ok()?.parse().ok());
         self.note_answer(named, mode, invoked, feed.status);
         let from = match (feed.status, named.or(told)) {
@@ -171,7 +171,7 @@ impl Follower {
     async fn read_anew(&mut self, resume: Index) {
         let mut connection = Connection::new(self.agent());
         let path = format!("/v1/kv/{}?recurse", self.prefix);
-        let Ok(reply) = connection.ask(Method::GET, &path, Bytes::new(), PATIENCE.min(self.left())).await else { return };
+        let Ok(reply) = connection.ask(Method::GET, &path, Bytes::new(), TIMEOUT.min(self.left())).await else { return };
         let rows = match reply.status {
             200 => sse::rows(&reply.body),
             404 => Ok(Default::default()),

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long an archive, or the end of a restore, is waited for.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The first keeper's number among the clients: no writer has it.
 const CLIENT: u32 = 0;
 /// Bytes of a state read at once.
@@ -51,7 +51,7 @@ pub async fn keep(mut schedule: Schedule, keys: Vec<Arc<str>>, book: Book, recor
 impl Keeper {
     async fn save(&mut self, path: &str, freshness: Freshness) {
         let invoked = now();
-        let Ok(reply) = Connection::new(self.agent).ask(Method::GET, path, Bytes::new(), PATIENCE).await else { return };
+        let Ok(reply) = Connection::new(self.agent).ask(Method::GET, path, Bytes::new(), TIMEOUT).await else { return };
         match reply.status {
             200 => {}
             500 => return,
@@ -116,7 +116,7 @@ impl Keeper {
     }
 
     async fn send(&mut self, file: Bytes) -> Fate {
-        let answered = Connection::new(self.agent).ask(Method::PUT, "/v1/snapshot", file, PATIENCE).await;
+        let answered = Connection::new(self.agent).ask(Method::PUT, "/v1/snapshot", file, TIMEOUT).await;
         match answered.as_ref().map(|reply| reply.status) {
             Ok(200) => Fate::Done,
             Ok(400..500) | Err(Silence::NotSent) => Fate::Refused,

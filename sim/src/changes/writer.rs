@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long an answer is waited for: a write waits for a leader for 7 s.
-const PATIENCE: Duration = Duration::from_secs(9);
+const TIMEOUT: Duration = Duration::from_secs(9);
 
 struct Writer {
     draws: Draws,
@@ -35,7 +35,7 @@ struct Writer {
 /// The life of a writer.
 pub async fn write(mut schedule: Schedule, keys: Vec<Arc<str>>, book: Book, recorder: Recorder) {
     let connection = Connection::new(schedule.plan.servers[0]);
-    let asking = Asking { client: schedule.program().number, connection, recorder, patience: PATIENCE };
+    let asking = Asking { client: schedule.program().number, connection, recorder, patience: TIMEOUT };
     let mut writer = Writer { draws: schedule.draws(), keys, book, asking, versions: BTreeMap::new(), written: 0 };
     while let Some((step, draws)) = schedule.next().await {
         writer.draws = draws;
@@ -97,7 +97,7 @@ impl Writer {
             Action::Get { .. } | Action::DeleteCas { .. } | Action::Transaction(_) => None,
         });
         let (invoked, operations) = (now(), operations.collect());
-        let came = txn::ask(&mut self.asking.connection, operations, PATIENCE).await;
+        let came = txn::ask(&mut self.asking.connection, operations, TIMEOUT).await;
         for (key, action) in actions {
             let refused = Outcome::Wrote { at: now(), took: false };
             let outcome = match &came {
@@ -114,7 +114,7 @@ impl Writer {
 
     async fn look(&mut self, keys: Vec<Arc<str>>) {
         let (invoked, operations) = (now(), keys.iter().map(|key| txn::show(key)).collect());
-        let came = txn::ask(&mut self.asking.connection, operations, PATIENCE).await;
+        let came = txn::ask(&mut self.asking.connection, operations, TIMEOUT).await;
         if let Came::Done(rows) = &came {
             let row = |(key, found): &(String, Option<Found>)| (key.clone(), found.as_ref().map(|f| (f.value.to_string(), f.modify)));
             self.book.looked(Looked { invoked, returned: now(), rows: rows.iter().map(row).collect() });
@@ -140,7 +140,7 @@ impl Writer {
     async fn clear(&mut self) {
         let invoked = now();
         let path = format!("/v1/kv/{PREFIX}?recurse");
-        let replied = self.asking.connection.ask(Method::DELETE, &path, Bytes::new(), PATIENCE).await;
+        let replied = self.asking.connection.ask(Method::DELETE, &path, Bytes::new(), TIMEOUT).await;
         let done = replied.is_ok_and(|reply| reply.status == 200);
         for key in self.keys.clone() {
             let outcome = if done { Outcome::Wrote { at: now(), took: true } } else { Outcome::Unknown };
@@ -151,7 +151,7 @@ impl Writer {
     /// Writes a key that no account is kept of.
     async fn unrecorded(&mut self, to: String) {
         let (value, path) = (self.next_value(), format!("/v1/kv/{to}"));
-        drop(self.asking.connection.ask(Method::PUT, &path, Bytes::copy_from_slice(value.as_bytes()), PATIENCE).await);
+        drop(self.asking.connection.ask(Method::PUT, &path, Bytes::copy_from_slice(value.as_bytes()), TIMEOUT).await);
     }
 
     fn record(&self, invoked: Nanos, key: Arc<str>, action: Action, outcome: Outcome) {

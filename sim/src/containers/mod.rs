@@ -29,7 +29,7 @@ const CONTAINERS: u64 = 8;
 /// How long things happen.
 const STORM: Duration = Duration::from_secs(90);
 /// How long after that it may take: an answer that never comes is waited for 30 s, and a comparison is due every 60 s.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// What is registered: by ID the fingerprint of the registration, and how the check stands that says what Docker says.
 type Registrations = BTreeMap<String, (String, Option<String>)>;
@@ -67,7 +67,7 @@ pub async fn containers() -> Findings {
         if expected.is_some() && registered == expected {
             break;
         }
-        if now() > began + PATIENCE.as_nanos() as u64 {
+        if now() > began + TIMEOUT.as_nanos() as u64 {
             let says = format!("registered are {registered:?}, and what runs is {expected:?}");
             violations.push(Violation { id: "D1-what-runs", says, at: now() });
             break;

@@ -17,7 +17,7 @@ use std::time::Duration;
 const SERVER: Who = Who(1);
 const FOLDER: &str = "data/raft/wal";
 /// How long anything is waited for.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a server has to start, if it does: its supervisor tries every second.
 const STARTS_WITHIN: Duration = Duration::from_secs(5);
 /// Keys written.
@@ -36,10 +36,10 @@ pub async fn rotten_log() -> Findings {
 async fn harm_log(id: &'static str, harm: fn(&mut world::Host, &mut Draws) -> (&'static str, u64)) -> Findings {
     let mut draws = Draws::new(world::with(|w| w.seed), "cut-log", 0);
     let cluster = Cluster::<WholeAgent>::start(&plan(1));
-    until(PATIENCE, || cluster.leader().is_some()).await;
+    until(TIMEOUT, || cluster.leader().is_some()).await;
     let mut acknowledged = 0;
     for key in 0..KEYS {
-        let answer = ask(&cluster, SERVER, Method::PUT, &format!("/v1/kv/{key}"), vec![b'x'; 300].into(), PATIENCE).await;
+        let answer = ask(&cluster, SERVER, Method::PUT, &format!("/v1/kv/{key}"), vec![b'x'; 300].into(), TIMEOUT).await;
         acknowledged += u64::from(answer.is_some_and(|answer| answer.status == 200));
     }
     cluster.nodes.crash(SERVER, *draws.pick(&[Crash::Process, Crash::Power]));

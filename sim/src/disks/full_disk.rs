@@ -23,7 +23,7 @@ const KEYS: u64 = 3;
 /// Writes that have to be acknowledged.
 const WRITES: u64 = 220;
 /// How long a user waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long writes may be refused at a stretch, with a crash in it.
 const COMES_BACK_WITHIN: Duration = Duration::from_secs(45);
 
@@ -66,7 +66,7 @@ pub async fn full_disk() -> Findings {
         written.tried += 1;
         let mut value = written.tried.to_be_bytes().to_vec();
         value.resize(VALUE, b'x');
-        match ask(&cluster, to, Method::PUT, &format!("/v1/kv/{key}"), value.into(), PATIENCE).await {
+        match ask(&cluster, to, Method::PUT, &format!("/v1/kv/{key}"), value.into(), TIMEOUT).await {
             Some(answer) if answer.status == 200 => {
                 written.acknowledged = written.tried;
                 acknowledged += 1;
@@ -89,7 +89,7 @@ pub async fn full_disk() -> Findings {
 async fn lost(cluster: &Cluster<WholeAgent>, key: u64, written: Written) -> Option<Violation> {
     let end = now() + COMES_BACK_WITHIN.as_nanos() as u64;
     while now() < end {
-        let answer = ask(cluster, Who(1), Method::GET, &format!("/v1/kv/{key}?raw"), Bytes::new(), PATIENCE).await;
+        let answer = ask(cluster, Who(1), Method::GET, &format!("/v1/kv/{key}?raw"), Bytes::new(), TIMEOUT).await;
         let Some(answer) = answer.filter(|answer| matches!(answer.status, 200 | 404)) else {
             KernelWait::after(Duration::from_millis(500)).await;
             continue;

@@ -22,7 +22,7 @@ const FOLDER: &str = "data/raft/snapshots";
 /// How often the case is brought about in a run.
 const ROUNDS: u64 = 4;
 /// How long anything is waited for.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Entries that only the old leader has: more than the others write without it.
 const LOST: u64 = 90;
 /// Entries the others write: enough for a snapshot.
@@ -39,7 +39,7 @@ pub async fn replaced_log() -> Findings {
     let cluster = Cluster::<WholeAgent>::start(&plan);
     let (mut violations, mut installed) = (Vec::new(), 0);
     for round in 0..ROUNDS {
-        if !until(PATIENCE, || cluster.leader().is_some() && cluster.agents().len() == 3).await {
+        if !until(TIMEOUT, || cluster.leader().is_some() && cluster.agents().len() == 3).await {
             break;
         }
         KernelWait::after(Duration::from_secs(2)).await;
@@ -47,15 +47,15 @@ pub async fn replaced_log() -> Findings {
         let cut_off = cluster.faults.strike(&Fault::Isolate(Aim::At(old)), None);
         write_in_vain(&cluster, old, round).await;
         let others = || cluster.leader().filter(|leader| *leader != old);
-        until(PATIENCE, || others().is_some()).await;
+        until(TIMEOUT, || others().is_some()).await;
         let Some(new) = others() else { break };
         for key in 0..KEPT {
-            ask(&cluster, new, Method::PUT, &format!("/v1/kv/kept-{round}-{key}"), "x".into(), PATIENCE).await;
+            ask(&cluster, new, Method::PUT, &format!("/v1/kv/kept-{round}-{key}"), "x".into(), TIMEOUT).await;
         }
         KernelWait::after(SNAPSHOT_WITHIN).await;
         let before = snapshots(old);
         cluster.faults.heal(cut_off);
-        let end = now() + PATIENCE.as_nanos() as u64;
+        let end = now() + TIMEOUT.as_nanos() as u64;
         while snapshots(old) == before && now() < end {
             KernelWait::after(BETWEEN_LOOKS).await;
         }
@@ -64,8 +64,8 @@ pub async fn replaced_log() -> Findings {
         cluster.nodes.crash(old, Crash::Power);
         cluster.nodes.restart(old);
         let applied = |who| Some(cluster.agent(who)?.standing()?.applied);
-        if !until(PATIENCE, || applied(old).is_some() && applied(old) == applied(new)).await {
-            let says = format!("{old} lost power while it took over a snapshot, and did not come back within {PATIENCE:?}");
+        if !until(TIMEOUT, || applied(old).is_some() && applied(old) == applied(new)).await {
+            let says = format!("{old} lost power while it took over a snapshot, and did not come back within {TIMEOUT:?}");
             violations.push(Violation { id: "F3-starts-again", says, at: now() });
             break;
         }

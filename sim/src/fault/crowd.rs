@@ -13,7 +13,7 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest value that a key may have.
 const HUGE: usize = 512 * 1024;
 
@@ -70,7 +70,7 @@ impl Crowd {
 pub(super) async fn member(crowd: Crowd, number: u32, agent: Who) {
     let (mut draws, mut index) = (Draws::new(0, "crowd", number.into()), "0".to_owned());
     let ask =
-        |method, path: String, body: String| async move { Connection::new(agent).ask(method, &path, body.into(), PATIENCE).await.ok() };
+        |method, path: String, body: String| async move { Connection::new(agent).ask(method, &path, body.into(), TIMEOUT).await.ok() };
     loop {
         match crowd {
             Crowd::Watchers if number > 0 => {
@@ -87,7 +87,7 @@ pub(super) async fn member(crowd: Crowd, number: u32, agent: Who) {
             }
             Crowd::Sessions => drop(ask(Method::PUT, "/v1/session/create".to_owned(), json!({"TTL": "1s"}).to_string()).await),
             Crowd::Reconnects => drop(ask(Method::GET, "/v1/status/leader".to_owned(), String::new()).await),
-            Crowd::Dns => drop(dns::ask(agent.addr(DNS), "consul.service.consul", Over::Udp, &mut draws, PATIENCE).await),
+            Crowd::Dns => drop(dns::ask(agent.addr(DNS), "consul.service.consul", Over::Udp, &mut draws, TIMEOUT).await),
             Crowd::HugeValues => {
                 let (path, mark) = (format!("/v1/kv/crowd/{number}"), Sim::random().to_string());
                 ask(Method::PUT, path.clone(), "x".repeat(HUGE - mark.len()) + &mark).await;

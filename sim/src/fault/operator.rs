@@ -10,7 +10,7 @@ use serde_json::json;
 use std::time::Duration;
 
 /// Short, so that an operator does not get through long after the faults are over.
-const PATIENCE: Duration = Duration::from_millis(900);
+const TIMEOUT: Duration = Duration::from_millis(900);
 
 /// Sends the request of `fault`, if it is an operator's. `who` is whom it strikes.
 pub(super) fn act(fault: &Fault, who: Who) {
@@ -31,5 +31,5 @@ pub(super) fn act(fault: &Fault, who: Who) {
         }
         _ => return,
     };
-    drop(JoinHandle::spawn(async move { drop(Connection::new(via).ask(method, &path, body.into(), PATIENCE).await) }));
+    drop(JoinHandle::spawn(async move { drop(Connection::new(via).ask(method, &path, body.into(), TIMEOUT).await) }));
 }

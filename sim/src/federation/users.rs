@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// It is near to all agents.
 pub(super) const USER: Who = Who(101);
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Stores a query in dc1 for a service that only the others have.
 pub(super) async fn prepare() -> Result<(), String> {
@@ -68,7 +68,7 @@ struct WanUser<'a> {
 impl WanUser<'_> {
     async fn call(&mut self, op: WanOp, to: u8, method: Method, path: &str, body: Value) -> Value {
         let (invoked, body) = (now(), if body.is_null() { String::new() } else { body.to_string() });
-        let reply = self.connection.ask(method, path, body.into(), PATIENCE).await.ok();
+        let reply = self.connection.ask(method, path, body.into(), TIMEOUT).await.ok();
         let index = reply.as_ref().and_then(|reply| reply.headers.get("x-consul-index")?.to_str().ok()?.parse().ok()).unwrap_or(self.index);
         let (status, body) = reply.map(|reply| (reply.status, String::from_utf8_lossy(&reply.body).into_owned())).unwrap_or_default();
         let parsed = serde_json::from_str(&body).unwrap_or_default();

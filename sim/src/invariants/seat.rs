@@ -49,7 +49,7 @@ pub struct Seat {
 }
 
 /// A larger catalog is there to be measured: to judge its rows after each entry would take most of the time.
-const MOST_INSTANCES: usize = 500;
+const MAX_INSTANCES: usize = 500;
 
 /// Every so many entries the whole state is digested. The same ones on every server, so that digests meet.
 const DIGEST_EVERY: Index = 8;
@@ -72,7 +72,7 @@ impl Seat {
 
     fn judge_rows(&self, index: Index, command: &Command, state: &State) {
         let agent = match command {
-            _ if state.services().len() > MOST_INSTANCES => return,
+            _ if state.services().len() > MAX_INSTANCES => return,
             Command::Kv(KvCommand::Put { .. } | KvCommand::Delete { .. }) => return,
             Command::Ordered { order, command: CatalogCommand::Register { node, .. } } => Some((order.node, node.name.as_str())),
             Command::Ordered {

@@ -24,7 +24,7 @@ const STARTS: Duration = Duration::from_secs(8);
 const CUT: Duration = Duration::from_secs(12);
 /// How long after that the cluster may take: a join is tried every second, a dead way is noticed and forgiven, a new
 /// server proves itself for 10 s.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts three to five servers, of which at least one expects three, while one or two of them are cut off from the
 /// rest.
@@ -54,7 +54,7 @@ pub async fn founding() -> Findings {
     }
     KernelWait::after(CUT.saturating_sub(passed())).await;
     apart.iter().for_each(|one| mend(*one, &rest));
-    let formed = until(PATIENCE, || is_one_cluster(&cluster, &servers)).await;
+    let formed = until(TIMEOUT, || is_one_cluster(&cluster, &servers)).await;
     let record = world::with(|w| w.seen.take());
     let mut violations = judge(&record, &Default::default()).violations;
     if !formed {

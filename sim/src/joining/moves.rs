@@ -23,7 +23,7 @@ const NEW_SERVER: Who = Who(4);
 const NEW_CLIENT: Who = Who(12);
 const TWIN: Who = Who(13);
 const STRANGER: Who = Who(14);
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 const WATCHED: Duration = Duration::from_secs(5);
 
 /// Moves and copies disks, and lets an agent join the wrong datacenter.
@@ -49,7 +49,7 @@ async fn play() -> Result<u64, String> {
         settle(&cluster, &places).await?;
     }
     // A server that does not know the original cannot tell a copy from a node that was renamed.
-    if !until(PATIENCE, || cluster.agents().values().all(|agent| places.values().all(|place| agent.view().contains_key(place)))).await {
+    if !until(TIMEOUT, || cluster.agents().values().all(|agent| places.values().all(|place| agent.view().contains_key(place)))).await {
         return Err("an agent has not heard of a move".to_owned());
     }
     start_with_disk_of(&cluster, NEW_CLIENT, TWIN);
@@ -81,7 +81,7 @@ fn listed(cluster: &Cluster<WholeAgent>) -> Option<BTreeMap<String, String>> {
 
 async fn settle(cluster: &Cluster<WholeAgent>, places: &BTreeMap<Who, Who>) -> Result<(), String> {
     let servers = SERVERS.map(|name| places[&name]);
-    match until(PATIENCE, || is_one_cluster(cluster, &servers) && listed(cluster) == Some(wanted(places))).await {
+    match until(TIMEOUT, || is_one_cluster(cluster, &servers) && listed(cluster) == Some(wanted(places))).await {
         true => Ok(()),
         false => Err(format!("a server has no vote, or the catalog has {:?} in place of {:?}", listed(cluster), wanted(places))),
     }

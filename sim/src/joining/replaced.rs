@@ -27,7 +27,7 @@ const NEW_SERVER: Who = Who(4);
 const NEW_CLIENTS: [Who; 3] = [Who(21), Who(22), Who(23)];
 
 /// How long the whole may take to come together.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// A node whose predecessor is known to be dead serves within this time.
 const SERVES_WITHIN: Duration = Duration::from_secs(10);
 /// How long a member is cut off while its name is claimed: it counts as failed for most of that, but nobody knows that
@@ -49,7 +49,7 @@ pub async fn replaced() -> Findings {
     // Nothing has run yet: the new machines start when their time comes.
     [NEW_SERVER].iter().chain(&NEW_CLIENTS).for_each(|who| cluster.nodes.crash(*who, Crash::Process));
     let mut stage = Stage { cluster, violations: Vec::new() };
-    let up = until(PATIENCE, || is_one_cluster(&stage.cluster, &SERVERS) && CLIENTS.iter().all(|who| stage.serves(*who, *who))).await;
+    let up = until(TIMEOUT, || is_one_cluster(&stage.cluster, &SERVERS) && CLIENTS.iter().all(|who| stage.serves(*who, *who))).await;
     if !up {
         stage.broken("J2-replaced-in-time", "the cluster did not come up".to_owned());
         return Findings { violations: stage.violations, counts: BTreeMap::new() };
@@ -61,7 +61,7 @@ pub async fn replaced() -> Findings {
     let dead = *draws.pick(&SERVERS);
     stage.replace(dead, dead, NEW_SERVER, &mut draws).await;
     let left: Vec<Who> = SERVERS.iter().copied().filter(|who| *who != dead).chain([NEW_SERVER]).collect();
-    if !until(PATIENCE, || is_one_cluster(&stage.cluster, &left)).await {
+    if !until(TIMEOUT, || is_one_cluster(&stage.cluster, &left)).await {
         stage.broken("J2-replaced-in-time", format!("{NEW_SERVER} has not taken the seat of {dead}"));
     }
     Findings { violations: stage.violations, counts: BTreeMap::from([("replaced", 3), ("claimed", 1)]) }
@@ -125,7 +125,7 @@ impl Stage {
         // It goes on claiming for a while.
         KernelWait::after(Duration::from_millis(draws.within(0..10_000))).await;
         self.cluster.nodes.crash(claimant, Crash::Process);
-        if !until(PATIENCE, || self.serves(living, living)).await {
+        if !until(TIMEOUT, || self.serves(living, living)).await {
             self.broken("J3-living-keep-their-names", format!("{living} was cut off for {CUT:?}, and has not got its name back"));
         }
     }

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-const LARGEST_ANSWER: usize = 1 << 20;
+const MAX_ANSWER_BYTES: usize = 1 << 20;
 
 /// Where an agent answers.
 #[derive(Debug, Clone)]
@@ -96,7 +96,7 @@ impl Connection {
         let exchange = async {
             http.ready().await.map_err(NoAnswer::failed)?;
             let (head, body) = http.send_request(request).await.map_err(NoAnswer::unknown)?.into_parts();
-            Ok(Response::from_parts(head, Limited::new(body, LARGEST_ANSWER).collect().await.map_err(NoAnswer::unknown)?.to_bytes()))
+            Ok(Response::from_parts(head, Limited::new(body, MAX_ANSWER_BYTES).collect().await.map_err(NoAnswer::unknown)?.to_bytes()))
         };
         let answer = timeout(patience, exchange).await.map_err(|_| NoAnswer::unknown(format!("no answer within {patience:?}")))??;
         self.open = Some(http);

@@ -106,7 +106,7 @@ pub struct Settings {
 }
 
 /// More operations than these do not fit into memory with their search.
-const MOST_OPERATIONS: usize = 3_000_000;
+const MAX_OPERATIONS: usize = 3_000_000;
 /// After so long without any answer the cluster counts as gone.
 const GONE_AFTER: Duration = Duration::from_secs(30);
 /// How long a cluster that was just started may take to serve.
@@ -270,7 +270,7 @@ impl Run<'_> {
                 biased;
                 _ = &mut interrupted => "interrupted".to_owned(),
                 () = sleep(TICK) => match () {
-                    () if operations > MOST_OPERATIONS => format!("{MOST_OPERATIONS} requests are the most; lower --rate for a longer run"),
+                    () if operations > MAX_OPERATIONS => format!("{MAX_OPERATIONS} requests are the most; lower --rate for a longer run"),
                     () if self.now() - answered_at < GONE_AFTER.as_nanos() as Nanos => continue,
                     () => format!("the cluster has not served for {GONE_AFTER:?} ({})", self.last_failure.borrow()),
                 },

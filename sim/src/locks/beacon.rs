@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long an answer is waited for: a write waits for a leader for 7 s.
-const PATIENCE: Duration = Duration::from_secs(9);
+const TIMEOUT: Duration = Duration::from_secs(9);
 
 struct Beacon {
     key: String,
@@ -84,18 +84,18 @@ impl Beacon {
     async fn write_for_good(&mut self) {
         let path = format!("/v1/kv/{}", self.key);
         let value = if self.draws.chance(500_000) { self.value() } else { "for good".to_owned() };
-        if self.connection.ask(Method::PUT, &path, value.into(), PATIENCE).await.is_ok() {
+        if self.connection.ask(Method::PUT, &path, value.into(), TIMEOUT).await.is_ok() {
             sleep::<Sim>(self.ttl + Duration::from_secs(2)).await;
             let anew = Bytes::from_static(b"anew");
-            drop(self.connection.ask(Method::PUT, &format!("{path}?cas=0"), anew, PATIENCE).await);
+            drop(self.connection.ask(Method::PUT, &format!("{path}?cas=0"), anew, TIMEOUT).await);
         }
-        drop(self.connection.ask(Method::DELETE, &path, Bytes::new(), PATIENCE).await);
+        drop(self.connection.ask(Method::DELETE, &path, Bytes::new(), TIMEOUT).await);
     }
 
     async fn sign(&mut self, query: &str, value: Option<String>) -> Told {
         let invoked = now();
         let (path, body) = (format!("/v1/kv/{}?{query}", self.key), value.clone().unwrap_or_default());
-        let answered = self.connection.ask(Method::PUT, &path, body.into(), PATIENCE).await;
+        let answered = self.connection.ask(Method::PUT, &path, body.into(), TIMEOUT).await;
         let told = match answered.as_ref().map(|reply| (reply.status, reply.body.trim_ascii())) {
             Ok((200, b"true")) => Told::Done,
             Ok((200, b"false")) => Told::Lost,

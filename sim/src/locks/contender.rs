@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 /// How long an answer is waited for: a write waits for a leader for 7 s.
-const PATIENCE: Duration = Duration::from_secs(9);
+const TIMEOUT: Duration = Duration::from_secs(9);
 
 struct Contender {
     number: u32,
@@ -58,7 +58,7 @@ impl Contender {
     }
 
     async fn put(&mut self, path: &str, body: impl Into<Bytes>) -> Result<Reply, Silence> {
-        self.connection.ask(Method::PUT, path, body.into(), PATIENCE).await
+        self.connection.ask(Method::PUT, path, body.into(), TIMEOUT).await
     }
 
     async fn create(&mut self, ttl: Duration, delay: Duration, end: SessionEnd) -> Option<Mine> {
@@ -106,7 +106,7 @@ impl Contender {
 
     /// The token of a lock that the key says is ours.
     async fn token(&mut self, lock: u64, mine: &Mine) -> Option<LockToken> {
-        let reply = self.connection.ask(Method::GET, &format!("/v1/kv/lock/{lock}"), Bytes::new(), PATIENCE).await.ok()?;
+        let reply = self.connection.ask(Method::GET, &format!("/v1/kv/lock/{lock}"), Bytes::new(), TIMEOUT).await.ok()?;
         if reply.status != 200 {
             return None;
         }
@@ -159,7 +159,7 @@ impl Contender {
     async fn verify(&mut self, token: &LockToken) {
         let invoked = now();
         let path = format!("/v1/lock/verify?token={token}");
-        let Ok(reply) = self.connection.ask(Method::GET, &path, Bytes::new(), PATIENCE).await else { return };
+        let Ok(reply) = self.connection.ask(Method::GET, &path, Bytes::new(), TIMEOUT).await else { return };
         let holds = match reply.status {
             200 => true,
             409 => false,

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long an answer is waited for that does not wait for news.
-const PATIENCE: Duration = Duration::from_secs(9);
+const TIMEOUT: Duration = Duration::from_secs(9);
 /// How often a program tries to get its session and its lock, and the pause between: the cluster has to form first.
 const ATTEMPTS: u32 = 80;
 const PAUSE: Duration = Duration::from_millis(500);
@@ -164,7 +164,7 @@ async fn take(agent: &mut Connection, key: &str, session: &str) -> Option<bool> 
 }
 
 async fn ask(agent: &mut Connection, method: Method, path: &str, body: &str) -> Option<Reply> {
-    agent.ask(method, path, body.to_owned().into(), PATIENCE).await.ok().filter(|reply| reply.status == 200)
+    agent.ask(method, path, body.to_owned().into(), TIMEOUT).await.ok().filter(|reply| reply.status == 200)
 }
 
 fn index(reply: &Reply) -> Option<u64> {

@@ -22,7 +22,7 @@ use std::{fmt, io};
 const TTL: Duration = Duration::from_secs(3600);
 const LOCK_DELAY: Duration = Duration::from_secs(60);
 /// How long a contender waits for the lock.
-const PATIENCE: Duration = Duration::from_secs(50);
+const TIMEOUT: Duration = Duration::from_secs(50);
 /// How long a hand-over may take without faults, and while a server restarts.
 const CALM: Duration = Duration::from_secs(5);
 const TROUBLED: Duration = Duration::from_secs(40);
@@ -79,11 +79,11 @@ async fn round(
     let mut holders = Vec::new();
     for _ in 0..limit {
         let holder = nodes.spawn(user, contender(*draws.pick(&plan.clients), prefix, limit)).await.expect(SOUND)?;
-        let held = nodes.spawn(user, async move { holder.acquire(PATIENCE).await.then_some(holder) });
+        let held = nodes.spawn(user, async move { holder.acquire(TIMEOUT).await.then_some(holder) });
         holders.push(held.await.expect(SOUND).ok_or("a free lock was not to be had")?);
     }
     let waiter = nodes.spawn(user, contender(*draws.pick(&plan.clients), prefix, limit)).await.expect(SOUND)?;
-    let waiting = nodes.spawn(user, async move { waiter.acquire(PATIENCE).await.then(now) });
+    let waiting = nodes.spawn(user, async move { waiter.acquire(TIMEOUT).await.then(now) });
     KernelWait::after(Duration::from_millis(*draws.pick(&[1, 20, 3000]))).await;
     let (killed, guard) = (now(), nodes.spawn(user, holders.remove(0).abandon()));
     if let Some(server) = restarted {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 pub const PREFIX: &str = "tuple/";
 const KEYS: [&str; 4] = ["tuple/a", "tuple/b", "tuple/c", "tuple/d"];
-const PATIENCE: Duration = Duration::from_secs(9);
+const TIMEOUT: Duration = Duration::from_secs(9);
 
 /// The life of such a program.
 pub async fn tuple(mut schedule: Schedule, book: Book) {
@@ -29,7 +29,7 @@ pub async fn tuple(mut schedule: Schedule, book: Book) {
         let operations = operations(&action, &mut draws);
         // One that names no key reads all of them.
         let asked = if operations.len() == 1 { KEYS.len() } else { operations.len() };
-        let came = txn::ask(&mut connection, operations, PATIENCE).await;
+        let came = txn::ask(&mut connection, operations, TIMEOUT).await;
         let outcome = outcome(&action, came, asked, &book);
         if let Outcome::Read { found, .. } = &outcome {
             version = found.as_ref().map_or(0, |found| found.modify);

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// Far more than the operations of any run take.
-const MOST_BYTES: u64 = 64 << 20;
+const MAX_BYTES: u64 = 64 << 20;
 /// Statements that a plan has once at most.
 const SINGLE: [&str; 11] = ["scenario", "seed", "plant", "breaks", "latency", "protection", "rare", "servers", "clients", "users", "storm"];
 
@@ -49,9 +49,9 @@ impl Plan {
     /// Reads a file. An error names file, line and rule.
     pub fn load(path: &Path) -> Result<Plan, String> {
         let (name, mut bytes) = (path.display(), Vec::new());
-        let read = std::fs::File::open(path).and_then(|file| file.take(MOST_BYTES).read_to_end(&mut bytes));
-        if read.map_err(|e| format!("{name}: {e}"))? as u64 == MOST_BYTES {
-            return Err(format!("{name}: a plan must be smaller than {} MiB", MOST_BYTES >> 20));
+        let read = std::fs::File::open(path).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut bytes));
+        if read.map_err(|e| format!("{name}: {e}"))? as u64 == MAX_BYTES {
+            return Err(format!("{name}: a plan must be smaller than {} MiB", MAX_BYTES >> 20));
         }
         let text = muster::model::decode_text(bytes).map_err(|e| format!("{name}: {e}"))?;
         Plan::parse(&text).map_err(|(line, rule)| format!("{name}:{line}: {rule}"))

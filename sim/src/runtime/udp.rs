@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 use std::task::{Poll, Waker};
 
 /// Longest content of a datagram (RFC 768, with IPv4's 20 and UDP's 8 bytes of header).
-const LONGEST: usize = 65_507;
+const MAX_DATAGRAM_BYTES: usize = 65_507;
 
 /// Bytes a socket holds unread, as Linux's `net.core.rmem_default`. Beyond, datagrams are dropped.
 const MAILBOX_BYTES: usize = 212_992;
@@ -90,7 +90,7 @@ impl UdpSocket for Socket {
     }
 
     async fn send_to(&self, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
-        if bytes.len() > LONGEST {
+        if bytes.len() > MAX_DATAGRAM_BYTES {
             return Err(io::Error::from_raw_os_error(MESSAGE_TOO_LONG));
         }
         world::with(|w| {

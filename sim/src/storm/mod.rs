@@ -38,7 +38,7 @@ const GONE: Duration = Duration::from_secs(60);
 /// One check in so many changes while they are.
 const CHANGED: u32 = 20;
 /// How long a phase may take.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 /// Time between looks.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
 /// How long an agent's answer is waited for.
@@ -80,10 +80,10 @@ fn plan(size: Size) -> Plan {
 }
 
 async fn until(what: &str, is_so: impl Fn() -> bool) -> Result<(), String> {
-    let end = world::with(|w| w.now()) + PATIENCE.as_nanos() as u64;
+    let end = world::with(|w| w.now()) + TIMEOUT.as_nanos() as u64;
     while !is_so() {
         if world::with(|w| w.now()) > end {
-            return Err(format!("{what}: not within {PATIENCE:?}"));
+            return Err(format!("{what}: not within {TIMEOUT:?}"));
         }
         KernelWait::after(LOOK_AGAIN).await;
     }

@@ -15,11 +15,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use toml::Spanned;
 
-const MOST_ZONES: usize = 20;
-const MOST_SERVERS: usize = 9;
-const MOST_AGENTS: usize = 100;
-const LONGEST_RUN: Duration = Duration::from_secs(3_600);
-const LARGEST_FILE: u64 = 1 << 20;
+const MAX_ZONES: usize = 20;
+const MAX_SERVERS: usize = 9;
+const MAX_AGENTS: usize = 100;
+const MAX_RUN_TIME: Duration = Duration::from_secs(3_600);
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// A value that is written as in a plan file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -172,10 +172,10 @@ pub struct Story {
 /// Reads a small text file, in UTF-8 or as Windows saves it.
 pub fn read_text(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
-    let read = std::fs::File::open(path).and_then(|file| file.take(LARGEST_FILE + 1).read_to_end(&mut bytes));
+    let read = std::fs::File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
     let text = match read {
         Err(e) => Err(e.to_string()),
-        Ok(length) if length as u64 > LARGEST_FILE => Err("must not be larger than 1 MiB".to_owned()),
+        Ok(length) if length as u64 > MAX_FILE_BYTES => Err("must not be larger than 1 MiB".to_owned()),
         Ok(_) => muster::model::decode_text(bytes).map_err(|e| e.to_string()),
     };
     text.map_err(|reason| format!("{}: {reason}", path.display()))
@@ -226,7 +226,7 @@ impl Story {
 
     /// The machine of a zone's programs.
     pub fn programs_of(zone: usize) -> Who {
-        Who((MOST_AGENTS + 1 + zone) as u8)
+        Who((MAX_AGENTS + 1 + zone) as u8)
     }
 
     /// The number of a zone.
@@ -244,10 +244,8 @@ impl Story {
         let is_word = (1..=30).contains(&name.len()) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
         if !is_word || self.zones.contains(name) || super::faults::GROUPS.contains(&name.as_str()) {
             return Err(format!("name {name:?} must be up to 30 letters, digits and dashes, and be no other zone's or group's"));
-        } else if count == 0 || self.agents.len() + count > MOST_AGENTS || self.zones.len() == MOST_ZONES {
-            return Err(format!(
-                "zone {name} must have a server or a client; there are at most {MOST_ZONES} zones and {MOST_AGENTS} agents"
-            ));
+        } else if count == 0 || self.agents.len() + count > MAX_AGENTS || self.zones.len() == MAX_ZONES {
+            return Err(format!("zone {name} must have a server or a client; there are at most {MAX_ZONES} zones and {MAX_AGENTS} agents"));
         }
         Ok(())
     }
@@ -273,11 +271,11 @@ impl Story {
         let (servers, expected) = (self.agents.iter().filter(|agent| agent.is_server).count(), &self.expected);
         let asked = |request: &Request| self.requests.contains(request);
         let rules = [
-            ((1..=MOST_SERVERS).contains(&servers), format!("the zones have {servers} servers, and must have 1 to {MOST_SERVERS}")),
+            ((1..=MAX_SERVERS).contains(&servers), format!("the zones have {servers} servers, and must have 1 to {MAX_SERVERS}")),
             (self.seeds > 0, "seeds must be above 0".to_owned()),
-            (!self.duration.is_zero() && self.duration <= LONGEST_RUN, "duration must be above 0s and at most 1h".to_owned()),
+            (!self.duration.is_zero() && self.duration <= MAX_RUN_TIME, "duration must be above 0s and at most 1h".to_owned()),
             (self.every >= Duration::from_millis(10), "workload.every must be at least 10ms".to_owned()),
-            (!self.timeout.is_zero() && self.timeout <= LONGEST_RUN, "workload.timeout must be above 0s and at most 1h".to_owned()),
+            (!self.timeout.is_zero() && self.timeout <= MAX_RUN_TIME, "workload.timeout must be above 0s and at most 1h".to_owned()),
             (expected.percent_of_seeds.is_none_or(|it| (1..=100).contains(&it)), "expect.percent_of_seeds must be 1 to 100".to_owned()),
             (expected.unavailable.keys().chain(expected.stale.keys()).all(asked), "expect must name only workload.requests".to_owned()),
             (

@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Under what all keys of a run begin, so that prefix reads see all of them.
 pub const PREFIX: &str = "w/";
 /// More on one key than this, and the search for a legal order may not end.
-const MOST_USERS: u64 = 10;
+const MAX_USERS: u64 = 10;
 
 /// Draws users that work `until` then. One run in four leaves some operations out, so that the others meet more often.
 /// In one of eight all are idle for a while, and then begin together.
@@ -17,7 +17,7 @@ pub fn draw_users(plan: &mut Plan, until: Duration) {
     let stints = Stints { think: 15..*draws.pick(&[100, 200, 400]), until };
     let kept = if draws.chance(250_000) { draws.bits() | 0b11 } else { u64::MAX };
     let (keys, patience) = (draws.within(1..7), draws.millis(2_000..12_000));
-    for _ in 0..draws.within(3..MOST_USERS + 1) {
+    for _ in 0..draws.within(3..MAX_USERS + 1) {
         plan.draw_program(Job::User(patience), &stints, |draws| draw_op(draws, keys, kept));
     }
     if draws.chance(125_000) {

@@ -30,7 +30,7 @@ pub struct Happening {
 }
 
 /// Violations of one invariant that are kept. A broken state is found again at every entry.
-const MOST_ALIKE: usize = 10;
+const MAX_ALIKE: usize = 10;
 
 impl World {
     /// Writes down what happens now.
@@ -46,7 +46,7 @@ impl World {
 
     /// The invariant `id` is broken now.
     pub fn fail(&mut self, id: &'static str, says: String) {
-        if self.failures.iter().filter(|known| known.id == id).count() < MOST_ALIKE {
+        if self.failures.iter().filter(|known| known.id == id).count() < MAX_ALIKE {
             self.failures.push(Violation { id, says, at: self.now() });
         }
     }

@@ -60,7 +60,7 @@ const STRAGGLE: Range<Duration> = Duration::from_millis(1)..Duration::from_milli
 /// How much later an echo comes.
 const ECHO: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
 /// A narrow link drops a datagram that would wait longer, in nanoseconds.
-const LONGEST_QUEUE: u64 = 200_000_000;
+const MAX_QUEUE: u64 = 200_000_000;
 /// Shortest retransmission timeout of TCP, as Linux has it.
 pub const FIRST_RETRANSMISSION: Duration = Duration::from_millis(200);
 
@@ -196,7 +196,7 @@ impl Weather {
 
     /// [`departure`](Weather::departure) of a datagram; `None` if the link's queue is too long for it.
     pub fn queue(&mut self, now: u64, from: Who, to: Who, bytes: usize) -> Option<u64> {
-        let room = LONGEST_QUEUE.max(self.link(from, to).map_or(0, |link| link.queue.as_nanos() as u64));
+        let room = MAX_QUEUE.max(self.link(from, to).map_or(0, |link| link.queue.as_nanos() as u64));
         let is_full = self.bandwidth(from, to).is_some() && self.way(from, to).0.free_at > now + room;
         (!is_full).then(|| self.departure(now, from, to, bytes))
     }

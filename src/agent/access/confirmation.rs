@@ -17,13 +17,13 @@ use std::time::Duration;
 /// How long the leader's word about a token counts. This is what ends a revoked token within a second.
 pub(in crate::agent) const CONFIRMED_FOR: Duration = Duration::from_millis(900);
 /// A leader that takes longer than this to answer counts as away.
-pub(in crate::agent) const LEADER_PATIENCE: Duration = Duration::from_millis(500);
+pub(in crate::agent) const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(300);
 /// How long a client agent that was frozen does not rely on its subscription: by then it has read what came meanwhile,
 /// or found the connection dead.
 const AFTER_STALL: Duration = Duration::from_secs(3);
 
-const _: () = assert!(PAUSE.as_nanos() + LEADER_PATIENCE.as_nanos() < CONFIRMED_FOR.as_nanos(), "no request waits to find the leader away");
+const _: () = assert!(PAUSE.as_nanos() + LEADER_TIMEOUT.as_nanos() < CONFIRMED_FOR.as_nanos(), "no request waits to find the leader away");
 
 /// Times are those of [`Runtime::boot_time`] in nanoseconds; 0 is never.
 #[derive(Debug, Default)]
@@ -114,7 +114,7 @@ impl<R: Runtime> Router<R> {
                 continue;
             }
             let mut attempt = self.confirm();
-            let in_time = timeout::<R, _>(LEADER_PATIENCE, &mut attempt).await;
+            let in_time = timeout::<R, _>(LEADER_TIMEOUT, &mut attempt).await;
             self.set_leader_away(!matches!(in_time, Ok(Ok(()))));
             // A late answer is too old to count for long, so the next attempt follows at once.
             if in_time.is_ok() || attempt.await.is_err() {

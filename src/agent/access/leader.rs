@@ -16,7 +16,7 @@ use std::time::Duration;
 /// milliseconds, one with an old server never.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// The longest pause, also while a token waits for its end: the wall clock may jump.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 impl<R: Runtime> Router<R> {
     /// Runs as long as this server does.
@@ -52,11 +52,11 @@ impl<R: Runtime> Router<R> {
                     () = term.news() => true,
                     _ = news.changed() => true,
                     changed = changed => changed.is_ok(),
-                    () = sleep::<R>(next_expiry.unwrap_or_default().min(LONGEST_PAUSE)), if next_expiry.is_some() => true,
+                    () = sleep::<R>(next_expiry.unwrap_or_default().min(MAX_BACKOFF)), if next_expiry.is_some() => true,
                 }
             };
             // Also after a success: under a stream of writes every wait above ends at once.
-            pause = if done { FIRST_PAUSE } else { (pause * 2).min(LONGEST_PAUSE) };
+            pause = if done { FIRST_PAUSE } else { (pause * 2).min(MAX_BACKOFF) };
             sleep::<R>(pause).await;
         }
     }

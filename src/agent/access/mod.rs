@@ -11,7 +11,7 @@ mod own_tokens;
 mod server;
 
 pub(super) use calls::CallAccess;
-pub(super) use confirmation::{CONFIRMED_FOR, LEADER_PATIENCE};
+pub(super) use confirmation::{CONFIRMED_FOR, LEADER_TIMEOUT};
 
 use super::Agent;
 use super::wire::Refusal;

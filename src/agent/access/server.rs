@@ -1,6 +1,6 @@
 //! A server authorizes: by the leader's proven view where it has one, else by its own state while that is confirmed.
 
-use super::{LEADER_PATIENCE, unresolved};
+use super::{LEADER_TIMEOUT, unresolved};
 use crate::acl::{Denial, Rights, UnknownWords, parse_rules};
 use crate::agent::requests::Router;
 use crate::agent::wire::Refusal;
@@ -44,7 +44,7 @@ impl<R: Runtime> Router<R> {
         }
         let Some(secret) = requester.secret() else { return Ok(Rights::UNRESTRICTED) };
         let confirmed = match self.by_own_state(raft, secret) {
-            Some(_) => timeout::<R, _>(LEADER_PATIENCE, self.confirm()).await.unwrap_or(Err(Refusal::NoLeader)),
+            Some(_) => timeout::<R, _>(LEADER_TIMEOUT, self.confirm()).await.unwrap_or(Err(Refusal::NoLeader)),
             None => self.confirm().await,
         };
         if let Err(why) = confirmed {

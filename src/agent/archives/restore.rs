@@ -18,7 +18,7 @@ const PIECE: usize = 512 * 1024;
 /// How often a command is sent whose fate is unknown: repeating one is harmless.
 const ATTEMPTS: usize = 5;
 /// The longest archive that is taken, in bytes.
-const MOST_ARCHIVE: u64 = 16 << 30;
+const MAX_ARCHIVE_BYTES: u64 = 16 << 30;
 /// Bytes read from the file at once.
 const BUFFER: usize = 256 * 1024;
 
@@ -104,8 +104,8 @@ async fn take_in<D: crate::runtime::Disk>(
     let mut length = 0;
     while let Some(bytes) = body.next().await {
         let bytes = bytes.map_err(|why| Refusal::Refused(format!("failed to decompress snapshot: {why}")))?;
-        if length + bytes.len() as u64 > MOST_ARCHIVE {
-            return Err(Refusal::Refused(format!("the snapshot is longer than {MOST_ARCHIVE} bytes, the most that is taken")));
+        if length + bytes.len() as u64 > MAX_ARCHIVE_BYTES {
+            return Err(Refusal::Refused(format!("the snapshot is longer than {MAX_ARCHIVE_BYTES} bytes, the most that is taken")));
         }
         scratch.write_at(length, &bytes).map_err(|e| Refusal::Full(format!("cannot keep the snapshot: {e}")))?;
         length += bytes.len() as u64;

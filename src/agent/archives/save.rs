@@ -19,7 +19,7 @@ use std::time::Duration;
 /// How long a server may take to make an archive. A million keys take a second or two.
 const MAKING: Duration = Duration::from_secs(300);
 /// How long a part of one may take.
-const PART_PATIENCE: Duration = Duration::from_secs(10);
+const PART_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An archive in its file.
 struct SavedArchive<R: Runtime> {
@@ -127,7 +127,7 @@ fn parts_from<R: Runtime>(
     stream::unfold((router, requester, holder, 0), move |(router, requester, holder, offset)| async move {
         let request = AgentRequest::SnapshotPart { id: offer.id, offset };
         let asked = match &holder {
-            ArchiveHolder::Server(addr) => router.ask_as(&requester, *addr, &request, Repeat::Always, PART_PATIENCE).await,
+            ArchiveHolder::Server(addr) => router.ask_as(&requester, *addr, &request, Repeat::Always, PART_TIMEOUT).await,
             ArchiveHolder::Datacenter(name) => AttemptEnd::Done(router.ask_datacenter(name, &requester, request).await),
         };
         match asked {

@@ -8,7 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// The folder, in the data directory.
 const FOLDER: &str = "archives";
 /// Files at once: each may be as large as the state.
-pub(super) const MOST: usize = 4;
+pub(super) const MAX_FILES: usize = 4;
 
 /// Where scratch files lie.
 pub(in crate::agent) struct TemporaryFiles<D: Disk> {
@@ -31,13 +31,13 @@ impl<D: Disk> TemporaryFiles<D> {
         for name in disk.list(FOLDER)? {
             disk.remove(&format!("{FOLDER}/{name}"))?;
         }
-        Ok(TemporaryFiles { disk, places: Arc::new(Semaphore::new(MOST)) })
+        Ok(TemporaryFiles { disk, places: Arc::new(Semaphore::new(MAX_FILES)) })
     }
 
     /// A new file; `ResourceBusy` if there are as many as there may be.
     pub(super) fn create<R: Runtime<Disk = D>>(&self) -> io::Result<Arc<TemporaryFile<D>>> {
         let place = self.places.clone().try_acquire_owned().map_err(|_| {
-            let full = format!("{MOST} snapshots are being saved or restored, the most this agent does at once");
+            let full = format!("{MAX_FILES} snapshots are being saved or restored, the most this agent does at once");
             io::Error::new(io::ErrorKind::ResourceBusy, full)
         })?;
         let name = format!("{FOLDER}/{:016x}.tmp", R::random());
@@ -117,7 +117,7 @@ impl<D: Disk> Seek for FileCursor<D> {
 
 #[cfg(test)]
 mod tests {
-    use super::{FileCursor, MOST, TemporaryFiles};
+    use super::{FileCursor, MAX_FILES, TemporaryFiles};
     use crate::runtime::tokio::Tokio;
     use crate::runtime::{Disk, Runtime};
     use std::io::{Read, Seek, SeekFrom, Write};
@@ -129,7 +129,7 @@ mod tests {
         disk.create_dir("archives").unwrap();
         disk.create("archives/left").unwrap();
         let scratches = TemporaryFiles::open(disk.clone()).unwrap();
-        let held: Vec<_> = (0..MOST).map(|_| scratches.create::<Tokio>().unwrap()).collect();
+        let held: Vec<_> = (0..MAX_FILES).map(|_| scratches.create::<Tokio>().unwrap()).collect();
         assert!(scratches.create::<Tokio>().err().unwrap().to_string().contains("the most this agent does at once"));
         let mut at = FileCursor::start(held[0].clone());
         at.write_all(b"hello").unwrap();

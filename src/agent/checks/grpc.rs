@@ -16,7 +16,7 @@ use std::fmt;
 use std::time::Duration;
 
 /// Longest answer that is read, in bytes. A status is two.
-const LONGEST_ANSWER: usize = 4096;
+const MAX_ANSWER_BYTES: usize = 4096;
 
 /// `SERVING` of `HealthCheckResponse.ServingStatus`.
 const SERVING: u64 = 1;
@@ -46,7 +46,7 @@ impl fmt::Display for GrpcError {
             GrpcError::Target(target) => status(f, 14, &format!("{target:?} is not a server's address")),
             GrpcError::Http(code) => status(f, 2, &format!("unexpected HTTP status code received from server: {code}")),
             GrpcError::Status(code, message) => status(f, *code, message),
-            GrpcError::TooLong => status(f, 8, &format!("received message larger than max ({LONGEST_ANSWER} bytes)")),
+            GrpcError::TooLong => status(f, 8, &format!("received message larger than max ({MAX_ANSWER_BYTES} bytes)")),
             GrpcError::NotServing => f.write_str("gRPC application didn't report service healthy"),
         }
     }
@@ -125,7 +125,7 @@ async fn read(answer: &mut RecvStream) -> Result<Vec<u8>, GrpcError> {
     let mut message = Vec::new();
     while let Some(piece) = answer.data().await {
         let piece = piece.map_err(GrpcError::Broken)?;
-        if message.len() + piece.len() > LONGEST_ANSWER {
+        if message.len() + piece.len() > MAX_ANSWER_BYTES {
             return Err(GrpcError::TooLong);
         }
         message.extend_from_slice(&piece);

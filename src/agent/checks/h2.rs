@@ -13,7 +13,7 @@ use std::future::Future;
 use std::pin::pin;
 
 /// Most bytes of headers that are taken in an answer.
-const LONGEST_HEADERS: u32 = 16 * 1024;
+const MAX_HEADERS_BYTES: u32 = 16 * 1024;
 
 /// What a peer may send before we have read it, in bytes.
 const WINDOW: u32 = 64 * 1024;
@@ -29,7 +29,11 @@ impl<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin> Http2Connection<S>
     /// Begins HTTP/2 on a connection.
     pub async fn begin(wire: MaybeTls<S>) -> Result<Http2Connection<S>, h2::Error> {
         let mut builder = Builder::new();
-        builder.enable_push(false).max_header_list_size(LONGEST_HEADERS).initial_window_size(WINDOW).initial_connection_window_size(WINDOW);
+        builder
+            .enable_push(false)
+            .max_header_list_size(MAX_HEADERS_BYTES)
+            .initial_window_size(WINDOW)
+            .initial_connection_window_size(WINDOW);
         let (requests, connection) = builder.handshake(wire).await?;
         Ok(Http2Connection { requests, connection })
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// Before the second attempt; it doubles up to the longest. An engine that is restarted is back within seconds.
 const PAUSE: Duration = Duration::from_millis(250);
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
 type Connected<R> = (DockerClient<R>, DockerEvents<R>);
 
@@ -54,11 +54,11 @@ impl<R: Runtime> DockerLink<R> {
                     Ok(news) => return RegistrarInput::Changed(news.container),
                     Err(error) => {
                         tracing::warn!(%error, "Docker's engine has gone: what its containers registered stays until it is back");
-                        if R::now().since(*since) >= LONGEST_PAUSE {
+                        if R::now().since(*since) >= MAX_BACKOFF {
                             self.pause_after_end = PAUSE;
                         }
                         self.state = LinkState::Connecting(connect(self.socket.clone(), self.pause_after_end));
-                        self.pause_after_end = (self.pause_after_end * 2).min(LONGEST_PAUSE);
+                        self.pause_after_end = (self.pause_after_end * 2).min(MAX_BACKOFF);
                         return RegistrarInput::Disconnected;
                     }
                 },
@@ -83,7 +83,7 @@ impl<R: Runtime> DockerLink<R> {
             self.said = Some(text);
         }
         self.state = LinkState::Connecting(connect(self.socket.clone(), self.pause));
-        self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+        self.pause = (self.pause * 2).min(MAX_BACKOFF);
     }
 }
 

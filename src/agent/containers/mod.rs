@@ -23,7 +23,7 @@ use std::path::PathBuf;
 pub(super) use local::LocalRegistry;
 
 /// Most containers that are looked at together.
-const MOST_LOOKS: usize = 16;
+const MAX_INSPECTIONS: usize = 16;
 
 /// An agent with which services of containers are registered. Clones are the same.
 pub trait ServiceRegistry: Clone + Send + Sync + 'static {
@@ -124,7 +124,7 @@ impl<R: Runtime, S: ServiceRegistry> UnderWay<'_, R, S> {
     }
 
     fn look_on(&mut self) {
-        while self.looks < MOST_LOOKS
+        while self.looks < MAX_INSPECTIONS
             && let Some((docker, container, look)) = self.waiting.pop_front()
         {
             self.looks += 1;

@@ -7,8 +7,8 @@ use super::prepared::PreparedOutcome;
 use super::recursor::LongAnswer;
 use super::settings::ConfiguredDns;
 use crate::dns::{
-    Composer, CookieStatus, DnsRequest, FollowedTarget, InstanceOrder, LookedUpRecord, LookupResult, MOST_HOPS, Name, NamesBelow,
-    OwnedName, PLAIN_UDP, QuestionContext, QuestionPlan, Rcode, RecordType, Recursion, Transport, found_nothing, read_records, relay,
+    Composer, CookieStatus, DnsRequest, FollowedTarget, InstanceOrder, LookedUpRecord, LookupResult, MAX_HOPS, Name, NamesBelow, OwnedName,
+    PLAIN_UDP, QuestionContext, QuestionPlan, Rcode, RecordType, Recursion, Transport, found_nothing, read_records, relay,
     upstream_question,
 };
 use crate::runtime::{Runtime, RuntimeRng};
@@ -190,7 +190,7 @@ impl<R: Runtime> Dns<R> {
     ) -> Option<Vec<LookedUpRecord>> {
         let mut records: Vec<LookedUpRecord> = Vec::new();
         let mut next = Some(first);
-        for _ in 0..MOST_HOPS {
+        for _ in 0..MAX_HOPS {
             let Some(name) = next.take().filter(|name| can_follow(current, request, name)) else { break };
             let more = match current.answers.zone_of(name.as_name()) {
                 Some(_) => self.own_records(current, &request.about(name.as_name()), asker.address).await,

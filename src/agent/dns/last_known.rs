@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Answers kept; of more, the one that was learned longest ago goes.
-const MOST: usize = 1_024;
+const MAX_ENTRIES: usize = 1_024;
 
 /// Servers that did not answer are asked again after this long; what is held is given at once meanwhile (RFC 8767
 /// section 5, which has longer timers for those who ask strangers).
@@ -81,7 +81,7 @@ impl LastAnswer {
             self.by_age.remove(&(learned, query.clone()));
         }
         self.by_age.insert((now, query.clone()));
-        if self.answers.len() > MOST
+        if self.answers.len() > MAX_ENTRIES
             && let Some((_, oldest)) = self.by_age.pop_first()
         {
             self.answers.remove(&oldest);
@@ -96,7 +96,7 @@ impl LastAnswer {
 
 #[cfg(test)]
 mod tests {
-    use super::{HeldAction, LastAnswer, MOST, RECHECK};
+    use super::{HeldAction, LastAnswer, MAX_ENTRIES, RECHECK};
     use crate::logic::query::{Answer, Query, RowFilter, Rows};
     use crate::model::Instant;
     use crate::state::IndexMarks;
@@ -127,15 +127,15 @@ mod tests {
     fn the_newest_answer_is_kept_and_the_oldest_goes_at_the_bound() {
         let mut held = LastAnswer::default();
         let at = |millis: usize| Instant::ZERO + Duration::from_millis(millis as u64);
-        for number in 0..MOST {
+        for number in 0..MAX_ENTRIES {
             held.learn(at(number), &query(number), &answer(1));
         }
-        held.learn(at(MOST), &query(0), &answer(2));
-        held.learn(at(MOST + 1), &query(MOST), &answer(3));
+        held.learn(at(MAX_ENTRIES), &query(0), &answer(2));
+        held.learn(at(MAX_ENTRIES + 1), &query(MAX_ENTRIES), &answer(3));
         let marks = |held: &LastAnswer, number| held.recall(&query(number)).map(|(learned, answer)| (learned, answer.marks.index));
-        assert_eq!(marks(&held, 0), Some((at(MOST), 2)));
+        assert_eq!(marks(&held, 0), Some((at(MAX_ENTRIES), 2)));
         assert_eq!(marks(&held, 1), None, "learned longest ago");
-        assert_eq!(marks(&held, MOST), Some((at(MOST + 1), 3)));
-        assert_eq!((held.answers.len(), held.by_age.len()), (MOST, MOST));
+        assert_eq!(marks(&held, MAX_ENTRIES), Some((at(MAX_ENTRIES + 1), 3)));
+        assert_eq!((held.answers.len(), held.by_age.len()), (MAX_ENTRIES, MAX_ENTRIES));
     }
 }

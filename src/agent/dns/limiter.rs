@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 /// Networks told apart within a second; those beyond share one bound.
-const MOST_NETWORKS: usize = 65_536;
+const MAX_NETWORKS: usize = 65_536;
 /// The span over which answers are counted.
 const WINDOW: Duration = Duration::from_secs(1);
 
@@ -41,7 +41,7 @@ impl Limiter {
         if now.since(self.began) >= WINDOW {
             *self = Limiter { began: now, ..Limiter::default() };
         }
-        let full = self.sent.len() >= MOST_NETWORKS;
+        let full = self.sent.len() >= MAX_NETWORKS;
         let network = network_of(asker);
         let sent = match full && !self.sent.contains_key(&network) {
             true => &mut self.others,
@@ -67,7 +67,7 @@ fn network_of(address: IpAddr) -> u128 {
 
 #[cfg(test)]
 mod tests {
-    use super::{Limiter, MOST_NETWORKS, RateDecision, WINDOW};
+    use super::{Limiter, MAX_NETWORKS, RateDecision, WINDOW};
     use crate::model::Instant;
     use std::net::{IpAddr, Ipv4Addr};
 
@@ -101,11 +101,11 @@ mod tests {
     #[test]
     fn networks_without_room_share_one_bound() {
         let mut limiter = Limiter::default();
-        for network in 0..MOST_NETWORKS as u32 {
+        for network in 0..MAX_NETWORKS as u32 {
             assert_eq!(limiter.pass(Instant::ZERO, Ipv4Addr::from_bits(network << 8).into(), 1), RateDecision::Send);
         }
         assert_eq!(limiter.pass(Instant::ZERO, ip("200.0.0.1"), 1), RateDecision::Send);
         assert_eq!(limiter.pass(Instant::ZERO, ip("201.0.0.1"), 1), RateDecision::Slip);
-        assert_eq!(limiter.sent.len(), MOST_NETWORKS);
+        assert_eq!(limiter.sent.len(), MAX_NETWORKS);
     }
 }

@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long servers are waited for by a question whose last answer is known: askers give up after some seconds.
-const PATIENCE: Duration = Duration::from_secs(1);
+const FRESH_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long servers are waited for by a question that nothing is known about. An election is over before, and askers
 /// that are told to try again are better off than those who hear nothing: most give up after five seconds.
-pub(super) const LONGEST: Duration = Duration::from_secs(4);
+pub(super) const MAX_LOOKUP_TIME: Duration = Duration::from_secs(4);
 
 /// What the catalog said.
 #[derive(Debug, Clone)]
@@ -76,7 +76,7 @@ impl<R: Runtime> Dns<R> {
 
     async fn catalog(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
         let requester = self.requester();
-        let rights = timeout::<R, _>(LONGEST, self.subscriptions.rights(&requester)).await.ok()?;
+        let rights = timeout::<R, _>(MAX_LOOKUP_TIME, self.subscriptions.rights(&requester)).await.ok()?;
         let rights = rights.inspect_err(|refusal| self.shared.held().token_refused(refusal)).ok()?;
         self.shared.held().serve(&rights);
         if let Some(LocalAnswer { answer, behind, age }) = self.subscriptions.at_hand_soon(query, &rights).await
@@ -85,11 +85,11 @@ impl<R: Runtime> Dns<R> {
             return Some(CatalogAnswer { answer, age, origin: AnswerOrigin::Learned });
         }
         let Some(held) = self.recall(query, freshness) else {
-            return timeout::<R, _>(LONGEST, self.ask(query, freshness)).await.ok().flatten();
+            return timeout::<R, _>(MAX_LOOKUP_TIME, self.ask(query, freshness)).await.ok().flatten();
         };
         let turn = self.shared.held().turn(R::boot_time());
         match turn {
-            HeldAction::Ask => match timeout::<R, _>(PATIENCE, self.ask(query, freshness)).await {
+            HeldAction::Ask => match timeout::<R, _>(FRESH_ANSWER_TIMEOUT, self.ask(query, freshness)).await {
                 Ok(Some(looked)) => Some(looked),
                 Ok(None) | Err(_) => {
                     self.shared.held().miss(R::boot_time());
@@ -99,7 +99,7 @@ impl<R: Runtime> Dns<R> {
             HeldAction::Give => Some(held),
             HeldAction::Recheck => {
                 let (dns, query, freshness) = (self.clone(), query.clone(), *freshness);
-                drop(R::spawn(async move { timeout::<R, _>(LONGEST, dns.ask(&query, &freshness)).await.map(drop) }));
+                drop(R::spawn(async move { timeout::<R, _>(MAX_LOOKUP_TIME, dns.ask(&query, &freshness)).await.map(drop) }));
                 Some(held)
             }
         }

@@ -34,12 +34,12 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Tasks that answer datagrams for each address. More than processors that can answer are of no use.
-const MOST_WORKERS: usize = 4;
+const MAX_WORKERS: usize = 4;
 /// Questions that wait for a server, of all askers together, and as many that wait for a recursor.
-const LONGEST_WAIT_LIST: usize = 1_024;
+const MAX_WAIT_LIST: usize = 1_024;
 /// TCP connections of all askers together, and of one address: resolvers on this host share one.
-const MOST_CONNECTIONS: usize = 4_096;
-const MOST_OF_ONE: usize = 512;
+const MAX_CONNECTIONS: usize = 4_096;
+const MAX_CONNECTIONS_PER_CLIENT: usize = 512;
 /// A TCP connection on which nothing is asked, whose answers are not taken, or whose question is not whole, is closed
 /// after this long (RFC 7766 section 6.2.3 asks for seconds).
 const IDLE_LIMIT: Duration = Duration::from_secs(10);
@@ -64,14 +64,19 @@ impl SharedDns {
     pub(super) fn new<R: Runtime>(config: &Config) -> Result<SharedDns, DomainError> {
         let [high, low] = [R::random().to_le_bytes(), R::random().to_le_bytes()];
         let secret = std::array::from_fn(|at| if at < 8 { high[at] } else { low[at - 8] });
-        let allowed = ConnectionLimits { connections: MOST_CONNECTIONS, per_client: MOST_OF_ONE, idle: IDLE_LIMIT, arrival: IDLE_LIMIT };
+        let allowed = ConnectionLimits {
+            connections: MAX_CONNECTIONS,
+            per_client: MAX_CONNECTIONS_PER_CLIENT,
+            idle: IDLE_LIMIT,
+            arrival: IDLE_LIMIT,
+        };
         Ok(SharedDns {
             current: ArcSwap::from_pointee(ConfiguredDns::of(config, config)?),
             secret: CookieSecret::new(secret),
-            counters: (0..MOST_WORKERS).map(|_| DnsCounters::default()).collect(),
+            counters: (0..MAX_WORKERS).map(|_| DnsCounters::default()).collect(),
             limiter: Mutex::default(),
-            waiting_for_servers: Arc::new(Semaphore::new(LONGEST_WAIT_LIST)),
-            waiting_for_recursors: Arc::new(Semaphore::new(LONGEST_WAIT_LIST)),
+            waiting_for_servers: Arc::new(Semaphore::new(MAX_WAIT_LIST)),
+            waiting_for_recursors: Arc::new(Semaphore::new(MAX_WAIT_LIST)),
             connections: Connections::new(allowed),
             held: Mutex::default(),
         })
@@ -136,7 +141,7 @@ impl<R: Runtime> DnsSockets<R> {
     /// Listens at `addr`. TCP comes first: its port is never shared, so whoever has it has the other, too.
     pub(super) async fn bind(addr: SocketAddr) -> std::io::Result<DnsSockets<R>> {
         let tcp = R::tcp_listen(addr).await?;
-        Ok(DnsSockets { tcp, udp: R::udp_bind_shared(addr, MOST_WORKERS).await? })
+        Ok(DnsSockets { tcp, udp: R::udp_bind_shared(addr, MAX_WORKERS).await? })
     }
 }
 

@@ -1,7 +1,7 @@
 //! Names such as `web.service.dc2.consul`: they are read and answered as dc2 would, with rows from there.
 
 use super::Dns;
-use super::lookup::{AnswerOrigin, CatalogAnswer, LONGEST};
+use super::lookup::{AnswerOrigin, CatalogAnswer, MAX_LOOKUP_TIME};
 use super::settings::Freshness;
 use crate::agent::FailoverResult;
 use crate::dns::{DnsRequest, DnsSettings, QuestionPlan};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a client agent waits for the list of datacenters.
-const LIST_PATIENCE: Duration = Duration::from_millis(500);
+const LIST_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl<R: Runtime> Dns<R> {
     /// Whether the name may lie in a known datacenter. Only a server can rule that out at once.
@@ -33,7 +33,7 @@ impl<R: Runtime> Dns<R> {
     ) -> (Dns<R>, Cow<'a, DnsSettings>, QuestionPlan) {
         let plan = QuestionPlan::of(request.name, request.kind, own);
         if let Some(datacenter) = plan.other_datacenter() {
-            let known = timeout::<R, _>(LIST_PATIENCE, self.subscriptions.router().other_datacenters()).await;
+            let known = timeout::<R, _>(LIST_TIMEOUT, self.subscriptions.router().other_datacenters()).await;
             // Without the list, nothing says that the name does not exist.
             if !matches!(known, Ok(Ok(known)) if known.iter().all(|other| other.name != datacenter.as_str())) {
                 let mut settings = own.clone();
@@ -47,8 +47,10 @@ impl<R: Runtime> Dns<R> {
 
     pub(super) async fn look_elsewhere(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
         let options = self.options_elsewhere(freshness);
-        let answered =
-            timeout::<R, _>(LONGEST, self.subscriptions.router().within_rate().ok()?.read(query, &options, None)).await.ok()?.ok()?;
+        let answered = timeout::<R, _>(MAX_LOOKUP_TIME, self.subscriptions.router().within_rate().ok()?.read(query, &options, None))
+            .await
+            .ok()?
+            .ok()?;
         let age = if answered.known_leader { Duration::ZERO } else { answered.last_contact };
         Some(CatalogAnswer { age, ..self.as_seen_from_here(answered.answer, options.dc.as_deref()) })
     }
@@ -63,7 +65,8 @@ impl<R: Runtime> Dns<R> {
         freshness: &Freshness,
     ) -> Option<(CatalogAnswer, Option<String>)> {
         let options = self.options_elsewhere(freshness);
-        let found = timeout::<R, _>(LONGEST, self.subscriptions.router().fail_over(name.to_owned(), execution, &options)).await.ok()?;
+        let found =
+            timeout::<R, _>(MAX_LOOKUP_TIME, self.subscriptions.router().fail_over(name.to_owned(), execution, &options)).await.ok()?;
         let FailoverResult { instances, datacenter, .. } = found.ok().filter(|found| found.silent == 0 || !found.instances.is_empty())?;
         let rows = Rows::Executed(Ok(Box::new(PreparedResult { instances, ..at_home.clone() })));
         Some((self.as_seen_from_here(Answer::new(IndexMarks::at(1), rows), datacenter.as_deref()), datacenter))

@@ -20,13 +20,13 @@ const READ_AHEAD: usize = 4_096;
 /// Answers are collected up to so many bytes before they are written.
 const WRITE_BEHIND: usize = 65_536;
 /// Questions of one connection that wait for something; until one is answered no more is read.
-const MOST_WAITING: usize = 32;
+const MAX_WAITING: usize = 32;
 /// How often idle connections are looked for.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// After a failed accept (as a rule: no more file handles) the next is tried this much later.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Bytes of the shortest message that can be answered: a header.
-const SHORTEST: usize = 12;
+const MIN_MESSAGE_BYTES: usize = 12;
 
 impl<R: Runtime> Dns<R> {
     /// Serves one socket until the agent drains; connections end with it.
@@ -99,7 +99,7 @@ impl<R: Runtime> TcpConversation<'_, R> {
     /// Talks until the asker has no more questions and all are answered.
     async fn hold(mut self) -> io::Result<()> {
         let (mut read, mut replies) = (Vec::with_capacity(READ_AHEAD), Vec::new());
-        let (done, mut answered) = mpsc::channel::<Vec<u8>>(MOST_WAITING);
+        let (done, mut answered) = mpsc::channel::<Vec<u8>>(MAX_WAITING);
         let (mut waiting, mut ended) = (0, false);
         loop {
             if !ended || waiting > 0 {
@@ -109,7 +109,7 @@ impl<R: Runtime> TcpConversation<'_, R> {
                         waiting -= 1;
                         push(&mut replies, &reply);
                     }
-                    arrived = self.stream.read_buf(&mut read), if !ended && waiting < MOST_WAITING => {
+                    arrived = self.stream.read_buf(&mut read), if !ended && waiting < MAX_WAITING => {
                         ended = arrived? == 0;
                     }
                 }
@@ -147,10 +147,10 @@ impl<R: Runtime> TcpConversation<'_, R> {
         waiting: usize,
     ) -> io::Result<usize> {
         let (mut at, mut more, mut desk) = (0, 0, ResponseBuffer::default());
-        while waiting + more < MOST_WAITING {
+        while waiting + more < MAX_WAITING {
             let Some((length, rest)) = read[at..].split_first_chunk::<2>() else { break };
             let length = usize::from(u16::from_be_bytes(*length));
-            if length < SHORTEST {
+            if length < MIN_MESSAGE_BYTES {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "a length that no message has"));
             }
             let Some(message) = rest.get(..length) else { break };

@@ -5,7 +5,7 @@
 use super::answer::{AwaitedSource, MessageAction, ResponseBuffer, ResponseContext};
 use super::counters::{CountedEvent, DnsCounters};
 use super::limiter::RateDecision;
-use super::{Dns, LONGEST_WAIT_LIST};
+use super::{Dns, MAX_WAIT_LIST};
 use crate::dns::{CookieStatus, Transport, cut_short};
 use crate::runtime::{Runtime, UdpSocket, sleep};
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Bytes of the longest datagram.
-const LONGEST: usize = 65_535;
+const MAX_DATAGRAM_BYTES: usize = 65_535;
 /// After a failed receive the next is tried this much later. The kernel tells such things as that an earlier answer
 /// could not be delivered.
 const PAUSE: Duration = Duration::from_millis(1);
@@ -22,7 +22,7 @@ impl<R: Runtime> Dns<R> {
     /// Answers what comes to one socket, for ever. `seat` is the place of this task's counts.
     pub(super) async fn serve_udp(self, socket: R::UdpSocket, seat: usize) {
         let socket = Arc::new(socket);
-        let (mut message, mut desk) = (vec![0; LONGEST], ResponseBuffer::default());
+        let (mut message, mut desk) = (vec![0; MAX_DATAGRAM_BYTES], ResponseBuffer::default());
         loop {
             let (length, asker) = match socket.recv_from(&mut message).await {
                 Ok(received) => received,
@@ -46,7 +46,7 @@ impl<R: Runtime> Dns<R> {
     fn wait_aside(&self, socket: &Arc<R::UdpSocket>, message: Vec<u8>, asker: SocketAddr, (source, seat): (AwaitedSource, usize)) {
         let Ok(place) = self.shared.places(source).clone().try_acquire_owned() else {
             self.shared.counters(seat).count(CountedEvent::Overloaded);
-            tracing::debug!(most = LONGEST_WAIT_LIST, "dns: too many questions wait, one more is dropped");
+            tracing::debug!(most = MAX_WAIT_LIST, "dns: too many questions wait, one more is dropped");
             return;
         };
         let (dns, socket) = (self.clone(), socket.clone());

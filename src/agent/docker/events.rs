@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::path::Path;
 
 /// Longest event that is read, in bytes: it has all labels of its container.
-const LONGEST_EVENT: usize = 1 << 20;
+const MAX_EVENT_BYTES: usize = 1 << 20;
 
 /// What is asked for. Each probe of a `HEALTHCHECK` makes three `exec_` events, which nobody needs. `died` and `remove`
 /// are Podman's words for `die` and `destroy`.
@@ -111,7 +111,7 @@ impl EventLines {
         }
         let taken = documents.byte_offset();
         self.text.drain(..taken);
-        self.is_broken |= self.text.len() > LONGEST_EVENT;
+        self.is_broken |= self.text.len() > MAX_EVENT_BYTES;
     }
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Longest complaint of the engine's that is read, in bytes.
-const LONGEST_COMPLAINT: usize = 64 * 1024;
+const MAX_COMPLAINT_BYTES: usize = 64 * 1024;
 
 /// Why the engine did not do what it was asked.
 #[derive(Debug)]
@@ -192,7 +192,7 @@ impl<R: Runtime> Answering<R> {
             if self.is_accepted() {
                 sink(&pending);
             } else {
-                let room = LONGEST_COMPLAINT.saturating_sub(self.complaint.len());
+                let room = MAX_COMPLAINT_BYTES.saturating_sub(self.complaint.len());
                 self.complaint.extend_from_slice(&pending[..pending.len().min(room)]);
             }
         }

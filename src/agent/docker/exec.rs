@@ -10,7 +10,7 @@ use serde_json::json;
 use std::path::Path;
 
 /// Longest answer that is read, in bytes; what a program writes is not one.
-const LONGEST_ANSWER: usize = 64 * 1024;
+const MAX_ANSWER_BYTES: usize = 64 * 1024;
 
 /// What is run where.
 #[derive(Debug, Clone, Copy)]
@@ -51,7 +51,7 @@ pub(super) async fn execute<R: Runtime>(socket: &Path, exec: Exec<'_>, output: &
 
 async fn ask<R: Runtime, T: DeserializeOwned>(exchange: Exchange<'_>) -> Result<T, DockerError> {
     let (step, mut body) = (exchange.step, Vec::new());
-    let mut keep = |piece: &[u8]| body.extend_from_slice(&piece[..piece.len().min(LONGEST_ANSWER.saturating_sub(body.len()))]);
+    let mut keep = |piece: &[u8]| body.extend_from_slice(&piece[..piece.len().min(MAX_ANSWER_BYTES.saturating_sub(body.len()))]);
     converse::<R>(exchange, &mut keep).await?;
     serde_json::from_slice(&body).map_err(|_| DockerError::Answer { step })
 }

@@ -30,13 +30,13 @@ use version::EngineVersion;
 pub const USUAL_SOCKET: &str = "/var/run/docker.sock";
 
 /// How long an answer may take. An engine that starts hundreds of containers at once is slow.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Longest answer about one thing that is read, in bytes.
-const LONGEST_ANSWER: usize = 4 << 20;
+const MAX_ANSWER_BYTES: usize = 4 << 20;
 
 /// Longest list that is read, in bytes: some 20,000 containers.
-const LONGEST_LIST: usize = 64 << 20;
+const MAX_LIST_BYTES: usize = 64 << 20;
 
 /// A Docker engine. Clones are the same.
 #[derive(Debug, Clone)]
@@ -64,13 +64,13 @@ impl<R: Runtime> DockerClient<R> {
 
     /// The containers that run, paused ones too.
     pub async fn containers(&self) -> Result<Vec<ListedContainer>, DockerError> {
-        self.read("list containers", "/containers/json", LONGEST_LIST).await
+        self.read("list containers", "/containers/json", MAX_LIST_BYTES).await
     }
 
     /// Everything about a container; `None` if there is none of this ID.
     pub async fn container(&self, id: &str) -> Result<Option<Container>, DockerError> {
         let path = format!("/containers/{}/json", utf8_percent_encode(id, NON_ALPHANUMERIC));
-        match self.read("inspect container", &path, LONGEST_ANSWER).await {
+        match self.read("inspect container", &path, MAX_ANSWER_BYTES).await {
             Ok(container) => Ok(Some(container)),
             Err(DockerError::Refused { status: 404, .. }) => Ok(None),
             Err(error) => Err(error),
@@ -79,7 +79,7 @@ impl<R: Runtime> DockerClient<R> {
 
     /// The networks of this engine, with the addresses that the host has in them.
     pub async fn networks(&self) -> Result<Vec<ContainerNetwork>, DockerError> {
-        self.read("list networks", "/networks", LONGEST_LIST).await
+        self.read("list networks", "/networks", MAX_LIST_BYTES).await
     }
 
     /// What happens to containers from now on.
@@ -87,10 +87,10 @@ impl<R: Runtime> DockerClient<R> {
         let mut again = true;
         loop {
             let path = self.versioned(&events::path());
-            match timeout::<R, _>(PATIENCE, DockerEvents::open(&self.socket, &path)).await {
+            match timeout::<R, _>(TIMEOUT, DockerEvents::open(&self.socket, &path)).await {
                 Ok(Err(error)) if again && error.is_about_version() => self.negotiate_again().await?,
                 Ok(answered) => return answered,
-                Err(_) => return Err(DockerError::Silent { step: "events", patience: PATIENCE }),
+                Err(_) => return Err(DockerError::Silent { step: "events", patience: TIMEOUT }),
             }
             again = false;
         }
@@ -131,7 +131,7 @@ pub async fn execute<R: Runtime>(socket: &Path, exec: Exec<'_>, output: &mut Out
 
 async fn negotiate<R: Runtime>(socket: &Path) -> Result<ApiVersion, DockerError> {
     let stranger = || DockerError::NotDocker { socket: socket.to_owned() };
-    let body = get::<R>(socket, "version", "/version", LONGEST_ANSWER).await.map_err(|error| match error {
+    let body = get::<R>(socket, "version", "/version", MAX_ANSWER_BYTES).await.map_err(|error| match error {
         DockerError::Response(_) | DockerError::Refused { .. } => stranger(),
         error => error,
     })?;
@@ -150,11 +150,11 @@ async fn get<R: Runtime>(socket: &Path, step: &'static str, path: &str, longest:
         }
     };
     let exchange = Exchange { socket, step, request: exchange::get(path) };
-    match timeout::<R, _>(PATIENCE, converse::<R>(exchange, &mut keep)).await {
+    match timeout::<R, _>(TIMEOUT, converse::<R>(exchange, &mut keep)).await {
         Ok(Ok(())) if too_long => Err(DockerError::TooLong { step, longest }),
         Ok(Ok(())) => Ok(body),
         Ok(Err(error)) => Err(error),
-        Err(_) => Err(DockerError::Silent { step, patience: PATIENCE }),
+        Err(_) => Err(DockerError::Silent { step, patience: TIMEOUT }),
     }
 }
 

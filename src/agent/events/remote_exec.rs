@@ -19,11 +19,11 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 
 /// Jobs that run at once. A further one is not acknowledged.
-const MOST_JOBS: usize = 16;
+const MAX_JOBS: usize = 16;
 /// How long a program may run. Five hexadecimal digits number its reports for as long.
-const LONGEST_RUN: Duration = Duration::from_secs(24 * 3600);
+const MAX_RUN_TIME: Duration = Duration::from_secs(24 * 3600);
 /// The most output of one job that is reported: every server holds that of all agents in memory.
-const MOST_OUTPUT: usize = 4 << 20;
+const MAX_OUTPUT_BYTES: usize = 4 << 20;
 const OUTPUT_CUT: &[u8] = b"\nmuster: further output is left out, 4 MiB is the most\n";
 /// Output is gathered for one report until there is so much, or for so long.
 const REPORT_BYTES: usize = 32 << 10;
@@ -56,7 +56,7 @@ impl<R: Runtime> RemoteJobs<R> {
         for name in disk.list(FOLDER).unwrap_or_default() {
             let _ = disk.remove(&format!("{FOLDER}/{name}"));
         }
-        let places = Arc::new(Semaphore::new(MOST_JOBS));
+        let places = Arc::new(Semaphore::new(MAX_JOBS));
         Some(Arc::new(RemoteJobs { router: router.clone(), disk: disk.clone(), shell: shell.to_owned(), places }))
     }
 
@@ -68,7 +68,7 @@ impl<R: Runtime> RemoteJobs<R> {
         };
         let session = place.session;
         let Ok(permit) = self.places.clone().try_acquire_owned() else {
-            return tracing::warn!(%session, "exec: the job is not run, because {MOST_JOBS} others do");
+            return tracing::warn!(%session, "exec: the job is not run, because {MAX_JOBS} others do");
         };
         let jobs = self.clone();
         drop(R::spawn(async move {
@@ -135,7 +135,7 @@ impl<R: Runtime> RemoteJobs<R> {
             }
         };
         let name = args[0].clone();
-        let command = ProgramSpec { args, env: Vec::new(), input: Bytes::new(), timeout: LONGEST_RUN, output_limit: REPORT_BYTES };
+        let command = ProgramSpec { args, env: Vec::new(), input: Bytes::new(), timeout: MAX_RUN_TIME, output_limit: REPORT_BYTES };
         match R::stream_command(command, output).await {
             Ok(ProgramEnd::Exited(code)) => Ok(code),
             Ok(ProgramEnd::Signalled(signal)) => Ok(128 + signal),
@@ -146,7 +146,7 @@ impl<R: Runtime> RemoteJobs<R> {
 
     /// Reports output until there is no more, and an empty value whenever there was none for `silence`.
     async fn report_output(&self, place: &JobPlace, mut pieces: mpsc::Receiver<Vec<u8>>, silence: Duration) -> Result<(), String> {
-        let (mut number, mut room, mut is_over) = (0u32, Some(MOST_OUTPUT), false);
+        let (mut number, mut room, mut is_over) = (0u32, Some(MAX_OUTPUT_BYTES), false);
         while !is_over {
             let (mut value, mut due) = (Vec::new(), R::now() + silence);
             while value.len() < REPORT_BYTES && R::now() < due && !is_over {

@@ -26,7 +26,7 @@ const MAX_PING_DELAY: Duration = Duration::from_millis(300);
 /// How often a query that waits at a server without a leader looks for one that has.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 /// Archives that are being fetched from other datacenters.
-const MOST_ARCHIVES: usize = 64;
+const MAX_ARCHIVES: usize = 64;
 
 /// How a request may be sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -299,7 +299,7 @@ impl<R: Runtime> DatacenterLinks<R> {
     pub(super) fn note_archive(&self, id: u64, server: SocketAddr) {
         let mut archives = self.archives.lock().expect("no panic while held");
         archives.push_front((id, server));
-        archives.truncate(MOST_ARCHIVES);
+        archives.truncate(MAX_ARCHIVES);
     }
 
     pub(super) fn server_of_archive(&self, id: u64) -> Option<SocketAddr> {

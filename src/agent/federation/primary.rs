@@ -18,7 +18,7 @@ use std::time::Duration;
 /// In the data directory of a server: the primary that it was started with.
 const FILE: &str = "primary-datacenter";
 /// How long a write through a secondary waits to be readable there.
-const COPY_PATIENCE: Duration = Duration::from_secs(2);
+const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The refusal of another primary. Taking it over would replace every policy, role and global token.
 pub(in crate::agent) fn primary_changed(old: &str, new: &Config) -> String {
@@ -96,7 +96,7 @@ impl<R: Runtime> Router<R> {
                 acl.replicated().is_none_or(|(position, _)| position.index >= *index)
                     || deleted.is_some_and(|id| acl.global_row(id).is_none())
             };
-            let _ = timeout::<R, _>(COPY_PATIENCE, raft.view_when(is_here)).await;
+            let _ = timeout::<R, _>(COPY_TIMEOUT, raft.view_when(is_here)).await;
         }
         // The primary's index means nothing to the agents here.
         Some(written.map(|(_, reply)| (raft.view().state.last_change(), reply)))

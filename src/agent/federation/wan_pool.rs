@@ -30,7 +30,7 @@ const SEARCH_EVERY: Duration = Duration::from_secs(60);
 /// Between attempts to pull in a server of this datacenter. The pause doubles up to [`SEARCH_EVERY`].
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 /// How long a join waits for a new cluster's ID, without which nobody can tell it from another of its name.
-const CLUSTER_PATIENCE: Duration = Duration::from_secs(3);
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The servers of other datacenters that this one has met.
 pub(in crate::agent) struct WanMemory<R: Runtime> {
@@ -125,7 +125,7 @@ impl<R: Runtime> Agent<R> {
     /// Joins the WAN pool through any of `hosts`; says how many answered.
     pub async fn join_wan(&self, hosts: &[String]) -> Result<usize, JoinRefused> {
         let wan = self.wan().ok_or_else(|| JoinRefused(self.why_no_wan().to_owned()))?;
-        let _ = timeout::<R, _>(CLUSTER_PATIENCE, self.name_cluster(wan)).await;
+        let _ = timeout::<R, _>(CLUSTER_TIMEOUT, self.name_cluster(wan)).await;
         let (reached, others) = crate::agent::membership::join::<R>(wan, hosts, wan.local_addr().port()).await.map_err(with_hint)?;
         // One address may be all that leads to a datacenter.
         if let Some(why) = others.map(with_hint) {

@@ -16,7 +16,7 @@ const VERSION: u8 = 1;
 const HEADER: usize = 8;
 
 /// Longest body believed: a name, an address and change.
-const LONGEST: usize = 4096;
+const MAX_FILE_BYTES: usize = 4096;
 
 /// One line of the file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,7 +101,7 @@ fn take(bytes: &[u8]) -> Option<(MemberFileLine, &[u8])> {
     let (header, rest) = bytes.split_first_chunk::<HEADER>()?;
     let [a, b, c, d, e, f, g, h] = *header;
     let length = u32::from_le_bytes([a, b, c, d]) as usize;
-    let body = rest.get(..length).filter(|_| length <= LONGEST)?;
+    let body = rest.get(..length).filter(|_| length <= MAX_FILE_BYTES)?;
     if crc32fast::hash(body) != u32::from_le_bytes([e, f, g, h]) {
         return None;
     }

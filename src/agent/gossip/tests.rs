@@ -22,7 +22,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn name(text: &str) -> NodeName {
     NodeName::parse(text).unwrap()
@@ -45,7 +45,7 @@ fn fast() -> GossipTuning {
         probe_timeout: Duration::from_millis(50),
         gossip_interval: Duration::from_millis(20),
         push_pull_interval: Duration::from_secs(1),
-        tcp_timeout: PATIENCE,
+        tcp_timeout: TIMEOUT,
         ..GossipTuning::local()
     }
 }
@@ -81,7 +81,7 @@ async fn heard(events: &mut EventReader, kind: EventKind, who: &str) {
             }
         }
     };
-    timeout::<Tokio, _>(PATIENCE, wanted).await.unwrap_or_else(|_| panic!("{who} {kind:?} not heard of"));
+    timeout::<Tokio, _>(TIMEOUT, wanted).await.unwrap_or_else(|_| panic!("{who} {kind:?} not heard of"));
 }
 
 fn status(pool: &GossipPool<Tokio>, who: &str) -> MemberStatus {
@@ -237,7 +237,7 @@ fn rubbish_on_the_sockets_is_counted_and_harms_nobody() {
                 tokio::task::yield_now().await;
             }
         };
-        timeout::<Tokio, _>(PATIENCE, counted).await.expect("malformed datagrams are counted");
+        timeout::<Tokio, _>(TIMEOUT, counted).await.expect("malformed datagrams are counted");
     });
 }
 
@@ -258,7 +258,7 @@ fn event(id: u64) -> UserEvent {
 
 /// The next event that the agent is told of: its time and id.
 async fn told(public: &mut mpsc::Receiver<PublicPool>) -> (u64, u128) {
-    match timeout::<Tokio, _>(PATIENCE, public.recv()).await {
+    match timeout::<Tokio, _>(TIMEOUT, public.recv()).await {
         Ok(Some(PublicPool::Event(event))) => (event.at, event.id >> 96),
         other => panic!("no event was told: {other:?}"),
     }
@@ -327,7 +327,7 @@ fn a_stream_whose_peer_does_not_read_is_given_up_and_counted() {
         let udp = Tokio::udp_bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let machine =
             Gossip::new(Tokio::now(), machine_setup(&setup("b"), udp.local_addr().unwrap(), &MemberFile::default(), Clocks::default()));
-        let line = StreamContext { arrivals, patience: PATIENCE, encryption: PoolEncryption::off().into() };
+        let line = StreamContext { arrivals, patience: TIMEOUT, encryption: PoolEncryption::off().into() };
         let mut driver = Driver::<Tokio>::new(machine, udp.into(), line, a.published.clone());
         driver.feed(GossipInput::Fire { event: event(1) }).await;
         let id = StreamId::Accepted(1);

@@ -12,7 +12,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 pub(super) const MAX_DATAGRAM: usize = 65_535;
 
 /// Longest frame taken: the content may be longer than [`MAX_FRAME`] by its envelope.
-const LONGEST: usize = MAX_FRAME + 64;
+const MAX_FRAME_BYTES: usize = MAX_FRAME + 64;
 
 /// Length of a frame's header: its body's length, little-endian.
 const HEADER: usize = 4;
@@ -44,8 +44,8 @@ pub(super) async fn write_frame<W: AsyncWrite + Unpin>(stream: &mut W, frame: &[
 pub(super) fn take_frame(arrived: &mut BytesMut) -> Result<Option<Bytes>, String> {
     let Some(header) = arrived.first_chunk::<HEADER>() else { return Ok(None) };
     let length = u32::from_le_bytes(*header) as usize;
-    if length > LONGEST {
-        return Err(format!("a frame of {length} bytes; the limit is {LONGEST}"));
+    if length > MAX_FRAME_BYTES {
+        return Err(format!("a frame of {length} bytes; the limit is {MAX_FRAME_BYTES}"));
     }
     if arrived.len() < HEADER + length {
         return Ok(None);
@@ -56,7 +56,7 @@ pub(super) fn take_frame(arrived: &mut BytesMut) -> Result<Option<Bytes>, String
 
 #[cfg(test)]
 mod tests {
-    use super::{BytesMut, LONGEST, take_frame, write_frame};
+    use super::{BytesMut, MAX_FRAME_BYTES, take_frame, write_frame};
     use crate::runtime::{Runtime, tokio::Tokio};
 
     #[test]
@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn an_absurd_length_is_refused_before_anything_is_kept_for_it() {
-        let mut arrived = BytesMut::from(&(LONGEST as u32 + 1).to_le_bytes()[..]);
+        let mut arrived = BytesMut::from(&(MAX_FRAME_BYTES as u32 + 1).to_le_bytes()[..]);
         assert!(take_frame(&mut arrived).is_err());
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 const DISCARD: u64 = 4 * 1_024 * 1_024;
 
 /// How long that may take: a sender that sends nothing hears the refusal then.
-const DISCARD_PATIENCE: Duration = Duration::from_millis(500);
+const DISCARD_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Reads a body within `limit` into memory of its own: the stored value must not hold on to the connection's buffer.
 pub(super) async fn collect<R: Runtime>(mut body: Incoming, headers: &HeaderMap, limit: BodyLimit) -> Result<Vec<u8>, ApiError> {
@@ -43,7 +43,7 @@ pub(super) async fn collect<R: Runtime>(mut body: Incoming, headers: &HeaderMap,
 /// Throws away up to `most` bytes, for as long as the patience with them lasts; says how many there were.
 async fn discard<R: Runtime>(body: &mut Incoming, most: u64) -> u64 {
     let mut count = 0;
-    let _over = timeout::<R, _>(DISCARD_PATIENCE, async {
+    let _over = timeout::<R, _>(DISCARD_TIMEOUT, async {
         while count < most {
             match body.frame().await {
                 Some(Ok(frame)) => count += frame.data_ref().map_or(0, |chunk| chunk.len() as u64),

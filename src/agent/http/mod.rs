@@ -52,7 +52,7 @@ use telemetry::Telemetry;
 use turn_away::{TurnAway, TurnAwayReason};
 
 /// Connections of all clients together.
-const MOST_CONNECTIONS: usize = 20_000;
+const MAX_CONNECTIONS: usize = 20_000;
 /// How long a connection may be idle, and an answer wait to be taken.
 const IDLE_LIMIT: Duration = Duration::from_secs(300);
 /// How long a request may be under way.
@@ -98,7 +98,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         let shared = SharedHttp {
             backend,
             connections: Connections::new(ConnectionLimits {
-                connections: MOST_CONNECTIONS,
+                connections: MAX_CONNECTIONS,
                 // The bound can be reloaded, so it is given with each connection.
                 per_client: usize::MAX,
                 idle: IDLE_LIMIT,

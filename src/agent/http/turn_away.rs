@@ -10,9 +10,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
 
 /// Clients told at a time; more are closed without a word.
-const MOST: usize = 64;
+const MAX_CONNECTIONS: usize = 64;
 /// How long a client has to take the answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two lines in the log that say that the agent is full.
 const LOG_PAUSE: Duration = Duration::from_secs(60);
 
@@ -50,7 +50,7 @@ pub(super) struct TurnAway {
 impl TurnAway {
     /// For a process that may have so many `files` open: clients that are told hold one each.
     pub(super) fn new(files: OpenFiles) -> TurnAway {
-        TurnAway { places: Arc::new(Semaphore::new(files.at_most(MOST, 16))), logged: AtomicU64::new(0) }
+        TurnAway { places: Arc::new(Semaphore::new(files.at_most(MAX_CONNECTIONS, 16))), logged: AtomicU64::new(0) }
     }
 
     /// Answers and closes. What the client sends meanwhile is read, since closing on unread bytes would reset the
@@ -74,7 +74,7 @@ impl TurnAway {
         };
         drop(R::spawn(async move {
             // Whether the client took it is its own affair.
-            drop(timeout::<R, _>(PATIENCE, telling).await);
+            drop(timeout::<R, _>(TIMEOUT, telling).await);
             drop(permit);
         }));
     }

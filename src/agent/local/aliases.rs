@@ -17,10 +17,10 @@ use std::time::Duration;
 
 /// How long a query waits for a change. A change that goes unnoticed because no server can be asked lasts no longer
 /// than that afterwards.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Pause after a first failure; it doubles up to [`LONGEST_PAUSE`], and up to as much again is added by chance.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Pause after a first failure; it doubles up to [`MAX_BACKOFF`], and up to as much again is added by chance.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 /// How often the tokens of alias checks are resolved again.
 const TOKEN_INTERVAL: Duration = Duration::from_millis(500);
@@ -84,7 +84,7 @@ impl<R: Runtime> RegistrationDriver<R> {
         loop {
             let mode = ReadMode::Stale { max_age: None };
             let requester = self.router.access().or_default(token.cloned());
-            let options = ReadOptions { mode, requester, min_index: seen, wait: Some(PATIENCE), ..ReadOptions::default() };
+            let options = ReadOptions { mode, requester, min_index: seen, wait: Some(TIMEOUT), ..ReadOptions::default() };
             match self.router.read(&Query::WholeNode { node: node.to_owned() }, &options, None).await {
                 Ok(answered) => {
                     // An index that goes back is another cluster's, or a server's that lost its log.
@@ -104,7 +104,7 @@ impl<R: Runtime> RegistrationDriver<R> {
                     tracing::debug!(node, %refusal, "the target of an alias check cannot be asked for");
                     let chance = R::random() % u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX).max(1);
                     sleep::<R>(pause + Duration::from_nanos(chance)).await;
-                    pause = (pause * 2).min(LONGEST_PAUSE);
+                    pause = (pause * 2).min(MAX_BACKOFF);
                 }
             }
         }

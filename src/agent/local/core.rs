@@ -2,7 +2,7 @@
 //! and waits for nothing.
 
 use super::records::file_of;
-use super::runs::{MOST_CONNECTIONS, MOST_PROGRAMS, RunStart, RunningChecks};
+use super::runs::{MAX_CONNECTIONS, MAX_PROGRAMS, RunStart, RunningChecks};
 use crate::acl::Denial;
 use crate::acl::Rights;
 use crate::config::CheckTuning;
@@ -77,7 +77,7 @@ impl<T> LocalCore<T> {
             local,
             checks: Checks::new(checks),
             sync: AntiEntropy::new(now.at, sync),
-            runs: RunningChecks::new(files.at_most(MOST_PROGRAMS, 32), files.at_most(MOST_CONNECTIONS, 8)),
+            runs: RunningChecks::new(files.at_most(MAX_PROGRAMS, 32), files.at_most(MAX_CONNECTIONS, 8)),
             states: BTreeMap::new(),
             unkept: Some(Vec::new()),
             requests: Vec::new(),

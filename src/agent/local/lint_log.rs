@@ -4,7 +4,7 @@ use crate::logic::local::{LocalView, lint};
 use std::collections::BTreeSet;
 
 /// The most services that an agent warns of in one life.
-const MOST: usize = 256;
+const MAX_ENTRIES: usize = 256;
 
 /// The services that were warned of. They are kept by name, because programs register again and again, and often under
 /// a new ID each time.
@@ -14,7 +14,7 @@ pub(super) struct LintLog(BTreeSet<String>);
 impl LintLog {
     /// Logs what `muster services lint` would say of the instance `id`, once for each `name`.
     pub(super) fn warn(&mut self, id: &str, name: String, view: &LocalView) {
-        if self.0.len() >= MOST || self.0.contains(&name) {
+        if self.0.len() >= MAX_ENTRIES || self.0.contains(&name) {
             return;
         }
         // Checks that were registered apart from the service count too.
@@ -22,8 +22,8 @@ impl LintLog {
         let Some(finding) = lint(checks.map(|check| &*check.definition)) else { return };
         tracing::warn!(service = id, "{finding}");
         self.0.insert(name);
-        if self.0.len() == MOST {
-            tracing::warn!("{MOST} services had weak checks; no more are logged, `muster services lint` lists them all");
+        if self.0.len() == MAX_ENTRIES {
+            tracing::warn!("{MAX_ENTRIES} services had weak checks; no more are logged, `muster services lint` lists them all");
         }
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 /// Files that are synced at the same time: the disk makes few writes of them.
-const MOST_TOGETHER: usize = 64;
+const MAX_BATCH_SIZE: usize = 64;
 
 /// What a file that is being written is called until it is whole.
 const UNFINISHED: &str = ".tmp";
@@ -103,7 +103,7 @@ pub(super) fn write_lazily<D: Disk>(disk: &D, change: &FileChange) -> io::Result
 pub(super) async fn write_together<D: Disk>(disk: &D, changes: Vec<FileChange>) -> io::Result<()> {
     // Of several changes of one file, the last counts.
     let last: BTreeMap<String, FileChange> = changes.into_iter().map(|change| (path_of(&change), change)).collect();
-    let mut made = stream::iter(last).map(|(path, change)| write_whole(disk, path, change)).buffer_unordered(MOST_TOGETHER);
+    let mut made = stream::iter(last).map(|(path, change)| write_whole(disk, path, change)).buffer_unordered(MAX_BATCH_SIZE);
     while let Some(made) = made.next().await {
         made?;
     }

@@ -17,9 +17,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Programs that run at once.
-pub(super) const MOST_PROGRAMS: usize = 128;
+pub(super) const MAX_PROGRAMS: usize = 128;
 /// Connections that are open at once for all other checks; a process has 1,024 file handles where nobody raised that.
-pub(super) const MOST_CONNECTIONS: usize = 512;
+pub(super) const MAX_CONNECTIONS: usize = 512;
 
 /// A run that took longer than this was slow.
 pub(super) const SLOW: Duration = Duration::from_secs(1);

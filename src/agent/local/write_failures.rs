@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 const TELL_AT: u32 = 2;
 
 /// Most rows remembered. What fails beyond is not told before another row succeeds.
-const MOST_ROWS: usize = 1024;
+const MAX_ROWS: usize = 1024;
 
 /// What could not be told to the catalog, by the row, and why.
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ impl WriteFailures {
             Refusal::NotLeader(_) | Refusal::NoLeader | Refusal::NoServers | Refusal::NoPath => return false,
             Refusal::Full(reason) | Refusal::Unknown(reason) | Refusal::Refused(reason) => reason,
         };
-        if self.rows.len() >= MOST_ROWS && !self.rows.contains_key(row) {
+        if self.rows.len() >= MAX_ROWS && !self.rows.contains_key(row) {
             return false;
         }
         let failure = self.rows.entry(row.to_owned()).or_insert_with(|| WriteFailure { reason: String::new(), times: 0 });
@@ -65,7 +65,7 @@ pub(super) fn row_of(command: &CatalogCommand) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{MOST_ROWS, WriteFailures};
+    use super::{MAX_ROWS, WriteFailures};
     use crate::agent::wire::Refusal;
 
     fn full(why: &str) -> Refusal {
@@ -102,10 +102,10 @@ mod tests {
     #[test]
     fn rows_are_bounded() {
         let mut write_failures = WriteFailures::default();
-        for n in 0..=MOST_ROWS {
+        for n in 0..=MAX_ROWS {
             write_failures.failed(&n.to_string(), &full("disk"));
         }
-        assert_eq!(write_failures.rows.len(), MOST_ROWS);
+        assert_eq!(write_failures.rows.len(), MAX_ROWS);
         assert!(write_failures.failed("0", &full("disk")), "those that are known are still told");
     }
 }

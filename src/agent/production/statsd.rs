@@ -14,7 +14,7 @@ use std::time::Duration;
 /// Between two rounds: half of statsd's own interval, so that none of those is without one.
 const PAUSE: Duration = Duration::from_secs(5);
 /// How long a receiver may take for a round, the look-up of its name included.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 struct StatsdReceiver {
     key: &'static str,
@@ -60,7 +60,7 @@ impl StatsdReceiver {
     /// What cannot be sent is lost, as any datagram may be. The log says when that begins and ends.
     async fn send(&mut self, tuning: &TelemetryTuning, metrics: &[Metric]) {
         let datagrams = self.writer.datagrams(&Names { prefix: &tuning.prefix, hostname: tuning.hostname.as_deref() }, metrics);
-        let sent = timeout::<Tokio, _>(PATIENCE, send_to(&self.address, datagrams)).await;
+        let sent = timeout::<Tokio, _>(TIMEOUT, send_to(&self.address, datagrams)).await;
         let sent = sent.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         match (&sent, self.is_failing) {
             (Err(error), false) => tracing::warn!(key = self.key, to = ?self.address, %error, "metrics cannot be sent; it is tried again"),
@@ -88,7 +88,7 @@ async fn send_to(address: &StatsdAddress, datagrams: Vec<String>) -> io::Result<
             let path = path.clone();
             let sending = Tokio::spawn_blocking(move || {
                 let socket = UnixDatagram::unbound()?;
-                socket.set_write_timeout(Some(PATIENCE))?;
+                socket.set_write_timeout(Some(TIMEOUT))?;
                 datagrams.iter().try_for_each(|datagram| socket.send_to(datagram.as_bytes(), &path).map(drop))
             });
             sending.await?

@@ -11,9 +11,9 @@ use std::time::Duration;
 use tracing::Level;
 
 /// How long the daemon may leave its socket full: whoever logs waits for as long.
-const PATIENCE: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_millis(20);
 /// Longest message in bytes; rsyslog cuts there, too.
-const LONGEST: usize = 8 * 1024;
+const MAX_MESSAGE_BYTES: usize = 8 * 1024;
 
 pub(super) struct SyslogSender {
     settings: SyslogSettings,
@@ -42,7 +42,7 @@ impl SyslogSender {
         // On a stream, the end of a line is the end of a message.
         let text = String::from_utf8_lossy(line).trim_end().replace('\n', " ");
         let mut message = format!("<{}>{}[{}]: {text}", self.settings.facility * 8 + severity, self.tag, std::process::id());
-        message.truncate(message.floor_char_boundary(LONGEST - 1));
+        message.truncate(message.floor_char_boundary(MAX_MESSAGE_BYTES - 1));
         message.push('\n');
         // A daemon that was started again has a new socket.
         if let Some(socket) = self.socket.take().filter(|socket| send_whole(socket, &message).is_ok()) {
@@ -60,7 +60,7 @@ impl SyslogSender {
 
     fn connect(&self, kind: SocketType) -> Result<OwnedFd, Errno> {
         let socket = socket_with(AddressFamily::UNIX, kind, SocketFlags::CLOEXEC, None)?;
-        set_socket_timeout(&socket, Timeout::Send, Some(PATIENCE))?;
+        set_socket_timeout(&socket, Timeout::Send, Some(TIMEOUT))?;
         connect(&socket, &SocketAddrUnix::new(&self.settings.socket)?)?;
         Ok(socket)
     }

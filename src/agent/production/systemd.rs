@@ -10,7 +10,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
 /// How long systemd may leave its socket full: the agent has other things to do.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The socket on which systemd listens; none if nobody does.
 pub(super) struct SystemdSocket(Option<SocketAddr>);
@@ -42,7 +42,7 @@ impl SystemdSocket {
 
 fn send(address: &SocketAddr, words: &str) -> io::Result<()> {
     let socket = UnixDatagram::unbound()?;
-    socket.set_write_timeout(Some(PATIENCE))?;
+    socket.set_write_timeout(Some(TIMEOUT))?;
     socket.send_to_addr(words.as_bytes(), address).map(|_| ())
 }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 const WAIT: Duration = Duration::from_secs(30);
 /// A command that has not reported for so long has ended.
 const REPORT_LIFE: Duration = Duration::from_secs(5);
-const MOST_REPORTS: usize = 256;
+const MAX_REPORTS: usize = 256;
 
 #[derive(Default)]
 pub(in crate::agent) struct ConfiguredProxies {
@@ -71,7 +71,7 @@ impl ConfiguredProxies {
     /// Notes the status of a proxy in another process; `false` if there is no room.
     pub fn report(&self, now: Instant, status: ProxyStatus) -> bool {
         let (mut reported, key) = (self.reported(now), (status.listen.clone(), status.service.clone()));
-        let has_room = reported.len() < MOST_REPORTS || reported.contains_key(&key);
+        let has_room = reported.len() < MAX_REPORTS || reported.contains_key(&key);
         reported.extend(has_room.then_some((key, (now, status))));
         has_room
     }

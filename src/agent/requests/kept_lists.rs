@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// Bytes of all selections. A filter that finds no room scans its list after each change. The lists need no such bound:
 /// a service has two at most.
-const MOST_BYTES: usize = 32 << 20;
+const MAX_BYTES: usize = 32 << 20;
 /// What a selection is reckoned beside its rows: its query, its place in the table, and the task that lets it linger.
 const SLOT_BYTES: usize = 2 << 10;
 /// An answer by node is begun only with so much room, because its size is not known before.
@@ -109,7 +109,7 @@ impl ListHold {
             TakenRows::TooLarge(bytes) => bytes.max(ROOM_TO_BEGIN),
             TakenRows::Nothing | TakenRows::OfList(_) => ROOM_TO_BEGIN,
         };
-        (self.0.value.all_bytes.load(Ordering::Relaxed) + needed <= MOST_BYTES).then(AnswerByNode::default)
+        (self.0.value.all_bytes.load(Ordering::Relaxed) + needed <= MAX_BYTES).then(AnswerByNode::default)
     }
 
     /// Holds what is kept for a little longer than the caller does.
@@ -145,7 +145,7 @@ impl KeptSelection {
     fn replace(&self, bytes: usize, taken: TakenRows) {
         let mut newest = self.newest.lock().expect("no panic while held");
         self.all_bytes.fetch_sub(newest.1, Ordering::Relaxed);
-        let with_these = |all| (all + bytes <= MOST_BYTES).then_some(all + bytes);
+        let with_these = |all| (all + bytes <= MAX_BYTES).then_some(all + bytes);
         let has_room = self.all_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, with_these).is_ok();
         *newest = if has_room { (taken, bytes) } else { (TakenRows::TooLarge(bytes), 0) };
     }
@@ -197,7 +197,7 @@ impl<K: Ord, V> Drop for HeldSlot<K, V> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Arc, KeptLists, LINGER, MOST_BYTES, Ordering, Query, Selection, TakenRows};
+    use super::{Arc, KeptLists, LINGER, MAX_BYTES, Ordering, Query, Selection, TakenRows};
     use crate::runtime::{sleep, timeout, tokio::Tokio};
 
     fn query(node: &str) -> Query {
@@ -225,20 +225,20 @@ mod tests {
         let kept = KeptLists::default();
         let [one, same, other] = ["a", "a", "b"].map(|node| kept.of_copy(&query("view"), &query(node)));
         let used = || (kept.selections.0.lock().unwrap().len(), kept.bytes.load(Ordering::Relaxed));
-        one.0.value.replace(MOST_BYTES, TakenRows::Nothing);
-        same.0.value.replace(MOST_BYTES - 5, TakenRows::Nothing);
+        one.0.value.replace(MAX_BYTES, TakenRows::Nothing);
+        same.0.value.replace(MAX_BYTES - 5, TakenRows::Nothing);
         other.0.value.replace(5, TakenRows::Nothing);
-        assert_eq!(used(), (2, MOST_BYTES));
+        assert_eq!(used(), (2, MAX_BYTES));
         other.0.value.replace(6, TakenRows::Nothing);
-        assert_eq!(used(), (2, MOST_BYTES - 5), "what finds no room is not kept");
+        assert_eq!(used(), (2, MAX_BYTES - 5), "what finds no room is not kept");
         assert!(other.by_node().is_none(), "nor is it made");
         drop((one, other));
-        assert_eq!(used(), (1, MOST_BYTES - 5));
+        assert_eq!(used(), (1, MAX_BYTES - 5));
         drop(same);
         assert_eq!(used(), (0, 0));
         let large = kept.of_copy(&query("view"), &query("c"));
         assert!(large.by_node().is_some());
-        large.0.value.replace(MOST_BYTES + 1, TakenRows::Nothing);
+        large.0.value.replace(MAX_BYTES + 1, TakenRows::Nothing);
         assert!(large.by_node().is_none(), "it would not fit this time either");
     }
 }

@@ -20,7 +20,7 @@ use tokio::sync::Semaphore;
 /// A request that comes at most this long before a lock-delay ends is held. Others are refused at once, as in Consul.
 const SOON: Duration = Duration::from_millis(50);
 /// Requests held at a time; the next is refused as if it had come earlier.
-const MOST_HELD: usize = 1_024;
+const MAX_HELD: usize = 1_024;
 
 /// The places for requests that are held.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(in crate::agent) struct HeldForLocks(Semaphore);
 
 impl Default for HeldForLocks {
     fn default() -> HeldForLocks {
-        HeldForLocks(Semaphore::new(MOST_HELD))
+        HeldForLocks(Semaphore::new(MAX_HELD))
     }
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Notify};
 
 /// How long a server may take to count as answering: two of the longest supported round trips.
-const PATIENCE: Duration = Duration::from_millis(1_100);
+const TIMEOUT: Duration = Duration::from_millis(1_100);
 /// Between two looks for a leader.
 const LOOK_AGAIN: Duration = Duration::from_millis(300);
 /// How long a count is used: thousands of requests may fail together.
@@ -67,7 +67,7 @@ impl<R: Runtime> Router<R> {
                 .to_ask()
                 .filter(|server| advice.is_none() && self.raft().is_none() && self.rpc_pool.is_connected(server.addr))
             {
-                let reply = timeout::<R, _>(PATIENCE, self.rpc_pool.call(server.addr, wire::DISTANT_SERVER, Bytes::new(), PATIENCE)).await;
+                let reply = timeout::<R, _>(TIMEOUT, self.rpc_pool.call(server.addr, wire::DISTANT_SERVER, Bytes::new(), TIMEOUT)).await;
                 advice = reply.ok().and_then(Result::ok).filter(|text| !text.is_empty()).map(|text| String::from_utf8_lossy(&text).into());
             }
             *last = Some((R::now(), advice));
@@ -122,7 +122,7 @@ impl<R: Runtime> Router<R> {
 
     /// They are asked, because gossip takes longer to notice a death than a request is held.
     async fn count_voters(&self) -> Option<LostMajority> {
-        let peers = match timeout::<R, _>(PATIENCE, self.peers_anywhere()).await {
+        let peers = match timeout::<R, _>(TIMEOUT, self.peers_anywhere()).await {
             Ok(Ok(peers)) if peers.leader.is_some() => return None,
             Ok(Ok(peers)) => peers,
             Ok(Err(_)) | Err(_) => return self.count_silent_servers().await,
@@ -144,7 +144,7 @@ impl<R: Runtime> Router<R> {
     }
 
     async fn is_answering(&self, addr: SocketAddr) -> bool {
-        let call = self.rpc_pool.call(addr, wire::AGENT, wire::encode_request(&AgentRequest::Peers), PATIENCE);
-        matches!(timeout::<R, _>(PATIENCE, call).await, Ok(Ok(_)))
+        let call = self.rpc_pool.call(addr, wire::AGENT, wire::encode_request(&AgentRequest::Peers), TIMEOUT);
+        matches!(timeout::<R, _>(TIMEOUT, call).await, Ok(Ok(_)))
     }
 }

@@ -15,15 +15,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a question may wait for its answer: a server without news says so after [`HEARTBEAT`].
-const PATIENCE: Duration = HEARTBEAT.saturating_mul(2);
+const TIMEOUT: Duration = HEARTBEAT.saturating_mul(2);
 /// How long a change may take to be taken.
-const CHANGE_PATIENCE: Duration = Duration::from_secs(5);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A server that has not heard of a leader for so long is left for another. One of release 0.2.0 does not say so
 /// itself.
 const CUT_OFF: Duration = Duration::from_secs(10);
 
-const _: () = assert!(CATCH_UP.as_nanos() < CHANGE_PATIENCE.as_nanos(), "a server that catches up first can still take a change");
-const _: () = assert!((CATCH_UP.as_nanos() + HEARTBEAT.as_nanos()) < PATIENCE.as_nanos(), "a server without news is heard in time");
+const _: () = assert!(CATCH_UP.as_nanos() < CHANGE_TIMEOUT.as_nanos(), "a server that catches up first can still take a change");
+const _: () = assert!((CATCH_UP.as_nanos() + HEARTBEAT.as_nanos()) < TIMEOUT.as_nanos(), "a server without news is heard in time");
 
 /// What is under way.
 #[derive(Default)]
@@ -118,7 +118,7 @@ impl<R: Runtime> Subscriptions<R> {
 }
 
 async fn put_question<R: Runtime>(router: Arc<Router<R>>, server: SocketAddr, ask: SubscriptionRequest) -> SubscriberInput {
-    match router.unless_abandoned(server, router.ask(server, &AgentRequest::Subscribe(ask), Repeat::Always, PATIENCE)).await {
+    match router.unless_abandoned(server, router.ask(server, &AgentRequest::Subscribe(ask), Repeat::Always, TIMEOUT)).await {
         AttemptEnd::Done(Ok(AgentResponse::Subscription(reply))) => {
             match reply {
                 // Asked again at once it would say the same, so the next question goes to another server.
@@ -137,7 +137,7 @@ async fn put_question<R: Runtime>(router: Arc<Router<R>>, server: SocketAddr, as
 }
 
 async fn put_change<R: Runtime>(router: Arc<Router<R>>, server: SocketAddr, ask: SubscriptionRequest) -> SubscriberInput {
-    match router.ask(server, &AgentRequest::ChangeSubscription(ask), Repeat::Always, CHANGE_PATIENCE).await {
+    match router.ask(server, &AgentRequest::ChangeSubscription(ask), Repeat::Always, CHANGE_TIMEOUT).await {
         AttemptEnd::Done(Ok(AgentResponse::Operated)) => SubscriberInput::Changed,
         AttemptEnd::Done(Ok(_) | Err(_)) | AttemptEnd::Again => SubscriberInput::NotChanged,
     }

@@ -4,7 +4,7 @@ use super::Subscriptions;
 use super::served::{ServedSubscriptions, WaitingPoll};
 use crate::agent::wire::AgentResponse;
 use crate::logic::subscriptions::{
-    HEARTBEAT, HistoryMatch, LEAST_PAUSE, PublishedChange, SUBSCRIPTION_LIFE, SubscriptionReply, SubscriptionRequest, UpdateBatch,
+    HEARTBEAT, HistoryMatch, MIN_BATCH_INTERVAL, PublishedChange, SUBSCRIPTION_LIFE, SubscriptionReply, SubscriptionRequest, UpdateBatch,
 };
 use crate::model::{Index, Instant};
 use crate::raft::{Consistency, Raft};
@@ -133,7 +133,7 @@ impl<R: Runtime> Subscriptions<R> {
                     () = self.router.stopping() => return WakeReason::Stopping,
                 }
         // Example: a deployment turns 50 checks within 8 ms. After this pause they are one batch instead of 50.
-        let pause = LEAST_PAUSE.saturating_sub(R::now().since(poll.subscription.answered()));
+        let pause = MIN_BATCH_INTERVAL.saturating_sub(R::now().since(poll.subscription.answered()));
         if !pause.is_zero() {
             sleep::<R>(pause).await;
         }

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// Most subscriptions of one server. The next agent is told to ask another.
-const MOST_SUBSCRIPTIONS: usize = 4_096;
+const MAX_SUBSCRIPTIONS: usize = 4_096;
 
 /// The subscriptions a server keeps, and the newest answers of what they show.
 #[derive(Default)]
@@ -63,7 +63,7 @@ impl ServedSubscriptions {
     /// Begins a subscription called `id`.
     pub(super) fn begin(&self, id: u64, now: Instant) -> Result<Arc<Subscription>, TooManySubscriptions> {
         let mut kept = self.kept();
-        if kept.len() >= MOST_SUBSCRIPTIONS || kept.contains_key(&id) {
+        if kept.len() >= MAX_SUBSCRIPTIONS || kept.contains_key(&id) {
             return Err(TooManySubscriptions);
         }
         let subscription =
@@ -205,7 +205,7 @@ impl Drop for WaitingPoll<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::{MOST_SUBSCRIPTIONS, ServedSubscriptions, TooManySubscriptions, WaitingPoll};
+    use super::{MAX_SUBSCRIPTIONS, ServedSubscriptions, TooManySubscriptions, WaitingPoll};
     use crate::logic::query::{Query, RowFilter};
     use crate::logic::subscriptions::{SUBSCRIPTION_LIFE, SubscriptionChanges, WantedView};
     use crate::model::Instant;
@@ -264,7 +264,7 @@ mod tests {
     #[test]
     fn at_the_bound_the_next_is_refused_until_one_ends() {
         let served = ServedSubscriptions::default();
-        for id in 0..MOST_SUBSCRIPTIONS as u64 {
+        for id in 0..MAX_SUBSCRIPTIONS as u64 {
             served.begin(id, start()).unwrap();
         }
         assert_eq!(served.begin(u64::MAX, start()).err(), Some(TooManySubscriptions));

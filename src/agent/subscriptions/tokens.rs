@@ -8,12 +8,12 @@
 use super::Subscriptions;
 use super::subscription_cache::{CachedView, CopyTime};
 use crate::acl::{Grant, Rights};
-use crate::agent::access::{CONFIRMED_FOR, LEADER_PATIENCE, unresolved};
+use crate::agent::access::{CONFIRMED_FOR, LEADER_TIMEOUT, unresolved};
 use crate::agent::meters::AgentCount;
 use crate::agent::wire::Refusal;
 use crate::config::{DefaultPolicy, DownPolicy};
 use crate::logic::query::{AclQuery, Query, ReadMode, ReadOptions, Rows};
-use crate::logic::subscriptions::MOST_VIEWS;
+use crate::logic::subscriptions::MAX_VIEWS;
 use crate::model::{Index, Instant, Requester, Secret, SecretDigest};
 use crate::runtime::{Runtime, timeout, watch};
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 /// Of more tokens, the one that was used longest ago is forgotten.
-const MOST_TOKENS: usize = MOST_VIEWS / 2;
+const MAX_TOKENS: usize = MAX_VIEWS / 2;
 /// How long a server may have been silent when its subscription is found broken.
 const UNNOTICED: Duration = Duration::from_secs(3);
 /// How often the subscription is told that a token is still in use.
@@ -96,7 +96,7 @@ impl<R: Runtime> Subscriptions<R> {
             TokenKnowledge::Nothing => None,
         };
         let access = self.router.access();
-        let briefly = async |mode| timeout::<R, _>(LEADER_PATIENCE, self.ask_about(secret, mode)).await.unwrap_or(Err(Refusal::NoLeader));
+        let briefly = async |mode| timeout::<R, _>(LEADER_TIMEOUT, self.ask_about(secret, mode)).await.unwrap_or(Err(Refusal::NoLeader));
         let mut asked = if access.confirmation.is_away() { Err(Refusal::NoLeader) } else { briefly(ReadMode::Default).await };
         if asked.as_ref().is_err_and(|why| !why.is_denial()) {
             self.router.set_leader_away(true);
@@ -129,7 +129,7 @@ impl<R: Runtime> Subscriptions<R> {
         let view = self.cache.want(R::boot_time(), &query);
         let mut tokens = self.known_tokens();
         let compiled = tokens.remove(secret.digest()).and_then(|old| old.compiled);
-        if tokens.len() >= MOST_TOKENS {
+        if tokens.len() >= MAX_TOKENS {
             let oldest = tokens.iter().min_by_key(|(_, token)| token.wanted).map(|(digest, _)| *digest);
             tokens.remove(&oldest.expect("the table is full"));
         }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a program may take: nobody waits for it but its own next run.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 /// The most output kept of a handler, for the log.
 const OUTPUT: usize = 4096;
 
@@ -26,7 +26,7 @@ impl<R: Runtime> ConfiguredWatches<R> {
         match &watch.handler {
             WatchHandler::Script { program, .. } => {
                 let env = ["CONSUL_INDEX", "MUSTER_INDEX"].map(|name| (name.to_owned(), index.to_string())).to_vec();
-                self.run_handler(watch, program, env, Bytes::copy_from_slice(document), PATIENCE).await;
+                self.run_handler(watch, program, env, Bytes::copy_from_slice(document), TIMEOUT).await;
             }
             WatchHandler::Http { request, timeout } => {
                 let mut request = request.clone();
@@ -52,7 +52,7 @@ impl<R: Runtime> ConfiguredWatches<R> {
                 for event in events {
                     let own = [("SERF_EVENT", "user"), ("SERF_USER_EVENT", &event.name), ("SERF_USER_LTIME", &event.at.to_string())];
                     let env = self.serf_variables(&own);
-                    self.run_handler(watch, program, env, with_line_end(&event.payload), PATIENCE).await;
+                    self.run_handler(watch, program, env, with_line_end(&event.payload), TIMEOUT).await;
                 }
             }
             WatchHandler::Script { contract: HandlerInput::Consul, .. } | WatchHandler::Http { .. } => {
@@ -66,7 +66,7 @@ impl<R: Runtime> ConfiguredWatches<R> {
     /// Tells the handler what happened to the members of `lines`.
     pub(super) async fn hand_over_members(&self, watch: &WatchConfig, kind: MemberTransition, lines: String) {
         let WatchHandler::Script { program, .. } = &watch.handler else { return };
-        self.run_handler(watch, program, self.serf_variables(&[("SERF_EVENT", kind.as_str())]), lines.into(), PATIENCE).await;
+        self.run_handler(watch, program, self.serf_variables(&[("SERF_EVENT", kind.as_str())]), lines.into(), TIMEOUT).await;
     }
 
     /// The answer of a question's handler: what it prints, if it exits with 0 while the asker waits and that fits.
@@ -74,7 +74,7 @@ impl<R: Runtime> ConfiguredWatches<R> {
         let WatchHandler::Script { program, .. } = &watch.handler else { return None };
         let at = question.at.to_string();
         let env = self.serf_variables(&[("SERF_EVENT", "query"), ("SERF_QUERY_NAME", &question.name), ("SERF_QUERY_LTIME", &at)]);
-        let patience = Duration::from_millis(u64::from(question.patience)).min(PATIENCE);
+        let patience = Duration::from_millis(u64::from(question.patience)).min(TIMEOUT);
         let ran = self.run_handler(watch, program, env, with_line_end(&question.payload), patience).await?;
         match ran.ended {
             ProgramEnd::Exited(0) if ran.output.written() <= MAX_SAID as u64 => Some(Bytes::copy_from_slice(ran.output.bytes())),

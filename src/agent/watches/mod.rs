@@ -23,7 +23,7 @@ use std::time::Duration;
 
 /// Pause after the first failure in a row; it grows with the square of their number, up to the longest.
 const PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 /// Pause while no server or no leader is there. It does not grow: without a server nothing is sent, and without a
 /// leader each request is held for seconds anyway.
@@ -171,7 +171,7 @@ impl<R: Runtime> ConfiguredWatches<R> {
             };
             let Some((now, text)) = found else {
                 failures += 1;
-                sleep::<R>((PAUSE * failures.saturating_mul(failures)).min(LONGEST_PAUSE)).await;
+                sleep::<R>((PAUSE * failures.saturating_mul(failures)).min(MAX_BACKOFF)).await;
                 continue;
             };
             failures = 0;

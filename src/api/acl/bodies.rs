@@ -9,7 +9,7 @@ use serde::Serialize;
 use std::time::Duration;
 
 /// The most questions of one request to `/v1/internal/acl/authorize`.
-const MOST_QUESTIONS: usize = 64;
+const MAX_AUTHORIZATIONS: usize = 64;
 /// IDs up to this one are kept for built-in rows.
 const RESERVED: u128 = 0xff;
 
@@ -251,8 +251,10 @@ pub fn parse_questions(body: &[u8], allows: impl Fn(Permission, &str) -> bool) -
         let read = |fields: Fields<'_>| Ok([fields.text("Resource")?, fields.text("Segment")?, fields.text("Access")?]);
         items.iter().map(|item| read(open(item, &QUESTION)?)).collect()
     })?;
-    if asked.len() > MOST_QUESTIONS {
-        return Err(ApiError::bad_request(format!("Bad request: Refusing to process more than {MOST_QUESTIONS} authorizations at once")));
+    if asked.len() > MAX_AUTHORIZATIONS {
+        return Err(ApiError::bad_request(format!(
+            "Bad request: Refusing to process more than {MAX_AUTHORIZATIONS} authorizations at once"
+        )));
     }
     let answer = |[resource, segment, access]: [String; 3]| {
         let permission = Permission::parse(&resource, &access).map_err(|why| ApiError::bad_request(format!("Bad request: {why}")))?;

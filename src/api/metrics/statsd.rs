@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// Longest datagram of several lines: it fits an Ethernet frame, also in IPv6.
 const DATAGRAM: usize = 1_400;
 /// Most values sent of one series at a time; enough for a 99th percentile.
-const MOST_VALUES: u64 = 100;
+const MAX_VALUES: u64 = 100;
 
 /// How labels are written.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,7 +90,7 @@ fn news(before: Option<&Reading>, now: &Reading) -> Vec<String> {
 fn durations(before: &[u64], now: &[u64]) -> Vec<String> {
     let new: Vec<u64> = now.iter().enumerate().map(|(at, count)| count.saturating_sub(before.get(at).copied().unwrap_or(0))).collect();
     let count: u64 = new.iter().sum();
-    let sent = count.min(MOST_VALUES);
+    let sent = count.min(MAX_VALUES);
     let rate = if sent < count { format!("|@{}", sent as f64 / count as f64) } else { String::new() };
     let (mut values, mut seen) = (Vec::new(), 0);
     for (at, in_bucket) in new.into_iter().enumerate().filter(|(_, in_bucket)| *in_bucket > 0) {

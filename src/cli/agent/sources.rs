@@ -9,7 +9,7 @@ use std::io::Read;
 use std::path::Path;
 
 /// Longest configuration file, in bytes.
-const LONGEST_FILE: u64 = 16 << 20;
+const MAX_FILE_BYTES: u64 = 16 << 20;
 
 /// Flags that name sources instead of standing for a key.
 pub(super) const SOURCE_FLAGS: &[FlagSpec] = &[
@@ -99,9 +99,9 @@ fn read_file(path: &Path, format: SourceFormat) -> Result<ConfigSource, String> 
     let failed = |e: &dyn std::fmt::Display| format!("failed to read {}: {e}", path.display());
     let mut bytes = Vec::new();
     let file = fs::File::open(path).map_err(|e| failed(&e))?;
-    file.take(LONGEST_FILE + 1).read_to_end(&mut bytes).map_err(|e| failed(&e))?;
-    if bytes.len() as u64 > LONGEST_FILE {
-        return Err(failed(&format!("longer than {LONGEST_FILE} bytes")));
+    file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes).map_err(|e| failed(&e))?;
+    if bytes.len() as u64 > MAX_FILE_BYTES {
+        return Err(failed(&format!("longer than {MAX_FILE_BYTES} bytes")));
     }
     let text = decode_text(bytes).map_err(|e| failed(&e))?;
     Ok(ConfigSource { name: path.display().to_string(), format, text })

@@ -11,8 +11,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 /// Longest name of the packed folder, in bytes: what a header has room for.
-pub(super) const LONGEST_NAME: usize = 100;
-const LONGEST_PREFIX: usize = 155;
+pub(super) const MAX_NAME_LEN: usize = 100;
+const MAX_PREFIX_LEN: usize = 155;
 const BLOCK: usize = 512;
 
 /// Packs `folder` under the last name of `named` into `file`, which its owner alone reads.
@@ -42,7 +42,7 @@ fn add(out: &mut impl Write, source: &Path, name: &Path) -> io::Result<()> {
 /// The header of a file of `size` bytes, or of a folder.
 fn header(path: &Path, size: Option<u64>) -> io::Result<[u8; BLOCK]> {
     let (prefix, name) = (path.parent().unwrap_or(Path::new("")).as_os_str(), path.file_name().unwrap_or_default());
-    if name.len() > LONGEST_NAME || prefix.len() > LONGEST_PREFIX {
+    if name.len() > MAX_NAME_LEN || prefix.len() > MAX_PREFIX_LEN {
         return Err(io::Error::other(format!("{} is too long a name for an archive", path.display())));
     }
     let mut block = [0; BLOCK];

@@ -17,9 +17,9 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Bytes of the log that are kept of one interval.
-const LONGEST_LOG: u64 = 64 << 20;
+const MAX_LOG_BYTES: u64 = 64 << 20;
 /// A profile covers the beginning of a longer interval.
-const LONGEST_PROFILE: Duration = Duration::from_secs(60);
+const MAX_PROFILE_DURATION: Duration = Duration::from_secs(60);
 
 /// One capture.
 pub(super) struct DebugCapture<'a> {
@@ -92,7 +92,7 @@ impl<'a> DebugCapture<'a> {
             if self.plan.wants("logs") {
                 self.log.replace(Some((File::create(folder.join("consul.log"))?, 0)));
             }
-            let sampled = length.clamp(Duration::from_secs(1), LONGEST_PROFILE);
+            let sampled = length.clamp(Duration::from_secs(1), MAX_PROFILE_DURATION);
             let files = [
                 (self.plan.wants("metrics"), "metrics.json", "/v1/agent/metrics", Duration::ZERO),
                 (profiles, "heap.prof", "/debug/pprof/heap", Duration::ZERO),
@@ -144,8 +144,8 @@ impl<'a> DebugCapture<'a> {
     fn keep(&self, lines: &[u8]) -> io::Result<()> {
         let mut log = self.log.borrow_mut();
         let Some((file, held)) = log.as_mut() else { return Ok(()) };
-        if *held >= LONGEST_LOG {
-            self.warn("consul.log", format!("Only {LONGEST_LOG} bytes are kept of an interval; a shorter -interval keeps more"));
+        if *held >= MAX_LOG_BYTES {
+            self.warn("consul.log", format!("Only {MAX_LOG_BYTES} bytes are kept of an interval; a shorter -interval keeps more"));
             return Ok(());
         }
         *held += lines.len() as u64;

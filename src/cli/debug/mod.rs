@@ -32,9 +32,9 @@ const USUAL: [&str; 6] = ["metrics", "pprof", "logs", "host", "agent", "cluster"
 /// What later releases of Consul call `cluster`.
 const MEMBERS: &str = "members";
 
-const SHORTEST_DURATION: Duration = Duration::from_secs(10);
-const LONGEST_DURATION: Duration = Duration::from_secs(24 * 3600);
-const SHORTEST_INTERVAL: Duration = Duration::from_secs(5);
+const MIN_DURATION: Duration = Duration::from_secs(10);
+const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
+const MIN_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What was asked for.
 #[derive(Debug)]
@@ -72,11 +72,11 @@ fn timing(args: &Args) -> Result<(Duration, Duration), String> {
     let duration = args.duration("duration")?.unwrap_or(Duration::from_secs(120));
     let interval = args.duration("interval")?.unwrap_or(Duration::from_secs(30));
     let [lasts, every] = [duration, interval].map(duration::format);
-    if duration < SHORTEST_DURATION {
+    if duration < MIN_DURATION {
         Err(format!("duration must be longer than 10s, or just that, and -duration is {lasts}"))
-    } else if duration > LONGEST_DURATION {
+    } else if duration > MAX_DURATION {
         Err(format!("duration must be at most 24h, and -duration is {lasts}"))
-    } else if interval < SHORTEST_INTERVAL {
+    } else if interval < MIN_INTERVAL {
         Err(format!("interval must be longer than 5s, or just that, and -interval is {every}"))
     } else if duration < interval {
         Err(format!("duration ({lasts}) must be longer than interval ({every}): set -interval"))
@@ -95,8 +95,8 @@ fn check_place(folder: &Path, archive: Option<&Path>) -> Result<(), String> {
     };
     match archive {
         Some(archive) if archive.symlink_metadata().is_ok() => Err(format!("{} already exists; give another -output", archive.display())),
-        Some(_) if name.len() > archive::LONGEST_NAME => {
-            Err(format!("the name in -output, {name:?}, must have at most {} bytes", archive::LONGEST_NAME))
+        Some(_) if name.len() > archive::MAX_NAME_LEN => {
+            Err(format!("the name in -output, {name:?}, must have at most {} bytes", archive::MAX_NAME_LEN))
         }
         Some(_) | None => Ok(()),
     }

@@ -32,7 +32,7 @@ pub(super) const FLAGS: &[FlagSpec] = &[
     value("wait-repl", "Time for the job to reach all servers before agents hear of it; 200ms unless set, at most 1h."),
 ];
 
-const LONGEST_WAIT: Duration = Duration::from_secs(3600);
+const MAX_WAIT: Duration = Duration::from_secs(3600);
 
 /// What was asked for.
 struct ExecPlan {
@@ -75,7 +75,7 @@ impl ExecPlan {
 
 fn pause(args: &Args, flag: &str, usual: Duration) -> Result<Duration, String> {
     let too_long = || format!("invalid value {:?} for flag -{flag}: must be at most 1h", args.value(flag).unwrap_or_default());
-    Some(args.duration(flag)?.unwrap_or(usual)).filter(|pause| *pause <= LONGEST_WAIT).ok_or_else(too_long)
+    Some(args.duration(flag)?.unwrap_or(usual)).filter(|pause| *pause <= MAX_WAIT).ok_or_else(too_long)
 }
 
 fn scope(args: &Args) -> Result<QueryParams, String> {

@@ -10,7 +10,7 @@ use std::io::Write;
 /// Values that are fetched before any of them is printed.
 const BATCH: usize = 64;
 /// Bytes of a line that wait for its end. A longer one is printed in parts.
-const LONGEST_LINE: usize = 64 << 10;
+const MAX_LINE_BYTES: usize = 64 << 10;
 
 /// What a key says of its node, in the order in which that happens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,7 +67,7 @@ impl<'a> JobResults<'a> {
             ResultKind::Output(_) => {
                 begun.extend_from_slice(value);
                 let ended = begun.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-                let whole = if begun.len() - ended > LONGEST_LINE { begun.len() } else { ended };
+                let whole = if begun.len() - ended > MAX_LINE_BYTES { begun.len() } else { ended };
                 self.print_lines(&shown, begun.drain(..whole).as_slice())?;
             }
             ResultKind::Exit => {

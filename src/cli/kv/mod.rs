@@ -11,7 +11,7 @@ pub(super) mod rollback;
 use super::args::{FlagSpec, value};
 use super::call::{Action, CliCommand, Invocation};
 use super::client::{CLIENT_FLAGS, Client, QueryParams, SERVER_FLAGS, decoded, path, unexpected};
-use super::files::{LONGEST_INPUT, read_file};
+use super::files::{MAX_INPUT_BYTES, read_file};
 use crate::api::from_base64;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
@@ -120,7 +120,7 @@ fn pairs(client: &Client<'_>, key: &str, query: QueryParams) -> Result<Vec<KvPai
 pub(super) fn content(call: &Invocation<'_>, argument: &str) -> Result<Vec<u8>, String> {
     match (argument, argument.strip_prefix('@')) {
         ("-", _) => call.surroundings.stdin().map_err(|e| format!("Error! Failed to read stdin: {e}")),
-        (_, Some(file)) => read_file(file, LONGEST_INPUT).map_err(|e| format!("Error! Failed to read file {file:?}: {e}")),
+        (_, Some(file)) => read_file(file, MAX_INPUT_BYTES).map_err(|e| format!("Error! Failed to read file {file:?}: {e}")),
         (literal, None) => Ok(literal.as_bytes().to_vec()),
     }
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// How long a guard tries again: enough for an election or an agent's restart.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What a guard needs to release a lock. It has the ACL token, so it goes over the guard's socket and never on a
 /// command line.
@@ -55,7 +55,7 @@ pub(super) fn agent_flags(args: &Args) -> Vec<String> {
 
 /// Gives up whatever `session` has of the lock. A lock that is another's by now is left alone.
 pub(super) async fn release<T: AgentTransport>(agent: RemoteAgent<T>, prefix: &str, limit: u64, session: &str) -> Result<(), RemoteError> {
-    match LockClaim::new(agent, prefix, limit, "", session).give_up(PATIENCE).await {
+    match LockClaim::new(agent, prefix, limit, "", session).give_up(TIMEOUT).await {
         Err(RemoteError::SessionGone) => Ok(()),
         released => released,
     }

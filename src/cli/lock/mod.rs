@@ -56,7 +56,7 @@ const USUAL: Duration = Duration::from_secs(15);
 const MONITOR_RETRY: u64 = 3;
 
 /// Longest `-value` in bytes: each waiter stores it, and all contenders read it.
-const LONGEST_VALUE: usize = 4096;
+const MAX_VALUE_BYTES: usize = 4096;
 
 /// What was asked for.
 struct LockPlan {
@@ -90,8 +90,8 @@ impl LockPlan {
         if let Some(format) = args.value("format") {
             return Err(format!("-format={format} is for -who only"));
         }
-        if let Some(length) = args.value("value").map(str::len).filter(|length| *length > LONGEST_VALUE) {
-            return Err(format!("invalid value of {length} bytes for flag -value: must be at most {LONGEST_VALUE} bytes"));
+        if let Some(length) = args.value("value").map(str::len).filter(|length| *length > MAX_VALUE_BYTES) {
+            return Err(format!("invalid value of {length} bytes for flag -value: must be at most {MAX_VALUE_BYTES} bytes"));
         }
         let limit = args.number("n")?.unwrap_or(1);
         if limit == 0 {

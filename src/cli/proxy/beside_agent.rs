@@ -21,7 +21,7 @@ const REPORT_EVERY: Duration = Duration::from_millis(500);
 /// After the agent has refused a report: the token may not write to it, or it is of an older release.
 const REPORT_AGAIN: Duration = Duration::from_secs(60);
 /// Instances in a report, which keeps it within what an agent takes.
-const MOST_REPORTED: usize = 500;
+const MAX_REPORTED: usize = 500;
 
 /// Starts a proxy that runs until the process ends, and says where it listens. `flag` is what named that address.
 pub(in crate::cli) async fn start(agent: &RemoteAgent, settings: ProxySettings, flag: &str) -> Result<ListenAddress, String> {
@@ -37,7 +37,7 @@ pub(in crate::cli) async fn start(agent: &RemoteAgent, settings: ProxySettings, 
 async fn keep_reporting(agent: RemoteAgent, proxy: Arc<ServiceProxy>) {
     loop {
         let mut status = proxy.status();
-        status.instances.truncate(MOST_REPORTED);
+        status.instances.truncate(MAX_REPORTED);
         let sent = agent.ask("PUT", PROXIES, QueryParams::default(), serde_json::to_vec(&status).unwrap_or_default()).await;
         let is_refused = matches!(sent, Err(RemoteError::Lasting(_)) | Ok(HttpResponse { status: 404, .. }));
         sleep::<Tokio>(if is_refused { REPORT_AGAIN } else { REPORT_EVERY }).await;

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// Services that are registered together.
-const MOST_TOGETHER: usize = 8;
+const MAX_BATCH_SIZE: usize = 8;
 
 #[derive(Clone)]
 pub(super) struct HttpRegistry {
@@ -113,7 +113,7 @@ impl ServiceRegistry for HttpRegistry {
     async fn apply(&self, changes: Vec<RegistrationChange>) -> Result<Vec<(String, String)>, String> {
         let mut refused = Vec::new();
         for together in in_stages(changes) {
-            let mut made = stream::iter(together).map(|changes| self.make_all(changes)).buffer_unordered(MOST_TOGETHER);
+            let mut made = stream::iter(together).map(|changes| self.make_all(changes)).buffer_unordered(MAX_BATCH_SIZE);
             while let Some(outcome) = made.next().await {
                 refused.extend(outcome?);
             }

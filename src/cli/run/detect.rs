@@ -161,7 +161,7 @@ impl CheckDetector {
 
 async fn probe(address: SocketAddr, check: DetectedCheck, patience: Duration) -> PortReply {
     /// The most of an answer that is read.
-    const LONGEST: u64 = 1 << 20;
+    const MAX_FILE_BYTES: u64 = 1 << 20;
     let mut reply = PortReply::Unreachable("no connection in time".to_owned());
     let talk = async {
         let mut stream = match Tokio::tcp_connect(address).await {
@@ -183,7 +183,7 @@ async fn probe(address: SocketAddr, check: DetectedCheck, patience: Duration) ->
         reply = status.map_or(PortReply::Open, PortReply::Status);
         if status.is_some() {
             // Servers log an error when their client leaves in the middle of an answer.
-            let _ = tokio::io::copy(&mut stream.take(LONGEST), &mut tokio::io::sink()).await;
+            let _ = tokio::io::copy(&mut stream.take(MAX_FILE_BYTES), &mut tokio::io::sink()).await;
         }
     };
     // When the time is over, how far it came is the reply.

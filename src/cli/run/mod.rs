@@ -59,7 +59,7 @@ pub(super) const FLAGS: &[FlagSpec] = &[
 const USUAL: Duration = Duration::from_secs(10);
 
 /// The longest `-drain`.
-const LONGEST_DRAIN: Duration = Duration::from_secs(3600);
+const MAX_DRAIN: Duration = Duration::from_secs(3600);
 
 /// What was asked for.
 struct RunPlan {
@@ -74,7 +74,7 @@ struct RunPlan {
 fn drain(args: &Args) -> Result<Duration, String> {
     let text = args.value("drain").unwrap_or("0s");
     match duration::parse(text) {
-        Ok(time) if time <= LONGEST_DRAIN => Ok(time),
+        Ok(time) if time <= MAX_DRAIN => Ok(time),
         Ok(_) => Err(format!("invalid value {text:?} for flag -drain: must be at most 1h")),
         Err(error) => Err(format!("invalid value {text:?} for flag -drain: {error}")),
     }

@@ -20,7 +20,7 @@ use std::os::unix::net::UnixStream;
 use tokio::io::AsyncReadExt;
 
 /// Longest line in bytes: a command and its variables are shorter, or could not be started.
-const LONGEST: usize = 8 << 20;
+const MAX_MESSAGE_BYTES: usize = 8 << 20;
 
 /// What a guard is told.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,7 +93,7 @@ impl GuardChannel {
                 let line: Vec<u8> = self.heard.drain(..=end).collect();
                 return serde_json::from_slice(&line).ok();
             }
-            if self.heard.len() > LONGEST || !matches!(self.read.read_buf(&mut self.heard).await, Ok(1..)) {
+            if self.heard.len() > MAX_MESSAGE_BYTES || !matches!(self.read.read_buf(&mut self.heard).await, Ok(1..)) {
                 return None;
             }
         }

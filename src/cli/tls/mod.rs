@@ -54,7 +54,7 @@ const SERVER_WARNING: &str = "==> WARNING: Server Certificates grants authority 
 ";
 
 /// The longest time from today to a date that certificates can hold (RFC 5280 section 4.1.2.5), rounded down.
-const MOST_DAYS: u64 = 1_000_000;
+const MAX_DAYS: u64 = 1_000_000;
 
 /// `tls ca create`.
 pub(super) fn create_authority(call: &Invocation<'_>) -> CommandResult {
@@ -166,8 +166,8 @@ fn invalid(flag: &str, text: &str, rule: &str) -> String {
 fn days(args: &Args, usual: u32) -> Result<u32, String> {
     match args.number("days")? {
         None => Ok(usual),
-        Some(days @ 1..=MOST_DAYS) => Ok(days as u32),
-        Some(days) => Err(invalid("days", &days.to_string(), &format!("1 to {MOST_DAYS}"))),
+        Some(days @ 1..=MAX_DAYS) => Ok(days as u32),
+        Some(days) => Err(invalid("days", &days.to_string(), &format!("1 to {MAX_DAYS}"))),
     }
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Trees may nest this deep.
 const DEEPEST_TREE: usize = 8;
 /// Most checks in a tree.
-const MOST_LEAVES: usize = 64;
+const MAX_LEAVES: usize = 64;
 
 /// What a check is called and belongs to unless it says so itself.
 #[derive(Debug, Clone)]
@@ -126,8 +126,8 @@ fn branch_of(fields: &Fields<'_>, seat: CheckDefaults, bound: &mut TreeBound) ->
         return tree(fields, &seat, bound);
     }
     bound.leaves += 1;
-    if bound.leaves > MOST_LEAVES {
-        return Err(DefinitionError::rule(fields.path.clone(), format!("a tree must not have more than {MOST_LEAVES} checks")));
+    if bound.leaves > MAX_LEAVES {
+        return Err(DefinitionError::rule(fields.path.clone(), format!("a tree must not have more than {MAX_LEAVES} checks")));
     }
     if !fields.span("DeregisterCriticalServiceAfter")?.is_zero() {
         return Err(fields.broken("DeregisterCriticalServiceAfter", "belongs to the tree as a whole"));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// Most pairs.
-const MOST: usize = 64;
+const MAX_PAIRS: usize = 64;
 /// Keys that are Consul's own and may be set all the same.
 const RESERVED_BUT_ALLOWED: [&str; 2] = ["consul-network-segment", "consul-version"];
 
@@ -26,8 +26,8 @@ impl MetaOwner {
 /// Every rule that `meta` breaks, in Consul's words.
 pub(in crate::config) fn broken_rules(owner: MetaOwner, meta: &BTreeMap<String, String>) -> Vec<String> {
     let mut broken = Vec::new();
-    if meta.len() > MOST {
-        broken.push(format!("Node metadata cannot contain more than {MOST} key/value pairs"));
+    if meta.len() > MAX_PAIRS {
+        broken.push(format!("Node metadata cannot contain more than {MAX_PAIRS} key/value pairs"));
     }
     for (key, value) in meta {
         if let Some(rule) = broken_by(owner, key, value) {

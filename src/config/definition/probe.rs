@@ -6,7 +6,7 @@ use crate::model::{CertificateTrust, HttpExpectation, HttpProbe, Probe, Redirect
 use std::time::Duration;
 
 /// Largest compiled regular expression of `HTTPBody`, in bytes.
-const LARGEST_PATTERN: usize = 1 << 20;
+const MAX_PATTERN_BYTES: usize = 1 << 20;
 
 /// Fields that stand for a kind of check which Consul does not have.
 pub(super) const OURS: [&str; 7] = ["Postgres", "Redis", "MySQL", "DNS", "SMTP", "All", "Any"];
@@ -173,7 +173,7 @@ fn expectation(fields: &Fields<'_>, url: &str) -> Result<Option<HttpExpectation>
     if url.is_empty() {
         return Err(fields.broken(expected, format!("{expected} says what the answer to HTTP must be: give HTTP too")));
     }
-    if let Err(error) = regex::RegexBuilder::new(&body).size_limit(LARGEST_PATTERN).build() {
+    if let Err(error) = regex::RegexBuilder::new(&body).size_limit(MAX_PATTERN_BYTES).build() {
         return Err(fields.broken("HTTPBody", format!("HTTPBody must be a regular expression: {error}")));
     }
     let status = match status.map(u16::try_from) {

@@ -1,4 +1,4 @@
-use super::{DnsRequest, LONGEST_UDP, RefusalReason, Refused, Transport};
+use super::{DnsRequest, MAX_UDP_BYTES, RefusalReason, Refused, Transport};
 use crate::dns::RecordType;
 
 /// `www.consul`, A, with RD.
@@ -35,7 +35,7 @@ fn a_question_is_read_with_its_name_as_it_was_written() {
 
 #[test]
 fn the_size_that_an_asker_takes_is_honoured_within_bounds() {
-    for (size, limit) in [(0, 512), (511, 512), (1232, 1232), (4096, 4096), (65_535, LONGEST_UDP)] {
+    for (size, limit) in [(0, 512), (511, 512), (1232, 1232), (4096, 4096), (65_535, MAX_UDP_BYTES)] {
         let mut opt = OPT.to_vec();
         opt[3..5].copy_from_slice(&u16::to_be_bytes(size as u16));
         assert_eq!(read(&changed(&[(11, 1)], &[&opt])).unwrap().limit(), limit);

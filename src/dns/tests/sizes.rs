@@ -1,7 +1,7 @@
 //! How much is answered.
 
 use super::world::{EDNS, Manner, PLAIN, TCP, World};
-use crate::dns::{LONGEST_UDP, RecordType, Truncation};
+use crate::dns::{MAX_UDP_BYTES, RecordType, Truncation};
 use std::collections::BTreeSet;
 
 fn fleet(count: usize) -> World {
@@ -65,7 +65,7 @@ fn an_answer_holds_as_many_as_fit_and_only_what_belongs_to_them() {
         // Owner, type, class, TTL, length, three numbers, target; and the target's address behind a pointer.
         let each = (2 + 10 + 6 + 29 + 17) + (2 + 10 + 4);
         assert!(heard.bytes.len() + each > usize::from(size) || answers == 40, "{size}: another would have fit");
-        assert!(answers > 0 && heard.bytes.len() <= usize::from(size).min(LONGEST_UDP));
+        assert!(answers > 0 && heard.bytes.len() <= usize::from(size).min(MAX_UDP_BYTES));
     }
     assert_eq!(world.ask_so(WEB, RecordType::Srv, TCP).message.answers.len(), 40);
 }

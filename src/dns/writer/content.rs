@@ -8,7 +8,7 @@ use crate::model::Pairs;
 use std::net::IpAddr;
 
 /// Bytes of the longest string of a TXT record.
-const LONGEST_STRING: usize = 255;
+const MAX_STRING_LEN: usize = 255;
 
 /// What a record says.
 #[derive(Debug, Clone, Copy)]
@@ -131,9 +131,9 @@ fn push_quoted(to: &mut Vec<u8>, key: &str, value: &str) {
 
 /// Makes strings of at most 255 bytes of what stands behind the length at `at`.
 fn divide(to: &mut Vec<u8>, mut at: usize) {
-    while to.len() - at - 1 > LONGEST_STRING {
-        to[at] = LONGEST_STRING as u8;
-        at += 1 + LONGEST_STRING;
+    while to.len() - at - 1 > MAX_STRING_LEN {
+        to[at] = MAX_STRING_LEN as u8;
+        at += 1 + MAX_STRING_LEN;
         to.insert(at, 0);
     }
     to[at] = (to.len() - at - 1) as u8;
@@ -145,7 +145,7 @@ fn push_pairs(to: &mut Vec<u8>, pairs: &Pairs) {
     let begun = to.len();
     for (key, value) in pairs.iter().filter(|(key, _)| !key.is_empty() && !key.contains('=')) {
         let length = key.len() + 1 + value.len();
-        if length <= LONGEST_STRING {
+        if length <= MAX_STRING_LEN {
             to.push(length as u8);
             to.extend_from_slice(key.as_bytes());
             to.push(b'=');

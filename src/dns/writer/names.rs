@@ -1,7 +1,7 @@
 //! Names: those we make lie in our own domain, and what they end with is written once.
 
-use super::{LONGEST_POINTER, MessageSection, MessageWriter};
-use crate::dns::name::{LONGEST_NAME, Name, push_label, push_text};
+use super::{MAX_POINTER, MessageSection, MessageWriter};
+use crate::dns::name::{MAX_NAME_LEN, Name, push_label, push_text};
 use crate::dns::request::HEADER;
 use crate::dns::settings::Domain;
 use std::net::IpAddr;
@@ -140,11 +140,11 @@ impl MessageWriter<'_> {
 
     /// Whether what was written since `begun` and `rest` more bytes are no longer than a name may be.
     fn fits(&mut self, section: MessageSection, begun: usize, rest: usize) -> Option<()> {
-        (self.buffer(section).len() - begun + rest <= LONGEST_NAME).then_some(())
+        (self.buffer(section).len() - begun + rest <= MAX_NAME_LEN).then_some(())
     }
 
     fn point(&mut self, section: MessageSection, at: usize) {
-        assert!(at <= LONGEST_POINTER, "a pointer has fourteen bits");
+        assert!(at <= MAX_POINTER, "a pointer has fourteen bits");
         self.buffer(section).extend_from_slice(&(0xC000 | at as u16).to_be_bytes());
     }
 
@@ -190,7 +190,7 @@ impl MessageWriter<'_> {
             // The additional section is moved in the end: nothing points into it.
             MessageSection::Additional => {}
             MessageSection::Answer | MessageSection::Authority => {
-                let within = |at: usize| (at <= LONGEST_POINTER).then_some(at);
+                let within = |at: usize| (at <= MAX_POINTER).then_some(at);
                 self.known.domain = self.known.domain.or(within(domain_begun));
                 *self.known.of(word) = self.known.of(word).or(within(word_begun));
             }

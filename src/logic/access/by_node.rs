@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// How many nodes with hidden rows are remembered. One is proof enough, and a token may see only one node of 20,000.
-const MOST_HIDING: usize = 64;
+const MAX_HIDING: usize = 64;
 
 /// The answer to one query for one reader, and what each node gave to it. Cloning is cheap.
 #[derive(Debug, Clone, Default)]
@@ -92,7 +92,7 @@ impl AnswerByNode {
 
     fn note_hiding(&mut self, node: &Arc<str>, hides_rows: impl FnOnce() -> bool) {
         self.hiding.remove(node);
-        if self.hiding.len() >= MOST_HIDING {
+        if self.hiding.len() >= MAX_HIDING {
             self.more_may_hide = true;
         } else if hides_rows() {
             self.hiding.insert(node.clone());

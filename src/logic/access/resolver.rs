@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Tokens whose rights are kept compiled. Unknown secrets take no room.
-const MOST_TOKENS: usize = 16_384;
+const MAX_TOKENS: usize = 16_384;
 
 /// The compiled rights of the tokens in use. It never answers other than the state that it is shown.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl RightsCache {
         let grant = Arc::new(state.acl().resolve(secret, &self.datacenter)?);
         // Most changes are about other tokens, and to compare is far cheaper than to compile.
         let rights = before.filter(|rights| rights.grant() == Some(&grant)).unwrap_or_else(|| Rights::of(grant, self.default));
-        if self.known.len() >= MOST_TOKENS {
+        if self.known.len() >= MAX_TOKENS {
             // Digests are spread evenly, so the neighbour is as good as one drawn by chance.
             let neighbour = self.known.range(*digest..).chain(&self.known).next().map(|(digest, _)| *digest);
             self.known.remove(&neighbour.expect("the table is full"));

@@ -7,14 +7,14 @@ use crate::logic::local::{LocalCheck, LocalService};
 use crate::model::{ServiceSpec, TagAuthority};
 use crate::state::checks::CheckSpec;
 use crate::state::nodes::NodeSpec;
-use crate::state::{CatalogCommand, MOST_OPEN, NodeUpdate};
+use crate::state::{CatalogCommand, MAX_OPEN_WRITES, NodeUpdate};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The most writes under way at once.
 pub const MAX_UNDER_WAY: usize = 8;
 
-const _: () = assert!(MAX_UNDER_WAY < MOST_OPEN, "a write can name all others under way, and a barrier, as still waited for");
+const _: () = assert!(MAX_UNDER_WAY < MAX_OPEN_WRITES, "a write can name all others under way, and a barrier, as still waited for");
 
 /// The most checks of one write. More of a service follow in writes of their own.
 pub const MAX_CHECKS_OF_A_WRITE: usize = 64;

@@ -6,7 +6,7 @@ use crate::model::{MemberTags, TagSelector};
 use regex::{Regex, RegexBuilder};
 
 /// The largest compiled expression, in bytes: any member can send one.
-const LARGEST: usize = 1 << 20;
+const MAX_REGEX_BYTES: usize = 1 << 20;
 
 /// A scope made ready.
 #[derive(Debug)]
@@ -71,7 +71,7 @@ fn expression(which: &'static str, text: &str) -> Result<Option<Regex>, ScopeErr
     if text.is_empty() {
         return Ok(None);
     }
-    let built = RegexBuilder::new(text).size_limit(LARGEST).build();
+    let built = RegexBuilder::new(text).size_limit(MAX_REGEX_BYTES).build();
     let expression = built.map_err(|error| {
         // The last line tells what is wrong; those before it draw where.
         let why = error.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned();

@@ -23,9 +23,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Expiries of one entry. More wait for the next.
-const MOST_TOGETHER: usize = 4_096;
+const MAX_BATCH_SIZE: usize = 4_096;
 /// Bytes of keys in one entry, beyond which no more are added.
-const MOST_KEY_BYTES: usize = 256 * 1_024;
+const MAX_KEY_BYTES: usize = 256 * 1_024;
 /// Pause after a proof or a proposal that failed.
 const AGAIN: Duration = Duration::from_millis(100);
 
@@ -268,8 +268,8 @@ impl ExpiryTimers {
     /// Takes what is due for one entry.
     fn doom(&mut self) -> Vec<Expiry> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
-        while !is_at_bound("expiry-batch", batch.len(), MOST_TOGETHER, 1)
-            && bytes < MOST_KEY_BYTES
+        while !is_at_bound("expiry-batch", batch.len(), MAX_BATCH_SIZE, 1)
+            && bytes < MAX_KEY_BYTES
             && let Some(timer) = self.first_due()
         {
             let running = self.running.remove(&timer).expect("what is due runs");
@@ -409,6 +409,6 @@ impl Machine for ExpiryTimers {
             ExpiryPhase::Idle(_) | ExpiryPhase::Proving => 0,
             ExpiryPhase::Deciding(batch) | ExpiryPhase::Repeating(_, batch) => batch.len(),
         };
-        assert!(self.doomed.len() <= taken && taken <= MOST_TOGETHER, "only a batch whose fate is unknown is doomed");
+        assert!(self.doomed.len() <= taken && taken <= MAX_BATCH_SIZE, "only a batch whose fate is unknown is doomed");
     }
 }

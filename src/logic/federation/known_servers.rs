@@ -12,7 +12,7 @@ use std::time::Duration;
 /// The tag of servers that take their ACLs from another datacenter.
 pub const SECONDARY_TAG: &str = "dc_secondary";
 /// Beyond this, the server that has been missing longest is forgotten.
-const MOST_SERVERS: usize = 1_024;
+const MAX_SERVERS: usize = 1_024;
 
 /// A member of the WAN pool, as far as calls to it are concerned.
 #[derive(Debug, Clone, PartialEq)]
@@ -91,7 +91,7 @@ impl KnownServers {
                 self.servers.remove(&id);
             }
         }
-        while self.servers.len() > MOST_SERVERS {
+        while self.servers.len() > MAX_SERVERS {
             let oldest = self.servers.iter().min_by_key(|(_, server)| server.missing_since.unwrap_or(now)).map(|(id, _)| id.clone());
             self.servers.remove(&oldest.unwrap_or_default());
         }

@@ -7,7 +7,7 @@ use crate::state::kv::{History, HistoryWindow};
 use crate::state::{IndexMarks, State};
 
 /// Changes of one answer; those of the last command come whole.
-const MOST_CHANGES: usize = 1_000;
+const MAX_CHANGES: usize = 1_000;
 
 fn window(state: &State) -> HistoryWindow {
     HistoryWindow { oldest: state.kv().history().since(), newest: state.last_change() }
@@ -43,7 +43,7 @@ pub(super) fn changes(state: &State, prefix: &Key, after: Index) -> Answer {
     if after < window.oldest {
         return Answer::new(IndexMarks::at(window.newest), Rows::OutsideWindow(window));
     }
-    let (changes, all) = state.kv().history().after(prefix, after, bound("stream-batch", MOST_CHANGES, 2));
+    let (changes, all) = state.kv().history().after(prefix, after, bound("stream-batch", MAX_CHANGES, 2));
     reached("stream-batch", !all);
     let last = changes.last().map_or(0, |change| change.index);
     let through = if all { window.newest } else { last };

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Most containers that are looked after; the services of an agent have the same bound.
-const MOST_CONTAINERS: usize = 16_384;
+const MAX_CONTAINERS: usize = 16_384;
 
 /// The next comparison after something failed.
 const RETRY: Duration = Duration::from_secs(5);
@@ -237,8 +237,8 @@ impl Registrar {
 
     /// Has a container looked at, and once more if it is being looked at already.
     fn look_at(&mut self, id: &str) {
-        if id.is_empty() || (!self.known.contains_key(id) && self.known.len() >= MOST_CONTAINERS) {
-            let full = format!("more than {MOST_CONTAINERS} containers run: the others are not registered");
+        if id.is_empty() || (!self.known.contains_key(id) && self.known.len() >= MAX_CONTAINERS) {
+            let full = format!("more than {MAX_CONTAINERS} containers run: the others are not registered");
             if !id.is_empty() && self.told.insert(String::new(), full.clone()).is_none() {
                 self.outputs.push_back(RegistrarOutput::Warn(full));
             }
@@ -446,7 +446,7 @@ impl Machine for Registrar {
     }
 
     fn check_invariants(&self) {
-        assert!(self.known.len() <= MOST_CONTAINERS, "no more containers than there may be");
+        assert!(self.known.len() <= MAX_CONTAINERS, "no more containers than there may be");
         assert!(
             self.is_connected || self.known.values().all(|container| container.look.is_none()),
             "without an engine nothing is looked at"

@@ -23,7 +23,7 @@ pub const REGISTRATION_KEY: &str = "docker-registration";
 pub const PROBLEM_KEY: &str = "docker-problem";
 
 /// Longest value in metadata, in bytes.
-const LONGEST_VALUE: usize = 512;
+const MAX_VALUE_BYTES: usize = 512;
 
 /// Labels that Compose and Swarm put on containers, and what they are called in metadata.
 const GROUP_LABELS: [(&str, &str); 3] = [
@@ -199,17 +199,19 @@ fn own_address<'a>(container: &'a Container, network: Option<&'a Container>, wan
 /// The variables without a meaning of their own, and what Compose and Swarm know of the container.
 fn metadata(container: &Container, variables: &ServiceVariables, problems: &mut Vec<String>) -> BTreeMap<String, String> {
     /// Most pairs that a service may have, less our own three.
-    const MOST: usize = 61;
+    const MAX_SERVICES: usize = 61;
     let mut meta = BTreeMap::new();
     for (key, variable) in variables.attributes() {
         match fault_of_pair(key, &variable.value) {
-            None if meta.len() < MOST => drop(meta.insert(key.to_owned(), variable.value.clone())),
-            None => problems.push(format!("{} is left out: a service has up to {MOST} attributes", variable.name)),
+            None if meta.len() < MAX_SERVICES => drop(meta.insert(key.to_owned(), variable.value.clone())),
+            None => problems.push(format!("{} is left out: a service has up to {MAX_SERVICES} attributes", variable.name)),
             Some(rule) => problems.push(format!("{} is left out: {rule}", variable.name)),
         }
     }
     for (label, key) in GROUP_LABELS {
-        if let Some(value) = container.config.labels.get(label).filter(|value| fault_of_pair(key, value).is_none() && meta.len() < MOST) {
+        if let Some(value) =
+            container.config.labels.get(label).filter(|value| fault_of_pair(key, value).is_none() && meta.len() < MAX_SERVICES)
+        {
             meta.entry(key.to_owned()).or_insert_with(|| value.clone());
         }
     }
@@ -218,8 +220,8 @@ fn metadata(container: &Container, variables: &ServiceVariables, problems: &mut 
 }
 
 fn cut(mut text: String) -> String {
-    if text.len() > LONGEST_VALUE {
-        text.truncate(text.floor_char_boundary(LONGEST_VALUE - 2));
+    if text.len() > MAX_VALUE_BYTES {
+        text.truncate(text.floor_char_boundary(MAX_VALUE_BYTES - 2));
         text.push_str("..");
     }
     text

@@ -1,6 +1,6 @@
 //! What an agent's views are told and what they decide.
 
-use super::MOST_VIEWS;
+use super::MAX_VIEWS;
 use super::wire::{SubscriptionReply, SubscriptionRequest};
 use crate::logic::query::{Answer, Query};
 use crate::model::{Index, Instant};
@@ -20,7 +20,7 @@ pub struct SubscriptionTuning {
 
 impl Default for SubscriptionTuning {
     fn default() -> SubscriptionTuning {
-        SubscriptionTuning { fetch_interval: Duration::ZERO, fetch_burst: 2, most: MOST_VIEWS }
+        SubscriptionTuning { fetch_interval: Duration::ZERO, fetch_burst: 2, most: MAX_VIEWS }
     }
 }
 

@@ -43,15 +43,15 @@ use std::time::Duration;
 const VERSION: u8 = 1;
 
 /// Most views of one agent. The reads that would need one more are answered by the servers.
-pub const MOST_VIEWS: usize = 8_192;
+pub const MAX_VIEWS: usize = 8_192;
 /// Longest query that becomes a view, in encoded bytes.
-const LONGEST_NAME: usize = 4_096;
+const MAX_NAME_LEN: usize = 4_096;
 /// Most views named in one request.
 const NAMES_IN_REQUEST: usize = 1_024;
 /// Most digests in one request: 256 KiB. Views beyond are named in further requests.
-pub const MOST_DIGESTS: usize = 32_768;
+pub const MAX_DIGESTS: usize = 32_768;
 /// The longest request, but for its few other fields: all names and all digests that go into one.
-pub const REQUEST_BYTES: usize = NAMES_IN_REQUEST * LONGEST_NAME + MOST_DIGESTS * size_of::<u64>();
+pub const REQUEST_BYTES: usize = NAMES_IN_REQUEST * MAX_NAME_LEN + MAX_DIGESTS * size_of::<u64>();
 /// Bytes of deltas from which on no further one goes into a batch: what computing and sending it costs the others who
 /// share the connection.
 pub const BATCH_BYTES: usize = 256 << 10;
@@ -60,13 +60,17 @@ pub const SUBSCRIPTION_LIFE: Duration = Duration::from_secs(30);
 /// A server with nothing to tell says so after this long.
 pub const HEARTBEAT: Duration = Duration::from_secs(10);
 /// Batches of one subscription follow one another by at least this: a burst of changes makes one.
-pub const LEAST_PAUSE: Duration = Duration::from_millis(10);
+pub const MIN_BATCH_INTERVAL: Duration = Duration::from_millis(10);
 
 const _: () = assert!(SUBSCRIPTION_LIFE.as_nanos() > 2 * HEARTBEAT.as_nanos(), "a subscription outlives one lost heartbeat");
-const _: () = assert!(LEAST_PAUSE.as_nanos() < HEARTBEAT.as_nanos(), "batches may follow one another faster than heartbeats");
-const _: () = assert!(NAMES_IN_REQUEST <= MOST_VIEWS, "a request names no more views than an agent may have");
+const _: () = assert!(MIN_BATCH_INTERVAL.as_nanos() < HEARTBEAT.as_nanos(), "batches may follow one another faster than heartbeats");
+const _: () = assert!(NAMES_IN_REQUEST <= MAX_VIEWS, "a request names no more views than an agent may have");
 
 /// What a server sent does not fit what it sent before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a delta does not fit: {0}")]
 pub struct MalformedUpdate(pub(super) &'static str);
+
+crate::renamed_constant!(LEAST_PAUSE: Duration = MIN_BATCH_INTERVAL);
+crate::renamed_constant!(MOST_DIGESTS: usize = MAX_DIGESTS);
+crate::renamed_constant!(MOST_VIEWS: usize = MAX_VIEWS);

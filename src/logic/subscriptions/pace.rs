@@ -8,17 +8,17 @@ use std::time::Duration;
 /// server do not come to the others together.
 const FIRST: Duration = Duration::from_millis(50);
 /// The longest pause.
-const LONGEST: Duration = Duration::from_secs(2);
+const MAX_DELAY: Duration = Duration::from_secs(2);
 
 /// The pause after the `failures`-th failure in a row, counted from 1.
 pub(super) fn pause(failures: u32, rng: &mut ChaCha8Rng) -> Duration {
-    let whole = FIRST.saturating_mul(1 << failures.saturating_sub(1).min(16)).min(LONGEST);
+    let whole = FIRST.saturating_mul(1 << failures.saturating_sub(1).min(16)).min(MAX_DELAY);
     whole.mul_f64(rng.random_range(0.5..1.0))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{LONGEST, pause};
+    use super::{MAX_DELAY, pause};
     use rand::SeedableRng;
     use rand_chacha::ChaCha8Rng;
     use std::time::Duration;
@@ -29,7 +29,7 @@ mod tests {
         for (failures, whole) in [(1, 50), (2, 100), (5, 800), (9, 2000), (4_000_000, 2000)] {
             let whole = Duration::from_millis(whole);
             let drawn = pause(failures, &mut rng);
-            assert!(drawn >= whole / 2 && drawn < whole.min(LONGEST), "{failures}: {drawn:?}");
+            assert!(drawn >= whole / 2 && drawn < whole.min(MAX_DELAY), "{failures}: {drawn:?}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::answer_cache::{AnswerCache, AnswerVersion};
 use super::delta::{Delta, HeldRows};
 use super::wire::{SubscriptionChanges, ViewState, ViewUpdate, WantedView};
-use super::{BATCH_BYTES, MOST_VIEWS};
+use super::{BATCH_BYTES, MAX_VIEWS};
 use crate::acl::ANONYMOUS_TOKEN;
 use crate::logic::access::AccessContext;
 use crate::logic::query::Query;
@@ -55,16 +55,16 @@ pub struct PublishedChange {
 }
 
 impl Publisher {
-    /// Takes views in and out. Those beyond [`MOST_VIEWS`], and what is no view, are refused with the next batch.
+    /// Takes views in and out. Those beyond [`MAX_VIEWS`], and what is no view, are refused with the next batch.
     pub fn change(&mut self, changes: SubscriptionChanges) {
         for number in changes.remove {
             self.due.extend(self.views.remove(&number).map(|_| number));
         }
         for WantedView { number, query, holding } in changes.add {
-            if query.is_view() && self.views.len() < MOST_VIEWS {
+            if query.is_view() && self.views.len() < MAX_VIEWS {
                 self.views.insert(number, PublishedQuery { query, last: LastSent::Held(holding) });
                 self.due.insert(number);
-            } else if self.refused.len() < MOST_VIEWS {
+            } else if self.refused.len() < MAX_VIEWS {
                 self.refused.push(number);
             }
         }

@@ -1,7 +1,7 @@
 //! What a server was asked lately: it needs no copy of what it has, but tells its clients what an agent with copies
 //! would.
 
-use super::MOST_VIEWS;
+use super::MAX_VIEWS;
 use crate::logic::query::Query;
 use crate::model::Instant;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ pub enum ViewUse {
     Again,
 }
 
-/// The views used lately, at most [`MOST_VIEWS`]: the one used longest ago makes room.
+/// The views used lately, at most [`MAX_VIEWS`]: the one used longest ago makes room.
 #[derive(Debug, Default)]
 pub struct RecentViews {
     used: BTreeMap<Query, Instant>,
@@ -28,7 +28,7 @@ impl RecentViews {
             let before = std::mem::replace(used, now);
             return if now.since(before) < view.view_life() { ViewUse::Again } else { ViewUse::First };
         }
-        if self.used.len() >= MOST_VIEWS {
+        if self.used.len() >= MAX_VIEWS {
             // No index by time: all are looked through only when the table is full and a view is new.
             let oldest = self.used.iter().min_by_key(|(_, used)| **used).map(|(view, _)| view.clone());
             oldest.map(|view| self.used.remove(&view));
@@ -40,7 +40,7 @@ impl RecentViews {
 
 #[cfg(test)]
 mod tests {
-    use super::{MOST_VIEWS, RecentViews, ViewUse};
+    use super::{MAX_VIEWS, RecentViews, ViewUse};
     use crate::logic::query::{Query, RowFilter};
     use crate::model::Instant;
     use std::time::Duration;
@@ -63,13 +63,13 @@ mod tests {
     fn at_the_bound_the_view_used_longest_ago_makes_room() {
         let mut recent = RecentViews::default();
         let at = |n: usize| Instant::ZERO + Duration::from_millis(n as u64);
-        for n in 0..MOST_VIEWS {
+        for n in 0..MAX_VIEWS {
             recent.note(at(n), &view(&n.to_string()));
         }
-        recent.note(at(MOST_VIEWS), &view("0"));
-        recent.note(at(MOST_VIEWS), &view("one more"));
-        assert_eq!(recent.used.len(), MOST_VIEWS);
-        assert_eq!(recent.note(at(MOST_VIEWS), &view("0")), ViewUse::Again);
-        assert_eq!(recent.note(at(MOST_VIEWS), &view("1")), ViewUse::First);
+        recent.note(at(MAX_VIEWS), &view("0"));
+        recent.note(at(MAX_VIEWS), &view("one more"));
+        assert_eq!(recent.used.len(), MAX_VIEWS);
+        assert_eq!(recent.note(at(MAX_VIEWS), &view("0")), ViewUse::Again);
+        assert_eq!(recent.note(at(MAX_VIEWS), &view("1")), ViewUse::First);
     }
 }

@@ -22,7 +22,7 @@ use super::pace::pause;
 use super::wire::{
     HistoryMatch, SubscriptionChanges, SubscriptionReply, SubscriptionRequest, UpdateBatch, ViewState, ViewUpdate, WantedView,
 };
-use super::{LONGEST_NAME, MOST_DIGESTS, NAMES_IN_REQUEST};
+use super::{MAX_DIGESTS, MAX_NAME_LEN, NAMES_IN_REQUEST};
 use crate::logic::query::{Answer, Query};
 use crate::logic::rate_limit::RateLimit;
 use crate::model::simulation::is_at_bound;
@@ -159,7 +159,7 @@ impl SubscribedViews {
             }
             return;
         }
-        let too_long = codec::encode(0, &query).len() > LONGEST_NAME;
+        let too_long = codec::encode(0, &query).len() > MAX_NAME_LEN;
         if too_long || (is_at_bound("view-count", self.views.len(), self.tuning.most, 2) && !self.make_room(now)) {
             return self.outputs.push_back(SubscriberOutput::Refuse(query));
         }
@@ -244,9 +244,9 @@ impl SubscribedViews {
             let query = &self.queries[&number];
             let answer = self.views[query].answer.as_deref();
             let size = answer.map_or(0, HeldRows::size);
-            let holding = answer.filter(|_| size <= MOST_DIGESTS);
+            let holding = answer.filter(|_| size <= MAX_DIGESTS);
             // This one would make the request too long: it goes with the next.
-            if holding.is_some() && digests + size > MOST_DIGESTS {
+            if holding.is_some() && digests + size > MAX_DIGESTS {
                 break;
             }
             digests += holding.map_or(0, |_| size);

@@ -19,7 +19,7 @@ const RELEASED: &str = include_str!("../../../tests/released/fbae89b.samples");
 /// Nesting from which on optional parts are left empty: some types hold themselves.
 const DEEP: usize = 24;
 /// Far more values than any type needs for all of its variants.
-const MOST_VALUES: usize = 200_000;
+const MAX_VALUES: usize = 200_000;
 /// Texts for fields that take any, and for those that are parsed.
 const TEXTS: [&str; 4] = ["", "a", "00000000-0000-0000-0000-000000000007", "10.0.0.1:8300"];
 
@@ -54,7 +54,7 @@ fn samples<T: DeserializeOwned>(name: &str) -> Vec<T> {
     for filling in [Filling::Empty, Filling::Full, Filling::Mixed] {
         let mut maker = Maker { filling, ..Maker::default() };
         for value in 0.. {
-            assert!(value < MOST_VALUES, "{name}: no end of new variants");
+            assert!(value < MAX_VALUES, "{name}: no end of new variants");
             let (made, news) = maker.value::<T>(name);
             if news || value == 0 {
                 found.push(made);

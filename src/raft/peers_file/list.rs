@@ -8,7 +8,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 /// Longest file, in bytes.
-const LONGEST: usize = 64 << 10;
+const MAX_FILE_BYTES: usize = 64 << 10;
 
 const FORM: &str = r#"[{"id": "ID from the file node-id", "address": "10.0.0.1:8300", "non_voter": false}]"#;
 
@@ -33,8 +33,8 @@ pub(super) struct SurvivorList {
 impl SurvivorList {
     /// Reads the file. The error says what is wrong with it.
     pub(super) fn parse(bytes: &[u8]) -> Result<SurvivorList, String> {
-        if bytes.len() > LONGEST {
-            return Err(format!("it has {} bytes, and may have {LONGEST}", bytes.len()));
+        if bytes.len() > MAX_FILE_BYTES {
+            return Err(format!("it has {} bytes, and may have {MAX_FILE_BYTES}", bytes.len()));
         }
         let text = decode_text(bytes.to_vec()).map_err(|e| e.to_string())?;
         let entries: Vec<SurvivorEntry> = serde_json::from_str(&text).map_err(|e| format!("{e}; it must have the form {FORM}"))?;

@@ -17,7 +17,7 @@ use std::io;
 const MAGIC: &[u8; 8] = b"MUSTSNAP";
 const VERSION: u8 = 1;
 /// Magic, length and checksum.
-const LEAST: usize = 16;
+const MIN_FILE_BYTES: usize = 16;
 
 /// Why a file is no snapshot that can be used.
 #[derive(Debug, thiserror::Error)]
@@ -83,7 +83,7 @@ pub(in crate::raft) struct ParsedSnapshot<R: Runtime> {
 
 /// Reads what [`write`] wrote, checking all of it.
 pub(super) fn parse<R: Runtime>(bytes: &[u8]) -> Result<ParsedSnapshot<R>, SnapshotDamage> {
-    if bytes.len() < LEAST || !bytes.starts_with(MAGIC) {
+    if bytes.len() < MIN_FILE_BYTES || !bytes.starts_with(MAGIC) {
         return Err(SnapshotDamage::NotASnapshot);
     }
     let (content, trailer) = bytes.split_last_chunk::<4>().ok_or(SnapshotDamage::NotASnapshot)?;

@@ -11,7 +11,7 @@ use std::sync::Mutex;
 /// Open for nothing but to be closed when a file is needed: when the whole machine has run out, others have all that is
 /// free.
 static SPARE: Mutex<Vec<File>> = Mutex::new(Vec::new());
-const MOST_SPARE: usize = 4;
+const MAX_SPARE: usize = 4;
 
 /// The limit as it stands; it can be changed while the process runs.
 pub(super) fn open_files() -> OpenFiles {
@@ -37,7 +37,7 @@ pub(super) fn opened<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
             }
             done => {
                 let mut spare = spare();
-                while spare.len() < MOST_SPARE
+                while spare.len() < MAX_SPARE
                     && let Ok(file) = File::open("/dev/null")
                 {
                     spare.push(file);
@@ -54,7 +54,7 @@ fn spare() -> std::sync::MutexGuard<'static, Vec<File>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{MOST_SPARE, opened};
+    use super::{MAX_SPARE, opened};
     use rustix::io::Errno;
     use std::cell::Cell;
     use std::io;
@@ -71,7 +71,7 @@ mod tests {
             });
             opened.map_err(|error| error.kind())
         };
-        assert_eq!(opens_at(MOST_SPARE), Ok(()));
+        assert_eq!(opens_at(MAX_SPARE), Ok(()));
         assert_eq!(opens_at(usize::MAX), Err(io::ErrorKind::StorageFull));
         let missing = opened(|| Err::<(), _>(io::Error::from(Errno::NOENT))).unwrap_err();
         assert_eq!(missing.kind(), io::ErrorKind::NotFound);

@@ -7,7 +7,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 /// How many of this machine's addresses get sockets of their own where all are asked for.
-const MOST_ADDRESSES: usize = 64;
+const MAX_ADDRESSES: usize = 64;
 
 /// Up to `most` sockets at `addr`. Where that is every address of the machine, each that it has now gets as many of its
 /// own beside: the kernel hands a datagram to the socket with the closest address, and sends the answer from there.
@@ -40,7 +40,7 @@ fn addresses(all: IpAddr) -> BTreeSet<IpAddr> {
         IpAddr::V4(_) => true,
         IpAddr::V6(ip) => all.is_ipv6() && !ip.is_unicast_link_local(),
     };
-    ips.filter(said).take(MOST_ADDRESSES).collect()
+    ips.filter(said).take(MAX_ADDRESSES).collect()
 }
 
 /// A socket that lets others have its address, among which the kernel spreads the senders (`SO_REUSEPORT` of Linux

@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-const SHORTEST_LIFE: Duration = Duration::from_secs(60);
-const LONGEST_LIFE: Duration = Duration::from_secs(24 * 60 * 60);
+const MIN_TOKEN_TTL: Duration = Duration::from_secs(60);
+const MAX_TOKEN_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 /// Tokens that one command deletes, and expired ones that are remembered.
-pub(super) const MOST_EXPIRED: usize = 1_024;
+pub(super) const MAX_EXPIRED: usize = 1_024;
 
 /// The two IDs of a new token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -168,7 +168,7 @@ impl AclEdit<'_> {
             (Some(at), None) => at.since(self.now),
             (None, Some(ttl)) => ttl,
         };
-        let bound = life.clamp(SHORTEST_LIFE, LONGEST_LIFE);
+        let bound = life.clamp(MIN_TOKEN_TTL, MAX_TOKEN_TTL);
         if bound != life {
             let (side, [bound, life]) = (if life < bound { "less" } else { "more" }, [bound, life].map(duration::format));
             return Err(format!("ExpirationTime cannot be {side} than {bound} in the future (was {life})"));
@@ -258,7 +258,7 @@ impl AclEdit<'_> {
     }
 
     fn delete_expired(&mut self) -> Reply {
-        let due: Vec<_> = self.tables.expiring.iter().take_while(|(at, _)| *at <= self.now).take(MOST_EXPIRED).copied().collect();
+        let due: Vec<_> = self.tables.expiring.iter().take_while(|(at, _)| *at <= self.now).take(MAX_EXPIRED).copied().collect();
         for (at, accessor) in due {
             if let Some(token) = self.delete_token(accessor) {
                 self.tables.expired.insert(*token.secret.digest(), (at, accessor));
@@ -266,7 +266,7 @@ impl AclEdit<'_> {
         }
         let mut oldest_first: Vec<_> = self.tables.expired.iter().map(|(digest, end)| (*end, *digest)).collect();
         oldest_first.sort_unstable();
-        for (_, digest) in oldest_first.iter().rev().skip(MOST_EXPIRED) {
+        for (_, digest) in oldest_first.iter().rev().skip(MAX_EXPIRED) {
             self.tables.expired.remove(digest);
         }
         Reply::Done

@@ -6,7 +6,7 @@ use crate::acl::{Grant, GrantedPolicy, PolicyTemplate};
 use crate::model::{Datacenter, quote};
 
 /// The most policies, roles and identities of one token or role. Each is compiled wherever the token is used.
-const MOST_LINKS: usize = 1_024;
+const MAX_LINKS: usize = 1_024;
 
 impl AclTables {
     /// `links` as clients are shown them: with today's names, and without what was deleted.
@@ -47,8 +47,8 @@ impl AclTables {
     /// `links` as they are stored for an `owner` ("token" or "role"): by ID, and each once.
     pub(super) fn checked(&self, links: &AclLinks, owner: &str) -> Result<AclLinks, String> {
         let count = links.policies.len() + links.roles.len() + links.identities.len() + links.templated.len();
-        if count > MOST_LINKS {
-            return Err(format!("this {owner} has {count} policies, roles and identities, the most are {MOST_LINKS}"));
+        if count > MAX_LINKS {
+            return Err(format!("this {owner} has {count} policies, roles and identities, the most are {MAX_LINKS}"));
         }
         for one in &links.identities {
             let kind = if one.template == PolicyTemplate::Node { "Node" } else { "Service" };

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Deletions that are remembered. A secondary that missed more gets a whole copy.
-const MOST_DELETIONS: usize = 16_384;
+const MAX_DELETIONS: usize = 16_384;
 
 /// A point in the history of the primary's ACLs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,7 +82,7 @@ pub(in crate::state) enum ReplicationSection {
 impl ReplicationLog {
     pub(super) fn note_deletion(&mut self, index: Index, row: AclRowId) {
         self.deletions.insert((index, row));
-        if self.deletions.len() > MOST_DELETIONS {
+        if self.deletions.len() > MAX_DELETIONS {
             self.forgotten = self.deletions.remove_min().map_or(0, |(index, _)| index);
         }
     }

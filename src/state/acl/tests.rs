@@ -1,4 +1,4 @@
-use super::command::MOST_EXPIRED;
+use super::command::MAX_EXPIRED;
 use super::{AclCommand, AclLink, AclLinks, AclWrite, PolicySpec, RoleSpec, TokenIds, TokenSpec};
 use crate::acl::{Denial, GLOBAL_MANAGEMENT, Grant};
 use crate::model::{AclId, Datacenter, FormatLevel, Secret, Timestamp};
@@ -99,7 +99,7 @@ fn a_refused_change_changes_nothing() {
 
 #[test]
 fn expired_tokens_are_deleted_and_the_last_ones_remembered() {
-    let (mut state, last) = (State::default(), MOST_EXPIRED as u128);
+    let (mut state, last) = (State::default(), MAX_EXPIRED as u128);
     for number in 0..=last {
         apply(&mut state, token(number, AclLinks::default(), Some(MINUTE))).unwrap();
     }

@@ -25,7 +25,9 @@ const STATE: &str = "state.bin";
 const SUMS: &str = "SHA256SUMS";
 
 /// The longest state that is read, in bytes: more than any server can hold.
-pub const MOST_STATE: u64 = 64 << 30;
+pub const MAX_STATE_BYTES: u64 = 64 << 30;
 
 #[cfg(test)]
 mod tests;
+
+crate::renamed_constant!(MOST_STATE: u64 = MAX_STATE_BYTES);

@@ -2,15 +2,15 @@
 
 use super::seal::Sealed;
 use super::write::hex;
-use super::{META, MOST_STATE, Meta, STATE, SUMS, ustar};
+use super::{MAX_STATE_BYTES, META, Meta, STATE, SUMS, ustar};
 use flate2::read::MultiGzDecoder;
 use ring::digest::{Context, SHA256, digest};
 use std::io::{self, Read};
 
 /// Longest `meta.json` and `SHA256SUMS` that are read, in bytes.
-const MOST_TEXT: u64 = 64 * 1024;
+const MAX_TEXT_BYTES: u64 = 64 * 1024;
 /// Most bytes that may follow the last file; tar fills up to 10 KiB, some more.
-const MOST_TRAILER: u64 = 64 * 1024;
+const MAX_TRAILER_BYTES: u64 = 64 * 1024;
 
 /// Why a file is no archive that can be restored.
 #[derive(Debug, thiserror::Error)]
@@ -52,7 +52,7 @@ impl<R: Read> ArchiveReader<R> {
         let document = text(&mut plain, META)?;
         let meta = Meta::parse(&document).map_err(ArchiveError::Meta)?;
         let size = file(&mut plain, STATE)?;
-        if size != meta.size || size > MOST_STATE {
+        if size != meta.size || size > MAX_STATE_BYTES {
             return Err(ArchiveError::Shape(format!("{STATE} has {size} bytes, {META} says {}", meta.size)));
         }
         let meta_sum = hex(digest(&SHA256, &document).as_ref());
@@ -92,8 +92,8 @@ impl<R: Read> ArchiveReader<R> {
             return Err(ArchiveError::Sum(STATE));
         }
         let mut trailer = Vec::new();
-        (&mut self.plain).take(MOST_TRAILER + 1).read_to_end(&mut trailer).map_err(ArchiveError::Compression)?;
-        if trailer.len() < 2 * ustar::BLOCK || trailer.len() as u64 > MOST_TRAILER || trailer.iter().any(|byte| *byte != 0) {
+        (&mut self.plain).take(MAX_TRAILER_BYTES + 1).read_to_end(&mut trailer).map_err(ArchiveError::Compression)?;
+        if trailer.len() < 2 * ustar::BLOCK || trailer.len() as u64 > MAX_TRAILER_BYTES || trailer.iter().any(|byte| *byte != 0) {
             return Err(ArchiveError::Shape(format!("{SUMS} is not the last file, or its end is missing")));
         }
         if !self.plain.get_ref().holds() {
@@ -118,8 +118,8 @@ fn file(plain: &mut impl Read, name: &str) -> Result<u64, ArchiveError> {
 
 fn text(plain: &mut impl Read, name: &str) -> Result<Vec<u8>, ArchiveError> {
     let size = file(plain, name)?;
-    if size > MOST_TEXT {
-        return Err(ArchiveError::Shape(format!("{name} has {size} bytes, at most {MOST_TEXT} are read")));
+    if size > MAX_TEXT_BYTES {
+        return Err(ArchiveError::Shape(format!("{name} has {size} bytes, at most {MAX_TEXT_BYTES} are read")));
     }
     let mut text = vec![0; size as usize];
     fill(plain, &mut text)?;

@@ -18,9 +18,9 @@ use std::time::Duration;
 /// How long a change is remembered, by the stamps of the commands.
 pub const LIFE: Duration = Duration::from_secs(10 * 60);
 /// Changes remembered at most.
-pub const MOST_CHANGES: usize = 100_000;
+pub const MAX_CHANGES: usize = 100_000;
 /// Bytes of keys and replaced values that the memory keeps alive at most.
-pub const MOST_BYTES: usize = 64 << 20;
+pub const MAX_BYTES: usize = 64 << 20;
 /// What a change is reckoned beside its key and value.
 const CHANGE_BYTES: usize = 320;
 
@@ -66,7 +66,7 @@ struct DeletedTree {
 pub struct History {
     changes: OrdMap<(Index, Key), Arc<Change>>,
     by_key: OrdSet<(Key, Index)>,
-    /// The oldest first. They have [`MOST_CHANGES`] and [`MOST_BYTES`] to themselves.
+    /// The oldest first. They have [`MAX_CHANGES`] and [`MAX_BYTES`] to themselves.
     trees: Arc<Vec<DeletedTree>>,
     bytes: usize,
     /// Everything after this index is remembered.
@@ -110,7 +110,7 @@ impl History {
     /// Notes that the command that is being applied deleted `rows`, which is all there was below `prefix`.
     pub(in crate::state) fn note_tree(&mut self, index: Index, prefix: &Key, rows: EntryTable) {
         // Once a transaction has deleted too much to be remembered, the rows of its further prefixes are not weighed.
-        if rows.len() > MOST_CHANGES || self.since >= index {
+        if rows.len() > MAX_CHANGES || self.since >= index {
             self.since = self.since.max(index);
             return;
         }
@@ -121,7 +121,7 @@ impl History {
         let bytes = rows.values().map(|row| CHANGE_BYTES + row.key.len() + row.value.len()).sum();
         Arc::make_mut(&mut self.trees).push(DeletedTree { index, at: self.now, rows, bytes });
         let sum = |trees: &[DeletedTree], of: fn(&DeletedTree) -> usize| trees.iter().map(of).sum::<usize>();
-        while sum(&self.trees, |tree| tree.rows.len()) > MOST_CHANGES || sum(&self.trees, |tree| tree.bytes) > MOST_BYTES {
+        while sum(&self.trees, |tree| tree.rows.len()) > MAX_CHANGES || sum(&self.trees, |tree| tree.bytes) > MAX_BYTES {
             self.forget_oldest_tree();
         }
     }
@@ -156,7 +156,7 @@ impl History {
         self.bytes += bytes_of(&change);
         self.by_key.insert((key.clone(), index));
         self.changes.insert((index, key.clone()), Arc::new(change));
-        while is_at_bound("change-history", self.changes.len(), MOST_CHANGES + 1, 32) || self.bytes > MOST_BYTES {
+        while is_at_bound("change-history", self.changes.len(), MAX_CHANGES + 1, 32) || self.bytes > MAX_BYTES {
             self.forget_oldest();
         }
     }

@@ -17,11 +17,11 @@ pub const TOMBSTONE_LIFE: Duration = Duration::from_secs(15 * 60);
 /// Deletions are forgotten in steps of this long, so that one command serves many.
 pub const REAP_STEP: Duration = Duration::from_secs(30);
 /// Beyond this, the oldest tombstones are forgotten before their time.
-pub(super) const MOST_BYTES: usize = 8 << 20;
+pub(super) const MAX_BYTES: usize = 8 << 20;
 /// What a tombstone is reckoned beside its key.
 const TOMBSTONE_BYTES: usize = 256;
 /// Every read of a prefix or of an absent key looks through the tombstones of prefixes.
-const MOST_TREES: usize = 64;
+const MAX_TREES: usize = 64;
 /// Tombstones, and detached rows, that one [`crate::state::KvCommand::ReapTombstones`] clears.
 pub(super) const REAP_SLICE: usize = 4_096;
 
@@ -76,7 +76,7 @@ impl Kv {
         let trees = Arc::make_mut(&mut self.tree_tombstones);
         trees.retain(|tree| !tree.prefix.starts_with(prefix));
         trees.push(TreeTombstone { prefix: prefix.clone(), index: at.index, at: at.at });
-        if trees.len() > MOST_TREES {
+        if trees.len() > MAX_TREES {
             self.reaped = self.reaped.max(trees.remove(0).index);
         }
         self.index = at.index;
@@ -92,7 +92,7 @@ impl Kv {
     }
 
     fn due_batch(&self, now: Timestamp, format: FormatLevel) -> Option<&(Index, TombstoneBatch)> {
-        let is_full = format >= FormatLevel::SLICED_DELETES && self.tombstone_bytes > MOST_BYTES;
+        let is_full = format >= FormatLevel::SLICED_DELETES && self.tombstone_bytes > MAX_BYTES;
         self.burials.get_min().filter(|(_, batch)| is_full || is_due(batch.at, now))
     }
 

@@ -14,7 +14,7 @@ use crate::state::timers::Timer;
 use std::sync::Arc;
 
 /// Keys that the prefix deletions of one command remove one by one, at about 3 µs each.
-const MOST_ONE_BY_ONE: usize = 1_024;
+const MAX_ONE_BY_ONE: usize = 1_024;
 
 /// Rows that were deleted and are not yet cleared.
 #[derive(Debug, Clone, Default)]
@@ -30,7 +30,7 @@ impl PartialEq for DetachedRows {
 impl Kv {
     pub(super) fn delete_tree(&mut self, at: AppliedAt, prefix: &Key, bonds: &mut LinkedTables<'_>, touched: &mut Touched) {
         let deleted = self.burials.get(&at.index).map_or(0, |batch| batch.keys.len());
-        let budget = bound("large-delete", MOST_ONE_BY_ONE, 1).saturating_sub(deleted);
+        let budget = bound("large-delete", MAX_ONE_BY_ONE, 1).saturating_sub(deleted);
         if !reached("large-delete", at.format >= FormatLevel::SLICED_DELETES && self.below(prefix).nth(budget).is_some()) {
             let keys = self.below(prefix).map(|entry| entry.key.clone()).collect();
             return self.delete(at, keys, bonds, touched);

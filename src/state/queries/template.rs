@@ -6,13 +6,13 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 /// The most memory an expression may take when it is made ready, in bytes.
-const MOST_REGEXP: usize = 1 << 20;
+const MAX_REGEXP_BYTES: usize = 1 << 20;
 
 /// The most that the expressions of one template may fill in together, in bytes.
-const MOST_FILLED: usize = 64 << 10;
+const MAX_FILLED_BYTES: usize = 64 << 10;
 
 /// The longest name that a `Regexp` is tried on, in bytes. `(.{1,253})$` takes 12 µs a byte, while others wait.
-const LONGEST_MATCHED: usize = 1 << 10;
+const MAX_MATCHED_BYTES: usize = 1 << 10;
 
 /// Why a query is no template.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -24,10 +24,10 @@ pub enum TemplateError {
     #[error("Bad Template.Regexp: {0}")]
     Regexp(String),
     /// The name that was asked for makes too much of it.
-    #[error("the template fills in more than {MOST_FILLED} bytes, the last of them in {0}: ask for a shorter name")]
+    #[error("the template fills in more than {MAX_FILLED_BYTES} bytes, the last of them in {0}: ask for a shorter name")]
     TooLong(String),
     /// The name that was asked for, of so many bytes, would take too long to match.
-    #[error("the name has {0} bytes, and a template with a Regexp takes at most {LONGEST_MATCHED}: ask for a shorter name")]
+    #[error("the name has {0} bytes, and a template with a Regexp takes at most {MAX_MATCHED_BYTES}: ask for a shorter name")]
     LongName(usize),
     /// A field cannot be read.
     #[error("Bad format '{text}' in {field}, column {column}: {rule}")]
@@ -74,7 +74,7 @@ pub fn check(spec: &QuerySpec) -> Result<Option<Regex>, TemplateError> {
     let regexp = match spec.template.regexp.as_str() {
         "" => None,
         text => {
-            let made = RegexBuilder::new(text).size_limit(MOST_REGEXP).build();
+            let made = RegexBuilder::new(text).size_limit(MAX_REGEXP_BYTES).build();
             // It is drawn over several lines otherwise.
             Some(made.map_err(|e| TemplateError::Regexp(e.to_string().split_whitespace().collect::<Vec<_>>().join(" ")))?)
         }
@@ -86,12 +86,12 @@ pub fn check(spec: &QuerySpec) -> Result<Option<Regex>, TemplateError> {
 
 /// The query that `asked` makes of a template.
 pub(super) fn render(spec: &QuerySpec, regexp: Option<&Regex>, asked: &TemplateInput<'_>) -> Result<QuerySpec, TemplateError> {
-    if regexp.is_some() && asked.name.len() > LONGEST_MATCHED {
+    if regexp.is_some() && asked.name.len() > MAX_MATCHED_BYTES {
         return Err(TemplateError::LongName(asked.name.len()));
     }
     let groups = regexp.and_then(|regexp| regexp.captures(asked.name));
     let suffix = asked.name.get(spec.name.len()..).unwrap_or_default();
-    let left = Cell::new(MOST_FILLED);
+    let left = Cell::new(MAX_FILLED_BYTES);
     let fill = |part: TemplatePart| {
         let filled = match part {
             TemplatePart::Text(text) => return Some(text),

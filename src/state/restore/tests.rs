@@ -1,4 +1,4 @@
-use super::{PATIENCE, RestoreCommand};
+use super::{RestoreCommand, STAGING_TIMEOUT};
 use crate::model::{Key, Timestamp};
 use crate::state::arbitrary::a_command;
 use crate::state::timers::{Expiry, Timer};
@@ -154,8 +154,8 @@ fn one_that_nobody_goes_on_with_is_due_to_be_forgotten() {
     let begin = Command::Restore(RestoreCommand::Begin { restore: 7, bytes: 100 });
     current.apply(4, &Stamped { at, command: begin });
     let later = |by: Duration| Timestamp::from_unix_nanos(at.as_unix_nanos() + by.as_nanos() as u64);
-    assert_eq!(current.abandoned_restore(later(PATIENCE)), None);
-    assert_eq!(current.abandoned_restore(later(PATIENCE + Duration::from_nanos(1))), Some(7));
+    assert_eq!(current.abandoned_restore(later(STAGING_TIMEOUT)), None);
+    assert_eq!(current.abandoned_restore(later(STAGING_TIMEOUT + Duration::from_nanos(1))), Some(7));
     apply(&mut current, 5, Command::Restore(RestoreCommand::Forget { restore: 7 }));
     assert_eq!(current, state(3));
 }

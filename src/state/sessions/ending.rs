@@ -1,6 +1,6 @@
 //! How sessions end, and what becomes of what they held.
 
-use super::{Behavior, LONGEST_LOCK_DELAY, LockDelays};
+use super::{Behavior, LockDelays, MAX_LOCK_DELAY};
 use crate::model::simulation::is_planted;
 use crate::model::{SessionId, Touched};
 use crate::state::timers::Timer;
@@ -25,7 +25,7 @@ pub(in crate::state) fn end(state: &mut State, at: AppliedAt, id: SessionId, tou
             state.kv.bury(at, keys.clone(), touched);
         }
     }
-    let length = session.spec.lock_delay.min(LONGEST_LOCK_DELAY);
+    let length = session.spec.lock_delay.min(MAX_LOCK_DELAY);
     if !keys.is_empty() && !length.is_zero() {
         let delay = LockDelays { length, since: at.index, keys: keys.iter().cloned().collect() };
         state.sessions.delay(id, delay);

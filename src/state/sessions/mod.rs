@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The longest lock-delay that takes effect; a longer one is kept and shown, and acts as this one.
-pub const LONGEST_LOCK_DELAY: Duration = Duration::from_secs(60);
+pub const MAX_LOCK_DELAY: Duration = Duration::from_secs(60);
 
 /// What becomes of the keys a session holds when it ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ pub struct SessionSpec {
     pub name: String,
     /// The node it belongs to, compared without case.
     pub node: NodeName,
-    /// For how long the keys it held cannot be locked after it was invalidated. More than [`LONGEST_LOCK_DELAY`] acts
+    /// For how long the keys it held cannot be locked after it was invalidated. More than [`MAX_LOCK_DELAY`] acts
     /// as that.
     pub lock_delay: Duration,
     /// What becomes of the keys it holds.
@@ -340,3 +340,5 @@ pub(super) fn restore_delay(state: &mut State, id: SessionId, delay: LockDelays)
     state.sessions.delay(id, delay);
     ascends && free
 }
+
+crate::renamed_constant!(LONGEST_LOCK_DELAY: Duration = MAX_LOCK_DELAY);

@@ -1,7 +1,7 @@
 //! Keys and sessions as one would write them without a thought for speed: lists that are searched from end to end.
 //! Random lives of both must agree.
 
-use super::{Behavior, LONGEST_LOCK_DELAY, SessionCommand, SessionSpec, SessionTtl};
+use super::{Behavior, MAX_LOCK_DELAY, SessionCommand, SessionSpec, SessionTtl};
 use crate::model::{CheckStatus, Index, Key, LockToken, NodeName, SessionId, Timestamp, Topic};
 use crate::state::checks::CheckSpec;
 use crate::state::kv::Entry;
@@ -59,7 +59,7 @@ impl Naive {
                 }
             }
         }
-        let length = spec.lock_delay.min(LONGEST_LOCK_DELAY);
+        let length = spec.lock_delay.min(MAX_LOCK_DELAY);
         if !held.is_empty() && !length.is_zero() {
             self.delays.push((id, held, length, index));
         }

@@ -1,4 +1,4 @@
-use super::{Behavior, LONGEST_LOCK_DELAY, SessionCommand, SessionSpec, SessionTtl};
+use super::{Behavior, MAX_LOCK_DELAY, SessionCommand, SessionSpec, SessionTtl};
 use crate::model::{CheckStatus, Index, Key, NodeId, NodeName, SessionId, Timestamp};
 use crate::state::checks::CheckSpec;
 use crate::state::nodes::NodeSpec;
@@ -108,7 +108,7 @@ fn a_lock_that_is_given_back_is_free_at_once() {
 
 #[test]
 fn a_lock_delay_beyond_the_longest_acts_as_the_longest_and_none_as_none() {
-    for (asked, acts) in [(Duration::from_secs(600), Some(LONGEST_LOCK_DELAY)), (Duration::ZERO, None)] {
+    for (asked, acts) in [(Duration::from_secs(600), Some(MAX_LOCK_DELAY)), (Duration::ZERO, None)] {
         let mut world = World::new();
         world.create(A, SessionSpec { lock_delay: asked, behavior: Behavior::Delete, ..spec() });
         world.lock("k", A, "1");

@@ -6,7 +6,7 @@ use crate::state::State;
 use std::sync::Arc;
 
 /// A section that claims more bytes is none of ours.
-const MOST_SECTION: usize = 256 << 20;
+const MAX_SECTION_BYTES: usize = 256 << 20;
 
 /// Whose bytes they are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,7 +98,7 @@ impl Loader {
 pub(super) fn body(bytes: &[u8]) -> Result<Option<&[u8]>, CodecError> {
     let Some((length, rest)) = bytes.split_first_chunk::<4>() else { return Ok(None) };
     let length = u32::from_le_bytes(*length) as usize;
-    if length > MOST_SECTION {
+    if length > MAX_SECTION_BYTES {
         return Err(malformed("a section claims more bytes than any has"));
     }
     Ok(rest.get(..length))

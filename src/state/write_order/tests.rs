@@ -1,4 +1,4 @@
-use super::{AcceptedByAgent, MOST_OPEN, REMEMBERED};
+use super::{AcceptedByAgent, MAX_OPEN_WRITES, REMEMBERED};
 use crate::model::{NodeId, NodeName, ServiceSpec, Timestamp};
 use crate::state::checks::CheckSpec;
 use crate::state::nodes::NodeSpec;
@@ -154,7 +154,7 @@ fn writes_without_a_number_are_taken_as_they_come() {
 #[test]
 fn a_write_beyond_the_bounds_is_refused_by_name_and_changes_nothing() {
     let mut store = Store::default();
-    let many: Vec<u64> = (0..=MOST_OPEN as u64).collect();
+    let many: Vec<u64> = (0..=MAX_OPEN_WRITES as u64).collect();
     for (wrong, says) in [(order(1, 99, &many), "waits for 17"), (order(u64::MAX, 1, &[]), "life")] {
         let Reply::Refused(text) = store.write(wrong, web("v")) else { panic!("it is refused") };
         assert!(text.contains(says), "{text}");

@@ -62,7 +62,7 @@ pub struct Recording {
 }
 
 /// About ten million operations.
-const LARGEST_FILE: u64 = 2 << 30;
+const MAX_FILE_BYTES: u64 = 2 << 30;
 
 impl Recording {
     /// Reads a text in any of the formats.
@@ -85,10 +85,10 @@ impl Recording {
         let refuse = |reason: String| FileError { path: path.to_owned(), reason };
         let mut bytes = Vec::new();
         std::fs::File::open(path)
-            .and_then(|file| file.take(LARGEST_FILE + 1).read_to_end(&mut bytes))
+            .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes))
             .map_err(|e| refuse(e.to_string()))?;
         match bytes[..] {
-            _ if bytes.len() as u64 > LARGEST_FILE => return Err(refuse("must not be larger than 2 GiB; split it by key".to_owned())),
+            _ if bytes.len() as u64 > MAX_FILE_BYTES => return Err(refuse("must not be larger than 2 GiB; split it by key".to_owned())),
             [0x1f, 0x8b, ..] => return Err(refuse("is compressed; unpack it with gunzip".to_owned())),
             [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => return Err(refuse("is UTF-16; save it as UTF-8".to_owned())),
             _ => {}

@@ -12,13 +12,16 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// No page is larger, in bytes.
-pub const LARGEST_PAGE: usize = 2_000_000;
+pub const MAX_PAGE_BYTES: usize = 2_000_000;
+/// Renamed to [`MAX_PAGE_BYTES`].
+#[deprecated(since = "0.3.0", note = "renamed to `MAX_PAGE_BYTES`")]
+pub const LARGEST_PAGE: usize = MAX_PAGE_BYTES;
 const TEMPLATE: &str = include_str!("page.html");
 const SCRIPT: &str = include_str!("page.js");
 /// Further lanes share the last one.
-const MOST_LANES: usize = 300;
+const MAX_LANES: usize = 300;
 /// The longest text under the title, in characters.
-const LONGEST_TEXT: usize = 20_000;
+const MAX_TEXT_LEN: usize = 20_000;
 
 /// The colour of a bar. Where many are drawn as one, the later kind wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -140,7 +143,7 @@ impl Page {
         }
     }
 
-    /// The HTML. What is too much for [`LARGEST_PAGE`] is summed up, beginning with what is furthest from the
+    /// The HTML. What is too much for [`MAX_PAGE_BYTES`] is summed up, beginning with what is furthest from the
     /// violation.
     pub fn html(&self) -> String {
         let lanes = self.lanes();
@@ -154,7 +157,7 @@ impl Page {
             // No text of a history can end the script element.
             let content = self.content(&lanes, &bars, &messages, detail).to_string().replace('<', "\\u003c");
             let html = TEMPLATE.replace("/*SCRIPT*/", SCRIPT).replace("/*RUN*/", &content);
-            if html.len() <= LARGEST_PAGE || detail == 0 {
+            if html.len() <= MAX_PAGE_BYTES || detail == 0 {
                 return html;
             }
             detail = detail * 2 / 3;
@@ -168,7 +171,7 @@ impl Page {
         let mut all: Vec<&Lane> = all.into_iter().collect();
         // So that n9 comes before n10.
         all.sort_by_key(|lane| if let Lane::Node(name) = lane { name.len() } else { usize::MAX });
-        all.into_iter().zip((0..).map(|n: usize| n.min(MOST_LANES))).collect()
+        all.into_iter().zip((0..).map(|n: usize| n.min(MAX_LANES))).collect()
     }
 
     /// What the script draws, with the first `detail` bars and messages one by one.
@@ -180,10 +183,10 @@ impl Page {
         // A script's numbers are exact only to 53 bits, so times count from the first.
         let (first, last) = (times().min().unwrap_or(0), times().max().unwrap_or(0));
         let since = |at: Nanos| at.saturating_sub(first);
-        let mut names = vec![String::new(); lanes.len().min(MOST_LANES + 1)];
+        let mut names = vec![String::new(); lanes.len().min(MAX_LANES + 1)];
         for (lane, number) in lanes {
             names[*number] = match lane {
-                _ if *number == MOST_LANES => "all others".to_owned(),
+                _ if *number == MAX_LANES => "all others".to_owned(),
                 Lane::Node(name) => printable(name),
                 Lane::Client(client) => format!("client {client}"),
             };
@@ -200,7 +203,7 @@ impl Page {
         let fault = |it: &FaultSpan| json!([since(it.from), it.to.map(since), printable(&it.fault)]);
         json!({
             "title": printable(&self.title),
-            "text": self.text.chars().take(LONGEST_TEXT).collect::<String>(),
+            "text": self.text.chars().take(MAX_TEXT_LEN).collect::<String>(),
             "unit": match self.clock { Clock::Time => "ns", Clock::Lines => "line", Clock::Entries => "entry" },
             "first": first,
             "end": since(last),

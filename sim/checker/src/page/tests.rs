@@ -1,4 +1,4 @@
-use super::{LARGEST_PAGE, Page};
+use super::{MAX_PAGE_BYTES, Page};
 use crate::Recording;
 use serde_json::Value;
 use std::process::Command;
@@ -19,7 +19,7 @@ fn content(html: &str) -> Value {
 #[test]
 fn a_long_history_fits_and_keeps_its_violation_and_its_text_stays_text() {
     let html = page(12_000, &"</script><!--".repeat(20));
-    assert!(html.len() <= LARGEST_PAGE && html.matches("</script>").count() == 2 && !html.contains("http"));
+    assert!(html.len() <= MAX_PAGE_BYTES && html.matches("</script>").count() == 2 && !html.contains("http"));
     let content = content(&html);
     let shaded = |shade: &str| content["bars"].as_array().unwrap().iter().filter(|bar| bar[3] == shade).count();
     assert_eq!((shaded("violation"), shaded("involved")), (1, 2));

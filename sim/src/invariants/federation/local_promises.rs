@@ -5,12 +5,12 @@ use super::{BrokenPromise, WanHistory, WanOp};
 /// This promise.
 pub const ID: &str = "X1-local-promises";
 /// Less than it takes to find that another datacenter is away.
-const LONGEST_MILLIS: u64 = 500;
+const MAX_MILLIS: u64 = 500;
 
 pub(super) fn breach(history: &WanHistory) -> Option<BrokenPromise> {
     let mut local =
         history.calls.iter().filter(|call| call.from == call.to && call.op != WanOp::Acl && !history.was_struck(call.from, &call.time));
     local
-        .find(|call| call.status != 200 || call.millis() > LONGEST_MILLIS)
+        .find(|call| call.status != 200 || call.millis() > MAX_MILLIS)
         .map(|call| (ID, format!("a local request failed or was slow: {call:?}")))
 }

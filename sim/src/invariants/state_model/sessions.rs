@@ -3,7 +3,7 @@
 use super::Board;
 use muster::model::{CatalogStatus, CheckStatus, Index, Key, SessionId};
 use muster::state::CatalogCommand;
-use muster::state::sessions::{Behavior, LONGEST_LOCK_DELAY, SessionCommand, SessionSpec};
+use muster::state::sessions::{Behavior, MAX_LOCK_DELAY, SessionCommand, SessionSpec};
 use muster::state::timers::{Expiry, Timer};
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ impl Board {
                 Behavior::Release => self.release(index, key),
             }
         }
-        if !held.is_empty() && !spec.lock_delay.min(LONGEST_LOCK_DELAY).is_zero() {
+        if !held.is_empty() && !spec.lock_delay.min(MAX_LOCK_DELAY).is_zero() {
             self.delayed.insert(id, held);
             self.timers.insert(Timer::LockDelay(id), index);
         }

@@ -8,7 +8,7 @@ use std::io;
 use std::time::Duration;
 
 /// Longest retransmission timeout, as Linux's TCP_RTO_MAX.
-const LONGEST_BACKOFF: Duration = Duration::from_secs(120);
+const MAX_BACKOFF: Duration = Duration::from_secs(120);
 
 /// Sends `segment` from one side. What does not get through is sent again by [`retransmit`].
 pub(super) fn send(w: &mut World, id: ConnectionId, from: SideOf, segment: Segment) {
@@ -80,7 +80,7 @@ pub(crate) fn retransmit(w: &mut World, id: ConnectionId, from: SideOf) {
     let Some(connection) = w.connections.find(id) else { return };
     let side = connection.side(from);
     if !open {
-        let longer = (backoff * 2).min(LONGEST_BACKOFF);
+        let longer = (backoff * 2).min(MAX_BACKOFF);
         side.backoff = Some(longer);
         w.schedule_after(longer, Event::Retransmission { id, side: from });
         return;

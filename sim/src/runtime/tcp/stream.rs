@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Longest content of one segment event.
-const LONGEST_SEGMENT: usize = 64 * 1024;
+const MAX_SEGMENT_BYTES: usize = 64 * 1024;
 /// The same over a link, where connections take turns.
 const LINK_SEGMENT: usize = 8 * 1024;
 
@@ -84,7 +84,7 @@ impl Stream {
 
     fn write(&self, w: &mut World, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let (now, link) = (w.now(), w.weather.link(self.who, self.peer_host));
-        let segment = if link.is_some() { LINK_SEGMENT } else { LONGEST_SEGMENT };
+        let segment = if link.is_some() { LINK_SEGMENT } else { MAX_SEGMENT_BYTES };
         let most = w.weather_now().short_transfer(self.who, self.peer_host).unwrap_or(segment).min(bytes.len());
         let room = self.with_side(w, |side| {
             if let Some(kind) = side.broken {

@@ -3,7 +3,7 @@
 use super::response::ResponseError;
 
 /// Longest line that gives a chunk's size, and longest trailer section, in bytes.
-const LONGEST_LINES: usize = 4096;
+const MAX_CHUNK_LINE_BYTES: usize = 4096;
 
 /// Reads a chunked body.
 #[derive(Debug, Default)]
@@ -47,7 +47,7 @@ impl Chunks {
             }
             bytes = rest;
             self.line += 1;
-            if self.line > LONGEST_LINES {
+            if self.line > MAX_CHUNK_LINE_BYTES {
                 return Err(ResponseError::Chunk);
             }
             if self.step(byte)? {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 /// Most expressions kept. Beyond, all are forgotten and made again as they are used.
-const MOST_PATTERNS: usize = 4096;
+const MAX_PATTERNS: usize = 4096;
 
 /// Expressions that were used before: making one costs more than a whole check.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ impl Patterns {
             return Ok(pattern.clone());
         }
         let pattern = Regex::new(text)?;
-        if made.len() >= MOST_PATTERNS {
+        if made.len() >= MAX_PATTERNS {
             made.clear();
         }
         made.insert(text.to_owned(), pattern.clone());

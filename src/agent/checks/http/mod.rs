@@ -23,10 +23,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use url::{Scheme, Url, UrlError, redacted};
 
 /// Redirects followed, as Go's client.
-const MOST_REDIRECTS: usize = 10;
+const MAX_REDIRECTS: usize = 10;
 
 /// Most of a body that is read, in bytes. Beyond it the answer counts as it is, and the output says so.
-const LONGEST_BODY: u64 = 1 << 20;
+const MAX_BODY_BYTES: u64 = 1 << 20;
 
 /// Bytes read at a time: an answer to a check is seldom longer.
 const PIECE: usize = 2048;
@@ -58,7 +58,7 @@ pub async fn run<R: Runtime>(probe: &HttpProbe, bounds: RunLimits, setting: &Pro
 struct ResponseProgress {
     head: Option<ResponseHead>,
     body: OutputTail,
-    /// All of the body, up to [`LONGEST_BODY`], if something is looked for in it.
+    /// All of the body, up to [`MAX_BODY_BYTES`], if something is looked for in it.
     whole: Option<Vec<u8>>,
     /// Why the body is not all there.
     broken: Option<String>,
@@ -101,7 +101,7 @@ impl fmt::Display for HttpError {
             HttpError::Connect(cause) => cause.fmt(f),
             HttpError::Stream(step, cause) => write!(f, "{step}: {}", dial::os_text(cause)),
             HttpError::Response(cause) => cause.fmt(f),
-            HttpError::TooManyRedirects => write!(f, "stopped after {MOST_REDIRECTS} redirects"),
+            HttpError::TooManyRedirects => write!(f, "stopped after {MAX_REDIRECTS} redirects"),
         }
     }
 }
@@ -117,7 +117,7 @@ async fn follow<R: Runtime>(
 ) -> Result<(), HttpError> {
     let origin = Url::parse(&probe.url).map_err(HttpError::Url)?;
     let (mut url, mut method, mut body) = (origin.clone(), method, probe.body.as_str());
-    for _ in 0..=MOST_REDIRECTS {
+    for _ in 0..=MAX_REDIRECTS {
         let request = CheckRequest { method, url: &url, origin: &origin, probe, body }.encode().map_err(HttpError::Request)?;
         let kind = if method == "HEAD" { Body::None } else { Body::Allowed };
         let stream = connect::<R>(&url, probe, setting).await?;
@@ -186,8 +186,8 @@ async fn exchange(
         if reader.is_done() {
             return Ok(None);
         }
-        if answer.body.written() >= LONGEST_BODY {
-            answer.broken = Some(format!("the body is longer than {LONGEST_BODY} bytes and was not read further"));
+        if answer.body.written() >= MAX_BODY_BYTES {
+            answer.broken = Some(format!("the body is longer than {MAX_BODY_BYTES} bytes and was not read further"));
             return Ok(None);
         }
     }

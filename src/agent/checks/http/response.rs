@@ -7,10 +7,10 @@ use super::chunks::Chunks;
 use std::fmt;
 
 /// Longest head of an answer, in bytes. Beyond it the answer is refused.
-pub const LONGEST_HEAD: usize = 64 * 1024;
+pub const MAX_HEAD_BYTES: usize = 64 * 1024;
 
 /// Longest part of a wrong answer that is shown, in bytes.
-const LONGEST_QUOTE: usize = 64;
+const MAX_QUOTE_BYTES: usize = 64;
 
 /// What an answer says before its body.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub enum ResponseError {
     Status(String),
     /// A line of its head is not `name: value`.
     Header(String),
-    /// Its head is longer than `LONGEST_HEAD`.
+    /// Its head is longer than `MAX_HEAD_BYTES`.
     HeadTooLong,
     /// How long the body is cannot be told.
     Length(String),
@@ -66,7 +66,7 @@ impl fmt::Display for ResponseError {
             ResponseError::NotHttp(line) => write!(f, "{BROKEN} malformed HTTP response {line:?}"),
             ResponseError::Status(code) => write!(f, "{BROKEN} malformed HTTP status code {code:?}"),
             ResponseError::Header(line) => write!(f, "{BROKEN} malformed MIME header line: {line}"),
-            ResponseError::HeadTooLong => write!(f, "net/http: server response headers exceeded {LONGEST_HEAD} bytes; aborted"),
+            ResponseError::HeadTooLong => write!(f, "net/http: server response headers exceeded {MAX_HEAD_BYTES} bytes; aborted"),
             ResponseError::Length(value) => write!(f, "{BROKEN} bad Content-Length {value:?}"),
             ResponseError::Chunk => f.write_str("malformed chunked encoding"),
             ResponseError::Ended { empty: true } => f.write_str("EOF"),
@@ -124,10 +124,10 @@ impl ResponseReader {
         while !bytes.is_empty() {
             match &mut self.state {
                 BodyState::Head { text, searched } => {
-                    let taken = bytes.len().min(LONGEST_HEAD + 1 - text.len());
+                    let taken = bytes.len().min(MAX_HEAD_BYTES + 1 - text.len());
                     text.extend_from_slice(&bytes[..taken]);
                     let Some(end) = head_end(text, searched)? else {
-                        if text.len() > LONGEST_HEAD {
+                        if text.len() > MAX_HEAD_BYTES {
                             return Err(ResponseError::HeadTooLong);
                         }
                         return Ok(());
@@ -211,7 +211,7 @@ fn head_end(text: &[u8], searched: &mut usize) -> Result<Option<usize>, Response
 }
 
 fn quote(line: &[u8]) -> String {
-    String::from_utf8_lossy(&line[..line.len().min(LONGEST_QUOTE)]).trim_end().to_owned()
+    String::from_utf8_lossy(&line[..line.len().min(MAX_QUOTE_BYTES)]).trim_end().to_owned()
 }
 
 /// What stands before headers when they are parsed: the server's own line was read before, so that errors are told in

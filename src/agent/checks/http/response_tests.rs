@@ -1,4 +1,4 @@
-use super::{Body, LONGEST_HEAD, ResponseError, ResponseReader};
+use super::{Body, MAX_HEAD_BYTES, ResponseError, ResponseReader};
 use proptest::prelude::*;
 
 /// Status, body and how it ended, of an answer that came in pieces.
@@ -75,7 +75,7 @@ fn what_is_no_answer_is_refused_in_gos_words() {
 
 #[test]
 fn what_never_ends_is_refused_at_its_bound() {
-    let endless = ["HTTP/1.1 200 OK\r\n", &"x: y\r\n".repeat(LONGEST_HEAD)].concat();
+    let endless = ["HTTP/1.1 200 OK\r\n", &"x: y\r\n".repeat(MAX_HEAD_BYTES)].concat();
     assert_eq!(whole(&endless).2, Err(ResponseError::HeadTooLong));
     let trailers = ["HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n", &"x: y\r\n".repeat(10_000)].concat();
     assert_eq!(whole(&trailers).2, Err(ResponseError::Chunk));

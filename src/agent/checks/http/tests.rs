@@ -1,6 +1,6 @@
 //! HTTP checks against servers that say what a test has written down.
 
-use super::LONGEST_BODY;
+use super::MAX_BODY_BYTES;
 use crate::agent::checks::{ProbeSetting, run};
 use crate::health::CheckResult;
 use crate::model::{CheckStatus, HttpExpectation, HttpProbe, Probe, Redirects, TlsProbe};
@@ -106,7 +106,7 @@ fn the_end_of_a_long_body_is_kept_and_an_endless_one_is_cut() {
     let (status, output) = answered(&endless);
     assert_eq!(status, CheckStatus::Passing);
     assert!(output.starts_with("HTTP GET http://SERVER/p: 200 OK Output: Captured 4096 of 1"), "{output}");
-    assert!(output.ends_with(&format!("xxx\n... (the body is longer than {LONGEST_BODY} bytes and was not read further)")));
+    assert!(output.ends_with(&format!("xxx\n... (the body is longer than {MAX_BODY_BYTES} bytes and was not read further)")));
 }
 
 /// A check of a server that answers so and then neither says more nor hangs up.

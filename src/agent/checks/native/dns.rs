@@ -15,7 +15,7 @@ const TRIES: u32 = 3;
 const UDP_SIZE: u16 = 1232;
 
 /// Longest datagram taken, in bytes: some servers send more than they are offered.
-const LONGEST: usize = 4096;
+const MAX_MESSAGE_BYTES: usize = 4096;
 
 /// The question cannot be read.
 const FORMERR: u8 = 1;
@@ -66,7 +66,7 @@ async fn over_udp<R: Runtime>(to: SocketAddr, question: &[u8], patience: Duratio
     let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = R::udp_bind(SocketAddr::new(any, 0)).await?;
     socket.connect(to).await?;
-    let mut buf = vec![0; LONGEST];
+    let mut buf = vec![0; MAX_MESSAGE_BYTES];
     let (mut edns, mut tries) = (EdnsUse::Offered, 0);
     loop {
         tries += 1;

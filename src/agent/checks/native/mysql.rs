@@ -31,7 +31,7 @@ const CLEAR: &str = "mysql_clear_password";
 const WANTS_KEY: u8 = 2;
 
 /// Most packets of one answer: columns and rows.
-const MOST_PACKETS: usize = 100_000;
+const MAX_PACKETS: usize = 100_000;
 
 /// What a server says first.
 struct Greeting {
@@ -126,7 +126,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
             self.next().await?;
         }
         let (mut value, mut ends) = (None, 0);
-        for packet in 0..MOST_PACKETS {
+        for packet in 0..MAX_PACKETS {
             let body = self.next().await?;
             if body[0] == 0xFE && body.len() < 9 {
                 ends += 1;
@@ -143,7 +143,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
             }
             value = value.or_else(|| Some(first_value(&body)));
         }
-        Err(NativeError::Unexpected("an end of the answer", format!("{MOST_PACKETS} packets")))
+        Err(NativeError::Unexpected("an end of the answer", format!("{MAX_PACKETS} packets")))
     }
 }
 
@@ -233,9 +233,9 @@ async fn log_in<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     greeting: Greeting,
 ) -> Result<(), NativeError> {
     /// Steps of the server's before it must have decided.
-    const MOST_STEPS: usize = 8;
+    const MAX_STEPS: usize = 8;
     let mut challenge = greeting.challenge;
-    for _ in 0..MOST_STEPS {
+    for _ in 0..MAX_STEPS {
         let body = packets.next().await?;
         match (body[0], &body[1..]) {
             (0, _) => return Ok(()),
@@ -259,7 +259,7 @@ async fn log_in<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
             (_, _) => return Err(NativeError::Unexpected("an answer to the log-in", quoted(&body))),
         }
     }
-    Err(NativeError::Unexpected("a decision about the log-in", format!("{MOST_STEPS} questions")))
+    Err(NativeError::Unexpected("a decision about the log-in", format!("{MAX_STEPS} questions")))
 }
 
 /// The password for a server that has to see it and that is not spoken to in TLS: masked with the server's challenge

@@ -13,7 +13,7 @@ use md5::{Digest, Md5};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Longest message taken, in bytes.
-const LONGEST: usize = 256 * 1024;
+const MAX_MESSAGE_BYTES: usize = 256 * 1024;
 
 /// Asks for TLS (the code of `SSLRequest`).
 const TLS_WANTED: u32 = 80_877_103;
@@ -86,8 +86,8 @@ async fn next<S: AsyncRead + AsyncWrite + Unpin>(talk: &mut ServerConnection<S>)
     if length < 4 || !head[0].is_ascii_alphanumeric() {
         return Err(NativeError::Unexpected("a message of PostgreSQL", quoted(&head)));
     }
-    if length > LONGEST {
-        return Err(NativeError::TooLong(LONGEST));
+    if length > MAX_MESSAGE_BYTES {
+        return Err(NativeError::TooLong(MAX_MESSAGE_BYTES));
     }
     let body = talk.bytes(length - 4).await?;
     if head[0] == b'E' { Err(NativeError::Refused(complaint(&body))) } else { Ok((head[0], body)) }

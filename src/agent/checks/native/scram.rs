@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::num::NonZeroU32;
 
 /// Most rounds that are computed: some seconds. PostgreSQL's own number is 4096.
-const MOST_ROUNDS: u32 = 10_000_000;
+const MAX_ROUNDS: u32 = 10_000_000;
 
 /// Our side of one exchange.
 pub struct Scram {
@@ -46,8 +46,8 @@ impl Scram {
         if !nonce.starts_with(&self.nonce) {
             return Err(NativeError::Unexpected("our nonce in the challenge", "another".to_owned()));
         }
-        if rounds.get() > MOST_ROUNDS {
-            return Err(NativeError::Refused(format!("the server asks for {rounds} rounds of SCRAM, more than {MOST_ROUNDS}")));
+        if rounds.get() > MAX_ROUNDS {
+            return Err(NativeError::Refused(format!("the server asks for {rounds} rounds of SCRAM, more than {MAX_ROUNDS}")));
         }
         // As PostgreSQL: what SASLprep (RFC 4013) does not allow is taken as it is.
         let password = stringprep::saslprep(password).unwrap_or(Cow::Borrowed(password));

@@ -7,7 +7,7 @@ use crate::runtime::Runtime;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Most lines of one reply.
-const MOST_LINES: usize = 128;
+const MAX_LINES: usize = 128;
 
 pub async fn ask<R: Runtime>(asked: &NativeRequest<'_>) -> Result<String, NativeError> {
     let (helo, from) = (one_word(asked, "helo", "localhost")?, one_word(asked, "from", "")?);
@@ -35,7 +35,7 @@ fn one_word<'a>(asked: &NativeRequest<'a>, name: &'static str, otherwise: &'a st
 
 /// The last line of a reply, whose code must be the one that is wanted.
 async fn expect<S: AsyncRead + AsyncWrite + Unpin>(talk: &mut ServerConnection<S>, wanted: &'static str) -> Result<String, NativeError> {
-    for _ in 0..MOST_LINES {
+    for _ in 0..MAX_LINES {
         let line = talk.line().await?;
         let is_reply = line.len() >= 3 && line.as_bytes()[..3].iter().all(u8::is_ascii_digit);
         if !is_reply {
@@ -46,5 +46,5 @@ async fn expect<S: AsyncRead + AsyncWrite + Unpin>(talk: &mut ServerConnection<S
         }
         return if line.starts_with(wanted) { Ok(line) } else { Err(NativeError::Refused(line)) };
     }
-    Err(NativeError::Unexpected("the end of a reply", format!("{MOST_LINES} lines")))
+    Err(NativeError::Unexpected("the end of a reply", format!("{MAX_LINES} lines")))
 }

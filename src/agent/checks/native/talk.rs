@@ -4,10 +4,10 @@ use super::NativeError;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// Most that is read of one server in one check, in bytes.
-pub const MOST: usize = 1 << 20;
+pub const MAX_READ_BYTES: usize = 1 << 20;
 
 /// Longest line, in bytes.
-const LONGEST_LINE: usize = 8192;
+const MAX_LINE_BYTES: usize = 8192;
 
 /// A connection to a server that is talked to.
 pub struct ServerConnection<S> {
@@ -40,8 +40,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ServerConnection<S> {
 
     /// The next `n` bytes.
     pub async fn bytes(&mut self, n: usize) -> Result<Vec<u8>, NativeError> {
-        if n > MOST {
-            return Err(NativeError::TooLong(MOST));
+        if n > MAX_READ_BYTES {
+            return Err(NativeError::TooLong(MAX_READ_BYTES));
         }
         while self.unread.len() - self.begin < n {
             self.hear().await?;
@@ -62,8 +62,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ServerConnection<S> {
                 return Ok(line);
             }
             searched = unread.len();
-            if searched > LONGEST_LINE {
-                return Err(NativeError::TooLong(LONGEST_LINE));
+            if searched > MAX_LINE_BYTES {
+                return Err(NativeError::TooLong(MAX_LINE_BYTES));
             }
             self.hear().await?;
         }
@@ -80,7 +80,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ServerConnection<S> {
             return Err(NativeError::Ended);
         }
         self.total += n;
-        if self.total > MOST { Err(NativeError::TooLong(MOST)) } else { Ok(()) }
+        if self.total > MAX_READ_BYTES { Err(NativeError::TooLong(MAX_READ_BYTES)) } else { Ok(()) }
     }
 }
 

@@ -13,9 +13,9 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Bytes of the longest datagram a recursor could send.
-const LONGEST_DATAGRAM: usize = 65_535;
+const MAX_DATAGRAM_BYTES: usize = 65_535;
 /// Datagrams that answer something else, after which a recursor is given up: somebody is guessing.
-const MOST_MISMATCHES: u32 = 16;
+const MAX_MISMATCHES: u32 = 16;
 
 /// What a server that does not know EDNS says to it: FORMERR, NOTIMP (RFC 6891 section 7).
 const KNOWS_NO_EDNS: [u8; 2] = [1, 4];
@@ -135,8 +135,8 @@ async fn over_udp<R: Runtime>(recursor: SocketAddr, query: &[u8], counters: &Dns
     }
     socket.connect(recursor).await?;
     socket.send_to(query, recursor).await?;
-    let mut buffer = vec![0; LONGEST_DATAGRAM];
-    for _ in 0..MOST_MISMATCHES {
+    let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
+    for _ in 0..MAX_MISMATCHES {
         let (length, from) = socket.recv_from(&mut buffer).await?;
         if from == recursor && judge(query, &buffer[..length]) != RecursorReply::Foreign {
             buffer.truncate(length);

@@ -1,7 +1,7 @@
 //! `/v1/acl/`, `/v1/agent/token/` and `/v1/internal/acl/authorize`.
 
 use super::rows::{strange, write};
-use super::{MOST_JSON, RequestContext};
+use super::{MAX_JSON_BODY, RequestContext};
 use crate::acl::{Denial, Permission, PolicyTemplate};
 use crate::agent::http::backend::{Backend, QueryAnswer};
 use crate::agent::http::reply::{self, HttpReply};
@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The longest policy, role or token.
-const MOST_BODY: BodyLimit = BodyLimit::fixed(512 * 1_024);
+const MAX_BODY: BodyLimit = BodyLimit::fixed(512 * 1_024);
 const NO_AUTH_METHODS: &str = "Muster has no auth methods or binding rules: make a token with `muster acl token create` instead";
 
 pub(super) async fn answer<R: Runtime, B: Backend>(
@@ -35,7 +35,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
         return Err(ApiError::new(401, DISABLED));
     }
     call.check_namespace()?;
-    let limit = if matches!(route, AclRoute::Token | AclRoute::Policy | AclRoute::Role) { MOST_BODY } else { MOST_JSON };
+    let limit = if matches!(route, AclRoute::Token | AclRoute::Policy | AclRoute::Role) { MAX_BODY } else { MAX_JSON_BODY };
     let (body, name) = (call.body::<R>(body, limit).await?, call.name());
     match (route, call.verb) {
         (AclRoute::Bootstrap, _) => {

@@ -1,6 +1,6 @@
 //! `/v1/agent/`.
 
-use super::{MOST_JSON, RECHECK, RequestContext, partly};
+use super::{MAX_JSON_BODY, RECHECK, RequestContext, partly};
 use crate::acl::Resource;
 use crate::agent::http::answer::Stream;
 use crate::agent::http::backend::{Backend, LeaveTrace, PoolKind};
@@ -52,7 +52,7 @@ pub(super) fn monitor<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> R
 
 pub(super) async fn log_level<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
     if call.verb == Verb::Put {
-        call.backend.set_log_level(wanted_level(&call.body::<R>(body, MOST_JSON).await?)?);
+        call.backend.set_log_level(wanted_level(&call.body::<R>(body, MAX_JSON_BODY).await?)?);
     }
     Ok(reply::json(call.layout, &LogLevelShape { level: call.backend.log_level().as_str().to_owned() }))
 }
@@ -68,7 +68,7 @@ pub(super) async fn leave<B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
 }
 
 pub(super) async fn reload<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
-    let is_asked = ReloadReport::is_asked_by(&call.body::<R>(body, MOST_JSON).await?);
+    let is_asked = ReloadReport::is_asked_by(&call.body::<R>(body, MAX_JSON_BODY).await?);
     let report = ReloadReport::from(call.backend.reload().await?);
     let mut reply = if is_asked { reply::json(call.layout, &report) } else { reply::empty(StatusCode::OK) };
     for (name, keys) in report.headers() {

@@ -39,13 +39,13 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
 
 async fn register<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
-    let body = call.body::<R>(body, registration::LONGEST).await?;
+    let body = call.body::<R>(body, registration::MAX_BODY).await?;
     change(call, registration::parse_registration(&body)?).await
 }
 
 async fn deregister<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
-    let body = call.body::<R>(body, registration::LONGEST).await?;
+    let body = call.body::<R>(body, registration::MAX_BODY).await?;
     change(call, registration::parse_deregistration(&body)?).await
 }
 

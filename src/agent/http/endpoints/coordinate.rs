@@ -27,7 +27,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
         CoordinateRoute::Nodes => located(call, None).await,
         CoordinateRoute::Node => located(call, Some(vec![call.needed("Missing node name")?])).await,
         CoordinateRoute::Update => {
-            let body = call.body::<R>(body, coordinate::LONGEST).await?;
+            let body = call.body::<R>(body, coordinate::MAX_BODY).await?;
             let located = coordinate::parse_update(&body)?;
             call.rights().await?.require(Resource::Node.write(), located.node.as_str())?;
             call.backend.locate(call.requester, located, call.dc()).await?;

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 /// How long a wait lasts that says nothing, and the most it may last.
 const DEFAULT_WAIT: Duration = Duration::from_secs(300);
-const LONGEST_WAIT: Duration = Duration::from_secs(600);
+const MAX_WAIT: Duration = Duration::from_secs(600);
 
 fn check(scope: &Scope) -> Result<(), ApiError> {
     Concern::of(scope).map(drop).map_err(|error| ApiError::internal(error.to_string()))
@@ -32,7 +32,7 @@ pub(super) async fn fire<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, b
     bytes[..8].copy_from_slice(&R::random().to_le_bytes());
     bytes[8..].copy_from_slice(&R::random().to_le_bytes());
     let (name, id) = (call.needed("Missing name")?, event_id(bytes));
-    let body = call.body::<R>(body, event::LONGEST).await?;
+    let body = call.body::<R>(body, event::MAX_BODY).await?;
     check(&event::scope(call.params)?)?;
     let event = event::event(&name, call.params, body, id)?;
     call.backend.fire(call.requester, event.clone(), call.dc()).await?;
@@ -45,7 +45,7 @@ pub(super) async fn list<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -
     // An empty name narrows nothing.
     let name = call.params.value("name").filter(|name| !name.is_empty());
     let mut rings = call.backend.events();
-    let mut over = pin!(sleep::<R>(patience(options.wait, DEFAULT_WAIT, LONGEST_WAIT, R::random())));
+    let mut over = pin!(sleep::<R>(patience(options.wait, DEFAULT_WAIT, MAX_WAIT, R::random())));
     let mut ended = false;
     loop {
         let all = rings.borrow_and_update().clone();
@@ -74,7 +74,7 @@ fn listed<B: Backend>(call: &RequestContext<'_, B>, ring: &EventRing, name: Opti
 /// `PUT /v1/event/query/:name` (ours): asks every agent and answers when enough of them have.
 pub(super) async fn query<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
     let name = call.needed("Missing name")?;
-    let body = call.body::<R>(body, event::LONGEST).await?;
+    let body = call.body::<R>(body, event::MAX_BODY).await?;
     check(&event::scope(call.params)?)?;
     let ask = event::question(&name, call.params, body)?;
     let answers = call.backend.ask_everybody(call.requester, ask, call.dc()).await?;

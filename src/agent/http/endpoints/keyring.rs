@@ -1,6 +1,6 @@
 //! `/v1/operator/keyring`.
 
-use super::{MOST_JSON, RequestContext};
+use super::{MAX_JSON_BODY, RequestContext};
 use crate::agent::http::backend::Backend;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
@@ -23,7 +23,7 @@ pub(super) async fn keyring<R: Runtime, B: Backend>(
         Verb::Put => Some(KeyringChange::Use),
         Verb::Delete => Some(KeyringChange::Remove),
     };
-    let body = call.body::<R>(body, MOST_JSON).await?;
+    let body = call.body::<R>(body, MAX_JSON_BODY).await?;
     let asked = keyring::parse(call.params, change.map(|change| (change, &body[..])), call.backend.datacenter().as_str())?;
     let rings = call.backend.keyring(call.requester, asked.clone()).await?;
     if let Some(complaint) = keyring::complaint(&rings) {

@@ -30,7 +30,7 @@ const REASON: HeaderName = HeaderName::from_static("x-consul-reason");
 
 /// How long a wait lasts that says nothing, and the most it may last.
 const DEFAULT_WAIT: Duration = Duration::from_secs(300);
-const LONGEST_WAIT: Duration = Duration::from_secs(600);
+const MAX_WAIT: Duration = Duration::from_secs(600);
 
 pub(super) async fn services<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, rights: &Rights) -> Result<HttpReply, ApiError> {
     let choice = choice(call, RowShape::Services, "Failed to create boolean expression evaluator: ")?;
@@ -80,7 +80,7 @@ pub(super) async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>
     let known = call.params.value("hash").unwrap_or_default();
     let id = call.name();
     let mut views = call.backend.watch_local();
-    let mut over = pin!(sleep::<R>(patience(wait, DEFAULT_WAIT, LONGEST_WAIT, R::random())));
+    let mut over = pin!(sleep::<R>(patience(wait, DEFAULT_WAIT, MAX_WAIT, R::random())));
     loop {
         let view = views.borrow_and_update().clone();
         let rights = call.rights().await?;

@@ -1,6 +1,6 @@
 //! `/v1/agent/tags`, which Consul does not have.
 
-use super::{MOST_JSON, RequestContext};
+use super::{MAX_JSON_BODY, RequestContext};
 use crate::agent::http::backend::Backend;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
@@ -12,7 +12,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>,
     if call.verb == Verb::Get {
         return Ok(reply::json(call.layout, &call.backend.member_tags().await));
     }
-    let body = call.body::<R>(body, MOST_JSON).await?;
+    let body = call.body::<R>(body, MAX_JSON_BODY).await?;
     let edit = serde_json::from_slice(&body).map_err(|error| ApiError::bad_request(format!("Request decode failed: {error}")))?;
     Ok(reply::json(call.layout, &call.backend.edit_member_tags(edit).await.map_err(ApiError::bad_request)?))
 }

@@ -57,7 +57,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The longest JSON body of a request. A later route that needs more says so.
-const MOST_JSON: BodyLimit = BodyLimit::fixed(64 * 1_024);
+const MAX_JSON_BODY: BodyLimit = BodyLimit::fixed(64 * 1_024);
 
 /// How often the token of a request is checked again that waits for something of this agent's own.
 const RECHECK: Duration = Duration::from_millis(500);

@@ -1,7 +1,7 @@
 //! `/v1/operator/`.
 
 use super::rows::strange;
-use super::{MOST_JSON, RequestContext};
+use super::{MAX_JSON_BODY, RequestContext};
 use crate::agent::http::backend::{AnswerSource, Backend};
 use crate::agent::http::reply::{self, HttpReply};
 use crate::api::json::to_vec;
@@ -47,7 +47,7 @@ pub(super) async fn set_autopilot<R: Runtime, B: Backend>(call: &RequestContext<
         Some(Ok(index)) => Condition::At(index),
         Some(Err(why)) => return Err(ApiError::bad_request(format!("Bad request: Error parsing cas value: {why}"))),
     };
-    let settings = parse_autopilot(&call.body::<R>(body, MOST_JSON).await?)?;
+    let settings = parse_autopilot(&call.body::<R>(body, MAX_JSON_BODY).await?)?;
     let (_, outcome) = call.backend.write(call.requester, Command::Autopilot { settings, condition }, call.dc()).await?;
     Ok(reply::json(call.layout, &outcome.settled().map_err(ApiError::internal)?))
 }

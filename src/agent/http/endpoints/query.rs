@@ -1,7 +1,7 @@
 //! `/v1/query`: prepared queries.
 
 use super::rows::{RowContext, strange};
-use super::{MOST_JSON, RequestContext};
+use super::{MAX_JSON_BODY, RequestContext};
 use crate::agent::http::backend::{Backend, QueryAnswer};
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
@@ -77,7 +77,7 @@ async fn list<B: Backend>(call: &RequestContext<'_, B>, id: Option<String>) -> R
 
 async fn create<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
-    let sent = query::parse(&call.body::<R>(body, MOST_JSON).await?)?;
+    let sent = query::parse(&call.body::<R>(body, MAX_JSON_BODY).await?)?;
     if !sent.id.is_empty() {
         return Err(ApiError::internal("ID must be empty when creating a new prepared query"));
     }
@@ -92,7 +92,7 @@ async fn create<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Inco
 
 async fn update<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, id: &str, body: Incoming) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
-    let sent = query::parse(&call.body::<R>(body, MOST_JSON).await?)?;
+    let sent = query::parse(&call.body::<R>(body, MAX_JSON_BODY).await?)?;
     let id = query::id(id)?;
     query::check(&sent)?;
     change(call, QueryCommand::Update { id, query: sent.spec }).await?;

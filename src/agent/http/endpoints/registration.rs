@@ -17,11 +17,11 @@ use hyper::StatusCode;
 use hyper::body::Incoming;
 
 /// The longest body, in bytes. Consul takes any.
-const MOST_BODY: BodyLimit = BodyLimit::fixed(512 * 1_024);
+const MAX_BODY: BodyLimit = BodyLimit::fixed(512 * 1_024);
 
 pub(super) async fn register_service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
-    let body = call.body::<R>(body, MOST_BODY).await?;
+    let body = call.body::<R>(body, MAX_BODY).await?;
     let mut definition = service_from_json(&body)?;
     if names_ports(&body) {
         tracing::warn!(
@@ -42,7 +42,7 @@ pub(super) async fn register_service<R: Runtime, B: Backend>(call: &RequestConte
 
 pub(super) async fn register_check<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
-    let mut definition = check_from_json(&call.body::<R>(body, MOST_BODY).await?)?;
+    let mut definition = check_from_json(&call.body::<R>(body, MAX_BODY).await?)?;
     definition.token = own_token(call);
     change(call, LocalChange::RegisterCheck { definition: Box::new(definition) }).await
 }
@@ -102,7 +102,7 @@ pub(super) async fn told<B: Backend>(call: &RequestContext<'_, B>, status: Check
 
 /// `/v1/agent/check/update/:id`.
 pub(super) async fn update<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
-    let HeartbeatBody { status, output } = parse_heartbeat(&call.body::<R>(body, MOST_BODY).await?)?;
+    let HeartbeatBody { status, output } = parse_heartbeat(&call.body::<R>(body, MAX_BODY).await?)?;
     change(call, LocalChange::Heartbeat { id: call.name().into_owned(), status, output }).await
 }
 

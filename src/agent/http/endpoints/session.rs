@@ -1,7 +1,7 @@
 //! `/v1/session/`.
 
 use super::rows::strange;
-use super::{MOST_JSON, RequestContext};
+use super::{MAX_JSON_BODY, RequestContext};
 use crate::agent::http::backend::Backend;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::SessionRoute as Route;
@@ -38,7 +38,7 @@ fn id<B: Backend>(call: &RequestContext<'_, B>) -> Result<SessionId, ApiError> {
 
 async fn create<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
-    let body = call.body::<R>(body, MOST_JSON).await?;
+    let body = call.body::<R>(body, MAX_JSON_BODY).await?;
     let spec = session::parse_create(&body, call.backend.node_name())?;
     let mut bytes = [0; 16];
     bytes.chunks_mut(8).for_each(|half| half.copy_from_slice(&R::random().to_le_bytes()));

@@ -73,7 +73,7 @@ fn late_changes_are_refused_and_forgotten_deletions_are_made_up_for() {
     primary.add_token(0, false);
     let late = primary.0.acl_changes(None).unwrap().into_commands().remove(0);
     secondary.copy(&primary).unwrap();
-    for number in 0..=super::MOST_DELETIONS as u128 {
+    for number in 0..=super::MAX_DELETIONS as u128 {
         let accessor = primary.add_token(number, false);
         primary.apply(Command::Acl(AclCommand::DeleteToken(accessor)));
     }

@@ -1,4 +1,4 @@
-use super::{Change, EntryTable, History, LIFE, MOST_BYTES, MOST_CHANGES};
+use super::{Change, EntryTable, History, LIFE, MAX_BYTES, MAX_CHANGES};
 use crate::model::{Key, Timestamp};
 use crate::state::arbitrary::a_command;
 use crate::state::kv::Entry;
@@ -37,17 +37,17 @@ fn what_is_older_than_the_window_is_forgotten_by_the_stamps() {
 #[test]
 fn changes_and_bytes_have_a_bound_and_the_window_says_where_it_begins() {
     let mut history = History::default();
-    for index in 1..=MOST_CHANGES as u64 + 5 {
+    for index in 1..=MAX_CHANGES as u64 + 5 {
         history.note(index, &Key::from("k"), None, None);
     }
-    assert_eq!((history.changes.len(), history.since()), (MOST_CHANGES, 5));
+    assert_eq!((history.changes.len(), history.since()), (MAX_CHANGES, 5));
     let mut state = State::default();
-    let large = MOST_BYTES / 4;
+    let large = MAX_BYTES / 4;
     for index in 1..=8 {
         apply(&mut state, index, 1, put("k", vec![0; large + index as usize]));
     }
     assert_eq!(state.kv().history().since(), 5, "three replaced values fit");
-    assert!(state.kv().history().bytes <= MOST_BYTES);
+    assert!(state.kv().history().bytes <= MAX_BYTES);
 }
 
 #[test]
@@ -130,7 +130,7 @@ proptest! {
 #[test]
 fn a_command_that_deleted_too_much_to_remember_notes_no_further_prefix() {
     let rows = |key: &str, count: usize| {
-        let (mut table, value) = (EntryTable::default(), vec![0; MOST_BYTES / 64]);
+        let (mut table, value) = (EntryTable::default(), vec![0; MAX_BYTES / 64]);
         for key in (0..count).map(|n| Key::from(&*format!("{key}{n}"))) {
             table.insert(Arc::new(Entry { key, value: value.clone().into(), flags: 0, hold: None, create_index: 1, modify_index: 1 }));
         }

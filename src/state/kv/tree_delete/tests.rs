@@ -1,6 +1,6 @@
 use crate::model::simulation::switches;
 use crate::model::{FormatLevel, Index, Key, NodeName, SessionId, Timestamp, Topic, Touched};
-use crate::state::kv::tombstones::{MOST_BYTES, REAP_SLICE};
+use crate::state::kv::tombstones::{MAX_BYTES, REAP_SLICE};
 use crate::state::nodes::NodeSpec;
 use crate::state::sessions::{Behavior, SessionSpec};
 use crate::state::timers::{Expiry, Timer};
@@ -87,7 +87,7 @@ fn tombstones_are_bounded_by_bytes_once_all_servers_agree() {
             store.apply(Command::Kv(KvCommand::Delete { key: key.as_str().into(), condition: Condition::Always }));
         }
         store.reap();
-        assert_eq!(store.state.kv.tombstone_bytes <= MOST_BYTES, is_bounded);
+        assert_eq!(store.state.kv.tombstone_bytes <= MAX_BYTES, is_bounded);
         assert!(store.state.kv.marks_below(&"0".into(), 0).changed >= 4, "a forgotten deletion is still news");
     }
 }
