@@ -5,6 +5,7 @@ mod commands;
 mod machines;
 mod pages;
 mod recovery;
+mod tutorial;
 mod upgrade;
 
 use crate::process::{Agent, LONG, Site, eventually};

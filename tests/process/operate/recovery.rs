@@ -72,7 +72,7 @@ fn of_several_survivors_the_newest_data_count_and_a_wrong_file_changes_nothing()
 #[test]
 fn a_backup_is_restored_into_a_new_cluster() {
     let mut machines = Machines::installed("restore");
-    for typed in steps("See how the cluster is").iter().chain(&steps("Back up and restore")) {
+    for typed in steps("Check cluster health").iter().chain(&steps("Back up and restore")) {
         machines.run("s1", &typed.line);
     }
     machines.run("c1", "muster kv put app/greeting later");
