@@ -1,62 +1,29 @@
-//! Floor 5: the running agent and its sockets.
+//! Layer 5: the running agent, with its sockets and tasks.
+//!
+//! A directory imports only those before it: `wire`, `support`, `docker`, `checks`, `gossip`, `cluster`, `node`,
+//! `containers`, `proxy`, `http`, `dns`, `assembly`, `production`.
 
-mod access;
-mod archives;
-mod backend;
-mod bootstrap;
-mod certificates;
-mod changes_under_way;
-mod check_start;
+mod assembly;
 pub mod checks;
-mod connections;
+mod cluster;
 pub mod containers;
-mod coordinates;
-mod data_dir;
-mod definition_warnings;
-mod directory;
 mod dns;
 pub mod docker;
-mod events;
-mod federation;
-mod formats;
 pub mod gossip;
-mod handle;
-mod hooks;
-mod host_stats;
 pub mod http;
-mod keyring;
-mod leader;
-mod leader_wait;
-mod lifecycle;
-mod local;
-mod log_stream;
-mod logging;
-mod member_tags;
-mod membership;
-mod meters;
-mod peer_requests;
+mod node;
 mod production;
 pub mod proxy;
-mod raft_admin;
-mod reload;
-mod requests;
-mod shared_work;
-mod start;
-mod subscriptions;
-mod watches;
+mod support;
 mod wire;
 
-pub use certificates::read_certificates;
-pub use check_start::check_start;
-pub use data_dir::{DataDirError, LAYOUT_FILE};
-pub use definition_warnings::advice;
-pub use federation::FailoverResult;
-pub use handle::{Agent, ShutdownMode};
-pub use hooks::{AgentHooks, AgentNotice, ResourceUsage, StartError};
-pub use log_stream::{LogLines, LogStream, TooManyReaders};
-pub use logging::ECHOED_ERRORS;
-pub use logging::log_to_stderr;
+pub use assembly::handle::{Agent, ShutdownMode};
+pub use assembly::{certificates::read_certificates, check_start::check_start, reload::ReloadError, start::start};
 pub use production::run_production;
-pub use reload::{DefinitionRefused, ReloadError, ScriptsRefused};
-pub use start::start;
-pub use wire::{Answered, Refusal};
+pub use support::data_dir::{DataDirError, LAYOUT_FILE};
+pub use support::definition_warnings::advice;
+pub use support::hooks::{AgentHooks, AgentNotice, ResourceUsage};
+pub use support::log_stream::{LogLines, LogStream, TooManyReaders};
+pub use support::logging::{ECHOED_ERRORS, log_to_stderr};
+pub use support::start_error::{DefinitionRefused, ScriptsRefused, StartError};
+pub use wire::{Answered, FailoverResult, Refusal};

@@ -6,10 +6,13 @@ mod statsd;
 mod syslog;
 mod systemd;
 
-use super::certificates::read_certificates;
-use super::hooks::{AgentHooks, AgentNotice};
-use super::host_stats::{look_at_machine, look_at_process};
-use super::{Agent, ShutdownMode, StartError, logging, start};
+use crate::agent::assembly::certificates::read_certificates;
+use crate::agent::assembly::handle::{Agent, ShutdownMode};
+use crate::agent::assembly::start::start;
+use crate::agent::support::hooks::{AgentHooks, AgentNotice};
+use crate::agent::support::host_stats::{look_at_machine, look_at_process};
+use crate::agent::support::logging;
+use crate::agent::support::start_error::StartError;
 use crate::config::Config;
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Runtime, shell};

@@ -17,7 +17,6 @@ mod tcp;
 mod tls;
 mod udp;
 
-pub(super) use dial::os_text;
 pub use setting::ProbeSetting;
 
 use crate::agent::docker::Exec;

@@ -1,7 +1,7 @@
 //! This agent as the one with which containers are registered.
 
 use super::ServiceRegistry;
-use crate::agent::local::LocalAgent;
+use crate::agent::node::local::LocalAgent;
 use crate::health::CheckResult;
 use crate::logic::registrar::{RegisteredServices, RegistrationChange};
 use crate::runtime::Runtime;

@@ -6,7 +6,7 @@ mod local;
 #[cfg(test)]
 mod tests;
 
-use super::docker::DockerClient;
+use crate::agent::docker::DockerClient;
 use crate::logic::registrar::{
     ListedContainer, PROBLEM_KEY, RegisteredServices, Registrar, RegistrarInput, RegistrarOptions, RegistrarOutput, RegistrationChange,
 };

@@ -3,7 +3,7 @@
 use super::Dns;
 use super::last_known::HeldAction;
 use super::settings::Freshness;
-use crate::agent::subscriptions::LocalAnswer;
+use crate::agent::node::subscriptions::LocalAnswer;
 use crate::config::AgentTokenKind;
 use crate::logic::local::OwnVerdicts;
 use crate::logic::query::{Answer, Execution, Query, ReadOptions};

@@ -14,8 +14,8 @@ mod settings;
 mod tcp;
 mod udp;
 
-use super::connections::{ConnectionLimits, ConnectionSignal, Connections};
-use super::subscriptions::Subscriptions;
+use crate::agent::node::subscriptions::Subscriptions;
+use crate::agent::support::connections::{ConnectionLimits, ConnectionSignal, Connections};
 use crate::api::metrics::Metric;
 use crate::config::Config;
 use crate::dns::{CookieSecret, DomainError};

@@ -3,7 +3,7 @@
 use super::Dns;
 use super::lookup::{AnswerOrigin, CatalogAnswer, MAX_LOOKUP_TIME};
 use super::settings::Freshness;
-use crate::agent::FailoverResult;
+use crate::agent::wire::FailoverResult;
 use crate::dns::{DnsRequest, DnsSettings, QuestionPlan};
 use crate::logic::federation::{NoRoute, translate_for_dns};
 use crate::logic::query::{Answer, Execution, PreparedResult, Query, ReadOptions, Rows};

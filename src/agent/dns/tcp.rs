@@ -5,7 +5,7 @@
 use super::Dns;
 use super::answer::{AwaitedSource, MessageAction, ResponseBuffer, ResponseContext};
 use super::counters::{CountedEvent, DnsCounters};
-use crate::agent::connections::{Admission, AdmittedConnection, ConnectionPhase, ConnectionSignal};
+use crate::agent::support::connections::{Admission, AdmittedConnection, ConnectionPhase, ConnectionSignal};
 use crate::dns::Transport;
 use crate::runtime::{Runtime, TcpListener, TcpStream, sleep};
 use std::io;

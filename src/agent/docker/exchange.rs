@@ -2,9 +2,9 @@
 
 use super::ApiVersion;
 use crate::agent::checks::http::{Body, ResponseError, ResponseHead, ResponseReader};
-use crate::agent::checks::os_text;
 use crate::model::duration;
 use crate::runtime::Runtime;
+use crate::runtime::os_text;
 use serde::Deserialize;
 use std::fmt;
 use std::io;

@@ -1,6 +1,6 @@
 //! The body of an answer: known whole, as nearly all are, or lines that come while it is sent.
 
-use crate::agent::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
+use crate::agent::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use crate::model::Instant;
 use bytes::Bytes;
 use http_body_util::Full;

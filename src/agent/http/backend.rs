@@ -1,10 +1,9 @@
 //! What the HTTP server asks of the agent behind it.
 
 use crate::acl::Rights;
-use crate::agent::FailoverResult;
-use crate::agent::archives::SavedSnapshot;
-use crate::agent::log_stream::LogLines;
-use crate::api::ApiError;
+use crate::agent::cluster::archives::SavedSnapshot;
+use crate::agent::support::log_stream::LogLines;
+use crate::agent::wire::{FailoverResult, PoolKind, QueryAnswer, RequestError};
 use crate::api::acl::ReplicationShape;
 use crate::api::agent::{AgentSelf, HostShape, MemberShape, Version};
 use crate::api::coordinate::DatacenterMap;
@@ -19,7 +18,7 @@ use crate::gossip::{QuestionSpec, UserEvent};
 use crate::logic::events::EventRing;
 use crate::logic::expiry::RenewalResult;
 use crate::logic::local::{LocalChange, LocalError, LocalView};
-use crate::logic::query::{Answer, Execution, Query, ReadMode, ReadOptions};
+use crate::logic::query::{Execution, Query, ReadMode, ReadOptions};
 use crate::model::{Datacenter, Index, MemberTags, NodeName, Requester, Secret, TagEdit};
 use crate::runtime::watch;
 use crate::state::coordinates::Located;
@@ -30,7 +29,6 @@ use futures_util::Stream;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The running agent, as the HTTP server sees it. `dc` is the datacenter a request names; `None` is the agent's own.
 ///
@@ -234,48 +232,6 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn metrics(&self) -> Vec<Metric>;
 }
 
-/// A query's answer and where it comes from.
-#[derive(Debug, Clone, PartialEq)]
-pub struct QueryAnswer {
-    /// What was found.
-    pub answer: Answer,
-    /// Whether the server that answered knows of a leader.
-    pub known_leader: bool,
-    /// How long ago that server heard of the leader; zero on the leader.
-    pub last_contact: Duration,
-    /// How it was read: where a stale answer would have been too old, the leader was asked.
-    pub mode: ReadMode,
-    /// What the agent's own copy had to do with it.
-    pub origin: CacheStatus,
-    /// How the answer is kept current for those who wait for news.
-    pub query_backend: QueryBackend,
-    /// Whether this agent's own checks have changed the answer, in an outage.
-    pub has_own_verdicts: bool,
-}
-
-/// How an answer is kept current (`X-Consul-Query-Backend`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum QueryBackend {
-    /// By a query that waits.
-    BlockingQuery,
-    /// By a subscription: where Consul streams, too.
-    Streaming,
-}
-
-/// What an agent's own copy of the answer ([`ReadOptions::cached`]) had to do with an answer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CacheStatus {
-    /// Nothing: the servers were asked.
-    Servers,
-    /// The copy could have answered, but had to be fetched first.
-    Fetched,
-    /// The copy answered.
-    Held {
-        /// How long nobody has vouched for it; zero while the servers keep it current.
-        age: Duration,
-    },
-}
-
 /// Where an answer about the servers may come from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AnswerSource {
@@ -285,15 +241,6 @@ pub enum AnswerSource {
     Any,
 }
 
-/// Which gossip pool.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PoolKind {
-    /// The agents of a datacenter.
-    Lan,
-    /// The servers of all datacenters.
-    Wan,
-}
-
 /// What stays of a member that was made to leave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaveTrace {
@@ -301,45 +248,4 @@ pub enum LeaveTrace {
     Kept,
     /// Nothing (`prune`).
     Pruned,
-}
-
-/// Why a request was not done. The texts are those clients of Consul look for.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum RequestError {
-    /// Nobody led for as long as requests are held.
-    #[error("No cluster leader")]
-    NoLeader,
-    /// This client agent knows no server.
-    #[error("No known Consul servers")]
-    NoServers,
-    /// The datacenter is not known.
-    #[error("No path to datacenter")]
-    NoPathToDatacenter,
-    /// The leader could not confirm that it leads.
-    #[error("Not ready to serve consistent reads")]
-    NotReady,
-    /// The request was sent and no answer came: it may have taken effect or not. The text says so, beginning with
-    /// `rpc error making call: `.
-    #[error("{0}")]
-    Unknown(String),
-    /// Refused with this text, which also tells the status ([`ApiError::of_refusal`]).
-    #[error("{0}")]
-    Refused(String),
-    /// Refused with a status of its own.
-    #[error("{0}")]
-    Status(#[from] ApiError),
-}
-
-impl From<RequestError> for ApiError {
-    fn from(error: RequestError) -> ApiError {
-        match error {
-            RequestError::Status(error) => error,
-            error @ (RequestError::NoLeader
-            | RequestError::NoServers
-            | RequestError::NoPathToDatacenter
-            | RequestError::NotReady
-            | RequestError::Unknown(_)
-            | RequestError::Refused(_)) => ApiError::of_refusal(error.to_string()),
-        }
-    }
 }

@@ -1,7 +1,7 @@
 //! The documents of long lists: written once, and compressed once, for all who get the same rows.
 
 use super::finish::gzip;
-use crate::agent::shared_work::{SharedWork, SideThreads};
+use crate::agent::support::shared_work::{SharedWork, SideThreads};
 use crate::api::ApiError;
 use crate::api::json::Layout;
 use crate::logic::query::{Rows, RowsIdentity, SharedRows, is_long};

@@ -14,19 +14,23 @@ mod endpoints;
 mod finish;
 mod parking;
 mod reply;
-mod request;
+pub(crate) mod request;
 mod routes;
 mod settings;
 mod stream;
 mod telemetry;
 mod turn_away;
 
+pub use crate::agent::support::start_error::HeaderRefused;
+pub use crate::agent::wire::{CacheStatus, PoolKind, QueryAnswer, QueryBackend, RequestError};
 pub use authorize::route_permissions;
-pub use backend::{AnswerSource, Backend, CacheStatus, LeaveTrace, PoolKind, QueryAnswer, QueryBackend, RequestError};
-pub use settings::{HeaderRefused, HttpSettings, LiveHttpSettings};
+pub use backend::{AnswerSource, Backend, LeaveTrace};
+pub use settings::{HttpSettings, LiveHttpSettings};
 
 use crate::acl::Rights;
-use crate::agent::connections::{Admission, AdmittedConnection, ConnectionActivity, ConnectionLimits, ConnectionSignal, Connections};
+use crate::agent::support::connections::{
+    Admission, AdmittedConnection, ConnectionActivity, ConnectionLimits, ConnectionSignal, Connections,
+};
 use crate::api::metrics::Metric;
 use crate::runtime::{Runtime, TcpListener, TcpStream, UnixConnections, absorb_own_wakes, sleep, timeout};
 use crate::tls::{AgentTls, MaybeTls, PeekedStream};
@@ -69,7 +73,7 @@ pub struct Http<R: Runtime, B: Backend> {
     runtime: PhantomData<fn() -> R>,
 }
 
-struct SharedHttp<B> {
+pub(crate) struct SharedHttp<B> {
     backend: B,
     settings: HttpSettings,
     connections: Connections,

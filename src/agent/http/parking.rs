@@ -20,7 +20,7 @@
 
 use super::reply::HttpReply;
 use super::stream::WatchedStream;
-use crate::agent::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
+use crate::agent::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use crate::runtime::Runtime;
 use bytes::Bytes;
 use hyper::body::{Body, Incoming};
@@ -167,11 +167,11 @@ impl ParkedRequest<'_> {
 #[cfg(test)]
 mod tests {
     use super::{Driven, ParkedRequest, ParkingSlot};
-    use crate::agent::connections::{
-        Admission, ConnectionActivity, ConnectionLimits, ConnectionPhase, ConnectionSignal, Connections, WriteProgress,
-    };
     use crate::agent::http::stream::WatchedStream;
     use crate::agent::http::{in_the_clear, reply};
+    use crate::agent::support::connections::{
+        Admission, ConnectionActivity, ConnectionLimits, ConnectionPhase, ConnectionSignal, Connections, WriteProgress,
+    };
     use crate::model::Instant;
     use crate::runtime::tokio::Tokio;
     use crate::runtime::{Runtime, TcpListener};

@@ -1,7 +1,7 @@
 //! Answers: bodies, the headers that tell how current a read is, and the headers every answer has.
 
 use super::answer::{AnswerBody, Stream};
-use super::backend::{CacheStatus, QueryAnswer, QueryBackend};
+use super::{CacheStatus, QueryAnswer, QueryBackend};
 use crate::api::ApiError;
 use crate::api::json::{Layout, to_vec};
 use crate::api::read::ReadMode;

@@ -2,13 +2,13 @@
 
 use super::answer::AnswerBody;
 use super::authorize::{authorize, header_token, token};
-use super::backend::{Backend, RequestError};
 use super::endpoints::{self, RequestContext};
 use super::parking::may_wait;
 use super::reply::{self, HttpReply};
 use super::routes::{Catalog, Endpoint, HealthRoute, ROUTES, Route, RoutePattern, Verb, find};
+use super::{Backend, RequestError};
 use super::{SharedHttp, browser, finish};
-use crate::agent::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
+use crate::agent::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use crate::api::json::Layout;
 use crate::api::params::Params;
 use crate::api::{ApiError, path};
@@ -24,7 +24,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Answers a request of `client`.
-pub(super) async fn answer<R: Runtime, B: Backend>(
+pub(crate) async fn answer<R: Runtime, B: Backend>(
     shared: &SharedHttp<B>,
     activity: &Arc<ConnectionActivity>,
     client: IpAddr,
@@ -220,31 +220,4 @@ fn with_allow(mut reply: HttpReply, route: &Route) -> HttpReply {
     let allow = HeaderValue::from_str(&route.allow()).expect("names of methods are ASCII");
     reply.headers_mut().insert(ALLOW, allow);
     reply
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::SharedHttp;
-    use super::answer;
-    use crate::agent::Agent;
-    use crate::agent::connections::ConnectionActivity;
-    use crate::runtime::tokio::Tokio;
-    use hyper::Request;
-    use hyper::body::Incoming;
-    use std::net::{IpAddr, Ipv4Addr};
-    use std::sync::Arc;
-
-    /// The size of the future that `make` makes, which is never made.
-    fn size<F: Future>(
-        _make: impl FnOnce(&'static SharedHttp<Agent<Tokio>>, &'static Arc<ConnectionActivity>, Request<Incoming>) -> F,
-    ) -> usize {
-        size_of::<F>()
-    }
-
-    #[test]
-    fn a_connection_holds_little_for_the_request_it_answers() {
-        let client = IpAddr::V4(Ipv4Addr::LOCALHOST);
-        let answering = size(|shared, activity, request| answer::<Tokio, _>(shared, activity, client, request));
-        assert!(answering < 6_144, "{answering} bytes for each connection");
-    }
 }

@@ -1,5 +1,6 @@
 //! What of the configuration the HTTP server goes by.
 
+use crate::agent::support::start_error::HeaderRefused;
 use crate::api::json::Layout;
 use crate::config::{Config, MetricFilter, TelemetryTuning};
 use arc_swap::ArcSwap;
@@ -52,15 +53,6 @@ pub struct LiveHttpSettings {
     pub response_headers: Vec<(HeaderName, HeaderValue)>,
     /// Names that a browser may give in `Host`, in lower case; empty is all.
     pub allowed_hosts: Vec<String>,
-}
-
-/// A header of `http_config.response_headers` cannot be sent.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("http_config.response_headers: {name:?}: {value:?} {rule}")]
-pub struct HeaderRefused {
-    name: String,
-    value: String,
-    rule: &'static str,
 }
 
 impl LiveHttpSettings {

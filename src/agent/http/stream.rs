@@ -1,6 +1,6 @@
 //! A connection's bytes, and the note taken of their coming and going.
 
-use crate::agent::connections::{ConnectionActivity, ConnectionPhase, WriteProgress};
+use crate::agent::support::connections::{ConnectionActivity, ConnectionPhase, WriteProgress};
 use crate::runtime::Runtime;
 use crate::tls::{MaybeTls, PeekedStream};
 use bytes::{Buf, Bytes};

@@ -1,6 +1,6 @@
 //! Sends the agent's metrics to statsd and DogStatsD.
 
-use crate::agent::Agent;
+use crate::agent::assembly::handle::Agent;
 use crate::agent::http::Http;
 use crate::api::metrics::{Metric, Names, StatsdDialect, StatsdWriter};
 use crate::config::{StatsdAddress, TelemetryTuning};

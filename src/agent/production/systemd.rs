@@ -2,7 +2,7 @@
 //! HashiCorp's packages for Consul have them (sd_notify(3)). An agent that says nothing is taken for one that hangs,
 //! and is killed after 90 s.
 
-use crate::agent::hooks::AgentNotice;
+use crate::agent::support::hooks::AgentNotice;
 use rustix::time::{ClockId, clock_gettime};
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -63,7 +63,7 @@ fn monotonic_micros() -> i64 {
 #[cfg(test)]
 mod tests {
     use super::{SystemdSocket, monotonic_micros};
-    use crate::agent::hooks::AgentNotice;
+    use crate::agent::support::hooks::AgentNotice;
     use std::os::linux::net::SocketAddrExt;
     use std::os::unix::net::{SocketAddr, UnixDatagram};
     use std::time::Duration;

@@ -1,7 +1,7 @@
 //! An agent's proxies: those of its configuration, and what commands beside it report of theirs.
 
 use super::{InstanceSource, ProxyListener, ProxyPhase, ServiceProxy};
-use crate::agent::subscriptions::Subscriptions;
+use crate::agent::node::subscriptions::Subscriptions;
 use crate::api::proxy::ProxyStatus;
 use crate::config::ProxySettings;
 use crate::logic::proxy::{ProxiedInstance, Upstream, upstreams, worst_status};

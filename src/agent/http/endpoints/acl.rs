@@ -3,9 +3,9 @@
 use super::rows::{strange, write};
 use super::{MAX_JSON_BODY, RequestContext};
 use crate::acl::{Denial, Permission, PolicyTemplate};
-use crate::agent::http::backend::{Backend, QueryAnswer};
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::{AclRoute, Verb};
+use crate::agent::http::{Backend, QueryAnswer};
 use crate::api::ApiError;
 use crate::api::acl::{self, AclShape, DISABLED, Explanation, SentToken, TemplateShape};
 use crate::api::json::to_vec;

@@ -3,9 +3,9 @@
 use super::{MAX_JSON_BODY, RECHECK, RequestContext, partly};
 use crate::acl::Resource;
 use crate::agent::http::answer::Stream;
-use crate::agent::http::backend::{Backend, LeaveTrace, PoolKind};
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
+use crate::agent::http::{Backend, LeaveTrace, PoolKind};
 use crate::api::ApiError;
 use crate::api::monitor::{LogLevelShape, wanted_level};
 use crate::api::reload::ReloadReport;

@@ -1,9 +1,9 @@
 //! `/v1/catalog/`.
 
 use super::RequestContext;
-use crate::agent::http::backend::{Backend, CacheStatus};
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Catalog;
+use crate::agent::http::{Backend, CacheStatus};
 use crate::api::ApiError;
 use crate::api::catalog::{EmptyList, write_catalog_service, write_node, write_service};
 use crate::api::registration::{self, CatalogWrite};

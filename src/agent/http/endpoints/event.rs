@@ -2,9 +2,9 @@
 
 use super::{RequestContext, partly, time_to_recheck};
 use crate::acl::Resource;
-use crate::agent::connections::ConnectionSignal;
 use crate::agent::http::backend::Backend;
 use crate::agent::http::reply::{self, HttpReply};
+use crate::agent::support::connections::ConnectionSignal;
 use crate::api::ApiError;
 use crate::api::event::{self, AnswersShape, EventShape};
 use crate::api::read::ReadOptions;

@@ -1,9 +1,9 @@
 //! `/v1/kv/`.
 
 use super::{RequestContext, history};
-use crate::agent::http::backend::{Backend, QueryAnswer};
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
+use crate::agent::http::{Backend, QueryAnswer};
 use crate::api::ApiError;
 use crate::api::history::HistoryRequest;
 use crate::api::json::{Layout, to_vec};

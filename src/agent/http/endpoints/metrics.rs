@@ -2,12 +2,12 @@
 
 use super::RequestContext;
 use crate::acl::{Resource, Rights};
-use crate::agent::connections::{ConnectionPhase, Connections};
 use crate::agent::http::backend::Backend;
 use crate::agent::http::documents::Documents;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::settings::HttpSettings;
 use crate::agent::http::telemetry::Telemetry;
+use crate::agent::support::connections::{ConnectionPhase, Connections};
 use crate::api::ApiError;
 use crate::api::metrics::{Metric, Names, Reading, to_json, to_prometheus};
 use crate::api::proxy::ProxyStatus;

@@ -31,15 +31,15 @@ mod ui;
 pub(super) use metrics::MetricSources;
 pub(super) use rows::strange;
 
-use super::backend::{Backend, QueryAnswer, RequestError};
 use super::documents::Documents;
 use super::reply::{self, HttpReply};
 use super::routes::{Endpoint, Verb};
 use super::settings::HttpSettings;
 use super::telemetry::Telemetry;
+use super::{Backend, QueryAnswer, RequestError};
 use super::{Connections, body};
 use crate::acl::Rights;
-use crate::agent::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
+use crate::agent::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use crate::api::ApiError;
 use crate::api::json::Layout;
 use crate::api::limit::BodyLimit;

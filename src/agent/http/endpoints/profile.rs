@@ -1,10 +1,10 @@
 //! `/debug/pprof/`.
 
 use super::RequestContext;
-use crate::agent::connections::ConnectionSignal;
 use crate::agent::http::backend::Backend;
 use crate::agent::http::finish::gzip;
 use crate::agent::http::reply::{self, HttpReply};
+use crate::agent::support::connections::ConnectionSignal;
 use crate::api::ApiError;
 use crate::api::profile::{cpu_profile, empty_profile, empty_trace, profile_length};
 use crate::model::quote;

@@ -3,8 +3,7 @@
 use super::RequestContext;
 use crate::acl::{Resource, Rights};
 use crate::agent::http::backend::Backend;
-use crate::agent::http::reply;
-use crate::agent::http::reply::HttpReply;
+use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
 use crate::api::ApiError;
 use crate::api::limit::BodyLimit;

@@ -2,9 +2,9 @@
 
 use super::rows::{RowContext, strange};
 use super::{MAX_JSON_BODY, RequestContext};
-use crate::agent::http::backend::{Backend, QueryAnswer};
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
+use crate::agent::http::{Backend, QueryAnswer};
 use crate::api::catalog::EmptyList;
 use crate::api::document::Document;
 use crate::api::health::write_instance;

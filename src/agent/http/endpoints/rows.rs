@@ -1,10 +1,10 @@
 //! What the endpoints of catalog and health share: the rows a request wants, the question, and the answer's document.
 
 use super::RequestContext;
-use crate::agent::http::backend::{Backend, QueryAnswer, QueryBackend};
 use crate::agent::http::documents::DocumentForm;
 use crate::agent::http::finish::takes_gzip;
 use crate::agent::http::reply::{self, HttpReply};
+use crate::agent::http::{Backend, QueryAnswer, QueryBackend};
 use crate::api::ApiError;
 use crate::api::document::Document;
 use crate::api::json::Layout;

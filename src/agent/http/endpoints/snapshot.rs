@@ -1,11 +1,11 @@
 //! `/v1/snapshot`.
 
 use super::RequestContext;
-use crate::agent::connections::ConnectionPhase;
 use crate::agent::http::answer::Stream;
-use crate::agent::http::backend::{Backend, CacheStatus, QueryAnswer, QueryBackend};
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
+use crate::agent::http::{Backend, CacheStatus, QueryAnswer, QueryBackend};
+use crate::agent::support::connections::ConnectionPhase;
 use crate::api::ApiError;
 use crate::logic::query::{Answer, Rows};
 use crate::runtime::Runtime;

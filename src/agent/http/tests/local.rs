@@ -1,10 +1,10 @@
 //! A backend without Raft: a state behind a lock, with watches as the running agent has them.
 
 use crate::acl::Rights;
-use crate::agent::FailoverResult;
-use crate::agent::archives::SavedSnapshot;
+use crate::agent::cluster::archives::SavedSnapshot;
 use crate::agent::http::{AnswerSource, Backend, CacheStatus, LeaveTrace, PoolKind, QueryAnswer, QueryBackend, RequestError};
-use crate::agent::log_stream::{LogLines, LogStream};
+use crate::agent::support::log_stream::{LogLines, LogStream};
+use crate::agent::wire::FailoverResult;
 use crate::api::acl::ReplicationShape;
 use crate::api::agent::{AgentSelf, HostShape, MemberShape, MemberStatusCode, MemoryShape, SelfConfig, Version};
 use crate::api::coordinate::DatacenterMap;

@@ -1,5 +1,5 @@
 use super::wire::{Client, Reply, Served, serve, settings};
-use crate::agent::connections::ConnectionPhase;
+use crate::agent::support::connections::ConnectionPhase;
 use crate::api::metrics::Reading;
 use crate::model::Key;
 use crate::runtime::Runtime;

@@ -2,8 +2,8 @@
 
 use super::local::Local;
 use super::wire::settings;
-use crate::agent::connections::Admission;
 use crate::agent::http::{Http, in_the_clear};
+use crate::agent::support::connections::Admission;
 use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
 use std::pin::pin;

@@ -1,8 +1,8 @@
 //! A client that speaks bytes, and a server on loopback for it.
 
 use super::local::Local;
-use crate::agent::connections::ConnectionPhase;
 use crate::agent::http::{Http, HttpSettings, LiveHttpSettings};
+use crate::agent::support::connections::ConnectionPhase;
 use crate::api::json::Layout;
 use crate::config::TelemetryTuning;
 use crate::runtime::tokio::Tokio;

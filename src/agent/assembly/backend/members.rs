@@ -1,0 +1,72 @@
+//! The gossip pools as HTTP shows them.
+
+use crate::agent::assembly::handle::{Agent, ShutdownMode};
+use crate::agent::http::LeaveTrace;
+use crate::agent::wire::PoolKind;
+use crate::api::agent::{MemberShape, MemberStatusCode};
+use crate::gossip::{self, Prune};
+use crate::logic::reconcile::SERF_PROTOCOL;
+use crate::model::NodeName;
+use crate::runtime::Runtime;
+
+/// The protocol numbers of the layer above Consul's gossip library, which clients read: ours is not it, so they are
+/// constants.
+const DELEGATE: (u8, u8, u8) = (2, 5, 4);
+
+impl<R: Runtime> Agent<R> {
+    pub(super) fn members_of(&self, pool: PoolKind) -> Option<Vec<MemberShape>> {
+        let members = match pool {
+            PoolKind::Lan => self.lan().members(),
+            PoolKind::Wan => self.wan()?.members(),
+        };
+        Some(members.iter().filter_map(shown).collect())
+    }
+
+    /// Starts to leave; done when the pool knows. The agent stops some time after, so that the answer still gets out.
+    pub(super) async fn begin_leave(&self) {
+        let agent = self.clone();
+        // Not kept with the agent's other tasks: it is what ends them.
+        drop(R::spawn(async move { agent.shutdown(ShutdownMode::Leave).await }));
+        self.left().await;
+    }
+
+    pub(super) async fn declare_left(&self, node: &str, pool: PoolKind, trace: LeaveTrace) -> Result<(), String> {
+        let name = NodeName::parse(node).map_err(|e| e.to_string())?;
+        let prune = match trace {
+            LeaveTrace::Kept => Prune::Keep,
+            LeaveTrace::Pruned => Prune::Forget,
+        };
+        if pool == PoolKind::Wan {
+            return self.force_leave_wan(&name, prune).await.map_err(|e| format!("agent: {e}"));
+        }
+        let in_lan = self.lan().force_leave(&name, prune).await;
+        // A server of this datacenter is in both pools, and a name that the LAN pool lacks may be one of the other.
+        let long_name = NodeName::parse(&format!("{name}.{}", self.config().datacenter)).ok().filter(|_| in_lan.is_ok());
+        let done = self.force_leave_wan(&long_name.unwrap_or(name), prune).await.or(in_lan);
+        done.map_err(|e| format!("agent: {e}"))
+    }
+}
+
+/// One member; `None` for one of which nothing but the name is known.
+pub(super) fn shown(member: &gossip::Member) -> Option<MemberShape> {
+    let status = match member.status {
+        gossip::MemberStatus::None => return None,
+        gossip::MemberStatus::Alive => MemberStatusCode::Alive,
+        gossip::MemberStatus::Leaving => MemberStatusCode::Leaving,
+        gossip::MemberStatus::Left => MemberStatusCode::Left,
+        gossip::MemberStatus::Failed => MemberStatusCode::Failed,
+    };
+    Some(MemberShape {
+        name: member.name().to_string(),
+        addr: member.addr().ip().to_string(),
+        port: member.addr().port(),
+        tags: member.tags().as_map().clone(),
+        status,
+        protocol_min: SERF_PROTOCOL.0,
+        protocol_max: SERF_PROTOCOL.1,
+        protocol_cur: SERF_PROTOCOL.2,
+        delegate_min: DELEGATE.0,
+        delegate_max: DELEGATE.1,
+        delegate_cur: DELEGATE.2,
+    })
+}

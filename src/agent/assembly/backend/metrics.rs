@@ -1,0 +1,127 @@
+//! The numbers of all parts of an agent but its HTTP server.
+
+use crate::agent::assembly::handle::Agent;
+use crate::api::metrics::{Metric, Reading};
+use crate::gossip::MemberStatus;
+use crate::runtime::Runtime;
+use crate::state::State;
+
+impl<R: Runtime> Agent<R> {
+    pub(super) fn metrics_of_parts(&self) -> Vec<Metric> {
+        let now = R::now();
+        let mut metrics = self.router().meters().metrics(now);
+        metrics.extend(self.own_metrics());
+        metrics.extend(self.call_metrics());
+        metrics.extend(self.gossip_metrics());
+        metrics.extend(self.registration_metrics());
+        metrics.extend(self.0.dns.metrics());
+        if let Some(raft) = self.raft() {
+            metrics.extend(raft.metrics());
+            metrics.extend(self.router().leader().metrics(now));
+            metrics.extend(self.datacenter_metrics(&raft.view().state));
+        }
+        metrics
+    }
+
+    /// What the process is and takes, by the names that Consul has for the same of Go's runtime.
+    fn own_metrics(&self) -> Vec<Metric> {
+        let process = (self.0.hooks.process)();
+        let version = Metric::gauge("version", 1.0).labelled("version", crate::CONSUL_VERSION).labelled("pre_release", "");
+        let mut metrics = vec![
+            version.labelled("muster", crate::VERSION),
+            Metric::gauge("runtime.alloc_bytes", process.resident as f64),
+            Metric::gauge("runtime.sys_bytes", process.mapped as f64),
+            Metric::gauge("runtime.num_threads", process.threads as f64),
+            Metric { reading: Reading::Total(process.cpu.as_secs_f64()), ..Metric::total("runtime.cpu_seconds", 0) },
+        ];
+        let left = self.0.tls.expires().map(|expires| expires.as_unix_nanos().saturating_sub(R::wall().as_unix_nanos()));
+        metrics.extend(left.map(|nanos| Metric::gauge("agent.tls.cert.expiry", (nanos / 1_000_000_000) as f64)));
+        let invalid = self.0.tls.outside_dates::<R>().len();
+        metrics.extend((left.is_some() || invalid > 0).then(|| Metric::gauge("agent.tls.cert.invalid", invalid as f64)));
+        metrics
+    }
+
+    fn call_metrics(&self) -> Vec<Metric> {
+        let (made, served) = (self.router().rpc_pool().tally(), self.0.rpc_served.tally());
+        let mut metrics = vec![
+            Metric::total("rpc.client.abandoned", made.abandoned),
+            Metric::total("rpc.accept_conn", served.connected),
+            Metric::total("rpc.server.malformed", served.malformed),
+            Metric::total("rpc.server.refused", served.refused),
+            Metric::gauge("cache.entries_count", self.subscriptions().held() as f64),
+            Metric::gauge("views.subscriptions", self.subscriptions().subscribers() as f64),
+            Metric::total("work.rows_visited", self.subscriptions().rows_visited()),
+        ];
+        let others = self.router().links().routes().nearest_first().into_iter();
+        metrics.extend(
+            others.map(|other| Metric::gauge("federation.reachable", f64::from(other.is_reachable)).labelled("datacenter", other.name)),
+        );
+        metrics
+    }
+
+    /// Of the LAN pool.
+    fn gossip_metrics(&self) -> Vec<Metric> {
+        let pool = self.lan().stats();
+        let mut metrics = vec![
+            Metric::gauge("serf.lan.members", self.lan().members().len() as f64),
+            Metric::gauge("serf.queue.Event", pool.shout_queue as f64),
+            Metric::gauge("memberlist.queue.broadcasts", pool.broadcast_queue as f64),
+            Metric::gauge("memberlist.health.score", f64::from(pool.health_score)),
+            Metric::total("memberlist.msg.suspect", pool.suspicions),
+            Metric::total("memberlist.msg.dead", pool.declared_failed),
+            Metric::total("memberlist.udp.sent", pool.datagram_bytes_sent),
+            Metric::total("memberlist.udp.received", pool.datagram_bytes_received),
+            Metric::total("memberlist.tcp.sent", pool.frame_bytes_sent),
+            Metric::total("serf.lan.probes", pool.probes),
+            Metric::total("serf.lan.probes_failed", pool.probes_failed),
+            Metric::total("serf.lan.malformed", pool.malformed),
+            Metric::total("serf.lan.refused", pool.refused),
+            Metric::total("serf.lan.dropped", pool.datagrams_dropped),
+            Metric::total("serf.lan.streams_overrun", pool.streams_overrun),
+            Metric::total("serf.events", pool.events),
+            Metric::total("serf.events.unheard", pool.unheard),
+            Metric::total("serf.events.early", pool.events_early),
+            Metric::total("serf.events.sought", pool.events_sought),
+            Metric::total("serf.queries", pool.questions),
+            Metric::total("serf.queries.words_lost", pool.words_lost),
+            Metric::total("serf.queue.Event.dropped", pool.shouts_dropped),
+        ];
+        metrics.extend(self.lan().member_metrics());
+        metrics
+    }
+
+    /// What is registered here, how its checks keep up, and how the catalog follows.
+    fn registration_metrics(&self) -> [Metric; 9] {
+        let view = self.local().view();
+        let (running, waiting) = self.local().run_counts();
+        let sync = self.local().sync_status();
+        [
+            Metric::gauge("agent.services", view.services.len() as f64),
+            Metric::gauge("agent.checks", view.checks.len() as f64),
+            Metric::gauge("agent.checks.running", running as f64),
+            Metric::gauge("agent.checks.waiting", waiting as f64),
+            Metric::total("agent.sync.full", sync.full),
+            Metric::total("agent.sync.failed", sync.failed),
+            Metric::total("agent.sync.writes", sync.writes),
+            Metric::gauge("agent.sync.waiting", (sync.waiting + sync.under_way) as f64),
+            Metric::gauge("agent.sync.refused", sync.refused as f64),
+        ]
+    }
+
+    /// How much the replicated state holds and how many agents live, as this server has it.
+    fn datacenter_metrics(&self, state: &State) -> [Metric; 8] {
+        let alive = self.lan().members().iter().filter(|member| member.status == MemberStatus::Alive).count();
+        let servers = self.router().directory().all().iter().filter(|server| server.status == MemberStatus::Alive).count();
+        let held = [
+            ("members.servers", servers),
+            ("members.clients", alive.saturating_sub(servers)),
+            ("state.kv_entries", state.kv().len()),
+            ("state.nodes", state.nodes().len()),
+            ("state.services", state.services().names().count()),
+            ("state.service_instances", state.services().len()),
+            ("state.sessions", state.sessions().len()),
+            ("session_ttl.active", state.sessions().iter().filter(|session| session.spec.ttl.is_some()).count()),
+        ];
+        held.map(|(name, value)| Metric::gauge(name, value as f64).labelled("datacenter", self.config().datacenter.as_str()))
+    }
+}

@@ -1,0 +1,365 @@
+//! The agent behind the HTTP server.
+
+mod identity;
+mod members;
+mod metrics;
+
+use crate::acl::Rights;
+use crate::agent::assembly::handle::Agent;
+use crate::agent::cluster::archives::SavedSnapshot;
+use crate::agent::http::{AnswerSource, Backend, LeaveTrace};
+use crate::agent::node::events::ask_for;
+use crate::agent::support::log_stream::LogLines;
+use crate::agent::wire::{
+    AgentRequest, AgentResponse, FailoverResult, FederationRequest, FederationResponse, Operation, PoolKind, QueryAnswer, RaftPeers,
+    Refusal, Relay, RequestError,
+};
+use crate::api::acl::ReplicationShape;
+use crate::api::agent::{AgentSelf, HostShape, MemberShape, Version};
+use crate::api::coordinate::{DatacenterMap, datacenter_maps};
+use crate::api::event::GossipAnswers;
+use crate::api::keyring::{KeyringCall, RingReport};
+use crate::api::metrics::Metric;
+use crate::api::monitor::{Level, Monitor};
+use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, RaftServer, ServersHealth};
+use crate::api::proxy::ProxyStatus;
+use crate::api::read::{ReadMode, ReadOptions};
+use crate::config::{AclSettings, AgentTokenKind, ChangedKeys};
+use crate::gossip::{QuestionSpec, UserEvent};
+use crate::logic::events::EventRing;
+use crate::logic::expiry::RenewalResult;
+use crate::logic::local::{LocalChange, LocalError, LocalView};
+use crate::logic::query::{Execution, Query};
+use crate::model::{Datacenter, FormatLevel, Index, MemberTags, NodeName, Requester, Secret, TagEdit};
+use crate::runtime::{Runtime, watch};
+use crate::state::coordinates::Located;
+use crate::state::timers::Timer;
+use crate::state::{Command, Reply};
+use bytes::Bytes;
+use futures_util::Stream;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// Builds repeat byte for byte, so they do not know their date. Clients parse one: this is what a Consul says that does
+/// not know it.
+const BUILD_DATE: &str = "1970-01-01T00:00:01Z";
+
+impl<R: Runtime> Backend for Agent<R> {
+    fn acl(&self) -> Arc<AclSettings> {
+        Arc::clone(&self.router().access().settings())
+    }
+
+    async fn rights(&self, requester: &Requester) -> Result<Rights, RequestError> {
+        Ok(self.subscriptions().rights(requester).await?)
+    }
+
+    async fn set_agent_token(&self, kind: AgentTokenKind, secret: Option<Secret>) -> Result<(), RequestError> {
+        let agent = self.clone();
+        // In a task of its own: the file and the agent must agree, also if the client goes away.
+        let set = R::spawn(async move { agent.router().access().set_token(kind, secret).await.map(|()| Agent::local(&agent).sync_soon()) });
+        set.await
+            .unwrap_or_else(|error| Err(std::io::Error::other(error.to_string())))
+            .map_err(|error| RequestError::Refused(format!("failed to persist the token: {error}")))
+    }
+
+    async fn read(&self, query: Query, options: ReadOptions) -> Result<QueryAnswer, RequestError> {
+        let timed = self.router().meters().meter_of(&query).map(|meter| (meter, R::now()));
+        let answered = self.subscriptions().read_for_client(&query, &options).await;
+        if let Some((meter, began)) = timed {
+            meter.since::<R>(began);
+        }
+        self.router().meters().count_read(&query, options.cached.is_some(), answered.as_ref().ok());
+        Ok(answered?)
+    }
+
+    async fn write(&self, requester: &Requester, command: Command, dc: Option<String>) -> Result<(Index, Reply), RequestError> {
+        if self.router().other_datacenter(dc.as_deref()).is_some() {
+            return Ok(Box::pin(self.router().within_rate()?.write_in(dc.as_deref(), requester, command)).await?);
+        }
+        let changes_acls = matches!(command, Command::Acl(_));
+        let (index, reply) = self.router().within_rate()?.write(requester, command, None).await?;
+        if changes_acls {
+            self.router().access().confirmation.note_write(R::boot_time());
+        }
+        self.subscriptions().saw(index);
+        Ok((index, reply))
+    }
+
+    async fn renew(&self, requester: &Requester, timer: Timer, dc: Option<String>) -> Result<RenewalResult, RequestError> {
+        let Some(datacenter) = self.router().other_datacenter(dc.as_deref()) else {
+            let began = R::now();
+            let renewed = self.router().within_rate()?.renew(requester, &timer, None).await?;
+            if let Timer::Session(_) = timer {
+                self.router().meters().renewals.since::<R>(began);
+            }
+            return Ok(renewed);
+        };
+        match self
+            .router()
+            .within_rate()?
+            .ask_datacenter(datacenter, requester, AgentRequest::Renew { timer, relay: Relay::Client })
+            .await?
+        {
+            AgentResponse::Renewed(renewed) => Ok(renewed),
+            other => Err(unlike(&other)),
+        }
+    }
+
+    async fn leader(&self, dc: Option<String>) -> Result<Option<SocketAddr>, RequestError> {
+        Ok(self.router().within_rate()?.peers_in(dc.as_deref()).await?.leader.map(|leader| leader.addr))
+    }
+
+    async fn explain_no_leader(&self) -> Option<String> {
+        self.router().explain_no_leader().await
+    }
+
+    async fn peers(&self, dc: Option<String>) -> Result<Vec<SocketAddr>, RequestError> {
+        let peers = self.router().within_rate()?.peers_in(dc.as_deref()).await?;
+        let known = peers.leader.is_some();
+        Ok(peers.voters.into_iter().chain(peers.non_voters).filter(|_| known).map(|(_, server)| server.addr).collect())
+    }
+
+    async fn raft_configuration(
+        &self,
+        requester: &Requester,
+        source: AnswerSource,
+        dc: Option<String>,
+    ) -> Result<RaftConfiguration, RequestError> {
+        if let (AnswerSource::Any, Some(raft), None) = (source, self.raft(), self.router().other_datacenter(dc.as_deref())) {
+            return Ok(self.router().raft_configuration_here(raft));
+        }
+        if source == AnswerSource::Any {
+            return Ok(shown_configuration(self.router().within_rate()?.peers_in(dc.as_deref()).await?));
+        }
+        match self.router().within_rate()?.operate_in(dc.as_deref(), requester, Operation::Configuration).await? {
+            AgentResponse::Configuration(configuration) => Ok(configuration),
+            other => Err(unlike(&other)),
+        }
+    }
+
+    async fn remove_peer(&self, requester: &Requester, peer: PeerSelector, dc: Option<String>) -> Result<(), RequestError> {
+        Ok(self.router().within_rate()?.operate_in(dc.as_deref(), requester, Operation::RemoveServer(peer)).await.map(drop)?)
+    }
+
+    async fn transfer_leader(&self, requester: &Requester, to: Option<String>, dc: Option<String>) -> Result<(), RequestError> {
+        Ok(self.router().within_rate()?.operate_in(dc.as_deref(), requester, Operation::TransferLeader(to)).await.map(drop)?)
+    }
+
+    async fn autopilot_health(&self, requester: &Requester, dc: Option<String>) -> Result<ServersHealth, RequestError> {
+        match self.router().within_rate()?.operate_in(dc.as_deref(), requester, Operation::Health).await? {
+            AgentResponse::Health(health) => Ok(health),
+            other => Err(unlike(&other)),
+        }
+    }
+
+    async fn autopilot_state(&self, requester: &Requester, dc: Option<String>) -> Result<AutopilotState, RequestError> {
+        match self.router().within_rate()?.operate_in(dc.as_deref(), requester, Operation::State).await? {
+            AgentResponse::State(state) => Ok(state),
+            other => Err(unlike(&other)),
+        }
+    }
+
+    async fn save_snapshot(&self, requester: &Requester, mode: ReadMode, dc: Option<String>) -> Result<SavedSnapshot, RequestError> {
+        self.router().within_rate()?;
+        Ok(self.0.archives.save_snapshot(requester.clone(), mode, dc.as_deref()).await?)
+    }
+
+    async fn restore_snapshot(
+        &self,
+        requester: &Requester,
+        body: impl Stream<Item = Result<Bytes, String>> + Send,
+        dc: Option<String>,
+    ) -> Result<(), RequestError> {
+        self.router().within_rate()?;
+        Ok(self.0.archives.restore_snapshot(dc.as_deref(), requester, body).await?)
+    }
+
+    fn proxies(&self) -> Vec<ProxyStatus> {
+        self.0.proxies.statuses(R::now())
+    }
+
+    fn report_proxy(&self, status: ProxyStatus) -> bool {
+        self.0.proxies.report(R::now(), status)
+    }
+
+    async fn datacenters(&self) -> Result<Vec<String>, RequestError> {
+        let others =
+            self.router().within_rate()?.other_datacenters().await?.into_iter().filter(|other| other.is_listed).map(|other| other.name);
+        Ok([self.config().datacenter.to_string()].into_iter().chain(others).collect())
+    }
+
+    async fn fail_over(&self, name: String, execution: Execution, options: ReadOptions) -> Result<FailoverResult, RequestError> {
+        let mut found = self.router().fail_over(name, execution, &options).await?;
+        if self.config().federation.translate_addresses && self.router().other_datacenter(found.datacenter.as_deref()).is_some() {
+            found.instances.change(|rows| crate::logic::federation::translate_instances(rows));
+        }
+        Ok(found)
+    }
+
+    async fn acl_replication(&self, dc: Option<String>) -> Result<ReplicationShape, RequestError> {
+        // A client agent need not be told the primary, so it asks, unless its servers are too old to have one.
+        let may_copy = if self.config().server {
+            self.config().federation.primary.is_some()
+        } else {
+            self.router().format_in_force() >= FormatLevel::FEDERATION
+        };
+        if !may_copy && self.router().other_datacenter(dc.as_deref()).is_none() {
+            return Ok(ReplicationShape::of_primary());
+        }
+        match self.router().within_rate()?.operate_in(dc.as_deref(), &Requester::Anonymous, Operation::Replication).await? {
+            AgentResponse::Federation(FederationResponse::Replication(status)) => Ok(status),
+            other => Err(unlike(&other)),
+        }
+    }
+
+    fn datacenter(&self) -> &Datacenter {
+        &self.config().datacenter
+    }
+
+    fn node_name(&self) -> &NodeName {
+        &self.config().node_name
+    }
+
+    fn local(&self) -> Arc<LocalView> {
+        Agent::local(self).view()
+    }
+
+    fn watch_local(&self) -> watch::Receiver<Arc<LocalView>> {
+        Agent::local(self).watch()
+    }
+
+    async fn change_local(&self, change: LocalChange) -> Result<(), LocalError> {
+        Agent::local(self).change(change).await
+    }
+
+    async fn reload(&self) -> Result<ChangedKeys, RequestError> {
+        Agent::reload(self).await.map_err(|why| {
+            // No error, as after SIGHUP: here whoever asked is told.
+            tracing::warn!(%why, "the configuration is not taken over, nothing is changed");
+            RequestError::Refused(why.to_string())
+        })
+    }
+
+    async fn member_tags(&self) -> MemberTags {
+        self.0.member_tags.lock().await.current.clone()
+    }
+
+    async fn edit_member_tags(&self, edit: TagEdit) -> Result<MemberTags, String> {
+        self.apply_tag_edit(edit).await
+    }
+
+    async fn fire(&self, requester: &Requester, event: UserEvent, dc: Option<String>) -> Result<(), RequestError> {
+        match self.router().other_datacenter(dc.as_deref()) {
+            Some(datacenter) => {
+                drop(self.router().within_rate()?.ask_datacenter(datacenter, requester, FederationRequest::Fire(event).into()).await?)
+            }
+            None => self.lan().fire(event).await,
+        }
+        Ok(())
+    }
+
+    fn events(&self) -> watch::Receiver<Arc<EventRing>> {
+        self.0.events.watch()
+    }
+
+    async fn ask_everybody(&self, requester: &Requester, ask: QuestionSpec, dc: Option<String>) -> Result<GossipAnswers, RequestError> {
+        let Some(datacenter) = self.router().other_datacenter(dc.as_deref()) else {
+            let rights = self.subscriptions().rights(requester).await?;
+            return Ok(ask_for(&rights, self.lan(), ask).await.map_err(Refusal::from)?);
+        };
+        match self.router().within_rate()?.ask_datacenter(datacenter, requester, FederationRequest::AskEverybody(ask).into()).await? {
+            AgentResponse::Federation(FederationResponse::Answers(answers)) => Ok(answers),
+            other => Err(unlike(&other)),
+        }
+    }
+
+    async fn keyring(&self, requester: &Requester, call: KeyringCall) -> Result<Vec<RingReport>, RequestError> {
+        if !self.config().server {
+            return Err(RequestError::Refused("keyring operations must run against a server node".to_owned()));
+        }
+        Ok(self.ask_all_rings(requester, &call).await)
+    }
+
+    async fn locate(&self, requester: &Requester, located: Located, dc: Option<String>) -> Result<(), RequestError> {
+        Ok(self.router().within_rate()?.operate_in(dc.as_deref(), requester, Operation::Locate(located)).await.map(drop)?)
+    }
+
+    async fn servers_in_wan(&self) -> Result<Vec<DatacenterMap>, RequestError> {
+        Ok(datacenter_maps(&Agent::servers_in_wan(self).await?))
+    }
+
+    async fn agent_self(&self) -> Result<AgentSelf, RequestError> {
+        Ok(self.describe().await)
+    }
+
+    async fn members(&self, pool: PoolKind) -> Result<Option<Vec<MemberShape>>, RequestError> {
+        Ok(self.members_of(pool))
+    }
+
+    async fn join(&self, address: String, pool: PoolKind) -> Result<(), RequestError> {
+        let joined = match pool {
+            PoolKind::Lan => self.join_lan(&[address]).await,
+            PoolKind::Wan => self.join_wan(&[address]).await,
+        };
+        joined.map(drop).map_err(|e| RequestError::Refused(e.to_string()))
+    }
+
+    async fn leave(&self) -> Result<(), RequestError> {
+        self.begin_leave().await;
+        Ok(())
+    }
+
+    async fn force_leave(&self, node: String, pool: PoolKind, trace: LeaveTrace) -> Result<(), RequestError> {
+        self.declare_left(&node, pool, trace).await.map_err(RequestError::Refused)
+    }
+
+    async fn host(&self) -> Result<HostShape, RequestError> {
+        Ok((self.0.hooks.host)())
+    }
+
+    fn monitor(&self, wants: Monitor) -> Result<LogLines, RequestError> {
+        self.0.hooks.log.read(wants).map_err(|e| RequestError::Refused(e.to_string()))
+    }
+
+    fn log_level(&self) -> Level {
+        self.current_log_level()
+    }
+
+    fn set_log_level(&self, level: Level) {
+        self.change_log_level(level, || tracing::info!(log_level = level.as_str(), "the log level was set, until the next reload"));
+    }
+
+    fn version(&self) -> Version {
+        Version {
+            sha: String::new(),
+            build_date: BUILD_DATE.to_owned(),
+            human_version: crate::CONSUL_VERSION.to_owned(),
+            fips: String::new(),
+        }
+    }
+
+    fn metrics(&self) -> Vec<Metric> {
+        self.metrics_of_parts()
+    }
+}
+
+/// The configuration as a server that need not lead knows it: how far the others are, only the leader can tell.
+fn shown_configuration(peers: RaftPeers) -> RaftConfiguration {
+    let leader = peers.leader.map(|leader| leader.id);
+    let voters = peers.voters.into_iter().map(|server| (server, true));
+    let servers = voters.chain(peers.non_voters.into_iter().map(|server| (server, false))).map(|((id, server), voter)| RaftServer {
+        id: id.to_string(),
+        node: server.name.to_string(),
+        address: server.addr.to_string(),
+        leader: leader == Some(id),
+        protocol_version: "3".to_owned(),
+        voter,
+        last_index: None,
+    });
+    RaftConfiguration { servers: servers.collect(), index: peers.index }
+}
+
+fn unlike(response: &AgentResponse) -> RequestError {
+    tracing::error!(?response, "a server answered with a response of another kind");
+    RequestError::Unknown("response of another kind".to_owned())
+}

@@ -1,0 +1,151 @@
+//! The agent's certificates: read when it starts, and again when its configuration is.
+
+use crate::agent::assembly::handle::Agent;
+use crate::agent::assembly::start::{hello_of, rpc_limits};
+use crate::agent::support::hooks::AgentHooks;
+use crate::agent::wire::{self, AgentRequest};
+use crate::config::Config;
+use crate::gossip::MemberStatus;
+use crate::rpc::{CallError, Cause, RpcPool};
+use crate::runtime::{Runtime, sleep};
+use crate::tls::{AgentTls, TlsFileError, TlsSetup};
+use futures_util::FutureExt;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use ring::digest::{Context, SHA256};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// Longest file of certificates that is read. A system's bundle of all authorities has a quarter of a mebibyte.
+const MAX_FILE_BYTES: u64 = 16 << 20;
+
+/// Files below `ca_path`.
+const MAX_FILES: usize = 10_000;
+
+/// Tells whether two readings of certificates and keys found the same.
+pub(crate) type CertificatesDigest = Vec<u8>;
+
+/// Reads what `config` names, away from the runtime's threads.
+pub(crate) async fn load_certificates<R: Runtime>(
+    config: &Config,
+    hooks: &AgentHooks,
+) -> Result<(TlsSetup, CertificatesDigest), TlsFileError> {
+    let (settings, server, read) = (config.tls.clone(), config.server, hooks.certificates.clone());
+    let path = settings.rpc.ca_file.clone().unwrap_or_default();
+    let loaded = R::spawn_blocking(move || {
+        let seen = Arc::new(Mutex::new(Context::new(&SHA256)));
+        let digest = seen.clone();
+        let read_and_note = move |path: &Path| {
+            let files = read(path)?;
+            files.iter().for_each(|(_, bytes)| seen.lock().expect("no panic while held").update(bytes));
+            Ok(files)
+        };
+        let setup = TlsSetup::load::<R>(&settings, server, &read_and_note)?;
+        let digest = digest.lock().expect("no panic while held").clone().finish();
+        Ok((setup, digest.as_ref().to_vec()))
+    });
+    loaded.await.unwrap_or_else(|error| Err(TlsFileError::Authority { path, why: error.to_string() }))
+}
+
+/// From when on the log says once a day that a certificate will expire.
+const EXPIRY_NOTICE: Duration = Duration::from_secs(28 * 24 * 3600);
+/// How often that is looked at.
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+impl<R: Runtime> Agent<R> {
+    /// Says in time that the certificates in use expire: now, once a day, and when it happens.
+    pub(crate) fn watch_expiry(&self) {
+        warn_of_expiry::<R>(&self.0.tls);
+        if self.0.tls.expires().is_none() || self.0.watches_expiry.swap(true, Ordering::SeqCst) {
+            return;
+        }
+        let tls = self.0.tls.clone();
+        self.keep(async move {
+            loop {
+                let left = time_left::<R>(&tls).filter(|left| !left.is_zero());
+                // Its last second still counts.
+                sleep::<R>(left.map_or(DAY, |left| DAY.min(left + Duration::from_secs(2)))).await;
+                warn_of_expiry::<R>(&tls);
+            }
+        });
+    }
+
+    /// Refuses `setup` if no other server takes it, while one takes the setup in use. Open connections would hide that
+    /// until the next restart.
+    pub(crate) async fn try_certificates(&self, setup: &TlsSetup) -> Result<(), String> {
+        // A server cannot dial itself as others do.
+        self.0.tls.refusal_of::<R>(setup).filter(|_| self.is_called_by_others()).map_or(Ok(()), Err)?;
+        let Err(Some(refusal)) = self.call_servers(Arc::new(AgentTls::new(setup.clone()))).await else { return Ok(()) };
+        self.call_servers(self.0.tls.clone()).await.map_or(Ok(()), |()| Err(refusal))
+    }
+
+    pub(crate) fn is_called_by_others(&self) -> bool {
+        self.config().server && self.lan().members().iter().filter(|member| member.status == MemberStatus::Alive).count() > 1
+    }
+
+    /// Dials the other living servers with `tls` until one answers. The error has a refusal, if there was one.
+    async fn call_servers(&self, tls: Arc<AgentTls>) -> Result<(), Option<String>> {
+        let (pool, servers) = (RpcPool::<R>::new(hello_of(self.config()), rpc_limits(self.config()), tls), self.router().directory().all());
+        let others = servers.iter().filter(|server| server.is_alive() && server.id != self.node_id());
+        let call = |addr| pool.call(addr, wire::AGENT, wire::encode_request(&AgentRequest::Peers), pool.limits().dial * 2);
+        let mut calls: FuturesUnordered<_> = others.map(|server| call(server.addr).map(move |reply| (server, reply))).collect();
+        let mut refusal = None;
+        while let Some((server, reply)) = calls.next().await {
+            match reply {
+                Ok(_) => return Ok(()),
+                Err(CallError::NotSent(Cause::Tls(why) | Cause::Hello(why))) => refusal = Some(format!("server {}: {why}", server.name)),
+                Err(_) => {}
+            }
+        }
+        Err(refusal)
+    }
+}
+
+fn time_left<R: Runtime>(tls: &AgentTls) -> Option<Duration> {
+    Some(Duration::from_nanos(tls.expires()?.as_unix_nanos().saturating_sub(R::wall().as_unix_nanos())))
+}
+
+fn warn_of_expiry<R: Runtime>(tls: &AgentTls) {
+    for fault in tls.outside_dates::<R>() {
+        tracing::error!("{fault}. TLS connections that need it fail: replace it, and run 'muster reload'");
+    }
+    if let Some(left) = time_left::<R>(tls).filter(|left| !left.is_zero() && *left < EXPIRY_NOTICE) {
+        let days = left.as_secs() / DAY.as_secs();
+        tracing::warn!("cert_file: the certificate of this agent expires in {days} days: replace it, and run 'muster reload'");
+    }
+}
+
+/// Reads the file at `path`, or all files below the folder there in the order of their names. Links to folders are not
+/// followed.
+pub fn read_certificates(path: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
+    let (mut folders, mut files): (Vec<_>, Vec<_>) = [path.to_owned()].into_iter().partition(|path| path.is_dir());
+    while let Some(folder) = folders.pop() {
+        for entry in std::fs::read_dir(folder)? {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
+                folders.push(entry.path());
+            } else if entry.path().is_file() {
+                files.push(entry.path());
+            }
+        }
+        if files.len() + folders.len() > MAX_FILES {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("it has more than {MAX_FILES} files and folders")));
+        }
+    }
+    files.sort();
+    files.into_iter().map(|file| Ok((file.clone(), read_file(&file)?))).collect()
+}
+
+fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    let told = |error: io::Error| io::Error::new(error.kind(), format!("open {}: {}", path.display(), crate::runtime::os_text(&error)));
+    let length = std::fs::metadata(path).map_err(told)?.len();
+    if length > MAX_FILE_BYTES {
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("it has {length} bytes, and a file of certificates {MAX_FILE_BYTES} at most"),
+        ));
+    }
+    std::fs::read(path).map_err(told)
+}

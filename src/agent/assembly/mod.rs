@@ -1,0 +1,18 @@
+//! [`Agent`](handle::Agent), which starts the parts, dispatches requests to them and shuts them down.
+
+pub(crate) mod access_control;
+pub(crate) mod backend;
+pub(crate) mod certificates;
+pub(crate) mod check_start;
+pub(crate) mod handle;
+pub(crate) mod member_tags;
+pub(crate) mod membership;
+pub(crate) mod peer_requests;
+pub(crate) mod reload;
+pub(crate) mod start;
+pub(crate) mod wan_coordinates;
+pub(crate) mod wan_pool;
+pub(crate) mod wan_requests;
+
+#[cfg(test)]
+mod tests;

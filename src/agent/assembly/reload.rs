@@ -1,0 +1,185 @@
+//! Reading the configuration again while the agent runs: what of it takes effect, and what waits for a restart.
+
+use crate::agent::assembly::certificates::load_certificates;
+use crate::agent::assembly::handle::Agent;
+use crate::agent::assembly::start::rpc_limits;
+use crate::agent::http::LiveHttpSettings;
+use crate::agent::support::definition_warnings::advice;
+use crate::agent::support::hooks::AgentNotice;
+use crate::agent::support::logging::configured_level;
+use crate::agent::support::meters::AgentCount;
+use crate::agent::support::start_error::{DefinitionRefused, HeaderRefused, ScriptsRefused, check_scripts};
+use crate::api::monitor::Level;
+use crate::api::reload::CERTIFICATES;
+use crate::config::{ChangedKeys, Config};
+use crate::model::quote;
+use crate::runtime::Runtime;
+use crate::tls::TlsFileError;
+use std::sync::Arc;
+
+/// Why a configuration was not taken over. Nothing is changed then.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ReloadError {
+    /// It cannot be read, or would not start an agent.
+    #[error("{0}")]
+    Unreadable(String),
+    /// Its checks run programs, which this agent does not.
+    #[error(transparent)]
+    Scripts(#[from] ScriptsRefused),
+    /// Its definitions were refused.
+    #[error(transparent)]
+    Definitions(#[from] DefinitionRefused),
+    /// A certificate or key cannot be used.
+    #[error("Failed reloading tls configuration: {0}")]
+    Tls(#[from] TlsFileError),
+    /// With the new TLS settings this agent could connect to no server.
+    #[error(
+        "Failed reloading tls configuration: it would cut this agent off: {0}. A new CA has to be in ca_file everywhere first, beside the old one"
+    )]
+    CutOff(String),
+    /// A header that answers should carry cannot be sent.
+    #[error(transparent)]
+    Header(#[from] HeaderRefused),
+}
+
+/// Says that a reload has begun, and that it is over however it ends.
+struct ReloadNotice<'a>(&'a (dyn Fn(AgentNotice) + Send + Sync));
+
+impl ReloadNotice<'_> {
+    fn begin(notify: &(dyn Fn(AgentNotice) + Send + Sync)) -> ReloadNotice<'_> {
+        notify(AgentNotice::Reloading);
+        ReloadNotice(notify)
+    }
+}
+
+impl Drop for ReloadNotice<'_> {
+    fn drop(&mut self) {
+        (self.0)(AgentNotice::Ready);
+    }
+}
+
+impl<R: Runtime> Agent<R> {
+    /// Reads the configuration again and takes over all that a running agent can, or nothing if anything in it is
+    /// refused. The answer and the log say what changed since the last reading, and what differs from the start and
+    /// waits for the next.
+    ///
+    /// Reloads take turns. One that was asked for is carried out, also if its caller goes away.
+    pub async fn reload(&self) -> Result<ChangedKeys, ReloadError> {
+        let agent = self.clone();
+        let reloading = R::run_to_end(async move {
+            let reloaded = agent.read_and_take_over().await;
+            agent.router().meters().count(if reloaded.is_ok() { AgentCount::Reload } else { AgentCount::ReloadRefused });
+            reloaded
+        });
+        reloading.await.unwrap_or_else(|error| Err(ReloadError::Unreadable(format!("the agent is stopping: {error}"))))
+    }
+
+    async fn read_and_take_over(&self) -> Result<ChangedKeys, ReloadError> {
+        let mut certificates_in_use = self.0.reloads.lock().await;
+        let _told = ReloadNotice::begin(&*self.0.hooks.notify);
+        let reread = self.0.hooks.reread.clone();
+        let read = R::spawn_blocking(move || reread()).await.unwrap_or_else(|error| Err(error.to_string()));
+        let config = Arc::new(read.map_err(ReloadError::Unreadable)?);
+        if config.server && config.federation.primary != self.config().federation.primary {
+            return Err(ReloadError::Unreadable(crate::agent::cluster::federation::primary_changed(
+                &quote(self.config().primary_datacenter().as_str()),
+                &config,
+            )));
+        }
+        check_scripts(&config, self.config().check_tuning.scripts)?;
+        let http = LiveHttpSettings::of(self.config(), &config)?;
+        let (mut tls, certificates) = load_certificates::<R>(&config, &self.0.hooks).await?;
+        self.0.tls.check_replacement::<R>(&tls)?;
+        if *certificates_in_use != certificates || config.tls != self.0.reloaded.load().tls {
+            Box::pin(self.try_certificates(&tls)).await.map_err(ReloadError::CutOff)?;
+        }
+        if self.is_called_by_others() && self.0.tls.would_refuse_its_like(&tls) {
+            tls.warnings.push("verify_incoming: agents without verify_outgoing are refused from their next connection on".to_owned());
+        }
+        let proxies = self.0.proxies.bind::<R>(&config.proxies).await.map_err(ReloadError::Unreadable)?;
+        // The last step that can fail, and the first that changes anything.
+        let applied = self.local().apply_definitions(config.services.clone(), config.checks.clone()).await;
+        applied.map_err(|why| DefinitionRefused::of(&config, why))?;
+
+        let before = self.0.reloaded.swap(config.clone());
+        let mut changes = before.given.changes(&config.given);
+        changes.at_restart = self.config().given.changes(&config.given).at_restart;
+        if *certificates_in_use != certificates {
+            *certificates_in_use = certificates;
+            changes.live.push(CERTIFICATES);
+        }
+        tls.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        let of_files = config.warnings.iter().filter(|warning| !config.is_remark(warning)).cloned();
+        changes.warnings = of_files.chain(tls.warnings.clone()).chain(tls.outside_dates::<R>()).collect();
+        changes.warnings.extend(advice(&config.services, &config.checks));
+        self.0.tls.replace(tls);
+        self.watch_expiry();
+        self.0.http_settings.store(Arc::new(http));
+        self.reload_access_control(&config.acl).await;
+        self.reload_tags(&config.member_tags).await;
+        self.local().keep_output(&config.check_tuning);
+        self.0.watches.apply(&config.watches);
+        self.0.proxies.apply(proxies, &self.0.subscriptions);
+        self.0.dns.reload(self.config(), &config);
+        self.take_over_tuning(&before, &config);
+        // A level that was set over HTTP ends here, too.
+        if self.current_log_level() != configured_level(&config) && !changes.live.contains(&"log_level") {
+            changes.live.push("log_level");
+        }
+        changes.live.sort_unstable();
+        self.change_log_level(configured_level(&config), || say_what_changed(&config, &changes));
+        Ok(changes)
+    }
+
+    pub(crate) fn current_log_level(&self) -> Level {
+        self.0.hooks.log.level().unwrap_or_else(|| configured_level(self.config()))
+    }
+
+    /// `say` logs at the louder of the old level and the new one, or the change itself would leave no trace.
+    pub(crate) fn change_log_level(&self, level: Level, say: impl FnOnce()) {
+        self.0.hooks.log.set_level(level.max(self.current_log_level()));
+        say();
+        self.0.hooks.log.set_level(level);
+    }
+
+    fn take_over_tuning(&self, before: &Config, config: &Config) {
+        if config.node_meta != before.node_meta {
+            self.local().set_node_meta(self.config(), self.node_id(), &config.node_meta);
+        }
+        self.0.rpc_limits.replace(rpc_limits(config));
+        if (config.limits.rpc_interval, config.limits.rpc_burst) != (before.limits.rpc_interval, before.limits.rpc_burst) {
+            self.router().limit_rpc_rate(&config.limits);
+        }
+        self.subscriptions().limit_fetches(&config.cache);
+        if let Some(raft) = self.raft() {
+            raft.tune_compaction(&config.raft);
+        }
+    }
+}
+
+/// Logs what works in a configuration, but may not be what the operator wants.
+pub(crate) fn say_warnings(config: &Config) {
+    for warning in config.warnings.iter().chain(&advice(&config.services, &config.checks)) {
+        match config.is_remark(warning) {
+            true => tracing::info!("{warning}"),
+            false => tracing::warn!("{warning}"),
+        }
+    }
+}
+
+fn say_what_changed(config: &Config, changes: &ChangedKeys) {
+    tracing::info!(
+        changed = if changes.live.is_empty() { "nothing".to_owned() } else { changes.live.join(", ") },
+        log_level = config.log_level,
+        services = config.services.len(),
+        checks = config.checks.len(),
+        "the configuration was read again"
+    );
+    say_warnings(config);
+    if !changes.at_restart.is_empty() {
+        tracing::warn!(keys = changes.at_restart.join(", "), "these keys were changed and take effect when the agent is started again");
+    }
+    if !changes.ignored.is_empty() {
+        tracing::warn!(keys = changes.ignored.join(", "), "these keys were changed and have no effect in this release");
+    }
+}

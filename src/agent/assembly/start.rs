@@ -1,0 +1,502 @@
+//! Starting an agent: identity, sockets, log, then the tasks that keep it in the cluster.
+
+use crate::agent::assembly::certificates::{CertificatesDigest, load_certificates};
+use crate::agent::assembly::handle::{Agent, AgentInner, ShutdownMode};
+use crate::agent::assembly::member_tags::MemberTagState;
+use crate::agent::assembly::reload::say_warnings;
+use crate::agent::assembly::wan_pool::WanMemory;
+use crate::agent::checks::ProbeSetting;
+use crate::agent::cluster::access::AccessControl;
+use crate::agent::cluster::archives::{SnapshotArchives, TemporaryFiles};
+use crate::agent::cluster::bootstrap::{Bootstrap, CLAIM_NAME, check_claim};
+use crate::agent::cluster::coordinates::send_coordinates;
+use crate::agent::cluster::leader::{LeaderDuties, LeaderState};
+use crate::agent::cluster::requests::Router;
+use crate::agent::containers::{ContainerRegistrar, LocalRegistry};
+use crate::agent::dns::{self, ContainerDns, Dns, DnsSockets};
+use crate::agent::docker::USUAL_SOCKET;
+use crate::agent::gossip::{self, PoolEncryption, RejoinAfterLeave};
+use crate::agent::http::{Http, HttpSettings};
+use crate::agent::node::events::{EventReceiver, RemoteJobs, UserEventStore};
+use crate::agent::node::local::{LocalAgent, RegistrationDriver};
+use crate::agent::node::subscriptions::Subscriptions;
+use crate::agent::node::watches::ConfiguredWatches;
+use crate::agent::proxy::{ConfiguredProxies, ProxyListener};
+use crate::agent::support::changes_under_way::ChangesUnderWay;
+use crate::agent::support::data_dir::{self, DataDir, DataDirError};
+use crate::agent::support::directory::Directory;
+use crate::agent::support::hooks::AgentHooks;
+use crate::agent::support::lifecycle::Lifecycle;
+use crate::agent::support::start_error::{StartError, check_scripts};
+use crate::agent::wire::PoolKind;
+use crate::config::{Config, ProxySettings, ScriptChecks};
+use crate::gossip::Tags;
+use crate::logic::registrar::{HostScripts, RegistrarOptions};
+use crate::model::simulation::is_planted;
+use crate::model::{NodeId, NodeName};
+use crate::raft::wal::{Options, Wal, WalStorage};
+use crate::raft::{self, Raft, RpcPeers};
+use crate::rpc;
+use crate::runtime::{Disk, Runtime, UnixConnections};
+use crate::tls::AgentTls;
+use arc_swap::ArcSwap;
+use futures_util::TryFutureExt;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// How long requests under way may take once the agent stops.
+const DRAIN: Duration = Duration::from_secs(5);
+
+/// Events and questions of the WAN pool that wait.
+const WAN_EVENTS: usize = 16;
+
+/// Starts an agent and returns once it serves.
+pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agent<R>, StartError> {
+    let path = config.data_dir.clone().ok_or(StartError::NoDataDir)?;
+    let settings = HttpSettings::from_config(&config)?;
+    let DataDir { disk, node_id } = data_dir::open::<R>(path.clone(), &config).await?;
+    check_claim(&disk)?;
+    crate::agent::cluster::federation::check_primary(&config, &disk).await?;
+    check_scripts(&config, config.check_tuning.scripts)?;
+    let scratches = TemporaryFiles::open(disk.clone()).map_err(|source| DataDirError::Io { path: path.clone(), source })?;
+    let (tls, certificates, local) = open_local::<R>(&config, node_id, &disk, &hooks).await?;
+    let listeners = Listeners::<R>::open(&config).await?;
+    let dns = Arc::new(dns::SharedDns::new::<R>(&config)?);
+    let hello = hello_of(&config);
+    let calls = rpc::RpcPool::<R>::new(hello.clone(), rpc_limits(&config), tls.clone());
+    let directory = Arc::new(Directory::new(R::random()));
+    // The log comes before gossip: who is announced as a server must be able to serve.
+    let raft = match config.server {
+        true => Some(open_raft::<R>(&config, node_id, &path, &calls, &directory, &hooks).await?),
+        false => None,
+    };
+    let ((public, events), (of_wan, heard_in_wan)) = (UserEventStore::new(), mpsc::channel(WAN_EVENTS));
+    let (lan, wan) = match start_gossip::<R>(&config, node_id, &disk, [public, of_wan]).await {
+        Ok(pools) => pools,
+        Err(e) => return Err(give_up(raft, e).await),
+    };
+    let (config, lifecycle, leader) = (Arc::new(config), Lifecycle::new(), Arc::new(LeaderState::default()));
+    let access = AccessControl::open(config.clone(), disk.clone());
+    let router = Arc::new(Router::new(config.clone(), raft, (calls, directory), access, leader.clone(), lifecycle.clone()));
+    let subscriptions = Arc::new(Subscriptions::new(router.clone()));
+    let events = Arc::new(events);
+    let watches = ConfiguredWatches::new(subscriptions.clone(), events.clone(), lan.clone(), hooks.docker.clone(), hooks.shell.clone());
+    let agent = Agent(Arc::new(AgentInner {
+        member_tags: MemberTagState::new(&config.member_tags).into(),
+        reloaded: ArcSwap::new(config.clone()),
+        http: OnceLock::new(),
+        http_settings: settings.live.clone(),
+        rpc_limits: rpc_limits(&config).into(),
+        config,
+        node_id,
+        lifecycle,
+        lan,
+        wan,
+        proxies: ConfiguredProxies::default(),
+        wan_memory: WanMemory::open(disk.clone()),
+        subscriptions,
+        local,
+        events,
+        watches: Arc::new(watches),
+        archives: SnapshotArchives::new(router.clone(), scratches),
+        bootstrap: Arc::new(Bootstrap::new(router.clone(), node_id, disk.clone())),
+        router,
+        dns,
+        reloads: certificates.into(),
+        hooks,
+        rpc_served: Arc::default(),
+        changes: ChangesUnderWay::default(),
+        status: crate::runtime::watch::channel(rpc::ServerStatus::CutOff).0,
+        rpc_server: Mutex::default(),
+        tls,
+        watches_expiry: AtomicBool::new(false),
+        gave_up: OnceLock::new(),
+        servers: Mutex::default(),
+        tasks: Mutex::default(),
+    }));
+    agent.watch_expiry();
+    agent.start_access_control();
+    agent.open_to_clients(settings, listeners, hello);
+    agent.enter_pools(leader, &disk, heard_in_wan).await
+}
+
+impl<R: Runtime> Agent<R> {
+    /// Enters the cluster and the WAN pool, or stops the agent again.
+    async fn enter_pools(
+        self,
+        leader: Arc<LeaderState>,
+        disk: &R::Disk,
+        of_wan: mpsc::Receiver<gossip::PublicPool>,
+    ) -> Result<Agent<R>, StartError> {
+        if let Err(e) = self.enter_cluster(leader, disk).and_then(|()| self.enter_wan(of_wan)).await {
+            self.shutdown(ShutdownMode::Vanish).await;
+            return Err(e);
+        }
+        Ok(self)
+    }
+
+    /// Serves other agents until this one ends, HTTP and DNS until it drains.
+    fn open_to_clients(&self, settings: HttpSettings, listeners: Listeners<R>, hello: rpc::Hello) {
+        if let Some(listener) = listeners.rpc {
+            let served = self.0.rpc_served.clone();
+            let serving = rpc::serve::<R, _>(listener, hello, self.clone(), (self.0.rpc_limits.clone(), self.0.tls.clone()), served);
+            *self.0.rpc_server.lock().expect("no panic while held") = Some(R::spawn(serving));
+        }
+        self.0.proxies.apply(listeners.proxies, &self.0.subscriptions);
+        let http = Http::<R, Agent<R>>::new(settings, self.clone());
+        self.0.http.get_or_init(|| Box::new(http.downgrade()));
+        let config = self.config();
+        let engine = docker_socket(config, &self.0.hooks).unwrap_or_else(|| USUAL_SOCKET.into());
+        let containers = config.docker.dns.then(|| ContainerDns { engine, elsewhere: config.listen.dns.clone() });
+        let dns = Dns::start(self.0.subscriptions.clone(), self.0.dns.clone(), listeners.dns, containers);
+        let mut servers = self.0.servers.lock().expect("no panic while held");
+        let plain = listeners.http.into_iter().map(|listener| (listener, None));
+        let secured = listeners.https.into_iter().map(|listener| (listener, Some(self.0.tls.clone())));
+        for (listener, tls) in plain.chain(secured) {
+            let http = http.clone();
+            servers.push(R::spawn(async move { http.serve(listener, tls).await }));
+        }
+        for connections in listeners.http_sockets {
+            let http = http.clone();
+            servers.push(R::spawn(async move { http.serve_unix(connections).await }));
+        }
+        let agent = self.clone();
+        servers.push(R::spawn(async move {
+            agent.stopping().await;
+            http.drain(DRAIN).await;
+        }));
+        servers.push(dns);
+    }
+
+    /// Starts what finds the others and what is done for them.
+    async fn enter_cluster(&self, leader: Arc<LeaderState>, disk: &R::Disk) -> Result<(), StartError> {
+        let agent = self.clone();
+        self.keep(async move { agent.follow_members().await });
+        let receiver = EventReceiver {
+            store: self.0.events.clone(),
+            config: self.0.config.clone(),
+            lan: self.lan().clone(),
+            local: self.local().clone(),
+            watches: self.0.watches.clone(),
+            jobs: RemoteJobs::if_allowed(&self.0.router, disk, &self.0.hooks.shell),
+        };
+        self.keep(async move { receiver.hear_public().await });
+        if !self.config().disable_coordinates {
+            self.keep(send_coordinates(self.lan().clone(), self.0.router.clone()));
+        }
+        let agent = self.clone();
+        self.keep(async move { agent.local().resolve_alias_tokens(agent.router(), agent.subscriptions()).await });
+        let registrations = RegistrationDriver {
+            local: self.local().clone(),
+            router: self.0.router.clone(),
+            lan: self.lan().clone(),
+            lifecycle: self.0.lifecycle.clone(),
+            tokens: Mutex::default(),
+        };
+        self.keep(async move { registrations.look_after_registrations().await });
+        if self.config().docker.enabled {
+            self.keep(self.container_registrar().run::<R>());
+        }
+        let agent = self.clone();
+        self.keep(async move {
+            tokio::join!(agent.subscriptions().watch_for_outages(agent.local()), agent.router().report_majority());
+        });
+        let (subscriptions, router) = (self.0.subscriptions.clone(), self.0.router.clone());
+        match self.raft() {
+            None => {
+                self.keep(async move { subscriptions.keep_views_current().await });
+                self.keep(async move { router.follow_the_leader().await });
+            }
+            Some(raft) => {
+                let (log, status) = (raft.clone(), self.0.status.clone());
+                self.keep(async move { router.keep_detour(&log, &status).await });
+                self.keep(async move { subscriptions.drop_idle_subscriptions().await });
+                let bootstrap = self.0.bootstrap.clone();
+                self.keep(async move { bootstrap.form_cluster().await });
+                let duties = Arc::new(LeaderDuties {
+                    config: self.0.config.clone(),
+                    node_id: self.node_id(),
+                    raft: raft.clone(),
+                    lan: self.lan().clone(),
+                    state: leader,
+                });
+                let timers = duties.clone();
+                self.keep(async move { duties.keep_cluster_in_order().await });
+                self.keep(async move { timers.expire_timers().await });
+            }
+        }
+        self.0.watches.apply(&self.config().watches);
+        if !self.config().start_join.is_empty() {
+            let joined = self.join_at_start().await;
+            joined.map_err(|e| StartError::Join(e.to_string()))?;
+        }
+        if !self.config().retry_join.is_empty() {
+            let agent = self.clone();
+            self.keep(async move { agent.join_until_it_works(PoolKind::Lan).await });
+        }
+        Ok(())
+    }
+
+    /// Registers the containers of this host.
+    fn container_registrar(&self) -> ContainerRegistrar<LocalRegistry<R>> {
+        let config = self.config();
+        // A node may be renamed, and finds what it registered all the same.
+        let registrar = self.node_id().to_string();
+        let scripts = match config.check_tuning.scripts {
+            ScriptChecks::All => HostScripts::Allowed,
+            ScriptChecks::Off | ScriptChecks::Files => HostScripts::Refused,
+        };
+        ContainerRegistrar {
+            socket: docker_socket(config, &self.0.hooks).unwrap_or_else(|| USUAL_SOCKET.into()),
+            registry: LocalRegistry { local: self.local().clone(), registrar: registrar.clone() },
+            options: RegistrarOptions {
+                rules: config.docker.rules.clone(),
+                host: config.node_name.to_string(),
+                host_address: config.advertise_addr,
+                registrar,
+                scripts,
+            },
+        }
+    }
+
+    /// Keeps the directory of servers as gossip has it.
+    async fn follow_members(&self) {
+        let mut events = self.lan().events();
+        loop {
+            self.router().directory().learn(self.lan().members(), &self.config().datacenter);
+            if events.next().await.is_none() {
+                return;
+            }
+        }
+    }
+}
+
+/// Where Docker's engine listens, if that is said.
+pub(crate) fn docker_socket(config: &Config, hooks: &AgentHooks) -> Option<PathBuf> {
+    config.docker.socket.clone().or_else(|| hooks.docker.clone())
+}
+
+/// Reads the certificates, and then the registrations, whose checks may use them.
+async fn open_local<R: Runtime>(
+    config: &Config,
+    node_id: NodeId,
+    disk: &R::Disk,
+    hooks: &AgentHooks,
+) -> Result<(Arc<AgentTls>, CertificatesDigest, LocalAgent<R>), StartError> {
+    let (setup, certificates) = load_certificates::<R>(config, hooks).await?;
+    let (warnings, tls) = (setup.warnings.clone(), Arc::new(AgentTls::new(setup)));
+    let probes = ProbeSetting::at(docker_socket(config, hooks)).with_agent_tls(tls.clone());
+    let local = LocalAgent::open(config, node_id, disk.clone(), probes).await?;
+    say_what_to_know(config, node_id, &warnings);
+    Ok((tls, certificates, local))
+}
+
+fn say_what_to_know(config: &Config, node_id: NodeId, of_certificates: &[String]) {
+    tracing::info!(node = %config.node_name, id = %node_id, datacenter = %config.datacenter, server = config.server, "starting");
+    say_warnings(config);
+    for warning in of_certificates {
+        tracing::warn!("{warning}");
+    }
+    for key in &config.ignored_keys {
+        tracing::warn!(key, "this key has no effect in this release");
+    }
+}
+
+/// A start that failed ends what it has begun.
+async fn give_up<R: Runtime>(raft: Option<Raft<R>>, why: StartError) -> StartError {
+    if let Some(raft) = raft {
+        raft.shutdown().await;
+    }
+    why
+}
+
+/// What an agent listens on.
+struct Listeners<R: Runtime> {
+    /// For other agents; servers only.
+    rpc: Option<R::TcpListener>,
+    http: Vec<R::TcpListener>,
+    http_sockets: Vec<UnixConnections<R::UnixStream>>,
+    https: Vec<R::TcpListener>,
+    dns: Vec<DnsSockets<R>>,
+    proxies: Vec<(ProxySettings, ProxyListener)>,
+}
+
+impl<R: Runtime> Listeners<R> {
+    /// Takes every port that is configured, or none.
+    async fn open(config: &Config) -> Result<Listeners<R>, StartError> {
+        let rpc = match config.listen.rpc {
+            Some(addr) if config.server => Some(listen::<R>(addr, "RPC between servers", "-server-port or ports.server").await?),
+            Some(_) | None => None,
+        };
+        let http = listen_for_clients::<R>(&config.listen.http, "HTTP", "-http-port or ports.http").await?;
+        let mut http_sockets = Vec::new();
+        for path in &config.listen.http_sockets {
+            let listening = R::unix_listen_with(path, &config.listen.socket_access).await;
+            http_sockets.push(listening.map_err(|source| StartError::Socket { path: path.clone(), source })?);
+        }
+        let https = listen_for_clients::<R>(&config.listen.https, "HTTPS", "-https-port or ports.https").await?;
+        let dns = listen_for_dns::<R>(config).await?;
+        let proxies = ConfiguredProxies::default().bind::<R>(&config.proxies).await.map_err(StartError::Proxy)?;
+        Ok(Listeners { rpc, http, http_sockets, https, dns, proxies })
+    }
+}
+
+async fn listen_for_clients<R: Runtime>(
+    addresses: &[SocketAddr],
+    what: &'static str,
+    setting: &'static str,
+) -> Result<Vec<R::TcpListener>, StartError> {
+    let mut listeners = Vec::new();
+    for addr in addresses {
+        listeners.push(listen::<R>(*addr, what, setting).await?);
+    }
+    Ok(listeners)
+}
+
+async fn listen<R: Runtime>(addr: SocketAddr, what: &'static str, setting: &'static str) -> Result<R::TcpListener, StartError> {
+    R::tcp_listen(addr).await.map_err(|source| StartError::Port { addr, what, setting, source })
+}
+
+async fn listen_for_dns<R: Runtime>(config: &Config) -> Result<Vec<DnsSockets<R>>, StartError> {
+    let mut sockets = Vec::new();
+    for addr in &config.listen.dns {
+        let refused = |source| StartError::Port { addr: *addr, what: "DNS", setting: "-dns-port or ports.dns", source };
+        sockets.push(DnsSockets::<R>::bind(*addr).await.map_err(refused)?);
+    }
+    Ok(sockets)
+}
+
+type GossipPools<R> = (gossip::GossipPool<R>, Option<gossip::GossipPool<R>>);
+
+async fn start_gossip<R: Runtime>(
+    config: &Config,
+    node_id: NodeId,
+    disk: &R::Disk,
+    [public, of_wan]: [mpsc::Sender<gossip::PublicPool>; 2],
+) -> Result<GossipPools<R>, StartError> {
+    let rejoin_after_leave = if config.rejoin_after_leave { RejoinAfterLeave::Yes } else { RejoinAfterLeave::No };
+    let tags = Agent::<R>::tags(config, node_id);
+    let setup = |name: NodeName, tags: Tags, bind: SocketAddr, memory: &str, encryption: PoolEncryption<R>| gossip::PoolSetup::<R> {
+        name,
+        tags,
+        bind,
+        advertise: SocketAddr::new(config.advertise_addr, bind.port()),
+        datacenter: Some(config.datacenter.clone()),
+        tuning: config.gossip_lan.clone(),
+        reconnect_timeout: config.reconnect_timeout,
+        memory: Some((disk.clone(), memory.to_owned())),
+        public: None,
+        rejoin_after_leave,
+        encryption: encryption.into(),
+    };
+    let bind = config.listen.serf_lan;
+    let keys = keyring::<R>(config, disk, "serf/local.keyring").await?;
+    let mut lan = setup(config.node_name.clone(), tags.clone(), bind, "serf/local.snapshot", keys);
+    lan.public = Some(public);
+    if is_planted("free-names") {
+        lan.tuning.dead_node_reclaim = Duration::ZERO;
+    }
+    let lan = gossip::start(lan).await;
+    let lan =
+        lan.map_err(|source| StartError::Port { addr: bind, what: "LAN gossip", setting: "-serf-lan-port or ports.serf_lan", source })?;
+    match start_wan::<R>(config, disk, of_wan, |name, bind, keys| setup(name, tags, bind, "serf/remote.snapshot", keys)).await {
+        Ok(wan) => Ok((lan, wan)),
+        Err(error) => {
+            lan.shutdown().await;
+            Err(error)
+        }
+    }
+}
+
+/// The pool of all datacenters' servers, if this agent is in it.
+async fn start_wan<R: Runtime>(
+    config: &Config,
+    disk: &R::Disk,
+    public: mpsc::Sender<gossip::PublicPool>,
+    setup: impl FnOnce(NodeName, SocketAddr, PoolEncryption<R>) -> gossip::PoolSetup<R>,
+) -> Result<Option<gossip::GossipPool<R>>, StartError> {
+    let Some(bind) = config.listen.serf_wan.filter(|_| config.server) else { return Ok(None) };
+    let keys = keyring::<R>(config, disk, "serf/remote.keyring").await?;
+
+    let mut wan = setup(wan_name(config)?, bind, keys);
+    wan.advertise = SocketAddr::new(config.advertise_addr_wan, bind.port());
+    (wan.datacenter, wan.tuning) = (None, config.gossip_wan.clone());
+    (wan.public, wan.reconnect_timeout) = (Some(public), config.federation.reconnect_timeout);
+    let refused = |source| StartError::Port { addr: bind, what: "WAN gossip", setting: "-serf-wan-port or ports.serf_wan", source };
+    gossip::start(wan).await.map(Some).map_err(refused)
+}
+
+/// The keys of one pool, which are kept in `file`.
+async fn keyring<R: Runtime>(config: &Config, disk: &R::Disk, file: &str) -> Result<PoolEncryption<R>, StartError> {
+    PoolEncryption::open(&config.encryption, Some((disk.clone(), file.to_owned()))).await.map_err(StartError::Keyring)
+}
+
+/// What this node is called among the servers of all datacenters.
+pub(crate) fn wan_name(config: &Config) -> Result<NodeName, StartError> {
+    NodeName::parse(&format!("{}.{}", config.node_name, config.datacenter)).map_err(StartError::WanName)
+}
+
+pub(crate) fn hello_of(config: &Config) -> rpc::Hello {
+    let role = if config.server { rpc::PeerRole::Server } else { rpc::PeerRole::Client };
+    rpc::Hello { role, datacenter: config.datacenter.clone(), node: config.node_name.clone() }
+}
+
+pub(crate) fn rpc_limits(config: &Config) -> rpc::RpcLimits {
+    let usual = rpc::RpcLimits::default();
+    // A client agent that waited longer for one server would be late in trying the next.
+    let scaled = |time| if config.server { config.raft.scaled(time) } else { time };
+    rpc::RpcLimits {
+        dial: scaled(usual.dial),
+        connections_per_address: config.limits.rpc_max_conns_per_client,
+        handshake: config.limits.rpc_handshake_timeout,
+        unresponsive: scaled(usual.unresponsive),
+        ..usual
+    }
+}
+
+/// Where gossip says that the servers are: it knows of a new address before the configuration does.
+fn whereabouts(directory: &Arc<Directory>) -> raft::AddressBook {
+    let directory = directory.clone();
+    Arc::new(move |id| directory.find(id).map(|server| server.addr))
+}
+
+async fn open_raft<R: Runtime>(
+    config: &Config,
+    id: NodeId,
+    data_dir: &Path,
+    calls: &rpc::RpcPool<R>,
+    directory: &Arc<Directory>,
+    hooks: &AgentHooks,
+) -> Result<Raft<R>, StartError> {
+    let path = data_dir.join("raft");
+    let disk = R::disk(&path).map_err(|source| StartError::RaftFolder { path, source })?;
+    log_is_there(&disk)?;
+    let options = Options::default();
+    let wal = Wal::<R>::open(disk.clone(), options).await?;
+    let log = WalStorage::new(wal);
+    let space = log.log_disk();
+    let setup = raft::LogSetup {
+        id,
+        tuning: config.raft.clone(),
+        disk,
+        log,
+        peers: RpcPeers::new(calls.clone(), whereabouts(directory)),
+        space,
+        on_fatal: hooks.on_fatal.clone(),
+    };
+    Ok(Raft::open_observed(setup, hooks.observer.as_ref().map(|seat| seat(id))).await?)
+}
+
+/// Refuses a folder whose log is gone while what was made with it is still there: without its votes and entries this
+/// server could vote twice in a term, or lead without what it acknowledged. A log's first segment is durable before
+/// there can be a claim or a snapshot.
+fn log_is_there<D: Disk>(disk: &D) -> Result<(), StartError> {
+    let missing = |source| StartError::RaftFolder { path: "raft".into(), source };
+    let (log, snapshots) = (disk.list("wal").map_err(missing)?, disk.list("snapshots").map_err(missing)?);
+    let claimed = disk.list("").map_err(missing)?.iter().any(|name| name == CLAIM_NAME);
+    if log.is_empty() && (claimed || !snapshots.is_empty()) { Err(StartError::LogGone) } else { Ok(()) }
+}

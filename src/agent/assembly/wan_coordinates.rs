@@ -1,0 +1,46 @@
+//! Network coordinates of the servers in the WAN pool.
+
+use crate::agent::assembly::handle::Agent;
+use crate::agent::cluster::requests::{AttemptEnd, Repeat, RouteTarget};
+use crate::agent::wire::{AgentRequest, AgentResponse, Refusal};
+use crate::gossip::MemberStatus;
+use crate::model::NodeName;
+use crate::runtime::Runtime;
+use crate::state::coordinates::Located;
+use std::time::Duration;
+
+/// Patience with a server asked for what it knows itself.
+const ASK: Duration = Duration::from_secs(2);
+
+impl<R: Runtime> Agent<R> {
+    /// Where the servers of all datacenters lie, as the nearest server knows it: datacenter, and the server by its name
+    /// there.
+    pub(crate) async fn servers_in_wan(&self) -> Result<Vec<(String, Located)>, Refusal> {
+        match self.router().route_to_any()? {
+            RouteTarget::Here(_) => Ok(self.servers_in_wan_here().await),
+            RouteTarget::There { addr, .. } => match self.router().ask(addr, &AgentRequest::WanCoordinates, Repeat::Always, ASK).await {
+                AttemptEnd::Done(Ok(AgentResponse::WanCoordinates(servers))) => Ok(servers),
+                AttemptEnd::Done(Ok(other)) => {
+                    tracing::error!(?other, "a server answered with a response of another kind");
+                    Err(Refusal::Unknown("response of another kind".to_owned()))
+                }
+                AttemptEnd::Done(Err(refusal)) => Err(refusal),
+                AttemptEnd::Again => Err(Refusal::NoServers),
+            },
+            RouteTarget::Nobody => Err(Refusal::NoServers),
+        }
+    }
+
+    pub(crate) async fn servers_in_wan_here(&self) -> Vec<(String, Located)> {
+        let Some(wan) = self.wan() else { return Vec::new() };
+        let coordinates = wan.coordinates().await;
+        let members = wan.members();
+        let located = members.iter().filter(|member| member.status != MemberStatus::Left).filter_map(|member| {
+            let coordinate = *coordinates.get(member.name())?;
+            let datacenter = member.tag("dc")?;
+            let node = member.name().as_str().strip_suffix(datacenter)?.strip_suffix('.')?;
+            Some((datacenter.to_owned(), Located { node: NodeName::parse(node).ok()?, coordinate }))
+        });
+        located.collect()
+    }
+}

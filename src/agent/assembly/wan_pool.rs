@@ -1,0 +1,290 @@
+//! A server in the WAN pool: it pulls in the servers of its own datacenter, looks for those that are missing, and tells
+//! the routes who is there.
+
+use crate::agent::assembly::handle::Agent;
+use crate::agent::assembly::membership::{JoinRefused, addresses_of};
+use crate::agent::gossip::{GossipPool, PoolNotice, PublicPool};
+use crate::agent::node::keyring;
+use crate::agent::support::start_error::StartError;
+use crate::agent::wire::PoolKind;
+use crate::config::Config;
+use crate::gossip::{CLUSTER_TAG, Member, MemberStatus, Prune, QuestionReply, Scope, Tags, UserEvent};
+use crate::logic::federation::{KnownServers, SECONDARY_TAG, WanServer};
+use crate::logic::reconcile::WAN_ADDR_TAG;
+use crate::model::NodeName;
+use crate::model::simulation::is_planted;
+use crate::runtime::{Disk, Runtime, replace_file, timeout};
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+const FILE: &str = "serf/remote.servers";
+/// The event by which all servers forget a member that gossip no longer has.
+const FORGET: &str = "_forget";
+/// Between searches for missing servers.
+const SEARCH_EVERY: Duration = Duration::from_secs(60);
+/// Between attempts to pull in a server of this datacenter. The pause doubles up to [`SEARCH_EVERY`].
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+/// How long a join waits for a new cluster's ID, without which nobody can tell it from another of its name.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The servers of other datacenters that this one has met.
+pub(crate) struct WanMemory<R: Runtime> {
+    disk: R::Disk,
+    known: Mutex<KnownServers>,
+    /// What the file holds. Locked while it is written.
+    written: tokio::sync::Mutex<KnownServers>,
+}
+
+impl<R: Runtime> WanMemory<R> {
+    pub fn open(disk: R::Disk) -> WanMemory<R> {
+        let read = disk.read(FILE).and_then(|bytes| Ok(serde_json::from_slice::<KnownServers>(&bytes)?));
+        if let Some(error) = read.as_ref().err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+            tracing::warn!(file = FILE, %error, "the servers of other datacenters are not remembered: join them again if they stay away");
+        }
+        let known = read.unwrap_or_default();
+        WanMemory { disk, written: known.clone().into(), known: known.into() }
+    }
+
+    fn known(&self) -> MutexGuard<'_, KnownServers> {
+        self.known.lock().expect("no panic while held")
+    }
+
+    async fn save(&self, keeps_any: bool) {
+        let mut written = self.written.lock().await;
+        let known = if keeps_any { self.known().clone() } else { KnownServers::default() };
+        if *written != known {
+            match replace_file(&self.disk, FILE, &serde_json::to_vec(&known).unwrap_or_default()).await {
+                Ok(()) => *written = known,
+                Err(error) => tracing::warn!(file = FILE, %error, "the servers of other datacenters were not written down"),
+            }
+        }
+    }
+}
+
+impl<R: Runtime> Agent<R> {
+    /// Starts all that a server does for the WAN pool. `heard` are that pool's events and questions.
+    pub(crate) async fn enter_wan(&self, heard: mpsc::Receiver<PublicPool>) -> Result<(), StartError> {
+        let settings = &self.config().federation;
+        let Some(wan) = self.wan().cloned() else {
+            if !settings.retry_join.is_empty() || !settings.start_join.is_empty() {
+                tracing::warn!("retry_join_wan and start_join_wan have no effect here: {}", self.why_no_wan());
+            }
+            return Ok(());
+        };
+        let agent = self.clone();
+        self.keep(async move {
+            tokio::join!(
+                agent.name_cluster(&wan),
+                agent.follow_wan(&wan),
+                agent.hear_wan(&wan, heard),
+                agent.pull_in_own_servers(&wan),
+                agent.search_for_missing(&wan),
+                agent.router().links().keep_pinging(),
+            );
+        });
+        if !settings.start_join.is_empty() {
+            self.join_wan(&settings.start_join).await.map_err(|why| StartError::Join(format!("start_join_wan: {why}")))?;
+        }
+        if let Some(wan) = self.wan().cloned().filter(|_| !settings.retry_join.is_empty()) {
+            let agent = self.clone();
+            self.keep(async move {
+                // Without its cluster's ID, a second cluster of a datacenter's name could not be refused.
+                agent.name_cluster(&wan).await;
+                agent.log_own_entries(&wan).await;
+                agent.join_until_it_works(PoolKind::Wan).await;
+            });
+        }
+        Ok(())
+    }
+
+    /// Logs the entries of `retry_join_wan` that are this server. Not as a warning: all servers often share one list.
+    async fn log_own_entries(&self, wan: &GossipPool<R>) {
+        for entry in &self.config().federation.retry_join {
+            if addresses_of::<R>(entry, wan.local_addr().port()).await.is_ok_and(|found| found.contains(&wan.local().addr())) {
+                tracing::info!(entry, "retry_join_wan names this server itself, which is skipped");
+            }
+        }
+    }
+
+    /// Says so if `retry_join_wan` was answered, but by nobody of another datacenter.
+    pub(crate) fn warn_if_still_alone(&self) {
+        if self.0.wan_memory.known().datacenters().is_empty() {
+            tracing::warn!("retry_join_wan reached only this server itself or its own datacenter: it should name servers of another one");
+        }
+    }
+
+    fn why_no_wan(&self) -> &'static str {
+        if self.config().server { "WAN Federation is disabled" } else { "Must be a server to join WAN cluster" }
+    }
+
+    /// Joins the WAN pool through any of `hosts`; says how many answered.
+    pub async fn join_wan(&self, hosts: &[String]) -> Result<usize, JoinRefused> {
+        let wan = self.wan().ok_or_else(|| JoinRefused(self.why_no_wan().to_owned()))?;
+        let _ = timeout::<R, _>(CLUSTER_TIMEOUT, self.name_cluster(wan)).await;
+        let (reached, others) =
+            crate::agent::assembly::membership::join::<R>(wan, hosts, wan.local_addr().port()).await.map_err(with_hint)?;
+        // One address may be all that leads to a datacenter.
+        if let Some(why) = others.map(with_hint) {
+            tracing::warn!(%why, "(WAN) couldn't join all addresses");
+        }
+        // Whoever joined may ask the other datacenter with its next request.
+        self.learn_wan(wan).await;
+        Ok(reached)
+    }
+
+    /// Tells the pool this server's cluster, as soon as it is known.
+    async fn name_cluster(&self, wan: &GossipPool<R>) {
+        let Some(raft) = self.raft() else { return };
+        if raft.view_when(|view| view.state.cluster().is_some()).await.is_ok() && wan.local().tag(CLUSTER_TAG).is_none() {
+            wan.set_tags(self.wan_tags(self.lan().local().tags())).await;
+        }
+    }
+
+    /// This server's tags in the WAN pool.
+    pub(crate) fn wan_tags(&self, lan: &Tags) -> Tags {
+        let cluster = self.raft().and_then(|raft| raft.view().state.cluster()).map(|id| (CLUSTER_TAG.to_owned(), format!("{id:016x}")));
+        let secondary = self.config().federation.primary.as_ref().map(|_| (SECONDARY_TAG.to_owned(), "1".to_owned()));
+        let with = |tags: &Tags| Tags::parse(tags.as_map().clone().into_iter().chain(cluster.clone()).chain(secondary.clone()).collect());
+        // The operator's tags give way if there is no room for both.
+        let bare = || Self::tags(&Config { member_tags: Default::default(), ..self.config().clone() }, self.node_id());
+        with(lan).or_else(|_| with(&bare())).expect("an agent's own tags are short")
+    }
+
+    async fn follow_wan(&self, wan: &GossipPool<R>) {
+        let mut events = wan.events();
+        loop {
+            self.learn_wan(wan).await;
+            match timeout::<R, _>(SEARCH_EVERY, events.next()).await {
+                Ok(None) => return,
+                // One that is pruned is gone from the members before anybody sees that it has left.
+                Ok(Some(PoolNotice::Event(event))) if event.member.status == MemberStatus::Left => {
+                    self.0.wan_memory.known().forget(event.member.name().as_str());
+                }
+                Ok(Some(_)) | Err(_) => {}
+            }
+        }
+    }
+
+    async fn learn_wan(&self, wan: &GossipPool<R>) {
+        let (coordinates, own) = (wan.coordinates().await, wan.local());
+        let distance = |member: &Member| Some(coordinates.get(own.name())?.distance(coordinates.get(member.name())?));
+        let clusters = {
+            let (mut known, members) = (self.0.wan_memory.known(), wan.members());
+            known.learn(R::wall(), &members, &self.config().datacenter);
+            let servers: Vec<WanServer> =
+                members.iter().filter_map(|member| WanServer::of(member, distance(member))).filter(|server| known.has(server)).collect();
+            self.router().links().learn(&servers, &known.datacenters());
+            known.clusters()
+        };
+        wan.set_known_clusters(clusters).await;
+        self.0.wan_memory.save(own.status == MemberStatus::Alive || self.config().rejoin_after_leave).await;
+    }
+
+    async fn hear_wan(&self, wan: &GossipPool<R>, mut heard: mpsc::Receiver<PublicPool>) {
+        while let Some(next) = heard.recv().await {
+            match next {
+                PublicPool::Question(question) if question.name == keyring::QUESTION => keyring::answer(wan, question).await,
+                PublicPool::Question(question) => wan.say(question, QuestionReply::Nothing).await,
+                PublicPool::Event(event) if event.name == FORGET => {
+                    self.0.wan_memory.known().forget(&String::from_utf8_lossy(&event.payload));
+                    self.learn_wan(wan).await;
+                }
+                PublicPool::Event(_) => {}
+            }
+        }
+    }
+
+    /// `force-leave` in the WAN pool, also of a server that only the disk remembers.
+    pub(crate) async fn force_leave_wan(&self, name: &NodeName, prune: Prune) -> Result<(), String> {
+        let wan = self.wan().ok_or("this agent has no WAN pool: ask a server")?;
+        let in_pool = wan.force_leave(name, prune).await;
+        let was_known = prune == Prune::Forget && self.0.wan_memory.known().forget(name.as_str());
+        if was_known {
+            let (id, payload) = (u128::from(R::random()), Bytes::from(name.to_string()));
+            wan.fire(UserEvent { id, at: 0, name: FORGET.to_owned(), payload, scope: Scope::default(), after: Vec::new() }).await;
+        }
+        self.learn_wan(wan).await;
+        in_pool.or_else(|unknown| if was_known { Ok(()) } else { Err(unknown.to_string()) })
+    }
+
+    async fn pull_in_own_servers(&self, wan: &GossipPool<R>) {
+        let (mut events, mut pause) = (self.lan().events(), FIRST_PAUSE);
+        loop {
+            let (neighbours, members) = (self.lan().members(), wan.members());
+            let is_in =
+                |server: &Member| members.iter().any(|member| member.status == MemberStatus::Alive && member.tag("id") == server.tag("id"));
+            let living = neighbours.iter().filter(|member| member.status == MemberStatus::Alive);
+            let outside: Vec<SocketAddr> = living.filter_map(|server| wan_address(server).filter(|_| !is_in(server))).collect();
+            let joined = if outside.is_empty() { Ok(0) } else { wan.join(&outside).await };
+            if let Some(why) = joined.err().filter(|_| pause == FIRST_PAUSE * 16) {
+                tracing::warn!(%why, "servers of this datacenter cannot be reached on their WAN port, which federation needs");
+            }
+            let wait = if outside.is_empty() { SEARCH_EVERY } else { pause };
+            pause = if outside.is_empty() { FIRST_PAUSE } else { (pause * 2).min(SEARCH_EVERY) };
+            let news_of_server = async {
+                while let Some(notice) = events.next().await {
+                    if !matches!(notice, PoolNotice::Event(event) if wan_address(&event.member).is_none()) {
+                        return true;
+                    }
+                }
+                false
+            };
+            if timeout::<R, _>(wait, news_of_server).await == Ok(false) {
+                return;
+            }
+        }
+    }
+
+    /// Dials the missing servers at the start, once a minute, and when a ping shows that a link is back.
+    async fn search_for_missing(&self, wan: &GossipPool<R>) {
+        self.learn_wan(wan).await;
+        // A dial into a cut link takes half a minute, which the next search does not wait for.
+        let mut searches = FuturesUnordered::new();
+        loop {
+            searches.push(self.search(wan));
+            let mut next = pin!(timeout::<R, _>(SEARCH_EVERY, self.router().links().healed.notified()));
+            tokio::select! {
+                biased;
+                _ = &mut next => continue,
+                _ = searches.by_ref().count() => {}
+            }
+            let _ = next.await;
+        }
+    }
+
+    async fn search(&self, wan: &GossipPool<R>) {
+        let missing = self.0.wan_memory.known().missing();
+        let stay_away = !missing.is_empty() && !is_planted("forgotten-datacenter") && wan.join(&missing).await.is_err();
+        let is_alone = wan.local().tag(CLUSTER_TAG).is_some() && self.0.wan_memory.known().datacenters().is_empty();
+        if (stay_away || is_alone) && !self.config().federation.retry_join.is_empty() {
+            // The names may lead to new addresses by now, or have led only to this datacenter so far.
+            let _ = self.join_wan(&self.config().federation.retry_join).await;
+        }
+    }
+}
+
+/// Where a member of the LAN pool gossips in the WAN pool, if it does.
+fn wan_address(member: &Member) -> Option<SocketAddr> {
+    let ip = member.tag(WAN_ADDR_TAG).and_then(|ip| ip.parse().ok()).unwrap_or(member.addr().ip());
+    Some(SocketAddr::new(ip, member.tag("wan_join_port")?.parse().ok()?))
+}
+
+fn with_hint(JoinRefused(why): JoinRefused) -> JoinRefused {
+    let hint = match why.to_lowercase() {
+        said if said.contains("connection refused") => {
+            "nothing listens there: the server is down, or it is a client agent, which has no WAN port"
+        }
+        said if said.contains("a frame of") || said.contains("closed by the other side") => {
+            "that may be no WAN port: give the server's ports.serf_wan, 8302 unless set"
+        }
+        _ => "",
+    };
+    JoinRefused(why + hint)
+}

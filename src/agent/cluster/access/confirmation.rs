@@ -1,0 +1,132 @@
+//! How lately the leader confirmed what this agent knows of tokens.
+//!
+//! Heartbeats are not enough for that: a server that was down hears them long before it has applied the revocations
+//! that it missed. So each server asks the leader for its index three times a second, and waits until it has applied
+//! as much. Client agents learn from their subscription whether their server succeeds.
+
+use crate::agent::cluster::requests::Router;
+use crate::agent::wire::Refusal;
+use crate::logic::query::{Query, ReadOptions};
+use crate::model::Instant;
+use crate::runtime::{Runtime, sleep, timeout};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+/// How long the leader's word about a token counts. This is what ends a revoked token within a second.
+pub(crate) const CONFIRMED_FOR: Duration = Duration::from_millis(900);
+/// A leader that takes longer than this to answer counts as away.
+pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
+const PAUSE: Duration = Duration::from_millis(300);
+/// How long a client agent that was frozen does not rely on its subscription: by then it has read what came meanwhile,
+/// or found the connection dead.
+const AFTER_STALL: Duration = Duration::from_secs(3);
+
+const _: () = assert!(PAUSE.as_nanos() + LEADER_TIMEOUT.as_nanos() < CONFIRMED_FOR.as_nanos(), "no request waits to find the leader away");
+
+/// Times are those of [`Runtime::boot_time`] in nanoseconds; 0 is never.
+#[derive(Debug, Default)]
+pub(crate) struct LeaderConfirmation {
+    /// This server's state has all that was acknowledged before this.
+    confirmed: AtomicU64,
+    /// When ACLs were last changed through this agent. Its clients expect that to hold at once.
+    written: AtomicU64,
+    /// When this client agent was last seen to run.
+    awake: AtomicU64,
+    /// Until when news may be on its way through the subscription.
+    lags_until: AtomicU64,
+    /// Whether the last attempt to ask the leader failed. Requests with known tokens do not wait for it then.
+    away: AtomicBool,
+}
+
+impl LeaderConfirmation {
+    /// When this server's state was last known to be current.
+    pub fn confirmed(&self) -> Option<Instant> {
+        Some(self.confirmed.load(Ordering::Acquire)).filter(|at| *at > 0).map(Instant::from_nanos)
+    }
+
+    /// Whether what the leader said when it was asked at `asked` still counts.
+    pub fn counts(&self, asked: Instant, now: Instant) -> bool {
+        now.since(asked) < CONFIRMED_FOR && asked.as_nanos() >= self.written.load(Ordering::Relaxed)
+    }
+
+    /// Whether a subscription that looks sound may lack something: a change that was just made through this agent, or
+    /// what came while this process was frozen.
+    pub fn subscription_may_lag(&self, now: Instant) -> bool {
+        self.has_stalled(now) || now.as_nanos() < self.lags_until.load(Ordering::Relaxed)
+    }
+
+    fn has_stalled(&self, now: Instant) -> bool {
+        now.since(Instant::from_nanos(self.awake.load(Ordering::Acquire))) >= CONFIRMED_FOR
+    }
+
+    fn note_awake(&self, now: Instant) {
+        if self.has_stalled(now) {
+            self.lags_until.fetch_max((now + AFTER_STALL).as_nanos(), Ordering::Relaxed);
+        }
+        self.awake.store(now.as_nanos(), Ordering::Release);
+    }
+
+    pub fn note_write(&self, now: Instant) {
+        self.written.fetch_max(now.as_nanos(), Ordering::Relaxed);
+        self.lags_until.fetch_max((now + CONFIRMED_FOR).as_nanos(), Ordering::Relaxed);
+    }
+
+    pub fn is_away(&self) -> bool {
+        self.away.load(Ordering::Relaxed)
+    }
+}
+
+impl<R: Runtime> Router<R> {
+    /// Notes whether the leader answers.
+    pub(crate) fn set_leader_away(&self, away: bool) {
+        if self.access().confirmation.away.swap(away, Ordering::Relaxed) != away {
+            self.access().news.send(());
+        }
+    }
+
+    /// Asks the leader how far it is. A server then waits until it is as far.
+    pub(crate) fn confirm(&self) -> BoxFuture<'_, Result<(), Refusal>> {
+        async move {
+            let asked = R::boot_time();
+            let newest = self.read(&Query::LastChange, &ReadOptions::default(), None).await?.answer.marks.index;
+            if let Some(raft) = self.raft() {
+                let caught_up = timeout::<R, _>(self.config().rpc_hold_timeout, raft.caught_up(newest)).await;
+                caught_up
+                    .ok()
+                    .and_then(Result::ok)
+                    .ok_or_else(|| Refusal::Refused("this server is too far behind the leader".to_owned()))?;
+            }
+            self.access().confirmation.confirmed.fetch_max(asked.as_nanos(), Ordering::Release);
+            Ok(())
+        }
+        .boxed()
+    }
+
+    /// Asks again and again: a server always, a client agent until a leader that was away is back.
+    pub async fn keep_confirmed(&self) {
+        let (access, mut news) = (self.access(), self.access().news());
+        while news.wait_for(|()| access.is_enabled()).await.is_ok() {
+            if self.raft().is_none() && !access.confirmation.is_away() {
+                access.confirmation.note_awake(R::boot_time());
+                sleep::<R>(CONFIRMED_FOR * 2 / 3).await;
+                continue;
+            }
+            let mut attempt = self.confirm();
+            let in_time = timeout::<R, _>(LEADER_TIMEOUT, &mut attempt).await;
+            self.set_leader_away(!matches!(in_time, Ok(Ok(()))));
+            // A late answer is too old to count for long, so the next attempt follows at once.
+            if in_time.is_ok() || attempt.await.is_err() {
+                sleep::<R>(PAUSE).await;
+            }
+        }
+    }
+
+    /// For how long this server's state has not been confirmed, if that is too long to vouch for a token.
+    pub(crate) fn unconfirmed_for(&self) -> Option<Duration> {
+        let confirmation = self.access().is_enabled().then_some(&self.access().confirmation)?;
+        let age = R::boot_time().since(confirmation.confirmed().unwrap_or_default());
+        (confirmation.is_away() || age >= CONFIRMED_FOR).then_some(age.max(CONFIRMED_FOR))
+    }
+}

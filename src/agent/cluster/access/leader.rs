@@ -1,0 +1,94 @@
+//! The leader's duties for ACLs: it makes the built-in rows, and deletes tokens when they expire.
+
+use crate::agent::cluster::leader::{LeaderTerm, LeaderTerms};
+use crate::agent::cluster::requests::Router;
+use crate::config::{AclSettings, DefaultPolicy};
+use crate::model::{AclId, FormatLevel, Table, Topic};
+use crate::raft::Raft;
+use crate::runtime::{Runtime, RuntimeRng, sleep};
+use crate::state::acl::{AclCommand, TokenIds};
+use crate::state::{Command, State};
+use rand::RngExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Pause after a command that could not be proposed. It doubles: a new cluster raises its format level within
+/// milliseconds, one with an old server never.
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+/// The longest pause, also while a token waits for its end: the wall clock may jump.
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+
+impl<R: Runtime> Router<R> {
+    /// Runs as long as this server does.
+    pub async fn look_after_tokens(&self) {
+        let Some(raft) = self.raft() else { return };
+        let mut terms = LeaderTerms::of(raft);
+        while let Some(mut term) = terms.next().await {
+            if term.is_proven().await {
+                self.serve_term(raft, &mut term).await;
+            }
+        }
+    }
+
+    async fn serve_term(&self, raft: &Raft<R>, term: &mut LeaderTerm<'_, R>) {
+        let (mut news, mut initialized_for, mut pause) = (self.access().news(), None, FIRST_PAUSE);
+        while !term.is_over() {
+            let (view, settings) = (raft.view(), Arc::clone(&self.access().settings()));
+            // Once for each term, restore and configured token: in between, an operator may delete that token.
+            let occasion = Some((view.state.restored_at(), settings.initial_management.clone()));
+            let next_expiry = view.state.acl().next_expiry().map(|at| at.since(R::wall()));
+            let done = if settings.enabled && initialized_for != occasion {
+                let done = initialize(raft, &view.state, &settings, self.config().federation.primary.is_none()).await;
+                initialized_for = occasion.filter(|_| done);
+                done
+            } else if next_expiry == Some(Duration::ZERO) {
+                raft.propose(Command::Acl(AclCommand::DeleteExpired)).await.is_ok()
+            } else {
+                let changed = raft.changed(vec![Topic::Table(Table::AclTokens)], view.index);
+                // A view that is kept holds on to every row that is replaced meanwhile.
+                drop(view);
+                tokio::select! {
+                    biased;
+                    () = term.news() => true,
+                    _ = news.changed() => true,
+                    changed = changed => changed.is_ok(),
+                    () = sleep::<R>(next_expiry.unwrap_or_default().min(MAX_BACKOFF)), if next_expiry.is_some() => true,
+                }
+            };
+            // Also after a success: under a stream of writes every wait above ends at once.
+            pause = if done { FIRST_PAUSE } else { (pause * 2).min(MAX_BACKOFF) };
+            sleep::<R>(pause).await;
+        }
+    }
+}
+
+/// Makes what is missing; whether all is there now.
+async fn initialize<R: Runtime>(raft: &Raft<R>, state: &State, settings: &AclSettings, is_primary: bool) -> bool {
+    let missing = settings.initial_management.clone().filter(|secret| state.acl().token_of(secret).is_none());
+    if missing.is_some() || !state.acl().is_initialized() {
+        let ids = missing.map(|secret| TokenIds { accessor: AclId::from_random(RuntimeRng::<R>::new().random()), secret });
+        if state.format() < FormatLevel::ACL {
+            return false;
+        }
+        let Ok((_, reply)) = raft.propose(Command::Acl(AclCommand::Initialize(ids))).await else { return false };
+        if let Err(why) = reply.settled() {
+            tracing::error!(why, "acl.tokens.initial_management cannot be made: give it another secret");
+        }
+    }
+    if !raft.view().state.acl().is_bootstrapped() && is_primary {
+        tracing::warn!("ACLs have no management token yet, and the first to ask gets one: run `muster acl bootstrap` now");
+    }
+    if settings.default_policy == DefaultPolicy::Allow {
+        tracing::warn!(
+            "ACLs are on, but requests without a token are allowed. To close the cluster: 1. `muster acl bootstrap`; 2. give each \
+             client agent a token with `muster acl set-agent-token`; 3. give tokens to DNS and to programs; 4. set \
+             acl.default_policy = \"deny\" and reload all agents (docs/security.md)"
+        );
+    } else if !state.acl().is_initialized() && state.kv().below(&Default::default()).next().is_some() {
+        tracing::warn!(
+            "this cluster was open, and now refuses every agent and program without a token. To change over without failures: set \
+             acl.default_policy = \"allow\", run `muster acl bootstrap`, hand out tokens, then go back to \"deny\" (docs/security.md)"
+        );
+    }
+    true
+}

@@ -1,0 +1,133 @@
+//! Access control in a running agent: the settings in force, the agent's own tokens, and how current its knowledge of
+//! tokens is. What a request needs is decided in [`crate::logic::access`].
+//!
+//! Servers do not trust client agents: each call brings its token, and the server that carries it out authorizes it.
+//! An agent resolves a token itself only for what it answers alone: `/v1/agent/`, events, DNS and its copies.
+
+mod confirmation;
+mod leader;
+mod own_tokens;
+mod server;
+
+pub(crate) use confirmation::{CONFIRMED_FOR, LEADER_TIMEOUT};
+
+use crate::acl::{Denial, Rights};
+use crate::agent::wire::Refusal;
+use crate::config::{AclSettings, AgentTokenKind, Config};
+use crate::logic::access::{AccessContext, RightsCache, rights_in_outage};
+use crate::logic::query::ReaderRole;
+use crate::model::{Requester, Secret};
+use crate::runtime::{Runtime, watch};
+use crate::state::State;
+use arc_swap::{ArcSwap, Guard};
+use confirmation::LeaderConfirmation;
+use own_tokens::TokenSources;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// What an agent knows about access.
+pub(crate) struct AccessControl<R: Runtime> {
+    config: Arc<Config>,
+    disk: R::Disk,
+    /// Those of the last reload, with the tokens that were set over HTTP.
+    settings: ArcSwap<AclSettings>,
+    /// What `settings` are made of. Held while they change.
+    sources: tokio::sync::Mutex<TokenSources>,
+    /// On a server.
+    cache: Mutex<RightsCache>,
+    recovery: Rights,
+    pub confirmation: LeaderConfirmation,
+    /// The settings changed, or the leader went away or came back.
+    news: watch::Sender<()>,
+    pub has_tasks: AtomicBool,
+}
+
+impl<R: Runtime> AccessControl<R> {
+    /// With the settings of `config`, and the tokens that are stored on `disk`.
+    pub fn open(config: Arc<Config>, disk: R::Disk) -> AccessControl<R> {
+        let sources = TokenSources::load(&config.acl, &disk);
+        AccessControl {
+            settings: ArcSwap::from_pointee(sources.merged()),
+            sources: tokio::sync::Mutex::new(sources),
+            cache: Mutex::new(RightsCache::new(config.datacenter.clone(), config.acl.default_policy)),
+            recovery: Rights::of_recovery_token(&config.node_name),
+            confirmation: LeaderConfirmation::default(),
+            news: watch::channel(()).0,
+            has_tasks: AtomicBool::new(false),
+            config,
+            disk,
+        }
+    }
+
+    /// The settings in force.
+    pub fn settings(&self) -> Guard<Arc<AclSettings>> {
+        self.settings.load()
+    }
+
+    pub fn is_enabled(&self) -> bool {
+        self.settings().enabled
+    }
+
+    /// Tells from now on when the settings change, and when the leader goes away or comes back.
+    pub fn news(&self) -> watch::Receiver<()> {
+        self.news.subscribe()
+    }
+
+    /// The rights of `requester` if they do not depend on the state; else the secret to resolve.
+    pub fn fixed_rights<'a>(&self, requester: &'a Requester) -> Result<Rights, &'a Secret> {
+        requester.secret().map_or(Ok(Rights::UNRESTRICTED), |secret| self.fixed_rights_of(secret).ok_or(secret))
+    }
+
+    fn fixed_rights_of(&self, secret: &Secret) -> Option<Rights> {
+        let settings = self.settings();
+        if !settings.enabled {
+            return Some(Rights::UNRESTRICTED);
+        }
+        (settings.tokens.get(&AgentTokenKind::Recovery) == Some(secret)).then(|| self.recovery.clone())
+    }
+
+    /// What `requester` may do by `state`, however old that is.
+    pub fn rights_in(&self, state: &State, requester: &Requester) -> Result<Rights, Denial> {
+        requester.secret().map_or(Ok(Rights::UNRESTRICTED), |secret| self.rights_of(state, secret))
+    }
+
+    /// What the down policy says; `None` if the token is not known well enough for it.
+    pub fn in_outage(&self, secret: &Secret, known: Option<(Rights, Duration)>) -> Option<Result<Rights, Refusal>> {
+        let role = if self.config.server { ReaderRole::Server } else { ReaderRole::Client };
+        if let Some(Err(expired)) = known.as_ref().map(|(rights, _)| rights.clone().unexpired(R::wall)) {
+            return Some(Err(expired.into()));
+        }
+        Some(rights_in_outage(&self.settings(), role, secret, known)?.map_err(Refusal::from))
+    }
+
+    fn replace(&self, settings: AclSettings) {
+        if **self.settings() == settings {
+            return;
+        }
+        *self.cache.lock().expect("no panic while held") = RightsCache::new(self.config.datacenter.clone(), settings.default_policy);
+        self.settings.store(Arc::new(settings));
+        self.news.send(());
+    }
+}
+
+impl<R: Runtime> AccessContext for AccessControl<R> {
+    fn rights_of(&self, state: &State, secret: &Secret) -> Result<Rights, Denial> {
+        if let Some(rights) = self.fixed_rights_of(secret) {
+            return Ok(rights);
+        }
+        let rights = self.cache.lock().expect("no panic while held").resolve(state, secret)?;
+        rights.unexpired(R::wall)
+    }
+
+    fn key_list_policy(&self) -> bool {
+        self.settings().key_list_policy
+    }
+}
+
+/// The refusal of a token that could not be resolved, because of `why`.
+pub(crate) fn unresolved(why: &Refusal) -> Refusal {
+    const START: &str = "cannot check the ACL token: ";
+    // A server may have said the same to this client agent.
+    Refusal::Refused(format!("{START}{}", why.to_string().trim_start_matches(START)))
+}

@@ -1,0 +1,138 @@
+//! A server authorizes: by the leader's proven view where it has one, else by its own state while that is confirmed.
+
+use super::{LEADER_TIMEOUT, unresolved};
+use crate::acl::{Denial, Rights, UnknownWords, parse_rules};
+use crate::agent::cluster::requests::Router;
+use crate::agent::wire::Refusal;
+use crate::api::acl::DISABLED;
+use crate::logic::access::AccessContext;
+use crate::model::simulation::is_planted;
+use crate::model::{Index, Requester, Secret, Table, Topic, decode_text};
+use crate::raft::Raft;
+use crate::runtime::{Disk, Runtime, timeout};
+use crate::state::acl::AclCommand;
+use std::io;
+use std::time::Duration;
+
+/// In the leader's data directory: allows one more bootstrap.
+const RESET_FILE: &str = "acl-bootstrap-reset";
+
+impl<R: Runtime> Router<R> {
+    /// What `requester` may do, if this server can tell without asking the leader.
+    pub(crate) fn rights_at_hand(&self, raft: &Raft<R>, requester: &Requester) -> Option<Result<Rights, Refusal>> {
+        let access = self.access();
+        let secret = match access.fixed_rights(requester) {
+            Ok(rights) => return Some(Ok(rights)),
+            Err(secret) => secret,
+        };
+        // Before the view is taken, which is then at least as new.
+        let confirmed = access.confirmation.confirmed();
+        let is_current = confirmed.is_some_and(|at| access.confirmation.counts(at, R::boot_time()));
+        match access.rights_of(&raft.view().state, secret) {
+            // It may have been made a moment ago.
+            Err(Denial::NotFound) => None,
+            known if is_current || is_planted("unconfirmed-tokens") => Some(known.map_err(Refusal::from)),
+            _ if access.confirmation.is_away() => self.by_own_state(raft, secret),
+            _ => None,
+        }
+    }
+
+    /// What `requester` may do, by a state that is at most a second old or else by the down policy.
+    pub(crate) async fn rights(&self, raft: &Raft<R>, requester: &Requester) -> Result<Rights, Refusal> {
+        if let Some(rights) = self.rights_at_hand(raft, requester) {
+            return rights;
+        }
+        let Some(secret) = requester.secret() else { return Ok(Rights::UNRESTRICTED) };
+        let confirmed = match self.by_own_state(raft, secret) {
+            Some(_) => timeout::<R, _>(LEADER_TIMEOUT, self.confirm()).await.unwrap_or(Err(Refusal::NoLeader)),
+            None => self.confirm().await,
+        };
+        if let Err(why) = confirmed {
+            return self.by_own_state(raft, secret).unwrap_or_else(|| Err(unresolved(&why)));
+        }
+        if secret != Secret::anonymous()
+            && let Some(rights) = Box::pin(self.rights_from_primary(raft, secret)).await
+        {
+            return Ok(rights.unexpired(R::wall)?);
+        }
+        if self.awaits_first_token(raft, requester) {
+            self.acls_ready(raft).await?;
+        }
+        Ok(self.access().rights_in(&raft.view().state, requester)?)
+    }
+
+    fn by_own_state(&self, raft: &Raft<R>, secret: &Secret) -> Option<Result<Rights, Refusal>> {
+        let age = self.access().confirmation.confirmed().map_or(Duration::MAX, |at| R::boot_time().since(at));
+        match self.access().rights_of(&raft.view().state, secret) {
+            Ok(rights) => self.access().in_outage(secret, Some((rights, age))),
+            Err(Denial::NotFound) => None,
+            Err(denial) => Some(Err(denial.into())),
+        }
+    }
+
+    /// Whether `requester` has the configured management token, and the first leader has yet to store it. Scripts use
+    /// it as soon as they see a leader.
+    pub(crate) fn awaits_first_token(&self, raft: &Raft<R>, requester: &Requester) -> bool {
+        let Requester::Token(secret) = requester else { return false };
+        let settings = self.access().settings();
+        settings.enabled && settings.initial_management.as_ref() == Some(secret) && !raft.view().state.acl().is_bootstrapped()
+    }
+
+    /// Waits until the built-in rows and the configured management token are there.
+    pub(crate) async fn acls_ready(&self, raft: &Raft<R>) -> Result<(), Refusal> {
+        let has_management = self.access().settings().initial_management.is_some();
+        let ready = async {
+            loop {
+                let view = raft.view();
+                if view.state.acl().is_initialized() && (!has_management || view.state.acl().is_bootstrapped()) {
+                    return Ok(());
+                }
+                raft.changed(vec![Topic::Table(Table::AclTokens)], view.index).await.map_err(|full| Refusal::Full(full.to_string()))?;
+            }
+        };
+        let why = "ACLs are not ready: upgrade all servers to a release with ACLs, and give them the same acl block";
+        let late = || if self.known_leader(raft).is_some() { Refusal::Refused(why.to_owned()) } else { Refusal::NoLeader };
+        timeout::<R, _>(self.config().rpc_hold_timeout, ready).await.unwrap_or_else(|_| Err(late()))
+    }
+
+    /// The leader's part in a change of ACLs: what depends on its configuration, its disk, or who asks.
+    pub(crate) fn prepare_acl_command(&self, command: &mut AclCommand, rights: &Rights) -> Result<(), String> {
+        let settings = self.access().settings();
+        let is_own = |accessor| rights.grant().is_some_and(|grant| grant.accessor == accessor);
+        match command {
+            _ if !settings.enabled => return Err(DISABLED.to_owned()),
+            AclCommand::Bootstrap { reset, .. } => *reset = self.reset_index(),
+            AclCommand::SetPolicy(_, spec) => {
+                let unknown = if settings.lenient_rules { UnknownWords::Ignored } else { UnknownWords::Refused };
+                parse_rules(&spec.rules, unknown).map_err(|error| error.to_string())?;
+            }
+            AclCommand::DeleteToken(accessor) if is_own(*accessor) => {
+                return Err("Deletion of the request's authorization token is not permitted".to_owned());
+            }
+            AclCommand::UpdateToken { accessor, spec, .. } if is_own(*accessor) && spec.links == Default::default() => {
+                tracing::warn!(%accessor, "a token takes all policies from itself; if no other manages ACLs, see {RESET_FILE} in docs/acl.md");
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn reset_index(&self) -> Option<Index> {
+        let read = self.access().disk.read(RESET_FILE);
+        if read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+            return None;
+        }
+        let index = read.map_err(|error| error.to_string()).and_then(|bytes| {
+            let number = decode_text(bytes).ok().and_then(|text| text.trim().parse().ok());
+            number.ok_or_else(|| "it must hold the reset index and nothing else".to_owned())
+        });
+        index.inspect_err(|error| tracing::error!(file = RESET_FILE, error, "the ACL bootstrap is not reset")).ok()
+    }
+
+    /// Removes the reset file after its use.
+    pub(crate) fn remove_reset_file(&self) {
+        if let Err(error) = self.access().disk.remove(RESET_FILE) {
+            tracing::warn!(file = RESET_FILE, %error, "the file was used and allows no further bootstrap, but it cannot be removed");
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Restoring: the archive is read whole and checked where it arrives, then goes through the log in pieces.
+
+use super::SnapshotArchives;
+use super::temporary_files::{FileCursor, TemporaryFile};
+use crate::agent::wire::Refusal;
+use crate::model::simulation::{bound, reached};
+use crate::model::{Index, Requester};
+use crate::runtime::Runtime;
+use crate::state::archive::{ArchiveError, ArchiveReader, Meta};
+use crate::state::{Command, RestoreCommand};
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt};
+use std::io::{self, BufReader};
+use std::sync::Arc;
+
+/// Bytes of the state that one command carries.
+const PIECE: usize = 512 * 1024;
+/// How often a command is sent whose fate is unknown: repeating one is harmless.
+const ATTEMPTS: usize = 5;
+/// The longest archive that is taken, in bytes.
+const MAX_ARCHIVE_BYTES: u64 = 16 << 30;
+/// Bytes read from the file at once.
+const BUFFER: usize = 256 * 1024;
+
+type RestoreReader<R> = ArchiveReader<BufReader<FileCursor<<R as Runtime>::Disk>>>;
+
+impl<R: Runtime> SnapshotArchives<R> {
+    /// Puts the state of an archive in the place of the cluster's, at once on all servers, or changes nothing.
+    pub(crate) async fn restore_snapshot(
+        &self,
+        dc: Option<&str>,
+        requester: &Requester,
+        body: impl Stream<Item = Result<Bytes, String>> + Send,
+    ) -> Result<(), Refusal> {
+        let scratch = self.scratches.create::<R>().map_err(|e| Refusal::Full(format!("cannot restore a snapshot: {e}")))?;
+        take_in(&scratch, body).await?;
+        let meta = check::<R>(scratch.clone()).await?;
+        let there = self.router.other_datacenter(dc).and_then(|name| self.router.links().routes().choose(R::now(), name, |_| true).ok());
+        let (needed, in_force) = (meta.needs(), there.map_or(self.router.format_in_force(), |server| server.format));
+        if needed > in_force {
+            let why = format!(
+                "the snapshot needs format level {needed}, and not every server reads more than {in_force}: upgrade all servers first"
+            );
+            return Err(Refusal::Refused(why));
+        }
+        let restore = u128::from(R::random()) << 64 | u128::from(R::random() | 1);
+        tracing::info!(id = meta.id, bytes = meta.size, "restoring a snapshot");
+        match self.send_state(dc, requester, scratch, restore, meta.size).await {
+            Ok(index) => {
+                tracing::info!(id = meta.id, index, "the snapshot is restored");
+                Ok(())
+            }
+            Err(refusal) => {
+                // Should this not come through either, the leader forgets it after a while.
+                let _ = self.router.write_in(dc, requester, Command::Restore(RestoreCommand::Forget { restore })).await;
+                Err(refusal)
+            }
+        }
+    }
+
+    async fn send_state(
+        &self,
+        dc: Option<&str>,
+        requester: &Requester,
+        scratch: Arc<TemporaryFile<R::Disk>>,
+        restore: u128,
+        bytes: u64,
+    ) -> Result<Index, Refusal> {
+        self.restore_step(dc, requester, RestoreCommand::Begin { restore, bytes }).await?;
+        let mut reader = begin::<R>(scratch).await?;
+        let mut offset = 0;
+        loop {
+            let (next, piece) = turn::<R>(reader).await?;
+            reader = next;
+            let Some(piece) = piece else { break };
+            let length = piece.len() as u64;
+            self.restore_step(dc, requester, RestoreCommand::Piece { restore, offset, bytes: piece.into() }).await?;
+            offset += length;
+        }
+        self.restore_step(dc, requester, RestoreCommand::Commit { restore }).await
+    }
+
+    async fn restore_step(&self, dc: Option<&str>, requester: &Requester, step: RestoreCommand) -> Result<Index, Refusal> {
+        let mut attempts = 1;
+        loop {
+            match self.router.write_in(dc, requester, Command::Restore(step.clone())).await {
+                Ok((index, reply)) => {
+                    let settled = reply.settled().map_err(|why| Refusal::Refused(format!("failed to restore snapshot: {why}")));
+                    return settled.map(|_| index);
+                }
+                Err(Refusal::Unknown(_) | Refusal::NoLeader | Refusal::NotLeader(_)) if attempts < ATTEMPTS => attempts += 1,
+                Err(refusal) => return Err(refusal),
+            }
+        }
+    }
+}
+
+/// Writes what arrives to the file.
+async fn take_in<D: crate::runtime::Disk>(
+    scratch: &TemporaryFile<D>,
+    body: impl Stream<Item = Result<Bytes, String>> + Send,
+) -> Result<(), Refusal> {
+    let mut body = std::pin::pin!(body);
+    let mut length = 0;
+    while let Some(bytes) = body.next().await {
+        let bytes = bytes.map_err(|why| Refusal::Refused(format!("failed to decompress snapshot: {why}")))?;
+        if length + bytes.len() as u64 > MAX_ARCHIVE_BYTES {
+            return Err(Refusal::Refused(format!("the snapshot is longer than {MAX_ARCHIVE_BYTES} bytes, the most that is taken")));
+        }
+        scratch.write_at(length, &bytes).map_err(|e| Refusal::Full(format!("cannot keep the snapshot: {e}")))?;
+        length += bytes.len() as u64;
+    }
+    Ok(())
+}
+
+/// Reads all of it, so that nothing is begun with one that is damaged.
+async fn check<R: Runtime>(scratch: Arc<TemporaryFile<R::Disk>>) -> Result<Meta, Refusal> {
+    let mut reader = begin::<R>(scratch).await?;
+    loop {
+        let (next, piece) = turn::<R>(reader).await?;
+        reader = next;
+        if piece.is_none() {
+            return Ok(reader.meta().clone());
+        }
+    }
+}
+
+async fn begin<R: Runtime>(scratch: Arc<TemporaryFile<R::Disk>>) -> Result<RestoreReader<R>, Refusal> {
+    let opened = R::spawn_blocking(move || ArchiveReader::open(BufReader::with_capacity(BUFFER, FileCursor::start(scratch)))).await;
+    opened.map_err(|e| lost(&e))?.map_err(refused)
+}
+
+/// The next piece, unpacked where it keeps nobody waiting.
+async fn turn<R: Runtime>(mut reader: RestoreReader<R>) -> Result<(RestoreReader<R>, Option<Vec<u8>>), Refusal> {
+    let most = bound("restore-piece", PIECE, 1_024);
+    let turned = R::spawn_blocking(move || {
+        let piece = reader.piece(most);
+        (reader, piece)
+    });
+    let (reader, piece) = turned.await.map_err(|e| lost(&e))?;
+    reached("restore-piece", matches!(&piece, Ok(Some(piece)) if piece.len() == most));
+    Ok((reader, piece.map_err(refused)?))
+}
+
+fn refused(error: ArchiveError) -> Refusal {
+    Refusal::Refused(error.to_string())
+}
+
+fn lost(error: &io::Error) -> Refusal {
+    Refusal::Refused(format!("failed to read snapshot file: {error}"))
+}

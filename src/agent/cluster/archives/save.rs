@@ -1,0 +1,172 @@
+//! Saving: a view's archive, made beside everything else and sent in parts.
+
+use super::temporary_files::{FileCursor, TemporaryFile};
+use super::{PART, Parts, SavedSnapshot, SnapshotArchives};
+use crate::agent::cluster::requests::{AttemptEnd, Repeat, RouteTarget, Router, strange};
+use crate::agent::wire::{AgentRequest, AgentResponse, ArchiveOffer, Refusal};
+use crate::api::read::{ReadMode, ReadOptions};
+use crate::logic::query::Query;
+use crate::model::Requester;
+use crate::raft::View;
+use crate::runtime::{Runtime, timeout};
+use crate::state::archive::{self, Meta};
+use bytes::Bytes;
+use futures_util::stream;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a server may take to make an archive. A million keys take a second or two.
+const MAKING: Duration = Duration::from_secs(300);
+/// How long a part of one may take.
+const PART_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// An archive in its file.
+struct SavedArchive<R: Runtime> {
+    scratch: Arc<TemporaryFile<R::Disk>>,
+    offer: ArchiveOffer,
+}
+
+/// Who offered an archive.
+#[derive(Debug)]
+enum ArchiveHolder {
+    Server(SocketAddr),
+    Datacenter(String),
+}
+
+impl<R: Runtime> SnapshotArchives<R> {
+    /// The archive of everything acknowledged before, or with [`ReadMode::Stale`] of what a server happens to have.
+    pub(crate) async fn save_snapshot(&self, requester: Requester, mode: ReadMode, dc: Option<&str>) -> Result<SavedSnapshot, Refusal> {
+        if let Some(datacenter) = self.router.other_datacenter(dc) {
+            return match self.router.ask_datacenter(datacenter, &requester, AgentRequest::SaveSnapshot { mode }).await? {
+                AgentResponse::Snapshot(offer) => Ok(saved(
+                    offer,
+                    Box::pin(parts_from(self.router.clone(), requester, ArchiveHolder::Datacenter(datacenter.to_owned()), offer)),
+                )),
+                other => Err(other.unexpected()),
+            };
+        }
+        match self.router.route_to_any()? {
+            RouteTarget::Here(_) => {
+                let SavedArchive { scratch, offer } = self.make_archive(mode).await?;
+                Ok(saved(offer, Box::pin(from_file(scratch))))
+            }
+            RouteTarget::There { addr, .. } => {
+                let offer = match self.router.ask_as(&requester, addr, &AgentRequest::SaveSnapshot { mode }, Repeat::Always, MAKING).await {
+                    AttemptEnd::Done(Ok(AgentResponse::Snapshot(offer))) => offer,
+                    other => return unexpected(other),
+                };
+                Ok(saved(offer, Box::pin(parts_from(self.router.clone(), requester, ArchiveHolder::Server(addr), offer))))
+            }
+            RouteTarget::Nobody => Err(Refusal::NoServers),
+        }
+    }
+
+    /// Makes one for a client agent.
+    pub(crate) async fn offer_snapshot(&self, mode: ReadMode) -> Result<AgentResponse, Refusal> {
+        self.offers.tidy(R::now());
+        let SavedArchive { scratch, offer } = self.make_archive(mode).await?;
+        self.offers.put(offer.id, scratch, R::now());
+        Ok(AgentResponse::Snapshot(offer))
+    }
+
+    /// A part of one that was made; the empty one behind the end ends it.
+    pub(crate) fn snapshot_part(&self, id: u64, offset: u64) -> Result<AgentResponse, Refusal> {
+        let gone = || Refusal::Refused("the snapshot is not there any more: it was not fetched in time".to_owned());
+        let scratch = self.offers.find(id, R::now()).ok_or_else(gone)?;
+        let part = scratch.part(offset, PART).map_err(|e| Refusal::Refused(format!("cannot read the snapshot: {e}")))?;
+        if part.is_empty() {
+            self.offers.remove(id);
+        }
+        Ok(AgentResponse::SnapshotPart(part.into()))
+    }
+
+    async fn make_archive(&self, mode: ReadMode) -> Result<SavedArchive<R>, Refusal> {
+        let no_file = |e: std::io::Error| Refusal::Full(format!("cannot save a snapshot: {e}"));
+        let scratch = self.scratches.create::<R>().map_err(no_file)?;
+        let (view, known_leader, last_contact) = self.view_to_save(mode).await?;
+        let (index, at) = (view.state.last_change(), FileCursor::start(scratch.clone()));
+        let term = self.router.raft().map_or(0, |raft| raft.leadership().term);
+        let meta = Meta::new(index, term, R::wall().as_unix_nanos() / 1_000_000);
+        let written = R::spawn_blocking(move || archive::write(at, &view.state, meta)).await;
+        let (_, bytes) = written.and_then(|written| written).map_err(no_file)?;
+        Ok(SavedArchive { scratch, offer: ArchiveOffer { id: R::random(), bytes, index, known_leader, last_contact } })
+    }
+
+    /// This server's own view, once it holds what the leader says it must.
+    async fn view_to_save(&self, mode: ReadMode) -> Result<(Arc<View>, bool, Duration), Refusal> {
+        let raft = self.router.raft().ok_or(Refusal::NoServers)?;
+        let options = ReadOptions { mode, ..ReadOptions::default() };
+        let answered = Box::pin(self.router.read(&Query::LastChange, &options, None)).await?;
+        let caught_up = raft.caught_up(answered.answer.marks.index);
+        let view = match timeout::<R, _>(self.router.config().rpc_hold_timeout, caught_up).await {
+            Ok(Ok(view)) => view,
+            Ok(Err(e)) => return Err(Refusal::Refused(e.to_string())),
+            Err(_) => {
+                return Err(Refusal::Refused(
+                    "this server is too far behind the leader to save a snapshot; -stale takes what it has".to_owned(),
+                ));
+            }
+        };
+        Ok((view, answered.known_leader, answered.last_contact))
+    }
+}
+
+/// The parts of an archive that a server has ready.
+fn parts_from<R: Runtime>(
+    router: Arc<Router<R>>,
+    requester: Requester,
+    holder: ArchiveHolder,
+    offer: ArchiveOffer,
+) -> impl futures_util::Stream<Item = Bytes> + Send {
+    stream::unfold((router, requester, holder, 0), move |(router, requester, holder, offset)| async move {
+        let request = AgentRequest::SnapshotPart { id: offer.id, offset };
+        let asked = match &holder {
+            ArchiveHolder::Server(addr) => router.ask_as(&requester, *addr, &request, Repeat::Always, PART_TIMEOUT).await,
+            ArchiveHolder::Datacenter(name) => AttemptEnd::Done(router.ask_datacenter(name, &requester, request).await),
+        };
+        match asked {
+            AttemptEnd::Done(Ok(AgentResponse::SnapshotPart(part))) if !part.is_empty() => {
+                let next = offset + part.len() as u64;
+                Some((part, (router, requester, holder, next)))
+            }
+            AttemptEnd::Done(Ok(AgentResponse::SnapshotPart(_))) => None,
+            AttemptEnd::Done(Ok(_) | Err(_)) | AttemptEnd::Again => {
+                tracing::warn!(?holder, offset, "a server broke off sending a snapshot");
+                None
+            }
+        }
+    })
+}
+
+fn saved(offer: ArchiveOffer, parts: Parts) -> SavedSnapshot {
+    let ArchiveOffer { id: _, bytes, index, known_leader, last_contact } = offer;
+    SavedSnapshot { bytes, index, known_leader, last_contact, parts }
+}
+
+fn from_file<D: crate::runtime::Disk>(scratch: Arc<TemporaryFile<D>>) -> impl futures_util::Stream<Item = Bytes> + Send {
+    stream::unfold((scratch, 0), |(scratch, offset)| async move {
+        match scratch.part(offset, PART) {
+            Ok(part) if part.is_empty() => None,
+            Ok(part) => {
+                let next = offset + part.len() as u64;
+                Some((part.into(), (scratch, next)))
+            }
+            Err(e) => {
+                tracing::warn!(error = %e, "cannot read a snapshot that was just written");
+                None
+            }
+        }
+    })
+}
+
+fn unexpected<T>(step: AttemptEnd<AgentResponse>) -> Result<T, Refusal> {
+    match step {
+        AttemptEnd::Done(Ok(other)) => match strange(&other) {
+            AttemptEnd::Done(done) => done,
+            AttemptEnd::Again => Err(Refusal::NoServers),
+        },
+        AttemptEnd::Done(Err(refusal)) => Err(refusal),
+        AttemptEnd::Again => Err(Refusal::NoServers),
+    }
+}

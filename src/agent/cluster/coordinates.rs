@@ -1,0 +1,104 @@
+//! Coordinates on their way: each agent says now and then where it lies, the leader gathers that and writes it down in
+//! batches.
+
+use crate::agent::cluster::requests::Router;
+use crate::agent::gossip::GossipPool;
+use crate::agent::wire::{Operation, Refusal};
+use crate::gossip::MemberStatus;
+use crate::model::{NodeName, Requester};
+use crate::runtime::{Runtime, sleep};
+use crate::state::Command;
+use crate::state::coordinates::Located;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// Updates a second that the servers are meant to see of all agents together.
+const RATE: f64 = 64.0;
+/// An agent says where it lies at most so often.
+const INTERVAL_MIN: Duration = Duration::from_secs(15);
+/// How long the leader gathers.
+pub(crate) const GATHER: Duration = Duration::from_secs(5);
+/// Updates in one entry of the log.
+const BATCH: usize = 128;
+/// Entries at once. What comes beyond that waits for its sender's next turn.
+const BATCHES: usize = 5;
+/// What the leader has gathered, the newest of each node.
+#[derive(Debug, Default)]
+pub(crate) struct GatheredCoordinates {
+    said: Mutex<BTreeMap<NodeName, Located>>,
+}
+
+impl GatheredCoordinates {
+    /// Takes one, unless there are too many already.
+    pub fn take(&self, located: Located) {
+        let mut said = self.said.lock().expect("no panic while held");
+        if said.len() < BATCH * BATCHES || said.contains_key(&located.node) {
+            said.insert(located.node.clone(), located);
+        } else {
+            tracing::debug!(node = %located.node, "too many coordinates at once: left out until it is said again");
+        }
+    }
+
+    /// The entries to be written, oldest name first; nothing is left behind.
+    pub fn batches(&self) -> Vec<Command> {
+        let said: Vec<Located> = std::mem::take(&mut *self.said.lock().expect("no panic while held")).into_values().collect();
+        said.chunks(BATCH).map(|batch| Command::Locate(batch.to_vec())).collect()
+    }
+}
+
+impl<R: Runtime> Router<R> {
+    /// Has the leader note where a node lies, with its next batch.
+    pub(crate) async fn locate(&self, requester: &Requester, located: Located) -> Result<(), Refusal> {
+        self.operate(requester, Operation::Locate(located), None).await.map(drop)
+    }
+}
+
+/// Says where this agent lies, for as long as it lives; seldom enough that the servers are not flooded, however many
+/// agents there are.
+pub(crate) async fn send_coordinates<R: Runtime>(lan: GossipPool<R>, router: Arc<Router<R>>) {
+    loop {
+        let alive = lan.members().iter().filter(|member| member.status == MemberStatus::Alive).count();
+        let interval = INTERVAL_MIN.max(Duration::from_secs_f64(alive as f64 / RATE));
+        sleep::<R>(interval + interval.mul_f64(R::random() as f64 / u64::MAX as f64)).await;
+        let coordinates = lan.coordinates().await;
+        let node = router.config().node_name.clone();
+        let Some(coordinate) = coordinates.get(&node).copied() else { continue };
+        if let Err(error) = router.locate(&router.access().itself(), Located { node, coordinate }).await {
+            tracing::debug!(%error, "where this agent lies was not told");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BATCH, BATCHES, GatheredCoordinates, Located};
+    use crate::model::{Coordinate, NodeName};
+    use crate::state::Command;
+
+    fn located(n: usize, height: f64) -> Located {
+        let coordinate = Coordinate { vec: [0.0; 8], error: 1.5, adjustment: 0.0, height };
+        Located { node: NodeName::parse(&format!("n{n:04}")).unwrap(), coordinate }
+    }
+
+    #[test]
+    fn the_newest_of_each_node_goes_into_few_entries() {
+        let gathered = GatheredCoordinates::default();
+        (0..200).for_each(|n| gathered.take(located(n, 1.0)));
+        gathered.take(located(7, 2.0));
+        let batches = gathered.batches();
+        let sizes: Vec<usize> = batches.iter().map(|one| if let Command::Locate(said) = one { said.len() } else { 0 }).collect();
+        assert_eq!(sizes, [BATCH, 200 - BATCH]);
+        assert!(matches!(&batches[0], Command::Locate(said) if said[7] == located(7, 2.0)));
+        assert!(gathered.batches().is_empty());
+    }
+
+    #[test]
+    fn what_is_too_much_waits_for_its_next_turn() {
+        let gathered = GatheredCoordinates::default();
+        (0..BATCH * BATCHES + 9).for_each(|n| gathered.take(located(n, 1.0)));
+        gathered.take(located(0, 3.0));
+        let said: usize = gathered.batches().iter().map(|one| if let Command::Locate(said) = one { said.len() } else { 0 }).sum();
+        assert_eq!(said, BATCH * BATCHES);
+    }
+}

@@ -1,0 +1,71 @@
+//! A prepared query that found no instance asks other datacenters. A server of the query's own datacenter does that: it
+//! knows which are nearest from there, and the token that the query has stored.
+
+use crate::agent::cluster::requests::Router;
+use crate::agent::wire::{AgentResponse, FailoverResult, FederationRequest, FederationResponse, Refusal};
+use crate::logic::federation::failover_order;
+use crate::logic::query::{Execution, Query, ReadMode, ReadOptions, Rows};
+use crate::model::simulation::is_planted;
+use crate::model::{Requester, Secret};
+use crate::runtime::Runtime;
+use crate::state::queries::ServiceQuery;
+
+impl<R: Runtime> Router<R> {
+    /// Fails over for the query that `name` leads to in the datacenter of `options`.
+    pub(crate) async fn fail_over(&self, name: String, execution: Execution, options: &ReadOptions) -> Result<FailoverResult, Refusal> {
+        let home = options.dc.as_deref().unwrap_or(self.config().datacenter.as_str());
+        if self.raft().is_some() && self.other_datacenter(Some(home)).is_none() {
+            return Box::pin(self.fail_over_here(name, execution, options.mode, &options.requester)).await;
+        }
+        match self
+            .ask_datacenter(home, &options.requester, FederationRequest::FailOver { name, execution, mode: options.mode }.into())
+            .await
+        {
+            Ok(AgentResponse::Federation(FederationResponse::FailedOver(found))) => Ok(found),
+            Ok(other) => Err(other.unexpected()),
+            // An older server knows no other datacenter.
+            Err(Refusal::NoPath) => Ok(FailoverResult::default()),
+            Err(refusal) => Err(refusal),
+        }
+    }
+
+    pub async fn fail_over_here(
+        &self,
+        name: String,
+        execution: Execution,
+        mode: ReadMode,
+        requester: &Requester,
+    ) -> Result<FailoverResult, Refusal> {
+        let own = ReadOptions { mode, requester: Requester::Server, ..ReadOptions::default() };
+        let explained = self.read(&Query::ExplainPrepared { name, segment: execution.segment.clone() }, &own, None).await?;
+        let mut found = FailoverResult::default();
+        let Rows::Explained(Ok(resolved)) = &*explained.answer.rows else { return Ok(found) };
+        let options =
+            ReadOptions { requester: Secret::given(&resolved.spec.token).map_or_else(|| requester.clone(), Requester::Token), ..own };
+        // Distances within one datacenter mean nothing in another. The limit counts after the token has hidden rows.
+        let mut service = ServiceQuery { near: String::new(), ..resolved.spec.service.clone() };
+        if is_planted("failover-ignores-checks") {
+            service.ignore_check_ids.push("alive".to_owned());
+        }
+        let query =
+            Query::ExecuteForOther { query: Box::new(service), execution: Execution { seed: execution.seed, ..Execution::default() } };
+        let known = self.links().routes().nearest_first();
+        for datacenter in failover_order(&resolved.spec.service, &known) {
+            found.asked += 1;
+            match self.read_elsewhere(datacenter, &query, &options).await.map(|answered| answered.answer.rows.into_rows()) {
+                Ok(Rows::Executed(Ok(there))) => (found.instances, found.datacenter) = (there.instances, Some(datacenter.to_owned())),
+                other => {
+                    tracing::debug!(datacenter, error = ?other.err(), "Failed querying for service in datacenter");
+                    found.silent += 1;
+                }
+            }
+            if !found.instances.is_empty() {
+                break;
+            }
+        }
+        found
+            .instances
+            .change(|rows| rows.truncate(usize::try_from(execution.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)));
+        Ok(found)
+    }
+}

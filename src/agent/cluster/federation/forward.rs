@@ -1,0 +1,184 @@
+//! A request that names another datacenter. A client agent gives it to one of its servers, and that one sends it on.
+
+use super::links::{Delivery, RemoteCall};
+use crate::agent::cluster::requests::{AttemptEnd, Repeat, Router};
+use crate::agent::support::leader_wait::LeaderWait;
+use crate::agent::support::meters::AgentCount;
+use crate::agent::wire::{
+    self, AgentRequest, AgentResponse, Answered, FederationRequest, FederationResponse, Operation, RaftPeers, Refusal, Relay,
+};
+use crate::config::AgentTokenKind;
+use crate::logic::federation::KnownDatacenter;
+use crate::logic::query::{Query, ReadOptions};
+use crate::model::{FormatLevel, Index, Requester};
+use crate::runtime::Runtime;
+use crate::state::{Command, Reply};
+use futures_util::future::BoxFuture;
+use std::time::Duration;
+
+/// What a server of another datacenter gets on top of the time for which it holds a request. A client agent waits a
+/// little longer, so that it hears why its server gave up.
+const SLACK: Duration = Duration::from_millis(1_500);
+/// For what takes minutes in a large datacenter. A server that dies meanwhile is noticed by its silence.
+const LONG_WORK: Duration = Duration::from_secs(600);
+
+impl<R: Runtime> Router<R> {
+    /// The datacenter that a request names, unless it is this one.
+    pub(crate) fn other_datacenter<'a>(&self, dc: Option<&'a str>) -> Option<&'a str> {
+        dc.filter(|dc| *dc != self.config().datacenter.as_str())
+    }
+
+    /// Has a server of `datacenter` answer `request`. Only a client agent may name its own.
+    pub(crate) fn ask_datacenter<'a>(
+        &'a self,
+        datacenter: &'a str,
+        requester: &'a Requester,
+        request: AgentRequest,
+    ) -> BoxFuture<'a, Result<AgentResponse, Refusal>> {
+        Box::pin(async move {
+            self.meters().count(AgentCount::CallToDatacenter);
+            let (delivery, patience) = self.delivery_of(&request);
+            if self.raft().is_none() {
+                return self.ask_through_server(datacenter, requester, &request, delivery, patience + SLACK).await;
+            }
+            let (requester, request) = (self.abroad(requester), &|_| request.clone());
+            let (server, response) =
+                self.links().call(&RemoteCall { datacenter, requester, request, delivery, until: R::now() + patience }).await?;
+            if let AgentResponse::Snapshot(offer) = &response {
+                self.links().note_archive(offer.id, server);
+            }
+            Ok(response)
+        })
+    }
+
+    async fn ask_through_server(
+        &self,
+        datacenter: &str,
+        requester: &Requester,
+        request: &AgentRequest,
+        delivery: Delivery,
+        patience: Duration,
+    ) -> Result<AgentResponse, Refusal> {
+        let repeat = if delivery == Delivery::Once { Repeat::OnlyIfNotSent } else { Repeat::Always };
+        let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
+        loop {
+            let server = self.directory().to_ask().ok_or(Refusal::NoServers)?;
+            if server.format < FormatLevel::FEDERATION {
+                return Err(Refusal::NoPath);
+            }
+            let call = (wire::AGENT_FOR_DATACENTER, wire::encode_for_datacenter(datacenter, requester, request));
+            match self.ask_encoded(server.addr, call, repeat, patience).await {
+                AttemptEnd::Done(done) => return done,
+                AttemptEnd::Again => self.hold(&mut hold, None).await?,
+            }
+        }
+    }
+
+    fn delivery_of(&self, request: &AgentRequest) -> (Delivery, Duration) {
+        use FederationRequest::{AclChanges, AskEverybody, Datacenters, FailOver, Keyring};
+        let usual = self.config().rpc_hold_timeout + SLACK;
+        match request {
+            AgentRequest::Peers | AgentRequest::Renew { .. } | AgentRequest::Federation(Datacenters) => (Delivery::Hedged, usual),
+            AgentRequest::Operate { operation: Operation::RemoveServer(_) | Operation::TransferLeader(_), .. } => {
+                (Delivery::Once, usual * 2)
+            }
+            AgentRequest::Operate { .. } => (Delivery::Hedged, usual),
+            AgentRequest::SaveSnapshot { .. } | AgentRequest::Federation(FailOver { .. } | AclChanges(_)) => (Delivery::InTurn, LONG_WORK),
+            AgentRequest::SnapshotPart { id, .. } => {
+                (self.links().server_of_archive(*id).map_or(Delivery::InTurn, Delivery::Pinned), usual)
+            }
+            AgentRequest::Federation(AskEverybody(_) | Keyring { .. }) => (Delivery::Once, LONG_WORK),
+            _ => (Delivery::Once, usual),
+        }
+    }
+
+    /// Who `requester` is in another datacenter: secrets that count only here do not leave.
+    fn abroad<'a>(&self, requester: &'a Requester) -> &'a Requester {
+        let (Requester::Token(secret), Some(raft)) = (requester, self.raft()) else { return &Requester::Anonymous };
+        let is_local = raft.view().state.acl().token_of(secret).is_some_and(|token| token.spec.local);
+        let is_recovery = self.access().settings().tokens.get(&AgentTokenKind::Recovery) == Some(secret);
+        if is_local || is_recovery { &Requester::Anonymous } else { requester }
+    }
+
+    /// A server's read in another datacenter.
+    pub(crate) async fn read_elsewhere(&self, datacenter: &str, query: &Query, options: &ReadOptions) -> Result<Answered, Refusal> {
+        self.meters().count(AgentCount::CallToDatacenter);
+        let (config, requester) = (self.config(), self.abroad(&options.requester));
+        let (wait_ends, mut min_index) = (R::now() + self.plain_wait(options), options.min_index);
+        loop {
+            let request = &move |format| {
+                // A wait that moves to another server does not begin anew.
+                let wait = Some(wait_ends.since(R::now()).max(Duration::from_millis(1)));
+                let (query, options) = (query.clone(), ReadOptions { mode: options.mode, min_index, wait, ..ReadOptions::default() });
+                match min_index > 0 && format >= FormatLevel::SHARED_ANSWERS {
+                    true => AgentRequest::ReadOrOffer { query, options, relay: Relay::Client },
+                    false => AgentRequest::Read { query, options, relay: Relay::Client },
+                }
+            };
+            let (delivery, wait) =
+                if min_index == 0 { (Delivery::Hedged, Duration::ZERO) } else { (Delivery::InTurn, self.longest_wait(options)) };
+            let call = RemoteCall { datacenter, requester, request, delivery, until: R::now() + config.rpc_hold_timeout + SLACK + wait };
+            let (server, offer) = match self.links().call(&call).await? {
+                (server, AgentResponse::Offered(offer)) if min_index > 0 => (server, offer),
+                (_, response) => return response.into_answered(),
+            };
+            let number = offer.number;
+            let fetch = RemoteCall { request: &move |_| AgentRequest::OfferedRows(number), delivery: Delivery::Pinned(server), ..call };
+            if let Some(whole) = Box::pin(self.fetch_offer(offer, async { Some(self.links().call(&fetch).await.ok()?.1) })).await {
+                return Ok(whole);
+            }
+            min_index = 0;
+        }
+    }
+
+    /// A write in the datacenter that `dc` names.
+    pub(crate) async fn write_in(&self, dc: Option<&str>, requester: &Requester, command: Command) -> Result<(Index, Reply), Refusal> {
+        match self.other_datacenter(dc) {
+            Some(datacenter) => self.write_elsewhere(datacenter, requester, command).await,
+            None => self.write(requester, command, None).await,
+        }
+    }
+
+    pub(super) async fn write_elsewhere(
+        &self,
+        datacenter: &str,
+        requester: &Requester,
+        command: Command,
+    ) -> Result<(Index, Reply), Refusal> {
+        match self.ask_datacenter(datacenter, requester, AgentRequest::Write { command, relay: Relay::Client }).await? {
+            AgentResponse::Written { index, reply } => Ok((index, reply)),
+            other => Err(other.unexpected()),
+        }
+    }
+
+    /// An operator's request to the leader of the datacenter that `dc` names.
+    pub(crate) async fn operate_in(&self, dc: Option<&str>, requester: &Requester, operation: Operation) -> Result<AgentResponse, Refusal> {
+        match self.other_datacenter(dc) {
+            Some(datacenter) => self.ask_datacenter(datacenter, requester, AgentRequest::Operate { operation, relay: Relay::Client }).await,
+            None => self.operate(requester, operation, None).await,
+        }
+    }
+
+    /// The servers of the datacenter that `dc` names, as any of them knows them.
+    pub(crate) async fn peers_in(&self, dc: Option<&str>) -> Result<RaftPeers, Refusal> {
+        let Some(datacenter) = self.other_datacenter(dc) else { return self.peers_anywhere().await };
+        match self.ask_datacenter(datacenter, &Requester::Anonymous, AgentRequest::Peers).await? {
+            AgentResponse::Peers(peers) => Ok(peers),
+            other => Err(other.unexpected()),
+        }
+    }
+
+    /// The other datacenters, the nearest first.
+    pub(crate) async fn other_datacenters(&self) -> Result<Vec<KnownDatacenter>, Refusal> {
+        if self.raft().is_some() {
+            return Ok(self.links().routes().nearest_first());
+        }
+        match self.ask_datacenter(self.config().datacenter.as_str(), &Requester::Anonymous, FederationRequest::Datacenters.into()).await {
+            Ok(AgentResponse::Federation(FederationResponse::Datacenters(known))) => Ok(known),
+            Ok(other) => Err(other.unexpected()),
+            // An older server knows of none.
+            Err(Refusal::NoPath) => Ok(Vec::new()),
+            Err(refusal) => Err(refusal),
+        }
+    }
+}

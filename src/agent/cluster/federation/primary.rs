@@ -1,0 +1,126 @@
+//! Which datacenter is the primary, and what a secondary leaves to it.
+
+use crate::acl::{Grant, Rights};
+use crate::agent::cluster::requests::Router;
+use crate::agent::support::start_error::StartError;
+use crate::agent::wire::Refusal;
+use crate::config::Config;
+use crate::logic::query::{AclQuery, Query, ReadOptions, Rows};
+use crate::model::simulation::is_planted;
+use crate::model::{Datacenter, Index, Requester, Secret, decode_text, quote};
+use crate::raft::{Raft, View};
+use crate::runtime::{Disk, Runtime, replace_file, timeout};
+use crate::state::acl::{AclCommand, AclRow, AclRowId};
+use crate::state::{Command, Reply};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// In the data directory of a server: the primary that it was started with.
+const FILE: &str = "primary-datacenter";
+/// How long a write through a secondary waits to be readable there.
+const COPY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The refusal of another primary. Taking it over would replace every policy, role and global token.
+pub(crate) fn primary_changed(old: &str, new: &Config) -> String {
+    format!(
+        "primary_datacenter is \"{}\", but this datacenter's ACLs belong to {old}. Set it back, or change it on purpose: 1. `muster \
+         snapshot save`; 2. stop all servers, delete the file {FILE} in their data directories and start them with the new value; 3. \
+         `muster snapshot restore`. The new primary's policies, roles and global tokens then replace those here (docs/federation.md)",
+        new.primary_datacenter()
+    )
+}
+
+/// Refuses to start a server with another primary than before.
+pub(crate) async fn check_primary<D: Disk>(config: &Config, disk: &D) -> Result<(), StartError> {
+    let (primary, unusable) = (config.primary_datacenter().as_str(), |error| StartError::Primary(format!("{FILE}: {error}")));
+    match disk.read(FILE).map(|bytes| decode_text(bytes).unwrap_or_default()) {
+        Ok(before) if before.trim() == primary => Ok(()),
+        Ok(before) => Err(StartError::Primary(primary_changed(&quote(before.trim()), config))),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(unusable(error)),
+        Err(_) if !config.server || !config.acl.enabled && config.federation.primary.is_none() => Ok(()),
+        Err(_) => {
+            // A full disk must not keep a server from starting. The next start tries again.
+            let _ = replace_file(disk, FILE, format!("{primary}\n").as_bytes())
+                .await
+                .inspect_err(|error| tracing::warn!(FILE, %error, "not written"));
+            Ok(())
+        }
+    }
+}
+
+impl<R: Runtime> Router<R> {
+    /// Carries out a leader's ACL write if it is not this datacenter's to make. `view` is proven.
+    pub(crate) async fn write_in_primary(
+        &self,
+        raft: &Raft<R>,
+        view: &View,
+        requester: &Requester,
+        command: &AclCommand,
+    ) -> Option<Result<(Index, Reply), Refusal>> {
+        let acl = view.state.acl();
+        let is_local = |accessor| acl.token(accessor).is_some_and(|token| token.spec.local);
+        let deleted = match *command {
+            AclCommand::CreateToken { ref spec, .. } | AclCommand::UpdateToken { ref spec, .. }
+                if spec.local && !is_planted("local-token-in-primary") =>
+            {
+                return None;
+            }
+            AclCommand::UpdateToken { accessor, .. }
+            | AclCommand::CloneToken { original: accessor, .. }
+            | AclCommand::DeleteToken(accessor)
+                if is_local(accessor) =>
+            {
+                return None;
+            }
+            AclCommand::DeleteToken(id) => Some(AclRowId::Token(id)),
+            AclCommand::DeletePolicy(id) => Some(AclRowId::Policy(id)),
+            AclCommand::DeleteRole(id) => Some(AclRowId::Role(id)),
+            _ => None,
+        };
+        let refused = |why| Some(Err(Refusal::Refused(why)));
+        let Some(primary) = self.config().federation.primary.as_ref().filter(|_| !is_planted("global-write-in-secondary")) else {
+            let was_secondary = acl.replicated().is_some() && self.config().federation.primary.is_none();
+            return if was_secondary { refused(primary_changed("another one", self.config())) } else { None };
+        };
+        if matches!(command, AclCommand::Bootstrap { .. }) {
+            return refused(format!("ACL support disabled for bootstrap in a secondary datacenter: run it in {primary}"));
+        }
+        // Two datacenters that name each other would pass the write back and forth.
+        if self.links().routes().is_secondary(primary.as_str()) {
+            return refused(not_primary(primary));
+        }
+        let written = self.write_elsewhere(primary.as_str(), requester, Command::Acl(command.clone())).await;
+        if let Ok((index, Reply::Acl(_) | Reply::Done)) = &written {
+            let is_here = |view: &View| {
+                let acl = view.state.acl();
+                acl.replicated().is_none_or(|(position, _)| position.index >= *index)
+                    || deleted.is_some_and(|id| acl.global_row(id).is_none())
+            };
+            let _ = timeout::<R, _>(COPY_TIMEOUT, raft.view_when(is_here)).await;
+        }
+        // The primary's index means nothing to the agents here.
+        Some(written.map(|(_, reply)| (raft.view().state.last_change(), reply)))
+    }
+
+    /// What the primary says of a token while this secondary has copied none. So an operator can set the replication
+    /// token with a management token.
+    pub(crate) async fn rights_from_primary(&self, raft: &Raft<R>, secret: &Secret) -> Option<Rights> {
+        let primary = self.config().federation.primary.as_ref().filter(|_| raft.view().state.acl().replicated().is_none())?;
+        let options = ReadOptions { requester: Requester::Token(secret.clone()), ..ReadOptions::default() };
+        let [token, grant] =
+            [AclQuery::TokenOf(secret.clone()), AclQuery::GrantOf(secret.clone(), self.config().datacenter.clone())].map(Query::Acl);
+        let token = self.read_elsewhere(primary.as_str(), &token, &options).await.ok()?.answer.rows;
+        let grant = self.read_elsewhere(primary.as_str(), &grant, &options).await.ok()?.answer.rows;
+        match (&*token, &*grant) {
+            (Rows::Acl(rows), Rows::Grant(Ok(grant))) if matches!(&rows[..], [AclRow::Token(token)] if !token.spec.local) => {
+                Some(Rights::of(Arc::new(Grant { changed: 0, ..Grant::clone(grant) }), self.access().settings().default_policy))
+            }
+            _ => None,
+        }
+    }
+}
+
+pub(super) fn not_primary(datacenter: &Datacenter) -> String {
+    format!("datacenter {datacenter} is itself a secondary: give all datacenters the same primary_datacenter")
+}

@@ -1,0 +1,42 @@
+//! Which formats the servers read, as this agent knows it: what is newer is not sent.
+
+use crate::agent::cluster::requests::Router;
+use crate::agent::wire::{self, AgentRequest, Refusal};
+use crate::model::{FormatLevel, Requester};
+use crate::rpc::Method;
+use crate::runtime::Runtime;
+use bytes::Bytes;
+use std::net::SocketAddr;
+
+impl<R: Runtime> Router<R> {
+    /// The format level that every server of this datacenter reads: by the replicated state, which a client agent does
+    /// not have, so that it goes by the servers' gossip tags.
+    pub(crate) fn format_in_force(&self) -> FormatLevel {
+        self.raft().map_or_else(|| self.directory().format(), |raft| raft.view().state.format())
+    }
+
+    /// The call that takes `request` to the server at `to`. A release without ACLs gets no token: it would ignore one.
+    pub(crate) fn call_for(&self, to: SocketAddr, requester: &Requester, request: &AgentRequest) -> Result<(Method, Bytes), Refusal> {
+        self.is_read_by_servers(request)?;
+        let reads_tokens = || self.directory().format_at(to).unwrap_or_else(|| self.format_in_force()) >= FormatLevel::ACL;
+        Ok(match *requester != Requester::Anonymous && reads_tokens() {
+            true => (wire::AGENT_WITH_TOKEN, wire::encode_with_token(requester, request)),
+            false => (wire::AGENT, wire::encode_request(request)),
+        })
+    }
+
+    /// Refuses to send what an older server would not understand.
+    fn is_read_by_servers(&self, request: &AgentRequest) -> Result<(), Refusal> {
+        let needed = request.needs();
+        if needed == FormatLevel::FIRST {
+            return Ok(());
+        }
+        // A server that has just started may not have applied the level yet, though all have announced it.
+        let in_force = self.format_in_force().max(self.directory().format());
+        if needed <= in_force {
+            return Ok(());
+        }
+        let why = format!("this takes format level {needed}, and not every server reads more than {in_force}: upgrade all servers first");
+        Err(Refusal::Refused(why))
+    }
+}

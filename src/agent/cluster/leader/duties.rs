@@ -1,0 +1,368 @@
+//! What a server owes the others while it leads: the catalog's view of the members, the servers of Raft's
+//! configuration, the sweeping of tombstones.
+
+use super::formats::FormatDuty;
+use super::term::{LeaderTerm, LeaderTerms};
+use super::{LeaderDuties, LeaderState};
+use crate::agent::cluster::coordinates::GATHER;
+use crate::agent::gossip::{EventReader, PoolNotice};
+use crate::api::metrics::Metric;
+use crate::api::operator::{AutopilotState, ServersHealth};
+use crate::gossip::{Member, MemberEvent};
+use crate::logic::autopilot::{
+    Autopilot, AutopilotReport, ClusterSnapshot, ConfigurationStep, FailedVotes, LOOK_INTERVAL, PooledServer, RaftMember,
+};
+use crate::logic::reconcile::{DeathDoubt, LeaderNode, PoolView, Reconciler};
+use crate::model::simulation::is_planted;
+use crate::model::{FormatLevel, Instant, NodeName, Timestamp, VoterSets};
+use crate::raft::{ChangeError, Server};
+use crate::runtime::Runtime;
+use crate::state::autopilot::AutopilotSettings;
+use crate::state::{Command, Condition, KvCommand, RestoreCommand, State};
+use futures_util::{FutureExt, StreamExt, stream};
+use std::collections::BTreeMap;
+use std::sync::MutexGuard;
+use std::time::Duration;
+
+/// Steps of one look at the servers. More wait for the next look.
+const STEPS: usize = 64;
+/// Slices of deleted keys that are cleared after one look, one by one so that the clients' writes come in between.
+const SLICES: usize = 64;
+/// Proposals of the leader's own under way at once: they share fsyncs and rounds, and leave the clients their room.
+/// Also the members whose news is acted on together. More wait their turn.
+const TOGETHER: usize = 64;
+/// Pause before what failed is tried again.
+const AGAIN: Duration = Duration::from_secs(1);
+
+/// What the leader keeps of its looks at the servers, for operators who ask.
+#[derive(Debug, Default)]
+pub(super) struct AutopilotMonitor {
+    autopilot: Autopilot,
+    /// What the last look saw, and when.
+    seen: Option<(Instant, ClusterSnapshot)>,
+    pub(super) formats: FormatDuty,
+}
+
+/// What a leader does in one term to keep the catalog and the servers in order.
+pub(super) struct TermDuties<'a, R: Runtime> {
+    pub(super) leader: &'a LeaderDuties<R>,
+    reconciler: Reconciler,
+}
+
+impl<R: Runtime> LeaderDuties<R> {
+    /// Keeps the catalog and the servers in order whenever this server leads.
+    pub async fn keep_cluster_in_order(&self) {
+        let mut terms = LeaderTerms::of(&self.raft);
+        while let Some(mut term) = terms.next().await {
+            tracing::info!(term = term.number, "cluster leadership acquired");
+            let mut duties = TermDuties { leader: self, reconciler: self.reconciler() };
+            let began = R::now();
+            if term.is_proven().await {
+                self.state.meters.barrier.since::<R>(began);
+                duties.serve(&mut term).await;
+            }
+            *self.state.autopilot.lock().expect("no panic while held") = AutopilotMonitor::default();
+            tracing::info!(term = term.number, "cluster leadership lost");
+        }
+    }
+
+    fn reconciler(&self) -> Reconciler {
+        let config = &self.config;
+        let own = LeaderNode { id: self.node_id, name: config.node_name.clone(), datacenter: config.datacenter.clone() };
+        let death_doubt = match (is_planted("hasty-deaths"), is_planted("no-deaths")) {
+            (_, true) => DeathDoubt::Endless,
+            (true, false) => DeathDoubt::Dropped,
+            (false, false) => DeathDoubt::Kept,
+        };
+        Reconciler::new(own, R::now(), death_doubt)
+    }
+
+    fn autopilot(&self) -> Autopilot {
+        Autopilot::new(if is_planted("votes-of-the-replaced") { FailedVotes::Stay } else { FailedVotes::GoAtOnce })
+    }
+}
+
+impl LeaderState {
+    /// Autopilot's judgement as of the last look.
+    fn autopilot_report(&self) -> Option<AutopilotReport> {
+        let monitor = self.autopilot.lock().expect("no panic while held");
+        let (at, snapshot) = monitor.seen.as_ref()?;
+        Some(monitor.autopilot.report(*at, snapshot))
+    }
+
+    /// How long the duties took, and autopilot's judgement while this server leads.
+    pub fn metrics(&self, now: Instant) -> Vec<Metric> {
+        let mut metrics = vec![
+            self.meters.barrier.metric("leader.barrier", now),
+            self.meters.reconcile.metric("leader.reconcile", now),
+            self.meters.reconcile_members.metric("leader.reconcileMember", now),
+            self.meters.last_contact.metric("raft.leader.lastContact", now),
+        ];
+        if let Some(health) = self.autopilot_report().map(|report| report.to_health(Timestamp::default())) {
+            metrics.push(Metric::gauge("autopilot.healthy", f64::from(health.healthy)));
+            metrics.push(Metric::gauge("autopilot.failure_tolerance", f64::from(health.failure_tolerance)));
+        }
+        metrics
+    }
+
+    /// `/v1/operator/autopilot/health`; nothing is healthy before the first look.
+    pub fn servers_health<R: Runtime>(&self) -> ServersHealth {
+        let unknown = ServersHealth { healthy: false, failure_tolerance: 0, servers: Vec::new() };
+        self.autopilot_report().map_or(unknown, |report| report.to_health(R::wall()))
+    }
+
+    /// `/v1/operator/autopilot/state`, likewise.
+    pub fn autopilot_state<R: Runtime>(&self) -> Option<AutopilotState> {
+        self.autopilot_report().map(|report| report.to_state(R::wall()))
+    }
+}
+
+impl<R: Runtime> TermDuties<'_, R> {
+    /// Serves until the term is over.
+    async fn serve(&mut self, term: &mut LeaderTerm<'_, R>) {
+        let mut events = self.leader.lan.events();
+        let autopilot = self.leader.autopilot();
+        *self.monitor() = AutopilotMonitor { autopilot, ..AutopilotMonitor::default() };
+        let (mut next_look, mut next_pass, mut next_gathering) = (R::now(), R::now(), R::now() + GATHER);
+        self.keep_settings().await;
+        let mut restored_at = self.leader.raft.view().state.restored_at();
+        loop {
+            let restored_before = std::mem::replace(&mut restored_at, self.leader.raft.view().state.restored_at());
+            if R::now() >= next_pass || restored_at != restored_before {
+                next_pass = match self.pass().await {
+                    ProposalProgress::All => self.reconciler.next_pass(R::now()),
+                    ProposalProgress::Partly => R::now() + AGAIN,
+                };
+            }
+            if R::now() >= next_look {
+                self.measure_contact();
+                self.look().await;
+                self.raise_format().await;
+                self.name_cluster().await;
+                self.sweep().await;
+                next_look = R::now() + LOOK_INTERVAL;
+            }
+            if R::now() >= next_gathering {
+                // What was not written is said again.
+                let _ = self.propose_all(self.leader.state.coordinates.batches()).await;
+                next_gathering = R::now() + GATHER;
+            }
+            tokio::select! {
+                biased;
+                () = term.news() => if term.is_over() { return },
+                news = hear(&mut events) => match news {
+                    Some(PoolNews::Of(members)) => {
+                        next_look = R::now();
+                        let again = match self.act_on(&members).await {
+                            ProposalProgress::All => self.reconciler.next_pass(R::now()),
+                            ProposalProgress::Partly => R::now() + AGAIN,
+                        };
+                        next_pass = next_pass.min(again);
+                    }
+                    Some(PoolNews::Missed) => (next_pass, next_look) = (R::now(), R::now()),
+                    None => return,
+                },
+                () = R::sleep_until(next_look.min(next_pass).min(next_gathering)) => {}
+            }
+        }
+    }
+
+    pub(super) fn monitor(&self) -> MutexGuard<'_, AutopilotMonitor> {
+        self.leader.state.autopilot.lock().expect("no panic while held")
+    }
+
+    fn measure_contact(&self) {
+        for age in self.leader.raft.peers().values().filter_map(|peer| peer.last_contact) {
+            self.leader.state.meters.last_contact.record(age, R::now());
+        }
+    }
+
+    /// Writes the configured autopilot settings down, once in the cluster's life: afterwards the replicated ones win.
+    async fn keep_settings(&self) {
+        if self.leader.raft.view().state.autopilot().row().is_none() {
+            let settings = self.configured();
+            // Should it fail, the configured settings go on counting, and the next leader tries.
+            let _ = self.propose_all([Command::Autopilot { settings, condition: Condition::Absent }]).await;
+        }
+    }
+
+    /// Gives the cluster the ID by which the WAN pool tells it from others.
+    async fn name_cluster(&self) {
+        let lacks_id = |state: &State| state.cluster().is_none() && state.format() >= FormatLevel::FEDERATION;
+        if lacks_id(&self.leader.raft.view().state) {
+            let _ = self.propose_all([Command::NameCluster(R::random())]).await;
+        }
+    }
+
+    fn configured(&self) -> AutopilotSettings {
+        let tuning = &self.leader.config.autopilot;
+        AutopilotSettings {
+            cleanup_dead_servers: tuning.cleanup_dead_servers,
+            last_contact_threshold: tuning.last_contact_threshold,
+            max_trailing_logs: tuning.max_trailing_logs,
+            min_quorum: tuning.min_quorum,
+            server_stabilization_time: tuning.server_stabilization_time,
+            ..AutopilotSettings::default()
+        }
+    }
+
+    /// Compares all members with all nodes.
+    async fn pass(&mut self) -> ProposalProgress {
+        let (members, began) = (self.leader.lan.members(), R::now());
+        let pool_view = self.pool_view(&members);
+        let commands = self.reconciler.pass(R::now(), &members, pool_view, &self.leader.raft.view().state);
+        let progress = self.propose_all(commands).await;
+        self.leader.state.meters.reconcile.since::<R>(began);
+        progress
+    }
+
+    /// Brings the rows of these members up to date.
+    async fn act_on(&mut self, members: &BTreeMap<NodeName, MemberEvent>) -> ProposalProgress {
+        let (pool, began) = (self.leader.lan.members(), R::now());
+        let pool_view = self.pool_view(&pool);
+        let commands = self.reconciler.events(R::now(), members.values(), (&pool, pool_view), &self.leader.raft.view().state);
+        let progress = self.propose_all(commands).await;
+        self.leader.state.meters.reconcile_members.since::<R>(began);
+        progress
+    }
+
+    fn pool_view(&self, members: &[Member]) -> PoolView {
+        PoolView::of_pool(members, &self.leader.raft.configuration().voter_sets)
+    }
+
+    /// Takes the steps that autopilot asks for, one after the other.
+    async fn look(&self) {
+        for _ in 0..STEPS {
+            let view = self.leader.raft.view();
+            let settings = view.state.autopilot().row().map_or_else(|| self.configured(), |row| row.settings.clone());
+            let snapshot = self.snapshot();
+            let step = {
+                let mut monitor = self.monitor();
+                let now = R::now();
+                let step = monitor.autopilot.look(now, &snapshot, &settings);
+                monitor.seen = Some((now, snapshot));
+                step
+            };
+            let Some(step) = step else { return };
+            tracing::info!(?step, "autopilot");
+            match self.take(&step).await {
+                Ok(()) => {}
+                // An operator's, as a rule. The next look is soon enough.
+                Err(e @ ChangeError::InProgress { .. }) => {
+                    return tracing::debug!(?step, error = %e, "autopilot: another change is under way");
+                }
+                Err(e) => return tracing::warn!(?step, error = %e, "autopilot: the step was not taken"),
+            }
+        }
+    }
+
+    async fn take(&self, step: &ConfigurationStep) -> Result<(), ChangeError> {
+        let done = match step {
+            ConfigurationStep::Finish => self.leader.raft.finish_change().await,
+            ConfigurationStep::Add { id, name, addr } | ConfigurationStep::Correct { id, name, addr } => {
+                self.leader.raft.add_server(*id, Server { name: name.clone(), addr: *addr }).await
+            }
+            ConfigurationStep::Promote { id } => self.leader.raft.promote(*id).await,
+            ConfigurationStep::Replace { gone, id } => self.leader.raft.replace_voter(*gone, *id).await,
+            ConfigurationStep::Demote { id } => self.leader.raft.demote(*id).await,
+            ConfigurationStep::Remove { id, .. } => self.leader.raft.remove_server(*id).await,
+        };
+        done.map(drop)
+    }
+
+    pub(super) fn snapshot(&self) -> ClusterSnapshot {
+        let stats = self.leader.raft.stats();
+        let datacenter = &self.leader.config.datacenter;
+        let pooled = self.leader.lan.members().iter().filter_map(|member| PooledServer::of(member, datacenter)).collect();
+        let raft_members = stats.configuration.servers.iter().map(|(id, configured)| {
+            let ours = *id == self.leader.node_id;
+            let progress = stats.peers.get(id);
+            RaftMember {
+                id: *id,
+                name: configured.server.name.clone(),
+                addr: configured.server.addr,
+                suffrage: configured.suffrage,
+                contact: if ours { Some(Duration::ZERO) } else { progress.and_then(|peer| peer.last_contact) },
+                matched: if ours { Some(stats.last_log_index) } else { progress.and_then(|peer| peer.matched) },
+            }
+        });
+        let voter_sets = match is_planted("half-made-change") {
+            false => stats.configuration.voter_sets.clone(),
+            true => VoterSets::uniform(stats.configuration.voter_sets.everyone()),
+        };
+        let snapshot = ClusterSnapshot::join(
+            self.leader.node_id,
+            (stats.last_log_index, stats.last_log_term),
+            pooled,
+            raft_members.collect(),
+            voter_sets,
+        );
+        ClusterSnapshot { format: self.format(), ..snapshot }
+    }
+
+    /// Forgets deletions that nobody needs to hear of any more, and a restore that nobody goes on with.
+    async fn sweep(&self) {
+        for _ in 0..SLICES {
+            let is_due = self.leader.raft.view().state.reaping_is_due(R::wall());
+            // Should it fail, it is still due at the next look.
+            if !is_due || self.propose_all([Command::Kv(KvCommand::ReapTombstones)]).await == ProposalProgress::Partly {
+                break;
+            }
+        }
+        if let Some(restore) = self.leader.raft.view().state.abandoned_restore(R::wall()) {
+            let _ = self.propose_all([Command::Restore(RestoreCommand::Forget { restore })]).await;
+        }
+    }
+
+    /// Proposes in order, [`TOGETHER`] at a time.
+    async fn propose_all(&self, commands: impl IntoIterator<Item = Command>) -> ProposalProgress {
+        let mut outcomes = stream::iter(commands).map(|command| self.leader.raft.propose(command)).buffered(TOGETHER);
+        let mut proposed = ProposalProgress::All;
+        while let Some(outcome) = outcomes.next().await {
+            match outcome {
+                // It would be refused again: the next pass is soon enough.
+                Ok((index, reply)) => {
+                    let _ = reply.settled().inspect_err(|why| tracing::warn!(index, %why, "the state refused a leader's duty"));
+                }
+                Err(e) => {
+                    tracing::debug!(error = %e, "a leader's duty has to wait");
+                    proposed = ProposalProgress::Partly;
+                }
+            }
+        }
+        proposed
+    }
+}
+
+/// How far the leader's commands came.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ProposalProgress {
+    /// All were decided.
+    All,
+    /// Some were not taken.
+    Partly,
+}
+
+/// What gossip has to say.
+#[derive(Debug, PartialEq)]
+enum PoolNews {
+    /// The newest event of each of these members. An older one must not be acted on beside it: both would be judged by
+    /// a state that neither has changed yet.
+    Of(BTreeMap<NodeName, MemberEvent>),
+    /// Some of it was lost: everything is to be compared.
+    Missed,
+}
+
+/// All news that is there, as soon as there is any; a pool that has stopped says no more. Cancel-safe.
+async fn hear(events: &mut EventReader) -> Option<PoolNews> {
+    let mut members = BTreeMap::new();
+    let mut notice = Some(events.next().await?);
+    while let Some(current) = notice {
+        match current {
+            PoolNotice::Reconcile => return Some(PoolNews::Missed),
+            PoolNotice::Event(event) => drop(members.insert(event.member.name().clone(), event)),
+        }
+        notice = if members.len() < TOGETHER { events.next().now_or_never().flatten() } else { None };
+    }
+    Some(PoolNews::Of(members))
+}

@@ -1,0 +1,79 @@
+//! The terms in which this server leads. Each duty of a leader is a loop over them:
+//!
+//! ```text
+//! while let Some(mut term) = terms.next().await {   // this server was elected
+//!     if term.is_proven().await {                   // it has all that earlier leaders committed
+//!         ...                                       // the duty, until term.is_over()
+//!     }
+//!     ...                                           // what was only in memory is forgotten
+//! }
+//! ```
+
+use crate::raft::{Consistency, Leadership, Raft};
+use crate::runtime::{Runtime, timeout, watch};
+use std::time::Duration;
+
+/// Pause before a leader that could not prove itself tries again.
+const AGAIN: Duration = Duration::from_millis(100);
+
+/// The terms of one server, one after the other.
+pub(crate) struct LeaderTerms<R: Runtime> {
+    raft: Raft<R>,
+    leadership: watch::Receiver<Leadership>,
+    /// There is no news of leaders any more.
+    raft_stopped: bool,
+}
+
+/// One of them.
+pub(crate) struct LeaderTerm<'a, R: Runtime> {
+    pub number: u64,
+    terms: &'a mut LeaderTerms<R>,
+}
+
+impl<R: Runtime> LeaderTerms<R> {
+    pub fn of(raft: &Raft<R>) -> LeaderTerms<R> {
+        LeaderTerms { raft: raft.clone(), leadership: raft.watch_leadership(), raft_stopped: false }
+    }
+
+    /// Completes when this server leads; `None` when it never will again.
+    pub async fn next(&mut self) -> Option<LeaderTerm<'_, R>> {
+        while !self.raft_stopped {
+            let current = *self.leadership.borrow_and_update();
+            if current.is_us() {
+                return Some(LeaderTerm { number: current.term, terms: self });
+            }
+            self.news().await;
+        }
+        None
+    }
+
+    async fn news(&mut self) {
+        self.raft_stopped = self.leadership.changed().await.is_err();
+    }
+}
+
+impl<R: Runtime> LeaderTerm<'_, R> {
+    /// Completes when this server has a view that holds everything earlier leaders committed, or else when the term is
+    /// over. Says which.
+    pub async fn is_proven(&mut self) -> bool {
+        while self.terms.raft.read_view(Consistency::Default).await.is_err() {
+            // A quorum may be found without any news of a leader.
+            let _ = timeout::<R, _>(AGAIN, self.news()).await;
+            if self.is_over() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Whether another server leads, or another term has begun.
+    pub fn is_over(&self) -> bool {
+        let current = *self.terms.leadership.borrow();
+        self.terms.raft_stopped || !current.is_us() || current.term != self.number
+    }
+
+    /// Completes when there is news of leaders: the term may be over. Cancel-safe.
+    pub async fn news(&mut self) {
+        self.terms.news().await;
+    }
+}

@@ -1,0 +1,11 @@
+//! Everything that goes through the servers: request routing, ACLs, federation, leader duties and snapshots.
+
+pub(crate) mod access;
+pub(crate) mod archives;
+pub(crate) mod bootstrap;
+pub(crate) mod coordinates;
+pub(crate) mod federation;
+pub(crate) mod formats;
+pub(crate) mod leader;
+pub(crate) mod raft_admin;
+pub(crate) mod requests;

@@ -1,0 +1,181 @@
+//! What only the leader can do for an operator.
+
+use crate::agent::cluster::requests::{AttemptEnd, Repeat, RouteTarget, Router, strange};
+use crate::agent::support::leader_wait::LeaderWait;
+use crate::agent::wire::{AgentRequest, AgentResponse, FederationResponse, Operation, RaftPeers, Refusal, Relay};
+use crate::api::operator::{PeerSelector, RaftConfiguration, RaftServer};
+use crate::model::{NodeId, Requester, Suffrage};
+use crate::raft::{ChangeError, Raft, TransferError};
+use crate::runtime::{Runtime, sleep, timeout};
+use std::time::Duration;
+
+/// How long a removal waits for the other voters to answer the leader.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
+/// Patience with a server asked for what it knows itself.
+const ASK: Duration = Duration::from_secs(2);
+/// Time between looks whether they do.
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+
+impl<R: Runtime> Router<R> {
+    /// Has the leader carry `operation` out. Each agent on its way has authorized it when it came in.
+    pub(crate) async fn operate(
+        &self,
+        requester: &Requester,
+        operation: Operation,
+        relay: Option<Relay>,
+    ) -> Result<AgentResponse, Refusal> {
+        let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
+        loop {
+            let step = match self.route_to_leader(relay)? {
+                RouteTarget::Here(raft) => self.operate_here(raft, &operation).await,
+                RouteTarget::There { addr, relay } => {
+                    let request = AgentRequest::Operate { operation: operation.clone(), relay };
+                    self.ask_as(requester, addr, &request, Repeat::OnlyIfNotSent, self.config().rpc_hold_timeout * 2).await
+                }
+                RouteTarget::Nobody => AttemptEnd::Again,
+            };
+            match step {
+                AttemptEnd::Done(Ok(
+                    other @ (AgentResponse::Answered(_)
+                    | AgentResponse::Written { .. }
+                    | AgentResponse::Renewed(_)
+                    | AgentResponse::Peers(_)
+                    | AgentResponse::Claimed(_)
+                    | AgentResponse::Snapshot(_)
+                    | AgentResponse::SnapshotPart(_)),
+                )) => {
+                    return match strange(&other) {
+                        AttemptEnd::Done(done) => done,
+                        AttemptEnd::Again => Err(Refusal::NoLeader),
+                    };
+                }
+                AttemptEnd::Done(done) => return done,
+                AttemptEnd::Again => self.hold(&mut hold, relay).await?,
+            }
+        }
+    }
+
+    async fn operate_here(&self, raft: &Raft<R>, operation: &Operation) -> AttemptEnd<AgentResponse> {
+        match operation {
+            Operation::RemoveServer(peer) => match find(raft, peer) {
+                Some(id) => remove(raft, id).await,
+                None => AttemptEnd::refused(Refusal::Refused(peer.not_found())),
+            },
+            Operation::TransferLeader(target) => transfer(raft, target.as_deref()).await,
+            Operation::Configuration => AttemptEnd::Done(Ok(AgentResponse::Configuration(self.raft_configuration_here(raft)))),
+            Operation::Locate(located) => {
+                self.leader().coordinates.take(located.clone());
+                AttemptEnd::Done(Ok(AgentResponse::Operated))
+            }
+            Operation::Replication => {
+                AttemptEnd::Done(Ok(AgentResponse::Federation(FederationResponse::Replication(self.replication_status(raft)))))
+            }
+            Operation::Health => AttemptEnd::Done(Ok(AgentResponse::Health(self.leader().servers_health::<R>()))),
+            Operation::State => match self.leader().autopilot_state::<R>() {
+                Some(state) => AttemptEnd::Done(Ok(AgentResponse::State(state))),
+                // It has not looked yet.
+                None => AttemptEnd::Again,
+            },
+        }
+    }
+
+    /// Raft's configuration as this server knows it, in the order of ids.
+    pub(crate) fn raft_configuration_here(&self, raft: &Raft<R>) -> RaftConfiguration {
+        let (configuration, leader, peers) = (raft.configuration(), self.known_leader(raft), raft.peers());
+        let last_own = raft.stats().last_log_index;
+        let servers = configuration.servers.iter().map(|(id, configured)| RaftServer {
+            id: id.to_string(),
+            node: configured.server.name.to_string(),
+            address: configured.server.addr.to_string(),
+            leader: leader.is_some_and(|leader| leader.id == *id),
+            protocol_version: "3".to_owned(),
+            voter: configured.suffrage == Suffrage::Voter,
+            last_index: if *id == raft.id() { Some(last_own) } else { peers.get(id).and_then(|peer| peer.matched) },
+        });
+        RaftConfiguration { servers: servers.collect(), index: configuration.index }
+    }
+
+    /// The Raft configuration as this server knows it.
+    pub(crate) fn peers_here(&self) -> RaftPeers {
+        let Some(raft) = self.raft() else { return RaftPeers::default() };
+        let configuration = raft.configuration();
+        let mut peers = RaftPeers { leader: self.known_leader(raft), index: configuration.index, ..RaftPeers::default() };
+        for (id, configured) in configuration.servers {
+            match configured.suffrage {
+                Suffrage::Voter => peers.voters.push((id, configured.server)),
+                Suffrage::NonVoter => peers.non_voters.push((id, configured.server)),
+            }
+        }
+        peers
+    }
+
+    /// The same as any server tells a client agent.
+    pub(crate) async fn peers_anywhere(&self) -> Result<RaftPeers, Refusal> {
+        match self.route_to_any()? {
+            RouteTarget::Here(_) => Ok(self.peers_here()),
+            RouteTarget::There { addr, .. } => match self.ask(addr, &AgentRequest::Peers, Repeat::Always, ASK).await {
+                AttemptEnd::Done(Ok(AgentResponse::Peers(peers))) => Ok(peers),
+                AttemptEnd::Done(Ok(other)) => match strange::<RaftPeers>(&other) {
+                    AttemptEnd::Done(done) => done,
+                    AttemptEnd::Again => Err(Refusal::NoServers),
+                },
+                AttemptEnd::Done(Err(refusal)) => Err(refusal),
+                AttemptEnd::Again => Err(Refusal::NoServers),
+            },
+            RouteTarget::Nobody => Ok(RaftPeers::default()),
+        }
+    }
+}
+
+/// The server an operator means.
+fn find<R: Runtime>(raft: &Raft<R>, peer: &PeerSelector) -> Option<NodeId> {
+    let configuration = raft.configuration();
+    let mut servers = configuration.servers.iter();
+    match peer {
+        PeerSelector::Id(text) => NodeId::parse(text).ok().filter(|id| configuration.servers.contains_key(id)),
+        PeerSelector::Address(text) => servers.find(|(_, known)| known.server.addr.to_string() == *text).map(|(id, _)| *id),
+    }
+}
+
+/// Removes a server unless that would stop all writes: of three servers one of which is dead, no living one can go.
+async fn remove<R: Runtime>(raft: &Raft<R>, id: NodeId) -> AttemptEnd<AgentResponse> {
+    let spared = async {
+        // A leader that is new has not heard everybody yet.
+        while !raft.can_lose(id) {
+            sleep::<R>(LOOK_AGAIN).await;
+        }
+    };
+    if timeout::<R, _>(ANSWERS_WITHIN, spared).await.is_err() {
+        let why = format!(
+            "removing server {id} would stop all writes: too few of the other voters answer the leader. Bring the dead ones back or remove them first"
+        );
+        return AttemptEnd::refused(Refusal::Refused(why));
+    }
+    settle(raft.remove_server(id).await.map(drop))
+}
+
+async fn transfer<R: Runtime>(raft: &Raft<R>, target: Option<&str>) -> AttemptEnd<AgentResponse> {
+    let target = match target.map(NodeId::parse) {
+        None => None,
+        Some(Ok(id)) => Some(id),
+        Some(Err(e)) => return AttemptEnd::refused(Refusal::Refused(e.to_string())),
+    };
+    match raft.transfer_leadership(target).await {
+        Ok(_) => AttemptEnd::Done(Ok(AgentResponse::Operated)),
+        Err(TransferError::NotLeader { .. }) => AttemptEnd::Again,
+        Err(e @ (TransferError::NoCandidate | TransferError::TimedOut { .. } | TransferError::Stopped(_))) => {
+            AttemptEnd::refused(Refusal::Refused(e.to_string()))
+        }
+    }
+}
+
+fn settle(changed: Result<(), ChangeError>) -> AttemptEnd<AgentResponse> {
+    match changed {
+        Ok(()) => AttemptEnd::Done(Ok(AgentResponse::Operated)),
+        Err(ChangeError::NotLeader { .. } | ChangeError::Unsettled | ChangeError::InProgress { .. }) => AttemptEnd::Again,
+        Err(ChangeError::Unknown) => AttemptEnd::refused(Refusal::Unknown(ChangeError::Unknown.to_string())),
+        Err(e @ (ChangeError::NoSuchServer { .. } | ChangeError::Refused(_) | ChangeError::Stopped(_))) => {
+            AttemptEnd::refused(Refusal::Refused(e.to_string()))
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Ways around a server that has no leader while another has.
+//!
+//! Such a server says so on its connections ([`ServerStatus`]). A client agent then looks for a server that knows a
+//! leader, turns to it, and takes its waiting queries along. The server itself looks too, and passes requests on
+//! through the one that it finds: a client agent may reach no other. While no server has a leader, everything stays
+//! where it is.
+
+use super::{AttemptEnd, Router};
+use crate::agent::wire::{self, AgentRequest, AgentResponse};
+use crate::raft::Raft;
+use crate::rpc::ServerStatus;
+use crate::runtime::{Runtime, sleep, timeout, watch};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// Between two searches.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the server in use is asked alone. Mostly it answers, and the others are spared a connection.
+const HEAD_START: Duration = Duration::from_millis(250);
+
+/// What the last search found.
+pub(super) struct Detours {
+    /// On a client agent: servers that are cut off while another is not.
+    abandoned: watch::Sender<BTreeSet<SocketAddr>>,
+    /// On a server that is cut off: one that is not.
+    via: watch::Sender<Option<SocketAddr>>,
+    /// A call to a server has failed.
+    pub(super) search_due: Notify,
+}
+
+impl Detours {
+    pub(super) fn new() -> Detours {
+        Detours { abandoned: watch::channel(BTreeSet::new()).0, via: watch::channel(None).0, search_due: Notify::new() }
+    }
+
+    pub(super) fn via(&self) -> Option<SocketAddr> {
+        *self.via.borrow()
+    }
+
+    /// Completes when the detour is another than `known`.
+    pub(super) async fn other_than(&self, known: Option<SocketAddr>) {
+        let _ = self.via.subscribe().wait_for(|via| *via != known).await;
+    }
+}
+
+fn publish<T: PartialEq>(watched: &watch::Sender<T>, value: T) {
+    watched.send_if_modified(|known| *known != value && std::mem::replace(known, value) != *known);
+}
+
+impl<R: Runtime> Router<R> {
+    /// Gives `attempt` up, to be made again, when `server` is left for one that has a leader.
+    pub(crate) async fn unless_abandoned<T>(&self, server: SocketAddr, attempt: impl Future<Output = AttemptEnd<T>>) -> AttemptEnd<T> {
+        let mut abandoned = self.detours.abandoned.subscribe();
+        tokio::select! {
+            biased;
+            end = attempt => end,
+            Ok(_) = abandoned.wait_for(|abandoned| abandoned.contains(&server)) => {
+                // The server in use also changes when gossip's list does.
+                self.distrust(server);
+                AttemptEnd::Again
+            }
+        }
+    }
+
+    /// On a client agent: keeps to a server that has a leader, if there is one.
+    pub(crate) async fn follow_the_leader(&self) {
+        let mut statuses = self.rpc_pool.watch_statuses();
+        loop {
+            tokio::select! {
+                biased;
+                _ = statuses.changed() => {}
+                () = self.detours.search_due.notified() => {}
+            }
+            loop {
+                let servers: Vec<SocketAddr> =
+                    self.directory.all().iter().filter(|server| server.is_alive()).map(|server| server.addr).collect();
+                let found = self.find_server_with_leader(self.directory.to_ask().map(|server| server.addr), &servers).await;
+                let cut_off: BTreeSet<_> = servers.into_iter().filter(|server| self.rpc_pool.is_cut_off(*server)).collect();
+                let in_use = self.directory.to_ask().map(|server| server.addr);
+                // One that is cut off answers at least, and may have a detour.
+                if let Some(best) = found.or(in_use.filter(|in_use| cut_off.contains(in_use))).or(cut_off.first().copied()) {
+                    self.directory.prefer(best);
+                    in_use.filter(|in_use| *in_use != best).inspect(|in_use| self.rpc_pool.abandon_dial(*in_use));
+                }
+                let is_stranded = found.is_none() && !cut_off.is_empty();
+                publish(&self.detours.abandoned, if found.is_some() { cut_off } else { BTreeSet::new() });
+                sleep::<R>(SEARCH_INTERVAL).await;
+                // A connection that ends takes its status along, and that is no news.
+                if !is_stranded && self.detours.abandoned.borrow().iter().all(|server| self.rpc_pool.is_cut_off(*server)) {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// On a server: tells callers whether it is cut off, and keeps a detour meanwhile.
+    pub(crate) async fn keep_detour(&self, raft: &Raft<R>, status: &watch::Sender<ServerStatus>) {
+        let mut cut_off = raft.watch_cut_off();
+        loop {
+            let is_cut_off = *cut_off.borrow_and_update();
+            let new = if is_cut_off { ServerStatus::CutOff } else { ServerStatus::Serving };
+            status.send_if_modified(|told| *told != ServerStatus::Closing && std::mem::replace(told, new) != new);
+            // Each detour was found after this server lost its leader, so two servers cannot be each other's.
+            publish(&self.detours.via, None);
+            tokio::select! {
+                biased;
+                _ = cut_off.changed() => {}
+                () = self.search_for_detours(raft), if is_cut_off => {}
+            }
+        }
+    }
+
+    async fn search_for_detours(&self, raft: &Raft<R>) {
+        loop {
+            let configuration = raft.configuration();
+            let others = configuration.servers.keys().filter(|id| **id != raft.id()).filter_map(|id| self.directory.find(*id));
+            let others: Vec<SocketAddr> = others.map(|server| server.addr).collect();
+            publish(&self.detours.via, self.find_server_with_leader(self.detours.via(), &others).await);
+            let _ = timeout::<R, _>(SEARCH_INTERVAL * 2, async {
+                tokio::join!(biased; sleep::<R>(SEARCH_INTERVAL / 2), self.detours.search_due.notified())
+            })
+            .await;
+        }
+    }
+
+    /// The first of `servers` to say that it knows a leader.
+    async fn find_server_with_leader(&self, in_use: Option<SocketAddr>, servers: &[SocketAddr]) -> Option<SocketAddr> {
+        let ask = async |server: SocketAddr| {
+            let call = self.rpc_pool.call(server, wire::AGENT, wire::encode_request(&AgentRequest::Peers), self.rpc_pool.limits().silence);
+            let has_leader = matches!(wire::decode_response(&call.await.ok()?), Ok(AgentResponse::Peers(peers)) if peers.leader.is_some());
+            (has_leader && !self.rpc_pool.is_cut_off(server)).then_some(server)
+        };
+        let mut answers: FuturesUnordered<_> = in_use.map(&ask).into_iter().collect();
+        if let Ok(Some(Some(found))) = timeout::<R, _>(HEAD_START, answers.next()).await {
+            return Some(found);
+        }
+        answers.extend(servers.iter().copied().filter(|server| Some(*server) != in_use).map(&ask));
+        while let Some(answer) = answers.next().await {
+            if answer.is_some() {
+                return answer;
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,150 @@
+//! Why there is no leader: counts the voters that answer, for errors and for the log.
+
+use super::Router;
+use crate::agent::wire::{self, AgentRequest};
+use crate::gossip::MemberStatus;
+use crate::model::{Instant, majority};
+use crate::runtime::{Runtime, sleep, timeout};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use std::fmt;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::sync::{Mutex, Notify};
+
+/// How long a server may take to count as answering: two of the longest supported round trips.
+const TIMEOUT: Duration = Duration::from_millis(1_100);
+/// Between two looks for a leader.
+const LOOK_AGAIN: Duration = Duration::from_millis(300);
+/// How long a count is used: thousands of requests may fail together.
+const COUNT_LIFE: Duration = Duration::from_secs(1);
+
+/// Too few voters answer to elect a leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct LostMajority {
+    answering: usize,
+    voters: usize,
+}
+
+impl fmt::Display for LostMajority {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (verb, needed) = (if self.answering == 1 { "answers" } else { "answer" }, majority(self.voters));
+        let are = if needed == 1 { "is" } else { "are" };
+        write!(f, "{} of {} servers {verb}, {needed} {are} needed", self.answering, self.voters)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct MajorityWatch {
+    last_count: Mutex<Option<(Instant, Option<LostMajority>)>>,
+    last_advice: Mutex<Option<(Instant, Option<String>)>>,
+    leader_missing: Notify,
+}
+
+impl<R: Runtime> Router<R> {
+    /// What to add to "No cluster leader", if that is because too few servers answer, or they are too far apart.
+    pub(crate) async fn explain_no_leader(&self) -> Option<String> {
+        let lost = match tokio::join!(biased; self.lost_majority(), self.round_trip_advice()) {
+            (Some(lost), Some(advice)) => return Some(format!("{lost}; {advice}")),
+            (None, advice) => return advice,
+            (Some(lost), None) => lost,
+        };
+        // A server that has not heard a leader since it started cannot tell how old its state is.
+        if lost.answering == 0 {
+            return Some(format!("{lost}; reads with ?cached still work for what this agent has seen"));
+        }
+        let serves_stale = self.raft().is_none_or(|raft| raft.last_contact().is_some());
+        Some(format!("{lost}; {}", if serves_stale { "reads with ?stale still work" } else { "start the others" }))
+    }
+
+    /// A client agent asks its server: the long link may be one between servers.
+    async fn round_trip_advice(&self) -> Option<String> {
+        let mut last = self.majority.last_advice.lock().await;
+        if last.as_ref().is_none_or(|(at, _)| R::now().since(*at) >= COUNT_LIFE) {
+            let mut advice = self.distant_server();
+            if let Some(server) = self
+                .directory
+                .to_ask()
+                .filter(|server| advice.is_none() && self.raft().is_none() && self.rpc_pool.is_connected(server.addr))
+            {
+                let reply = timeout::<R, _>(TIMEOUT, self.rpc_pool.call(server.addr, wire::DISTANT_SERVER, Bytes::new(), TIMEOUT)).await;
+                advice = reply.ok().and_then(Result::ok).filter(|text| !text.is_empty()).map(|text| String::from_utf8_lossy(&text).into());
+            }
+            *last = Some((R::now(), advice));
+        }
+        last.as_ref()?.1.clone()
+    }
+
+    /// What to do about the farthest server, if it is beyond the supported round trip.
+    pub(crate) fn distant_server(&self) -> Option<String> {
+        let servers = self.directory.all();
+        let (round_trip, name) =
+            servers.iter().filter_map(|server| Some((self.rpc_pool.long_round_trip(server.addr)?, &server.name))).max()?;
+        Some(format!("server {name} is too far away: {}", self.config().raft.advice_for(round_trip)?))
+    }
+
+    /// Notes whether a leader is known.
+    pub(crate) fn notice_leader(&self, is_known: bool) {
+        if !is_known {
+            self.majority.leader_missing.notify_one();
+        }
+    }
+
+    /// On a server: says once when the majority is gone, and once when it is back.
+    pub(crate) async fn report_majority(&self) {
+        let Some(raft) = self.raft() else { return };
+        loop {
+            self.majority.leader_missing.notified().await;
+            let since = R::now();
+            // Most elections are over by then.
+            sleep::<R>(COUNT_LIFE).await;
+            // The first count may have been over before a distant server was dialed.
+            let Some(_) = self.lost_majority().await else { continue };
+            let Some(lost) = self.count_voters().await else { continue };
+            tracing::warn!("the majority of servers is gone: {lost}. Writes and default reads fail until it is back");
+            let mut has_advised = false;
+            while self.known_leader(raft).is_none() {
+                has_advised = has_advised || self.distant_server().inspect(|advice| tracing::warn!("{advice}")).is_some();
+                sleep::<R>(LOOK_AGAIN).await;
+            }
+            tracing::warn!(seconds = R::now().since(since).as_secs(), "the majority of servers is back, and has a leader");
+        }
+    }
+
+    async fn lost_majority(&self) -> Option<LostMajority> {
+        let mut last = self.majority.last_count.lock().await;
+        if last.is_none_or(|(at, _)| R::now().since(at) >= COUNT_LIFE) {
+            let count = self.count_voters().await;
+            *last = Some((R::now(), count));
+        }
+        last.and_then(|(_, count)| count)
+    }
+
+    /// They are asked, because gossip takes longer to notice a death than a request is held.
+    async fn count_voters(&self) -> Option<LostMajority> {
+        let peers = match timeout::<R, _>(TIMEOUT, self.peers_anywhere()).await {
+            Ok(Ok(peers)) if peers.leader.is_some() => return None,
+            Ok(Ok(peers)) => peers,
+            Ok(Err(_)) | Err(_) => return self.count_silent_servers().await,
+        };
+        let answers = peers.voters.iter().map(|(id, server)| async move {
+            let addr = self.directory.find(*id).map_or(server.addr, |known| known.addr);
+            self.raft().is_some_and(|raft| raft.id() == *id) || self.is_answering(addr).await
+        });
+        let (answering, voters) = (join_all(answers).await.into_iter().filter(|answered| *answered).count(), peers.voters.len());
+        (voters > 0 && answering < majority(voters)).then_some(LostMajority { answering, voters })
+    }
+
+    /// If no server answers, nobody can say who votes. Those that gossip knows stand in.
+    async fn count_silent_servers(&self) -> Option<LostMajority> {
+        let known = self.directory.all();
+        let present = known.iter().filter(|server| server.status != MemberStatus::Left);
+        let answers = join_all(present.map(|server| self.is_answering(server.addr)).collect::<Vec<_>>()).await;
+        (!answers.is_empty() && !answers.contains(&true)).then_some(LostMajority { answering: 0, voters: answers.len() })
+    }
+
+    async fn is_answering(&self, addr: SocketAddr) -> bool {
+        let call = self.rpc_pool.call(addr, wire::AGENT, wire::encode_request(&AgentRequest::Peers), TIMEOUT);
+        matches!(timeout::<R, _>(TIMEOUT, call).await, Ok(Ok(_)))
+    }
+}

@@ -1,0 +1,348 @@
+//! Reads: from the leader's proven view, or from any server's with `stale`; now, or when the answer has changed.
+
+use super::shared_answers::ReadPurpose;
+use super::unreached_index::is_beyond;
+use super::{AttemptEnd, Repeat, RouteTarget, Router};
+use crate::agent::support::leader_wait::LeaderWait;
+use crate::agent::support::meters::AgentCount;
+use crate::agent::wire::{AgentRequest, AgentResponse, Answered, Refusal, Relay};
+use crate::api::read::{ReadMode, ReadOptions};
+use crate::logic::query::{Answer, BlockingDecision, Query, ReadSource, ReaderRole, Wait, patience, topics_of_holder};
+use crate::model::simulation::{is_planted, takes_rare_turn};
+use crate::model::{FormatLevel, Instant, Requester, Topic};
+use crate::raft::{Consistency, Raft, ReadError, Retry, View};
+use crate::runtime::{Runtime, sleep};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// What a peer is given on top of its own patience to bring its answer home: a server that holds a request may ask the
+/// leader once more at the end, which takes as long again.
+const SLACK: Duration = Duration::from_secs(1);
+
+/// What is left to a blocking query that is sent again when its wait is over. Zero would mean the default.
+const MIN_WAIT: Duration = Duration::from_millis(1);
+
+/// What vouches for a view.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ViewProof {
+    /// This server proved that it leads: the view holds all that was acknowledged before the read.
+    OfLeader,
+    /// Nothing: it may lag behind.
+    None,
+}
+
+impl<R: Runtime> Router<R> {
+    /// Answers `query`. `relay` is how it came here, `None` if from a client of this agent.
+    ///
+    /// Whoever waits for long keeps the whole of this future in memory, thousands of times over: what is not on the way
+    /// of a read that is answered here and now stands in a box.
+    pub(crate) async fn read(&self, query: &Query, options: &ReadOptions, relay: Option<Relay>) -> Result<Answered, Refusal> {
+        if let Some(datacenter) = self.other_datacenter(options.dc.as_deref()).filter(|_| self.raft().is_some()) {
+            return match Box::pin(self.read_elsewhere(datacenter, query, options)).await {
+                Err(_) if is_planted("own-answer-for-another") => {
+                    Box::pin(self.read(query, &ReadOptions { dc: None, ..options.clone() }, relay)).await
+                }
+                answered => answered,
+            };
+        }
+        if let Some(raft) = self.raft().filter(|raft| self.awaits_first_token(raft, &options.requester)) {
+            Box::pin(self.acls_ready(raft)).await?;
+        }
+        let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
+        let (first, began, mut resumed) = (options, R::now(), None::<Box<ReadOptions>>);
+        let mut is_first_attempt = true;
+        loop {
+            let (options, sent) = (resumed.as_deref().unwrap_or(first), R::now());
+            // Decided for each attempt: an election may have made this server the leader, or another.
+            let step = match (self.read_source(options.mode), self.raft()) {
+                (ReadSource::OwnState { last_contact }, Some(raft)) => match self.detours.via().filter(|_| options.min_index > 0) {
+                    None => self.read_stale(raft, query, options, last_contact).await,
+                    Some(via) => Box::pin(self.wait_by_detour(via, query, options, &hold)).await,
+                },
+                (ReadSource::LeaderInstead, _) => {
+                    // As a default read: a stale one would be answered by the leader without a proof that it still
+                    // leads.
+                    let fresh = ReadOptions { mode: ReadMode::Default, ..options.clone() };
+                    return Box::pin(self.read(query, &fresh, relay)).await;
+                }
+                (ReadSource::NobodyYet, _) => AttemptEnd::Again,
+                (ReadSource::Leader | ReadSource::AnyServer | ReadSource::OwnState { .. }, _) => match self.route_to_leader(relay)? {
+                    RouteTarget::Here(raft) => self.read_proven(raft, query, options).await,
+                    RouteTarget::There { addr, relay } => Box::pin(self.read_there(addr, relay, query, options, &hold)).await,
+                    RouteTarget::Nobody => AttemptEnd::Again,
+                },
+            };
+            if let AttemptEnd::Done(done) = step {
+                return done;
+            }
+            if options.min_index > 0 {
+                let wait = self.plain_wait(first).saturating_sub(R::now().since(began));
+                if options.wait != Some(MIN_WAIT) {
+                    hold.restart_if_parked::<R>(sent, self.config().rpc_hold_timeout);
+                }
+                resumed = Some(Box::new(ReadOptions { wait: Some(wait.max(MIN_WAIT)), ..first.clone() }));
+            } else if self.raft().is_none() && std::mem::take(&mut is_first_attempt) {
+                // A large answer may have been on its way for long when its server was lost.
+                hold.restart_if_parked::<R>(sent, self.config().rpc_hold_timeout);
+            }
+            Box::pin(self.hold(&mut hold, relay)).await?;
+        }
+    }
+
+    /// How long a blocking query waits, without the jitter.
+    pub(crate) fn plain_wait(&self, options: &ReadOptions) -> Duration {
+        options.wait.filter(|wait| !wait.is_zero()).unwrap_or(self.config().default_query_time).min(self.config().max_query_time)
+    }
+
+    /// What this agent is to its readers.
+    pub(crate) fn reader_role(&self) -> ReaderRole {
+        if self.raft().is_some() { ReaderRole::Server } else { ReaderRole::Client }
+    }
+
+    fn read_source(&self, mode: ReadMode) -> ReadSource {
+        let last_contact = match mode {
+            ReadMode::Stale { .. } => self.raft().and_then(Raft::last_contact),
+            // A leader works out when it last heard a quorum. Most reads are default ones, and do without.
+            ReadMode::Default | ReadMode::Consistent => None,
+        };
+        ReadSource::choose(mode, self.reader_role(), last_contact)
+    }
+
+    async fn read_there(
+        &self,
+        addr: SocketAddr,
+        relay: Relay,
+        query: &Query,
+        options: &ReadOptions,
+        hold: &LeaderWait,
+    ) -> AttemptEnd<Answered> {
+        // Only blocking queries are answered many at once. The others would just lose a round trip.
+        let mut takes_offer = options.min_index > 0
+            && self.directory().format_at(addr) >= Some(FormatLevel::SHARED_ANSWERS)
+            && self.format_in_force() >= FormatLevel::SHARED_ANSWERS;
+        let mut min_index = options.min_index;
+        loop {
+            let request = Box::new(match (query.clone(), ReadOptions { min_index, ..options.clone() }) {
+                (query, options) if takes_offer => AgentRequest::ReadOrOffer { query, options, relay },
+                (query, options) => AgentRequest::Read { query, options, relay },
+            });
+            let patience = self.patience(relay, hold) + self.longest_wait(options);
+            let repeat = if min_index == 0 { Repeat::Always } else { Repeat::WhenLost };
+            let asked = match (relay, min_index) {
+                (Relay::Server, 0) => Box::pin(self.ask_leader(&options.requester, addr, &request, repeat, patience)).await,
+                // A wait goes on at a server that no longer leads: it hears of changes as well, or hands the query
+                // back.
+                _ => self.unless_abandoned(addr, self.ask_as(&options.requester, addr, &request, repeat, patience)).await,
+            };
+            let fetching = match asked {
+                AttemptEnd::Done(Ok(AgentResponse::Offered(offer))) if takes_offer => {
+                    let request = AgentRequest::OfferedRows(offer.number);
+                    Box::pin(self.fetch_offer(offer, async move {
+                        let AttemptEnd::Done(done) = self.ask(addr, &request, Repeat::Always, self.config().rpc_hold_timeout).await else {
+                            return None;
+                        };
+                        done.ok()
+                    }))
+                }
+                asked => return answered(asked),
+            };
+            if let Some(whole) = fetching.await {
+                return AttemptEnd::Done(Ok(whole));
+            }
+            // The wait is over, only its rows are missing.
+            (takes_offer, min_index) = (false, 0);
+        }
+    }
+
+    /// A stale blocking query on a server that is cut off: its own state would never change.
+    async fn wait_by_detour(&self, via: SocketAddr, query: &Query, options: &ReadOptions, hold: &LeaderWait) -> AttemptEnd<Answered> {
+        tokio::select! {
+            biased;
+            end = self.read_there(via, Relay::Client, query, options, hold) => end,
+            () = self.detours.other_than(Some(via)) => AttemptEnd::Again,
+        }
+    }
+
+    /// Completes when a blocking query would hear of a change only elsewhere.
+    async fn must_move(&self, raft: &Raft<R>, mode: ReadMode) {
+        if matches!(mode, ReadMode::Stale { .. }) {
+            return self.detours.other_than(None).await;
+        }
+        let mut cut_off = raft.watch_cut_off();
+        while cut_off.changed().await.is_ok() && !*cut_off.borrow() {}
+    }
+
+    async fn read_proven(&self, raft: &Raft<R>, query: &Query, options: &ReadOptions) -> AttemptEnd<Answered> {
+        let consistency = match options.mode {
+            ReadMode::Consistent => Consistency::Consistent,
+            ReadMode::Default | ReadMode::Stale { .. } => Consistency::Default,
+        };
+        // A leader that was cut off never gets its proof. Once it knows, another attempt finds the one that was elected
+        // meanwhile.
+        match raft.read_view_within(self.config().rpc_hold_timeout, consistency).await {
+            Ok(Ok(view)) => match self.answer_or_wait(raft, view, ViewProof::OfLeader, query, options).await {
+                Ok(answer) => {
+                    AttemptEnd::Done(Ok(Answered { answer, known_leader: true, last_contact: Duration::ZERO, mode: options.mode }))
+                }
+                Err(Refusal::NotLeader(_)) => AttemptEnd::Again,
+                Err(refusal) => AttemptEnd::refused(refusal),
+            },
+            Ok(Err(e)) => match e.retry() {
+                Retry::At(_) | Retry::Soon => AttemptEnd::Again,
+                Retry::Never => AttemptEnd::Done(Err(refusal_of(&e))),
+            },
+            Err(_) => AttemptEnd::Again,
+        }
+    }
+
+    /// Answers from this server's own view, which was `last_contact` old before any wait.
+    async fn read_stale(&self, raft: &Raft<R>, query: &Query, options: &ReadOptions, last_contact: Duration) -> AttemptEnd<Answered> {
+        // Data may be old here, a token may not. Later looks need no such check: new data comes through the log,
+        // behind any revocation that was made before it.
+        let rights = match self.rights_at_hand(raft, &options.requester) {
+            Some(rights) => rights,
+            None => Box::pin(self.rights(raft, &options.requester)).await,
+        };
+        if let Err(refusal) = rights {
+            return AttemptEnd::refused(refusal);
+        }
+        let answer = match self.answer_or_wait(raft, raft.view(), ViewProof::None, query, options).await {
+            Ok(answer) => answer,
+            Err(Refusal::NotLeader(_)) => return AttemptEnd::Again,
+            Err(refusal) => return AttemptEnd::refused(refusal),
+        };
+        // Its age when it leaves, not when it was asked for.
+        let last_contact = raft.last_contact().unwrap_or(last_contact);
+        let known_leader = self.known_leader(raft).is_some();
+        AttemptEnd::Done(Ok(Answered { answer, known_leader, last_contact, mode: options.mode }))
+    }
+
+    /// The blocking loop. A view that was proven when the wait began needs no further proof when it has changed:
+    /// whatever this server applies later was committed after that.
+    async fn answer_or_wait(
+        &self,
+        raft: &Raft<R>,
+        view: Arc<View>,
+        proof: ViewProof,
+        query: &Query,
+        options: &ReadOptions,
+    ) -> Result<Answer, Refusal> {
+        self.meters().count(AgentCount::QueryServed);
+        if options.min_index == 0 {
+            return Ok(self.answer_as(&options.requester, query, &view, ReadPurpose::Once).await?.0);
+        }
+        if !is_beyond(options.min_index, &view) {
+            return Box::pin(self.answer_or_wait_until(raft, view, query, options, R::now() + self.wait_of(options))).await;
+        }
+        // A refusal does not wait.
+        self.answer_as(&options.requester, query, &view, ReadPurpose::Once).await?;
+        drop(view);
+        match proof {
+            ViewProof::OfLeader => Box::pin(self.answer_after_pause(raft, query, options)).await,
+            ViewProof::None => Box::pin(self.look_for_index(raft, query, options)).await,
+        }
+    }
+
+    /// The same for a view that has reached the client's index, until then at most. While it waits it holds neither a
+    /// view nor an answer: they would keep alive all that is deleted meanwhile. The list of a large service that it
+    /// holds is always the newest.
+    pub(super) async fn answer_or_wait_until(
+        &self,
+        raft: &Raft<R>,
+        mut view: Arc<View>,
+        query: &Query,
+        options: &ReadOptions,
+        until: Instant,
+    ) -> Result<Answer, Refusal> {
+        let (requester, restored_before) = (&options.requester, view.state.restored_at());
+        let (mut wait, mut is_over, mut registered, mut planted_rows) = (Wait::new(options.min_index), false, None, None);
+        let mut _held_list = None;
+        loop {
+            {
+                let mut answer;
+                (answer, _held_list) = self.answer_as(requester, query, &view, ReadPurpose::Watching).await?;
+                if is_planted("index-newer-than-body") {
+                    answer.rows = planted_rows.replace(answer.rows.clone()).unwrap_or(answer.rows);
+                }
+                // Rows of another past are not told by their indexes.
+                if is_over || view.state.restored_at() != restored_before || wait.look(view.index, &answer) == BlockingDecision::Send {
+                    return Ok(answer);
+                }
+            }
+            let (topics, looked_at) = (self.topics_of(requester, query, &view), view.index);
+            drop(view);
+            // As when this thread is descheduled between its look and its wait.
+            if takes_rare_turn("late-watch", 2) {
+                Box::pin(sleep::<R>(Duration::from_millis(100))).await;
+            }
+            let change = match registered.take() {
+                Some((before, change)) if before == topics => change,
+                Some(_) | None => {
+                    let change = raft.next_change(topics.clone()).map_err(|full| Refusal::Full(full.to_string()))?;
+                    // The registration stands during the second look, so there is no third, however busy the log is.
+                    if raft.view().index > looked_at && !is_planted("lost-wake-up") {
+                        (view, registered) = (raft.view(), Some((topics, change)));
+                        continue;
+                    }
+                    change
+                }
+            };
+            drop(topics);
+            let woken_by = tokio::select! {
+                    biased;
+                    () = R::sleep_until(until) => None,
+                    view = change => Some(view),
+                    () = self.stopping() => None,
+                    () = self.must_move(raft, options.mode) => return Err(Refusal::NotLeader(None)),
+            };
+            is_over = woken_by.is_none();
+            // All whom one change wakes look at the same view, and so share their answer.
+            view = woken_by.filter(|view| view.index > looked_at && query.extent(&view.state).is_some()).unwrap_or_else(|| raft.view());
+        }
+    }
+
+    fn topics_of(&self, requester: &Requester, query: &Query, view: &View) -> Vec<Topic> {
+        let mut topics = query.topics(&view.state);
+        if let Err(secret) = self.access().fixed_rights(requester) {
+            topics.extend(topics_of_holder(secret, &view.state));
+        }
+        topics
+    }
+
+    pub(crate) fn wait_of(&self, options: &ReadOptions) -> Duration {
+        patience(options.wait, self.config().default_query_time, self.config().max_query_time, R::random())
+    }
+
+    /// The most that the wait of a blocking query can take on the server that answers it.
+    pub(crate) fn longest_wait(&self, options: &ReadOptions) -> Duration {
+        match options.min_index {
+            0 => Duration::ZERO,
+            _ => patience(options.wait, self.config().default_query_time, self.config().max_query_time, u64::MAX),
+        }
+    }
+
+    /// How long to wait for a peer that holds the request itself (asked for a client agent) or answers at once (the
+    /// leader).
+    pub(super) fn patience(&self, relay: Relay, hold: &LeaderWait) -> Duration {
+        match relay {
+            Relay::Client => self.config().rpc_hold_timeout + SLACK * 2,
+            Relay::Server => hold.left::<R>() + SLACK,
+        }
+    }
+}
+
+fn answered(asked: AttemptEnd<AgentResponse>) -> AttemptEnd<Answered> {
+    match asked {
+        AttemptEnd::Done(done) => AttemptEnd::Done(done.and_then(AgentResponse::into_answered)),
+        AttemptEnd::Again => AttemptEnd::Again,
+    }
+}
+
+fn refusal_of(e: &ReadError) -> Refusal {
+    match e {
+        ReadError::NotLeader { leader } => Refusal::NotLeader(*leader),
+        ReadError::Unsettled => Refusal::NoLeader,
+        ReadError::Stopped(_) => Refusal::Refused(e.to_string()),
+    }
+}

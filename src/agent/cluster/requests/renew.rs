@@ -1,0 +1,90 @@
+//! Renewals: the leader moves a deadline, and the log is not written.
+
+use super::{AttemptEnd, Repeat, RouteTarget, Router, strange};
+use crate::agent::support::leader_wait::LeaderWait;
+use crate::agent::wire::{AgentRequest, AgentResponse, Refusal, Relay};
+use crate::logic::access::authorize_renewal;
+use crate::logic::expiry::{Renewal, RenewalResult};
+use crate::model::Requester;
+use crate::raft::{Consistency, Raft, Retry, View};
+use crate::runtime::Runtime;
+use crate::state::timers::Timer;
+use std::net::SocketAddr;
+
+impl<R: Runtime> Router<R> {
+    /// Has a session, or a key with a TTL, live anew from now on. An error says nothing of whether it does.
+    ///
+    /// Whoever leads next gives it its whole time again, so what is answered here holds beyond this leader.
+    pub(crate) async fn renew(&self, requester: &Requester, timer: &Timer, relay: Option<Relay>) -> Result<RenewalResult, Refusal> {
+        let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
+        loop {
+            let step = match self.route_to_leader(relay)? {
+                RouteTarget::Here(raft) => self.renew_here(requester, raft, timer).await,
+                RouteTarget::There { addr, relay } => Box::pin(self.renew_there(requester, addr, relay, timer, &hold)).await,
+                RouteTarget::Nobody => AttemptEnd::Again,
+            };
+            match step {
+                AttemptEnd::Done(done) => return done,
+                AttemptEnd::Again => self.hold(&mut hold, relay).await?,
+            }
+        }
+    }
+
+    async fn renew_there(
+        &self,
+        requester: &Requester,
+        addr: SocketAddr,
+        relay: Relay,
+        timer: &Timer,
+        hold: &LeaderWait,
+    ) -> AttemptEnd<RenewalResult> {
+        let request = AgentRequest::Renew { timer: timer.clone(), relay };
+        let patience = self.patience(relay, hold);
+        let asked = match relay {
+            Relay::Client => self.unless_abandoned(addr, self.ask_as(requester, addr, &request, Repeat::Always, patience)).await,
+            Relay::Server => self.ask_leader(requester, addr, &request, Repeat::Always, patience).await,
+        };
+        match asked {
+            AttemptEnd::Done(Ok(AgentResponse::Renewed(renewed))) => AttemptEnd::Done(Ok(renewed)),
+            AttemptEnd::Done(Ok(other)) => strange(&other),
+            AttemptEnd::Done(Err(refusal)) => AttemptEnd::Done(Err(refusal)),
+            AttemptEnd::Again => AttemptEnd::Again,
+        }
+    }
+
+    async fn renew_here(&self, requester: &Requester, raft: &Raft<R>, timer: &Timer) -> AttemptEnd<RenewalResult> {
+        let term = raft.leadership().term;
+        match raft.read_view_within(self.config().rpc_hold_timeout, Consistency::Default).await {
+            Ok(Ok(view)) => {
+                match self.access().rights_in(&view.state, requester).and_then(|rights| authorize_renewal(timer, &view.state, &rights)) {
+                    Ok(()) => self.renew_in(term, &view, timer),
+                    Err(denial) => AttemptEnd::refused(denial.into()),
+                }
+            }
+            Ok(Err(e)) => match e.retry() {
+                Retry::At(_) | Retry::Soon => AttemptEnd::Again,
+                Retry::Never => AttemptEnd::refused(Refusal::Refused(e.to_string())),
+            },
+            Err(_) => AttemptEnd::Again,
+        }
+    }
+
+    /// Renews what a proven view has.
+    fn renew_in(&self, term: u64, view: &View, timer: &Timer) -> AttemptEnd<RenewalResult> {
+        let renewed = match timer {
+            Timer::Session(id) => view.state.sessions().get(*id).cloned().map(RenewalResult::Session),
+            Timer::Key(key) => view.state.kv().get(key).filter(|entry| entry.ttl().is_some()).map(|_| RenewalResult::Key),
+            // It ends when it ends.
+            Timer::LockDelay(_) => None,
+        };
+        let Some(renewed) = renewed else { return AttemptEnd::Done(Ok(RenewalResult::Gone)) };
+        if !view.state.timers().rows().contains_key(timer) {
+            // A session without a TTL.
+            return AttemptEnd::Done(Ok(renewed));
+        }
+        match self.leader().renew_timer::<R>(term, view, timer) {
+            Some(Renewal::Renewed) => AttemptEnd::Done(Ok(renewed)),
+            Some(Renewal::Undecided | Renewal::NoTimer) | None => AttemptEnd::Again,
+        }
+    }
+}

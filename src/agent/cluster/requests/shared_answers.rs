@@ -1,0 +1,323 @@
+//! Long answers are made once for all who ask the same, and travel once to each agent.
+//!
+//! Example: 200 clients of a follower watch a service of 10,000 instances. Each query goes to the leader by itself, so
+//! each has its own proof. When an instance changes, the leader makes the list once and answers all 200 with the number
+//! of an *offer*. The follower fetches that offer once.
+
+use super::Router;
+use super::kept_lists::{KeptLists, ListHold, ListSlot};
+use crate::acl::{Denial, Rights};
+use crate::agent::support::shared_work::{SharedWork, SideThreads};
+use crate::agent::wire::{self, AgentResponse, Answered, Refusal, RowsOffer};
+use crate::logic::access::{AccessContext, answer_for, answer_from};
+use crate::logic::query::{
+    Answer, LONG_FROM, ListExtent, ListPlan, ListSubject, Query, ROW_BYTES, RowFilter, Rows, RowsIdentity, ServiceList, SharedRows, is_long,
+};
+use crate::model::{Requester, Secret};
+use crate::raft::View;
+use crate::runtime::Runtime;
+use crate::state::State;
+use bytes::Bytes;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// An answer, and what a blocking query holds so that the next one is cheap.
+pub(crate) type HeldAnswer = (Answer, Option<ListHold>);
+
+/// The long answers that this agent made, offered or fetched lately.
+pub(super) struct SharedAnswers {
+    made: SharedWork<ListKey, HeldAnswer>,
+    kept: KeptLists,
+    narrowed: SharedWork<(RowsIdentity, Query), (SharedRows, ListHold)>,
+    translated: SharedWork<RowsIdentity, SharedRows>,
+    offered: SharedWork<RowsIdentity, (u128, Bytes)>,
+    fetched: SharedWork<u128, SharedRows>,
+    threads: SideThreads,
+    rows_visited: AtomicU64,
+}
+
+/// The flag is set if the answer is made node by node.
+type ListKey = (ListExtent, ListReader, Query, bool);
+
+/// Whether the reader will want the answer again after a change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReadPurpose {
+    Once,
+    Watching,
+}
+
+/// All that decides which rows of a list somebody sees.
+#[derive(Clone)]
+struct ListReader {
+    rights: Rights,
+    key_list_policy: bool,
+}
+
+impl PartialEq for ListReader {
+    fn eq(&self, other: &ListReader) -> bool {
+        self.rights.is_same_as(&other.rights) && self.key_list_policy == other.key_list_policy
+    }
+}
+
+impl AccessContext for ListReader {
+    /// No list is read with a token other than the reader's.
+    fn rights_of(&self, _: &State, _: &Secret) -> Result<Rights, Denial> {
+        Err(Denial::NotFound)
+    }
+
+    fn key_list_policy(&self) -> bool {
+        self.key_list_policy
+    }
+}
+
+impl SharedAnswers {
+    pub fn new<R: Runtime>() -> Arc<SharedAnswers> {
+        let (made, kept, narrowed, translated, offered, fetched, rows_visited) = Default::default();
+        Arc::new(SharedAnswers { made, kept, narrowed, translated, offered, fetched, threads: SideThreads::new::<R>(), rows_visited })
+    }
+
+    fn count(&self, rows: usize) {
+        if rows > 0 {
+            self.rows_visited.fetch_add(rows as u64, Ordering::Relaxed);
+        }
+    }
+
+    /// What is kept of an answer for others who ask the same, with the bytes that it takes.
+    fn share(&self, query: &Query, (mut answer, hold): HeldAnswer) -> (HeldAnswer, usize) {
+        let (rows, mut row_bytes) = (answer.rows.count(), ROW_BYTES);
+        // Many tokens see the same rows. With one pointer to them they share the document, too.
+        let other = self.made.find(|(_, _, asked, _), _| asked == query).map(|(other, _)| other);
+        match other.filter(|other| other.marks == answer.marks && other.rows == answer.rows) {
+            Some(other) => (answer.rows, row_bytes) = (other.rows, ROW_BYTES / 16),
+            None if is_long(rows) => answer.rows.prepare_for_waiting(),
+            None => {}
+        }
+        ((answer, hold), rows * row_bytes)
+    }
+}
+
+impl<R: Runtime> Router<R> {
+    /// Answers `query` from `view` with what `requester` may see.
+    pub(super) async fn answer_as(
+        &self,
+        requester: &Requester,
+        query: &Query,
+        view: &Arc<View>,
+        purpose: ReadPurpose,
+    ) -> Result<HeldAnswer, Refusal> {
+        let rights = self.access().rights_in(&view.state, requester)?;
+        if let Some(extent) = query.extent(&view.state) {
+            return Box::pin(self.answer_once(extent, rights, query, view.clone(), purpose)).await;
+        }
+        let answer = answer_for(query, &view.state, &rights, self.access())?;
+        self.shared.count(answer.rows.count());
+        Ok((answer, None))
+    }
+
+    async fn answer_once(
+        &self,
+        extent: ListExtent,
+        rights: Rights,
+        query: &Query,
+        view: Arc<View>,
+        purpose: ReadPurpose,
+    ) -> Result<HeldAnswer, Refusal> {
+        // The first answer by node takes longer than a plain scan.
+        let by_node = purpose == ReadPurpose::Watching && query.node_scan(&view.state, !rights.reads_catalog()).is_some();
+        let reader = ListReader { rights, key_list_policy: self.access().key_list_policy() };
+        let key = (extent, reader.clone(), query.clone(), by_node);
+        let work = async {
+            if by_node {
+                return Box::pin(self.answer_by_node(extent, reader, query.clone(), view)).await;
+            }
+            if let Some((subject, choice)) = query.large_list(&view.state) {
+                return Box::pin(self.answer_from_list(subject, choice.clone(), reader, query.clone(), view)).await;
+            }
+            self.answer_by_scan(extent, reader, query.clone(), view, None).await
+        };
+        let (answer, hold) = self.shared.made.once::<R, _>(key, work).await?;
+        Ok((answer, hold.inspect(ListHold::linger::<R>)))
+    }
+
+    async fn answer_by_scan(
+        &self,
+        extent: ListExtent,
+        reader: ListReader,
+        query: Query,
+        view: Arc<View>,
+        hold: Option<ListHold>,
+    ) -> Result<(HeldAnswer, usize), Refusal> {
+        let (shared, is_slow) = (self.shared.clone(), query.may_be_slow());
+        let make = move || {
+            let answer = answer_for(&query, &view.state, &reader.rights, &reader)?;
+            shared.count(extent.rows.max(answer.rows.count()));
+            Ok(shared.share(&query, (answer, hold)))
+        };
+        self.filter_apart(is_slow, extent.rows, make).await?
+    }
+
+    async fn answer_by_node(
+        &self,
+        extent: ListExtent,
+        reader: ListReader,
+        query: Query,
+        view: Arc<View>,
+    ) -> Result<(HeldAnswer, usize), Refusal> {
+        let (shared, hold, is_slow) = (self.shared.clone(), self.shared.kept.of_catalog(&query, &reader.rights), query.may_be_slow());
+        let Some(mut kept) = hold.by_node() else { return self.answer_by_scan(extent, reader, query, view, Some(hold)).await };
+        let rows = query.node_scan(&view.state, true).map_or(0, |scan| kept.rows_to_visit(scan, &view.state, LONG_FROM));
+        let update = move || {
+            let scan = query.node_scan(&view.state, true).expect("the caller has found it to be one");
+            let (answer, visited) = kept.update(scan, &view.state, &reader.rights);
+            debug_assert_eq!(Ok(&answer), answer_for(&query, &view.state, &reader.rights, &reader).as_ref(), "it is as if made anew");
+            shared.count(visited);
+            hold.keep_by_node(kept);
+            shared.share(&query, (answer, Some(hold)))
+        };
+        self.filter_apart(is_slow, rows, update).await
+    }
+
+    async fn answer_from_list(
+        &self,
+        subject: ListSubject,
+        choice: RowFilter,
+        reader: ListReader,
+        query: Query,
+        view: Arc<View>,
+    ) -> Result<(HeldAnswer, usize), Refusal> {
+        let (slot, hold) = self.shared.kept.of_service(subject.clone(), &query, &reader.rights);
+        let list = self.list_in(&slot, subject, &view).await?;
+        let (shared, before, is_slow) = (self.shared.clone(), hold.selection(), choice.may_be_slow());
+        let rows = before.rows_to_judge(&list.instances);
+        shared.count(rows);
+        let select = move || {
+            let (answer, selection) = answer_from(&list, &choice, &reader.rights, &before);
+            debug_assert_eq!(Ok(&answer), answer_for(&query, &view.state, &reader.rights, &reader).as_ref(), "it is as if made anew");
+            hold.keep_selection(selection);
+            shared.share(&query, (answer, Some(hold)))
+        };
+        self.filter_apart(is_slow, rows, select).await
+    }
+
+    async fn list_in(&self, slot: &ListSlot, subject: ListSubject, view: &Arc<View>) -> Result<Arc<ServiceList>, Refusal> {
+        let mut newest = slot.value.lock().await;
+        if let Some(list) = newest.as_ref().filter(|list| list.is_of(&view.state)) {
+            return Ok(list.clone());
+        }
+        let (plan, view) = (ListPlan::new(subject, newest.clone(), &view.state), view.clone());
+        let (list, copied) = self.apart(plan.rows, move || plan.carry_out(&view.state)).await?;
+        self.shared.count(copied);
+        let list = Arc::new(list);
+        if newest.as_ref().is_none_or(|newest| list.is_newer_than(newest)) {
+            *newest = Some(list.clone());
+        }
+        Ok(list)
+    }
+
+    async fn apart<T: Send + 'static>(&self, rows: usize, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
+        self.filter_apart(false, rows, work).await
+    }
+
+    async fn filter_apart<T: Send + 'static>(
+        &self,
+        is_slow: bool,
+        rows: usize,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Refusal> {
+        self.shared.threads.filter::<R, T>(is_slow, is_long(rows), work).await.map_err(Refusal::Refused)
+    }
+
+    /// [`Query::narrow`], once for all readers of a long copy of `view`, and only where it has changed.
+    pub(crate) async fn narrow(&self, query: &Query, view: &Query, wide: &Answer) -> HeldAnswer {
+        let own = wide.rows.clone();
+        let (Some(identity), Rows::Instances(instances)) = (own.identity().filter(|_| query.narrows()), &*own) else {
+            return (self.with_filter(query, wide, Query::narrow).await, None);
+        };
+        let work = async {
+            let (hold, query, instances) = (self.shared.kept.of_copy(view, query), query.clone(), instances.clone());
+            let (before, is_slow) = (hold.selection(), query.may_be_slow());
+            let rows = before.rows_to_judge(&instances);
+            self.shared.count(rows);
+            let select = move || {
+                let selection = query.narrow_again(&instances, &before);
+                let taken = SharedRows::from(Rows::Instances(selection.taken()));
+                hold.keep_selection(selection);
+                let bytes = taken.count() * ROW_BYTES;
+                ((taken, hold), bytes)
+            };
+            self.filter_apart(is_slow, rows, select).await
+        };
+        let narrowed = Box::pin(self.shared.narrowed.once::<R, _>((identity, query.clone()), work)).await;
+        narrowed
+            .inspect(|(_, hold)| hold.linger::<R>())
+            .map_or_else(|_| (query.narrow(wide), None), |(rows, hold)| (Answer { rows, ..*wide }, Some(hold)))
+    }
+
+    /// What `filter` makes of `wide`. If the filter of `query` may be slow, it holds up no other request.
+    pub(crate) async fn with_filter<T: Send + 'static>(
+        &self,
+        query: &Query,
+        wide: &Answer,
+        filter: impl Fn(&Query, &Answer) -> T + Clone + Send + 'static,
+    ) -> T {
+        if query.may_be_slow() {
+            let (query, wide, filter) = (query.clone(), wide.clone(), filter.clone());
+            if let Ok(found) = Box::pin(self.filter_apart(true, 0, move || filter(&query, &wide))).await {
+                return found;
+            }
+        }
+        filter(query, wide)
+    }
+
+    /// Rows of another datacenter with their `wan` addresses, once for all who have the same.
+    pub(crate) async fn translated(&self, mut rows: SharedRows) -> Result<SharedRows, Refusal> {
+        let (identity, count) = (rows.identity(), rows.count());
+        let work = self.apart(count, move || {
+            crate::logic::federation::translate(&mut rows);
+            (rows, count * ROW_BYTES * 4)
+        });
+        match identity {
+            Some(identity) => self.shared.translated.once::<R, _>(identity, work).await,
+            None => Ok(work.await?.0),
+        }
+    }
+
+    /// The response for an agent that fetches long answers by itself.
+    pub(crate) async fn offer(&self, mut answered: Answered) -> Result<AgentResponse, Refusal> {
+        let Some(identity) = answered.answer.rows.identity() else { return Ok(answered.into()) };
+        let rows = std::mem::replace(&mut answered.answer.rows, Rows::Absent.into());
+        let count = rows.count();
+        let work = async {
+            let encoded = self.apart(count, move || wire::encode_rows(&rows)).await?;
+            // Whoever knows the number gets the rows, so it must not be guessed.
+            let (number, bytes) = (u128::from(R::random()) << 64 | u128::from(R::random()), encoded.len());
+            Ok::<_, Refusal>(((number, encoded), bytes))
+        };
+        let (number, _) = self.shared.offered.once::<R, _>(identity, work).await?;
+        Ok(AgentResponse::Offered(RowsOffer { number, rows: count as u64, filtered: answered.answer.filtered, answered }))
+    }
+
+    /// The encoded rows of an offer, unless it was forgotten.
+    pub(crate) fn offered_rows(&self, number: u128) -> Result<AgentResponse, Refusal> {
+        let found = self.shared.offered.find(|_, (offered, _)| *offered == number);
+        found.map(|(_, rows)| AgentResponse::OfferedRows(rows)).ok_or_else(|| Refusal::Refused("the offer has expired".to_owned()))
+    }
+
+    /// Completes an offered answer; `None` if its rows cannot be had. `fetch` asks for them, unless another reader
+    /// does.
+    pub(crate) async fn fetch_offer(&self, offer: RowsOffer, fetch: impl Future<Output = Option<AgentResponse>>) -> Option<Answered> {
+        let work = async {
+            let Some(AgentResponse::OfferedRows(encoded)) = fetch.await else { return Err(()) };
+            let bytes = encoded.len() * 3;
+            let rows = self.apart(offer.rows as usize, move || wire::decode_rows(&encoded)).await.map_err(drop)?;
+            Ok((rows.map_err(drop)?, bytes))
+        };
+        let rows = self.shared.fetched.once::<R, _>(offer.number, work).await.ok()?;
+        Some(Answered { answer: Answer { rows, filtered: offer.filtered, marks: offer.answered.answer.marks }, ..offer.answered })
+    }
+
+    /// Rows that this agent has gone through to make lists.
+    pub(crate) fn rows_visited(&self) -> u64 {
+        self.shared.rows_visited.load(Ordering::Relaxed)
+    }
+}

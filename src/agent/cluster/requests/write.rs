@@ -1,0 +1,164 @@
+//! Writes: proposed by the leader, once.
+
+use super::lock_delay::asks_for_lock;
+use super::{AttemptEnd, Repeat, RouteTarget, Router, strange};
+use crate::acl::Rights;
+use crate::agent::support::leader_wait::LeaderWait;
+use crate::agent::wire::{AgentRequest, AgentResponse, Refusal, Relay};
+use crate::api::session;
+use crate::logic::access::{WriteDenial, authorize_write, filter_txn, hide_txn_reads};
+use crate::model::simulation::is_planted;
+use crate::model::{FormatLevel, Index, Requester};
+use crate::raft::{Consistency, ProposeError, Raft, Retry};
+use crate::runtime::Runtime;
+use crate::state::acl::AclCommand;
+use crate::state::{Command, Reply, SessionCommand, TxnOp, TxnReply};
+use std::net::SocketAddr;
+
+impl<R: Runtime> Router<R> {
+    /// Carries `command` out through the leader. An error other than [`Refusal::Unknown`] means that it certainly was
+    /// not.
+    pub(crate) async fn write(&self, requester: &Requester, command: Command, relay: Option<Relay>) -> Result<(Index, Reply), Refusal> {
+        let is_of_acls = matches!(command, Command::Acl(_)) && self.access().is_enabled();
+        if let Some(raft) = self.raft().filter(|raft| is_of_acls || self.awaits_first_token(raft, requester)) {
+            Box::pin(self.acls_ready(raft)).await?;
+        }
+        let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
+        loop {
+            let step = match self.route_to_leader(relay)? {
+                // All servers have announced the level, so a new cluster's leader is about to raise it.
+                RouteTarget::Here(_) if self.awaits_format(command.needs(), &hold) => AttemptEnd::Again,
+                RouteTarget::Here(raft) if self.access().is_enabled() => {
+                    Box::pin(self.write_if_allowed(raft, requester, command.clone(), &hold)).await
+                }
+                RouteTarget::Here(raft) => Box::pin(self.write_here(raft, &Rights::UNRESTRICTED, command.clone(), &hold)).await,
+                RouteTarget::There { addr, relay } => Box::pin(self.write_there(requester, addr, relay, command.clone(), &hold)).await,
+                RouteTarget::Nobody => AttemptEnd::Again,
+            };
+            match step {
+                AttemptEnd::Done(done) => return done,
+                AttemptEnd::Again => self.hold(&mut hold, relay).await?,
+            }
+        }
+    }
+
+    /// Only for the first half of the wait: the refusal that follows tells more than "No cluster leader".
+    fn awaits_format(&self, needed: FormatLevel, hold: &LeaderWait) -> bool {
+        needed > FormatLevel::FIRST
+            && needed > self.format_in_force()
+            && needed <= self.directory.format()
+            && hold.left::<R>() > self.config().rpc_hold_timeout / 2
+    }
+
+    async fn write_if_allowed(
+        &self,
+        raft: &Raft<R>,
+        requester: &Requester,
+        mut command: Command,
+        hold: &LeaderWait,
+    ) -> AttemptEnd<(Index, Reply)> {
+        // Without the proof, a new leader that has yet to apply a revocation would let the token write behind it.
+        let Ok(Ok(view)) = raft.read_view_within(self.config().rpc_hold_timeout, Consistency::Default).await else {
+            return AttemptEnd::Again;
+        };
+        if let Command::Acl(change) = &command
+            && let Some(done) = Box::pin(self.write_in_primary(raft, &view, requester, change)).await
+        {
+            return AttemptEnd::Done(done);
+        }
+        let rights = self.access().rights_in(&view.state, requester).map_err(WriteDenial::Whole);
+        let (index, allowed) = (view.index, rights.and_then(|rights| authorize_write(&command, &view.state, &rights).map(|()| rights)));
+        if let (Ok(rights), Command::Txn(ops)) = (&allowed, &mut command) {
+            hide_txn_reads(ops.iter_mut().filter_map(|op| if let TxnOp::Read(read) = op { Some(read) } else { None }), &view.state, rights);
+        }
+        drop(view);
+        match allowed {
+            Ok(rights) => self.write_here(raft, &rights, command, hold).await,
+            Err(WriteDenial::Whole(denial)) => AttemptEnd::refused(denial.into()),
+            Err(WriteDenial::Operations(errors)) => AttemptEnd::Done(Ok((index, Reply::Txn(TxnReply::Failed(errors))))),
+        }
+    }
+
+    async fn write_here(&self, raft: &Raft<R>, rights: &Rights, mut command: Command, hold: &LeaderWait) -> AttemptEnd<(Index, Reply)> {
+        if let Err(why) = self.admit(&mut command, rights) {
+            return AttemptEnd::refused(Refusal::Refused(why));
+        }
+        if let Some(refused) = self.directory.refuse_taken_name(&command).filter(|_| !is_planted("taken-name")) {
+            return AttemptEnd::Done(Ok((raft.view().index, refused)));
+        }
+        if let Command::Ordered { order, .. } = &mut command
+            && let Err(refused) = raft.view().state.admit_order(order)
+        {
+            return AttemptEnd::Done(Ok((raft.view().index, refused)));
+        }
+        if asks_for_lock(&command) {
+            Box::pin(self.wait_for_lock_delays(raft, &command, hold)).await;
+        }
+        let uses_reset_file = matches!(command, Command::Acl(AclCommand::Bootstrap { reset: Some(_), .. }));
+        let mut end = self.propose(raft, command, hold).await;
+        match &mut end {
+            AttemptEnd::Done(Ok((_, Reply::Txn(reply)))) => _ = filter_txn(reply, rights),
+            AttemptEnd::Done(Ok((_, Reply::Acl(_)))) if uses_reset_file => self.remove_reset_file(),
+            AttemptEnd::Done(_) | AttemptEnd::Again => {}
+        }
+        end
+    }
+
+    /// Refuses what the state would take, but this server's operator does not: as with Consul, the leader's
+    /// configuration counts, not that of the agent that was asked.
+    fn admit(&self, command: &mut Command, rights: &Rights) -> Result<(), String> {
+        match command {
+            Command::Session(SessionCommand::Create { spec, .. }) => session::check_ttl(spec.ttl.as_ref(), self.config().sessions.ttl_min),
+            Command::Acl(command) => self.prepare_acl_command(command, rights),
+            _ => Ok(()),
+        }
+    }
+
+    async fn write_there(
+        &self,
+        requester: &Requester,
+        addr: SocketAddr,
+        relay: Relay,
+        command: Command,
+        hold: &LeaderWait,
+    ) -> AttemptEnd<(Index, Reply)> {
+        let request = AgentRequest::Write { command, relay };
+        let patience = self.patience(relay, hold);
+        let repeat = if is_planted("repeated-writes") { Repeat::Always } else { Repeat::OnlyIfNotSent };
+        let asked = match relay {
+            Relay::Client => self.ask_as(requester, addr, &request, repeat, patience).await,
+            Relay::Server => self.ask_leader(requester, addr, &request, repeat, patience).await,
+        };
+        match asked {
+            AttemptEnd::Done(Ok(AgentResponse::Written { index, reply })) => AttemptEnd::Done(Ok((index, reply))),
+            AttemptEnd::Done(Ok(other)) => strange(&other),
+            AttemptEnd::Done(Err(refusal)) => AttemptEnd::Done(Err(refusal)),
+            AttemptEnd::Again => AttemptEnd::Again,
+        }
+    }
+
+    async fn propose(&self, raft: &Raft<R>, command: Command, hold: &LeaderWait) -> AttemptEnd<(Index, Reply)> {
+        // A leader that lost its quorum never commits: the proposal is given up, and its outcome with it.
+        match raft.commit_timeout(hold.left::<R>().max(self.config().raft.election_timeout().1), raft.propose(command)).await {
+            Ok(Ok((index, reply))) => AttemptEnd::Done(Ok((index, reply))),
+            Ok(Err(e)) => match e.retry() {
+                Retry::At(_) | Retry::Soon => AttemptEnd::Again,
+                Retry::Never => AttemptEnd::Done(Err(refusal_of(&e))),
+            },
+            Err(_) => AttemptEnd::refused(Refusal::Unknown(
+                "No cluster leader: no quorum acknowledged the write in time; it may still take effect".to_owned(),
+            )),
+        }
+    }
+}
+
+fn refusal_of(e: &ProposeError) -> Refusal {
+    match e {
+        ProposeError::NotLeader { leader } => Refusal::NotLeader(*leader),
+        ProposeError::Unsettled => Refusal::NoLeader,
+        ProposeError::NoSpace | ProposeError::Busy { .. } => Refusal::Full(e.to_string()),
+        ProposeError::TooNew { .. } => Refusal::Refused(e.to_string()),
+        ProposeError::Unknown => Refusal::Unknown(format!("leadership lost while committing log: {e}")),
+        ProposeError::Stopped(_) => Refusal::Unknown(e.to_string()),
+    }
+}

@@ -1,0 +1,157 @@
+//! Events and questions at this agent: what gossip brings is judged, remembered and answered here; what clients fire
+//! and ask goes out here.
+
+mod remote_exec;
+
+pub(crate) use remote_exec::RemoteJobs;
+
+use crate::acl::{Denial, Resource, Rights};
+use crate::agent::gossip::{GossipPool, PublicPool, QueryReply};
+use crate::agent::node::keyring;
+use crate::agent::node::local::LocalAgent;
+use crate::agent::node::watches::ConfiguredWatches;
+use crate::api::event::GossipAnswers;
+use crate::api::remote_exec::EVENT as EXEC_EVENT;
+use crate::config::Config;
+use crate::gossip::{MemberStatus, Question, QuestionReply, QuestionSpec, UserEvent};
+use crate::logic::access::authorize_scope;
+use crate::logic::events::{Concern, EventRing};
+use crate::model::NodeName;
+use crate::runtime::{Runtime, watch};
+use std::sync::Arc;
+use tokio::sync::{Mutex, Semaphore, mpsc};
+
+/// Events and questions that wait for the agent; gossip's relay waits for room.
+const WAITING: usize = 64;
+
+/// Handlers that answer questions at once. A further question is not answered.
+const HANDLERS: usize = 16;
+
+/// The name of the question that every agent answers, with its version.
+pub const PING: &str = "ping";
+
+/// What the agent keeps of events.
+#[derive(Debug)]
+pub(crate) struct UserEventStore {
+    ring: watch::Sender<Arc<EventRing>>,
+    incoming: Mutex<mpsc::Receiver<PublicPool>>,
+    /// One permit for each handler that may run.
+    answering: Arc<Semaphore>,
+}
+
+impl UserEventStore {
+    /// The queue that gossip fills, and who reads it.
+    pub fn new() -> (mpsc::Sender<PublicPool>, UserEventStore) {
+        let (sender, incoming) = mpsc::channel(WAITING);
+        let (ring, _) = watch::channel(Arc::default());
+        (sender, UserEventStore { ring, incoming: Mutex::new(incoming), answering: Arc::new(Semaphore::new(HANDLERS)) })
+    }
+
+    /// The events that concerned this agent, now and whenever there is a new one.
+    pub fn watch(&self) -> watch::Receiver<Arc<EventRing>> {
+        self.ring.subscribe()
+    }
+
+    fn remember(&self, event: Arc<UserEvent>) {
+        let mut ring = EventRing::clone(&self.ring.borrow());
+        ring.push(event);
+        self.ring.send(Arc::new(ring));
+    }
+}
+
+/// Judges, remembers and answers what gossip brings.
+pub(crate) struct EventReceiver<R: Runtime> {
+    pub store: Arc<UserEventStore>,
+    pub config: Arc<Config>,
+    pub lan: GossipPool<R>,
+    /// Its services decide which events concern this agent.
+    pub local: LocalAgent<R>,
+    /// Their handlers answer questions.
+    pub watches: Arc<ConfiguredWatches<R>>,
+    /// `None` with `disable_remote_exec`.
+    pub jobs: Option<Arc<RemoteJobs<R>>>,
+}
+
+impl<R: Runtime> EventReceiver<R> {
+    /// Takes what gossip brings for as long as the pool lives.
+    pub async fn hear_public(&self) {
+        let mut incoming = self.store.incoming.lock().await;
+        while let Some(what) = incoming.recv().await {
+            match what {
+                PublicPool::Event(event) => self.hear_event(event),
+                PublicPool::Question(question) => self.answer_question(question).await,
+            }
+        }
+    }
+
+    fn concerns(&self, concern: &Concern) -> bool {
+        concern.takes(self.config.node_name.as_str(), self.lan.local().tags(), &self.local.view())
+    }
+
+    fn hear_event(&self, event: Arc<UserEvent>) {
+        match Concern::of(&event.scope) {
+            // As with Consul, it is no user event: watches and lists do not have it.
+            Ok(concern) if event.name == EXEC_EVENT && self.concerns(&concern) => match &self.jobs {
+                Some(jobs) => jobs.begin(&event.payload),
+                None => tracing::info!("exec: a job is not run here, because disable_remote_exec is true"),
+            },
+            Ok(concern) if self.concerns(&concern) => {
+                tracing::debug!(name = event.name, at = event.at, "user event");
+                self.store.remember(event);
+            }
+            Ok(_for_others) => {}
+            Err(error) => tracing::debug!(name = event.name, %error, "a user event for nobody"),
+        }
+    }
+
+    /// Everybody says at once whether a question concerns it, and then its last word.
+    async fn answer_question(&self, question: Arc<Question>) {
+        let concerned = Concern::of(&question.scope).is_ok_and(|concern| self.concerns(&concern));
+        if !concerned {
+            return self.lan.say(question, QuestionReply::Nothing).await;
+        }
+        if question.name == keyring::QUESTION {
+            return keyring::answer(&self.lan, question).await;
+        }
+        if question.name == PING {
+            let version = format!("muster {}", crate::VERSION);
+            return self.lan.say(question, QuestionReply::Answer(version.into_bytes().into())).await;
+        }
+        self.lan.say(question.clone(), QuestionReply::Heard).await;
+        let handler = self.watches.answerer(&question.name).zip(self.store.answering.clone().try_acquire_owned().ok());
+        let Some((watch, permit)) = handler else { return self.lan.say(question, QuestionReply::Nothing).await };
+        // Others are heard meanwhile.
+        let (watches, lan) = (self.watches.clone(), self.lan.clone());
+        drop(R::spawn(async move {
+            let answer = watches.answer_by_handler(&watch, &question).await;
+            lan.say(question, answer.map_or(QuestionReply::Nothing, QuestionReply::Answer)).await;
+            drop(permit);
+        }));
+    }
+}
+
+/// Asks everybody and waits until enough have answered, or the patience is over.
+pub(crate) async fn ask_everybody<R: Runtime>(lan: &GossipPool<R>, ask: QuestionSpec) -> GossipAnswers {
+    let mut replies = lan.question(ask).await;
+    let mut answers = GossipAnswers::default();
+    while let Some(reply) = replies.next().await {
+        match reply {
+            QueryReply::Word { by, word } => answers.hear(by, word),
+            QueryReply::End(tally) => (answers.members, answers.silent) = (tally.members, tally.silent),
+        }
+    }
+    answers
+}
+
+/// The same for a token. Only nodes that it may read are told of, and counted.
+pub(crate) async fn ask_for<R: Runtime>(rights: &Rights, lan: &GossipPool<R>, mut ask: QuestionSpec) -> Result<GossipAnswers, Denial> {
+    authorize_scope(&mut ask.scope, rights)?;
+    let is_visible = |node: &NodeName| rights.allows(Resource::Node.read(), node.as_str());
+    let living = lan.members().iter().filter(|member| member.status == MemberStatus::Alive && is_visible(member.name())).count();
+    let mut answers = ask_everybody(lan, ask).await;
+    answers.members = if rights.reads_all(Resource::Node) { answers.members } else { living };
+    answers.concerned.retain(is_visible);
+    answers.silent.retain(is_visible);
+    answers.answers.retain(|node, _| is_visible(node));
+    Ok(answers)
+}

@@ -1,0 +1,117 @@
+//! Asks for and changes the gossip keys of all agents at once, by a question that gossip carries.
+//!
+//! Whoever asks proves that it has a key of the pool: question and answers are sealed with it, even while
+//! `encrypt_verify_outgoing` is off and everything else is said in clear.
+
+use crate::agent::gossip::GossipPool;
+use crate::agent::node::events::ask_everybody;
+use crate::api::keyring::{KeyringCall, KeyringRequest, RingReport};
+use crate::gossip::{Keyring, KeyringChange, MemberStatus, Question, QuestionReply, QuestionSpec, Scope};
+use crate::model::GossipKey;
+use crate::runtime::Runtime;
+use std::sync::Arc;
+
+/// The name of the question.
+pub(crate) const QUESTION: &str = "_keyring";
+
+/// First line of an answer that is no error.
+const DONE: &str = "ok";
+
+/// Asks every member of a pool.
+pub(crate) async fn ask_ring<R: Runtime>(pool: &GossipPool<R>, call: &KeyringCall) -> RingReport {
+    let Some(payload) = pool.encryption().seal_secret(in_words(&call.request).as_bytes()) else {
+        let why = match call.request {
+            KeyringRequest::List => "Keyring is empty (encryption not enabled)",
+            KeyringRequest::Change(_) => "No keyring to modify (encryption not enabled)",
+        };
+        let own = pool.local().name().clone();
+        return RingReport { members: 1, errors: [(own, why.to_owned())].into(), ..RingReport::default() };
+    };
+    let question =
+        QuestionSpec { name: QUESTION.to_owned(), payload, scope: Scope::default(), patience: None, relays: call.relays, until: 100 };
+    let said = ask_everybody(pool, question).await;
+    let mut report = RingReport { members: said.members, silent: said.silent, ..RingReport::default() };
+    // Whoever has none of our keys says that the question is not for it.
+    for member in pool.members().iter().filter(|member| member.status == MemberStatus::Alive).map(|member| member.name()) {
+        if !said.answers.contains_key(member) && !report.silent.contains(member) {
+            report.errors.insert(member.clone(), "No installed keys could decrypt the request".to_owned());
+        }
+    }
+    for (member, answer) in said.answers {
+        let opened = pool.encryption().open_secret(&answer).and_then(|answer| String::from_utf8(answer).ok());
+        let lines: Vec<&str> = opened.as_deref().unwrap_or("the answer cannot be read").lines().collect();
+        match lines.as_slice() {
+            [DONE, keys @ ..] => {
+                keys.iter().for_each(|key| *report.keys.entry((*key).to_owned()).or_default() += 1);
+                keys.first().iter().for_each(|key| *report.primary.entry((**key).to_owned()).or_default() += 1);
+            }
+            other => drop(report.errors.insert(member, other.join(" "))),
+        }
+    }
+    report
+}
+
+/// Answers the question. Those who have no key of ours are told nothing.
+pub(crate) async fn answer<R: Runtime>(pool: &GossipPool<R>, question: Arc<Question>) {
+    let asked = pool.encryption().open_secret(&question.payload).and_then(|text| String::from_utf8(text).ok());
+    let Some(request) = asked.as_deref().and_then(parse) else { return pool.say(question, QuestionReply::Nothing).await };
+    let text = match request {
+        KeyringRequest::List => pool.encryption().keyring().map_or_else(|| DONE.to_owned(), |ring| list(&ring)),
+        KeyringRequest::Change(change) => match pool.encryption().change(change).await {
+            Ok(()) => {
+                tracing::info!(asker = %question.asker, "the gossip keyring was changed");
+                DONE.to_owned()
+            }
+            Err(refusal) => refusal.to_string(),
+        },
+    };
+    let word = pool.encryption().seal_secret(text.as_bytes()).map_or(QuestionReply::Nothing, QuestionReply::Answer);
+    pool.say(question, word).await;
+}
+
+fn list(ring: &Keyring) -> String {
+    let keys = ring.keys().map(GossipKey::reveal);
+    [DONE.to_owned()].into_iter().chain(keys).collect::<Vec<_>>().join("\n")
+}
+
+pub(crate) fn in_words(request: &KeyringRequest) -> String {
+    match request {
+        KeyringRequest::List => "list".to_owned(),
+        KeyringRequest::Change(KeyringChange::Install(key)) => format!("install {}", key.reveal()),
+        KeyringRequest::Change(KeyringChange::Use(key)) => format!("use {}", key.reveal()),
+        KeyringRequest::Change(KeyringChange::Remove(key)) => format!("remove {}", key.reveal()),
+    }
+}
+
+pub(crate) fn parse(text: &str) -> Option<KeyringRequest> {
+    let Some((verb, key)) = text.split_once(' ') else { return (text == "list").then_some(KeyringRequest::List) };
+    let key = GossipKey::parse(key).ok()?;
+    let change = match verb {
+        "install" => KeyringChange::Install(key),
+        "use" => KeyringChange::Use(key),
+        "remove" => KeyringChange::Remove(key),
+        _unknown => return None,
+    };
+    Some(KeyringRequest::Change(change))
+}
+
+/// The longest answer: every key of a full ring.
+const _: () = assert!(3 + crate::gossip::MAX_KEYS * 45 + 64 <= crate::gossip::MAX_SAID, "an answer lists a full keyring");
+
+#[cfg(test)]
+mod tests {
+    use super::{in_words, parse};
+    use crate::api::keyring::KeyringRequest;
+    use crate::gossip::KeyringChange;
+    use crate::model::GossipKey;
+
+    #[test]
+    fn what_is_asked_reads_back() {
+        let key = || GossipKey::of(&[3; 24]).unwrap();
+        let changes = [KeyringChange::Install(key()), KeyringChange::Use(key()), KeyringChange::Remove(key())];
+        for request in changes.into_iter().map(KeyringRequest::Change).chain([KeyringRequest::List]) {
+            assert_eq!(parse(&in_words(&request)), Some(request));
+        }
+        assert_eq!(parse("drop everything"), None);
+    }
+}

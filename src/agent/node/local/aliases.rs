@@ -1,0 +1,152 @@
+//! What alias checks need from servers. For targets on other nodes, one blocking query a node and token, however many
+//! checks follow it. For targets on this agent, the rights of their tokens.
+
+use super::{LocalAgent, RegistrationDriver};
+use crate::agent::cluster::requests::Router;
+use crate::agent::node::subscriptions::Subscriptions;
+use crate::health::{CheckId, CheckResult};
+use crate::logic::local::{AliasTarget, LocalView, alias_target, verdict_of_rows};
+use crate::logic::query::{Answer, Query, ReadMode, ReadOptions, Rows};
+use crate::model::{CheckStatus, NodeName, Secret};
+use crate::runtime::{Runtime, sleep};
+use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use imbl::ordmap::DiffItem;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// How long a query waits for a change. A change that goes unnoticed because no server can be asked lasts no longer
+/// than that afterwards.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Pause after a first failure; it doubles up to [`MAX_BACKOFF`], and up to as much again is added by chance.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+
+/// How often the tokens of alias checks are resolved again.
+const TOKEN_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The alias checks that follow a node: each with the id of the service it follows, empty for the node itself.
+type Followers = BTreeSet<(CheckId, String)>;
+
+/// The other nodes that are followed, by name in lower case.
+fn followed(view: &LocalView, own: &NodeName) -> BTreeMap<(String, Option<Secret>), Followers> {
+    let mut nodes: BTreeMap<(String, Option<Secret>), Followers> = BTreeMap::new();
+    for (id, check) in &view.checks {
+        if let Some(AliasTarget::Elsewhere { node, service }) = alias_target(&check.definition.probe, own) {
+            let of_service = || Secret::given(&view.services.get(check.definition.service_id.as_str())?.token);
+            let token = Secret::given(&check.definition.token).or_else(of_service);
+            nodes.entry((node.to_lowercase(), token)).or_default().insert((id.clone(), service));
+        }
+    }
+    nodes
+}
+
+/// Whether an alias check or a service's token changed. It looks only at what differs.
+fn may_follow_others(before: &LocalView, now: &LocalView, own: &NodeName) -> bool {
+    let is_alias = |probe| alias_target(probe, own).is_some();
+    let checks = before.checks.diff(&now.checks).any(|item| match item {
+        DiffItem::Add(_, check) | DiffItem::Remove(_, check) => is_alias(&check.definition.probe),
+        DiffItem::Update { old, new } => is_alias(&old.1.definition.probe) || is_alias(&new.1.definition.probe),
+    });
+    checks || before.services.diff(&now.services).any(|item| matches!(item, DiffItem::Update { old, new } if old.1.token != new.1.token))
+}
+
+impl<R: Runtime> RegistrationDriver<R> {
+    /// Keeps every alias check of another node as its target stands.
+    pub(super) async fn follow_aliases(&self) {
+        loop {
+            let mut view = self.local.view();
+            let nodes = followed(&view, &self.router.config().node_name);
+            let following = nodes.iter().map(|((node, token), followers)| self.follow(node, token.as_ref(), followers).boxed());
+            let mut following: FuturesUnordered<BoxFuture<'_, ()>> = following.collect();
+            // Most changes are of no concern here.
+            let changed = async {
+                loop {
+                    self.local.0.aliases.notified().await;
+                    let before = std::mem::replace(&mut view, self.local.view());
+                    let own = &self.router.config().node_name;
+                    if may_follow_others(&before, &view, own) && followed(&view, own) != nodes {
+                        return;
+                    }
+                }
+            };
+            tokio::select! {
+                biased;
+                () = changed => {}
+                Some(()) = following.next(), if !following.is_empty() => {}
+            }
+        }
+    }
+
+    async fn follow(&self, node: &str, token: Option<&Secret>, followers: &Followers) {
+        let mut seen = 0;
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let mode = ReadMode::Stale { max_age: None };
+            let requester = self.router.access().or_default(token.cloned());
+            let options = ReadOptions { mode, requester, min_index: seen, wait: Some(TIMEOUT), ..ReadOptions::default() };
+            match self.router.read(&Query::WholeNode { node: node.to_owned() }, &options, None).await {
+                Ok(answered) => {
+                    // An index that goes back is another cluster's, or a server's that lost its log.
+                    seen = if answered.answer.marks.index < seen { 0 } else { answered.answer.marks.index.max(1) };
+                    pause = FIRST_PAUSE;
+                    self.local.settle_aliases(node, followers, &answered.answer);
+                }
+                Err(refusal) => {
+                    if refusal.is_denial() {
+                        // Unlike an outage this does not pass by itself, so the last verdict must not stand.
+                        seen = 0;
+                        for (check, _) in followers {
+                            let verdict = CheckResult { status: CheckStatus::Critical, output: refusal.to_string() };
+                            self.local.step(|core, now| core.targeted(now, check.clone(), verdict, &self.local));
+                        }
+                    }
+                    tracing::debug!(node, %refusal, "the target of an alias check cannot be asked for");
+                    let chance = R::random() % u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX).max(1);
+                    sleep::<R>(pause + Duration::from_nanos(chance)).await;
+                    pause = (pause * 2).min(MAX_BACKOFF);
+                }
+            }
+        }
+    }
+}
+
+impl<R: Runtime> LocalAgent<R> {
+    /// Keeps the rights current by which alias checks of this agent's own services are judged.
+    pub(crate) async fn resolve_alias_tokens(&self, router: &Router<R>, subscriptions: &Subscriptions<R>) {
+        let (access, mut news) = (router.access(), router.access().news());
+        loop {
+            let (has_acls, mut rights) = (access.is_enabled(), imbl::OrdMap::new());
+            let tokens = if has_acls { self.step(|core, _| core.alias_tokens()) } else { BTreeSet::new() };
+            for token in &tokens {
+                let found = subscriptions.rights(&access.or_default(token.clone())).await;
+                rights.extend(found.ok().map(|found| (token.clone(), found)));
+            }
+            self.step(|core, now| {
+                let effects = core.authorize_aliases(has_acls, rights);
+                core.carry_out(now, effects, self);
+            });
+            tokio::select! {
+                biased;
+                _ = news.changed() => {}
+                () = self.0.alias_tokens.notified(), if has_acls && tokens.is_empty() => {}
+                () = async { sleep::<R>(TOKEN_INTERVAL).await }, if !tokens.is_empty() => {}
+            }
+        }
+    }
+
+    fn settle_aliases(&self, node: &str, followers: &Followers, answer: &Answer) {
+        for (check, service) in followers {
+            let verdict = verdict(node, service, answer);
+            self.step(|core, now| core.targeted(now, check.clone(), verdict, self));
+        }
+    }
+}
+
+/// How a target stands by what the catalog has of its node.
+fn verdict(node: &str, service: &str, answer: &Answer) -> CheckResult {
+    match &*answer.rows {
+        Rows::WholeNode(Some(whole)) => verdict_of_rows(node, service, whole.services.iter().map(|row| row.id()), &whole.checks),
+        _ => CheckResult { status: CheckStatus::Critical, output: format!("Node {node} is not registered") },
+    }
+}

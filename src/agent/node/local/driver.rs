@@ -1,0 +1,301 @@
+//! What goes on by itself: checks fall due, the catalog is told, states are written down.
+
+use super::core::CatalogRequest;
+use super::tokens::RegisteredTokens;
+use super::write_failures::row_of;
+use super::{LocalAgent, records};
+use crate::agent::cluster::requests::Router;
+use crate::agent::gossip::{GossipPool, PoolNotice};
+use crate::agent::support::lifecycle::Lifecycle;
+use crate::agent::support::meters::AgentCount;
+use crate::agent::wire::Refusal;
+use crate::gossip::MemberStatus;
+use crate::logic::antientropy::{self, WriteOutcome};
+use crate::logic::local::{FileChange, LocalChange};
+use crate::logic::query::{Query, ReadOptions, Rows, WholeNode};
+use crate::model::{CheckStatus, Index, Instant, Secret};
+use crate::runtime::{Runtime, sleep};
+use crate::state::{CatalogCommand, Command, Reply, WriteOrder};
+use futures_util::StreamExt;
+use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::stream::FuturesUnordered;
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// Between two rounds of writing check states at most: what changes more often is written once.
+const STATES_PAUSE: Duration = Duration::from_secs(1);
+/// The pause for each state that was written: few are written nearly at once, so that a crash a moment later forgets
+/// nothing.
+const STATE_PAUSE: Duration = Duration::from_millis(20);
+
+/// Between two signs of life if nothing else is to be written: by so much too early an agent that crashed may seem to
+/// have died.
+const LIFE_PAUSE: Duration = Duration::from_secs(5);
+
+const UNWRITTEN: &str = "how checks stand could not be written down: after a restart they are critical until they are run or told";
+
+/// What one look of the driver found.
+pub(super) struct DueWork {
+    requests: Vec<CatalogRequest>,
+    given_up: BTreeSet<Arc<str>>,
+    alarm: Option<Instant>,
+}
+
+/// States are written as they change while this is there.
+struct StateKeeper<'a, R: Runtime>(&'a LocalAgent<R>);
+
+impl<R: Runtime> Drop for StateKeeper<'_, R> {
+    fn drop(&mut self) {
+        self.0.step(|core, _| core.stop_keeping());
+    }
+}
+
+impl<R: Runtime> LocalAgent<R> {
+    pub(super) fn look(&self) -> DueWork {
+        self.step(|core, now| {
+            core.turn(now, self);
+            DueWork { requests: core.take_requests(), given_up: core.take_given_up(), alarm: core.set_alarm() }
+        })
+    }
+
+    pub(super) fn tell(&self, input: antientropy::SyncInput) {
+        self.step(|core, now| core.tell(now, input));
+    }
+
+    /// Writes check states as they change, and that the agent lives, for as long as it is polled.
+    pub(super) async fn write_states_as_they_change(&self) {
+        let _until_dropped = StateKeeper(self);
+        let mut works = true;
+        loop {
+            tokio::select! {
+                biased;
+                () = self.0.urgent.notified() => {}
+                () = self.0.states.notified() => {}
+                () = sleep::<R>(LIFE_PAUSE) => {}
+            }
+            let (states, unkept) = self.step(|core, now| (core.take_states(now), core.take_unkept()));
+            let states = Arc::new(states);
+            let pause = (STATE_PAUSE * states.len() as u32).min(STATES_PAUSE);
+            let written = self.write_states(states.clone()).await;
+            if let Err(error) = &written {
+                if works {
+                    tracing::warn!(%error, "{UNWRITTEN}");
+                }
+                // Waits for the next round: nobody is woken.
+                self.0.core.lock().expect("no panic while held").put_back_states(Arc::unwrap_or_clone(states));
+            }
+            works = written.is_ok();
+            drop(unkept);
+            self.pause_unless_somebody_waits(pause).await;
+        }
+    }
+
+    async fn pause_unless_somebody_waits(&self, pause: Duration) {
+        tokio::select! {
+            biased;
+            // Told on: the round that comes is theirs.
+            () = self.0.urgent.notified() => self.0.urgent.notify_one(),
+            () = sleep::<R>(pause) => {}
+        }
+    }
+
+    /// Writes down how the checks stand at the end.
+    pub(super) async fn write_last_states(&self, states: Vec<FileChange>) {
+        if let Err(error) = self.write_states(Arc::new(states)).await {
+            tracing::warn!(%error, "{UNWRITTEN}");
+        }
+    }
+
+    async fn write_states(&self, states: Arc<Vec<FileChange>>) -> io::Result<()> {
+        let (disk, writing) = (self.0.disk.clone(), self.0.writing.clone());
+        let written = R::spawn_blocking(move || {
+            let _turn = writing.lock().expect("no panic while held");
+            states.iter().try_for_each(|change| records::write_lazily(&disk, change))
+        });
+        written.await.and_then(|written| written)
+    }
+}
+
+/// Has the catalog, the disk and the alias checks follow the registrations.
+pub(crate) struct RegistrationDriver<R: Runtime> {
+    pub local: LocalAgent<R>,
+    /// Reads and writes the catalog.
+    pub router: Arc<Router<R>>,
+    /// Tells how many agents there are, and of new servers.
+    pub lan: GossipPool<R>,
+    pub lifecycle: Lifecycle,
+    pub tokens: Mutex<RegisteredTokens>,
+}
+
+impl<R: Runtime> RegistrationDriver<R> {
+    /// Looks after the registrations until the agent begins to leave.
+    pub(crate) async fn look_after_registrations(&self) {
+        let working = async {
+            tokio::join!(self.drive(), self.local.write_states_as_they_change(), self.follow_aliases(), self.tell_of_members());
+        };
+        tokio::select! {
+            biased;
+            () = self.lifecycle.leaving() => {}
+            () = working => {}
+        }
+    }
+
+    async fn drive(&self) {
+        let local = &self.local;
+        let mut under_way: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
+        loop {
+            let DueWork { requests, given_up, alarm } = local.look();
+            // Anti-entropy bounds its requests, and what is given up is a service each.
+            under_way.extend(requests.into_iter().map(|request| self.run(request).boxed()));
+            under_way.extend(given_up.into_iter().map(|service| self.give_up(service).boxed()));
+            tokio::select! {
+                biased;
+                () = local.0.driver.notified() => {}
+                Some(()) = under_way.next(), if !under_way.is_empty() => {}
+                () = until::<R>(alarm) => {}
+            }
+        }
+    }
+
+    fn count_denial(&self, command: &CatalogCommand) {
+        self.router.meters().count(match command {
+            CatalogCommand::Register { service: Some(_), .. } => AgentCount::ServiceDenied,
+            CatalogCommand::Register { checks, .. } if !checks.is_empty() => AgentCount::CheckDenied,
+            CatalogCommand::Register { .. } => AgentCount::NodeDenied,
+            _ => return,
+        });
+    }
+
+    async fn run(&self, request: CatalogRequest) {
+        let input = match request {
+            CatalogRequest::Fetch(fetch) => match self.fetch_own_node().await {
+                Some(found) => antientropy::SyncInput::Fetched { fetch, found },
+                None => antientropy::SyncInput::FetchFailed(fetch),
+            },
+            CatalogRequest::Write(write, order, command, token) => {
+                self.local.keep_life(order.life).await;
+                let row = row_of(&command);
+                let outcome = match self.write(&order, &command, token).await {
+                    Err(denial) if denial.is_denial() => {
+                        self.count_denial(&command);
+                        WriteOutcome::Denied(denial.to_string())
+                    }
+                    Ok((_, Reply::Superseded { life })) => WriteOutcome::Superseded { life },
+                    Ok((_, reply)) => {
+                        self.local.write_failures().succeeded(&row);
+                        reply.settled().map_or_else(WriteOutcome::Refused, |_| WriteOutcome::Done)
+                    }
+                    Err(refusal) => {
+                        if self.local.write_failures().failed(&row, &refusal) {
+                            tracing::warn!(row, %refusal, "the catalog cannot be told of a registration: it is tried again and again");
+                        } else {
+                            tracing::debug!(row, %refusal, "the catalog was not told of a registration: tried again later");
+                        }
+                        WriteOutcome::Unknown
+                    }
+                };
+                antientropy::SyncInput::Written { write, outcome }
+            }
+        };
+        self.local.tell(input);
+    }
+
+    /// A write that was denied had no effect, so the next token may try it under the same number.
+    async fn write(&self, order: &WriteOrder, command: &CatalogCommand, token: Option<Secret>) -> Result<(Index, Reply), Refusal> {
+        let mut denials = Vec::new();
+        for writer in self.writers(command, token) {
+            match self.router.write(&writer, Command::Ordered { order: order.clone(), command: command.clone() }, None).await {
+                Err(denial) if denial.is_denial() => denials.push(denial.to_string()),
+                done => return done,
+            }
+        }
+        // An instance whose token is gone would stay passing in the catalog for ever. The agent may not write it, but
+        // it may take it off its node.
+        if let Some(removal) = removal_if_critical(command) {
+            match self.router.write(&self.router.access().itself(), Command::Ordered { order: order.clone(), command: removal }, None).await
+            {
+                Ok((_, Reply::Done)) => denials.push("it is critical, so it was taken out of the catalog".to_owned()),
+                Err(denial) if denial.is_denial() => {}
+                other => return other,
+            }
+        }
+        Err(Refusal::Refused(denials.join("; ")))
+    }
+
+    /// What the catalog has of this node; `None` if that cannot be known.
+    async fn fetch_own_node(&self) -> Option<Option<WholeNode>> {
+        let query = Query::WholeNode { node: self.router.config().node_name.to_string() };
+        let options = ReadOptions { requester: self.router.access().itself(), ..ReadOptions::default() };
+        let answered = self.router.read(&query, &options, None).await;
+        if answered.as_ref().err().is_none_or(Refusal::is_denial) {
+            self.tokens.lock().expect("no panic while held").begin_round(&self.local.view());
+        }
+        if let Ok(answered) = &answered {
+            self.tokens.lock().expect("no panic while held").note_filtered(answered.answer.filtered);
+        }
+        match answered.map(|answered| answered.answer.rows.into_rows()) {
+            Ok(Rows::WholeNode(found)) => Some(found),
+            Ok(_) => None,
+            // Like a token that sees nothing: all is written again, and the log says what is denied.
+            Err(denial) if denial.is_denial() => Some(None),
+            Err(refusal) => {
+                tracing::debug!(%refusal, "the catalog could not be compared with the registrations");
+                None
+            }
+        }
+    }
+
+    async fn give_up(&self, service: Arc<str>) {
+        tracing::warn!(%service, "deregistered: a check of it was critical for longer than deregister_critical_service_after");
+        if let Err(error) = self.local.register(LocalChange::DeregisterService { id: service.as_ref().to_owned() }).await {
+            tracing::warn!(%service, %error, "a service that stays critical is not deregistered yet");
+        }
+    }
+
+    /// Tells anti-entropy how large the pool is and when there may be somebody to tell again.
+    async fn tell_of_members(&self) {
+        let mut events = self.lan.events();
+        let mut leadership = self.router.raft().map(crate::raft::Raft::watch_leadership);
+        loop {
+            let alive = self.lan.members().iter().filter(|member| member.status == MemberStatus::Alive).count();
+            self.local.tell(antientropy::SyncInput::Members(alive));
+            let led = async {
+                match &mut leadership {
+                    Some(leadership) => leadership.changed().await.is_ok(),
+                    None => std::future::pending().await,
+                }
+            };
+            let found = tokio::select! {
+                biased;
+                notice = events.next() => match notice {
+                    Some(PoolNotice::Event(event)) => event.member.tag("role") == Some("consul"),
+                    Some(PoolNotice::Reconcile) => true,
+                    None => return,
+                },
+                news = led => match news {
+                    true => true,
+                    false => return,
+                },
+            };
+            if found {
+                self.local.tell(antientropy::SyncInput::ServerFound);
+            }
+        }
+    }
+}
+
+/// The removal of the instance that `command` turns critical, if it does.
+fn removal_if_critical(command: &CatalogCommand) -> Option<CatalogCommand> {
+    let CatalogCommand::Register { node, checks, .. } = command else { return None };
+    let failed = checks.iter().find(|check| check.status == CheckStatus::Critical && !check.service_id.is_empty())?;
+    Some(CatalogCommand::DeregisterService { node: node.name.clone(), service: failed.service_id.clone() })
+}
+
+async fn until<R: Runtime>(alarm: Option<Instant>) {
+    match alarm {
+        Some(alarm) => R::sleep_until(alarm).await,
+        None => std::future::pending().await,
+    }
+}

@@ -1,0 +1,148 @@
+//! A client agent's one subscription: questions out, batches in.
+
+use super::Subscriptions;
+use super::publish::CATCH_UP;
+use super::subscription_cache::{CacheCommand, CopyTime};
+use crate::agent::cluster::requests::{AttemptEnd, Repeat, Router};
+use crate::agent::wire::{AgentRequest, AgentResponse};
+use crate::logic::subscriptions::{HEARTBEAT, HistoryMatch, SubscriberInput, SubscriptionReply, SubscriptionRequest, UpdateBatch};
+use crate::model::Instant;
+use crate::runtime::{Runtime, sleep};
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, OptionFuture};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a question may wait for its answer: a server without news says so after [`HEARTBEAT`].
+const TIMEOUT: Duration = HEARTBEAT.saturating_mul(2);
+/// How long a change may take to be taken.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A server that has not heard of a leader for so long is left for another. One of release 0.2.0 does not say so
+/// itself.
+const CUT_OFF: Duration = Duration::from_secs(10);
+
+const _: () = assert!(CATCH_UP.as_nanos() < CHANGE_TIMEOUT.as_nanos(), "a server that catches up first can still take a change");
+const _: () = assert!((CATCH_UP.as_nanos() + HEARTBEAT.as_nanos()) < TIMEOUT.as_nanos(), "a server without news is heard in time");
+
+/// What is under way.
+#[derive(Default)]
+struct SubscriptionCalls {
+    /// The server of the subscription, and since when.
+    server: Option<(SocketAddr, Instant)>,
+    question: Option<BoxFuture<'static, SubscriberInput>>,
+    change: Option<BoxFuture<'static, SubscriberInput>>,
+}
+
+impl<R: Runtime> Subscriptions<R> {
+    /// Keeps this client agent's views current until it stops.
+    pub(crate) async fn keep_views_current(&self) {
+        let mut calls = SubscriptionCalls::default();
+        loop {
+            if self.cache.has_slept(CopyTime::read::<R>()) {
+                tracing::info!("this machine was suspended: its subscription begins anew");
+            }
+            while let Some(command) = self.cache.next_command() {
+                self.carry_out(command, &mut calls);
+            }
+            let due = self.cache.deadline().map(|deadline| sleep::<R>(deadline.at.since(R::boot_time())));
+            tokio::select! {
+                biased;
+                Some(reply) = OptionFuture::from(calls.question.as_mut()) => {
+                    calls.question = None;
+                    self.hear(reply, &mut calls);
+                }
+                Some(done) = OptionFuture::from(calls.change.as_mut()) => {
+                    calls.change = None;
+                    self.cache.feed(R::boot_time(), done);
+                }
+                () = self.cache.new_commands() => {}
+                Some(()) = OptionFuture::from(due) => self.cache.fall_due(R::boot_time()),
+                () = self.router.stopping() => return,
+            }
+        }
+    }
+
+    fn carry_out(&self, command: CacheCommand, calls: &mut SubscriptionCalls) {
+        match command {
+            CacheCommand::Ask(ask) => {
+                // Only the first question chooses a server. The next ones go where the subscription is known.
+                if ask.subscription.is_none() {
+                    let server = self.router.directory().preferred().map(|server| (server.addr, R::boot_time()));
+                    *calls = SubscriptionCalls { server, ..SubscriptionCalls::default() };
+                }
+                calls.question = Some(match calls.server {
+                    Some((server, _)) => put_question(self.router.clone(), server, ask).boxed(),
+                    None => std::future::ready(SubscriberInput::Failed).boxed(),
+                });
+            }
+            CacheCommand::Change(ask) => {
+                calls.change = Some(match calls.server {
+                    Some((server, _)) => put_change(self.router.clone(), server, ask).boxed(),
+                    None => std::future::ready(SubscriberInput::NotChanged).boxed(),
+                });
+            }
+            CacheCommand::HangUp => *calls = SubscriptionCalls::default(),
+        }
+    }
+
+    /// Takes an answer, and turns to another server if the one asked is not the one to keep to: it is cut off, or there
+    /// are others again.
+    fn hear(&self, reply: SubscriberInput, calls: &mut SubscriptionCalls) {
+        let time = CopyTime::read::<R>();
+        if self.cache.has_slept(time) {
+            // It was sent before the machine was suspended.
+            return;
+        }
+        let now = time.now;
+        let mut cut_off = false;
+        if let SubscriberInput::Reply(SubscriptionReply::Batch(batch)) = &reply {
+            if batch.history == HistoryMatch::Anew {
+                tracing::warn!(index = batch.index, "the cluster began anew: this agent's views do, too");
+                self.cache.forget_seen(batch.index);
+            }
+            cut_off = is_cut_off(batch);
+        }
+        self.cache.feed(now, reply);
+        let Some((server, since)) = calls.server.filter(|(_, since)| now.since(*since) >= HEARTBEAT) else { return };
+        if cut_off {
+            self.router.distrust(server);
+        }
+        // Servers come and go, and with them the one that this agent should keep to. Without this move all agents would
+        // stay with the server that survived the last outage.
+        if self.router.directory().preferred().is_some_and(|preferred| preferred.addr != server) {
+            tracing::debug!(%server, since = since.as_nanos(), "the subscription moves to another server");
+            self.cache.feed(now, SubscriberInput::Move);
+        }
+    }
+}
+
+async fn put_question<R: Runtime>(router: Arc<Router<R>>, server: SocketAddr, ask: SubscriptionRequest) -> SubscriberInput {
+    match router.unless_abandoned(server, router.ask(server, &AgentRequest::Subscribe(ask), Repeat::Always, TIMEOUT)).await {
+        AttemptEnd::Done(Ok(AgentResponse::Subscription(reply))) => {
+            match reply {
+                // Asked again at once it would say the same, so the next question goes to another server.
+                SubscriptionReply::Behind | SubscriptionReply::Full => router.distrust(server),
+                SubscriptionReply::Batch(_) | SubscriptionReply::Unknown => {}
+            }
+            SubscriberInput::Reply(reply)
+        }
+        AttemptEnd::Done(Ok(_) | Err(_)) => {
+            router.distrust(server);
+            SubscriberInput::Failed
+        }
+        // It was distrusted already.
+        AttemptEnd::Again => SubscriberInput::Failed,
+    }
+}
+
+async fn put_change<R: Runtime>(router: Arc<Router<R>>, server: SocketAddr, ask: SubscriptionRequest) -> SubscriberInput {
+    match router.ask(server, &AgentRequest::ChangeSubscription(ask), Repeat::Always, CHANGE_TIMEOUT).await {
+        AttemptEnd::Done(Ok(AgentResponse::Operated)) => SubscriberInput::Changed,
+        AttemptEnd::Done(Ok(_) | Err(_)) | AttemptEnd::Again => SubscriberInput::NotChanged,
+    }
+}
+
+fn is_cut_off(batch: &UpdateBatch) -> bool {
+    !batch.known_leader && batch.last_contact >= CUT_OFF
+}

@@ -1,0 +1,116 @@
+//! Reads during an outage: the agent's own checks count, although the catalog has not heard of them.
+
+use super::Subscriptions;
+use super::subscription_cache::CopyTime;
+use crate::agent::node::local::LocalAgent;
+use crate::agent::wire::{QueryAnswer, Refusal};
+use crate::logic::local::OwnVerdicts;
+use crate::logic::query::{Answer, Query, ReadOptions};
+use crate::model::Index;
+use crate::runtime::{Runtime, sleep};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Time between two looks. It takes two of a kind to begin or end an outage.
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The longest wait once verdicts have changed an answer. They have no index, so nothing tells whether a client has
+/// seen them or was between two requests.
+const OUTAGE_WAIT: Duration = Duration::from_secs(2);
+
+/// How long a server that has just lost its detour waits for its own state to be as new.
+const CATCH_UP_WAIT: Duration = Duration::from_millis(250);
+
+impl<R: Runtime> Subscriptions<R> {
+    /// Keeps the verdicts of `local` at hand for as long as answers may lack them.
+    pub(crate) async fn watch_for_outages(&self, local: &LocalAgent<R>) {
+        let mut was_behind = false;
+        loop {
+            sleep::<R>(LOOK_INTERVAL).await;
+            let lacks_leader = self.lacks_leader();
+            self.router.notice_leader(!lacks_leader);
+            // When the leader is back, a failed instance must not reappear until the catalog has been told.
+            let is_behind = lacks_leader || local.has_unwritten_changes();
+            self.own_verdicts.send_if_modified(|verdicts| match (is_behind, was_behind, &*verdicts) {
+                (false, false, _) => verdicts.take().is_some(),
+                (_, _, Some(known)) if known.agrees_with(&local.view()) => false,
+                (true, true, _) | (_, _, Some(_)) => {
+                    let mut newest = OwnVerdicts::new(self.router.config().node_name.clone(), local.view());
+                    newest.is_revised = verdicts.is_some();
+                    *verdicts = Some(Arc::new(newest));
+                    true
+                }
+                (_, _, None) => false,
+            });
+            was_behind = is_behind;
+        }
+    }
+
+    fn lacks_leader(&self) -> bool {
+        if let Some(raft) = self.router.raft() {
+            return !self.router.keeps_up(raft);
+        }
+        let freshness = self.cache.currency(CopyTime::read::<R>());
+        self.held() > 0 && (!freshness.age.is_zero() || !freshness.contact.known_leader)
+    }
+
+    /// The verdicts to lay over the answer to `query`, if there is an outage.
+    pub(crate) fn own_verdicts(&self, query: &Query) -> Option<Arc<OwnVerdicts>> {
+        OwnVerdicts::concern(query).then(|| self.own_verdicts.borrow().clone()).flatten()
+    }
+
+    /// A read that may be old. One that waits also ends when a verdict changes its answer, with the same index.
+    pub(super) async fn read_with_verdicts(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
+        let mut verdicts = self.own_verdicts.subscribe();
+        let before = verdicts.borrow_and_update().clone();
+        if before.is_some() && options.min_index == 0 {
+            return Ok(Box::pin(self.read_overlaid(query, options, 0, None)).await?.0);
+        }
+        let mut reading = pin!(self.read_catalog(query, options));
+        let mut maybe_unseen = before.as_deref().filter(|_| self.lacks_leader());
+        loop {
+            let mut unseen = None;
+            tokio::select! {
+                biased;
+                answered = &mut reading => return match answered? {
+                    answered if options.min_index == 0 || self.own_verdicts(query).is_none() => Ok(answered),
+                    answered => Ok(Box::pin(self.read_overlaid(query, options, answered.answer.marks.index, None)).await?.0),
+                },
+                Ok(()) = verdicts.changed(), if options.min_index > 0 => {}
+                () = async { sleep::<R>(OUTAGE_WAIT).await }, if maybe_unseen.is_some() => unseen = maybe_unseen.take(),
+            }
+            if let Ok((answered, is_news)) = Box::pin(self.read_overlaid(query, options, options.min_index, before.as_ref())).await
+                && (is_news || unseen.is_some_and(|own| own.is_revised || answered.has_own_verdicts))
+            {
+                return Ok(QueryAnswer { has_own_verdicts: true, ..answered });
+            }
+        }
+    }
+
+    /// The answer now, and whether it would be another with the verdicts `before`. `reached` is an index that the
+    /// query is known to have reached.
+    async fn read_overlaid(
+        &self,
+        query: &Query,
+        options: &ReadOptions,
+        reached: Index,
+        before: Option<&Arc<OwnVerdicts>>,
+    ) -> Result<(QueryAnswer, bool), Refusal> {
+        // A client agent waits for a service in its copy. That is also what it has when no server answers.
+        let from_copy = options.cached.is_none() && options.min_index > 0 && query.is_streamed() && self.router.raft().is_none();
+        // A server that is cut off has that index from its detour, which only blocking queries take.
+        let min_index = if self.router.raft().is_some() { reached.saturating_sub(1) } else { 0 };
+        let cached = options.cached.or(from_copy.then(Default::default));
+        let at_once = ReadOptions { min_index, wait: Some(CATCH_UP_WAIT), cached, ..options.clone() };
+        let wide = self.read_catalog(&OwnVerdicts::widen(query), &at_once).await?;
+        let (now, before) = (self.own_verdicts(query), before.cloned());
+        let overlay = move |query: &Query, wide: &Answer| {
+            let with = |verdicts: Option<&OwnVerdicts>| verdicts.map_or_else(|| query.narrow(wide), |own| own.answer(query, wide));
+            let answer = with(now.as_deref());
+            (answer != with(None), answer != with(before.as_deref()), answer)
+        };
+        let (has_own_verdicts, is_news, answer) = self.router.with_filter(query, &wide.answer, overlay).await;
+        Ok((QueryAnswer { answer, has_own_verdicts, ..wide }, is_news))
+    }
+}

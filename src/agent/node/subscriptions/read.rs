@@ -1,0 +1,326 @@
+//! Reads that an agent answers from what it holds: a server from its own state, a client agent from its copy.
+//!
+//! [`CachePolicy`] decides whether that may be; here it is carried out. Example: `GET /v1/health/service/web?cached`
+//! with `Cache-Control: max-age=5` comes to a client agent whose subscription broke 7 s ago.
+//!
+//! | step | what it does |
+//! |---|---|
+//! | `read_copy` | finds the copy, 7 s old |
+//! | `settle` | is told to refresh it and asks the servers: their answer is the client's |
+//! | | if none of them answers, it decides again: the copy stands in |
+//! | `news_of_copy` | waits for news, if the client named an index |
+
+use super::Subscriptions;
+use super::subscription_cache::{CacheFreshness, CachedView, CopyTime, SubscriptionCache};
+use crate::logic::local::OwnVerdicts;
+use crate::model::simulation::is_planted;
+use crate::model::{FormatLevel, Index, Requester};
+
+use crate::agent::wire::{self, CacheStatus, QueryAnswer, QueryBackend, Refusal};
+use crate::logic::query::{
+    Answer, BlockingDecision, CacheControl, CacheDecision, CachePolicy, ClientIndex, HeldFreshness, Query, ReadMode, ReadOptions,
+    RefreshAttempt, RefreshFailure, Wait,
+};
+use crate::logic::subscriptions::ViewUse;
+use crate::raft::Raft;
+use crate::runtime::{Runtime, timeout, watch};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a reader waits for a view that is not there yet. It takes a round trip; with no server to be had the
+/// servers' own answer is quicker.
+const FILL: Duration = Duration::from_secs(1);
+
+impl<R: Runtime> Subscriptions<R> {
+    /// Answers a client of this agent: from what it holds if the client allows it, else from the servers.
+    pub(crate) async fn read_for_client(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
+        if self.router.other_datacenter(options.dc.as_deref()).is_some() {
+            return Box::pin(self.read_other_datacenter(query, options)).await;
+        }
+        let may_be_old = options.cached.is_some() || matches!(options.mode, ReadMode::Stale { .. });
+        if may_be_old && OwnVerdicts::concern(query) {
+            return Box::pin(self.read_with_verdicts(query, options)).await;
+        }
+        self.read_catalog(query, options).await
+    }
+
+    /// No agent holds anything of another datacenter, and the indexes from there mean nothing here.
+    async fn read_other_datacenter(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
+        let mut answered = self.router.within_rate()?.read(query, options, None).await?;
+        if self.router.config().federation.translate_addresses {
+            answered.answer.rows = self.router.translated(answered.answer.rows).await?;
+        }
+        let origin = if options.cached.is_some() && query.view().is_some() { CacheStatus::Fetched } else { CacheStatus::Servers };
+        Ok(shown(answered, origin, self.query_backend(query, options)))
+    }
+
+    /// Answers about this datacenter, without this agent's own verdicts.
+    pub(super) async fn read_catalog(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
+        let Some(policy) = CachePolicy::of(query, options, self.router.reader_role(), &self.router.config().cache) else {
+            return match self.read_servers(query, options).await {
+                // Any age will do for a stale read, so a copy that nobody vouches for is better than no answer.
+                Err(Refusal::NoServers) => Box::pin(self.read_alone(query, options)).await,
+                // The same before gossip has noticed that they are all gone.
+                Err(Refusal::NoLeader) if self.router.raft().is_none() => {
+                    Box::pin(self.read_alone(query, options)).await.or(Err(Refusal::NoLeader))
+                }
+                done => done,
+            };
+        };
+        // In boxes: thousands of blocking queries keep this future, and few of them come this way.
+        let held = match self.router.raft() {
+            Some(raft) => Box::pin(self.read_own(raft, query, options, &policy)).await?,
+            None => Box::pin(self.read_copy(query, options, &policy)).await?,
+        };
+        let answered = match held {
+            Some(answered) => answered,
+            None => Box::pin(self.read_servers_instead(query, options, &policy)).await?,
+        };
+        // Consul tells of its cache only those who ask for it.
+        let origin = if options.cached.is_some() { answered.origin } else { CacheStatus::Servers };
+        Ok(QueryAnswer { origin, ..answered })
+    }
+
+    async fn read_servers(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
+        // `cached` speaks of what this agent holds, which has no part in this answer.
+        let options = ReadOptions { cached: None, ..options.clone() };
+        let answered = self.router.within_rate()?.read(query, &options, None).await?;
+        // A copy that is made from now on must not be older than what this client has just seen.
+        self.cache.saw(answered.answer.marks.index);
+        let query_backend = self.query_backend(query, &options);
+        Ok(shown(answered, CacheStatus::Servers, query_backend))
+    }
+
+    /// Has the servers answer a read that this agent may answer the next time.
+    async fn read_servers_instead(&self, query: &Query, options: &ReadOptions, policy: &CachePolicy) -> Result<QueryAnswer, Refusal> {
+        let answered = self.read_servers(query, options).await?;
+        if !is_planted("forgotten-server-answer") {
+            self.cache.note_shown(self.view_for(policy.view.clone(), &options.requester), answered.answer.marks);
+        }
+        Ok(QueryAnswer { origin: CacheStatus::Fetched, ..answered })
+    }
+
+    /// What Consul would say of how it waits, whose agents wait for a service's instances by a stream.
+    fn query_backend(&self, query: &Query, options: &ReadOptions) -> QueryBackend {
+        let waits = options.min_index > 0 || options.cached.is_some();
+        if waits && query.is_streamed() && self.router.config().cache.streaming {
+            QueryBackend::Streaming
+        } else {
+            QueryBackend::BlockingQuery
+        }
+    }
+
+    /// Carries out what the policy decides about the data held. It goes on if they may answer, and breaks off with the
+    /// servers' answer, or with `None` if they are still to be asked.
+    async fn settle(
+        &self,
+        query: &Query,
+        options: &ReadOptions,
+        policy: &CachePolicy,
+        mut held: HeldFreshness,
+    ) -> Result<ControlFlow<Option<QueryAnswer>>, Refusal> {
+        // Three turns at most: each step that leads to another decision rules itself out.
+        loop {
+            match policy.decide(options.mode, held) {
+                CacheDecision::Answer => return Ok(ControlFlow::Continue(())),
+                CacheDecision::AskServers => return Ok(ControlFlow::Break(None)),
+                CacheDecision::AskForIndex => held.client_index = self.find_client_index(options.min_index).await,
+                CacheDecision::Refresh(failure) => match (self.read_servers_instead(query, options, policy).await, failure) {
+                    (Ok(answered), _) => return Ok(ControlFlow::Break(Some(answered))),
+                    (Err(refusal), RefreshFailure::Refuse) => return Err(refusal),
+                    (Err(_), RefreshFailure::StandIn) => held.refresh = RefreshAttempt::Failed,
+                },
+            }
+        }
+    }
+
+    /// A server holds everything: it only has to have applied what its clients have seen.
+    async fn read_own(
+        &self,
+        raft: &Raft<R>,
+        query: &Query,
+        options: &ReadOptions,
+        policy: &CachePolicy,
+    ) -> Result<Option<QueryAnswer>, Refusal> {
+        // A server has no copies, but says `X-Cache: MISS` and `HIT` where an agent with copies would.
+        let first = self.recent_views.lock().expect("no panic while held").note(R::now(), &policy.view);
+        let applied = timeout::<R, _>(self.router.config().rpc_hold_timeout, raft.reached(self.cache.seen())).await;
+        if !matches!(applied, Ok(Ok(()))) {
+            return Ok(None);
+        }
+        let age = if self.router.keeps_up(raft) { Duration::ZERO } else { raft.last_contact().unwrap_or(Duration::MAX) };
+        // `max_stale` and the client's index are left to `read`, which looks at them for every read of a server's own
+        // state.
+        let (client_index, refresh) = (ClientIndex::Reached, RefreshAttempt::NotTried);
+        let held = HeldFreshness { age, behind: Duration::ZERO, is_outdated: false, client_index, refresh };
+        if let ControlFlow::Break(answered) = self.settle(query, options, policy, held).await? {
+            return Ok(answered);
+        }
+        let max_age = match options.mode {
+            ReadMode::Stale { max_age } => max_age,
+            ReadMode::Default | ReadMode::Consistent => None,
+        };
+        let stale = ReadOptions { mode: ReadMode::Stale { max_age }, cached: None, ..options.clone() };
+        let answered = self.router.read(query, &stale, None).await?;
+        let origin = match first {
+            ViewUse::First => CacheStatus::Fetched,
+            ViewUse::Again => CacheStatus::Held { age },
+        };
+        Ok(Some(shown(answered, origin, self.query_backend(query, options))))
+    }
+
+    /// Answers from this client agent's copy; `None` if it can have none.
+    async fn read_copy(&self, query: &Query, options: &ReadOptions, policy: &CachePolicy) -> Result<Option<QueryAnswer>, Refusal> {
+        let copies = &self.cache;
+        self.rights(&options.requester).await?;
+        let view = self.view_for(policy.view.clone(), &options.requester);
+        let mut watched = copies.want(R::boot_time(), &view);
+        let awaited = matches!(*watched.borrow(), CachedView::Awaited);
+        // Nobody can fill it: the servers' refusal is there at once, the end of this wait is not.
+        if awaited && self.router.directory().to_ask().is_none() {
+            return Ok(None);
+        }
+        let Some(answer) = self.filled(&mut watched).await else { return Ok(None) };
+        let time = CopyTime::read::<R>();
+        let is_outdated = copies.index_to_tell(&view, answer.marks).is_none();
+        let held = HeldFreshness { is_outdated, ..freshness_of(copies.currency(time), time, options.min_index, awaited) };
+        if let ControlFlow::Break(answered) = self.settle(query, options, policy, held).await? {
+            return Ok(answered);
+        }
+        if is_outdated {
+            // No server answered. Later reads must not each wait for one again.
+            copies.forget_shown(&view);
+        }
+        let Some(answer) = self.news_of_copy(query, &view, options, answer, &mut watched).await else { return Ok(None) };
+        Ok(Some(self.answer_from_copy(copies, query, options, answer, awaited)))
+    }
+
+    /// The view that shows `requester` what it may see. Servers without ACLs know one view for all.
+    pub(super) fn view_for(&self, view: Query, requester: &Requester) -> Query {
+        let has_own =
+            *requester != Requester::Anonymous && (self.router.access().is_enabled() || self.router.format_in_force() >= FormatLevel::ACL);
+        if has_own { view.seen_by(requester) } else { view }
+    }
+
+    /// Whether this agent's cluster ever came to `index`, which a client names.
+    async fn find_client_index(&self, index: Index) -> ClientIndex {
+        match Box::pin(self.router.read(&Query::LastChange, &ReadOptions::default(), None)).await {
+            Ok(answered) => {
+                let newest = answered.answer.marks.index;
+                self.cache.saw(newest);
+                if newest >= index { ClientIndex::Reached } else { ClientIndex::NeverReached }
+            }
+            // If none can tell, the copy is waited on as usual: that is right for every client but one of another
+            // cluster.
+            Err(_) => ClientIndex::Reached,
+        }
+    }
+
+    fn answer_from_copy(
+        &self,
+        copies: &SubscriptionCache,
+        query: &Query,
+        options: &ReadOptions,
+        answer: Answer,
+        awaited: bool,
+    ) -> QueryAnswer {
+        let CacheFreshness { age, contact, .. } = copies.currency(CopyTime::read::<R>());
+        let origin = if awaited { CacheStatus::Fetched } else { CacheStatus::Held { age } };
+
+        let last_contact = contact.last_contact + age;
+        // Whoever vouched once knows nothing of a leader since.
+        let known_leader = contact.known_leader && age.is_zero();
+        QueryAnswer {
+            has_own_verdicts: false,
+            answer,
+            known_leader,
+            last_contact,
+            mode: ReadMode::Stale { max_age: None },
+            origin,
+            query_backend: self.query_backend(query, options),
+        }
+    }
+
+    /// Answers a client that takes any age from this client agent's copy, there being no server to ask.
+    async fn read_alone(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
+        let ReadMode::Stale { .. } = options.mode else { return Err(Refusal::NoServers) };
+        let Some(view) = query.view() else { return Err(Refusal::NoServers) };
+        let policy = CachePolicy { view, control: CacheControl::default() };
+        let answered = self.read_copy(query, options, &policy).await?.ok_or(Refusal::NoServers)?;
+        Ok(QueryAnswer { origin: CacheStatus::Servers, known_leader: false, ..answered })
+    }
+
+    /// The copy once it is there; `None` if it will not be.
+    async fn filled(&self, watched: &mut watch::Receiver<CachedView>) -> Option<Arc<Answer>> {
+        let filled = watched.wait_for(|copy| !matches!(copy, CachedView::Awaited));
+        tokio::select! {
+            biased;
+            filled = timeout::<R, _>(FILL, filled) => held(filled.ok()?.ok()?),
+            () = self.router.stopping() => None,
+        }
+    }
+
+    /// Waits until a copy is news to the client; `None` if there is no copy any more.
+    async fn news_of_copy(
+        &self,
+        query: &Query,
+        view: &Query,
+        options: &ReadOptions,
+        mut copy: Arc<Answer>,
+        watched: &mut watch::Receiver<CachedView>,
+    ) -> Option<Answer> {
+        let (begun, mut wait) = (copy.marks.index, Wait::new(options.min_index));
+        let (mut until, mut is_over) = (None, false);
+        let mut _held_selection = None;
+        loop {
+            let mut answer;
+            (answer, _held_selection) = self.router.narrow(query, view, &copy).await;
+            answer.marks.index = self.cache.index_to_tell(view, copy.marks).unwrap_or(copy.marks.index);
+            // A smaller index than before: the state was replaced, and every wait ends. An answer is surely right as of
+            // the index it tells.
+            if is_over || answer.marks.index < begun || wait.look(answer.marks.index, &answer) == BlockingDecision::Send {
+                return Some(answer);
+            }
+            drop(answer);
+            let until = *until.get_or_insert_with(|| R::now() + self.router.wait_of(options));
+            let changed = watched.wait_for(|now| match now {
+                CachedView::Held(newer) => !Arc::ptr_eq(newer, &copy),
+                CachedView::Awaited => false,
+                CachedView::Refused => true,
+            });
+            let changed = tokio::select! {
+                        biased;
+                        () = R::sleep_until(until) => None,
+                        changed = changed => Some(changed.ok()?),
+                        () = self.router.stopping() => None,
+            };
+            is_over = changed.is_none();
+            copy = held(changed.unwrap_or_else(|| watched.borrow().clone()))?;
+        }
+    }
+}
+
+fn held(copy: CachedView) -> Option<Arc<Answer>> {
+    match copy {
+        CachedView::Held(answer) => Some(answer),
+        CachedView::Awaited | CachedView::Refused => None,
+    }
+}
+
+/// What is known of a copy at `time`. One that was fetched for this read is new, however old the last word of the
+/// servers was before.
+fn freshness_of(currency: CacheFreshness, time: CopyTime, min_index: Index, fetched: bool) -> HeldFreshness {
+    let (age, behind) = match fetched {
+        true => (Duration::ZERO, Duration::ZERO),
+        false => (currency.age, currency.contact.last_contact + time.now.since(currency.contact.at)),
+    };
+    // Clients are told index 1 of a state in which nothing ever changed.
+    let client_index = if min_index > currency.reached.max(1) { ClientIndex::Unclear } else { ClientIndex::Reached };
+    HeldFreshness { age, behind, is_outdated: false, client_index, refresh: RefreshAttempt::NotTried }
+}
+
+fn shown(answered: wire::Answered, origin: CacheStatus, query_backend: QueryBackend) -> QueryAnswer {
+    let wire::Answered { answer, known_leader, last_contact, mode } = answered;
+    QueryAnswer { has_own_verdicts: false, answer, known_leader, last_contact, mode, origin, query_backend }
+}

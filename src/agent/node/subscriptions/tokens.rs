@@ -1,0 +1,183 @@
+//! The tokens that a client agent has resolved.
+//!
+//! The leader is asked about a secret once. If it is a token's, the token's policies become a view of the subscription,
+//! which brings every change and the token's end. While the subscription is down, the leader is asked again every
+//! second in which the token is used. When that fails too, the down policy decides. About a secret that is new
+//! to the agent then, any server is asked, and goes by its own down policy.
+
+use super::Subscriptions;
+use super::subscription_cache::{CachedView, CopyTime};
+use crate::acl::{Grant, Rights};
+use crate::agent::cluster::access::{CONFIRMED_FOR, LEADER_TIMEOUT, unresolved};
+use crate::agent::support::meters::AgentCount;
+use crate::agent::wire::Refusal;
+use crate::config::{DefaultPolicy, DownPolicy};
+use crate::logic::query::{AclQuery, Query, ReadMode, ReadOptions, Rows};
+use crate::logic::subscriptions::MAX_VIEWS;
+use crate::model::{Index, Instant, Requester, Secret, SecretDigest};
+use crate::runtime::{Runtime, timeout, watch};
+use std::collections::BTreeMap;
+use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
+
+/// Of more tokens, the one that was used longest ago is forgotten.
+const MAX_TOKENS: usize = MAX_VIEWS / 2;
+/// How long a server may have been silent when its subscription is found broken.
+const UNNOTICED: Duration = Duration::from_secs(3);
+/// How often the subscription is told that a token is still in use.
+const STILL_USED: Duration = Duration::from_secs(60);
+
+pub(super) type KnownTokens = BTreeMap<SecretDigest, KnownToken>;
+
+pub(super) struct KnownToken {
+    /// The policies as a server told them, the index of their last change, and when it was asked if it was the leader.
+    told: (Arc<Grant>, Index, Option<Instant>),
+    view: watch::Receiver<CachedView>,
+    wanted: Instant,
+    compiled: Option<(Arc<Grant>, DefaultPolicy, Rights)>,
+}
+
+/// What a client agent knows of a token.
+enum TokenKnowledge {
+    Current(Rights),
+    /// The leader confirmed it so long ago.
+    Old(Rights, Duration),
+    Nothing,
+}
+
+impl KnownToken {
+    fn rights(&mut self, grant: Arc<Grant>, default: DefaultPolicy) -> Rights {
+        // Two pointers to one grant are equal without a look at it.
+        let kept = self.compiled.take().filter(|(of, by, _)| *of == grant && *by == default);
+        let rights = kept.map_or_else(|| Rights::of(grant.clone(), default), |(.., rights)| rights);
+        self.compiled = Some((grant, default, rights.clone()));
+        rights
+    }
+}
+
+impl<R: Runtime> Subscriptions<R> {
+    /// What `requester` may do, if this agent can tell without asking anybody.
+    pub(crate) fn rights_at_hand(&self, requester: &Requester) -> Option<Result<Rights, Refusal>> {
+        let access = self.router.access();
+        if let Some(raft) = self.router.raft() {
+            return self.router.rights_at_hand(raft, requester);
+        }
+        let secret = match access.fixed_rights(requester) {
+            Ok(rights) => return Some(Ok(rights)),
+            Err(secret) => secret,
+        };
+        let never_waits = |age| access.settings().down_policy == DownPolicy::AsyncCache && age <= access.settings().token_ttl;
+        match self.knowledge(secret) {
+            TokenKnowledge::Current(rights) => {
+                self.router.meters().count(AgentCount::TokenAtHand);
+                Some(rights.unexpired(R::wall).map_err(Refusal::from))
+            }
+            TokenKnowledge::Old(rights, age) if access.confirmation.is_away() || never_waits(age) => {
+                access.in_outage(secret, Some((rights, age)))
+            }
+            TokenKnowledge::Old(..) | TokenKnowledge::Nothing => None,
+        }
+    }
+
+    /// What `requester` may do at this agent.
+    pub(crate) async fn rights(&self, requester: &Requester) -> Result<Rights, Refusal> {
+        match (self.rights_at_hand(requester), self.router.raft()) {
+            (Some(rights), _) => rights,
+            (None, Some(raft)) => Box::pin(self.router.rights(raft, requester)).await,
+            (None, None) => Box::pin(self.resolve(requester.secret().unwrap_or(Secret::anonymous()))).await,
+        }
+    }
+
+    async fn resolve(&self, secret: &Secret) -> Result<Rights, Refusal> {
+        self.router.meters().count(AgentCount::TokenAsked);
+        let known = || match self.knowledge(secret) {
+            TokenKnowledge::Current(rights) => Some((rights, Duration::ZERO)),
+            TokenKnowledge::Old(rights, age) => Some((rights, age)),
+            TokenKnowledge::Nothing => None,
+        };
+        let access = self.router.access();
+        let briefly = async |mode| timeout::<R, _>(LEADER_TIMEOUT, self.ask_about(secret, mode)).await.unwrap_or(Err(Refusal::NoLeader));
+        let mut asked = if access.confirmation.is_away() { Err(Refusal::NoLeader) } else { briefly(ReadMode::Default).await };
+        if asked.as_ref().is_err_and(|why| !why.is_denial()) {
+            self.router.set_leader_away(true);
+            let any = ReadMode::Stale { max_age: None };
+            asked = match (known(), access.in_outage(secret, None)) {
+                (Some(_), _) => asked,
+                (None, Some(_)) if secret == Secret::anonymous() => briefly(any).await,
+                // A server that does not know it either waits through an election, like any request.
+                (None, _) => self.ask_about(secret, any).await,
+            };
+        }
+        match asked {
+            Ok(rights) => Ok(rights.unexpired(R::wall)?),
+            Err(denial) if denial.is_denial() => {
+                self.known_tokens().remove(secret.digest());
+                Err(denial)
+            }
+            Err(why) => access.in_outage(secret, known()).unwrap_or_else(|| Err(unresolved(&why))),
+        }
+    }
+
+    async fn ask_about(&self, secret: &Secret, mode: ReadMode) -> Result<Rights, Refusal> {
+        let (query, asked) = (self.view_of(secret), R::boot_time());
+        let options = ReadOptions { mode, requester: Requester::Token(secret.clone()), ..ReadOptions::default() };
+        let answer = self.router.read(&query, &options, None).await?.answer;
+        let Rows::Grant(grant) = answer.rows.into_rows() else { return Err(Refusal::Unknown("answer of another kind".to_owned())) };
+        let grant = grant.map_err(Refusal::Refused)?;
+        // The server of the subscription may not have the token yet. It catches up before it looks for it.
+        self.cache.saw(answer.marks.index);
+        let view = self.cache.want(R::boot_time(), &query);
+        let mut tokens = self.known_tokens();
+        let compiled = tokens.remove(secret.digest()).and_then(|old| old.compiled);
+        if tokens.len() >= MAX_TOKENS {
+            let oldest = tokens.iter().min_by_key(|(_, token)| token.wanted).map(|(digest, _)| *digest);
+            tokens.remove(&oldest.expect("the table is full"));
+        }
+        let token = KnownToken {
+            told: (grant.clone(), answer.marks.index, (mode == ReadMode::Default).then_some(asked)),
+            view,
+            wanted: asked,
+            compiled,
+        };
+        Ok(tokens.entry(*secret.digest()).or_insert(token).rights(grant, self.router.access().settings().default_policy))
+    }
+
+    fn knowledge(&self, secret: &Secret) -> TokenKnowledge {
+        let (time, access) = (CopyTime::read::<R>(), self.router.access());
+        // Before the view is looked at, which is then at least as new.
+        let freshness = self.cache.currency(time);
+        let mut tokens = self.known_tokens();
+        let Some(token) = tokens.get_mut(secret.digest()) else { return TokenKnowledge::Nothing };
+        let (told, told_index, asked) = token.told.clone();
+        let pushed = match &*token.view.borrow() {
+            // It was revoked, or the subscription has no room to tell of that. Either way it is not extended.
+            CachedView::Refused => return TokenKnowledge::Nothing,
+            CachedView::Held(answer) => match &*answer.rows {
+                Rows::Grant(Ok(grant)) if answer.marks.index >= told_index => Some(grant.clone()),
+                _ => None,
+            },
+            CachedView::Awaited => None,
+        };
+        if time.now.since(token.wanted) > STILL_USED {
+            (token.view, token.wanted) = (self.cache.want(time.now, &self.view_of(secret)), time.now);
+        }
+        let is_followed = pushed.is_some() && freshness.age.is_zero() && freshness.contact.last_contact < CONFIRMED_FOR;
+        let silence = if freshness.age.is_zero() { time.now.since(freshness.contact.at) } else { freshness.age + UNNOTICED };
+        let behind = if pushed.is_some() { freshness.contact.last_contact + silence } else { Duration::MAX };
+        let rights = token.rights(pushed.unwrap_or(told), access.settings().default_policy);
+        if is_followed && !access.confirmation.subscription_may_lag(time.now)
+            || asked.is_some_and(|at| access.confirmation.counts(at, time.now))
+        {
+            return TokenKnowledge::Current(rights);
+        }
+        TokenKnowledge::Old(rights, asked.map_or(behind, |at| behind.min(time.now.since(at))))
+    }
+
+    fn view_of(&self, secret: &Secret) -> Query {
+        Query::Acl(AclQuery::GrantOf(secret.clone(), self.router.config().datacenter.clone()))
+    }
+
+    fn known_tokens(&self) -> MutexGuard<'_, KnownTokens> {
+        self.tokens.lock().expect("no panic while held")
+    }
+}

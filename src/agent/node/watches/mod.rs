@@ -1,0 +1,206 @@
+//! Watches of the configuration: each is a task that looks, waits for news, and gives them to its handler, one run
+//! after the other; what changes while a handler runs is told together.
+
+mod handler;
+mod members;
+
+use crate::acl::{Resource, Rights};
+use crate::agent::gossip::GossipPool;
+use crate::agent::node::events::UserEventStore;
+use crate::agent::node::subscriptions::Subscriptions;
+use crate::agent::wire::RequestError;
+use crate::api::read::{ReadMode, ReadOptions};
+use crate::config::{Config, WatchConfig, WatchTarget};
+use crate::gossip::UserEvent;
+use crate::logic::watches::{document, query};
+use crate::model::{Requester, Secret};
+use crate::runtime::{Runtime, sleep};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// Pause after the first failure in a row; it grows with the square of their number, up to the longest.
+const PAUSE: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+
+/// Pause while no server or no leader is there. It does not grow: without a server nothing is sent, and without a
+/// leader each request is held for seconds anyway.
+const OUTAGE_PAUSE: Duration = Duration::from_millis(250);
+
+/// The watches of the configuration, and what they need to look and to run their handlers.
+pub(crate) struct ConfiguredWatches<R: Runtime> {
+    subscriptions: Arc<Subscriptions<R>>,
+    events: Arc<UserEventStore>,
+    lan: GossipPool<R>,
+    /// Where Docker's engine listens, if not where its packages put it.
+    docker: Option<PathBuf>,
+    /// What reads the command lines of handlers.
+    shell: String,
+    /// Those that run.
+    tasks: Mutex<BTreeMap<String, R::JoinHandle<()>>>,
+    /// Who answers which question.
+    answerers: Mutex<Vec<WatchConfig>>,
+    /// Whether those of the agent's start run already.
+    started: AtomicBool,
+}
+
+impl<R: Runtime> ConfiguredWatches<R> {
+    /// None runs yet.
+    pub fn new(
+        subscriptions: Arc<Subscriptions<R>>,
+        events: Arc<UserEventStore>,
+        lan: GossipPool<R>,
+        docker: Option<PathBuf>,
+        shell: String,
+    ) -> ConfiguredWatches<R> {
+        ConfiguredWatches {
+            subscriptions,
+            events,
+            lan,
+            docker,
+            shell,
+            tasks: Mutex::default(),
+            answerers: Mutex::default(),
+            started: AtomicBool::new(false),
+        }
+    }
+
+    /// Ends all of them, handlers included.
+    pub fn end(&self) {
+        std::mem::take(&mut *self.tasks.lock().expect("no panic while held")).values().for_each(R::abort);
+    }
+
+    /// Who answers the question of this name.
+    pub fn answerer(&self, name: &str) -> Option<WatchConfig> {
+        let answerers = self.answerers.lock().expect("no panic while held");
+        answerers.iter().find(|watch| matches!(&watch.target, WatchTarget::Query(asked) if asked == name)).cloned()
+    }
+
+    /// Runs exactly these from now on. One that runs already goes on as it is: its handler is not told again what it
+    /// knows.
+    pub fn apply(self: &Arc<Self>, watches: &[WatchConfig]) {
+        let mut wanted: BTreeMap<String, &WatchConfig> = BTreeMap::new();
+        let mut answerers = Vec::new();
+        for watch in watches {
+            match watch.target {
+                WatchTarget::Query(_) => answerers.push(watch.clone()),
+                _ => drop(wanted.insert(format!("{watch:?} {:?}", watch.token.as_ref().map(Secret::digest)), watch)),
+            }
+        }
+        *self.answerers.lock().expect("no panic while held") = answerers;
+        let mut tasks = self.tasks.lock().expect("no panic while held");
+        let gone = tasks.extract_if(.., |name, _| !wanted.contains_key(name));
+        gone.for_each(|(_, task)| R::abort(&task));
+        let at_start = !self.started.swap(true, Ordering::Relaxed);
+        for (name, watch) in wanted {
+            tasks.entry(name).or_insert_with(|| self.clone().spawn(watch.clone(), at_start));
+        }
+    }
+
+    /// Where a watch of events begins is settled before its task runs: what happens right after a reload is not old.
+    fn spawn(self: Arc<Self>, watch: WatchConfig, at_start: bool) -> R::JoinHandle<()> {
+        let initial = at_start && watch.initial;
+        match watch.target {
+            WatchTarget::Event(_) => {
+                let last = self.events.watch().borrow().of(None).last().map(|event| event.id).filter(|_| !initial);
+                R::spawn(async move { self.watch_events(&watch, last).await })
+            }
+            WatchTarget::Member(kind) => {
+                let feed = self.member_feed(initial);
+                R::spawn(async move { self.watch_members(&watch, kind, feed).await })
+            }
+            _ => R::spawn(async move { self.watch_state(&watch).await }),
+        }
+    }
+
+    fn config(&self) -> &Config {
+        self.subscriptions.router().config()
+    }
+
+    fn requester(&self, watch: &WatchConfig) -> Requester {
+        self.subscriptions.router().access().or_default(watch.token.clone())
+    }
+
+    /// What the watch's token may do; `None` if it is refused. It waits while nobody can tell, so no event is lost.
+    async fn rights(&self, watch: &WatchConfig) -> Option<Rights> {
+        loop {
+            match self.subscriptions.rights(&self.requester(watch)).await {
+                Ok(rights) => return Some(rights),
+                Err(error) if error.is_denial() => {
+                    tracing::warn!(watch = watch.target.label(), %error, "watch failed");
+                    return None;
+                }
+                Err(_) => sleep::<R>(PAUSE).await,
+            }
+        }
+    }
+
+    /// Those of `events` that the watch's token may see.
+    async fn visible(&self, watch: &WatchConfig, events: Vec<Arc<UserEvent>>) -> Vec<Arc<UserEvent>> {
+        match self.rights(watch).await {
+            Some(rights) => events.into_iter().filter(|event| rights.allows(Resource::Event.read(), &event.name)).collect(),
+            None => Vec::new(),
+        }
+    }
+
+    async fn watch_state(&self, watch: &WatchConfig) {
+        let Some(query) = query(&watch.target) else { return };
+        let mode = if watch.stale { ReadMode::Stale { max_age: None } } else { ReadMode::Default };
+        let (mut index, mut last_text, mut failures) = (0, None, 0u32);
+        loop {
+            let dc = watch.datacenter.as_ref().map(ToString::to_string);
+            let options = ReadOptions { mode, dc, min_index: index, requester: self.requester(watch), ..ReadOptions::default() };
+            let found = match self.subscriptions.read_for_client(&query, &options).await.map_err(RequestError::from) {
+                Ok(answered) => {
+                    document(&watch.target, &answered.answer.rows, watch.datacenter.as_ref().unwrap_or(&self.config().datacenter))
+                        .map(|text| (answered.answer.marks.index, text))
+                }
+                Err(error @ (RequestError::NoServers | RequestError::NoLeader)) => {
+                    if std::mem::replace(&mut failures, 1) == 0 {
+                        tracing::warn!(watch = watch.target.label(), %error, "watch failed: it goes on when a server answers");
+                    }
+                    sleep::<R>(OUTAGE_PAUSE).await;
+                    continue;
+                }
+                Err(error) => {
+                    tracing::warn!(watch = watch.target.label(), %error, "watch failed");
+                    None
+                }
+            };
+            let Some((now, text)) = found else {
+                failures += 1;
+                sleep::<R>((PAUSE * failures.saturating_mul(failures)).min(MAX_BACKOFF)).await;
+                continue;
+            };
+            failures = 0;
+            // One that went back is another state's: everything is asked for anew.
+            index = if now < index { 0 } else { now.max(1) };
+            let is_news = if last_text.is_none() { watch.initial } else { last_text.as_ref() != Some(&text) };
+            if is_news {
+                self.hand_over(watch, &text, index).await;
+            }
+            last_text = Some(text);
+        }
+    }
+
+    async fn watch_events(&self, watch: &WatchConfig, mut last: Option<u128>) {
+        let WatchTarget::Event(name) = &watch.target else { return };
+        let mut rings = self.events.watch();
+        loop {
+            let ring = rings.borrow_and_update().clone();
+            let fresh: Vec<Arc<UserEvent>> = ring.after(last, name.as_deref()).cloned().collect();
+            if let Some(newest) = fresh.last() {
+                last = Some(newest.id);
+                let fresh = self.visible(watch, fresh).await;
+                if !fresh.is_empty() {
+                    self.hand_over_events(watch, &fresh).await;
+                }
+            }
+            if rings.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}

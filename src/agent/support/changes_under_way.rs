@@ -1,0 +1,87 @@
+//! Changes that other agents asked this one for. A server that stops finishes them first: who asked could not know
+//! whether they took effect.
+
+use crate::runtime::{Runtime, sleep, timeout};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// How long a server goes on refusing changes before it closes its connections. A refusal sends a busy agent to another
+/// server. That matters to agents of release 0.2.0, which are not told which of their calls were begun.
+const NOTICE: Duration = Duration::from_millis(250);
+
+/// How many there are. Clones count together.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ChangesUnderWay(Arc<ChangeCount>);
+
+#[derive(Debug, Default)]
+struct ChangeCount {
+    count: AtomicUsize,
+    was_asked: AtomicBool,
+    none_left: Notify,
+}
+
+/// One of them. It ends when this is dropped.
+pub(crate) struct ChangeUnderWay(Arc<ChangeCount>);
+
+impl ChangesUnderWay {
+    /// Counts one more.
+    pub(crate) fn begin(&self) -> ChangeUnderWay {
+        self.0.count.fetch_add(1, Ordering::SeqCst);
+        self.0.was_asked.store(true, Ordering::Relaxed);
+        ChangeUnderWay(self.0.clone())
+    }
+
+    /// Waits until there is none, but not longer than `patience`, and then for [`NOTICE`] if there ever was one.
+    /// Those that begin meanwhile are refused.
+    pub(crate) async fn finished<R: Runtime>(&self, patience: Duration) {
+        let none_left = async {
+            while self.0.count.load(Ordering::SeqCst) > 0 {
+                self.0.none_left.notified().await;
+            }
+        };
+        if timeout::<R, _>(patience, none_left).await.is_err() {
+            let left = self.0.count.load(Ordering::SeqCst);
+            tracing::warn!(left, "stopping although changes for other agents are under way: their outcome is unknown");
+        }
+        if self.0.was_asked.load(Ordering::Relaxed) {
+            sleep::<R>(NOTICE).await;
+        }
+    }
+}
+
+impl Drop for ChangeUnderWay {
+    fn drop(&mut self) {
+        if self.0.count.fetch_sub(1, Ordering::SeqCst) == 1 {
+            self.0.none_left.notify_one();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ChangesUnderWay;
+    use crate::runtime::Runtime;
+    use crate::runtime::tokio::Tokio;
+    use std::time::Duration;
+
+    #[test]
+    fn who_stops_waits_for_what_is_under_way_but_not_for_ever() {
+        Tokio::block_on(async {
+            let changes = ChangesUnderWay::default();
+            changes.finished::<Tokio>(Duration::from_secs(60)).await;
+            let (one, other) = (changes.begin(), changes.begin());
+            let waiting = Tokio::spawn({
+                let changes = changes.clone();
+                async move { changes.finished::<Tokio>(Duration::from_secs(60)).await }
+            });
+            let ended = Tokio::now();
+            drop((one, other));
+            waiting.await.expect("it ends with the last change");
+            assert!(Tokio::now().since(ended) >= super::NOTICE, "those who asked get time to turn elsewhere");
+            let _endless = changes.begin();
+            changes.finished::<Tokio>(Duration::from_millis(10)).await;
+        });
+    }
+}

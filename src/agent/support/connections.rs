@@ -1,0 +1,353 @@
+//! Who is connected, what each is doing, and who has been doing nothing for too long.
+
+use crate::model::Instant;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// What a server allows those who are connected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ConnectionLimits {
+    /// Connections of all clients together; one more is closed at once.
+    pub(crate) connections: usize,
+    /// Connections of one address.
+    pub(crate) per_client: usize,
+    /// A connection on which nothing is asked, or whose answer is not taken, is closed after this long.
+    pub(crate) idle: Duration,
+    /// A request must have arrived whole this long after its first byte.
+    pub(crate) arrival: Duration,
+}
+
+/// What a connection is doing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ConnectionPhase {
+    /// Nothing, or sending what was answered.
+    Idle,
+    /// A request is arriving.
+    Arriving,
+    /// A request is being answered; that has time bounds of its own.
+    Answering,
+    /// The same, with hyper's connection taken apart for as long.
+    Parked,
+}
+
+/// What a connection is told from outside.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ConnectionSignal {
+    /// Take requests as usual.
+    Serve,
+    /// Finish what is under way, then close.
+    Finish,
+    /// Close now.
+    Cut,
+}
+
+/// How far a write has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WriteProgress {
+    /// The socket may not take all of it.
+    Begun,
+    /// The socket took everything.
+    Done,
+}
+
+/// One connection, as seen by itself and by those who look after all of them.
+#[derive(Debug)]
+pub(crate) struct ConnectionActivity {
+    phase: AtomicU8,
+    since: AtomicU64,
+    order: AtomicU8,
+    ordered: Notify,
+    sending: AtomicBool,
+    is_tls: AtomicBool,
+}
+
+impl ConnectionActivity {
+    pub(crate) fn new(now: Instant) -> ConnectionActivity {
+        ConnectionActivity {
+            phase: AtomicU8::new(0),
+            since: AtomicU64::new(now.as_nanos()),
+            order: AtomicU8::new(0),
+            ordered: Notify::new(),
+            sending: AtomicBool::new(false),
+            is_tls: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn mark_tls(&self) {
+        self.is_tls.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_tls(&self) -> bool {
+        self.is_tls.load(Ordering::Relaxed)
+    }
+
+    /// Whether something is to be sent that the socket has not taken yet.
+    pub(crate) fn is_sending(&self) -> bool {
+        self.sending.load(Ordering::Relaxed)
+    }
+
+    /// Notes a write that was begun, or that all of it was taken.
+    pub(crate) fn sends(&self, sending: WriteProgress) {
+        self.sending.store(sending == WriteProgress::Begun, Ordering::Relaxed);
+    }
+
+    pub(crate) fn phase(&self) -> ConnectionPhase {
+        match self.phase.load(Ordering::Relaxed) {
+            0 => ConnectionPhase::Idle,
+            1 => ConnectionPhase::Arriving,
+            2 => ConnectionPhase::Answering,
+            _ => ConnectionPhase::Parked,
+        }
+    }
+
+    /// Begins `phase`, or goes on with it having made progress.
+    pub(crate) fn enter(&self, phase: ConnectionPhase, now: Instant) {
+        self.since.store(now.as_nanos(), Ordering::Relaxed);
+        self.phase.store(phase as u8, Ordering::Relaxed);
+    }
+
+    /// What it was told last.
+    pub(crate) fn order(&self) -> ConnectionSignal {
+        match self.order.load(Ordering::Acquire) {
+            0 => ConnectionSignal::Serve,
+            1 => ConnectionSignal::Finish,
+            _ => ConnectionSignal::Cut,
+        }
+    }
+
+    fn give(&self, order: ConnectionSignal) {
+        if self.order.fetch_max(order as u8, Ordering::AcqRel) < order as u8 {
+            self.ordered.notify_waiters();
+        }
+    }
+
+    /// Completes when `order`, or a stronger one, was given.
+    pub(crate) async fn ordered(&self, order: ConnectionSignal) {
+        loop {
+            let mut notified = pin!(self.ordered.notified());
+            notified.as_mut().enable();
+            if self.order() >= order {
+                return;
+            }
+            notified.await;
+        }
+    }
+
+    fn is_overdue(&self, now: Instant, allowed: &ConnectionLimits) -> bool {
+        let lasted = now.since(Instant::from_nanos(self.since.load(Ordering::Relaxed)));
+        match self.phase() {
+            ConnectionPhase::Idle => lasted > allowed.idle,
+            ConnectionPhase::Arriving => lasted > allowed.arrival,
+            ConnectionPhase::Answering | ConnectionPhase::Parked => false,
+        }
+    }
+}
+
+/// All connections of the server, on all its sockets.
+#[derive(Debug, Clone)]
+pub(crate) struct Connections {
+    allowed: ConnectionLimits,
+    shared: Arc<SharedConnections>,
+}
+
+#[derive(Debug, Default)]
+struct SharedConnections {
+    open: Mutex<OpenConnections>,
+    emptied: Notify,
+    closed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct OpenConnections {
+    admitted: u64,
+    draining: bool,
+    by_number: BTreeMap<u64, Arc<ConnectionActivity>>,
+    by_client: BTreeMap<IpAddr, usize>,
+}
+
+/// Whether a client may come in.
+#[derive(Debug)]
+pub(crate) enum Admission {
+    /// It may, and counts until this is dropped.
+    Admitted(AdmittedConnection),
+    /// This client has as many connections as it may.
+    TooMany,
+    /// The server has as many connections as it may, or is closing.
+    Full,
+}
+
+/// A connection that counts.
+#[derive(Debug)]
+pub(crate) struct AdmittedConnection {
+    number: u64,
+    client: IpAddr,
+    pub(crate) activity: Arc<ConnectionActivity>,
+    shared: Arc<SharedConnections>,
+}
+
+impl Connections {
+    pub(crate) fn new(allowed: ConnectionLimits) -> Connections {
+        Connections { allowed, shared: Arc::default() }
+    }
+
+    pub(crate) fn admit(&self, client: IpAddr, now: Instant) -> Admission {
+        self.admit_up_to(self.allowed.per_client, client, now)
+    }
+
+    /// The same with another bound on the connections of one address.
+    pub(crate) fn admit_up_to(&self, per_client: usize, client: IpAddr, now: Instant) -> Admission {
+        let mut open = self.shared.lock();
+        if open.draining || open.by_number.len() >= self.allowed.connections {
+            return Admission::Full;
+        }
+        let count = open.by_client.entry(client).or_default();
+        if *count >= per_client {
+            return Admission::TooMany;
+        }
+        *count += 1;
+        open.admitted += 1;
+        let number = open.admitted;
+        let activity = Arc::new(ConnectionActivity::new(now));
+        open.by_number.insert(number, activity.clone());
+        Admission::Admitted(AdmittedConnection { number, client, activity, shared: self.shared.clone() })
+    }
+
+    /// How many are open.
+    pub(crate) fn count(&self) -> usize {
+        self.shared.lock().by_number.len()
+    }
+
+    /// How many are in `phase`.
+    pub(crate) fn count_in(&self, phase: ConnectionPhase) -> usize {
+        self.shared.lock().by_number.values().filter(|activity| activity.phase() == phase).count()
+    }
+
+    /// Cuts those that have been idle or arriving for too long.
+    pub(crate) fn sweep(&self, now: Instant) {
+        for activity in self.shared.lock().by_number.values().filter(|activity| activity.is_overdue(now, &self.allowed)) {
+            activity.give(ConnectionSignal::Cut);
+        }
+    }
+
+    /// Admits nobody any more and gives everyone an order.
+    pub(crate) fn order_all(&self, order: ConnectionSignal) {
+        let mut open = self.shared.lock();
+        open.draining = true;
+        self.shared.closed.notify_waiters();
+        open.by_number.values().for_each(|activity| activity.give(order));
+    }
+
+    /// Completes when nobody is admitted any more.
+    pub(crate) async fn draining(&self) {
+        loop {
+            let mut notified = pin!(self.shared.closed.notified());
+            notified.as_mut().enable();
+            if self.shared.lock().draining {
+                return;
+            }
+            notified.await;
+        }
+    }
+
+    /// Completes when nobody is connected.
+    pub(crate) async fn emptied(&self) {
+        loop {
+            let mut notified = pin!(self.shared.emptied.notified());
+            notified.as_mut().enable();
+            if self.count() == 0 {
+                return;
+            }
+            notified.await;
+        }
+    }
+}
+
+impl SharedConnections {
+    fn lock(&self) -> MutexGuard<'_, OpenConnections> {
+        self.open.lock().expect("nothing panics while it holds the connections")
+    }
+}
+
+impl Drop for AdmittedConnection {
+    fn drop(&mut self) {
+        let mut open = self.shared.lock();
+        open.by_number.remove(&self.number);
+        if let Some(count) = open.by_client.get_mut(&self.client) {
+            *count -= 1;
+            if *count == 0 {
+                open.by_client.remove(&self.client);
+            }
+        }
+        if open.by_number.is_empty() {
+            self.shared.emptied.notify_waiters();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Admission, AdmittedConnection, ConnectionLimits, ConnectionPhase, ConnectionSignal, Connections};
+    use crate::model::Instant;
+    use std::net::IpAddr;
+    use std::time::Duration;
+
+    const SECOND: Duration = Duration::from_secs(1);
+    const IDLE_LIMIT: Duration = Duration::from_secs(300);
+    const ARRIVAL_LIMIT: Duration = Duration::from_secs(30);
+
+    fn connections(per_client: usize) -> Connections {
+        Connections::new(ConnectionLimits { connections: 10, per_client, idle: IDLE_LIMIT, arrival: ARRIVAL_LIMIT })
+    }
+
+    fn client(last: u8) -> IpAddr {
+        IpAddr::from([10, 0, 0, last])
+    }
+
+    fn admit(connections: &Connections, last: u8) -> Option<AdmittedConnection> {
+        match connections.admit(client(last), Instant::ZERO) {
+            Admission::Admitted(guest) => Some(guest),
+            Admission::TooMany => None,
+            Admission::Full => panic!("there is room"),
+        }
+    }
+
+    #[test]
+    fn a_client_has_a_number_of_connections_and_others_are_not_its_concern() {
+        let connections = connections(2);
+        let (first, second) = (admit(&connections, 1), admit(&connections, 1));
+        assert!(first.is_some() && second.is_some() && admit(&connections, 1).is_none());
+        let _other = admit(&connections, 2).unwrap();
+        drop(first);
+        assert!(admit(&connections, 1).is_some());
+    }
+
+    #[test]
+    fn the_slow_and_the_idle_are_cut_and_a_waiting_query_is_not() {
+        let connections = connections(9);
+        let [idle, slow, waiting, parked] = [1, 2, 3, 4].map(|last| admit(&connections, last).unwrap());
+        slow.activity.enter(ConnectionPhase::Arriving, Instant::ZERO);
+        waiting.activity.enter(ConnectionPhase::Answering, Instant::ZERO);
+        parked.activity.enter(ConnectionPhase::Parked, Instant::ZERO);
+        let orders = || [&idle, &slow, &waiting, &parked].map(|guest| guest.activity.order());
+        connections.sweep(Instant::ZERO + ARRIVAL_LIMIT);
+        assert_eq!(orders(), [ConnectionSignal::Serve; 4]);
+        connections.sweep(Instant::ZERO + ARRIVAL_LIMIT + SECOND);
+        assert_eq!(orders(), [ConnectionSignal::Serve, ConnectionSignal::Cut, ConnectionSignal::Serve, ConnectionSignal::Serve]);
+        connections.sweep(Instant::ZERO + IDLE_LIMIT + SECOND);
+        assert_eq!(orders(), [ConnectionSignal::Cut, ConnectionSignal::Cut, ConnectionSignal::Serve, ConnectionSignal::Serve]);
+    }
+
+    #[test]
+    fn nobody_is_admitted_once_draining_has_begun() {
+        let connections = connections(9);
+        let guest = admit(&connections, 1).unwrap();
+        connections.order_all(ConnectionSignal::Finish);
+        assert_eq!(guest.activity.order(), ConnectionSignal::Finish);
+        assert!(matches!(connections.admit(client(2), Instant::ZERO), Admission::Full));
+    }
+}

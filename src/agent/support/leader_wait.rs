@@ -1,0 +1,109 @@
+//! Holding a request while the cluster has no leader: an election passes in a moment, and clients should not hear of
+//! it.
+
+use crate::model::Instant;
+use crate::model::simulation::is_planted;
+use crate::runtime::{Runtime, sleep};
+use std::future::Future;
+use std::time::Duration;
+
+/// Pause after the first refusal; it doubles with each further one.
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+/// Longest pause: what a fail-over costs a held request beyond the election itself.
+const MAX_BACKOFF: Duration = Duration::from_millis(160);
+
+/// A dial or a silent connection is given up by then, and a server without a leader has handed the request back.
+const MAX_FAILING_ATTEMPT: Duration = Duration::from_secs(3);
+
+/// The patience of one request (`rpc_hold_timeout`).
+#[derive(Debug)]
+pub(crate) struct LeaderWait {
+    until: Instant,
+    pause: Duration,
+}
+
+impl LeaderWait {
+    pub fn new<R: Runtime>(patience: Duration) -> LeaderWait {
+        LeaderWait { until: R::now() + patience, pause: FIRST_PAUSE }
+    }
+
+    /// What is left of the patience.
+    pub fn left<R: Runtime>(&self) -> Duration {
+        self.until.since(R::now())
+    }
+
+    /// A read was sent at `sent`, and has come back without an answer. If that took longer than an attempt that fails,
+    /// it was waiting for a change or a transfer, and not for a leader: its time for that begins again.
+    pub fn restart_if_parked<R: Runtime>(&mut self, sent: Instant, timeout: Duration) {
+        if R::now().since(sent) > MAX_FAILING_ATTEMPT {
+            *self = LeaderWait::new::<R>(timeout);
+        }
+    }
+
+    /// Waits a jittered moment, or until `news` (of a leader) comes. Says whether there is time for another attempt.
+    pub async fn pause<R: Runtime>(&mut self, news: impl Future<Output = ()>) -> bool {
+        let left = self.left::<R>();
+        if left.is_zero() {
+            return false;
+        }
+        if is_planted("spinning-hold") {
+            return true;
+        }
+        let half = self.pause.as_nanos() as u64 / 2;
+        let pause = Duration::from_nanos(half + R::random() % half.max(1)).min(left);
+        self.pause = (self.pause * 2).min(MAX_BACKOFF);
+        tokio::select! {
+            biased;
+            () = news => {}
+            () = sleep::<R>(pause) => {}
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{FIRST_PAUSE, LeaderWait, MAX_BACKOFF};
+    use crate::runtime::Runtime;
+    use crate::runtime::tokio::Tokio;
+    use std::future::{pending, ready};
+    use std::time::Duration;
+
+    #[test]
+    fn news_of_a_leader_ends_a_pause_at_once() {
+        Tokio::block_on(async {
+            let mut hold = LeaderWait::new::<Tokio>(Duration::from_secs(3600));
+            hold.pause = Duration::from_secs(3000);
+            let before = Tokio::now();
+            assert!(hold.pause::<Tokio>(ready(())).await);
+            assert!(Tokio::now().since(before) < Duration::from_secs(60), "it does not sit the pause out");
+        });
+    }
+
+    #[test]
+    fn pauses_double_up_to_the_longest() {
+        Tokio::block_on(async {
+            let mut hold = LeaderWait::new::<Tokio>(Duration::from_secs(3600));
+            let mut expected = FIRST_PAUSE;
+            for _ in 0..10 {
+                assert_eq!(hold.pause, expected);
+                assert!(hold.pause::<Tokio>(ready(())).await);
+                expected = (expected * 2).min(MAX_BACKOFF);
+            }
+            assert_eq!(hold.pause, MAX_BACKOFF);
+        });
+    }
+
+    #[test]
+    fn patience_ends_and_no_pause_outlasts_it() {
+        Tokio::block_on(async {
+            let patience = Duration::from_millis(30);
+            let (mut hold, before) = (LeaderWait::new::<Tokio>(patience), Tokio::now());
+            hold.pause = Duration::from_secs(3000);
+            while hold.pause::<Tokio>(pending()).await {}
+            assert!(Tokio::now().since(before) >= patience, "not before the patience is over");
+            assert!(Tokio::now().since(before) < Duration::from_secs(60), "the pause is cut to what is left");
+            assert!(!hold.pause::<Tokio>(ready(())).await, "not even for news");
+        });
+    }
+}

@@ -1,0 +1,184 @@
+//! The agent's log: lines of text, or JSON objects with `log_json`; and the same for those who read it over HTTP.
+
+use crate::agent::support::log_stream::{LogStream, LogWriter};
+use crate::api::monitor::{Level, LogLine};
+use crate::config::Config;
+use crate::runtime::Runtime;
+use crate::runtime::tokio::Tokio;
+use std::fmt;
+use tracing::field::{Field, Visit};
+use tracing::level_filters::LevelFilter;
+use tracing::{Event, Subscriber};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::layer::{Context, SubscriberExt};
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{Layer, reload};
+
+/// Installs the process's log at the configured level. A second call in one process changes nothing, and neither does
+/// the journal it returns.
+pub(crate) fn install(config: &Config, outputs: impl for<'a> MakeWriter<'a> + Send + Sync + 'static) -> LogStream {
+    let journal = LogStream::new();
+    let (own, own_filter) = reload::Layer::new(filter(filter_of(configured_level(config))));
+    // Without readers it lets nothing through, so that the log costs what it costs without it.
+    let (readers, readers_filter) = reload::Layer::new(Targets::new());
+    // Complaining on a standard error that cannot be written would panic: whoever read the log has gone, the agent goes
+    // on.
+    let lines = tracing_subscriber::fmt::layer().with_writer(outputs).with_ansi(false).log_internal_errors(false);
+    let layer = if config.log_json { lines.json().boxed() } else { lines.with_target(false).boxed() };
+    let log = tracing_subscriber::registry().with(layer.with_filter(own)).with(LogStreamLayer(journal.clone()).with_filter(readers));
+    // Only fails when a subscriber is there already, which then goes on.
+    let _ = log.try_init();
+    journal.write_by(Box::new(Filters {
+        own: move |level| drop(own_filter.reload(filter(level))),
+        readers: move |level: Option<LevelFilter>| drop(readers_filter.reload(level.map_or_else(Targets::new, filter))),
+    }));
+    journal
+}
+
+/// The same for a command that works beside an agent: lines on standard error. A second call changes nothing.
+pub fn log_to_stderr() {
+    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false).log_internal_errors(false);
+    let _ = tracing_subscriber::registry().with(lines.with_target(false).with_filter(filter(LevelFilter::INFO))).try_init();
+}
+
+/// The two filters, changeable while the agent runs. What cannot be changed any more belongs to a subscriber that is
+/// gone.
+struct Filters<O, R> {
+    own: O,
+    readers: R,
+}
+
+impl<O, R> LogWriter for Filters<O, R>
+where
+    O: Fn(LevelFilter) + Send + Sync,
+    R: Fn(Option<LevelFilter>) + Send + Sync,
+{
+    fn set_level(&self, level: Level) {
+        (self.own)(filter_of(level));
+    }
+
+    fn set_readers_level(&self, level: Option<Level>) {
+        (self.readers)(level.map(filter_of));
+    }
+}
+
+/// Below this target openraft logs the errors that it also returns, such as "raft stopped" for a call that comes while
+/// the server stops in order. Whoever gets the error says what it means.
+pub const ECHOED_ERRORS: &str = "openraft::raft::";
+
+fn filter(level: LevelFilter) -> Targets {
+    // openraft speaks of every message at its info and debug levels. It warns of what is normal in Raft: of each vote
+    // that comes after the election was won, and of each heartbeat that finds nobody.
+    let dependencies = if level >= LevelFilter::DEBUG { LevelFilter::WARN } else { level.min(LevelFilter::ERROR) };
+    let openraft = if level == LevelFilter::TRACE { dependencies } else { level.min(LevelFilter::ERROR) };
+    let echoes = if level >= LevelFilter::DEBUG { openraft } else { LevelFilter::OFF };
+    let targets = [("openraft", openraft), (ECHOED_ERRORS, echoes), ("muster", level)];
+    Targets::new().with_default(dependencies).with_targets(targets)
+}
+
+fn filter_of(level: Level) -> LevelFilter {
+    match level {
+        Level::Error => LevelFilter::ERROR,
+        Level::Warn => LevelFilter::WARN,
+        Level::Info => LevelFilter::INFO,
+        Level::Debug => LevelFilter::DEBUG,
+        Level::Trace => LevelFilter::TRACE,
+    }
+}
+
+/// `log_level`.
+pub(crate) fn configured_level(config: &Config) -> Level {
+    Level::parse(&config.log_level).unwrap_or(Level::Info)
+}
+
+/// Gives every line that somebody reads to the journal.
+struct LogStreamLayer(LogStream);
+
+impl<S: Subscriber> Layer<S> for LogStreamLayer {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let mut said = EventText::default();
+        event.record(&mut said);
+        let metadata = event.metadata();
+        let level = match *metadata.level() {
+            tracing::Level::ERROR => Level::Error,
+            tracing::Level::WARN => Level::Warn,
+            tracing::Level::INFO => Level::Info,
+            tracing::Level::DEBUG => Level::Debug,
+            tracing::Level::TRACE => Level::Trace,
+        };
+        let line = LogLine { time: Tokio::wall(), level, module: module_of(metadata.target()), message: said.message, fields: said.fields };
+        self.0.write(&line);
+    }
+}
+
+/// The logger name of a tracing target: `muster::agent::http::request` is `agent.http`, `openraft::core` is
+/// `agent.openraft`. Operators filter by it, so it leaves out the directories that only group modules.
+fn module_of(target: &str) -> String {
+    const GROUPS: [&str; 6] = ["muster", "agent", "support", "cluster", "node", "assembly"];
+    match target.split("::").find(|segment| !GROUPS.contains(segment)) {
+        None | Some("") => "agent".to_owned(),
+        Some(module) => format!("agent.{module}"),
+    }
+}
+
+/// What an event says.
+#[derive(Default)]
+struct EventText {
+    message: String,
+    fields: Vec<(String, String)>,
+}
+
+impl EventText {
+    fn add(&mut self, field: &Field, value: String) {
+        match field.name() {
+            "message" => self.message = value,
+            name => self.fields.push((name.to_owned(), value)),
+        }
+    }
+}
+
+impl Visit for EventText {
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        self.add(field, format!("{value:?}"));
+    }
+
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.add(field, value.to_owned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LogStreamLayer, module_of};
+    use crate::agent::support::log_stream::LogStream;
+    use crate::api::monitor::{Level, LineFormat, Monitor};
+    use std::future::poll_fn;
+    use tracing_subscriber::layer::SubscriberExt;
+
+    #[test]
+    fn the_logger_name_is_the_first_module_of_the_target() {
+        for (target, module) in [
+            ("muster", "agent"),
+            ("muster::agent", "agent"),
+            ("muster::agent::http::request", "agent.http"),
+            ("muster::agent::cluster::leader::duties", "agent.leader"),
+            ("muster::gossip::probe", "agent.gossip"),
+            ("openraft::core", "agent.openraft"),
+        ] {
+            assert_eq!(module_of(target), module);
+        }
+    }
+
+    #[tokio::test]
+    async fn events_reach_the_journals_readers() {
+        let journal = LogStream::new();
+        let mut lines = journal.read(Monitor { level: Level::Debug, form: LineFormat::Text }).unwrap();
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(LogStreamLayer(journal.clone())), || {
+            tracing::info!(target: "muster::gossip", node = "n1", count = 7, why = %"two words", "joined");
+        });
+        let line = poll_fn(|cx| lines.poll_next(cx)).await.unwrap();
+        let text = String::from_utf8(line.to_vec()).unwrap();
+        assert!(text.ends_with("Z [INFO]  agent.gossip: joined: node=n1 count=7 why=\"two words\"\n"), "{text}");
+    }
+}

@@ -1,0 +1,164 @@
+//! What the parts of an agent count and measure for its metrics.
+
+use crate::agent::wire::{CacheStatus, QueryAnswer};
+use crate::api::metrics::Metric;
+use crate::logic::query::Query;
+use crate::model::Instant;
+use crate::raft::SharedMeter;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+/// Services that have series of their own. Clients can ask for any name, so there has to be an end.
+const MAX_SERVICES: usize = 1_000;
+/// Longest name of a service that has series of its own.
+const MAX_NAME_LEN: usize = 128;
+/// The label of all other services.
+const OTHER_SERVICES: &str = "_other";
+
+/// What is counted.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum AgentCount {
+    CallSent,
+    CallOverRate,
+    CallFailed,
+    CallToDatacenter,
+    CallServed,
+    CallRefused,
+    QueryServed,
+    TokenAtHand,
+    TokenAsked,
+    NodeDenied,
+    ServiceDenied,
+    CheckDenied,
+    CacheHit,
+    CacheFetch,
+    CacheError,
+    CacheBypass,
+    Reload,
+    ReloadRefused,
+}
+
+/// Their names, in the order of the variants.
+const COUNT_METRICS: [&str; AgentCount::ReloadRefused as usize + 1] = [
+    "client.rpc",
+    "client.rpc.exceeded",
+    "client.rpc.failed",
+    "rpc.cross-dc",
+    "rpc.request",
+    "rpc.request_error",
+    "rpc.query",
+    "acl.token.cache_hit",
+    "acl.token.cache_miss",
+    "acl.blocked.node.registration",
+    "acl.blocked.service.registration",
+    "acl.blocked.check.registration",
+    "cache.hit",
+    "cache.fetch_success",
+    "cache.fetch_error",
+    "cache.bypass",
+    "agent.reloads",
+    "agent.reloads.failed",
+];
+
+/// The numbers of one agent that belong to no part with numbers of its own.
+#[derive(Debug, Default)]
+pub(crate) struct AgentMeters {
+    counts: [AtomicU64; COUNT_METRICS.len()],
+    catalog: ServiceQueryCounts,
+    health: ServiceQueryCounts,
+    pub renewals: SharedMeter,
+    read_transactions: SharedMeter,
+    prepared_queries: SharedMeter,
+}
+
+impl AgentMeters {
+    pub fn count(&self, what: AgentCount) {
+        self.counts[what as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The meter of queries like this one, if they have one.
+    pub fn meter_of(&self, query: &Query) -> Option<&SharedMeter> {
+        match query {
+            Query::Txn { .. } => Some(&self.read_transactions),
+            Query::ExecutePrepared { .. } => Some(&self.prepared_queries),
+            _ => None,
+        }
+    }
+
+    /// Counts a read of an HTTP client; `answered` is `None` if it failed.
+    pub fn count_read(&self, query: &Query, is_cached: bool, answered: Option<&QueryAnswer>) {
+        if is_cached {
+            self.count(match answered.map(|answered| answered.origin) {
+                Some(CacheStatus::Held { .. }) => AgentCount::CacheHit,
+                Some(CacheStatus::Fetched) => AgentCount::CacheFetch,
+                Some(CacheStatus::Servers) => AgentCount::CacheBypass,
+                None => AgentCount::CacheError,
+            });
+        }
+        let (counts, service, choice) = match query {
+            Query::CatalogService { service, choice } => (&self.catalog, service, choice),
+            Query::HealthService { service, choice } => (&self.health, service, choice),
+            _ => return,
+        };
+        if let Some(answered) = answered {
+            counts.add(service, [true, !choice.tags.is_empty(), answered.answer.rows.count() == 0]);
+        }
+    }
+
+    pub fn metrics(&self, now: Instant) -> Vec<Metric> {
+        let counts = self.counts.iter().zip(COUNT_METRICS).map(|(count, name)| Metric::total(name, count.load(Ordering::Relaxed)));
+        let mut metrics: Vec<Metric> = counts.collect();
+        metrics.push(self.renewals.metric("session.renew", now));
+        metrics.push(self.read_transactions.metric("txn.read", now));
+        metrics.push(self.prepared_queries.metric("prepared-query.execute", now));
+        metrics.extend(self.catalog.metrics("catalog"));
+        metrics.extend(self.health.metrics("health"));
+        metrics
+    }
+}
+
+/// For each service: all queries, those with a tag, and those that found nothing.
+#[derive(Debug, Default)]
+struct ServiceQueryCounts(Mutex<BTreeMap<String, [u64; 3]>>);
+
+impl ServiceQueryCounts {
+    fn add(&self, service: &str, counted: [bool; 3]) {
+        let add = |counts: &mut [u64; 3]| counts.iter_mut().zip(counted).for_each(|(count, one)| *count += u64::from(one));
+        let mut services = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(counts) = services.get_mut(service) {
+            return add(counts);
+        }
+        let has_room = services.len() < MAX_SERVICES && service.len() <= MAX_NAME_LEN;
+        add(services.entry(if has_room { service } else { OTHER_SERVICES }.to_owned()).or_default());
+    }
+
+    fn metrics(&self, api: &str) -> Vec<Metric> {
+        let services = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut metrics = Vec::new();
+        for (service, counts) in services {
+            let moved = ["query", "query-tag", "not-found"].into_iter().zip(counts).filter(|(_, count)| *count > 0);
+            metrics.extend(moved.map(|(what, count)| Metric::total(&format!("{api}.service.{what}"), count).labelled("service", &service)));
+        }
+        metrics
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MAX_NAME_LEN, MAX_SERVICES, OTHER_SERVICES, ServiceQueryCounts};
+    use crate::api::metrics::Metric;
+
+    #[test]
+    fn services_beyond_the_bounds_are_counted_together() {
+        let counts = ServiceQueryCounts::default();
+        (0..MAX_SERVICES + 5).for_each(|number| counts.add(&number.to_string(), [true, false, false]));
+        counts.add(&"x".repeat(MAX_NAME_LEN + 1), [true, false, false]);
+        counts.add("0", [true, false, true]);
+        let metrics = counts.metrics("health");
+        assert_eq!(metrics.len(), MAX_SERVICES + 2);
+        for (name, service, count) in [("query", OTHER_SERVICES, 6), ("query", "0", 2), ("not-found", "0", 1)] {
+            assert!(metrics.contains(&Metric::total(&format!("health.service.{name}"), count).labelled("service", service)), "{name}");
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! Building blocks that every part of the agent uses. They know nothing of each part.
+
+pub(crate) mod changes_under_way;
+pub(crate) mod connections;
+pub(crate) mod data_dir;
+pub(crate) mod definition_warnings;
+pub(crate) mod directory;
+pub(crate) mod hooks;
+pub(crate) mod host_stats;
+pub(crate) mod leader_wait;
+pub(crate) mod lifecycle;
+pub(crate) mod log_stream;
+pub(crate) mod logging;
+pub(crate) mod meters;
+pub(crate) mod shared_work;
+pub(crate) mod start_error;

@@ -1,0 +1,76 @@
+//! RPCs between datacenters.
+
+use crate::acl::Resource;
+use crate::agent::wire::{AgentRequest, CallAccess};
+use crate::api::acl::ReplicationShape;
+use crate::api::event::GossipAnswers;
+use crate::gossip::{QuestionSpec, UserEvent};
+use crate::logic::federation::KnownDatacenter;
+use crate::logic::query::{Execution, InstanceList, ReadMode};
+use crate::state::acl::{AclChanges, ReplicationPosition};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum FederationRequest {
+    /// The other datacenters, the nearest first.
+    Datacenters,
+    FailOver {
+        name: String,
+        execution: Execution,
+        mode: ReadMode,
+    },
+    /// What changed after this position, as soon as anything has.
+    AclChanges(Option<ReplicationPosition>),
+    /// These three are for the LAN pool of the server that is asked.
+    Fire(UserEvent),
+    AskEverybody(QuestionSpec),
+    /// The request and its report are sealed with the WAN pool's key: calls may travel in the clear, keys must not.
+    Keyring {
+        sealed: Vec<u8>,
+        relays: u8,
+    },
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum FederationResponse {
+    Datacenters(Vec<KnownDatacenter>),
+    FailedOver(FailoverResult),
+    AclChanges(AclChanges),
+    Replication(ReplicationShape),
+    Fired,
+    Answers(GossipAnswers),
+    Keyring(Vec<u8>),
+}
+
+impl From<FederationRequest> for AgentRequest {
+    fn from(request: FederationRequest) -> AgentRequest {
+        AgentRequest::Federation(request)
+    }
+}
+
+impl FederationRequest {
+    pub fn access(&self) -> CallAccess<'_> {
+        match self {
+            FederationRequest::Datacenters => CallAccess::Open,
+            FederationRequest::FailOver { .. } | FederationRequest::AclChanges(_) | FederationRequest::Keyring { .. } => {
+                CallAccess::ByContent
+            }
+            FederationRequest::Fire(UserEvent { name, .. }) | FederationRequest::AskEverybody(QuestionSpec { name, .. }) => {
+                CallAccess::Needs(Resource::Event.write(), name)
+            }
+        }
+    }
+}
+
+/// What the other datacenters had.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct FailoverResult {
+    /// The instances of the first that had any.
+    pub instances: InstanceList,
+    /// The last that answered.
+    pub datacenter: Option<String>,
+    /// How many were asked.
+    pub asked: u32,
+    /// How many of those gave no answer.
+    pub silent: u32,
+}
