@@ -16,9 +16,10 @@ impl<R: Runtime> Agent<R> {
             }
         } else if !access.has_tasks.swap(true, Ordering::Relaxed) {
             let (confirming, leading) = (self.0.router.clone(), self.0.router.clone());
-            self.keep(async move { confirming.keep_confirmed().await });
+            self.keep(async move { confirming.authorizer().keep_confirmed().await });
             self.keep(async move {
-                tokio::join!(leading.look_after_tokens(), leading.replicate_acls());
+                let (authorizer, federation) = (leading.authorizer(), leading.federation());
+                tokio::join!(authorizer.look_after_tokens(), federation.replicate_acls());
             });
         }
     }

@@ -35,8 +35,8 @@ impl<R: Runtime> Handler for Agent<R> {
                 if changes && self.0.lifecycle.is_draining() {
                     return Ok(wire::encode_response(&AgentResponse::Refused(Refusal::NotLeader(None))));
                 }
-                let response = match self.router().other_datacenter(dc.as_deref()) {
-                    Some(datacenter) => self.router().ask_datacenter(datacenter, &requester, request).await,
+                let response = match self.router().federation().other_datacenter(dc.as_deref()) {
+                    Some(datacenter) => self.router().federation().ask_datacenter(datacenter, &requester, request).await,
                     None => self.respond(requester, request).await,
                 };
                 Ok(wire::encode_response(&response.unwrap_or_else(AgentResponse::Refused)))

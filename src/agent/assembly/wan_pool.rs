@@ -86,7 +86,7 @@ impl<R: Runtime> Agent<R> {
                 agent.hear_wan(&wan, heard),
                 agent.pull_in_own_servers(&wan),
                 agent.search_for_missing(&wan),
-                agent.router().links().keep_pinging(),
+                agent.router().federation().links().keep_pinging(),
             );
         });
         if !settings.start_join.is_empty() {
@@ -180,7 +180,7 @@ impl<R: Runtime> Agent<R> {
             known.learn(R::wall(), &members, &self.config().datacenter);
             let servers: Vec<WanServer> =
                 members.iter().filter_map(|member| WanServer::of(member, distance(member))).filter(|server| known.has(server)).collect();
-            self.router().links().learn(&servers, &known.datacenters());
+            self.router().federation().links().learn(&servers, &known.datacenters());
             known.clusters()
         };
         wan.set_known_clusters(clusters).await;
@@ -249,7 +249,7 @@ impl<R: Runtime> Agent<R> {
         let mut searches = FuturesUnordered::new();
         loop {
             searches.push(self.search(wan));
-            let mut next = pin!(timeout::<R, _>(SEARCH_EVERY, self.router().links().healed.notified()));
+            let mut next = pin!(timeout::<R, _>(SEARCH_EVERY, self.router().federation().links().healed.notified()));
             tokio::select! {
                 biased;
                 _ = &mut next => continue,

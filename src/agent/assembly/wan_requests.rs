@@ -21,11 +21,13 @@ impl<R: Runtime> Agent<R> {
     ) -> Result<FederationResponse, Refusal> {
         let router = self.router();
         Ok(match request {
-            FederationRequest::Datacenters => FederationResponse::Datacenters(router.links().routes().nearest_first()),
+            FederationRequest::Datacenters => FederationResponse::Datacenters(router.federation().links().routes().nearest_first()),
             FederationRequest::FailOver { name, execution, mode } => {
-                FederationResponse::FailedOver(router.fail_over_here(name, execution, mode, requester).await?)
+                FederationResponse::FailedOver(router.federation().fail_over_here(name, execution, mode, requester).await?)
             }
-            FederationRequest::AclChanges(from) => FederationResponse::AclChanges(router.await_acl_changes(requester, from).await?),
+            FederationRequest::AclChanges(from) => {
+                FederationResponse::AclChanges(router.federation().await_acl_changes(requester, from).await?)
+            }
             FederationRequest::Fire(event) => {
                 check_size(&event.name, &event.payload, &event.scope)?;
                 self.lan().fire(UserEvent { after: Vec::new(), ..event }).await;
@@ -55,7 +57,7 @@ impl<R: Runtime> Agent<R> {
         let datacenter = self.config().datacenter.to_string();
         let lan = async { RingReport { datacenter: datacenter.clone(), ..ask_ring(self.lan(), call).await } };
         let Some(wan) = self.wan().filter(|_| !call.local_only) else { return vec![lan.await] };
-        let others = self.router().links().routes().nearest_first().into_iter();
+        let others = self.router().federation().links().routes().nearest_first().into_iter();
         let others = others.map(|KnownDatacenter { name, .. }| async move {
             let failed = |why: Refusal| RingReport {
                 members: 1,
@@ -79,7 +81,11 @@ impl<R: Runtime> Agent<R> {
         call: &KeyringCall,
     ) -> Result<RingReport, Refusal> {
         let sealed = wan.encryption().seal_secret(in_words(&call.request).as_bytes()).ok_or_else(no_key)?.to_vec();
-        match self.router().ask_datacenter(datacenter, requester, FederationRequest::Keyring { sealed, relays: call.relays }.into()).await?
+        match self
+            .router()
+            .federation()
+            .ask_datacenter(datacenter, requester, FederationRequest::Keyring { sealed, relays: call.relays }.into())
+            .await?
         {
             AgentResponse::Federation(FederationResponse::Keyring(sealed)) => {
                 wan.encryption().open_secret(&sealed).and_then(|report| serde_json::from_slice(&report).ok()).ok_or_else(no_key)

@@ -68,7 +68,7 @@ impl<R: Runtime> Router<R> {
                 AttemptEnd::Done(Ok(AgentResponse::Operated))
             }
             Operation::Replication => {
-                AttemptEnd::Done(Ok(AgentResponse::Federation(FederationResponse::Replication(self.replication_status(raft)))))
+                AttemptEnd::Done(Ok(AgentResponse::Federation(FederationResponse::Replication(self.federation().replication_status(raft)))))
             }
             Operation::Health => AttemptEnd::Done(Ok(AgentResponse::Health(self.leader().servers_health::<R>()))),
             Operation::State => match self.leader().autopilot_state::<R>() {

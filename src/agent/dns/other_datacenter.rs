@@ -21,7 +21,8 @@ impl<R: Runtime> Dns<R> {
     /// Whether the name may lie in a known datacenter. Only a server can rule that out at once.
     pub(super) fn may_lie_elsewhere(&self, plan: &QuestionPlan) -> bool {
         let router = self.subscriptions.router();
-        let is_known = |name: Datacenter| router.links().routes().choose(R::now(), name.as_str(), |_| true) != Err(NoRoute::Unknown);
+        let is_known =
+            |name: Datacenter| router.federation().links().routes().choose(R::now(), name.as_str(), |_| true) != Err(NoRoute::Unknown);
         plan.other_datacenter().is_some_and(|name| router.raft().is_none() || is_known(name))
     }
 
@@ -33,7 +34,7 @@ impl<R: Runtime> Dns<R> {
     ) -> (Dns<R>, Cow<'a, DnsSettings>, QuestionPlan) {
         let plan = QuestionPlan::of(request.name, request.kind, own);
         if let Some(datacenter) = plan.other_datacenter() {
-            let known = timeout::<R, _>(LIST_TIMEOUT, self.subscriptions.router().other_datacenters()).await;
+            let known = timeout::<R, _>(LIST_TIMEOUT, self.subscriptions.router().federation().other_datacenters()).await;
             // Without the list, nothing says that the name does not exist.
             if !matches!(known, Ok(Ok(known)) if known.iter().all(|other| other.name != datacenter.as_str())) {
                 let mut settings = own.clone();
@@ -66,7 +67,9 @@ impl<R: Runtime> Dns<R> {
     ) -> Option<(CatalogAnswer, Option<String>)> {
         let options = self.options_elsewhere(freshness);
         let found =
-            timeout::<R, _>(MAX_LOOKUP_TIME, self.subscriptions.router().fail_over(name.to_owned(), execution, &options)).await.ok()?;
+            timeout::<R, _>(MAX_LOOKUP_TIME, self.subscriptions.router().federation().fail_over(name.to_owned(), execution, &options))
+                .await
+                .ok()?;
         let FailoverResult { instances, datacenter, .. } = found.ok().filter(|found| found.silent == 0 || !found.instances.is_empty())?;
         let rows = Rows::Executed(Ok(Box::new(PreparedResult { instances, ..at_home.clone() })));
         Some((self.as_seen_from_here(Answer::new(IndexMarks::at(1), rows), datacenter.as_deref()), datacenter))
@@ -83,7 +86,7 @@ impl<R: Runtime> Dns<R> {
 
     fn as_seen_from_here(&self, mut answer: Answer, from: Option<&str>) -> CatalogAnswer {
         let router = self.subscriptions.router();
-        if router.config().federation.translate_addresses && router.other_datacenter(from).is_some() {
+        if router.config().federation.translate_addresses && router.federation().other_datacenter(from).is_some() {
             translate_for_dns(&mut answer.rows);
         }
         CatalogAnswer { answer: Arc::new(answer), origin: AnswerOrigin::Learned, age: Duration::ZERO }

@@ -109,7 +109,8 @@ impl<R: Runtime> InstanceSource for &Subscriptions<R> {
         let answer = self.read_for_client(&query, &waiting).await.map_err(|refusal| refusal.to_string())?.answer;
         let Rows::Instances(instances) = &*answer.rows else { return Err("answer of another kind".to_owned()) };
         let mut listed: Vec<ProxiedInstance> = instances.iter().map(listed).collect();
-        let own = router.other_datacenter(settings.datacenter.as_deref()).is_none().then(|| router.config().node_name.as_str());
+        let own =
+            router.federation().other_datacenter(settings.datacenter.as_deref()).is_none().then(|| router.config().node_name.as_str());
         if let Some(from) = settings.near.as_deref().and_then(|near| if near == "_agent" { own } else { Some(near) }) {
             let nodes: BTreeSet<String> = listed.iter().map(|instance| instance.node.clone()).chain([from.to_owned()]).collect();
             let (query, stale) = (Query::Coordinates { nodes: Some(nodes.into_iter().collect()) }, ReadMode::Stale { max_age: None });

@@ -99,7 +99,8 @@ impl<R: Runtime> Agent<R> {
             return numbers([("known_servers", known)]).into_iter().chain(text([("server", "false"), ("acl", acl)])).collect();
         };
         let leadership = raft.leadership();
-        let known = (1 + self.router().links().routes().nearest_first().iter().filter(|other| other.is_listed).count()).to_string();
+        let known =
+            (1 + self.router().federation().links().routes().nearest_first().iter().filter(|other| other.is_listed).count()).to_string();
         let mut stats = text([("acl", acl), ("known_datacenters", &known), ("server", "true")]);
         stats.insert("bootstrap".to_owned(), (self.config().bootstrap_expect == 1).to_string());
         stats.insert("leader".to_owned(), leadership.is_us().to_string());

@@ -52,7 +52,7 @@ impl<R: Runtime> Agent<R> {
             Metric::gauge("views.subscriptions", self.subscriptions().subscribers() as f64),
             Metric::total("work.rows_visited", self.subscriptions().rows_visited()),
         ];
-        let others = self.router().links().routes().nearest_first().into_iter();
+        let others = self.router().federation().links().routes().nearest_first().into_iter();
         metrics.extend(
             others.map(|other| Metric::gauge("federation.reachable", f64::from(other.is_reachable)).labelled("datacenter", other.name)),
         );

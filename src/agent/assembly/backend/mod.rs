@@ -73,8 +73,8 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn write(&self, requester: &Requester, command: Command, dc: Option<String>) -> Result<(Index, Reply), RequestError> {
-        if self.router().other_datacenter(dc.as_deref()).is_some() {
-            return Ok(Box::pin(self.router().within_rate()?.write_in(dc.as_deref(), requester, command)).await?);
+        if self.router().federation().other_datacenter(dc.as_deref()).is_some() {
+            return Ok(Box::pin(self.router().within_rate()?.federation().write_in(dc.as_deref(), requester, command)).await?);
         }
         let changes_acls = matches!(command, Command::Acl(_));
         let (index, reply) = self.router().within_rate()?.write(requester, command, None).await?;
@@ -86,7 +86,7 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn renew(&self, requester: &Requester, timer: Timer, dc: Option<String>) -> Result<RenewalResult, RequestError> {
-        let Some(datacenter) = self.router().other_datacenter(dc.as_deref()) else {
+        let Some(datacenter) = self.router().federation().other_datacenter(dc.as_deref()) else {
             let began = R::now();
             let renewed = self.router().within_rate()?.renew(requester, &timer, None).await?;
             if let Timer::Session(_) = timer {
@@ -97,6 +97,7 @@ impl<R: Runtime> Backend for Agent<R> {
         match self
             .router()
             .within_rate()?
+            .federation()
             .ask_datacenter(datacenter, requester, AgentRequest::Renew { timer, relay: Relay::Client })
             .await?
         {
@@ -106,7 +107,7 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn leader(&self, dc: Option<String>) -> Result<Option<SocketAddr>, RequestError> {
-        Ok(self.router().within_rate()?.peers_in(dc.as_deref()).await?.leader.map(|leader| leader.addr))
+        Ok(self.router().within_rate()?.federation().peers_in(dc.as_deref()).await?.leader.map(|leader| leader.addr))
     }
 
     async fn explain_no_leader(&self) -> Option<String> {
@@ -114,7 +115,7 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn peers(&self, dc: Option<String>) -> Result<Vec<SocketAddr>, RequestError> {
-        let peers = self.router().within_rate()?.peers_in(dc.as_deref()).await?;
+        let peers = self.router().within_rate()?.federation().peers_in(dc.as_deref()).await?;
         let known = peers.leader.is_some();
         Ok(peers.voters.into_iter().chain(peers.non_voters).filter(|_| known).map(|(_, server)| server.addr).collect())
     }
@@ -125,35 +126,35 @@ impl<R: Runtime> Backend for Agent<R> {
         source: AnswerSource,
         dc: Option<String>,
     ) -> Result<RaftConfiguration, RequestError> {
-        if let (AnswerSource::Any, Some(raft), None) = (source, self.raft(), self.router().other_datacenter(dc.as_deref())) {
+        if let (AnswerSource::Any, Some(raft), None) = (source, self.raft(), self.router().federation().other_datacenter(dc.as_deref())) {
             return Ok(self.router().raft_configuration_here(raft));
         }
         if source == AnswerSource::Any {
-            return Ok(shown_configuration(self.router().within_rate()?.peers_in(dc.as_deref()).await?));
+            return Ok(shown_configuration(self.router().within_rate()?.federation().peers_in(dc.as_deref()).await?));
         }
-        match self.router().within_rate()?.operate_in(dc.as_deref(), requester, Operation::Configuration).await? {
+        match self.router().within_rate()?.federation().operate_in(dc.as_deref(), requester, Operation::Configuration).await? {
             AgentResponse::Configuration(configuration) => Ok(configuration),
             other => Err(unlike(&other)),
         }
     }
 
     async fn remove_peer(&self, requester: &Requester, peer: PeerSelector, dc: Option<String>) -> Result<(), RequestError> {
-        Ok(self.router().within_rate()?.operate_in(dc.as_deref(), requester, Operation::RemoveServer(peer)).await.map(drop)?)
+        Ok(self.router().within_rate()?.federation().operate_in(dc.as_deref(), requester, Operation::RemoveServer(peer)).await.map(drop)?)
     }
 
     async fn transfer_leader(&self, requester: &Requester, to: Option<String>, dc: Option<String>) -> Result<(), RequestError> {
-        Ok(self.router().within_rate()?.operate_in(dc.as_deref(), requester, Operation::TransferLeader(to)).await.map(drop)?)
+        Ok(self.router().within_rate()?.federation().operate_in(dc.as_deref(), requester, Operation::TransferLeader(to)).await.map(drop)?)
     }
 
     async fn autopilot_health(&self, requester: &Requester, dc: Option<String>) -> Result<ServersHealth, RequestError> {
-        match self.router().within_rate()?.operate_in(dc.as_deref(), requester, Operation::Health).await? {
+        match self.router().within_rate()?.federation().operate_in(dc.as_deref(), requester, Operation::Health).await? {
             AgentResponse::Health(health) => Ok(health),
             other => Err(unlike(&other)),
         }
     }
 
     async fn autopilot_state(&self, requester: &Requester, dc: Option<String>) -> Result<AutopilotState, RequestError> {
-        match self.router().within_rate()?.operate_in(dc.as_deref(), requester, Operation::State).await? {
+        match self.router().within_rate()?.federation().operate_in(dc.as_deref(), requester, Operation::State).await? {
             AgentResponse::State(state) => Ok(state),
             other => Err(unlike(&other)),
         }
@@ -183,14 +184,23 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn datacenters(&self) -> Result<Vec<String>, RequestError> {
-        let others =
-            self.router().within_rate()?.other_datacenters().await?.into_iter().filter(|other| other.is_listed).map(|other| other.name);
+        let others = self
+            .router()
+            .within_rate()?
+            .federation()
+            .other_datacenters()
+            .await?
+            .into_iter()
+            .filter(|other| other.is_listed)
+            .map(|other| other.name);
         Ok([self.config().datacenter.to_string()].into_iter().chain(others).collect())
     }
 
     async fn fail_over(&self, name: String, execution: Execution, options: ReadOptions) -> Result<FailoverResult, RequestError> {
-        let mut found = self.router().fail_over(name, execution, &options).await?;
-        if self.config().federation.translate_addresses && self.router().other_datacenter(found.datacenter.as_deref()).is_some() {
+        let mut found = self.router().federation().fail_over(name, execution, &options).await?;
+        if self.config().federation.translate_addresses
+            && self.router().federation().other_datacenter(found.datacenter.as_deref()).is_some()
+        {
             found.instances.change(|rows| crate::logic::federation::translate_instances(rows));
         }
         Ok(found)
@@ -203,10 +213,10 @@ impl<R: Runtime> Backend for Agent<R> {
         } else {
             self.router().format_in_force() >= FormatLevel::FEDERATION
         };
-        if !may_copy && self.router().other_datacenter(dc.as_deref()).is_none() {
+        if !may_copy && self.router().federation().other_datacenter(dc.as_deref()).is_none() {
             return Ok(ReplicationShape::of_primary());
         }
-        match self.router().within_rate()?.operate_in(dc.as_deref(), &Requester::Anonymous, Operation::Replication).await? {
+        match self.router().within_rate()?.federation().operate_in(dc.as_deref(), &Requester::Anonymous, Operation::Replication).await? {
             AgentResponse::Federation(FederationResponse::Replication(status)) => Ok(status),
             other => Err(unlike(&other)),
         }
@@ -249,10 +259,14 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn fire(&self, requester: &Requester, event: UserEvent, dc: Option<String>) -> Result<(), RequestError> {
-        match self.router().other_datacenter(dc.as_deref()) {
-            Some(datacenter) => {
-                drop(self.router().within_rate()?.ask_datacenter(datacenter, requester, FederationRequest::Fire(event).into()).await?)
-            }
+        match self.router().federation().other_datacenter(dc.as_deref()) {
+            Some(datacenter) => drop(
+                self.router()
+                    .within_rate()?
+                    .federation()
+                    .ask_datacenter(datacenter, requester, FederationRequest::Fire(event).into())
+                    .await?,
+            ),
             None => self.lan().fire(event).await,
         }
         Ok(())
@@ -263,11 +277,17 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn ask_everybody(&self, requester: &Requester, ask: QuestionSpec, dc: Option<String>) -> Result<GossipAnswers, RequestError> {
-        let Some(datacenter) = self.router().other_datacenter(dc.as_deref()) else {
+        let Some(datacenter) = self.router().federation().other_datacenter(dc.as_deref()) else {
             let rights = self.subscriptions().rights(requester).await?;
             return Ok(ask_for(&rights, self.lan(), ask).await.map_err(Refusal::from)?);
         };
-        match self.router().within_rate()?.ask_datacenter(datacenter, requester, FederationRequest::AskEverybody(ask).into()).await? {
+        match self
+            .router()
+            .within_rate()?
+            .federation()
+            .ask_datacenter(datacenter, requester, FederationRequest::AskEverybody(ask).into())
+            .await?
+        {
             AgentResponse::Federation(FederationResponse::Answers(answers)) => Ok(answers),
             other => Err(unlike(&other)),
         }
@@ -281,7 +301,7 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn locate(&self, requester: &Requester, located: Located, dc: Option<String>) -> Result<(), RequestError> {
-        Ok(self.router().within_rate()?.operate_in(dc.as_deref(), requester, Operation::Locate(located)).await.map(drop)?)
+        Ok(self.router().within_rate()?.federation().operate_in(dc.as_deref(), requester, Operation::Locate(located)).await.map(drop)?)
     }
 
     async fn servers_in_wan(&self) -> Result<Vec<DatacenterMap>, RequestError> {

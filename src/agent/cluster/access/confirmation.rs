@@ -4,7 +4,7 @@
 //! that it missed. So each server asks the leader for its index three times a second, and waits until it has applied
 //! as much. Client agents learn from their subscription whether their server succeeds.
 
-use crate::agent::cluster::requests::Router;
+use super::Authorizer;
 use crate::agent::wire::Refusal;
 use crate::logic::query::{Query, ReadOptions};
 use crate::model::Instant;
@@ -78,27 +78,27 @@ impl LeaderConfirmation {
     }
 }
 
-impl<R: Runtime> Router<R> {
+impl<R: Runtime> Authorizer<'_, R> {
     /// Notes whether the leader answers.
-    pub(crate) fn set_leader_away(&self, away: bool) {
-        if self.access().confirmation.away.swap(away, Ordering::Relaxed) != away {
-            self.access().news.send(());
+    pub fn set_leader_away(&self, away: bool) {
+        if self.router.access().confirmation.away.swap(away, Ordering::Relaxed) != away {
+            self.router.access().news.send(());
         }
     }
 
     /// Asks the leader how far it is. A server then waits until it is as far.
-    pub(crate) fn confirm(&self) -> BoxFuture<'_, Result<(), Refusal>> {
+    pub fn confirm(&self) -> BoxFuture<'_, Result<(), Refusal>> {
         async move {
             let asked = R::boot_time();
-            let newest = self.read(&Query::LastChange, &ReadOptions::default(), None).await?.answer.marks.index;
-            if let Some(raft) = self.raft() {
-                let caught_up = timeout::<R, _>(self.config().rpc_hold_timeout, raft.caught_up(newest)).await;
+            let newest = self.router.read(&Query::LastChange, &ReadOptions::default(), None).await?.answer.marks.index;
+            if let Some(raft) = self.router.raft() {
+                let caught_up = timeout::<R, _>(self.router.config().rpc_hold_timeout, raft.caught_up(newest)).await;
                 caught_up
                     .ok()
                     .and_then(Result::ok)
                     .ok_or_else(|| Refusal::Refused("this server is too far behind the leader".to_owned()))?;
             }
-            self.access().confirmation.confirmed.fetch_max(asked.as_nanos(), Ordering::Release);
+            self.router.access().confirmation.confirmed.fetch_max(asked.as_nanos(), Ordering::Release);
             Ok(())
         }
         .boxed()
@@ -106,9 +106,9 @@ impl<R: Runtime> Router<R> {
 
     /// Asks again and again: a server always, a client agent until a leader that was away is back.
     pub async fn keep_confirmed(&self) {
-        let (access, mut news) = (self.access(), self.access().news());
+        let (access, mut news) = (self.router.access(), self.router.access().news());
         while news.wait_for(|()| access.is_enabled()).await.is_ok() {
-            if self.raft().is_none() && !access.confirmation.is_away() {
+            if self.router.raft().is_none() && !access.confirmation.is_away() {
                 access.confirmation.note_awake(R::boot_time());
                 sleep::<R>(CONFIRMED_FOR * 2 / 3).await;
                 continue;
@@ -124,8 +124,8 @@ impl<R: Runtime> Router<R> {
     }
 
     /// For how long this server's state has not been confirmed, if that is too long to vouch for a token.
-    pub(crate) fn unconfirmed_for(&self) -> Option<Duration> {
-        let confirmation = self.access().is_enabled().then_some(&self.access().confirmation)?;
+    pub fn unconfirmed_for(&self) -> Option<Duration> {
+        let confirmation = self.router.access().is_enabled().then_some(&self.router.access().confirmation)?;
         let age = R::boot_time().since(confirmation.confirmed().unwrap_or_default());
         (confirmation.is_away() || age >= CONFIRMED_FOR).then_some(age.max(CONFIRMED_FOR))
     }

@@ -1,7 +1,7 @@
 //! The leader's duties for ACLs: it makes the built-in rows, and deletes tokens when they expire.
 
+use super::Authorizer;
 use crate::agent::cluster::leader::{LeaderTerm, LeaderTerms};
-use crate::agent::cluster::requests::Router;
 use crate::config::{AclSettings, DefaultPolicy};
 use crate::model::{AclId, FormatLevel, Table, Topic};
 use crate::raft::Raft;
@@ -18,10 +18,10 @@ const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// The longest pause, also while a token waits for its end: the wall clock may jump.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-impl<R: Runtime> Router<R> {
+impl<R: Runtime> Authorizer<'_, R> {
     /// Runs as long as this server does.
     pub async fn look_after_tokens(&self) {
-        let Some(raft) = self.raft() else { return };
+        let Some(raft) = self.router.raft() else { return };
         let mut terms = LeaderTerms::of(raft);
         while let Some(mut term) = terms.next().await {
             if term.is_proven().await {
@@ -31,14 +31,14 @@ impl<R: Runtime> Router<R> {
     }
 
     async fn serve_term(&self, raft: &Raft<R>, term: &mut LeaderTerm<'_, R>) {
-        let (mut news, mut initialized_for, mut pause) = (self.access().news(), None, FIRST_PAUSE);
+        let (mut news, mut initialized_for, mut pause) = (self.router.access().news(), None, FIRST_PAUSE);
         while !term.is_over() {
-            let (view, settings) = (raft.view(), Arc::clone(&self.access().settings()));
+            let (view, settings) = (raft.view(), Arc::clone(&self.router.access().settings()));
             // Once for each term, restore and configured token: in between, an operator may delete that token.
             let occasion = Some((view.state.restored_at(), settings.initial_management.clone()));
             let next_expiry = view.state.acl().next_expiry().map(|at| at.since(R::wall()));
             let done = if settings.enabled && initialized_for != occasion {
-                let done = initialize(raft, &view.state, &settings, self.config().federation.primary.is_none()).await;
+                let done = initialize(raft, &view.state, &settings, self.router.config().federation.primary.is_none()).await;
                 initialized_for = occasion.filter(|_| done);
                 done
             } else if next_expiry == Some(Duration::ZERO) {

@@ -12,6 +12,7 @@ mod server;
 pub(crate) use confirmation::{CONFIRMED_FOR, LEADER_TIMEOUT};
 
 use crate::acl::{Denial, Rights};
+use crate::agent::cluster::requests::Router;
 use crate::agent::wire::Refusal;
 use crate::config::{AclSettings, AgentTokenKind, Config};
 use crate::logic::access::{AccessContext, RightsCache, rights_in_outage};
@@ -130,4 +131,15 @@ pub(crate) fn unresolved(why: &Refusal) -> Refusal {
     const START: &str = "cannot check the ACL token: ";
     // A server may have said the same to this client agent.
     Refusal::Refused(format!("{START}{}", why.to_string().trim_start_matches(START)))
+}
+
+/// The ACL decisions that need the cluster: resolving tokens against the leader's state, and the leader's ACL duties.
+pub(crate) struct Authorizer<'a, R: Runtime> {
+    router: &'a Router<R>,
+}
+
+impl<'a, R: Runtime> Authorizer<'a, R> {
+    pub fn new(router: &'a Router<R>) -> Authorizer<'a, R> {
+        Authorizer { router }
+    }
 }

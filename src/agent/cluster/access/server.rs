@@ -1,8 +1,7 @@
 //! A server authorizes: by the leader's proven view where it has one, else by its own state while that is confirmed.
 
-use super::{LEADER_TIMEOUT, unresolved};
+use super::{Authorizer, LEADER_TIMEOUT, unresolved};
 use crate::acl::{Denial, Rights, UnknownWords, parse_rules};
-use crate::agent::cluster::requests::Router;
 use crate::agent::wire::Refusal;
 use crate::api::acl::DISABLED;
 use crate::logic::access::AccessContext;
@@ -17,10 +16,10 @@ use std::time::Duration;
 /// In the leader's data directory: allows one more bootstrap.
 const RESET_FILE: &str = "acl-bootstrap-reset";
 
-impl<R: Runtime> Router<R> {
+impl<R: Runtime> Authorizer<'_, R> {
     /// What `requester` may do, if this server can tell without asking the leader.
-    pub(crate) fn rights_at_hand(&self, raft: &Raft<R>, requester: &Requester) -> Option<Result<Rights, Refusal>> {
-        let access = self.access();
+    pub fn rights_at_hand(&self, raft: &Raft<R>, requester: &Requester) -> Option<Result<Rights, Refusal>> {
+        let access = self.router.access();
         let secret = match access.fixed_rights(requester) {
             Ok(rights) => return Some(Ok(rights)),
             Err(secret) => secret,
@@ -38,7 +37,7 @@ impl<R: Runtime> Router<R> {
     }
 
     /// What `requester` may do, by a state that is at most a second old or else by the down policy.
-    pub(crate) async fn rights(&self, raft: &Raft<R>, requester: &Requester) -> Result<Rights, Refusal> {
+    pub async fn rights(&self, raft: &Raft<R>, requester: &Requester) -> Result<Rights, Refusal> {
         if let Some(rights) = self.rights_at_hand(raft, requester) {
             return rights;
         }
@@ -51,20 +50,20 @@ impl<R: Runtime> Router<R> {
             return self.by_own_state(raft, secret).unwrap_or_else(|| Err(unresolved(&why)));
         }
         if secret != Secret::anonymous()
-            && let Some(rights) = Box::pin(self.rights_from_primary(raft, secret)).await
+            && let Some(rights) = Box::pin(self.router.federation().rights_from_primary(raft, secret)).await
         {
             return Ok(rights.unexpired(R::wall)?);
         }
         if self.awaits_first_token(raft, requester) {
             self.acls_ready(raft).await?;
         }
-        Ok(self.access().rights_in(&raft.view().state, requester)?)
+        Ok(self.router.access().rights_in(&raft.view().state, requester)?)
     }
 
     fn by_own_state(&self, raft: &Raft<R>, secret: &Secret) -> Option<Result<Rights, Refusal>> {
-        let age = self.access().confirmation.confirmed().map_or(Duration::MAX, |at| R::boot_time().since(at));
-        match self.access().rights_of(&raft.view().state, secret) {
-            Ok(rights) => self.access().in_outage(secret, Some((rights, age))),
+        let age = self.router.access().confirmation.confirmed().map_or(Duration::MAX, |at| R::boot_time().since(at));
+        match self.router.access().rights_of(&raft.view().state, secret) {
+            Ok(rights) => self.router.access().in_outage(secret, Some((rights, age))),
             Err(Denial::NotFound) => None,
             Err(denial) => Some(Err(denial.into())),
         }
@@ -72,15 +71,15 @@ impl<R: Runtime> Router<R> {
 
     /// Whether `requester` has the configured management token, and the first leader has yet to store it. Scripts use
     /// it as soon as they see a leader.
-    pub(crate) fn awaits_first_token(&self, raft: &Raft<R>, requester: &Requester) -> bool {
+    pub fn awaits_first_token(&self, raft: &Raft<R>, requester: &Requester) -> bool {
         let Requester::Token(secret) = requester else { return false };
-        let settings = self.access().settings();
+        let settings = self.router.access().settings();
         settings.enabled && settings.initial_management.as_ref() == Some(secret) && !raft.view().state.acl().is_bootstrapped()
     }
 
     /// Waits until the built-in rows and the configured management token are there.
-    pub(crate) async fn acls_ready(&self, raft: &Raft<R>) -> Result<(), Refusal> {
-        let has_management = self.access().settings().initial_management.is_some();
+    pub async fn acls_ready(&self, raft: &Raft<R>) -> Result<(), Refusal> {
+        let has_management = self.router.access().settings().initial_management.is_some();
         let ready = async {
             loop {
                 let view = raft.view();
@@ -91,13 +90,13 @@ impl<R: Runtime> Router<R> {
             }
         };
         let why = "ACLs are not ready: upgrade all servers to a release with ACLs, and give them the same acl block";
-        let late = || if self.known_leader(raft).is_some() { Refusal::Refused(why.to_owned()) } else { Refusal::NoLeader };
-        timeout::<R, _>(self.config().rpc_hold_timeout, ready).await.unwrap_or_else(|_| Err(late()))
+        let late = || if self.router.known_leader(raft).is_some() { Refusal::Refused(why.to_owned()) } else { Refusal::NoLeader };
+        timeout::<R, _>(self.router.config().rpc_hold_timeout, ready).await.unwrap_or_else(|_| Err(late()))
     }
 
     /// The leader's part in a change of ACLs: what depends on its configuration, its disk, or who asks.
-    pub(crate) fn prepare_acl_command(&self, command: &mut AclCommand, rights: &Rights) -> Result<(), String> {
-        let settings = self.access().settings();
+    pub fn prepare_acl_command(&self, command: &mut AclCommand, rights: &Rights) -> Result<(), String> {
+        let settings = self.router.access().settings();
         let is_own = |accessor| rights.grant().is_some_and(|grant| grant.accessor == accessor);
         match command {
             _ if !settings.enabled => return Err(DISABLED.to_owned()),
@@ -118,7 +117,7 @@ impl<R: Runtime> Router<R> {
     }
 
     fn reset_index(&self) -> Option<Index> {
-        let read = self.access().disk.read(RESET_FILE);
+        let read = self.router.access().disk.read(RESET_FILE);
         if read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
             return None;
         }
@@ -130,8 +129,8 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Removes the reset file after its use.
-    pub(crate) fn remove_reset_file(&self) {
-        if let Err(error) = self.access().disk.remove(RESET_FILE) {
+    pub fn remove_reset_file(&self) {
+        if let Err(error) = self.router.access().disk.remove(RESET_FILE) {
             tracing::warn!(file = RESET_FILE, %error, "the file was used and allows no further bootstrap, but it cannot be removed");
         }
     }

@@ -35,7 +35,11 @@ impl<R: Runtime> SnapshotArchives<R> {
         let scratch = self.scratches.create::<R>().map_err(|e| Refusal::Full(format!("cannot restore a snapshot: {e}")))?;
         take_in(&scratch, body).await?;
         let meta = check::<R>(scratch.clone()).await?;
-        let there = self.router.other_datacenter(dc).and_then(|name| self.router.links().routes().choose(R::now(), name, |_| true).ok());
+        let there = self
+            .router
+            .federation()
+            .other_datacenter(dc)
+            .and_then(|name| self.router.federation().links().routes().choose(R::now(), name, |_| true).ok());
         let (needed, in_force) = (meta.needs(), there.map_or(self.router.format_in_force(), |server| server.format));
         if needed > in_force {
             let why = format!(
@@ -52,7 +56,7 @@ impl<R: Runtime> SnapshotArchives<R> {
             }
             Err(refusal) => {
                 // Should this not come through either, the leader forgets it after a while.
-                let _ = self.router.write_in(dc, requester, Command::Restore(RestoreCommand::Forget { restore })).await;
+                let _ = self.router.federation().write_in(dc, requester, Command::Restore(RestoreCommand::Forget { restore })).await;
                 Err(refusal)
             }
         }
@@ -83,7 +87,7 @@ impl<R: Runtime> SnapshotArchives<R> {
     async fn restore_step(&self, dc: Option<&str>, requester: &Requester, step: RestoreCommand) -> Result<Index, Refusal> {
         let mut attempts = 1;
         loop {
-            match self.router.write_in(dc, requester, Command::Restore(step.clone())).await {
+            match self.router.federation().write_in(dc, requester, Command::Restore(step.clone())).await {
                 Ok((index, reply)) => {
                     let settled = reply.settled().map_err(|why| Refusal::Refused(format!("failed to restore snapshot: {why}")));
                     return settled.map(|_| index);

@@ -37,8 +37,8 @@ enum ArchiveHolder {
 impl<R: Runtime> SnapshotArchives<R> {
     /// The archive of everything acknowledged before, or with [`ReadMode::Stale`] of what a server happens to have.
     pub(crate) async fn save_snapshot(&self, requester: Requester, mode: ReadMode, dc: Option<&str>) -> Result<SavedSnapshot, Refusal> {
-        if let Some(datacenter) = self.router.other_datacenter(dc) {
-            return match self.router.ask_datacenter(datacenter, &requester, AgentRequest::SaveSnapshot { mode }).await? {
+        if let Some(datacenter) = self.router.federation().other_datacenter(dc) {
+            return match self.router.federation().ask_datacenter(datacenter, &requester, AgentRequest::SaveSnapshot { mode }).await? {
                 AgentResponse::Snapshot(offer) => Ok(saved(
                     offer,
                     Box::pin(parts_from(self.router.clone(), requester, ArchiveHolder::Datacenter(datacenter.to_owned()), offer)),
@@ -123,7 +123,7 @@ fn parts_from<R: Runtime>(
         let request = AgentRequest::SnapshotPart { id: offer.id, offset };
         let asked = match &holder {
             ArchiveHolder::Server(addr) => router.ask_as(&requester, *addr, &request, Repeat::Always, PART_TIMEOUT).await,
-            ArchiveHolder::Datacenter(name) => AttemptEnd::Done(router.ask_datacenter(name, &requester, request).await),
+            ArchiveHolder::Datacenter(name) => AttemptEnd::Done(router.federation().ask_datacenter(name, &requester, request).await),
         };
         match asked {
             AttemptEnd::Done(Ok(AgentResponse::SnapshotPart(part))) if !part.is_empty() => {

@@ -1,7 +1,7 @@
 //! A prepared query that found no instance asks other datacenters. A server of the query's own datacenter does that: it
 //! knows which are nearest from there, and the token that the query has stored.
 
-use crate::agent::cluster::requests::Router;
+use super::Federation;
 use crate::agent::wire::{AgentResponse, FailoverResult, FederationRequest, FederationResponse, Refusal};
 use crate::logic::federation::failover_order;
 use crate::logic::query::{Execution, Query, ReadMode, ReadOptions, Rows};
@@ -10,11 +10,11 @@ use crate::model::{Requester, Secret};
 use crate::runtime::Runtime;
 use crate::state::queries::ServiceQuery;
 
-impl<R: Runtime> Router<R> {
+impl<R: Runtime> Federation<'_, R> {
     /// Fails over for the query that `name` leads to in the datacenter of `options`.
-    pub(crate) async fn fail_over(&self, name: String, execution: Execution, options: &ReadOptions) -> Result<FailoverResult, Refusal> {
-        let home = options.dc.as_deref().unwrap_or(self.config().datacenter.as_str());
-        if self.raft().is_some() && self.other_datacenter(Some(home)).is_none() {
+    pub async fn fail_over(&self, name: String, execution: Execution, options: &ReadOptions) -> Result<FailoverResult, Refusal> {
+        let home = options.dc.as_deref().unwrap_or(self.router.config().datacenter.as_str());
+        if self.router.raft().is_some() && self.other_datacenter(Some(home)).is_none() {
             return Box::pin(self.fail_over_here(name, execution, options.mode, &options.requester)).await;
         }
         match self
@@ -37,7 +37,7 @@ impl<R: Runtime> Router<R> {
         requester: &Requester,
     ) -> Result<FailoverResult, Refusal> {
         let own = ReadOptions { mode, requester: Requester::Server, ..ReadOptions::default() };
-        let explained = self.read(&Query::ExplainPrepared { name, segment: execution.segment.clone() }, &own, None).await?;
+        let explained = self.router.read(&Query::ExplainPrepared { name, segment: execution.segment.clone() }, &own, None).await?;
         let mut found = FailoverResult::default();
         let Rows::Explained(Ok(resolved)) = &*explained.answer.rows else { return Ok(found) };
         let options =

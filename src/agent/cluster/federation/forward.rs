@@ -1,7 +1,8 @@
 //! A request that names another datacenter. A client agent gives it to one of its servers, and that one sends it on.
 
+use super::Federation;
 use super::links::{Delivery, RemoteCall};
-use crate::agent::cluster::requests::{AttemptEnd, Repeat, Router};
+use crate::agent::cluster::requests::{AttemptEnd, Repeat};
 use crate::agent::support::leader_wait::LeaderWait;
 use crate::agent::support::meters::AgentCount;
 use crate::agent::wire::{
@@ -22,23 +23,23 @@ const SLACK: Duration = Duration::from_millis(1_500);
 /// For what takes minutes in a large datacenter. A server that dies meanwhile is noticed by its silence.
 const LONG_WORK: Duration = Duration::from_secs(600);
 
-impl<R: Runtime> Router<R> {
+impl<R: Runtime> Federation<'_, R> {
     /// The datacenter that a request names, unless it is this one.
-    pub(crate) fn other_datacenter<'a>(&self, dc: Option<&'a str>) -> Option<&'a str> {
-        dc.filter(|dc| *dc != self.config().datacenter.as_str())
+    pub fn other_datacenter<'a>(&self, dc: Option<&'a str>) -> Option<&'a str> {
+        dc.filter(|dc| *dc != self.router.config().datacenter.as_str())
     }
 
     /// Has a server of `datacenter` answer `request`. Only a client agent may name its own.
-    pub(crate) fn ask_datacenter<'a>(
+    pub fn ask_datacenter<'a>(
         &'a self,
         datacenter: &'a str,
         requester: &'a Requester,
         request: AgentRequest,
     ) -> BoxFuture<'a, Result<AgentResponse, Refusal>> {
         Box::pin(async move {
-            self.meters().count(AgentCount::CallToDatacenter);
+            self.router.meters().count(AgentCount::CallToDatacenter);
             let (delivery, patience) = self.delivery_of(&request);
-            if self.raft().is_none() {
+            if self.router.raft().is_none() {
                 return self.ask_through_server(datacenter, requester, &request, delivery, patience + SLACK).await;
             }
             let (requester, request) = (self.abroad(requester), &|_| request.clone());
@@ -60,23 +61,23 @@ impl<R: Runtime> Router<R> {
         patience: Duration,
     ) -> Result<AgentResponse, Refusal> {
         let repeat = if delivery == Delivery::Once { Repeat::OnlyIfNotSent } else { Repeat::Always };
-        let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
+        let mut hold = LeaderWait::new::<R>(self.router.config().rpc_hold_timeout);
         loop {
-            let server = self.directory().to_ask().ok_or(Refusal::NoServers)?;
+            let server = self.router.directory().to_ask().ok_or(Refusal::NoServers)?;
             if server.format < FormatLevel::FEDERATION {
                 return Err(Refusal::NoPath);
             }
             let call = (wire::AGENT_FOR_DATACENTER, wire::encode_for_datacenter(datacenter, requester, request));
-            match self.ask_encoded(server.addr, call, repeat, patience).await {
+            match self.router.ask_encoded(server.addr, call, repeat, patience).await {
                 AttemptEnd::Done(done) => return done,
-                AttemptEnd::Again => self.hold(&mut hold, None).await?,
+                AttemptEnd::Again => self.router.hold(&mut hold, None).await?,
             }
         }
     }
 
     fn delivery_of(&self, request: &AgentRequest) -> (Delivery, Duration) {
         use FederationRequest::{AclChanges, AskEverybody, Datacenters, FailOver, Keyring};
-        let usual = self.config().rpc_hold_timeout + SLACK;
+        let usual = self.router.config().rpc_hold_timeout + SLACK;
         match request {
             AgentRequest::Peers | AgentRequest::Renew { .. } | AgentRequest::Federation(Datacenters) => (Delivery::Hedged, usual),
             AgentRequest::Operate { operation: Operation::RemoveServer(_) | Operation::TransferLeader(_), .. } => {
@@ -94,17 +95,17 @@ impl<R: Runtime> Router<R> {
 
     /// Who `requester` is in another datacenter: secrets that count only here do not leave.
     fn abroad<'a>(&self, requester: &'a Requester) -> &'a Requester {
-        let (Requester::Token(secret), Some(raft)) = (requester, self.raft()) else { return &Requester::Anonymous };
+        let (Requester::Token(secret), Some(raft)) = (requester, self.router.raft()) else { return &Requester::Anonymous };
         let is_local = raft.view().state.acl().token_of(secret).is_some_and(|token| token.spec.local);
-        let is_recovery = self.access().settings().tokens.get(&AgentTokenKind::Recovery) == Some(secret);
+        let is_recovery = self.router.access().settings().tokens.get(&AgentTokenKind::Recovery) == Some(secret);
         if is_local || is_recovery { &Requester::Anonymous } else { requester }
     }
 
     /// A server's read in another datacenter.
-    pub(crate) async fn read_elsewhere(&self, datacenter: &str, query: &Query, options: &ReadOptions) -> Result<Answered, Refusal> {
-        self.meters().count(AgentCount::CallToDatacenter);
-        let (config, requester) = (self.config(), self.abroad(&options.requester));
-        let (wait_ends, mut min_index) = (R::now() + self.plain_wait(options), options.min_index);
+    pub async fn read_elsewhere(&self, datacenter: &str, query: &Query, options: &ReadOptions) -> Result<Answered, Refusal> {
+        self.router.meters().count(AgentCount::CallToDatacenter);
+        let (config, requester) = (self.router.config(), self.abroad(&options.requester));
+        let (wait_ends, mut min_index) = (R::now() + self.router.plain_wait(options), options.min_index);
         loop {
             let request = &move |format| {
                 // A wait that moves to another server does not begin anew.
@@ -116,7 +117,7 @@ impl<R: Runtime> Router<R> {
                 }
             };
             let (delivery, wait) =
-                if min_index == 0 { (Delivery::Hedged, Duration::ZERO) } else { (Delivery::InTurn, self.longest_wait(options)) };
+                if min_index == 0 { (Delivery::Hedged, Duration::ZERO) } else { (Delivery::InTurn, self.router.longest_wait(options)) };
             let call = RemoteCall { datacenter, requester, request, delivery, until: R::now() + config.rpc_hold_timeout + SLACK + wait };
             let (server, offer) = match self.links().call(&call).await? {
                 (server, AgentResponse::Offered(offer)) if min_index > 0 => (server, offer),
@@ -124,7 +125,7 @@ impl<R: Runtime> Router<R> {
             };
             let number = offer.number;
             let fetch = RemoteCall { request: &move |_| AgentRequest::OfferedRows(number), delivery: Delivery::Pinned(server), ..call };
-            if let Some(whole) = Box::pin(self.fetch_offer(offer, async { Some(self.links().call(&fetch).await.ok()?.1) })).await {
+            if let Some(whole) = Box::pin(self.router.fetch_offer(offer, async { Some(self.links().call(&fetch).await.ok()?.1) })).await {
                 return Ok(whole);
             }
             min_index = 0;
@@ -132,10 +133,10 @@ impl<R: Runtime> Router<R> {
     }
 
     /// A write in the datacenter that `dc` names.
-    pub(crate) async fn write_in(&self, dc: Option<&str>, requester: &Requester, command: Command) -> Result<(Index, Reply), Refusal> {
+    pub async fn write_in(&self, dc: Option<&str>, requester: &Requester, command: Command) -> Result<(Index, Reply), Refusal> {
         match self.other_datacenter(dc) {
             Some(datacenter) => self.write_elsewhere(datacenter, requester, command).await,
-            None => self.write(requester, command, None).await,
+            None => self.router.write(requester, command, None).await,
         }
     }
 
@@ -152,16 +153,16 @@ impl<R: Runtime> Router<R> {
     }
 
     /// An operator's request to the leader of the datacenter that `dc` names.
-    pub(crate) async fn operate_in(&self, dc: Option<&str>, requester: &Requester, operation: Operation) -> Result<AgentResponse, Refusal> {
+    pub async fn operate_in(&self, dc: Option<&str>, requester: &Requester, operation: Operation) -> Result<AgentResponse, Refusal> {
         match self.other_datacenter(dc) {
             Some(datacenter) => self.ask_datacenter(datacenter, requester, AgentRequest::Operate { operation, relay: Relay::Client }).await,
-            None => self.operate(requester, operation, None).await,
+            None => self.router.operate(requester, operation, None).await,
         }
     }
 
     /// The servers of the datacenter that `dc` names, as any of them knows them.
-    pub(crate) async fn peers_in(&self, dc: Option<&str>) -> Result<RaftPeers, Refusal> {
-        let Some(datacenter) = self.other_datacenter(dc) else { return self.peers_anywhere().await };
+    pub async fn peers_in(&self, dc: Option<&str>) -> Result<RaftPeers, Refusal> {
+        let Some(datacenter) = self.other_datacenter(dc) else { return self.router.peers_anywhere().await };
         match self.ask_datacenter(datacenter, &Requester::Anonymous, AgentRequest::Peers).await? {
             AgentResponse::Peers(peers) => Ok(peers),
             other => Err(other.unexpected()),
@@ -169,11 +170,14 @@ impl<R: Runtime> Router<R> {
     }
 
     /// The other datacenters, the nearest first.
-    pub(crate) async fn other_datacenters(&self) -> Result<Vec<KnownDatacenter>, Refusal> {
-        if self.raft().is_some() {
+    pub async fn other_datacenters(&self) -> Result<Vec<KnownDatacenter>, Refusal> {
+        if self.router.raft().is_some() {
             return Ok(self.links().routes().nearest_first());
         }
-        match self.ask_datacenter(self.config().datacenter.as_str(), &Requester::Anonymous, FederationRequest::Datacenters.into()).await {
+        match self
+            .ask_datacenter(self.router.config().datacenter.as_str(), &Requester::Anonymous, FederationRequest::Datacenters.into())
+            .await
+        {
             Ok(AgentResponse::Federation(FederationResponse::Datacenters(known))) => Ok(known),
             Ok(other) => Err(other.unexpected()),
             // An older server knows of none.

@@ -10,6 +10,44 @@ mod links;
 mod primary;
 mod replication;
 
-pub(crate) use links::DatacenterLinks;
 pub(crate) use primary::{check_primary, primary_changed};
-pub(crate) use replication::ReplicationProgress;
+
+use crate::agent::cluster::requests::Router;
+use crate::rpc::RpcPool;
+use crate::runtime::Runtime;
+use links::DatacenterLinks;
+use replication::ReplicationProgress;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+/// The connections to other datacenters, and the progress of ACL replication.
+pub(crate) struct FederationState<R: Runtime> {
+    links: DatacenterLinks<R>,
+    replication: Mutex<ReplicationProgress>,
+}
+
+impl<R: Runtime> FederationState<R> {
+    pub fn new(pool: RpcPool<R>, hold_timeout: Duration) -> FederationState<R> {
+        FederationState { links: DatacenterLinks::new(pool, hold_timeout), replication: Mutex::default() }
+    }
+
+    pub fn with<'a>(&'a self, router: &'a Router<R>) -> Federation<'a, R> {
+        Federation { state: self, router }
+    }
+}
+
+/// Forwards requests to other datacenters and replicates ACLs from the primary. Local requests go to the router.
+pub(crate) struct Federation<'a, R: Runtime> {
+    state: &'a FederationState<R>,
+    router: &'a Router<R>,
+}
+
+impl<'a, R: Runtime> Federation<'a, R> {
+    pub fn links(&self) -> &'a DatacenterLinks<R> {
+        &self.state.links
+    }
+
+    fn replication(&self) -> MutexGuard<'a, ReplicationProgress> {
+        self.state.replication.lock().expect("no panic while held")
+    }
+}

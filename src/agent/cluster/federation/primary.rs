@@ -1,7 +1,7 @@
 //! Which datacenter is the primary, and what a secondary leaves to it.
 
+use super::Federation;
 use crate::acl::{Grant, Rights};
-use crate::agent::cluster::requests::Router;
 use crate::agent::support::start_error::StartError;
 use crate::agent::wire::Refusal;
 use crate::config::Config;
@@ -49,9 +49,9 @@ pub(crate) async fn check_primary<D: Disk>(config: &Config, disk: &D) -> Result<
     }
 }
 
-impl<R: Runtime> Router<R> {
+impl<R: Runtime> Federation<'_, R> {
     /// Carries out a leader's ACL write if it is not this datacenter's to make. `view` is proven.
-    pub(crate) async fn write_in_primary(
+    pub async fn write_in_primary(
         &self,
         raft: &Raft<R>,
         view: &View,
@@ -79,9 +79,9 @@ impl<R: Runtime> Router<R> {
             _ => None,
         };
         let refused = |why| Some(Err(Refusal::Refused(why)));
-        let Some(primary) = self.config().federation.primary.as_ref().filter(|_| !is_planted("global-write-in-secondary")) else {
-            let was_secondary = acl.replicated().is_some() && self.config().federation.primary.is_none();
-            return if was_secondary { refused(primary_changed("another one", self.config())) } else { None };
+        let Some(primary) = self.router.config().federation.primary.as_ref().filter(|_| !is_planted("global-write-in-secondary")) else {
+            let was_secondary = acl.replicated().is_some() && self.router.config().federation.primary.is_none();
+            return if was_secondary { refused(primary_changed("another one", self.router.config())) } else { None };
         };
         if matches!(command, AclCommand::Bootstrap { .. }) {
             return refused(format!("ACL support disabled for bootstrap in a secondary datacenter: run it in {primary}"));
@@ -105,16 +105,16 @@ impl<R: Runtime> Router<R> {
 
     /// What the primary says of a token while this secondary has copied none. So an operator can set the replication
     /// token with a management token.
-    pub(crate) async fn rights_from_primary(&self, raft: &Raft<R>, secret: &Secret) -> Option<Rights> {
-        let primary = self.config().federation.primary.as_ref().filter(|_| raft.view().state.acl().replicated().is_none())?;
+    pub async fn rights_from_primary(&self, raft: &Raft<R>, secret: &Secret) -> Option<Rights> {
+        let primary = self.router.config().federation.primary.as_ref().filter(|_| raft.view().state.acl().replicated().is_none())?;
         let options = ReadOptions { requester: Requester::Token(secret.clone()), ..ReadOptions::default() };
         let [token, grant] =
-            [AclQuery::TokenOf(secret.clone()), AclQuery::GrantOf(secret.clone(), self.config().datacenter.clone())].map(Query::Acl);
+            [AclQuery::TokenOf(secret.clone()), AclQuery::GrantOf(secret.clone(), self.router.config().datacenter.clone())].map(Query::Acl);
         let token = self.read_elsewhere(primary.as_str(), &token, &options).await.ok()?.answer.rows;
         let grant = self.read_elsewhere(primary.as_str(), &grant, &options).await.ok()?.answer.rows;
         match (&*token, &*grant) {
             (Rows::Acl(rows), Rows::Grant(Ok(grant))) if matches!(&rows[..], [AclRow::Token(token)] if !token.spec.local) => {
-                Some(Rights::of(Arc::new(Grant { changed: 0, ..Grant::clone(grant) }), self.access().settings().default_policy))
+                Some(Rights::of(Arc::new(Grant { changed: 0, ..Grant::clone(grant) }), self.router.access().settings().default_policy))
             }
             _ => None,
         }

@@ -1,10 +1,10 @@
 //! The stream of ACL changes: the leader of a secondary asks for what follows its position, and the primary answers as
 //! soon as there is anything. The state's side is in `src/state/acl/replication.rs`.
 
+use super::Federation;
 use super::primary::not_primary;
 use crate::acl::Resource;
 use crate::agent::cluster::leader::LeaderTerms;
-use crate::agent::cluster::requests::Router;
 use crate::agent::wire::{AgentResponse, FederationRequest, FederationResponse, Refusal};
 use crate::api::acl::ReplicationShape;
 use crate::config::AgentTokenKind;
@@ -31,13 +31,16 @@ pub(crate) struct ReplicationProgress {
     error: Option<(String, Instant)>,
 }
 
-impl<R: Runtime> Router<R> {
+impl<R: Runtime> Federation<'_, R> {
     /// In the primary: what a secondary at `from` lacks.
     pub async fn await_acl_changes(&self, requester: &Requester, from: Option<ReplicationPosition>) -> Result<AclChanges, Refusal> {
-        let raft =
-            self.raft().filter(|_| self.access().is_enabled()).ok_or(Refusal::Refused("the primary datacenter has ACLs off".to_owned()))?;
-        if self.config().federation.primary.is_some() {
-            return Err(Refusal::Refused(not_primary(&self.config().datacenter)));
+        let raft = self
+            .router
+            .raft()
+            .filter(|_| self.router.access().is_enabled())
+            .ok_or(Refusal::Refused("the primary datacenter has ACLs off".to_owned()))?;
+        if self.router.config().federation.primary.is_some() {
+            return Err(Refusal::Refused(not_primary(&self.router.config().datacenter)));
         }
         let topics = [Table::AclTokens, Table::AclPolicies, Table::AclRoles].map(Topic::Table);
         let change = raft.next_change(topics.into()).map_err(|full| Refusal::Full(full.to_string()))?;
@@ -46,15 +49,15 @@ impl<R: Runtime> Router<R> {
             let _ = timeout::<R, _>(CONFIRM_EVERY, change).await;
         }
         // A server that lags, or is cut off from its leader, must not say that nothing has changed.
-        self.confirm().await?;
+        self.router.authorizer().confirm().await?;
         let view = raft.view();
-        self.access().rights_in(&view.state, requester)?.require(Resource::Acl.write(), "")?;
+        self.router.access().rights_in(&view.state, requester)?.require(Resource::Acl.write(), "")?;
         view.state.acl_changes(from).map_err(Refusal::Refused)
     }
 
     /// In a secondary: copies whenever this server leads.
-    pub(crate) async fn replicate_acls(&self) {
-        let (Some(raft), Some(primary)) = (self.raft(), &self.config().federation.primary) else { return };
+    pub async fn replicate_acls(&self) {
+        let (Some(raft), Some(primary)) = (self.router.raft(), &self.router.config().federation.primary) else { return };
         let mut terms = LeaderTerms::of(raft);
         while let Some(mut term) = terms.next().await {
             let is_proven = term.is_proven().await;
@@ -74,7 +77,7 @@ impl<R: Runtime> Router<R> {
     }
 
     async fn copy_changes(&self, raft: &Raft<R>, primary: &Datacenter) -> Result<(), String> {
-        let token = self.access().token(AgentTokenKind::Replication).map(Requester::Token);
+        let token = self.router.access().token(AgentTokenKind::Replication).map(Requester::Token);
         let token = token.ok_or("no replication token: give all servers a global token with acl = \"write\" as acl.tokens.replication")?;
         let from = raft.view().state.acl().replicated().map(|(position, _)| position);
         let changes = match self.ask_datacenter(primary.as_str(), &token, FederationRequest::AclChanges(from).into()).await {
@@ -92,9 +95,11 @@ impl<R: Runtime> Router<R> {
     }
 
     /// `/v1/acl/replication`, on the leader.
-    pub(crate) fn replication_status(&self, raft: &Raft<R>) -> ReplicationShape {
+    pub fn replication_status(&self, raft: &Raft<R>) -> ReplicationShape {
         let idle = ReplicationShape::of_primary();
-        let Some(primary) = self.config().federation.primary.as_ref().filter(|_| self.access().is_enabled()) else { return idle };
+        let Some(primary) = self.router.config().federation.primary.as_ref().filter(|_| self.router.access().is_enabled()) else {
+            return idle;
+        };
         let (progress, (position, reached_at)) = (self.replication(), raft.view().state.acl().replicated().unzip());
         let [replicated_index, replicated_role_index, replicated_token_index] = position.map(|at| at.tables).unwrap_or_default();
         let success = progress.success.max(reached_at);

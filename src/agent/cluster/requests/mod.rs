@@ -18,8 +18,8 @@ mod write;
 pub(crate) use lock_delay::HeldForLocks;
 pub(crate) use route::RouteTarget;
 
-use crate::agent::cluster::access::AccessControl;
-use crate::agent::cluster::federation::{DatacenterLinks, ReplicationProgress};
+use crate::agent::cluster::access::{AccessControl, Authorizer};
+use crate::agent::cluster::federation::{Federation, FederationState};
 use crate::agent::cluster::leader::LeaderState;
 use crate::agent::support::directory::Directory;
 use crate::agent::support::leader_wait::LeaderWait;
@@ -35,7 +35,7 @@ use bytes::Bytes;
 use refusing_servers::RefusingServers;
 use std::future::Future;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// How long a leader that was replaced may take to answer what it was asked before.
@@ -89,8 +89,7 @@ pub(crate) struct Router<R: Runtime> {
     detours: detour::Detours,
     access: AccessControl<R>,
     shared: Arc<shared_answers::SharedAnswers>,
-    links: DatacenterLinks<R>,
-    replication: Mutex<ReplicationProgress>,
+    federation: FederationState<R>,
     meters: AgentMeters,
     budget: Mutex<rpc_rate::RpcBudget>,
 }
@@ -106,8 +105,7 @@ impl<R: Runtime> Router<R> {
         lifecycle: Lifecycle,
     ) -> Router<R> {
         Router {
-            links: DatacenterLinks::new(rpc_pool.clone(), config.rpc_hold_timeout),
-            replication: Mutex::default(),
+            federation: FederationState::new(rpc_pool.clone(), config.rpc_hold_timeout),
             meters: AgentMeters::default(),
             budget: Mutex::new(rpc_rate::RpcBudget::new(&config.limits)),
             config,
@@ -132,12 +130,12 @@ impl<R: Runtime> Router<R> {
         &self.meters
     }
 
-    pub fn links(&self) -> &DatacenterLinks<R> {
-        &self.links
+    pub fn authorizer(&self) -> Authorizer<'_, R> {
+        Authorizer::new(self)
     }
 
-    pub fn replication(&self) -> MutexGuard<'_, ReplicationProgress> {
-        self.replication.lock().expect("no panic while held")
+    pub fn federation(&self) -> Federation<'_, R> {
+        self.federation.with(self)
     }
 
     pub fn config(&self) -> &Config {

@@ -38,16 +38,16 @@ impl<R: Runtime> Router<R> {
     /// Whoever waits for long keeps the whole of this future in memory, thousands of times over: what is not on the way
     /// of a read that is answered here and now stands in a box.
     pub(crate) async fn read(&self, query: &Query, options: &ReadOptions, relay: Option<Relay>) -> Result<Answered, Refusal> {
-        if let Some(datacenter) = self.other_datacenter(options.dc.as_deref()).filter(|_| self.raft().is_some()) {
-            return match Box::pin(self.read_elsewhere(datacenter, query, options)).await {
+        if let Some(datacenter) = self.federation().other_datacenter(options.dc.as_deref()).filter(|_| self.raft().is_some()) {
+            return match Box::pin(self.federation().read_elsewhere(datacenter, query, options)).await {
                 Err(_) if is_planted("own-answer-for-another") => {
                     Box::pin(self.read(query, &ReadOptions { dc: None, ..options.clone() }, relay)).await
                 }
                 answered => answered,
             };
         }
-        if let Some(raft) = self.raft().filter(|raft| self.awaits_first_token(raft, &options.requester)) {
-            Box::pin(self.acls_ready(raft)).await?;
+        if let Some(raft) = self.raft().filter(|raft| self.authorizer().awaits_first_token(raft, &options.requester)) {
+            Box::pin(self.authorizer().acls_ready(raft)).await?;
         }
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         let (first, began, mut resumed) = (options, R::now(), None::<Box<ReadOptions>>);
@@ -200,9 +200,9 @@ impl<R: Runtime> Router<R> {
     async fn read_stale(&self, raft: &Raft<R>, query: &Query, options: &ReadOptions, last_contact: Duration) -> AttemptEnd<Answered> {
         // Data may be old here, a token may not. Later looks need no such check: new data comes through the log,
         // behind any revocation that was made before it.
-        let rights = match self.rights_at_hand(raft, &options.requester) {
+        let rights = match self.authorizer().rights_at_hand(raft, &options.requester) {
             Some(rights) => rights,
-            None => Box::pin(self.rights(raft, &options.requester)).await,
+            None => Box::pin(self.authorizer().rights(raft, &options.requester)).await,
         };
         if let Err(refusal) = rights {
             return AttemptEnd::refused(refusal);

@@ -35,7 +35,7 @@ const FILL: Duration = Duration::from_secs(1);
 impl<R: Runtime> Subscriptions<R> {
     /// Answers a client of this agent: from what it holds if the client allows it, else from the servers.
     pub(crate) async fn read_for_client(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
-        if self.router.other_datacenter(options.dc.as_deref()).is_some() {
+        if self.router.federation().other_datacenter(options.dc.as_deref()).is_some() {
             return Box::pin(self.read_other_datacenter(query, options)).await;
         }
         let may_be_old = options.cached.is_some() || matches!(options.mode, ReadMode::Stale { .. });
