@@ -1,6 +1,6 @@
 //! Lifeguard's local health (section IV-A): how much this agent should doubt itself before it doubts others.
 
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use std::time::Duration;
 
 /// A score from 0 (healthy) up; our own timeouts stretch by score + 1.
@@ -31,7 +31,8 @@ impl Awareness {
     }
 
     pub fn stretch(self, timeout: Duration) -> Duration {
-        if is_planted("no-local-health") { timeout } else { timeout.saturating_mul(self.score + 1) }
+        if_planted!("no-local-health" => return timeout);
+        timeout.saturating_mul(self.score + 1)
     }
 }
 

@@ -25,7 +25,7 @@ use super::member::{EventKind, IdentityConflict, JoinRefusal, MemberEvent, Profi
 use super::packet::{Alive, Claim, ClaimKind, Rumor};
 use super::suspicion::{Confirmation, Suspicion, shortest};
 use super::table::{LeaveIntent, Liveness, SlotId};
-use crate::model::simulation::is_planted;
+use crate::model::simulation::{if_planted, is_planted};
 use crate::model::{Instant, NodeName};
 use rand::RngExt;
 use std::net::SocketAddr;
@@ -148,9 +148,8 @@ impl Gossip {
             LastingCondition::Here if changed => self.event(id, EventKind::Updated, Vec::new()),
             LastingCondition::Here => {}
         }
-        if !(is_planted("untold-return") && dead) {
-            self.broadcast_alive(now, id);
-        }
+        if_planted!("untold-return" => if dead { return Ok(()) });
+        self.broadcast_alive(now, id);
         Ok(())
     }
 
@@ -231,12 +230,12 @@ impl Gossip {
         }
         let kind = self.credible(kind, by);
         if self.table[id].life == Liveness::Dead && incarnation > self.table[id].incarnation {
+            if_planted!("ignored-second-death" => if matches!(kind, ClaimKind::Failed) { return });
             match kind {
                 // Who is suspected lived at that incarnation: it came back, and we have missed its word. To call it
                 // dead there would bury a living member everywhere. Its answer to the suspicion, or the next sync,
                 // revives it.
                 ClaimKind::Suspect if !is_planted("missed-return") => return,
-                ClaimKind::Failed if is_planted("ignored-second-death") => return,
                 ClaimKind::Suspect | ClaimKind::Failed | ClaimKind::Left | ClaimKind::Pruned => self.raise(now, id, incarnation, by),
                 // `intend` takes the incarnation over.
                 ClaimKind::Leaving => {}
@@ -264,9 +263,10 @@ impl Gossip {
     /// The word of somebody who is suspected or counts as dead itself, and was perhaps only cut off from everybody, is
     /// a suspicion at most.
     fn credible(&self, kind: ClaimKind, by: &NodeName) -> ClaimKind {
+        if_planted!("trusted-suspect" => return kind);
         let doubted = self.table.find(by).is_some_and(|accuser| self.table[accuser].life != Liveness::Alive);
         match kind {
-            ClaimKind::Failed if doubted && !is_planted("trusted-suspect") => ClaimKind::Suspect,
+            ClaimKind::Failed if doubted => ClaimKind::Suspect,
             ClaimKind::Failed | ClaimKind::Suspect | ClaimKind::Leaving | ClaimKind::Left | ClaimKind::Pruned => kind,
         }
     }

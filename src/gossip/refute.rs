@@ -5,7 +5,7 @@ use super::machine::{Gossip, GossipOutput, Prune};
 use super::member::{EventKind, IdentityConflict, JoinRefusal, Profile, Tags};
 use super::packet::{Alive, Claim, ClaimKind, MAX_INCARNATION};
 use super::table::SlotId;
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use crate::model::{Instant, NodeName};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -68,9 +68,8 @@ impl Gossip {
             slot.profile = profile;
         };
         self.table.change(SlotId::SELF, |n| n, change);
-        if !is_planted("untold-return") {
-            self.broadcast_alive(now, SlotId::SELF);
-        }
+        if_planted!("untold-return" => return);
+        self.broadcast_alive(now, SlotId::SELF);
     }
 
     pub(super) fn set_tags(&mut self, now: Instant, tags: Tags) {

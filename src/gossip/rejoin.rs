@@ -7,7 +7,7 @@ use super::machine::{Gossip, GossipOutput};
 use super::sync::StreamPurpose;
 use super::table::{MemberSlot, SlotId};
 use crate::model::Instant;
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -134,7 +134,8 @@ impl Gossip {
     /// when most addresses are dead: after all servers have moved, it could take a minute to find their client agents.
     pub(super) fn dial_untried(&mut self, now: Instant) {
         self.forget_remembered(now);
-        let takes_part = self.departure.takes_part() && !is_planted("unsought-members");
+        let mut takes_part = self.departure.takes_part();
+        if_planted!("unsought-members" => takes_part = false);
         let Rejoin { untried, remembered, .. } = &mut self.rejoin;
         untried.retain(|addr| takes_part && remembered.contains_key(addr));
         for _ in 0..FIRST_DIALS.min(self.rejoin.untried.len()) {

@@ -60,6 +60,16 @@ pub fn is_planted(name: &'static str) -> bool {
     switches(|run| run.planted == Some(name))
 }
 
+/// Runs `$bug` if the fault is planted. The code around the statement is the correct code, so a reader can skip it.
+macro_rules! if_planted {
+    ($name:literal => $bug:expr) => {
+        if $crate::model::simulation::is_planted($name) {
+            $bug;
+        }
+    };
+}
+pub(crate) use if_planted;
+
 /// [`is_planted`], but only at one call in `every`.
 #[inline]
 pub fn is_planted_every(name: &'static str, every: u64) -> bool {

@@ -16,7 +16,7 @@ use super::log_disk::{DiskSpace, kept_free};
 use super::snapshot;
 use super::types::{LogId, Types};
 use super::wal::SEGMENT_BYTES;
-use crate::model::simulation::is_planted;
+use crate::model::simulation::{if_planted, is_planted};
 use crate::model::{Index, Instant};
 use crate::runtime::{Disk, Elapsed, Runtime, timeout};
 use openraft::errors::Fatal;
@@ -149,10 +149,8 @@ async fn look<R: Runtime>(inner: &Arc<RaftInner<R>>, counts: bool) -> Result<(),
         make_room(inner, standing).await?;
         standing = CompactionState::of(inner);
     }
-    let is_due = match is_planted("entries-only") {
-        false => standing.is_due(threshold, inner.space.space()),
-        true => threshold.is_some_and(|threshold| standing.entries() >= threshold),
-    };
+    let mut is_due = standing.is_due(threshold, inner.space.space());
+    if_planted!("entries-only" => is_due = threshold.is_some_and(|threshold| standing.entries() >= threshold));
     let is_made = is_due && fits(inner, standing).await;
     inner.stays_short.store(!is_made && inner.space.space() == DiskSpace::Short, Ordering::Release);
     if is_made { compact(inner, standing.snapshot).await } else { Ok(()) }
@@ -176,7 +174,8 @@ pub(super) async fn compact<R: Runtime>(inner: &Arc<RaftInner<R>>, before: Index
         }
     }
     let standing = CompactionState::of(inner);
-    let trailing = if is_planted("entries-only") { u64::MAX } else { standing.trailing_bytes() };
+    let mut trailing = standing.trailing_bytes();
+    if_planted!("entries-only" => trailing = u64::MAX);
     purge(inner, standing, trailing).await?;
     inner.space.take_reserve_back();
     Ok(())

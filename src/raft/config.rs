@@ -1,7 +1,7 @@
 //! openraft's settings.
 
 use crate::config::RaftTuning;
-use crate::model::simulation::{bound, is_planted};
+use crate::model::simulation::{bound, if_planted};
 use std::time::Duration;
 
 /// Entries of one append. Its bytes are bounded apart (`wire`).
@@ -28,7 +28,8 @@ pub(super) fn lease(tuning: &RaftTuning) -> Duration {
 /// How old a quorum's word may be for a default read: what every follower has promised, with a margin for clocks whose
 /// rates differ by 5 %. This server's own setting says nothing about theirs.
 pub(super) fn read_lease(tuning: &RaftTuning) -> Duration {
-    (if is_planted("own-lease") { lease(tuning) } else { MIN_PROMISE }) * 9 / 10
+    if_planted!("own-lease" => return lease(tuning) * 9 / 10);
+    MIN_PROMISE * 9 / 10
 }
 
 /// How long default reads reuse a proof: 10 ms. It is taken out of [`read_lease`].
@@ -39,7 +40,7 @@ pub(super) fn proof_reuse() -> Duration {
 /// openraft's settings. Its timers start nothing: `election` and `heartbeats` do. They only bound how long it waits.
 pub(super) fn openraft_config() -> Result<openraft::Config, openraft::ConfigError> {
     let millis = |d: Duration| d.as_millis() as u64;
-    let config = openraft::Config {
+    let mut config = openraft::Config {
         cluster_name: "muster".to_owned(),
         heartbeat_interval: millis(HEARTBEAT_TIMEOUT),
         election_timeout_min: millis(VOTE_TIMEOUT),
@@ -55,8 +56,9 @@ pub(super) fn openraft_config() -> Result<openraft::Config, openraft::ConfigErro
         notification_channel_size: Some(CHANNEL),
         backoff: "50ms 100ms 200ms ...500ms".to_owned(),
         // A restarted leader may have lost the end of its log, and must not write other entries there in the same term.
-        enable_leader_restore: Some(is_planted("leader-restore")),
+        enable_leader_restore: Some(false),
         ..openraft::Config::default()
     };
+    if_planted!("leader-restore" => config.enable_leader_restore = Some(true));
     config.validate()
 }

@@ -18,7 +18,7 @@ use super::state_machine::StateMachine;
 use super::types::Types;
 use super::view::{PublishedViews, TooManyWaiters, View};
 use crate::config::RaftTuning;
-use crate::model::simulation::{is_planted, reached};
+use crate::model::simulation::{if_planted, reached};
 use crate::model::{Index, NodeId, Topic};
 use crate::runtime::{Elapsed, Runtime, watch};
 use arc_swap::ArcSwap;
@@ -172,9 +172,7 @@ impl<R: Runtime> Raft<R> {
     /// Reads share a proof of leadership if it begins after they arrived. Under a valid lease it takes one message to
     /// openraft and back, and default reads use it again for a moment.
     pub async fn read_view(&self, consistency: Consistency) -> Result<Arc<View>, ReadError> {
-        if is_planted("unproven-reads") {
-            return Ok(self.view());
-        }
+        if_planted!("unproven-reads" => return Ok(self.view()));
         let index = match consistency {
             Consistency::Default => {
                 let recent = self.0.recent_proof.at(R::boot_time());

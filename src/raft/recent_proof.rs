@@ -5,7 +5,7 @@
 //! Within a lease, another server can be elected in two ways only: this one hands its leadership over, or it votes for
 //! another. Both revoke the proof before any other server hears of them.
 
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use crate::model::{Index, Instant};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
@@ -43,11 +43,10 @@ impl RecentProof {
     }
 
     pub(super) fn revoke(&self) {
-        if !is_planted("unrevoked-proof") {
-            let mut revocations = self.revocations();
-            *revocations += 1;
-            self.until.store(0, Ordering::Release);
-        }
+        if_planted!("unrevoked-proof" => return);
+        let mut revocations = self.revocations();
+        *revocations += 1;
+        self.until.store(0, Ordering::Release);
     }
 
     fn revocations(&self) -> MutexGuard<'_, u64> {

@@ -16,7 +16,7 @@ use super::types::{LogId, SnapshotMeta, Types};
 use super::{config, peers_file, upkeep};
 use crate::config::RaftTuning;
 use crate::model::NodeId;
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use crate::runtime::{Runtime, watch};
 use crate::state::State;
 use arc_swap::ArcSwap;
@@ -91,7 +91,8 @@ impl<R: Runtime> Raft<R> {
             shared_entries: Default::default(),
         }));
         let core = OpenRaft::<R>::new(setup.id, Arc::new(openraft), network, setup.log, machine).await.map_err(|e| refused(&e))?;
-        let fence = if is_planted("no-vote-fence") { VoteFence::none() } else { VoteFence::until(R::now() + config::lease(&setup.tuning)) };
+        let mut fence = VoteFence::until(R::now() + config::lease(&setup.tuning));
+        if_planted!("no-vote-fence" => fence = VoteFence::none());
         let raft = Raft(Arc::new(RaftInner {
             core,
             id: setup.id,
@@ -140,8 +141,9 @@ where
     let log = setup.log.get_log_state().await.map_err(disk_failed("reading the log"))?;
     let purged = log.last_purged_log_id.map_or(0, |id| id.index());
     reaches(purged, &recovery)?;
-    let snapshot = recovery.newest.as_ref().and_then(|(meta, _)| meta.last_log_id);
-    if let Some(snapshot) = snapshot.filter(|_| !is_planted("replaced-log")) {
+    let mut snapshot = recovery.newest.as_ref().and_then(|(meta, _)| meta.last_log_id);
+    if_planted!("replaced-log" => snapshot = None);
+    if let Some(snapshot) = snapshot {
         drop_replaced_entries::<R, L>(&mut setup.log, snapshot).await.map_err(disk_failed("bringing the log in line with the snapshot"))?;
     }
     let newest = peers_file::obey(setup.id, &mut setup.log, &snapshots, recovery.newest).await?;

@@ -42,9 +42,6 @@ impl<R: Runtime> Raft<R> {
         &self,
         look: impl FnOnce(&openraft::RaftState<Types<R>>) -> T + Send + 'static,
     ) -> Result<T, Fatal<Types<R>>> {
-        if crate::model::simulation::is_planted("abandoned-look-is-error") {
-            return self.0.core.with_raft_state(look).await;
-        }
         let (tell, told) = tokio::sync::oneshot::channel();
         self.0.core.external_request(move |state| drop(tell.send(look(state)))).await?;
         told.await.map_err(|_| Fatal::Stopped)

@@ -10,7 +10,7 @@ use super::node_key::NodeKey;
 pub use super::node_key::{fold, folded};
 use super::removed_names::RemovedNames;
 use super::{IndexMarks, State};
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use crate::model::{CheckStatus, Index, NodeId, NodeName, Table, Topic, Touched};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -275,8 +275,8 @@ impl NodeChange {
 pub(super) fn plan(state: &State, spec: &NodeSpec) -> Result<NodeChange, NameTaken> {
     let slots = &state.nodes.rows;
     let folded = fold(spec.name.as_str());
-    let same_id = spec.id.and_then(|id| slots.get(state.nodes.names.get(&id)?)).cloned();
-    let same_id = same_id.filter(|_| !is_planted("rename-keeps-row"));
+    let mut same_id = spec.id.and_then(|id| slots.get(state.nodes.names.get(&id)?)).cloned();
+    if_planted!("rename-keeps-row" => same_id = None);
     let same_name = slots.get(&folded).cloned();
     let renamed = same_id.as_ref().is_some_and(|slot| slot.home.folded != folded);
     let mut existing = same_id.clone().or_else(|| same_name.clone());

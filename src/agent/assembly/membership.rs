@@ -6,7 +6,7 @@ use crate::agent::support::directory::ServerEntry;
 use crate::agent::wire::{Operation, PoolKind};
 use crate::api::operator::PeerSelector;
 use crate::gossip::{IdentityConflict, Member, MemberStatus};
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use crate::runtime::{Runtime, sleep, timeout};
 use futures_util::future::OptionFuture;
 use std::net::{IpAddr, SocketAddr};
@@ -107,7 +107,8 @@ impl<R: Runtime> Agent<R> {
     async fn join_when_stranded(&self) {
         let config = self.config();
         let serves = |member: &Member| member.status != MemberStatus::Left && ServerEntry::of(member, &config.datacenter).is_some();
-        while self.raft().is_none() && !is_planted("stranded-client") {
+        if_planted!("stranded-client" => return);
+        while self.raft().is_none() {
             sleep::<R>(config.retry_interval.max(FIRST_RETRY)).await;
             if self.lan().local().status == MemberStatus::Alive && !self.lan().members().iter().any(serves) {
                 let reached = self.join_lan(&config.retry_join).await;

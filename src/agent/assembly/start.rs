@@ -32,7 +32,7 @@ use crate::agent::wire::PoolKind;
 use crate::config::{Config, ProxySettings, ScriptChecks};
 use crate::gossip::Tags;
 use crate::logic::registrar::{HostScripts, RegistrarOptions};
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use crate::model::{NodeId, NodeName};
 use crate::raft::wal::{Options, Wal, WalStorage};
 use crate::raft::{self, Raft, RpcPeers};
@@ -397,9 +397,7 @@ async fn start_gossip<R: Runtime>(
     let keys = keyring::<R>(config, disk, "serf/local.keyring").await?;
     let mut lan = setup(config.node_name.clone(), tags.clone(), bind, "serf/local.snapshot", keys);
     lan.public = Some(public);
-    if is_planted("free-names") {
-        lan.tuning.dead_node_reclaim = Duration::ZERO;
-    }
+    if_planted!("free-names" => lan.tuning.dead_node_reclaim = Duration::ZERO);
     let lan = gossip::start(lan).await;
     let lan =
         lan.map_err(|source| StartError::Port { addr: bind, what: "LAN gossip", setting: "-serf-lan-port or ports.serf_lan", source })?;

@@ -12,7 +12,7 @@ use crate::gossip::{CLUSTER_TAG, Member, MemberStatus, Prune, QuestionReply, Sco
 use crate::logic::federation::{KnownServers, SECONDARY_TAG, WanServer};
 use crate::logic::reconcile::WAN_ADDR_TAG;
 use crate::model::NodeName;
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use crate::runtime::{Disk, Runtime, replace_file, timeout};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -260,8 +260,9 @@ impl<R: Runtime> Agent<R> {
     }
 
     async fn search(&self, wan: &GossipPool<R>) {
-        let missing = self.0.wan_memory.known().missing();
-        let stay_away = !missing.is_empty() && !is_planted("forgotten-datacenter") && wan.join(&missing).await.is_err();
+        let mut missing = self.0.wan_memory.known().missing();
+        if_planted!("forgotten-datacenter" => missing.clear());
+        let stay_away = !missing.is_empty() && wan.join(&missing).await.is_err();
         let is_alone = wan.local().tag(CLUSTER_TAG).is_some() && self.0.wan_memory.known().datacenters().is_empty();
         if (stay_away || is_alone) && !self.config().federation.retry_join.is_empty() {
             // The names may lead to new addresses by now, or have led only to this datacenter so far.

@@ -59,7 +59,7 @@ impl<R: Runtime> Bootstrap<R> {
                 Ok(false) => {}
                 Ok(true) => return,
                 // A log that stops unasked says so itself.
-                Err(BootstrapError::Stopped(_)) if !is_planted("stop-is-error") => return,
+                Err(BootstrapError::Stopped(_)) => return,
                 Err(e) => return tracing::error!(error = %e, "cannot form a cluster"),
             }
             match self.gather(expect).await {

@@ -4,7 +4,7 @@ use super::recursor::Recursors;
 use crate::config::Config;
 use crate::dns::{DnsSettings, DnsTtl, Domain, DomainError, Recursion, Soa};
 use crate::logic::query::{CacheControl, ReadMode, ReadOptions};
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -30,8 +30,10 @@ pub(super) struct Freshness {
 impl Freshness {
     fn of(config: &Config) -> Freshness {
         let max_age = Some(config.dns.cache_max_age).filter(|age| !age.is_zero());
+        let mut max_stale = config.dns.max_stale;
+        if_planted!("unbounded-stale-dns" => max_stale = Duration::MAX);
         Freshness {
-            stale: config.dns.allow_stale.then_some(if is_planted("unbounded-stale-dns") { Duration::MAX } else { config.dns.max_stale }),
+            stale: config.dns.allow_stale.then_some(max_stale),
             cache: config.dns.use_cache.then_some(CacheControl { max_age, stale_if_error: None }),
         }
     }

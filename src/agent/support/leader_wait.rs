@@ -2,7 +2,7 @@
 //! it.
 
 use crate::model::Instant;
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use crate::runtime::{Runtime, sleep};
 use std::future::Future;
 use std::time::Duration;
@@ -46,9 +46,7 @@ impl LeaderWait {
         if left.is_zero() {
             return false;
         }
-        if is_planted("spinning-hold") {
-            return true;
-        }
+        if_planted!("spinning-hold" => return true);
         let half = self.pause.as_nanos() as u64 / 2;
         let pause = Duration::from_nanos(half + R::random() % half.max(1)).min(left);
         self.pause = (self.pause * 2).min(MAX_BACKOFF);

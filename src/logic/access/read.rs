@@ -5,7 +5,7 @@ use super::txn_reads::hide_txn_reads;
 use super::write::{authorize_txn_read, txn_errors};
 use crate::acl::{Access, Denial, Permission, Resource, Rights};
 use crate::logic::query::{AclQuery, Answer, Execution, Query, RowFilter, Rows, VisibleRows, kv};
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use crate::model::{Key, Secret};
 use crate::state::queries::{PreparedQuery, QuerySpec, Resolved};
 use crate::state::{IndexMarks, State, TxnReply};
@@ -127,8 +127,8 @@ impl RestrictedRead<'_> {
     }
 
     fn filtered(&self, query: &Query) -> Answer {
-        let is_late = is_planted("filter-before-hiding");
-        let mut answer = if is_late { query.answer(self.state) } else { query.answer_among(self.state, &Visibility::of(self.rights)) };
+        let mut answer = query.answer_among(self.state, &Visibility::of(self.rights));
+        if_planted!("filter-before-hiding" => answer = query.answer(self.state));
         answer.filtered = filter_rows(&mut answer.rows, self.rights) || !self.rights.reads_catalog() && self.hides_rows(query);
         answer
     }

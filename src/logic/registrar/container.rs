@@ -1,6 +1,6 @@
 //! A container, as the engine describes it (`/containers/ID/json` and `/containers/json`).
 
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -206,10 +206,9 @@ impl ListedContainer {
         let health = if health == "none" { "" } else { health };
         // `health: starting`, but `healthy`.
         let has_health = self.status.trim_start_matches("health: ") == health;
-        self.names.contains(&facts.name)
-            && is_paused == facts.state.paused
-            && (is_paused || has_health)
-            && (self.has_addresses_of(facts) || is_planted("unnoticed-port"))
+        let is_same = self.names.contains(&facts.name) && is_paused == facts.state.paused && (is_paused || has_health);
+        if_planted!("unnoticed-port" => return is_same);
+        is_same && self.has_addresses_of(facts)
     }
 
     fn has_addresses_of(&self, facts: &Container) -> bool {

@@ -3,7 +3,7 @@
 use super::services::{CONTAINER_KEY, REGISTRATION_KEY};
 use super::{ContainerService, RegistrarOptions, docker_check_id};
 use crate::health::CheckResult;
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use crate::model::{CheckStatus, ServiceDefinition};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -132,7 +132,8 @@ impl PlanBasis<'_> {
         for (id, WantedService { service, .. }) in &wanted {
             // After a loss of power a service may be back without its check: then it is registered again.
             let is_whole = |has: &&ContainerRegistration| {
-                has.docker_says.is_some() || service.docker_says.is_none() || is_planted("container-without-check")
+                if_planted!("container-without-check" => return true);
+                has.docker_says.is_some() || service.docker_says.is_none()
             };
             let has = own.get(id).filter(|has| has.signature == service.signature()).filter(is_whole);
             if has.is_none() {

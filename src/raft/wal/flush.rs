@@ -4,7 +4,7 @@ use super::errors::WalError;
 use super::format::file_name;
 use super::shared::{DurabilityNotice, Segment, SharedLog, Unsynced};
 use super::spare::FULL_DISK_PAUSE;
-use crate::model::simulation::{is_planted, takes_rare_turn};
+use crate::model::simulation::{if_planted, takes_rare_turn};
 use crate::runtime::{Disk, DiskFile, FileSyncer, Runtime, is_no_room, sleep};
 use std::io;
 use std::sync::Arc;
@@ -59,9 +59,7 @@ async fn flush_once<R: Runtime, D: Disk>(shared: &SharedLog<D>, syncer: &mut imp
     batch.take_all_written(shared);
     let began = R::now();
     while let Err((segment, error)) = batch.make_durable(shared, syncer).await {
-        if is_planted("ignored-sync-error") {
-            break;
-        }
+        if_planted!("ignored-sync-error" => break);
         if !is_no_room(&error) || shared.state().closed {
             let error = shared.fail(format!("syncing {}", file_name(segment)), &error);
             batch.tell(&Err(error));

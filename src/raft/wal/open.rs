@@ -7,7 +7,7 @@ use super::recover::{LogScan, Recovered};
 use super::shared::{DIR, LogState, Segment, SharedLog, path};
 use super::spare::{IN_THE_MAKING, SPARES, make, tidy_until_closed};
 use super::write::Wal;
-use crate::model::simulation::{bound, is_planted, reached};
+use crate::model::simulation::{bound, if_planted, is_planted, reached};
 use crate::runtime::{Disk, DiskFile, Runtime, is_no_room};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -101,10 +101,7 @@ fn read_all<D: Disk>(disk: &D, options: &Options) -> Result<FoundSegments<D::Fil
     let mut segments = BTreeMap::new();
     for number in current {
         let name = path(&file_name(number));
-        if is_planted("any-length") {
-            let file = disk.open(&name).map_err(disk_error(&name))?;
-            file.allocate(options.segment_bytes).map_err(disk_error(&name))?;
-        }
+        if_planted!("any-length" => disk.open(&name).and_then(|file| file.allocate(options.segment_bytes)).map_err(disk_error(&name))?);
         let bytes = disk.read(&name).map_err(disk_error(&name))?;
         let Some(seal) = scan.segment(number, &bytes)? else { continue };
         let file = disk.open(&name).map_err(disk_error(&name))?;

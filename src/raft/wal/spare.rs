@@ -9,7 +9,7 @@
 
 use super::format::{SegmentSeal, file_name};
 use super::shared::{DIR, Segment, SharedLog, path};
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use crate::raft::log_disk::kept_free;
 use crate::runtime::{Disk, DiskFile, Runtime, is_no_room, sleep};
 use std::io;
@@ -157,8 +157,7 @@ pub(super) async fn make<D: Disk>(disk: &D, seal: SegmentSeal, size: u64, old: O
     file.write_at(0, &seal.front(size))?;
     file.sync().await?;
     disk.rename(&beside, &path(&file_name(seal.number)))?;
-    if !is_planted("unsynced-rename") {
-        disk.sync_dir(DIR).await?;
-    }
+    if_planted!("unsynced-rename" => return Ok(Segment { seal, file, size }));
+    disk.sync_dir(DIR).await?;
     Ok(Segment { seal, file, size })
 }

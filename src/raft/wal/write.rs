@@ -6,7 +6,7 @@ use super::live::{EntryId, RecordLocation};
 use super::read::LogReader;
 use super::shared::{DurabilityNotice, Segment, SharedLog, Unsynced, path};
 use super::spare::FULL_DISK_PAUSE;
-use crate::model::simulation::{is_planted, reached};
+use crate::model::simulation::{if_planted, reached};
 use crate::runtime::{Disk, DiskFile, Runtime, is_no_room, sleep};
 use bytes::Bytes;
 use std::io;
@@ -111,9 +111,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         self.draft(&mut drafts, RecordKind::Vote, EntryId { index: 0, term: 0 }, |out| out.extend_from_slice(vote));
         let (durable, receiver) = oneshot::channel();
         self.write(&drafts, Some(Box::new(move |outcome| drop(durable.send(outcome))))).await?;
-        if is_planted("unsynced-vote") {
-            return Ok(());
-        }
+        if_planted!("unsynced-vote" => return Ok(()));
         let closed = || Err(WalError { what: "waiting for a sync".to_owned(), why: "the log was closed".to_owned() });
         receiver.await.unwrap_or_else(|_| closed())
     }

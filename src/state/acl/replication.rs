@@ -6,7 +6,7 @@
 
 use super::section::size;
 use super::{AclCommand, AclLink, AclPolicy, AclRole, AclRow, AclTables, AclToken, AclVersion};
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use crate::model::{AclId, Index, Table, Timestamp, Topic, Touched};
 use crate::state::snapshot::batches;
 use crate::state::{AppliedAt, Reply, State};
@@ -151,8 +151,9 @@ impl State {
         let after = from.filter(is_ours).map(|from| from.index).filter(|index| *index >= acl.replication.forgotten.max(self.restored_at()));
         let rows =
             acl.global_rows().take_while(|_| after != Some(to.index)).filter(|row| Some(row.version().modify_index) > after).collect();
-        let deletions = acl.replication.deletions.iter().rev().filter(|_| !is_planted("unreplicated-deletes"));
-        let deleted = after.map(|after| deletions.take_while(|(index, _)| *index > after).map(|(_, row)| *row).collect());
+        let deletions = acl.replication.deletions.iter().rev();
+        let mut deleted = after.map(|after| deletions.take_while(|(index, _)| *index > after).map(|(_, row)| *row).collect());
+        if_planted!("unreplicated-deletes" => deleted = after.map(|_| Vec::new()));
         Ok(AclChanges { from, to, rows, deleted })
     }
 }

@@ -5,7 +5,7 @@ use crate::acl::{Denial, Rights, UnknownWords, parse_rules};
 use crate::agent::wire::Refusal;
 use crate::api::acl::DISABLED;
 use crate::logic::access::AccessContext;
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use crate::model::{Index, Requester, Secret, Table, Topic, decode_text};
 use crate::raft::Raft;
 use crate::runtime::{Disk, Runtime, timeout};
@@ -26,11 +26,12 @@ impl<R: Runtime> Authorizer<'_, R> {
         };
         // Before the view is taken, which is then at least as new.
         let confirmed = access.confirmation.confirmed();
-        let is_current = confirmed.is_some_and(|at| access.confirmation.counts(at, R::boot_time()));
+        let mut is_current = confirmed.is_some_and(|at| access.confirmation.counts(at, R::boot_time()));
+        if_planted!("unconfirmed-tokens" => is_current = true);
         match access.rights_of(&raft.view().state, secret) {
             // It may have been made a moment ago.
             Err(Denial::NotFound) => None,
-            known if is_current || is_planted("unconfirmed-tokens") => Some(known.map_err(Refusal::from)),
+            known if is_current => Some(known.map_err(Refusal::from)),
             _ if access.confirmation.is_away() => self.by_own_state(raft, secret),
             _ => None,
         }

@@ -9,7 +9,6 @@ use super::Bootstrap;
 use crate::agent::cluster::requests::{AttemptEnd, Repeat};
 use crate::agent::support::start_error::StartError;
 use crate::agent::wire::{AgentRequest, AgentResponse};
-use crate::model::simulation::is_planted;
 use crate::model::{NodeId, codec};
 use crate::runtime::{Disk, Runtime, is_no_room, replace_file};
 use std::io;
@@ -77,7 +76,7 @@ impl ClaimWrites {
         match written {
             _ if before == self.failure => {}
             Ok(()) => tracing::info!("{CLAIM_FILE} can be written again"),
-            Err(error) if is_no_room(error) && !is_planted("unwritten-claim-is-error") => {
+            Err(error) if is_no_room(error) => {
                 tracing::warn!(%error, "no space for {CLAIM_FILE}: free space in data_dir, and the cluster is formed");
             }
             Err(error) => tracing::error!(%error, "cannot write {CLAIM_FILE}: repair data_dir or its disk, and the cluster is formed"),

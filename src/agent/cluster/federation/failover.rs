@@ -5,7 +5,7 @@ use super::Federation;
 use crate::agent::wire::{AgentResponse, FailoverResult, FederationRequest, FederationResponse, Refusal};
 use crate::logic::federation::failover_order;
 use crate::logic::query::{Execution, Query, ReadMode, ReadOptions, Rows};
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use crate::model::{Requester, Secret};
 use crate::runtime::Runtime;
 use crate::state::queries::ServiceQuery;
@@ -44,9 +44,7 @@ impl<R: Runtime> Federation<'_, R> {
             ReadOptions { requester: Secret::given(&resolved.spec.token).map_or_else(|| requester.clone(), Requester::Token), ..own };
         // Distances within one datacenter mean nothing in another. The limit counts after the token has hidden rows.
         let mut service = ServiceQuery { near: String::new(), ..resolved.spec.service.clone() };
-        if is_planted("failover-ignores-checks") {
-            service.ignore_check_ids.push("alive".to_owned());
-        }
+        if_planted!("failover-ignores-checks" => service.ignore_check_ids.push("alive".to_owned()));
         let query =
             Query::ExecuteForOther { query: Box::new(service), execution: Execution { seed: execution.seed, ..Execution::default() } };
         let known = self.links().routes().nearest_first();

@@ -4,7 +4,7 @@ use crate::agent::cluster::requests::busy;
 use crate::agent::support::leader_wait::LeaderWait;
 use crate::agent::wire::{self, AgentRequest, AgentResponse, RaftPeers, Refusal};
 use crate::logic::federation::{DatacenterRoutes, NoRoute, RouteChoice, ServerStanding, WanServer};
-use crate::model::simulation::is_planted;
+use crate::model::simulation::{if_planted, is_planted};
 use crate::model::{Datacenter, FormatLevel, Instant, Requester, Timestamp};
 use crate::rpc::{CallError, CallTimeout, Cause, Method, RpcLimits, RpcPool};
 use crate::runtime::{Runtime, sleep, timeout, watch};
@@ -115,7 +115,8 @@ impl<R: Runtime> DatacenterLinks<R> {
     }
 
     async fn try_servers(&self, call: &RemoteCall<'_>) -> Result<(SocketAddr, AgentResponse), Refusal> {
-        if call.delivery != Delivery::Once || is_planted("repeated-remote-writes") {
+        if_planted!("repeated-remote-writes" => return self.ask_until_answered(call, Vec::new()).await);
+        if call.delivery != Delivery::Once {
             return self.ask_until_answered(call, Vec::new()).await;
         }
         let (mut tried, mut last) = (Vec::new(), Refusal::NoLeader);
@@ -148,7 +149,8 @@ impl<R: Runtime> DatacenterLinks<R> {
                 Ok(server) if attempts.is_empty() || self.routes().take_hedge(call.datacenter) => {
                     tried.push(server.addr);
                     attempts.push(self.attempt(call, server));
-                    hedge_after = Some(server.slow_after).filter(|_| call.delivery == Delivery::Hedged && !is_planted("no-second-server"));
+                    hedge_after = Some(server.slow_after).filter(|_| call.delivery == Delivery::Hedged);
+                    if_planted!("no-second-server" => hedge_after = None);
                 }
                 Err(why) if attempts.is_empty() => return Err(no_route(call.datacenter, why, last)),
                 Ok(_) | Err(_) => {}

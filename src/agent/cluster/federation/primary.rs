@@ -6,7 +6,7 @@ use crate::agent::support::start_error::StartError;
 use crate::agent::wire::Refusal;
 use crate::config::Config;
 use crate::logic::query::{AclQuery, Query, ReadOptions, Rows};
-use crate::model::simulation::is_planted;
+use crate::model::simulation::{if_planted, is_planted};
 use crate::model::{Datacenter, Index, Requester, Secret, decode_text, quote};
 use crate::raft::{Raft, View};
 use crate::runtime::{Disk, Runtime, replace_file, timeout};
@@ -79,7 +79,8 @@ impl<R: Runtime> Federation<'_, R> {
             _ => None,
         };
         let refused = |why| Some(Err(Refusal::Refused(why)));
-        let Some(primary) = self.router.config().federation.primary.as_ref().filter(|_| !is_planted("global-write-in-secondary")) else {
+        if_planted!("global-write-in-secondary" => if self.router.config().federation.primary.is_some() { return None });
+        let Some(primary) = &self.router.config().federation.primary else {
             let was_secondary = acl.replicated().is_some() && self.router.config().federation.primary.is_none();
             return if was_secondary { refused(primary_changed("another one", self.router.config())) } else { None };
         };

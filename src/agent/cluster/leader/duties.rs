@@ -13,7 +13,7 @@ use crate::logic::autopilot::{
     Autopilot, AutopilotReport, ClusterSnapshot, ConfigurationStep, FailedVotes, LOOK_INTERVAL, PooledServer, RaftMember,
 };
 use crate::logic::reconcile::{DeathDoubt, LeaderNode, PoolView, Reconciler};
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use crate::model::{FormatLevel, Instant, NodeName, Timestamp, VoterSets};
 use crate::raft::{ChangeError, Server};
 use crate::runtime::Runtime;
@@ -69,16 +69,15 @@ impl<R: Runtime> LeaderDuties<R> {
     fn reconciler(&self) -> Reconciler {
         let config = &self.config;
         let own = LeaderNode { id: self.node_id, name: config.node_name.clone(), datacenter: config.datacenter.clone() };
-        let death_doubt = match (is_planted("hasty-deaths"), is_planted("no-deaths")) {
-            (_, true) => DeathDoubt::Endless,
-            (true, false) => DeathDoubt::Dropped,
-            (false, false) => DeathDoubt::Kept,
-        };
+        let mut death_doubt = DeathDoubt::Kept;
+        if_planted!("hasty-deaths" => death_doubt = DeathDoubt::Dropped);
+        if_planted!("no-deaths" => death_doubt = DeathDoubt::Endless);
         Reconciler::new(own, R::now(), death_doubt)
     }
 
     fn autopilot(&self) -> Autopilot {
-        Autopilot::new(if is_planted("votes-of-the-replaced") { FailedVotes::Stay } else { FailedVotes::GoAtOnce })
+        if_planted!("votes-of-the-replaced" => return Autopilot::new(FailedVotes::Stay));
+        Autopilot::new(FailedVotes::GoAtOnce)
     }
 }
 
@@ -286,10 +285,8 @@ impl<R: Runtime> TermDuties<'_, R> {
                 matched: if ours { Some(stats.last_log_index) } else { progress.and_then(|peer| peer.matched) },
             }
         });
-        let voter_sets = match is_planted("half-made-change") {
-            false => stats.configuration.voter_sets.clone(),
-            true => VoterSets::uniform(stats.configuration.voter_sets.everyone()),
-        };
+        let mut voter_sets = stats.configuration.voter_sets.clone();
+        if_planted!("half-made-change" => voter_sets = VoterSets::uniform(voter_sets.everyone()));
         let snapshot = ClusterSnapshot::join(
             self.leader.node_id,
             (stats.last_log_index, stats.last_log_term),

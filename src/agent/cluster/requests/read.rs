@@ -8,7 +8,7 @@ use crate::agent::support::meters::AgentCount;
 use crate::agent::wire::{AgentRequest, AgentResponse, Answered, Refusal, Relay};
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::logic::query::{Answer, BlockingDecision, Query, ReadSource, ReaderRole, Wait, patience, topics_of_holder};
-use crate::model::simulation::{is_planted, takes_rare_turn};
+use crate::model::simulation::{if_planted, is_planted, takes_rare_turn};
 use crate::model::{FormatLevel, Instant, Requester, Topic};
 use crate::raft::{Consistency, Raft, ReadError, Retry, View};
 use crate::runtime::{Runtime, sleep};
@@ -262,9 +262,7 @@ impl<R: Runtime> Router<R> {
             {
                 let mut answer;
                 (answer, _held_list) = self.answer_as(requester, query, &view, ReadPurpose::Watching).await?;
-                if is_planted("index-newer-than-body") {
-                    answer.rows = planted_rows.replace(answer.rows.clone()).unwrap_or(answer.rows);
-                }
+                if_planted!("index-newer-than-body" => answer.rows = planted_rows.replace(answer.rows.clone()).unwrap_or(answer.rows));
                 // Rows of another past are not told by their indexes.
                 if is_over || view.state.restored_at() != restored_before || wait.look(view.index, &answer) == BlockingDecision::Send {
                     return Ok(answer);

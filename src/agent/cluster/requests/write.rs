@@ -7,7 +7,7 @@ use crate::agent::support::leader_wait::LeaderWait;
 use crate::agent::wire::{AgentRequest, AgentResponse, Refusal, Relay};
 use crate::api::session;
 use crate::logic::access::{WriteDenial, authorize_write, filter_txn, hide_txn_reads};
-use crate::model::simulation::is_planted;
+use crate::model::simulation::if_planted;
 use crate::model::{FormatLevel, Index, Requester};
 use crate::raft::{Consistency, ProposeError, Raft, Retry};
 use crate::runtime::Runtime;
@@ -83,7 +83,9 @@ impl<R: Runtime> Router<R> {
         if let Err(why) = self.admit(&mut command, rights) {
             return AttemptEnd::refused(Refusal::Refused(why));
         }
-        if let Some(refused) = self.directory.refuse_taken_name(&command).filter(|_| !is_planted("taken-name")) {
+        let mut name_conflict = self.directory.refuse_taken_name(&command);
+        if_planted!("taken-name" => name_conflict = None);
+        if let Some(refused) = name_conflict {
             return AttemptEnd::Done(Ok((raft.view().index, refused)));
         }
         if let Command::Ordered { order, .. } = &mut command
@@ -124,7 +126,8 @@ impl<R: Runtime> Router<R> {
     ) -> AttemptEnd<(Index, Reply)> {
         let request = AgentRequest::Write { command, relay };
         let patience = self.patience(relay, hold);
-        let repeat = if is_planted("repeated-writes") { Repeat::Always } else { Repeat::OnlyIfNotSent };
+        let mut repeat = Repeat::OnlyIfNotSent;
+        if_planted!("repeated-writes" => repeat = Repeat::Always);
         let asked = match relay {
             Relay::Client => self.ask_as(requester, addr, &request, repeat, patience).await,
             Relay::Server => self.ask_leader(requester, addr, &request, repeat, patience).await,
