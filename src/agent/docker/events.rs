@@ -1,7 +1,7 @@
 //! The stream of what happens to containers.
 
 use super::DockerError;
-use super::exchange::{Answering, Exchange, get};
+use super::exchange::{EngineResponse, Exchange};
 use crate::runtime::Runtime;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
@@ -24,7 +24,7 @@ pub struct ContainerNews {
 
 /// The stream of events.
 pub struct DockerEvents<R: Runtime> {
-    answering: Answering<R>,
+    response: EngineResponse<R>,
     reader: EventLines,
 }
 
@@ -36,14 +36,8 @@ pub(super) fn path() -> String {
 impl<R: Runtime> DockerEvents<R> {
     /// Subscribes. What happens after this has returned is told.
     pub(super) async fn open(socket: &Path, path: &str) -> Result<DockerEvents<R>, DockerError> {
-        let exchange = Exchange { socket, step: "events", request: get(path) };
-        let (mut answering, mut reader) = (Answering::begin(exchange).await?, EventLines::default());
-        while !answering.is_accepted() {
-            if !answering.read(&mut |bytes| reader.take(bytes)).await? {
-                break;
-            }
-        }
-        Ok(DockerEvents { answering, reader })
+        let response = EngineResponse::open(Exchange { socket, step: "events", path, json: None }).await?;
+        Ok(DockerEvents { response, reader: EventLines::default() })
     }
 
     /// The next event; an error is the stream's end. Nothing is lost if this is dropped while it waits.
@@ -55,10 +49,8 @@ impl<R: Runtime> DockerEvents<R> {
             if self.reader.is_broken {
                 return Err(DockerError::Answer { step: "events" });
             }
-            let reader = &mut self.reader;
-            if !self.answering.read(&mut |bytes| reader.take(bytes)).await? && self.reader.news.is_empty() {
-                return Err(DockerError::Stream(std::io::ErrorKind::UnexpectedEof.into()));
-            }
+            let chunk = self.response.chunk().await?.ok_or_else(|| DockerError::Stream(std::io::ErrorKind::UnexpectedEof.into()))?;
+            self.reader.take(&chunk);
         }
     }
 }

@@ -1,16 +1,22 @@
 //! One request and its answer, on a connection of their own.
 
 use super::ApiVersion;
-use crate::agent::checks::http::{Body, ResponseError, ResponseHead, ResponseReader};
+use crate::agent::support::response_error::{MAX_HEAD_BYTES, ResponseError};
 use crate::model::duration;
 use crate::runtime::Runtime;
 use crate::runtime::os_text;
+use bytes::Bytes;
+use futures_util::future::{Fuse, FutureExt, poll_fn};
+use http_body_util::BodyExt;
+use hyper::header::{CONNECTION, CONTENT_TYPE, HOST, USER_AGENT};
+use hyper::{Request, body::Incoming, client::conn::http1};
+use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::pin::{Pin, pin};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Longest complaint of the engine's that is read, in bytes.
 const MAX_COMPLAINT_BYTES: usize = 64 * 1024;
@@ -125,97 +131,81 @@ struct DockerMessage {
     message: String,
 }
 
-/// What is asked of whom.
+/// One request to the engine.
 pub(super) struct Exchange<'a> {
     pub socket: &'a Path,
-    /// What it is called in errors.
+    /// Names the request in errors.
     pub step: &'static str,
-    pub request: String,
+    pub path: &'a str,
+    /// The JSON body of a POST; `None` for a GET.
+    pub json: Option<String>,
 }
 
-/// A request without a body.
-pub(super) fn get(path: &str) -> String {
-    request("GET", path, "")
+/// A 2xx response whose body is still being read.
+pub(super) struct EngineResponse<R: Runtime> {
+    /// Polled by whoever reads the body, so that dropping the response closes the socket.
+    connection: Pin<Box<Fuse<http1::Connection<TokioIo<R::UnixStream>, String>>>>,
+    body: Incoming,
 }
 
-/// A request with a JSON body.
-pub(super) fn post(path: &str, body: &str) -> String {
-    request("POST", path, &format!("Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}", body.len()))
-}
-
-fn request(method: &str, path: &str, rest: &str) -> String {
-    let rest = if rest.is_empty() { "\r\n" } else { rest };
-    format!("{method} {path} HTTP/1.1\r\nHost: docker\r\nUser-Agent: Consul Health Check\r\nConnection: close\r\n{rest}")
-}
-
-/// An answer that is being read.
-pub(super) struct Answering<R: Runtime> {
-    stream: R::UnixStream,
-    reader: ResponseReader,
-    step: &'static str,
-    /// What came last.
-    piece: Vec<u8>,
-    complaint: Vec<u8>,
-}
-
-impl<R: Runtime> Answering<R> {
-    /// Sends a request.
-    pub async fn begin(exchange: Exchange<'_>) -> Result<Answering<R>, DockerError> {
-        let Exchange { socket, step, request } = exchange;
-        let mut stream = R::unix_connect(socket).await.map_err(|cause| DockerError::Connect(socket.to_owned(), cause))?;
-        stream.write_all(request.as_bytes()).await.map_err(DockerError::Stream)?;
-        Ok(Answering {
-            stream,
-            reader: ResponseReader::new(Body::Allowed),
-            step,
-            piece: Vec::with_capacity(16 * 1024),
-            complaint: Vec::new(),
-        })
-    }
-
-    /// Whether the engine has said that it does what it was asked.
-    pub fn is_accepted(&self) -> bool {
-        self.reader.head().is_some_and(is_good)
-    }
-
-    /// Reads on and gives what comes of a good answer's body to `sink`. Nothing is lost if this is dropped while it
-    /// waits. `false` at the answer's end.
-    pub async fn read(&mut self, sink: &mut (dyn FnMut(&[u8]) + Send)) -> Result<bool, DockerError> {
-        if !self.reader.is_done() {
-            self.piece.clear();
-            let n = self.stream.read_buf(&mut self.piece).await.map_err(DockerError::Stream)?;
-            let mut pending = Vec::new();
-            match n {
-                0 => self.reader.end().map_err(DockerError::Response)?,
-                _ => self.reader.take(&self.piece, &mut |bytes| pending.extend_from_slice(bytes)).map_err(DockerError::Response)?,
-            }
-            if self.is_accepted() {
-                sink(&pending);
-            } else {
-                let room = MAX_COMPLAINT_BYTES.saturating_sub(self.complaint.len());
-                self.complaint.extend_from_slice(&pending[..pending.len().min(room)]);
-            }
+impl<R: Runtime> EngineResponse<R> {
+    /// Sends the request and reads the response's head. A status other than 2xx is [`DockerError::Refused`].
+    pub async fn open(exchange: Exchange<'_>) -> Result<EngineResponse<R>, DockerError> {
+        let Exchange { socket, step, path, json } = exchange;
+        let stream = R::unix_connect(socket).await.map_err(|cause| DockerError::Connect(socket.to_owned(), cause))?;
+        let request = if json.is_some() { Request::post(path).header(CONTENT_TYPE, "application/json") } else { Request::get(path) };
+        let request = request.header(HOST, "docker").header(USER_AGENT, "Consul Health Check").header(CONNECTION, "close");
+        let request = request.body(json.unwrap_or_default()).map_err(|error| DockerError::Stream(io::Error::other(error)))?;
+        let handshake = http1::Builder::new().title_case_headers(true).max_buf_size(MAX_HEAD_BYTES).handshake(TokioIo::new(stream));
+        let (mut sender, connection) = handshake.await.map_err(broken)?;
+        let mut connection = Box::pin(connection.fuse());
+        let (head, body) = drive(&mut connection, sender.send_request(request)).await.map_err(broken)?.into_parts();
+        let mut response = EngineResponse { connection, body };
+        if head.status.is_success() {
+            return Ok(response);
         }
-        match self.reader.head().filter(|head| self.reader.is_done() && !is_good(head)) {
-            None => Ok(!self.reader.is_done()),
-            Some(head) => Err(self.refusal(head)),
+        let mut text = Vec::new();
+        while text.len() < MAX_COMPLAINT_BYTES
+            && let Some(chunk) = response.chunk().await?
+        {
+            text.extend_from_slice(&chunk);
         }
+        text.truncate(MAX_COMPLAINT_BYTES);
+        let said = serde_json::from_slice(&text).map(|DockerMessage { message }| message);
+        let said = said.unwrap_or_else(|_| String::from_utf8_lossy(&text).trim().to_owned());
+        Err(DockerError::Refused { step, status: head.status.as_u16(), status_line: head.status.to_string(), said })
     }
 
-    fn refusal(&self, head: &ResponseHead) -> DockerError {
-        let said = serde_json::from_slice(&self.complaint).map(|DockerMessage { message }| message);
-        let said = said.unwrap_or_else(|_| String::from_utf8_lossy(&self.complaint).trim().to_owned());
-        DockerError::Refused { step: self.step, status: head.status, status_line: head.status_line.clone(), said }
+    /// The next part of the body, or `None` at its end. Cancel safe.
+    pub async fn chunk(&mut self) -> Result<Option<Bytes>, DockerError> {
+        let frame = drive(&mut self.connection, self.body.frame()).await.transpose().map_err(broken)?;
+        Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
     }
 }
 
-/// One request to the end of its answer. The body of a good one goes to `sink`.
-pub(super) async fn converse<R: Runtime>(exchange: Exchange<'_>, sink: &mut (dyn FnMut(&[u8]) + Send)) -> Result<(), DockerError> {
-    let mut answering = Answering::<R>::begin(exchange).await?;
-    while answering.read(sink).await? {}
+/// Polls `connection` until `work` is done. hyper reports a failure of the connection through `work`.
+async fn drive<T>(connection: &mut (impl Future + Unpin), work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    poll_fn(|cx| {
+        let _ = connection.poll_unpin(cx);
+        work.as_mut().poll(cx)
+    })
+    .await
+}
+
+fn broken(error: hyper::Error) -> DockerError {
+    match std::error::Error::source(&error).and_then(|cause| cause.downcast_ref::<io::Error>()) {
+        Some(cause) => DockerError::Stream(io::Error::new(cause.kind(), cause.to_string())),
+        None if error.is_parse() => DockerError::Response(ResponseError::NotHttp(error.to_string())),
+        None => DockerError::Response(ResponseError::Ended { empty: false }),
+    }
+}
+
+/// Sends one request and passes the whole body of a 2xx response to `sink`.
+pub(super) async fn send<R: Runtime>(exchange: Exchange<'_>, sink: &mut (dyn FnMut(&[u8]) + Send)) -> Result<(), DockerError> {
+    let mut response = EngineResponse::<R>::open(exchange).await?;
+    while let Some(chunk) = response.chunk().await? {
+        sink(&chunk);
+    }
     Ok(())
-}
-
-fn is_good(head: &ResponseHead) -> bool {
-    matches!(head.status, 200..=299)
 }

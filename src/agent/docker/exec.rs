@@ -1,7 +1,7 @@
 //! Programs run in containers (Docker Engine API, "Exec").
 
 use super::DockerError;
-use super::exchange::{Exchange, converse, get, post};
+use super::exchange::{Exchange, send};
 use crate::runtime::{OutputTail, Runtime};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
@@ -38,21 +38,21 @@ struct InspectedExec {
 pub(super) async fn execute<R: Runtime>(socket: &Path, exec: Exec<'_>, output: &mut OutputTail) -> Result<i64, DockerError> {
     let container = utf8_percent_encode(exec.container, NON_ALPHANUMERIC);
     let wanted = json!({ "AttachStdin": false, "AttachStdout": true, "AttachStderr": true, "Tty": false, "Cmd": exec.args });
-    let create = post(&format!("/containers/{container}/exec"), &wanted.to_string());
-    let CreatedExec { id } = ask::<R, _>(Exchange { socket, step: "create exec", request: create }).await?;
+    let path = &format!("/containers/{container}/exec");
+    let CreatedExec { id } = ask::<R, _>(Exchange { socket, step: "create exec", path, json: Some(wanted.to_string()) }).await?;
     let id = utf8_percent_encode(&id, NON_ALPHANUMERIC);
-    let start = post(&format!("/exec/{id}/start"), r#"{"Detach":false,"Tty":false}"#);
+    let (path, json) = (&format!("/exec/{id}/start"), Some(r#"{"Detach":false,"Tty":false}"#.to_owned()));
     let mut streams = Streams::default();
-    converse::<R>(Exchange { socket, step: "start exec", request: start }, &mut |piece| streams.take(piece, output)).await?;
-    let inspect = get(&format!("/exec/{id}/json"));
-    let InspectedExec { exit_code } = ask::<R, _>(Exchange { socket, step: "inspect exec", request: inspect }).await?;
+    send::<R>(Exchange { socket, step: "start exec", path, json }, &mut |piece| streams.take(piece, output)).await?;
+    let path = &format!("/exec/{id}/json");
+    let InspectedExec { exit_code } = ask::<R, _>(Exchange { socket, step: "inspect exec", path, json: None }).await?;
     exit_code.ok_or(DockerError::Answer { step: "inspect exec" })
 }
 
 async fn ask<R: Runtime, T: DeserializeOwned>(exchange: Exchange<'_>) -> Result<T, DockerError> {
     let (step, mut body) = (exchange.step, Vec::new());
     let mut keep = |piece: &[u8]| body.extend_from_slice(&piece[..piece.len().min(MAX_ANSWER_BYTES.saturating_sub(body.len()))]);
-    converse::<R>(exchange, &mut keep).await?;
+    send::<R>(exchange, &mut keep).await?;
     serde_json::from_slice(&body).map_err(|_| DockerError::Answer { step })
 }
 

@@ -17,7 +17,7 @@ pub use version::ApiVersion;
 
 use crate::logic::registrar::{Container, ListedContainer};
 use crate::runtime::{OutputTail, Runtime, timeout};
-use exchange::{Exchange, converse};
+use exchange::{Exchange, send};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
@@ -149,8 +149,8 @@ async fn get<R: Runtime>(socket: &Path, step: &'static str, path: &str, longest:
             body.extend_from_slice(piece);
         }
     };
-    let exchange = Exchange { socket, step, request: exchange::get(path) };
-    match timeout::<R, _>(TIMEOUT, converse::<R>(exchange, &mut keep)).await {
+    let exchange = Exchange { socket, step, path, json: None };
+    match timeout::<R, _>(TIMEOUT, send::<R>(exchange, &mut keep)).await {
         Ok(Ok(())) if too_long => Err(DockerError::TooLong { step, longest }),
         Ok(Ok(())) => Ok(body),
         Ok(Err(error)) => Err(error),

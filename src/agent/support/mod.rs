@@ -12,5 +12,6 @@ pub(crate) mod lifecycle;
 pub(crate) mod log_stream;
 pub(crate) mod logging;
 pub(crate) mod meters;
+pub(crate) mod response_error;
 pub(crate) mod shared_work;
 pub(crate) mod start_error;
