@@ -57,10 +57,10 @@ fn muster(args: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// What `-help` says of the command that these words begin with, which `muster -h` must list. The rest are its
-/// arguments: it is not run with them.
+/// What `-help` says of the command that these words begin with, which `muster help -all` must list. The rest are
+/// its arguments: it is not run with them.
 fn help(words: &[&str]) -> String {
-    let listed = muster(&["-h"]);
+    let listed = muster(&["help", "-all"]);
     let names: Vec<&str> = listed.lines().filter_map(|line| line.strip_prefix("  ")?.split("  ").next()).collect();
     let named = (1..=words.len()).rev().find(|taken| names.contains(&words[..*taken].join(" ").as_str()));
     let named = named.unwrap_or_else(|| panic!("`muster {}` is no command", words.join(" ")));
@@ -71,7 +71,7 @@ fn assert_known(line: &str) {
     let (words, flags) = parts(line);
     let help = help(&words);
     for flag in flags {
-        let known = help.lines().any(|line| line.trim_start().starts_with(&format!("-{flag} ")));
+        let known = help.lines().any(|line| line.strip_prefix("  -").and_then(|rest| rest.split(['=', '[']).next()) == Some(flag));
         assert!(known, "`muster {line}`: no flag -{flag} in\n{help}");
     }
 }

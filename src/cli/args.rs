@@ -23,18 +23,41 @@ pub(super) struct FlagSpec {
     /// Without its dash.
     pub(super) name: &'static str,
     pub(super) takes: FlagArity,
-    /// One sentence for the help.
+    /// The type of its value as help shows it, such as `duration`; empty for a switch.
+    pub(super) placeholder: &'static str,
+    /// For help only; empty if there is none, or for a switch that is off.
+    pub(super) default: &'static str,
     pub(super) about: &'static str,
 }
 
+/// The help of a flag that is accepted and ignored.
+pub(super) const NO_EFFECT: &str = "Accepted for compatibility with Consul; has no effect.";
+
 /// A flag with a value.
-pub(super) const fn value(name: &'static str, about: &'static str) -> FlagSpec {
-    FlagSpec { name, takes: FlagArity::Value, about }
+pub(super) const fn value(name: &'static str, placeholder: &'static str, about: &'static str) -> FlagSpec {
+    FlagSpec { name, takes: FlagArity::Value, placeholder, default: "", about }
 }
 
-/// A flag that is on or off.
+/// A boolean flag.
 pub(super) const fn switch(name: &'static str, about: &'static str) -> FlagSpec {
-    FlagSpec { name, takes: FlagArity::Nothing, about }
+    FlagSpec { takes: FlagArity::Nothing, ..value(name, "", about) }
+}
+
+impl FlagSpec {
+    /// Documents the default. The command applies it.
+    pub(super) const fn or(self, default: &'static str) -> FlagSpec {
+        FlagSpec { default, ..self }
+    }
+
+    /// The synopsis and description for help and man pages: `-wait=<duration>` and `... Default: 2s.`
+    pub(super) fn help(&self) -> (String, String) {
+        let synopsis = match (self.placeholder, self.default) {
+            ("", "") => format!("-{}", self.name),
+            ("", _) => format!("-{}[=<bool>]", self.name),
+            (placeholder, _) => format!("-{}=<{placeholder}>", self.name),
+        };
+        (synopsis, if self.default.is_empty() { self.about.to_owned() } else { format!("{} Default: {}.", self.about, self.default) })
+    }
 }
 
 /// What was given on a command's line.
@@ -174,7 +197,7 @@ fn truth(name: &str, text: &str) -> Result<bool, ArgsError> {
 mod tests {
     use super::{Args, ArgsError, FlagSpec, switch, value};
 
-    const SPECS: &[FlagSpec] = &[value("data-dir", ""), switch("dev", ""), value("retry-join", "")];
+    const SPECS: &[FlagSpec] = &[value("data-dir", "dir", ""), switch("dev", ""), value("retry-join", "address", "")];
 
     fn parse(line: &str) -> Result<Args, ArgsError> {
         let args: Vec<String> = line.split(' ').filter(|word| !word.is_empty()).map(str::to_owned).collect();
@@ -195,7 +218,7 @@ mod tests {
     fn numbers_are_read_in_the_base_they_are_written_in() {
         let read = |text: &str| {
             let args = [format!("-flags={text}")];
-            Args::parse(&args, &[value("flags", "")]).unwrap_or_else(|_| panic!("{text}")).number_of_any_base("flags")
+            Args::parse(&args, &[value("flags", "n", "")]).unwrap_or_else(|_| panic!("{text}")).number_of_any_base("flags")
         };
         for (text, number) in
             [("10", 10), ("010", 8), ("0o17", 15), ("0x1F", 31), ("0b101", 5), ("0", 0), ("18446744073709551615", u64::MAX)]

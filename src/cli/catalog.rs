@@ -10,26 +10,23 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const NODE_FLAGS: &[FlagSpec] = &[
-    switch("detailed", "Show whole ids, further addresses and metadata."),
-    value("filter", "Show only nodes for which this expression is true."),
+    switch("detailed", "Show full IDs, tagged addresses and metadata."),
+    value("filter", "expression", "List only nodes that match this filter."),
     FORMAT,
-    value("near", "Sort by distance from this node; _agent is the agent's own."),
+    value("near", "node", "Sort by estimated round-trip time from this node; _agent means the local agent."),
     NODE_META,
-    value("service", "Show only nodes with an instance of this service."),
+    value("service", "name", "List only nodes that run this service."),
 ];
 
 pub(super) const SERVICE_FLAGS: &[FlagSpec] = &[
-    value(
-        "filter",
-        "Show only services with an instance for which this expression is true: about ServiceName, ServiceTags and so on; with -node about Service, Tags and so on.",
-    ),
+    value("filter", "expression", "Filter instances by ServiceName, ServiceTags, etc.; with -node, by Service, Tags, etc."),
     FORMAT,
-    value("node", "Show only services of this node."),
+    value("node", "name", "List only the services of this node."),
     NODE_META,
-    switch("tags", "Show each service's tags too."),
+    switch("tags", "Also show each service's tags."),
 ];
 
-const NODE_META: FlagSpec = value("node-meta", "Only nodes with this metadata, key=value; may be repeated.");
+const NODE_META: FlagSpec = value("node-meta", "key=value", "Match only nodes with this metadata. May be repeated.");
 
 /// `catalog datacenters`.
 pub(super) fn datacenters(call: &Invocation<'_>) -> CommandResult {

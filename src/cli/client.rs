@@ -16,29 +16,28 @@ use std::time::Duration;
 
 /// Flags of every command that talks to an agent.
 pub(super) const CLIENT_FLAGS: &[FlagSpec] = &[
-    value(
-        "http-addr",
-        "Address of the agent: host:port, http://host:port, https://host:port or unix:///path. Also MUSTER_HTTP_ADDR and CONSUL_HTTP_ADDR.",
-    ),
-    value("token", "Token to send. Also CONSUL_HTTP_TOKEN."),
-    value("token-file", "File holding the token to send. Also CONSUL_HTTP_TOKEN_FILE."),
-    value("ca-file", "File of authorities that the agent's certificate has to be from, for https. Also CONSUL_CACERT."),
-    value("ca-path", "Folder of such files. Also CONSUL_CAPATH."),
-    value("client-cert", "File with the certificate to show the agent, for https. Also CONSUL_CLIENT_CERT."),
-    value("client-key", "File with its key. Also CONSUL_CLIENT_KEY."),
-    value("tls-server-name", "Name that the agent's certificate has, if not that in its address. Also CONSUL_TLS_SERVER_NAME."),
+    value("http-addr", "address", "Agent's host:port, http(s):// or unix:// URL. Env: MUSTER_HTTP_ADDR, CONSUL_HTTP_ADDR.")
+        .or("127.0.0.1:8500"),
+    value("token", "secret", "ACL token. Env: CONSUL_HTTP_TOKEN."),
+    value("token-file", "file", "File that contains the ACL token. Env: CONSUL_HTTP_TOKEN_FILE."),
+    value("ca-file", "file", "CA certificates for verifying the agent over HTTPS. Env: CONSUL_CACERT."),
+    value("ca-path", "dir", "Directory of CA certificates. Env: CONSUL_CAPATH."),
+    value("client-cert", "file", "Client certificate for mTLS. Env: CONSUL_CLIENT_CERT."),
+    value("client-key", "file", "Private key of -client-cert. Env: CONSUL_CLIENT_KEY."),
+    value("tls-server-name", "name", "Name to verify in the certificate. Env: CONSUL_TLS_SERVER_NAME.").or("the address's host"),
 ];
 
 /// Longest file with a token, in bytes.
 const MAX_TOKEN_FILE_BYTES: u64 = 64 << 10;
 
-const ASKED_DATACENTER: FlagSpec = value("datacenter", "Datacenter to ask; the agent's own unless set.");
+const ASKED_DATACENTER: FlagSpec = value("datacenter", "name", "Datacenter to query.").or("the agent's");
 
 /// Flags of commands that only a leader answers.
 pub(super) const DATACENTER: &[FlagSpec] = &[ASKED_DATACENTER];
 
 /// Flags of commands that a server answers.
-pub(super) const SERVER_FLAGS: &[FlagSpec] = &[ASKED_DATACENTER, switch("stale", "Let any server answer, with what it has.")];
+pub(super) const SERVER_FLAGS: &[FlagSpec] =
+    &[ASKED_DATACENTER, switch("stale", "Let any server respond, not only the leader. The result may be stale.")];
 
 /// The process around a command; in tests a table of answers.
 pub(super) trait CommandEnvironment {

@@ -7,28 +7,47 @@ use super::{
     agent, catalog, completion, debug, docker, event, exec, info, join, keyring, kv, leave, lock, maint, manual, members, monitor,
     operator, proxy, registrator, reload, rtt, run, services, snapshot, supervise, tags, tls, validate, version, watch,
 };
+use std::collections::BTreeMap;
 
 /// Groups of commands, for their help.
 pub(super) const GROUPS: &[(&str, &str)] = &[
-    ("acl", "Says who may do what."),
-    ("acl auth-method", "Answers as a cluster without auth methods."),
-    ("acl binding-rule", "Answers as a cluster without binding rules."),
-    ("acl policy", "Looks after policies: named sets of rules."),
-    ("acl role", "Looks after roles: named sets of policies."),
-    ("acl templated-policy", "Shows the built-in policies for common jobs."),
-    ("acl token", "Looks after tokens."),
-    ("catalog", "Lists what the servers know."),
-    ("docker", "Runs agents in Docker, and serves its containers."),
+    ("acl", "Manages ACL tokens, policies and roles."),
+    ("acl auth-method", super::acl::NO_AUTH_METHODS),
+    ("acl binding-rule", super::acl::NO_BINDING_RULES),
+    ("acl policy", "Manages policies: named sets of rules."),
+    ("acl role", "Manages roles: named sets of policies."),
+    ("acl templated-policy", "Shows the built-in policy templates."),
+    ("acl token", "Manages ACL tokens."),
+    ("catalog", "Lists the datacenters, nodes and services in the catalog."),
+    ("docker", "Helps to run agents in Docker and to set up DNS for containers."),
     ("kv", "Reads and writes the key-value store."),
-    ("operator", "Looks after the servers."),
-    ("operator autopilot", "Looks after the servers' health and number."),
-    ("operator raft", "Looks after the servers' membership in Raft."),
-    ("services", "Looks after the agent's services."),
-    ("snapshot", "Saves and restores the whole state."),
-    ("tls", "Makes certificates for TLS."),
-    ("tls ca", "Makes the authority that signs certificates."),
-    ("tls cert", "Makes certificates that the authority signs."),
+    ("operator", "Manages Raft peers and autopilot."),
+    ("operator autopilot", "Shows and configures autopilot, which tracks server health."),
+    ("operator raft", "Manages Raft peers and leadership."),
+    ("services", "Registers, deregisters and inspects services."),
+    ("snapshot", "Saves, restores and inspects backups of the cluster state."),
+    ("tls", "Creates a CA and certificates for TLS."),
+    ("tls ca", "Creates a certificate authority (CA)."),
+    ("tls cert", "Creates certificates signed by the CA."),
 ];
+
+/// Commands that only Muster itself starts. They work, but help, completion and man pages do not list them.
+pub(super) const INTERNAL: [&str; 4] = ["docker entrypoint", supervise::guard::NAME, "lock-guard", supervise::parent_death::NAME];
+
+/// All commands except the [`INTERNAL`] ones.
+pub(super) fn public_commands() -> impl Iterator<Item = &'static CliCommand> + Clone {
+    commands().filter(|command| !INTERNAL.contains(&command.name))
+}
+
+/// The name and summary of every public command and group.
+pub(super) fn summaries() -> impl Iterator<Item = (&'static str, &'static str)> {
+    public_commands().map(|command| (command.name, command.about)).chain(GROUPS.iter().copied())
+}
+
+/// The commands and groups directly below `prefix`, which is empty or ends in a space.
+pub(super) fn children(prefix: &str) -> BTreeMap<&'static str, &'static str> {
+    summaries().filter_map(|(name, about)| Some((name.strip_prefix(prefix).filter(|rest| !rest.contains(' '))?, about))).collect()
+}
 
 /// All commands, in alphabetical order.
 pub(super) fn commands() -> impl Iterator<Item = &'static CliCommand> + Clone {
@@ -43,7 +62,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "agent",
         arguments: "",
-        about: "Runs an agent.",
+        about: "Runs a server or client agent. Try it with -dev.",
         example: "-server -bootstrap-expect=3 -data-dir=/var/lib/muster -retry-join=10.0.0.1",
         flags: agent::flags,
         action: Action::Serve,
@@ -75,7 +94,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "completion",
         arguments: "bash|zsh|fish",
-        about: "Prints the script with which a shell completes commands and flags.",
+        about: "Prints a shell completion script.",
         example: "bash > muster.bash",
         flags: || [completion::FLAGS].concat(),
         action: Action::Report(completion::run),
@@ -83,7 +102,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "debug",
         arguments: "",
-        about: "Records an agent's metrics, log and profiles for a while, into an archive.",
+        about: "Records an agent's metrics, logs and profiles into an archive.",
         example: "-duration=1m -interval=15s -output=slow-server",
         flags: || [debug::FLAGS, CLIENT_FLAGS].concat(),
         action: Action::Report(debug::run),
@@ -91,7 +110,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "docker dns-setup",
         arguments: "",
-        about: "Prints options for Docker's daemon, so that containers find services by name.",
+        about: "Prints dockerd options that let containers resolve services.",
         example: "-bridge=172.17.0.1",
         flags: || [docker::dns_setup::FLAGS].concat(),
         action: Action::Report(docker::dns_setup::run),
@@ -99,7 +118,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "docker entrypoint",
         arguments: "-- [COMMAND|FLAGS...]",
-        about: "For Muster's image, which starts with it.",
+        about: "Internal: the entrypoint of Muster's Docker image.",
         example: "-- version",
         flags: || [docker::entrypoint::FLAGS].concat(),
         action: Action::Report(docker::entrypoint::run),
@@ -107,7 +126,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "docker run-line",
         arguments: "ADVERTISE[::JOIN[::client]] [DOCKER-ARGUMENT...]",
-        about: "Prints the line that starts an agent's container on a host.",
+        about: "Prints a 'docker run' command that starts an agent.",
         example: "-bridge=172.17.0.1 10.0.0.2::10.0.0.1 -d",
         flags: || [docker::run_line::FLAGS].concat(),
         action: Action::Report(docker::run_line::run),
@@ -115,7 +134,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "event",
         arguments: "[PAYLOAD]",
-        about: "Fires an event that every agent hears.",
+        about: "Broadcasts a user event over gossip.",
         example: "-name=deploy -service=web v42",
         flags: || [&event::event_flags(), CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(event::fire),
@@ -123,7 +142,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "exec",
         arguments: "COMMAND [ARGUMENT...] | -",
-        about: "Runs a command, or the script on standard input, on the agents that allow it.",
+        about: "Runs a command or script on agents that allow remote execution.",
         example: "-service=web uptime",
         flags: || [exec::FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(exec::run),
@@ -131,7 +150,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "force-leave",
         arguments: "NODE",
-        about: "Declares a failed member left.",
+        about: "Marks a failed member as left.",
         example: "-prune web-3",
         flags: || [leave::FORCE_FLAGS, CLIENT_FLAGS].concat(),
         action: Action::Report(leave::force),
@@ -139,7 +158,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: supervise::guard::NAME,
         arguments: "",
-        about: "For lock, run and watch, which start one for each command they run.",
+        about: "Internal: supervises a command for 'lock', 'run' and 'watch'.",
         example: "-grace-millis=5000",
         flags: || [supervise::guard::FLAGS].concat(),
         action: Action::Report(supervise::guard::run),
@@ -147,7 +166,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "info",
         arguments: "",
-        about: "Shows the agent's inner figures.",
+        about: "Shows Raft, gossip and runtime statistics.",
         example: "",
         flags: || [&[FORMAT], CLIENT_FLAGS].concat(),
         action: Action::Report(info::run),
@@ -155,7 +174,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "join",
         arguments: "ADDRESS...",
-        about: "Makes the agent join others.",
+        about: "Joins the agent to a cluster through existing members.",
         example: "10.0.0.1 10.0.0.2",
         flags: || [join::FLAGS, CLIENT_FLAGS].concat(),
         action: Action::Report(join::run),
@@ -163,7 +182,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "keygen",
         arguments: "",
-        about: "Prints a new gossip key.",
+        about: "Generates a gossip encryption key.",
         example: "",
         flags: Vec::new,
         action: Action::Report(keyring::keygen),
@@ -171,7 +190,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "keyring",
         arguments: "",
-        about: "Lists and changes the gossip keys of all agents.",
+        about: "Lists and rotates the gossip encryption keys.",
         example: "-list",
         flags: || [keyring::FLAGS, CLIENT_FLAGS].concat(),
         action: Action::Report(keyring::run),
@@ -179,7 +198,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "leave",
         arguments: "",
-        about: "Makes the agent leave and stop.",
+        about: "Leaves the cluster gracefully and shuts the agent down.",
         example: "",
         flags: || [CLIENT_FLAGS].concat(),
         action: Action::Report(leave::run),
@@ -187,7 +206,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "lock",
         arguments: "PREFIX COMMAND [ARGUMENT...]",
-        about: "Runs a command while a lock is held.",
+        about: "Runs a command while holding a distributed lock or semaphore.",
         example: "-try=10s locks/backup ./backup.sh",
         flags: || [lock::FLAGS, CLIENT_FLAGS, DATACENTER].concat(),
         action: Action::Report(lock::run),
@@ -195,7 +214,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "lock-guard",
         arguments: "",
-        about: "The name of guard in release 0.1.0.",
+        about: "Internal: the name of 'guard' in release 0.1.0.",
         example: "-grace-millis=5000",
         flags: || [supervise::guard::FLAGS].concat(),
         action: Action::Report(supervise::guard::run),
@@ -205,15 +224,15 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "maint",
         arguments: "",
-        about: "Takes a node or service out of use, or tells what is.",
+        about: "Turns maintenance mode on or off, or lists what is in it.",
         example: "-enable -service=web -reason='new disk'",
         flags: || [maint::FLAGS, CLIENT_FLAGS].concat(),
         action: Action::Report(maint::run),
     },
     CliCommand {
         name: "man",
-        arguments: "FOLDER",
-        about: "Writes the manual pages of all commands into a folder.",
+        arguments: "DIR",
+        about: "Writes the man pages of all commands to a directory.",
         example: "man/man1",
         flags: Vec::new,
         action: Action::Report(manual::run),
@@ -221,7 +240,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "members",
         arguments: "",
-        about: "Lists the members of the pool.",
+        about: "Lists the cluster's members, with status and release.",
         example: "-filter='Tags.role == consul'",
         flags: || [members::FLAGS, CLIENT_FLAGS].concat(),
         action: Action::Report(members::run),
@@ -229,7 +248,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "monitor",
         arguments: "",
-        about: "Prints the agent's log while it is written.",
+        about: "Streams the agent's log.",
         example: "-log-level=debug",
         flags: || [monitor::FLAGS, CLIENT_FLAGS].concat(),
         action: Action::Report(monitor::run),
@@ -237,7 +256,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "proxy",
         arguments: "",
-        about: "Leads a fixed local port to the healthy instances of a service.",
+        about: "Forwards a local port to the healthy instances of a service.",
         example: "-service=db -listen=5432",
         flags: || [proxy::FLAGS, CLIENT_FLAGS, DATACENTER].concat(),
         action: Action::Report(proxy::run),
@@ -245,7 +264,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "query",
         arguments: "NAME [PAYLOAD]",
-        about: "Asks every agent; ends when all have answered.",
+        about: "Sends a query to all agents over gossip and prints the responses.",
         example: "-timeout=5s load",
         flags: || [&event::query_flags(), CLIENT_FLAGS, DATACENTER].concat(),
         action: Action::Report(event::query),
@@ -253,7 +272,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "registrator",
         arguments: "consul://HOST:PORT",
-        about: "Registers the containers of this host with an agent.",
+        about: "Registers this host's Docker containers as services.",
         example: "-internal consul://127.0.0.1:8500",
         flags: || [registrator::FLAGS].concat(),
         action: Action::Report(registrator::run),
@@ -261,7 +280,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "reload",
         arguments: "",
-        about: "Makes the agent read its configuration again.",
+        about: "Reloads the agent's configuration.",
         example: "",
         flags: || [CLIENT_FLAGS].concat(),
         action: Action::Report(reload::run),
@@ -269,7 +288,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "rtt",
         arguments: "NODE [NODE]",
-        about: "Estimates the round trip between two nodes.",
+        about: "Estimates the round-trip time between two nodes.",
         example: "web-1 db-1",
         flags: || [rtt::FLAGS, CLIENT_FLAGS].concat(),
         action: Action::Report(rtt::run),
@@ -277,7 +296,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "run",
         arguments: "-- COMMAND [ARGUMENT...]",
-        about: "Runs a service that is registered as long as it runs.",
+        about: "Runs a command and registers it as a service until it exits.",
         example: "-service=web -port=8080 -- ./server",
         flags: || [run::FLAGS, CLIENT_FLAGS].concat(),
         action: Action::Report(run::run),
@@ -285,7 +304,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: supervise::parent_death::NAME,
         arguments: "-- COMMAND [ARGUMENT...]",
-        about: "For guard, which starts its command so.",
+        about: "Internal: runs a command that is killed when its 'guard' exits.",
         example: "-parent=4711 -- ./job.sh",
         flags: || [supervise::parent_death::FLAGS].concat(),
         action: Action::Report(supervise::parent_death::run),
@@ -301,7 +320,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "tls ca create",
         arguments: "",
-        about: "Makes an authority: its certificate and key.",
+        about: "Creates a CA certificate and its private key.",
         example: "-days=3650",
         flags: || [tls::AUTHORITY_FLAGS].concat(),
         action: Action::Report(tls::create_authority),
@@ -309,15 +328,15 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "tls cert create",
         arguments: "",
-        about: "Makes a certificate and its key, signed by the authority.",
+        about: "Creates a certificate signed by the CA, and its private key.",
         example: "-server -dc=dc1",
         flags: || [tls::CERTIFICATE_FLAGS].concat(),
         action: Action::Report(tls::create_certificate),
     },
     CliCommand {
         name: "validate",
-        arguments: "FILE-OR-FOLDER...",
-        about: "Checks configuration files.",
+        arguments: "FILE-OR-DIR...",
+        about: "Validates configuration files.",
         example: "/etc/muster.d",
         flags: || [validate::FLAGS].concat(),
         action: Action::Report(validate::run),
@@ -325,7 +344,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "version",
         arguments: "",
-        about: "Shows the version.",
+        about: "Shows the release of this binary. 'members' shows each agent's.",
         example: "-format=json",
         flags: || [version::FLAGS].concat(),
         action: Action::Report(version::run),
@@ -333,7 +352,7 @@ const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "watch",
         arguments: "[COMMAND...]",
-        about: "Shows what is watched, or runs a command whenever it changes.",
+        about: "Runs a command whenever keys, services, checks or nodes change.",
         example: "-type=service -service=web ./reload.sh",
         flags: || [watch::FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(watch::run),

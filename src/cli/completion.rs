@@ -5,12 +5,11 @@
 use super::args::{FlagArity, FlagSpec, value};
 use super::call::Invocation;
 use super::client::CommandEnvironment;
-use super::command::{GROUPS, commands};
+use super::command::{children, public_commands};
 use super::report::{CommandResult, FORMAT, Report};
 use std::collections::BTreeMap;
 
-pub(super) const FLAGS: &[FlagSpec] =
-    &[value("line", "For the scripts: print the words that complete this command line, each with what it is for.")];
+pub(super) const FLAGS: &[FlagSpec] = &[value("line", "string", "Print the completions of this command line. Used by the scripts.")];
 
 const BASH: &str = r#"_PROGRAM() {
     mapfile -t COMPREPLY < <(PROGRAM completion -line="${COMP_LINE:0:COMP_POINT}" 2> /dev/null | cut -f1)
@@ -70,14 +69,13 @@ pub(super) fn for_shell(args: &[String], surroundings: &dyn CommandEnvironment) 
 fn candidates(line: &str) -> BTreeMap<String, &'static str> {
     let (before, begun) = line.rsplit_once(char::is_whitespace).unwrap_or((line, ""));
     let typed: Vec<&str> = before.split_whitespace().skip(1).skip_while(|word| *word == "help").collect();
-    let named = commands().find_map(|command| Some((command, typed.strip_prefix(command.name.split(' ').collect::<Vec<_>>().as_slice())?)));
+    let named =
+        public_commands().find_map(|command| Some((command, typed.strip_prefix(command.name.split(' ').collect::<Vec<_>>().as_slice())?)));
     let mut found = match named {
         Some((command, rest)) => after_command(&(command.flags)(), rest, begun),
         None => {
             let group: String = typed.iter().map(|word| format!("{word} ")).collect();
-            let names = commands().map(|command| (command.name, command.about)).chain(GROUPS.iter().copied());
-            let below = names.filter_map(|(name, about)| Some((name.strip_prefix(&group)?.to_owned(), about)));
-            below.filter(|(name, _)| !name.contains(' ')).collect()
+            children(&group).into_iter().map(|(name, about)| (name.to_owned(), about)).collect()
         }
     };
     found.retain(|word, _| word.starts_with(begun));
@@ -96,7 +94,7 @@ fn after_command(flags: &[FlagSpec], typed: &[&str], begun: &str) -> BTreeMap<St
     }
     let dashes = if begun.starts_with("--") { "--" } else { "-" };
     match wants_value {
-        Some(flag) if *flag == FORMAT => [("json".to_owned(), "For programs."), ("pretty".to_owned(), "For people.")].into(),
+        Some(flag) if *flag == FORMAT => [("json".to_owned(), "Machine-readable."), ("pretty".to_owned(), "Human-readable.")].into(),
         None if begun.starts_with('-') => flags.iter().map(|flag| (format!("{dashes}{}", flag.name), flag.about)).collect(),
         Some(_) | None => BTreeMap::new(),
     }

@@ -9,22 +9,22 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
 const SCOPE: [FlagSpec; 4] = [
-    value("member-tag", "key=expression: only for members with such a tag; may be repeated."),
-    value("node", "Regular expression: only for nodes in whose name it is found."),
-    value("service", "Regular expression: only for nodes with a service in whose name it is found."),
-    value("tag", "Regular expression: only for nodes with such a tag on that service."),
+    value("member-tag", "key=regex", "Target only members with a matching member tag. May be repeated."),
+    value("node", "regex", "Target only nodes whose name matches."),
+    value("service", "regex", "Target only nodes that run a service whose name matches."),
+    value("tag", "regex", "Target only nodes where that service has a matching tag."),
 ];
 
 pub(super) fn event_flags() -> Vec<FlagSpec> {
-    [&SCOPE[..], &[value("name", "Name of the event.")]].concat()
+    [&SCOPE[..], &[value("name", "string", "Name of the event.")]].concat()
 }
 
 pub(super) fn query_flags() -> Vec<FlagSpec> {
     let own = [
         FORMAT,
-        value("relay-factor", "Members each answer is also passed through, 0 to 5: for lossy networks."),
-        value("timeout", "How long to wait; what suits the size of the pool unless set."),
-        value("until", "Share of the members that is enough, such as 90%; all unless set."),
+        value("relay-factor", "n", "Also relay each response through this many members (0 to 5), for lossy networks.").or("0"),
+        value("timeout", "duration", "How long to wait for responses.").or("scales with the cluster size"),
+        value("until", "percent", "Stop once this share of the members has responded, such as 90%.").or("100%"),
     ];
     [&SCOPE[..], &own].concat()
 }

@@ -1,14 +1,26 @@
 //! Finding a command by its words, and helping who did not.
 
-use super::args::FlagSpec;
 use super::call::CliCommand;
-use super::command::{GROUPS, commands};
+use super::command::{GROUPS, children, commands, public_commands, summaries};
 use super::program::ProgramName;
 use super::report::{Report, UNKNOWN_COMMAND};
 use crate::config::nearest;
 
 /// What the program is for.
 pub(super) const ABOUT: &str = "Service discovery, health checking, configuration and coordination.";
+
+/// The commands that the first screen describes, in order.
+const MAIN: [&str; 7] = ["agent", "members", "catalog", "services", "kv", "lock", "watch"];
+/// The other top-level commands, which the first screen only names.
+const BY_PURPOSE: [(&str, &str); 6] = [
+    ("Workloads:", "run, proxy, maint, docker, registrator"),
+    ("Events:", "event, query, exec"),
+    ("Cluster:", "join, leave, force-leave, tags, operator, snapshot"),
+    ("Security:", "acl, tls, keygen, keyring"),
+    ("Diagnostics:", "info, monitor, debug, rtt, version"),
+    ("Setup:", "validate, reload, completion, man"),
+];
+const WIDTH: usize = 80;
 
 /// What the words on the line name.
 pub(super) enum HelpTopic {
@@ -29,6 +41,10 @@ pub(super) fn find(args: &[String], program: ProgramName) -> HelpTopic {
     }
     let asked = args.iter().any(|arg| matches!(arg.as_str(), "-h" | "-help" | "--help")) || words.first() == Some(&"help");
     let words: Vec<&str> = words.iter().copied().skip_while(|word| *word == "help").collect();
+    if asked && words.is_empty() && args.iter().any(|arg| matches!(arg.as_str(), "-all" | "--all")) {
+        let all = rows(public_commands().map(|command| (command.name, command.about)));
+        return HelpTopic::Other(Report::text(page("", ABOUT, &all, program)));
+    }
     HelpTopic::Other(explain(&words, asked, program))
 }
 
@@ -47,19 +63,19 @@ fn explain(words: &[&str], asked: bool, program: ProgramName) -> Report {
         }
     }
     match words {
-        [] if asked => Report::text(of_group("", ABOUT, program)),
-        [] => Report { err: of_group("", ABOUT, program), code: UNKNOWN_COMMAND, ..Report::default() },
+        [] if asked => Report::text(overview(program)),
+        [] => Report { err: overview(program), code: UNKNOWN_COMMAND, ..Report::default() },
         _ => unknown(words, program),
     }
 }
 
 fn unknown(words: &[&str], program: ProgramName) -> Report {
     let name = words.iter().take(3).copied().collect::<Vec<_>>().join(" ");
-    let names = || commands().map(|command| command.name).chain(GROUPS.iter().map(|(group, _)| *group));
+    let names = || summaries().map(|(name, _)| name);
     let shorter = (1..=words.len().min(3)).rev().map(|taken| words[..taken].join(" "));
     let hint = shorter.filter_map(|shorter| nearest(&shorter, names())).next();
     let hint = hint.map(|known| format!("; did you mean {known}?")).unwrap_or_default();
-    let err = format!("unknown command {name:?}{hint}\n'{program} help' lists all commands\n");
+    let err = format!("unknown command {name:?}{hint}\n'{program} help -all' lists all commands\n");
     Report { err, code: UNKNOWN_COMMAND, ..Report::default() }
 }
 
@@ -69,31 +85,52 @@ pub(super) fn of_command(command: &CliCommand, program: ProgramName) -> String {
     let (usage, example) = (command.usage(program), command.example_line(program));
     let mut text = format!("Usage: {usage}\n\n  {}\n\nExample:\n  $ {example}\n", command.about);
     text.push_str(if flags.is_empty() { "" } else { "\nFlags:\n" });
-    let width = flags.iter().map(|flag| flag.name.len()).max().unwrap_or(0) + 1;
-    for FlagSpec { name, about, .. } in &flags {
-        text.push_str(&format!("  {:<width$}  {about}\n", format!("-{name}")));
+    for (synopsis, about) in flags.iter().map(|flag| flag.help()) {
+        text.push_str(&format!("  {synopsis}\n     "));
+        let mut column = 5;
+        for word in about.split(' ') {
+            if column + 1 + word.len() > WIDTH {
+                text.push_str("\n     ");
+                column = 5;
+            }
+            text.extend([" ", word]);
+            column += 1 + word.len();
+        }
+        text.push('\n');
     }
     text
 }
 
+/// The first screen.
+fn overview(program: ProgramName) -> String {
+    let top = children("");
+    let main = rows(MAIN.into_iter().map(|name| (name, top[name])));
+    page("", ABOUT, &format!("{main}\n{}", rows(BY_PURPOSE.into_iter())), program)
+}
+
 fn of_group(group: &str, about: &str, program: ProgramName) -> String {
-    let prefix = if group.is_empty() { String::new() } else { format!("{group} ") };
-    let gap = if group.is_empty() { "" } else { " " };
-    let mut text = format!("Usage: {program}{gap}{group} COMMAND [flags] [arguments]\n\n  {about}\n\nCommands:\n");
-    let inside: Vec<_> = commands().filter_map(|c| c.name.strip_prefix(&prefix).map(|rest| (rest, c.about))).collect();
-    let width = inside.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-    for (name, about) in inside {
-        text.push_str(&format!("  {name:<width$}  {about}\n"));
-    }
-    text.push_str(&format!("\nExample:\n  $ {}\n", example_of_group(group, program)));
-    text.push_str(&format!("\n'{program}{gap}{group} COMMAND -help' tells a command's flags\n"));
-    text
+    page(group, about, &rows(children(&format!("{group} ")).into_iter()), program)
+}
+
+fn rows(entries: impl Iterator<Item = (&'static str, &'static str)>) -> String {
+    let entries: Vec<_> = entries.collect();
+    let width = entries.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+    entries.iter().map(|(name, about)| format!("  {name:<width$}  {about}\n")).collect()
+}
+
+fn page(group: &str, about: &str, rows: &str, program: ProgramName) -> String {
+    let (path, example) = (format!("{program} {group}"), example_of_group(group, program));
+    let path = path.trim_end();
+    format!(
+        "Usage: {path} COMMAND [flags] [arguments]\n\n  {about}\n\nCommands:\n{rows}\nExample:\n  $ {example}\n\n\
+         '{path} COMMAND -help' shows flags; '{program} help -all' lists all commands.\n"
+    )
 }
 
 /// The example of a command that stands for its group; `""` is the whole program.
 pub(super) fn example_of_group(group: &str, program: ProgramName) -> String {
     const TYPICAL: [&str; 5] = ["members", "acl token create", "catalog services", "kv put", "services register"];
-    let inside = commands().filter(|command| command.name.starts_with(group));
+    let inside = public_commands().filter(|command| command.name.starts_with(group));
     let rank = |command: &&CliCommand| TYPICAL.iter().position(|name| *name == command.name).unwrap_or(TYPICAL.len());
     inside.min_by_key(rank).map(|command| command.example_line(program)).unwrap_or_default()
 }

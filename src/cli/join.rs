@@ -5,7 +5,7 @@ use super::call::Invocation;
 use super::client::{QueryParams, path};
 use super::report::{CommandResult, Report};
 
-pub(super) const FLAGS: &[FlagSpec] = &[switch("wan", "Join a server of another datacenter.")];
+pub(super) const FLAGS: &[FlagSpec] = &[switch("wan", "Join the WAN pool through a server of another datacenter.")];
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     if call.args.words.is_empty() {

@@ -11,13 +11,13 @@ use std::collections::BTreeMap;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
     FORMAT,
-    switch("list", "Lists the keys, with how many members have each."),
-    switch("list-primary", "Lists the keys that members seal with."),
-    value("install", "Installs this key everywhere: it opens messages, but seals none yet."),
-    value("use", "Seals with this installed key everywhere."),
-    value("remove", "Removes this key everywhere, unless it is in use."),
-    switch("local-only", "Leaves the WAN pool out of a list."),
-    value("relay-factor", "Members that each answer is passed through, too: 0 to 5."),
+    switch("list", "List the keys and how many members have each."),
+    switch("list-primary", "List the primary keys, which members encrypt with."),
+    value("install", "key", "Install a key on all members, for decryption. -use makes it the primary key."),
+    value("use", "key", "Make an installed key the primary key on all members."),
+    value("remove", "key", "Remove a key from all members. The primary key cannot be removed."),
+    switch("local-only", "List only the keys of this datacenter, without the WAN pool."),
+    value("relay-factor", "n", "Also relay each response through this many members (0 to 5).").or("0"),
 ];
 
 const PATH: &str = "/v1/operator/keyring";

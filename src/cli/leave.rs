@@ -6,7 +6,7 @@ use super::client::{QueryParams, path};
 use super::report::{CommandResult, Report};
 
 pub(super) const FORCE_FLAGS: &[FlagSpec] =
-    &[switch("prune", "Also forget the member, so that it is no longer listed."), switch("wan", "Act on the pool of all datacenters.")];
+    &[switch("prune", "Also remove the member from the member list."), switch("wan", "Act on the WAN pool.")];
 
 /// `leave`.
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {

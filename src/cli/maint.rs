@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
-    switch("disable", "Put the node, or the service, back into use."),
-    switch("enable", "Take the node, or the service, out of use."),
+    switch("disable", "Turn maintenance mode off."),
+    switch("enable", "Turn maintenance mode on."),
     FORMAT,
-    value("reason", "Why it is taken out of use; shown to whoever looks."),
-    value("service", "Id of the service that is meant, instead of the node."),
+    value("reason", "string", "Reason for the maintenance, shown to operators."),
+    value("service", "id", "Apply to this service instead of the whole node."),
 ];
 
 const NODE: &str = "_node_maintenance";

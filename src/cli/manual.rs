@@ -1,8 +1,7 @@
 //! `man`: a manual page for the program, for each group and for each command.
 
-use super::args::FlagArity;
 use super::call::{CliCommand, Invocation};
-use super::command::{GROUPS, commands};
+use super::command::{GROUPS, public_commands};
 use super::files::UnfinishedPath;
 use super::help::{ABOUT, example_of_group};
 use super::program::ProgramName::Muster;
@@ -13,19 +12,19 @@ use std::fs;
 use std::path::Path;
 
 const EXIT_CODES: [(&str, &str); 5] = [
-    ("0", "It worked."),
-    ("1", "It did not work, or the command line is wrong. Standard error says why."),
-    ("2", "No member matched, a member kept silent, or a command that was run failed."),
-    ("74", "The disk failed under an agent's log."),
-    ("127", "There is no such command."),
+    ("0", "Success."),
+    ("1", "Failure or invalid usage. The reason is on standard error."),
+    ("2", "No member matched, a member did not respond, or a command that was run failed."),
+    ("74", "An agent could not write its Raft log to disk."),
+    ("127", "Unknown command."),
 ];
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
-    let folder = Path::new(call.args.only_word("FOLDER")?);
+    let folder = Path::new(call.args.only_word("DIR")?);
     let failed = |e: std::io::Error| format!("Error writing pages in {}: {}", folder.display(), os_text(&e));
     fs::create_dir_all(folder).map_err(failed)?;
     let groups = [("", ABOUT)].iter().chain(GROUPS).map(|(name, about)| (*name, of_group(name, about)));
-    let pages: Vec<(&str, String)> = groups.chain(commands().map(|command| (command.name, of_command(command)))).collect();
+    let pages: Vec<(&str, String)> = groups.chain(public_commands().map(|command| (command.name, of_command(command)))).collect();
     for (name, text) in &pages {
         let file = UnfinishedPath::of(&folder.join(format!("{}.1", title(name))));
         fs::write(&file.beside, text).and_then(|()| file.finish()).map_err(failed)?;
@@ -48,8 +47,8 @@ fn head(name: &str, about: &str, usage: &str) -> String {
     format!(".TH {} 1 \"\" \"Muster {VERSION}\"\n.nh\n.ad l\n.SH NAME\n{title} \\- {about}\n.SH SYNOPSIS\n{usage}\n", title.to_uppercase())
 }
 
-fn section<'a>(heading: &str, items: impl Iterator<Item = (String, &'a str)>) -> String {
-    let items: String = items.map(|(term, about)| format!(".TP\n\\fB{}\\fR\n{}\n", escaped(&term), escaped(about))).collect();
+fn section(heading: &str, items: impl Iterator<Item = (String, impl AsRef<str>)>) -> String {
+    let items: String = items.map(|(term, about)| format!(".TP\n\\fB{}\\fR\n{}\n", escaped(&term), escaped(about.as_ref()))).collect();
     if items.is_empty() { items } else { format!(".SH {heading}\n{items}") }
 }
 
@@ -60,16 +59,15 @@ fn foot(name: &str, example: &str) -> String {
 }
 
 fn of_command(command: &CliCommand) -> String {
-    let flags = (command.flags)().into_iter();
-    let flags = flags.map(|flag| (format!("-{}{}", flag.name, if flag.takes == FlagArity::Value { "=VALUE" } else { "" }), flag.about));
     head(command.name, command.about, &command.usage(Muster))
-        + &section("OPTIONS", flags)
+        + &section("OPTIONS", (command.flags)().iter().map(|flag| flag.help()))
         + &foot(command.name, &command.example_line(Muster))
 }
 
 fn of_group(group: &str, about: &str) -> String {
     let prefix = if group.is_empty() { String::new() } else { format!("{group} ") };
-    let inside = commands().filter(|command| command.name.starts_with(&prefix)).map(|one| (format!("{}(1)", title(one.name)), one.about));
+    let inside =
+        public_commands().filter(|command| command.name.starts_with(&prefix)).map(|one| (format!("{}(1)", title(one.name)), one.about));
     let codes = EXIT_CODES.into_iter().filter(|_| group.is_empty()).map(|(code, meaning)| (code.to_owned(), meaning));
     let head = head(group, about, &format!("muster {prefix}COMMAND [flags] [arguments]"));
     head + &section("COMMANDS", inside) + &section("EXIT STATUS", codes) + &foot(group, &example_of_group(group, Muster))

@@ -3,6 +3,7 @@
 use super::args::{FlagSpec, switch, value};
 use super::call::Invocation;
 use super::client::{QueryParams, decoded};
+use super::program::ProgramName;
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
 use super::table::{header, table};
 use crate::filter::{Field, FieldType, FieldValue, Filter, Filterable};
@@ -14,12 +15,12 @@ use std::collections::BTreeMap;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
     switch("detailed", "Show all tags."),
-    value("filter", "Show only members for which this expression is true, such as 'Tags.role == consul'."),
+    value("filter", "expression", "List only members that match this filter, such as 'Tags.role == consul'."),
     FORMAT,
-    value("segment", "Network segment; all unless set."),
-    value("status", "Show only members whose status matches, such as alive or 'failed|left'."),
-    value("tag", "key=expression: show only members with such a tag; may be repeated."),
-    switch("wan", "Show the servers of all datacenters."),
+    value("segment", "name", "List only members of this network segment.").or("all"),
+    value("status", "regex", "List only members whose status matches, such as alive or 'failed|left'."),
+    value("tag", "key=regex", "List only members with a matching tag. May be repeated."),
+    switch("wan", "List the WAN pool: the servers of all datacenters."),
 ];
 
 /// What `-filter` can ask of a member.
@@ -91,7 +92,8 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     }
     Ok(match format {
         OutputFormat::Json => Report::json(&members.iter().map(|member| &member.whole).collect::<Vec<_>>()),
-        OutputFormat::Pretty => Report::text(if call.args.is_on("detailed") { detailed(&members) } else { standard(&members) }),
+        OutputFormat::Pretty if call.args.is_on("detailed") => Report::text(detailed(&members)),
+        OutputFormat::Pretty => Report::text(standard(&members, call.surroundings.program())),
     })
 }
 
@@ -122,8 +124,9 @@ impl ListedMember {
     }
 }
 
-fn standard(members: &[ListedMember]) -> String {
-    let mut rows = vec![header(["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Segment"])];
+/// Consul's columns, then Muster's release. Invoked as `consul`, the table has Consul's columns only.
+fn standard(members: &[ListedMember], program: ProgramName) -> String {
+    let mut rows = vec![header(["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Segment", "Muster"])];
     for member in members {
         let (kind, segment) = match (member.tag("role"), member.tag("segment")) {
             ("consul", _) => ("server", "<all>"),
@@ -131,7 +134,7 @@ fn standard(members: &[ListedMember]) -> String {
             ("node", segment) => ("client", segment),
             (_, segment) => ("unknown", segment),
         };
-        let build = member.tag("build").split(':').next().unwrap_or("");
+        let (build, release) = member.tag("build").split_once(':').unwrap_or((member.tag("build"), ""));
         let known = |text: &str| if text.is_empty() { "unknown".to_owned() } else { text.to_owned() };
         rows.push([
             member.name.clone(),
@@ -142,7 +145,11 @@ fn standard(members: &[ListedMember]) -> String {
             known(member.tag("vsn")),
             known(member.tag("dc")),
             segment.to_owned(),
+            known(release),
         ]);
+    }
+    if program == ProgramName::Consul {
+        rows.iter_mut().for_each(|[.., release]| release.clear());
     }
     table(&rows)
 }

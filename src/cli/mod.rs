@@ -107,7 +107,7 @@ fn call(command: &CliCommand, args: &[String], surroundings: &dyn CommandEnviron
         Ok(args) => args,
         Err(ArgsError::HelpAsked) => return CommandEnd::Report(Report::text(help::of_command(command, program))),
         Err(ArgsError::Wrong(error)) => {
-            return CommandEnd::Report(Report::failed(format!("{error}\n'{program} {} -help' tells its flags", command.name)));
+            return CommandEnd::Report(Report::failed(format!("{error}\n'{program} {} -help' lists its flags", command.name)));
         }
     };
     match command.action {

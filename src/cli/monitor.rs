@@ -12,7 +12,7 @@ use std::io::{self, Write};
 
 pub(super) const FLAGS: &[FlagSpec] = &[
     switch("log-json", "Print each line as a JSON object."),
-    value("log-level", "Least grave lines to print: trace, debug, info (the default), warn or error."),
+    value("log-level", "level", "Lowest log level to show: trace, debug, info, warn or error.").or("info"),
 ];
 
 /// Prints lines until the agent ends, whoever reads them does, or we are told to, which is no failure.

@@ -6,7 +6,7 @@ use serde::Serialize;
 use std::io;
 
 /// The flag of commands whose results programs read too.
-pub(super) const FORMAT: FlagSpec = value("format", "pretty (the default) or json.");
+pub(super) const FORMAT: FlagSpec = value("format", "pretty|json", "Output format.").or("pretty");
 
 /// For whom results are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use super::report::{CommandResult, Report};
 use crate::model::Coordinate;
 use serde::Deserialize;
 
-pub(super) const FLAGS: &[FlagSpec] = &[switch("wan", "Between servers of the WAN, each named NODE.DATACENTER.")];
+pub(super) const FLAGS: &[FlagSpec] = &[switch("wan", "Use WAN coordinates. Name each server as NODE.DATACENTER.")];
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]

@@ -7,8 +7,11 @@ use super::report::{CommandResult, FORMAT, OutputFormat, Report};
 use crate::model::TagEdit;
 use std::collections::BTreeMap;
 
-pub(super) const FLAGS: &[FlagSpec] =
-    &[value("delete", "Name of a tag to remove; may be repeated."), FORMAT, value("set", "key=value to add or replace; may be repeated.")];
+pub(super) const FLAGS: &[FlagSpec] = &[
+    value("delete", "key", "Remove a tag. May be repeated."),
+    FORMAT,
+    value("set", "key=value", "Add or replace a tag. May be repeated."),
+];
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;

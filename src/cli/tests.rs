@@ -127,21 +127,23 @@ fn refusal(report: &Report) -> String {
 }
 
 const MEMBERS: &str = r#"[
-    {"Name": "web", "Addr": "10.0.0.2", "Port": 8301, "Status": 4, "Tags": {"role": "node", "dc": "dc1", "build": "0.1.0:", "vsn": "2", "segment": ""}},
-    {"Name": "s1", "Addr": "10.0.0.1", "Port": 8301, "Status": 1, "Tags": {"role": "consul", "dc": "dc1", "build": "0.1.0:", "vsn": "2"}}]"#;
+    {"Name": "web", "Addr": "10.0.0.2", "Port": 8301, "Status": 4, "Tags": {"role": "node", "dc": "dc1", "build": "1.10.11:", "vsn": "2", "segment": ""}},
+    {"Name": "s1", "Addr": "10.0.0.1", "Port": 8301, "Status": 1, "Tags": {"role": "consul", "dc": "dc1", "build": "1.10.11:0.1.0", "vsn": "2"}}]"#;
 
 #[test]
 fn members_are_listed_by_name() {
     let fake = Fake::answering(&[("GET /v1/agent/members?segment=_all", 200, MEMBERS)]);
     assert_eq!(
         out(&fake.line("members")),
-        "Node  Address        Status  Type    Build  Protocol  DC   Segment\n\
-         s1    10.0.0.1:8301  alive   server  0.1.0  2         dc1  <all>\n\
-         web   10.0.0.2:8301  failed  client  0.1.0  2         dc1  <default>\n"
+        "Node  Address        Status  Type    Build    Protocol  DC   Segment    Muster\n\
+         s1    10.0.0.1:8301  alive   server  1.10.11  2         dc1  <all>      0.1.0\n\
+         web   10.0.0.2:8301  failed  client  1.10.11  2         dc1  <default>  unknown\n"
     );
+    let consul = Fake { program: ProgramName::Consul, ..Fake::answering(&[("GET /v1/agent/members?segment=_all", 200, MEMBERS)]) };
+    assert!(out(&consul.line("members")).starts_with("Node  Address        Status  Type    Build    Protocol  DC   Segment\n"));
     assert_eq!(
         out(&fake.line("members -detailed -status=alive")),
-        "Node  Address        Status  Tags\ns1    10.0.0.1:8301  alive   build=0.1.0:,dc=dc1,role=consul,vsn=2\n"
+        "Node  Address        Status  Tags\ns1    10.0.0.1:8301  alive   build=1.10.11:0.1.0,dc=dc1,role=consul,vsn=2\n"
     );
     assert_eq!(fake.line("members -status=left").code, 2);
     assert!(out(&fake.line("members -format=json")).contains("\"Name\": \"s1\""));
@@ -395,7 +397,7 @@ fn an_unknown_command_or_flag_is_named_and_the_nearest_suggested() {
     assert_eq!((report.code, report.err.lines().next()), (127, Some("unknown command \"kv gte a\"; did you mean kv get?")));
     let report = fake.line("agent -data-dri=x");
     assert_eq!(report.code, 1);
-    assert_eq!(report.err, "flag provided but not defined: -data-dri; did you mean -data-dir?\n'muster agent -help' tells its flags\n");
+    assert_eq!(report.err, "flag provided but not defined: -data-dri; did you mean -data-dir?\n'muster agent -help' lists its flags\n");
     assert_eq!(fake.run(&[]).code, 127);
     assert_eq!(fake.line("kv").code, 1);
 }

@@ -15,8 +15,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
-    value("config-format", "Take all files as this, json or hcl, whatever their names."),
-    switch("quiet", "Say nothing if they are valid."),
+    value("config-format", "json|hcl", "Format of all configuration files.").or("by file extension"),
+    switch("quiet", "Print nothing if the configuration is valid."),
 ];
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {

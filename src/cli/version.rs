@@ -26,5 +26,6 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
 /// What `version` and `--version` print.
 pub(super) fn text(program: ProgramName) -> String {
     let first = if program == ProgramName::Consul { format!("Consul v{CONSUL_VERSION}\n") } else { String::new() };
-    format!("{first}Muster v{VERSION}\nProtocol 2 spoken by default, understands 2 to 3\n")
+    let last = if first.is_empty() { format!("Compatible with the API of Consul {CONSUL_VERSION}\n") } else { String::new() };
+    format!("{first}Muster v{VERSION}\nProtocol 2 spoken by default, understands 2 to 3\n{last}")
 }

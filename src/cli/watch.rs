@@ -9,15 +9,15 @@ use crate::config::WatchTarget;
 use std::time::Duration;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
-    value("key", "Key that is watched (-type=key)."),
-    value("name", "Name of the event; all events unless set (-type=event)."),
-    FlagSpec { name: "passingonly", takes: FlagArity::Truth, about: "Only instances all of whose checks pass (-type=service)." },
-    value("prefix", "Prefix of the keys that are watched (-type=keyprefix)."),
-    value("service", "Service that is watched (-type=service or checks)."),
-    switch("shell", "Whether a shell reads the command: true unless set."),
-    value("state", "State of the checks that are watched (-type=checks)."),
-    value("tag", "Tag that instances must have; may be repeated (-type=service)."),
-    value("type", "What is watched: key, keyprefix, services, nodes, service, checks or event."),
+    value("key", "key", "Key to watch (-type=key)."),
+    value("name", "name", "Event to watch (-type=event).").or("all events"),
+    FlagSpec { takes: FlagArity::Truth, ..switch("passingonly", "Watch only instances whose checks all pass (-type=service).") },
+    value("prefix", "prefix", "Key prefix to watch (-type=keyprefix)."),
+    value("service", "name", "Service to watch (-type=service or checks)."),
+    switch("shell", "Run COMMAND through a shell.").or("true"),
+    value("state", "status", "Watch only checks with this status (-type=checks)."),
+    value("tag", "string", "Watch only instances with this tag (-type=service). May be repeated."),
+    value("type", "type", "What to watch: key, keyprefix, services, nodes, service, checks or event. Required."),
 ];
 
 /// How long one question waits for news.

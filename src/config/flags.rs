@@ -1,7 +1,7 @@
 //! `agent`'s flags, each standing for a key. `-config-file`, `-config-dir`, `-config-format`, `-hcl` and `-dev` name
 //! sources instead.
 
-use super::keys::{self, ConfigKey, KeyLookup, ValueType};
+use super::keys::{self, ConfigKey, KeyEffect, KeyLookup, ValueType};
 
 /// What flags are called in errors.
 pub(super) const SOURCE: &str = "command line flags";
@@ -32,6 +32,25 @@ impl Flag {
         self.key().kind == ValueType::Bool
     }
 
+    /// False if its key is accepted and ignored. `about` then describes what the flag does in Consul.
+    pub(crate) fn has_effect(&self) -> bool {
+        self.key().effect != KeyEffect::NotYet
+    }
+
+    /// Empty unless the default is a single fixed value.
+    pub(crate) fn default_value(&self) -> &'static str {
+        self.key().default
+    }
+
+    /// The type of its value as help shows it.
+    pub(crate) fn placeholder(&self) -> &'static str {
+        match self.key().kind {
+            ValueType::Int => "n",
+            ValueType::Span => "duration",
+            _ => "string",
+        }
+    }
+
     /// May be repeated, each adding to a list.
     pub(super) fn is_list(&self) -> bool {
         self.key().kind == ValueType::Texts
@@ -50,70 +69,74 @@ const fn flag(name: &'static str, path: &'static str, about: &'static str) -> Fl
 }
 
 const FLAGS: &[Flag] = &[
-    flag("advertise", "advertise_addr", "Address other agents are told to connect to."),
-    flag("advertise-wan", "advertise_addr_wan", "Address servers of other datacenters are told to connect to."),
-    flag("allow-write-http-from", "http_config.allow_write_http_from", "Network (CIDR) that may write over HTTP; may be repeated."),
-    flag("alt-domain", "alt_domain", "Second DNS domain."),
+    flag("advertise", "advertise_addr", "Address advertised to other agents. Default: -bind, or the private address."),
+    flag("advertise-wan", "advertise_addr_wan", "Address advertised to other datacenters. Default: -advertise."),
+    flag(
+        "allow-write-http-from",
+        "http_config.allow_write_http_from",
+        "Network (CIDR) allowed to write over HTTP. May be repeated. Default: all.",
+    ),
+    flag("alt-domain", "alt_domain", "Additional DNS domain."),
     flag("auto-reload-config", "auto_reload_config", "Reload when configuration files change."),
-    flag("bind", "bind_addr", "Address to listen on for other agents."),
-    flag("bootstrap", "bootstrap", "Form a cluster of this server alone."),
-    flag("bootstrap-expect", "bootstrap_expect", "Form the first cluster when this many servers see one another."),
-    flag("check_output_max_size", "check_output_max_size", "Longest check output kept, in bytes."),
-    flag("client", "client_addr", "Addresses to serve HTTP and DNS on, separated by spaces."),
-    flag("data-dir", "data_dir", "Folder that keeps everything durable."),
+    flag("bind", "bind_addr", "Address to bind for gossip and RPC."),
+    flag("bootstrap", "bootstrap", "Bootstrap a cluster with this server as its only member."),
+    flag("bootstrap-expect", "bootstrap_expect", "Bootstrap the cluster once this many servers have joined."),
+    flag("check_output_max_size", "check_output_max_size", "Maximum size of a check's stored output, in bytes."),
+    flag("client", "client_addr", "Space-separated addresses to bind for HTTP and DNS."),
+    flag("data-dir", "data_dir", "Directory for persistent state. Required except with -dev."),
     flag("datacenter", "datacenter", "Name of the datacenter."),
-    flag("default-query-time", "default_query_time", "How long a blocking query without 'wait' waits."),
-    flag("disable-host-node-id", "disable_host_node_id", "Draw the node ID instead of deriving it from the host."),
-    flag("disable-keyring-file", "disable_keyring_file", "Keep no keyring on disk."),
-    flag("dns-port", "ports.dns", "DNS port."),
+    flag("default-query-time", "default_query_time", "Timeout of a blocking query that sets no 'wait'."),
+    flag("disable-host-node-id", "disable_host_node_id", "Generate a random node ID instead of deriving it from the host."),
+    flag("disable-keyring-file", "disable_keyring_file", "Do not persist the gossip keyring."),
+    flag("dns-port", "ports.dns", "DNS port; -1 disables it."),
     flag("domain", "domain", "DNS domain."),
-    flag("enable-local-script-checks", "enable_local_script_checks", "Allow script checks from files."),
-    flag("enable-script-checks", "enable_script_checks", "Allow script checks."),
-    flag("encrypt", "encrypt", "Gossip encryption key."),
+    flag("enable-local-script-checks", "enable_local_script_checks", "Allow script checks in configuration files."),
+    flag("enable-script-checks", "enable_script_checks", "Allow script checks, including those registered over HTTP."),
+    flag("encrypt", "encrypt", "Gossip encryption key, as printed by 'keygen'."),
     flag("grpc-port", "ports.grpc", "gRPC port."),
     flag("grpc-tls-port", "ports.grpc_tls", "gRPC port with TLS."),
-    flag("http-port", "ports.http", "HTTP port."),
-    flag("https-port", "ports.https", "HTTPS port."),
-    flag("join", "start_join", "Agent to join once at start; may be repeated."),
-    flag("join-wan", "start_join_wan", "Server of another datacenter to join once at start; may be repeated."),
-    flag("log-file", "log_file", "File to write the log to as well."),
+    flag("http-port", "ports.http", "HTTP port; -1 disables it."),
+    flag("https-port", "ports.https", "HTTPS port; -1 disables it."),
+    flag("join", "start_join", "Agent to join at startup, without retries. May be repeated."),
+    flag("join-wan", "start_join_wan", "Server of another datacenter to join at startup, without retries. May be repeated."),
+    flag("log-file", "log_file", "Also write the log to this file."),
     flag("log-json", "log_json", "Write the log as JSON."),
-    flag("log-level", "log_level", "trace, debug, info, warn or error."),
-    flag("log-rotate-bytes", "log_rotate_bytes", "Size at which the log file is rotated."),
-    flag("log-rotate-duration", "log_rotate_duration", "Age at which the log file is rotated."),
-    flag("log-rotate-max-files", "log_rotate_max_files", "How many rotated log files are kept."),
-    flag("max-query-time", "max_query_time", "Longest 'wait' of a blocking query."),
-    flag("node", "node_name", "Name of this node, unique in the datacenter; the host's name unless set."),
-    flag("node-id", "node_id", "UUID of this node; drawn once and kept unless set."),
-    flag("node-meta", "node_meta", "key:value of this node; may be repeated."),
+    flag("log-level", "log_level", "Lowest level to log: trace, debug, info, warn or error."),
+    flag("log-rotate-bytes", "log_rotate_bytes", "Rotate the log file at this size; 0 means no limit."),
+    flag("log-rotate-duration", "log_rotate_duration", "Rotate the log file at this age."),
+    flag("log-rotate-max-files", "log_rotate_max_files", "Rotated log files to keep; 0 keeps all, -1 none."),
+    flag("max-query-time", "max_query_time", "Maximum 'wait' of a blocking query."),
+    flag("node", "node_name", "Node name, unique in the datacenter. Default: the hostname."),
+    flag("node-id", "node_id", "Node UUID. Default: generated at first start and persisted."),
+    flag("node-meta", "node_meta", "Node metadata as key:value. May be repeated."),
     flag("partition", "partition", "Admin partition."),
-    flag("pid-file", "pid_file", "File to write the process id to."),
+    flag("pid-file", "pid_file", "File to write the process ID to."),
     flag("primary-gateway", "primary_gateways", "Mesh gateway of the primary datacenter; may be repeated."),
     flag("protocol", "protocol", "Protocol version."),
     flag("raft-protocol", "raft_protocol", "Raft protocol version."),
-    flag("read-replica", "read_replica", "Replicate as a server but never vote."),
-    flag("recursor", "recursors", "Upstream DNS server; may be repeated."),
-    flag("rejoin", "rejoin_after_leave", "Join the remembered members even after a graceful leave."),
-    flag("retry-interval", "retry_interval", "Time between attempts to join."),
-    flag("retry-interval-wan", "retry_interval_wan", "Time between attempts to join other datacenters."),
-    flag("retry-join", "retry_join", "Agent to join, tried until it works; may be repeated."),
-    flag("retry-join-wan", "retry_join_wan", "Server of another datacenter to join, tried until it works; may be repeated."),
-    flag("retry-max", "retry_max", "Attempts to join before giving up; 0 is never."),
-    flag("retry-max-wan", "retry_max_wan", "Attempts to join other datacenters before giving up; 0 is never."),
+    flag("read-replica", "read_replica", "Run this server as a non-voter."),
+    flag("recursor", "recursors", "Upstream DNS server. May be repeated."),
+    flag("rejoin", "rejoin_after_leave", "Rejoin the known members at startup, even after a graceful leave."),
+    flag("retry-interval", "retry_interval", "Maximum delay between -retry-join attempts."),
+    flag("retry-interval-wan", "retry_interval_wan", "Maximum delay between -retry-join-wan attempts."),
+    flag("retry-join", "retry_join", "Agent to join, retrying until it succeeds. May be repeated."),
+    flag("retry-join-wan", "retry_join_wan", "Server of another datacenter to join, with retries. May be repeated."),
+    flag("retry-max", "retry_max", "Maximum number of -retry-join attempts; 0 means no limit."),
+    flag("retry-max-wan", "retry_max_wan", "Maximum number of -retry-join-wan attempts; 0 means no limit."),
     flag("segment", "segment", "Network segment."),
-    flag("serf-lan-allowed-cidrs", "serf_lan_allowed_cidrs", "Network that may join the LAN pool; may be repeated."),
-    flag("serf-lan-bind", "serf_lan", "Address to listen on for LAN gossip."),
+    flag("serf-lan-allowed-cidrs", "serf_lan_allowed_cidrs", "Network allowed to join the LAN pool. May be repeated. Default: all."),
+    flag("serf-lan-bind", "serf_lan", "Address to bind for LAN gossip. Default: -bind."),
     flag("serf-lan-port", "ports.serf_lan", "LAN gossip port."),
-    flag("serf-wan-allowed-cidrs", "serf_wan_allowed_cidrs", "Network that may join the WAN pool; may be repeated."),
-    flag("serf-wan-bind", "serf_wan", "Address to listen on for WAN gossip."),
-    flag("serf-wan-port", "ports.serf_wan", "WAN gossip port."),
-    flag("server", "server", "Run as a server."),
+    flag("serf-wan-allowed-cidrs", "serf_wan_allowed_cidrs", "Network allowed to join the WAN pool. May be repeated. Default: all."),
+    flag("serf-wan-bind", "serf_wan", "Address to bind for WAN gossip. Default: -bind."),
+    flag("serf-wan-port", "ports.serf_wan", "WAN gossip port; -1 disables it."),
+    flag("server", "server", "Run as a server, which takes part in Raft."),
     flag("server-port", "ports.server", "RPC port of a server."),
-    flag("syslog", "enable_syslog", "Write the log to syslog as well."),
-    flag("tag", "member_tags", "key=value by which events and queries can select this member; may be repeated."),
+    flag("syslog", "enable_syslog", "Also write the log to syslog."),
+    flag("tag", "member_tags", "Member tag as key=value, by which events and queries select members. May be repeated."),
     flag("ui", "ui_config.enabled", "Serve the web UI."),
     flag("ui-content-path", "ui_config.content_path", "Path the web UI is served under."),
-    flag("ui-dir", "ui_config.dir", "Folder with a web UI to serve instead."),
+    flag("ui-dir", "ui_config.dir", "Directory with a custom web UI."),
 ];
 
 #[cfg(test)]

@@ -15,6 +15,9 @@ use super::report::{CommandResult, FORMAT};
 use api::AclKind::{Policy, Role, Token};
 use flags::{ACCESSOR, DESCRIPTION, GRANTS, ID, NAME, NEW_TOKEN, NO_MERGE, POLICY, ROLES, SHOWN, TOKEN_UPDATE};
 
+pub(super) const NO_AUTH_METHODS: &str = "Not supported: Muster has no auth methods.";
+pub(super) const NO_BINDING_RULES: &str = "Not supported: Muster has no binding rules.";
+
 const fn command(
     name: &'static str,
     about: &'static str,
@@ -34,81 +37,63 @@ fn with(own: &[&[FlagSpec]]) -> Vec<FlagSpec> {
 pub(super) const COMMANDS: &[CliCommand] = &[
     command(
         "acl auth-method create",
-        "Is refused: there are no auth methods.",
+        NO_AUTH_METHODS,
         "-name=k8s -type=kubernetes",
         || with(&[flags::AUTH_METHOD, SHOWN]),
         |call| others::create_absent(call, "auth-method", &["type", "name"]),
     ),
     command(
         "acl auth-method delete",
-        "Deletes nothing: there are no auth methods.",
+        NO_AUTH_METHODS,
         "-name=k8s",
         || with(&[&[NAME]]),
         |call| others::delete_absent(call, "auth-method", "name"),
     ),
-    command(
-        "acl auth-method list",
-        "Lists nothing: there are no auth methods.",
-        "",
-        || with(&[SHOWN]),
-        |call| others::list_absent(call, "auth-method"),
-    ),
-    command(
-        "acl auth-method read",
-        "Finds nothing: there are no auth methods.",
-        "-name=k8s",
-        || with(&[&[NAME], SHOWN]),
-        others::read_auth_method,
-    ),
+    command("acl auth-method list", NO_AUTH_METHODS, "", || with(&[SHOWN]), |call| others::list_absent(call, "auth-method")),
+    command("acl auth-method read", NO_AUTH_METHODS, "-name=k8s", || with(&[&[NAME], SHOWN]), others::read_auth_method),
     command(
         "acl auth-method update",
-        "Finds nothing to change: there are no auth methods.",
+        NO_AUTH_METHODS,
         "-name=k8s -description=pods",
         || with(&[flags::AUTH_METHOD, &[NO_MERGE], SHOWN]),
         others::update_auth_method,
     ),
     command(
         "acl binding-rule create",
-        "Is refused: there are no binding rules.",
+        NO_BINDING_RULES,
         "-method=k8s -bind-name=web",
         || with(&[&[flags::METHOD, DESCRIPTION], flags::BINDING_RULE, SHOWN]),
         |call| others::create_absent(call, "binding-rule", &["method", "bind-name"]),
     ),
     command(
         "acl binding-rule delete",
-        "Deletes nothing: there are no binding rules.",
+        NO_BINDING_RULES,
         "-id=5f3e",
         || with(&[&[ID]]),
         |call| others::delete_absent(call, "binding-rule", "id"),
     ),
     command(
         "acl binding-rule list",
-        "Lists nothing: there are no binding rules.",
+        NO_BINDING_RULES,
         "",
         || with(&[&[flags::METHOD], SHOWN]),
         |call| others::list_absent(call, "binding-rule"),
     ),
-    command(
-        "acl binding-rule read",
-        "Finds nothing: there are no binding rules.",
-        "-id=5f3e",
-        || with(&[&[ID], SHOWN]),
-        others::read_binding_rule,
-    ),
+    command("acl binding-rule read", NO_BINDING_RULES, "-id=5f3e", || with(&[&[ID], SHOWN]), others::read_binding_rule),
     command(
         "acl binding-rule update",
-        "Finds nothing to change: there are no binding rules.",
+        NO_BINDING_RULES,
         "-id=5f3e -bind-name=db",
         || with(&[&[ID, DESCRIPTION, NO_MERGE], flags::BINDING_RULE, SHOWN]),
         others::update_binding_rule,
     ),
     CliCommand {
         arguments: "[SECRET_FILE|-]",
-        ..command("acl bootstrap", "Makes the first management token.", "", || with(&[&[FORMAT]]), others::bootstrap)
+        ..command("acl bootstrap", "Creates the initial management token.", "", || with(&[&[FORMAT]]), others::bootstrap)
     },
     command(
         "acl policy create",
-        "Makes a policy.",
+        "Creates a policy.",
         "-name=app -rules=@app.hcl",
         || with(&[POLICY, SHOWN]),
         |call| rows::create(call, Policy),
@@ -124,14 +109,14 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     ),
     command(
         "acl policy update",
-        "Changes a policy.",
+        "Updates a policy.",
         "-name=app -rules=@app.hcl",
         || with(&[&[ID, NO_MERGE], POLICY, SHOWN]),
         |call| rows::update(call, Policy),
     ),
     command(
         "acl role create",
-        "Makes a role.",
+        "Creates a role.",
         "-name=deployer -policy-name=app",
         || with(&[&[NAME, DESCRIPTION], GRANTS, SHOWN]),
         |call| rows::create(call, Role),
@@ -141,34 +126,40 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     command("acl role read", "Shows a role.", "-name=deployer", || with(&[&[ID, NAME], SHOWN]), |call| rows::read(call, Role)),
     command(
         "acl role update",
-        "Changes a role; policies and identities are added.",
+        "Updates a role, adding the given policies and identities.",
         "-id=5f3e -service-identity=web",
         || with(&[&[ID, NAME, DESCRIPTION, NO_MERGE], GRANTS, SHOWN]),
         |call| rows::update(call, Role),
     ),
     CliCommand {
         arguments: "agent|default|dns|recovery|replication|config_file_service_registration SECRET|@FILE|-",
-        ..command("acl set-agent-token", "Gives the agent one of its tokens.", "agent @agent.token", || with(&[]), others::set_agent_token)
+        ..command("acl set-agent-token", "Sets one of the agent's own tokens.", "agent @agent.token", || with(&[]), others::set_agent_token)
     },
-    command("acl templated-policy list", "Lists the templates of policies.", "", || with(&[SHOWN]), others::list_templates),
+    command("acl templated-policy list", "Lists the policy templates.", "", || with(&[SHOWN]), others::list_templates),
     command(
         "acl templated-policy preview",
-        "Shows the policy that a template makes.",
+        "Shows the policy that a template expands to.",
         "-name=builtin/service -var=name:web",
         || with(&[&[NAME, flags::VARIABLE, FORMAT]]),
         others::preview_template,
     ),
-    command("acl templated-policy read", "Shows a template.", "-name=builtin/dns", || with(&[&[NAME], SHOWN]), others::read_template),
+    command(
+        "acl templated-policy read",
+        "Shows a policy template.",
+        "-name=builtin/dns",
+        || with(&[&[NAME], SHOWN]),
+        others::read_template,
+    ),
     command(
         "acl token clone",
-        "Makes a token with the rights of another.",
+        "Creates a token with the permissions of another.",
         "-id=5f3e",
         || with(&[ACCESSOR, &[DESCRIPTION, FORMAT]]),
         rows::clone_token,
     ),
     command(
         "acl token create",
-        "Makes a token.",
+        "Creates a token.",
         "-description=web -service-identity=web",
         || with(&[NEW_TOKEN, GRANTS, ROLES, SHOWN]),
         |call| rows::create(call, Token),
@@ -178,7 +169,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     command("acl token read", "Shows a token.", "-id=5f3e", || with(&[ACCESSOR, &[flags::SELF], SHOWN]), |call| rows::read(call, Token)),
     command(
         "acl token update",
-        "Changes a token; policies, roles or identities that are named replace those of their kind.",
+        "Updates a token, replacing the given policies, roles or identities.",
         "-id=5f3e -append-policy-name=app",
         || with(&[ACCESSOR, TOKEN_UPDATE, GRANTS, ROLES, SHOWN]),
         |call| rows::update(call, Token),
@@ -187,7 +178,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         arguments: "RULES|@FILE|-",
         ..command(
             "acl translate-rules",
-            "Rewrites rules of Consul before 1.4, in which every name was a prefix.",
+            "Converts legacy rules (Consul before 1.4) to prefix rules.",
             "@app.hcl",
             || with(&[]),
             others::translate_rules,
@@ -197,7 +188,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         arguments: "PERMISSION [NAME]",
         ..command(
             "acl why",
-            "Tells whether a token has a permission, such as key:write app/x, and which rule decides.",
+            "Explains which rule grants or denies a permission.",
             "-accessor=5f3e key:write app/greeting",
             || with(&[why::FLAGS]),
             why::run,
@@ -207,10 +198,9 @@ pub(super) const COMMANDS: &[CliCommand] = &[
 
 pub(super) const LOGIN: CliCommand = command(
     "login",
-    "Is refused: there are no auth methods.",
+    NO_AUTH_METHODS,
     "-method=k8s -bearer-token-file=agent.token -token-sink-file=new.token",
     || with(&[flags::LOGIN]),
     others::login,
 );
-pub(super) const LOGOUT: CliCommand =
-    command("logout", "Is refused: no token comes from a login.", "-token-file=agent.token", || with(&[]), others::logout);
+pub(super) const LOGOUT: CliCommand = command("logout", NO_AUTH_METHODS, "-token-file=agent.token", || with(&[]), others::logout);

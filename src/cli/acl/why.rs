@@ -8,10 +8,8 @@ use crate::cli::client::QueryParams;
 use crate::cli::report::{CommandResult, FORMAT, OutputFormat, Report};
 use crate::model::quote;
 
-pub(super) const FLAGS: &[FlagSpec] = &[
-    value("accessor", "The token's accessor, its beginning, or \"anonymous\"; needs acl:read. Without it: this command's token."),
-    FORMAT,
-];
+pub(super) const FLAGS: &[FlagSpec] =
+    &[value("accessor", "id", "Accessor ID, a unique prefix of it, or \"anonymous\". Needs acl:read.").or("the caller's token"), FORMAT];
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let (permission, name) = match call.args.words.as_slice() {

@@ -8,14 +8,16 @@ pub(super) use banner::banner;
 pub(super) use host::{DefaultRoute, default_route, raise_open_files};
 pub(super) use sources::read_argument;
 
-use super::args::{Args, FlagArity, FlagSpec};
+use super::args::{Args, FlagSpec, NO_EFFECT, switch, value};
 use crate::config::{Config, Flag, load};
 use sources::SOURCE_FLAGS;
 
 /// The flags that name sources, and those that stand for keys.
 pub(super) fn flags() -> Vec<FlagSpec> {
-    let takes = |flag: &Flag| if flag.is_switch() { FlagArity::Nothing } else { FlagArity::Value };
-    let of_key = Flag::all().iter().map(|flag| FlagSpec { name: flag.name, takes: takes(flag), about: flag.about });
+    let of_key = Flag::all().iter().map(|flag| {
+        let (about, default) = if flag.has_effect() { (flag.about, flag.default_value()) } else { (NO_EFFECT, "") };
+        if flag.is_switch() { switch(flag.name, about) } else { value(flag.name, flag.placeholder(), about).or(default) }
+    });
     let mut flags: Vec<FlagSpec> = SOURCE_FLAGS.iter().copied().chain(of_key).collect();
     flags.sort_by_key(|flag| flag.name);
     flags

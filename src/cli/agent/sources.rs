@@ -13,12 +13,12 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 
 /// Flags that name sources instead of standing for a key.
 pub(super) const SOURCE_FLAGS: &[FlagSpec] = &[
-    value("config-dir", "Folder whose .json and .hcl files are read in the order of their names; may be repeated."),
-    value("config-env", "Variable of the environment that holds configuration, HCL or JSON, if it is set; may be repeated."),
-    value("config-file", "File to read, .json or .hcl; may be repeated."),
-    value("config-format", "Take all files as this, json or hcl, whatever their names."),
-    switch("dev", "Run a throw-away server of its own on loopback."),
-    value("hcl", "Configuration in HCL, on top of files and flags; may be repeated."),
+    value("config-dir", "dir", "Load the .json and .hcl files of this directory in lexical order. May be repeated."),
+    value("config-env", "name", "Load HCL or JSON from this environment variable, if it is set. May be repeated."),
+    value("config-file", "file", "Load this .json or .hcl file. May be repeated."),
+    value("config-format", "json|hcl", "Format of all configuration files.").or("by file extension"),
+    switch("dev", "Run a disposable single-server cluster on loopback, for development."),
+    value("hcl", "string", "Inline HCL that overrides files and flags. May be repeated."),
 ];
 
 /// Reads everything `args` names.

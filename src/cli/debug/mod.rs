@@ -20,11 +20,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
-    switch("archive", "Pack the folder into OUTPUT.tar.gz; the default, -archive=false leaves the folder."),
-    value("capture", "What to record: metrics, pprof, logs, host, agent, cluster or members; may be repeated. All unless set."),
-    value("duration", "How long to record; 2m unless set, from 10s to 24h."),
-    value("interval", "How often metrics and profiles are taken; 30s unless set, at least 5s."),
-    value("output", "Name of the folder to make; consul-debug-TIME unless set."),
+    switch("archive", "Pack the output directory into OUTPUT.tar.gz.").or("true"),
+    value("capture", "name", "One of metrics, pprof, logs, host, agent, cluster, members. May be repeated.").or("all"),
+    value("duration", "duration", "How long to record, from 10s to 24h.").or("2m"),
+    value("interval", "duration", "Time between captures of metrics and profiles, at least 5s.").or("30s"),
+    value("output", "dir", "Output directory to create.").or("consul-debug-TIME"),
 ];
 
 /// What is recorded unless something else is asked for.

@@ -9,9 +9,9 @@ use serde_json::json;
 use std::net::IpAddr;
 
 pub(in crate::cli) const FLAGS: &[FlagSpec] = &[
-    value("bridge", "Address of Docker's bridge, where containers ask DNS; found out unless set."),
-    value("domain", "The agents' domain; consul unless set."),
-    value("format", "options (the default) for dockerd's command line, or json for /etc/docker/daemon.json."),
+    value("bridge", "ip", "Address of the Docker bridge, to which containers send DNS queries.").or("detected"),
+    value("domain", "name", "DNS domain of the agents.").or("consul"),
+    value("format", "options|json", "Print flags for dockerd, or JSON for /etc/docker/daemon.json.").or("options"),
 ];
 
 pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {

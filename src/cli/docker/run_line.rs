@@ -11,7 +11,7 @@ use crate::cli::report::{CommandResult, Report};
 use std::net::IpAddr;
 
 pub(in crate::cli) const FLAGS: &[FlagSpec] =
-    &[value("bridge", "Address of Docker's bridge, where containers ask DNS; found out unless set.")];
+    &[value("bridge", "ip", "Docker bridge address, to which containers send DNS queries.").or("detected")];
 
 /// Exit code of a line that is refused.
 const REFUSED: u8 = 2;

@@ -22,14 +22,14 @@ use serde_json::json;
 use std::time::Duration;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
-    value("node", "Regular expression: only on nodes in whose name it is found."),
-    value("prefix", "Where in the key-value store the job and its results lie meanwhile; _rexec unless set."),
-    value("service", "Regular expression: only on nodes with a service in whose name it is found."),
-    switch("shell", "Have each agent's shell run COMMAND; the default, -shell=false runs it without."),
-    value("tag", "Regular expression: only on nodes with such a tag on that service."),
-    switch("verbose", "Tell what goes on."),
-    value("wait", "End when nothing new has come for so long, or twice that while a command runs; 2s unless set, at most 1h."),
-    value("wait-repl", "Time for the job to reach all servers before agents hear of it; 200ms unless set, at most 1h."),
+    value("node", "regex", "Run only on nodes whose name matches."),
+    value("prefix", "key", "KV prefix that holds the job and its results while it runs.").or("_rexec"),
+    value("service", "regex", "Run only on nodes that run a service whose name matches."),
+    switch("shell", "Run COMMAND through each agent's shell.").or("true"),
+    value("tag", "regex", "Run only on nodes where that service has a matching tag."),
+    switch("verbose", "Print progress messages."),
+    value("wait", "duration", "Exit after this long without new results; doubled while a command runs. At most 1h.").or("2s"),
+    value("wait-repl", "duration", "Time for the job to replicate before agents are notified. At most 1h.").or("200ms"),
 ];
 
 const MAX_WAIT: Duration = Duration::from_secs(3600);

@@ -7,10 +7,10 @@ use crate::cli::client::QueryParams;
 use crate::cli::report::{CommandResult, Report};
 
 pub(crate) const FLAGS: &[FlagSpec] = &[
-    switch("cas", "Delete only if the key was last changed at -modify-index."),
+    switch("cas", "Check-and-set: delete only if the key's ModifyIndex equals -modify-index."),
     super::FENCE,
-    value("modify-index", "For -cas."),
-    switch("recurse", "Delete all that begins with KEY."),
+    value("modify-index", "n", "The ModifyIndex that -cas expects."),
+    switch("recurse", "Delete all keys with the prefix KEY."),
 ];
 
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {

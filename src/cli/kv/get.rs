@@ -10,11 +10,11 @@ use base64::Engine;
 
 pub(crate) const FLAGS: &[FlagSpec] = &[
     switch("base64", "Print values in base64."),
-    switch("detailed", "Print all that is kept with the value."),
+    switch("detailed", "Also print the key's metadata, such as indexes, flags and session."),
     FORMAT,
-    switch("keys", "Print keys, not values."),
-    switch("recurse", "Print all that begins with KEY."),
-    value("separator", "With -keys, print keys up to this only once; / unless set, and none with -recurse."),
+    switch("keys", "Print keys instead of values."),
+    switch("recurse", "Print all keys with the prefix KEY."),
+    value("separator", "string", "With -keys, collapse keys at this separator.").or("/, or none with -recurse"),
 ];
 
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {

@@ -11,7 +11,7 @@ use crate::model::{decode_text, json_fault, visible};
 use serde::de::{Deserialize, Deserializer, Error};
 use std::path::Path;
 
-pub(crate) const FLAGS: &[FlagSpec] = &[value("prefix", "Put in front of every key.")];
+pub(crate) const FLAGS: &[FlagSpec] = &[value("prefix", "string", "Prefix to prepend to every key.")];
 
 /// How data are given.
 const WAYS: &str = "give @FILE, - for standard input, or the JSON itself";

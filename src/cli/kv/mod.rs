@@ -29,7 +29,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "kv export",
         arguments: "[PREFIX]",
-        about: "Prints keys as JSON that kv import takes.",
+        about: "Exports keys as JSON for 'kv import'.",
         example: "app/ > keys.json",
         flags: || [CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(export::run),
@@ -37,7 +37,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "kv get",
         arguments: "[KEY]",
-        about: "Prints a value, or all below a prefix.",
+        about: "Prints the value of a key, or all keys with a prefix.",
         example: "app/greeting",
         flags: || [get::FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(get::run),
@@ -53,7 +53,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "kv import",
         arguments: "[DATA|@FILE|-]",
-        about: "Writes keys that kv export printed, or that the HTTP API answered.",
+        about: "Imports keys from the JSON of 'kv export' or the HTTP API.",
         example: "@keys.json",
         flags: || [import::FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(import::run),
@@ -61,7 +61,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "kv put",
         arguments: "KEY [DATA|@FILE|-]",
-        about: "Writes a value.",
+        about: "Writes the value of a key.",
         example: "app/greeting hello",
         flags: || [put::FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(put::run),
@@ -69,7 +69,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "kv rollback",
         arguments: "KEY",
-        about: "Makes a key what it was at an index.",
+        about: "Restores a key to its value at an earlier index.",
         example: "-index=42 app/greeting",
         flags: || [rollback::FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(rollback::run),
@@ -78,7 +78,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
 
 /// The flag of changes that a lock protects.
 const FENCE: FlagSpec =
-    value("fence", "Make the change only while the lock of this token is held; muster lock has it in MUSTER_LOCK_TOKEN.");
+    value("fence", "token", "Write only while the lock of this fencing token is held. 'lock' sets it in MUSTER_LOCK_TOKEN.");
 
 /// A key and all that is kept with it.
 #[derive(Debug, Deserialize, Serialize)]

@@ -9,16 +9,16 @@ use crate::cli::report::{CommandResult, Report};
 use crate::model::decode_text;
 
 pub(crate) const FLAGS: &[FlagSpec] = &[
-    switch("acquire", "Take the lock on the key for -session."),
-    switch("base64", "DATA is base64."),
-    switch("cas", "Write only if the key was last changed at -modify-index; 0 is only if there is none."),
+    switch("acquire", "Acquire the lock on the key for -session."),
+    switch("base64", "Decode DATA from base64."),
+    switch("cas", "Check-and-set: write only if the key's ModifyIndex equals -modify-index."),
     super::FENCE,
-    value("flags", "64 bits kept with the value."),
-    value("modify-index", "For -cas."),
-    switch("release", "Release the lock on the key that -session holds."),
-    value("session", "Session for -acquire and -release."),
-    value("ttl", "Delete the key after this time, such as 30s, unless -ttl-refresh is given meanwhile."),
-    switch("ttl-refresh", "Let the key's -ttl begin anew, and write nothing."),
+    value("flags", "n", "Opaque unsigned 64-bit integer to store with the value.").or("0"),
+    value("modify-index", "n", "The ModifyIndex that -cas expects; 0 means that the key must not exist."),
+    switch("release", "Release the lock that -session holds on the key."),
+    value("session", "id", "Session for -acquire and -release."),
+    value("ttl", "duration", "Delete the key after this time, unless -ttl-refresh renews it.").or("no expiry"),
+    switch("ttl-refresh", "Renew the key's TTL without writing a value."),
 ];
 
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {

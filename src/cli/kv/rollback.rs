@@ -6,7 +6,7 @@ use crate::cli::call::Invocation;
 use crate::cli::client::{Client, QueryParams};
 use crate::cli::report::{CommandResult, Report};
 
-pub(crate) const FLAGS: &[FlagSpec] = &[value("index", "The index to go back to, as kv history shows it.")];
+pub(crate) const FLAGS: &[FlagSpec] = &[value("index", "n", "Index to roll back to, as shown by 'kv history'. Required.")];
 
 /// Makes a key what it was, unless somebody changes it meanwhile.
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {

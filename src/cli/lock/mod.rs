@@ -33,20 +33,20 @@ use keep::keep;
 use std::time::Duration;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
-    switch("child-exit-code", "Exit with 2 if COMMAND ran and failed."),
-    value("format", "With -who: pretty (the default) or json."),
-    value("lock-delay", "How long nobody gets the lock after its holder was lost; 15s unless set, 0s for at once."),
-    value("monitor-retry", "How many failures in a row to see whether the lock is still held are borne; 3 unless set."),
-    value("n", "How many may hold the lock at once; 1 unless set."),
-    value("name", "Name of the session, for whoever looks."),
-    switch("pass-stdin", "Give COMMAND the standard input."),
-    switch("shell", "Have a shell run COMMAND, the one in SHELL or /bin/sh; the default, -shell=false runs it without."),
-    value("timeout", "Give up if the lock is not held after this time, such as 30s; waits for ever unless set."),
-    value("try", "The same as -timeout."),
-    value("ttl", "How long the lock outlives its holder's last sign of life at least; 15s unless set."),
-    value("value", "What the holder stores in the lock's key; -name, or else the node's name and address, unless set."),
-    switch("verbose", "Tell what goes on."),
-    switch("who", "Run no COMMAND: show who holds the lock at PREFIX, since when, and who waits."),
+    switch("child-exit-code", "Exit with status 2 if COMMAND ran and failed."),
+    value("format", "pretty|json", "Output format of -who.").or("pretty"),
+    value("lock-delay", "duration", "How long the lock stays unavailable after its holder is lost; 0s disables it.").or("15s"),
+    value("monitor-retry", "n", "Consecutive failures to tolerate when checking that the lock is still held.").or("3"),
+    value("n", "n", "Maximum number of concurrent holders. Above 1, the lock is a semaphore.").or("1"),
+    value("name", "string", "Name of the session.").or("derived from COMMAND and PREFIX"),
+    switch("pass-stdin", "Pass standard input to COMMAND."),
+    switch("shell", "Run COMMAND through $SHELL, or /bin/sh.").or("true"),
+    value("timeout", "duration", "Give up if the lock is not acquired within this time.").or("no timeout"),
+    value("try", "duration", "Alias of -timeout."),
+    value("ttl", "duration", "Session TTL: the minimum time the lock outlives its holder's last renewal.").or("15s"),
+    value("value", "string", "Value to store in the lock's key.").or("-name, else the node's name and address"),
+    switch("verbose", "Print progress messages."),
+    switch("who", "Show the holders and waiters of the lock at PREFIX instead of running a command."),
 ];
 
 /// Time a session or a lock-delay has unless something else is asked for.

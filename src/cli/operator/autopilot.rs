@@ -1,6 +1,6 @@
 //! `operator autopilot`: the servers' health and number.
 
-use crate::cli::args::{Args, FlagArity, FlagSpec, switch, value};
+use crate::cli::args::{Args, FlagArity, FlagSpec, NO_EFFECT, switch, value};
 use crate::cli::call::Invocation;
 use crate::cli::client::{QueryParams, decoded};
 use crate::cli::report::{CommandResult, OutputFormat, Report};
@@ -8,14 +8,14 @@ use crate::model::duration;
 use serde_json::{Map, Value};
 
 pub(crate) const CONFIG_FLAGS: &[FlagSpec] = &[
-    switch("cleanup-dead-servers", "Remove dead servers once others can do without them."),
-    switch("disable-upgrade-migration", "Kept for the API's sake; without effect."),
-    value("last-contact-threshold", "A server the leader has not heard of for longer is unhealthy."),
-    value("max-trailing-logs", "A server further behind the leader is unhealthy."),
-    value("min-quorum", "Never clean up below this many servers."),
-    value("redundancy-zone-tag", "Kept for the API's sake; without effect."),
-    value("server-stabilization-time", "How long a server must be healthy before it votes."),
-    value("upgrade-version-tag", "Kept for the API's sake; without effect."),
+    switch("cleanup-dead-servers", "Remove dead servers automatically when that is safe for the quorum.").or("unchanged"),
+    switch("disable-upgrade-migration", NO_EFFECT),
+    value("last-contact-threshold", "duration", "Maximum time a healthy server goes without leader contact.").or("unchanged"),
+    value("max-trailing-logs", "n", "Maximum number of log entries by which a healthy server trails the leader.").or("unchanged"),
+    value("min-quorum", "n", "Number of servers below which dead servers are not removed.").or("unchanged"),
+    value("redundancy-zone-tag", "string", NO_EFFECT),
+    value("server-stabilization-time", "duration", "How long a server must be healthy to become a voter.").or("unchanged"),
+    value("upgrade-version-tag", "string", NO_EFFECT),
 ];
 
 const PATH: &str = "/v1/operator/autopilot/configuration";

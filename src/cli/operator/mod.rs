@@ -12,7 +12,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "operator autopilot get-config",
         arguments: "",
-        about: "Shows autopilot's settings.",
+        about: "Shows the autopilot configuration.",
         example: "",
         flags: || [&[FORMAT], CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(autopilot::show_config),
@@ -20,7 +20,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "operator autopilot set-config",
         arguments: "",
-        about: "Changes autopilot's settings.",
+        about: "Updates the autopilot configuration.",
         example: "-min-quorum=3",
         flags: || [autopilot::CONFIG_FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(autopilot::change_config),
@@ -28,7 +28,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "operator autopilot state",
         arguments: "",
-        about: "Shows how autopilot sees the servers.",
+        about: "Shows the health of each server.",
         example: "",
         flags: || [&[FORMAT], CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(autopilot::state),
@@ -36,7 +36,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "operator raft list-peers",
         arguments: "",
-        about: "Lists the servers in Raft.",
+        about: "Lists the Raft peers.",
         example: "-stale",
         flags: || [&[FORMAT], CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(raft::list_peers),
@@ -44,7 +44,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "operator raft remove-peer",
         arguments: "",
-        about: "Removes a server from Raft.",
+        about: "Removes a server from the Raft configuration.",
         example: "-address=10.0.0.3:8300",
         flags: || [raft::REMOVE_FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(raft::remove_peer),
@@ -52,7 +52,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "operator raft transfer-leader",
         arguments: "",
-        about: "Hands leadership to another server.",
+        about: "Transfers leadership to another server.",
         example: "",
         flags: || [raft::TRANSFER_FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(raft::transfer_leader),

@@ -8,9 +8,9 @@ use crate::cli::table::{header, table};
 use serde::{Deserialize, Serialize};
 
 pub(crate) const REMOVE_FLAGS: &[FlagSpec] =
-    &[value("address", "Address of the server to remove, host:port."), value("id", "ID of the server to remove.")];
+    &[value("address", "host:port", "Address of the server to remove."), value("id", "id", "ID of the server to remove.")];
 
-pub(crate) const TRANSFER_FLAGS: &[FlagSpec] = &[value("id", "ID of the server to lead; the best one unless set.")];
+pub(crate) const TRANSFER_FLAGS: &[FlagSpec] = &[value("id", "id", "ID of the new leader.").or("chosen by the leader")];
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]

@@ -17,22 +17,22 @@ use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
-    value("attempts", "How many instances a connection tries; 3 unless set."),
-    value("connect-timeout", "How long each attempt may take; 2s unless set."),
+    value("attempts", "n", "Maximum number of instances to try for each connection.").or("3"),
+    value("connect-timeout", "duration", "Timeout of each connection attempt.").or("2s"),
     FORMAT,
-    value("idle-timeout", "A connection without a byte for so long is closed; 24h unless set, 0s is never."),
-    value("listen", "Where to take connections: a port of 127.0.0.1, address:port, or unix:///path."),
-    value("max-connections", "Further connections are closed at once; 20000 unless set."),
-    value("max-lifetime", "A connection of this age is closed; never unless set."),
-    value("near", "Prefer the instances nearest to this node; _agent is the agent's."),
-    value("on-critical", "keep or cut the open connections of an instance that turns critical or is no longer listed; keep unless set."),
-    switch("only-passing", "Treat a warning as critical."),
-    value("proxy-protocol", "v1 or v2: tell instances the client's address by the PROXY protocol."),
-    switch("resend", "Send a request again to the next instance if one closes without an answer. It may then be carried out twice."),
-    value("service", "Name of the service."),
-    switch("status", "Show the proxies of the agent, and those that run beside it."),
-    value("tag", "Only instances with this tag; may be repeated."),
-    value("wait", "Hold a connection for so long while no instance takes it; 0s unless set."),
+    value("idle-timeout", "duration", "Close connections that are idle for this long; 0s disables it.").or("24h"),
+    value("listen", "address", "Where to listen: a port on 127.0.0.1, address:port, or unix:///path."),
+    value("max-connections", "n", "Maximum number of open connections. Further ones are closed at once.").or("20000"),
+    value("max-lifetime", "duration", "Close connections at this age.").or("no limit"),
+    value("near", "node", "Prefer the instances nearest to this node; _agent means the local agent."),
+    value("on-critical", "keep|cut", "What happens to open connections when an instance turns critical or is removed.").or("keep"),
+    switch("only-passing", "Treat instances with a warning as critical."),
+    value("proxy-protocol", "v1|v2", "Send the client's address to instances with the PROXY protocol.").or("off"),
+    switch("resend", "Resend a request to the next instance if one closes without responding. It may then run twice."),
+    value("service", "name", "Service to forward connections to."),
+    switch("status", "Show the agent's proxies and the standalone proxies that use it."),
+    value("tag", "string", "Use only instances with this tag. May be repeated."),
+    value("wait", "duration", "How long to hold a connection while no instance accepts it.").or("0s"),
 ];
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {

@@ -21,20 +21,20 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
-    switch("cleanup", "Remove what gliderlabs/registrator left registered for containers of this host that do not run."),
-    value("deregister", "Deregister the services of ended containers: always, or on-success; always unless set."),
-    switch("explicit", "Register only containers that have SERVICE_NAME."),
-    switch("internal", "Use exposed ports at the container's address instead of published ones at the host's."),
-    value("ip", "Address of every service; the agent's unless set."),
-    value("resync", "Seconds between two comparisons of what runs with what is registered; 60 unless set."),
-    value("retry-attempts", "How often the agent is asked again at the start, if it does not answer; -1, for ever, unless set."),
-    value("retry-interval", "Milliseconds between these attempts; 2000 unless set."),
-    value("tags", "Tags of every service, with commas between them; {{ Config.Hostname }} stands for what Docker says of the container."),
-    value("token", "Token to send. Also CONSUL_HTTP_TOKEN."),
-    value("token-file", "File holding the token to send. Also CONSUL_HTTP_TOKEN_FILE."),
-    value("ttl", "Accepted; services in a catalog do not expire."),
-    value("ttl-refresh", "Accepted; services in a catalog do not expire."),
-    value("useIpFromLabel", "Label of a container that holds its services' address."),
+    switch("cleanup", "Deregister services that gliderlabs/registrator left behind for this host's stopped containers."),
+    value("deregister", "always|on-success", "When to deregister the services of a container that exited.").or("always"),
+    switch("explicit", "Register only containers that set SERVICE_NAME."),
+    switch("internal", "Register exposed ports at the container's address instead of published ports at the host's."),
+    value("ip", "ip", "Address to register for every service.").or("the agent's"),
+    value("resync", "seconds", "Interval between full syncs of containers and registrations.").or("60"),
+    value("retry-attempts", "n", "Retries if the agent is unreachable at startup; -1 retries forever.").or("-1"),
+    value("retry-interval", "milliseconds", "Delay between those retries.").or("2000"),
+    value("tags", "list", "Comma-separated tags for every service. Templates such as {{ Config.Hostname }} are expanded."),
+    value("token", "secret", "ACL token. Env: CONSUL_HTTP_TOKEN."),
+    value("token-file", "file", "File that contains the ACL token. Env: CONSUL_HTTP_TOKEN_FILE."),
+    value("ttl", "seconds", "Accepted for compatibility with registrator; has no effect."),
+    value("ttl-refresh", "seconds", "Accepted for compatibility with registrator; has no effect."),
+    value("useIpFromLabel", "label", "Container label that holds the address of its services."),
 ];
 
 /// What was asked for.

@@ -23,36 +23,24 @@ use registration::{Registration, registration};
 use std::time::Duration;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
-    value("address", "Address of the service; the node's unless set."),
-    value(
-        "check-cmd",
-        "A line for a shell, the one in SHELL or /bin/sh, that tells how the service is: 0 passing, 1 warning, else critical. We run it, not the agent.",
-    ),
-    value("check-grpc", "host:port[/service] whose gRPC health the agent asks for."),
-    value("check-http", "URL that the agent fetches; 2xx is passing."),
-    value("check-interval", "Time between checks; 10s unless set, 5s for the check that is detected on -port."),
-    value("check-tcp", "host:port to which the agent connects."),
-    value("check-timeout", "How long a check may take; 10s unless set, 5s for the check that is detected on -port."),
-    value(
-        "check-ttl",
-        "The service is critical when we are silent for so long; 15s unless set, if no other check is asked for. If set, no check is detected.",
-    ),
-    value(
-        "connect",
-        "SERVICE=PORT: while the command runs, this local port leads to that service, and SERVICE_ADDR names it; may be repeated.",
-    ),
-    value(
-        "deregister-after",
-        "The agent deregisters the service when it is critical for so long, such as after we were killed; at least 1m.",
-    ),
-    value("drain", "On SIGTERM or SIGINT: deregister, wait so long, and only then pass the signal on; 0s unless set, at most 1h."),
-    value("id", "Id of the instance; the name unless set."),
-    value("meta", "Metadata, key=value; may be repeated."),
-    value("port", "Port of the service."),
-    value("service", "Name of the service."),
-    value("socket", "Path of a Unix socket, instead of address and port."),
-    value("tag", "Tag of the service; may be repeated."),
-    value("tagged-address", "Further address, name=address or name=address:port; may be repeated."),
+    value("address", "address", "Address of the service.").or("the node's"),
+    value("check-cmd", "command", "Script check, run by this process through $SHELL. Exit 0 is passing, 1 warning, others critical."),
+    value("check-grpc", "host:port[/service]", "Add a gRPC health check."),
+    value("check-http", "url", "Add an HTTP check; 2xx is passing."),
+    value("check-interval", "duration", "Time between checks.").or("10s, or 5s for the check detected on -port"),
+    value("check-tcp", "host:port", "Add a TCP check."),
+    value("check-timeout", "duration", "Timeout of each check.").or("10s, or 5s for the check detected on -port"),
+    value("check-ttl", "duration", "Add a TTL check that this process renews. Disables detection.").or("15s if no other check is given"),
+    value("connect", "service=port", "Proxy this local port to a service and export it as SERVICE_ADDR. May be repeated."),
+    value("deregister-after", "duration", "Have the agent deregister the service once it is critical for this long. At least 1m."),
+    value("drain", "duration", "On SIGTERM or SIGINT, deregister and wait this long before forwarding it. At most 1h.").or("0s"),
+    value("id", "id", "ID of the instance.").or("the service name"),
+    value("meta", "key=value", "Service metadata. May be repeated."),
+    value("port", "n", "Port of the service."),
+    value("service", "name", "Name of the service."),
+    value("socket", "path", "Unix socket of the service, instead of an address and port."),
+    value("tag", "string", "Service tag. May be repeated."),
+    value("tagged-address", "name=address[:port]", "Additional address. May be repeated."),
 ];
 
 /// Time between checks, and what one may take, unless something else is asked for.

@@ -6,7 +6,7 @@ use crate::cli::call::Invocation;
 use crate::cli::client::{QueryParams, path};
 use crate::cli::report::{CommandResult, Report};
 
-pub(crate) const FLAGS: &[FlagSpec] = &[value("id", "Id of the instance, instead of files.")];
+pub(crate) const FLAGS: &[FlagSpec] = &[value("id", "id", "ID of the instance to deregister, instead of definition files.")];
 
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let ids = match (call.args.value("id"), call.args.words.as_slice()) {

@@ -25,7 +25,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "services history",
         arguments: "SERVICE",
-        about: "Lists the last changes of a service's checks.",
+        about: "Lists the recent status changes of a service's checks.",
         example: "web",
         flags: || [&[FORMAT], CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(history::run),
@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "services lint",
         arguments: "[FILE...]",
-        about: "Tells which services have checks that prove little.",
+        about: "Reports services whose health checks are weak.",
         example: "",
         flags: || [lint::FLAGS, CLIENT_FLAGS].concat(),
         action: Action::Report(lint::run),

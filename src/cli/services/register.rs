@@ -9,15 +9,15 @@ use crate::cli::report::{CommandResult, Report};
 use crate::model::{Mesh, ServiceAddress, ServiceDefinition, ServiceSpec};
 
 pub(crate) const FLAGS: &[FlagSpec] = &[
-    value("address", "Address of the service; the node's unless set."),
-    value("id", "Id of the instance; the name unless set."),
-    value("kind", "Kind of the service, if a mesh is to use it."),
-    value("meta", "Metadata, key=value; may be repeated."),
-    value("name", "Name of the service."),
-    value("port", "Port of the service."),
-    value("socket", "Path of a Unix socket, instead of address and port."),
-    value("tag", "Tag of the service; may be repeated."),
-    value("tagged-address", "Further address, name=address or name=address:port; may be repeated."),
+    value("address", "address", "Address of the service.").or("the node's"),
+    value("id", "id", "ID of the instance.").or("the service name"),
+    value("kind", "string", "Service kind, for an external service mesh."),
+    value("meta", "key=value", "Service metadata. May be repeated."),
+    value("name", "name", "Name of the service."),
+    value("port", "n", "Port of the service."),
+    value("socket", "path", "Unix socket of the service, instead of an address and port."),
+    value("tag", "string", "Service tag. May be repeated."),
+    value("tagged-address", "name=address[:port]", "Additional address. May be repeated."),
 ];
 
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {

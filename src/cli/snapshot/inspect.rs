@@ -13,9 +13,9 @@ use std::fmt::Write;
 
 pub(crate) const FLAGS: &[FlagSpec] = &[
     FORMAT,
-    switch("kvdetails", "Show how much is below each folder of keys."),
-    value("kvdepth", "With -kvdetails, how many parts of a key make a folder; 2 unless set."),
-    value("kvfilter", "With -kvdetails, look only at keys that begin with this."),
+    switch("kvdetails", "Break down KV usage by key prefix."),
+    value("kvdepth", "n", "With -kvdetails, the number of path segments in a prefix.").or("2"),
+    value("kvfilter", "prefix", "With -kvdetails, count only keys with this prefix."),
 ];
 
 /// Keys of one folder.

@@ -16,7 +16,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "snapshot inspect",
         arguments: "FILE",
-        about: "Shows what a snapshot holds.",
+        about: "Summarizes the contents of a snapshot file.",
         example: "backup.snap",
         flags: || [inspect::FLAGS].concat(),
         action: Action::Report(inspect::run),
@@ -24,7 +24,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "snapshot restore",
         arguments: "FILE",
-        about: "Puts a snapshot in the place of the cluster's state.",
+        about: "Replaces the cluster state with a snapshot.",
         example: "backup.snap",
         flags: || [CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(restore::run),
@@ -32,7 +32,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "snapshot save",
         arguments: "FILE",
-        about: "Saves the cluster's state.",
+        about: "Saves a snapshot of the cluster state to a file.",
         example: "backup.snap",
         flags: || [CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(save::run),

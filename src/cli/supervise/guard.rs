@@ -34,7 +34,7 @@ use tokio::signal::unix::{SignalKind, signal};
 /// The name under which `muster` starts itself as a guard.
 pub(in crate::cli) const NAME: &str = "guard";
 
-pub(in crate::cli) const FLAGS: &[FlagSpec] = &[value("grace-millis", "What the command gets between SIGTERM and SIGKILL.")];
+pub(in crate::cli) const FLAGS: &[FlagSpec] = &[value("grace-millis", "n", "Grace period between SIGTERM and SIGKILL.")];
 
 /// The guard's own life: `guard`, its holder at the other end of the standard input.
 pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {

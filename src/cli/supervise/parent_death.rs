@@ -20,8 +20,8 @@ use std::process::{Child, Command, Stdio};
 pub(in crate::cli) const NAME: &str = "tethered";
 
 pub(in crate::cli) const FLAGS: &[FlagSpec] = &[
-    value("parent", "The process with which the command ends."),
-    switch("poised", "Wait for the command's variables on the standard input, which the command does not get."),
+    value("parent", "pid", "Kill the command when this process exits."),
+    switch("poised", "Read the command's environment from standard input before starting it."),
 ];
 
 /// The program that runs, even if another one has its name by now.

@@ -1,8 +1,8 @@
 //! What is made from the table of commands: help with examples, completion, manual pages, and the program's two names.
 
 use super::{Fake, out};
-use crate::cli::args::Args;
-use crate::cli::command::{GROUPS, commands};
+use crate::cli::args::{Args, FlagArity, NO_EFFECT};
+use crate::cli::command::{GROUPS, INTERNAL, children, commands, public_commands};
 use crate::cli::program::ProgramName;
 
 /// The words that a shell gives the program, of a line that has no quotes but single ones.
@@ -23,6 +23,37 @@ fn every_help_has_an_example_that_its_command_understands() {
     for command in commands() {
         let args = Args::parse(&words(command.example), &(command.flags)()).unwrap_or_else(|e| panic!("{}: {e:?}", command.name));
         assert!(args.words.is_empty() || !command.arguments.is_empty(), "{} takes no arguments", command.name);
+    }
+}
+
+#[test]
+fn the_first_screen_fits_a_terminal_and_names_every_supported_command() {
+    let help = out(&Fake::default().line("-h"));
+    assert!(help.lines().count() <= 24 && help.lines().all(|line| line.len() <= 80) && help.contains("Commands:\n  agent "), "{help}");
+    let rows = help.lines().filter_map(|line| line.strip_prefix("  ")?.split_once("  "));
+    let named: Vec<&str> = rows.flat_map(|(name, rest)| if name.ends_with(':') { rest.trim() } else { name }.split(", ")).collect();
+    let supported: Vec<&str> = children("").into_iter().filter(|(_, about)| !about.starts_with("Not supported")).map(|row| row.0).collect();
+    assert!(named.len() == supported.len() && supported.iter().all(|name| named.contains(name)), "{help}");
+    assert!(out(&Fake::default().line("acl -h")).contains("auth-method       Not supported"));
+}
+
+#[test]
+fn internal_commands_are_hidden_and_still_known() {
+    let fake = Fake::default();
+    for name in INTERNAL {
+        assert!(!out(&fake.line("help -all")).contains(&format!("\n  {name} ")) && completed(&format!("muster {name}")).is_empty());
+        assert!(out(&fake.line(&format!("{name} -help"))).starts_with(&format!("Usage: muster {name} ")));
+    }
+}
+
+#[test]
+fn flags_show_their_type_their_default_and_whether_they_have_an_effect() {
+    assert!(commands().flat_map(|command| (command.flags)()).all(|flag| (flag.takes == FlagArity::Value) != flag.placeholder.is_empty()));
+    let help = out(&Fake::default().line("agent -help"));
+    assert!(help.contains("  -dns-port=<n>\n      DNS port; -1 disables it. Default: 8600.\n"), "{help}");
+    assert!(help.contains(&format!("  -ui\n      {NO_EFFECT}\n")), "{help}");
+    for flag in crate::config::Flag::all() {
+        assert_eq!(help.split_whitespace().collect::<Vec<_>>().join(" ").contains(flag.about), flag.has_effect(), "-{}", flag.name);
     }
 }
 
@@ -60,7 +91,7 @@ fn a_line_is_completed_with_what_may_stand_there() {
     ] {
         assert_eq!(completed(line), words, "{line}");
     }
-    for command in commands() {
+    for command in public_commands() {
         assert!(completed(&format!("muster {}", command.name)).split(' ').any(|word| command.name.ends_with(word)), "{}", command.name);
         assert_eq!(
             completed(&format!("muster {} -", command.name)).split_whitespace().count(),
@@ -84,12 +115,12 @@ fn every_command_has_a_manual_page_with_all_its_flags() {
     let folder = std::env::temp_dir().join(format!("muster-man-{}", std::process::id()));
     out(&Fake::default().run(&["man", folder.to_str().unwrap()]));
     let page = |title: &str| std::fs::read_to_string(folder.join(format!("{title}.1"))).unwrap().replace("\\-", "-");
-    for command in commands() {
+    for command in public_commands() {
         let title = format!("muster-{}", command.name.replace(' ', "-"));
         let text = page(&title);
         assert!((command.flags)().iter().all(|flag| text.contains(&format!("\\&-{}", flag.name))), "{text}");
         assert!(page("muster").contains(&format!("{title}(1)")), "{title}");
     }
-    assert_eq!(std::fs::read_dir(&folder).unwrap().count(), commands().count() + GROUPS.len() + 1);
+    assert_eq!(std::fs::read_dir(&folder).unwrap().count(), public_commands().count() + GROUPS.len() + 1);
     std::fs::remove_dir_all(folder).unwrap();
 }

@@ -10,7 +10,7 @@ fn every_command_refuses_a_wrong_flag_and_a_missing_argument() {
     for command in commands() {
         let name = command.name;
         let said = refusal(&fake.line(&format!("{name} -no-such-flag")));
-        assert_eq!(said, format!("flag provided but not defined: -no-such-flag\n'muster {name} -help' tells its flags"));
+        assert_eq!(said, format!("flag provided but not defined: -no-such-flag\n'muster {name} -help' lists its flags"));
         for flag in (command.flags)() {
             let wrong = if flag.takes == FlagArity::Value { "" } else { "=perhaps" };
             let said = refusal(&fake.line(&format!("{name} -{}{wrong}", flag.name)));

@@ -24,27 +24,27 @@ use std::path::Path;
 
 /// Flags of `tls ca create`.
 pub(super) const AUTHORITY_FLAGS: &[FlagSpec] = &[
-    value("additional-name-constraint", "Further domain for -name-constraint; may be repeated."),
-    value("cluster-id", "Id of the cluster, for the URI spiffe://ID.DOMAIN in the certificate."),
-    value("common-name", "Name of the CA; Consul Agent CA and its serial number unless set."),
-    value("days", "Days for which the CA is valid; 1825 unless set."),
-    value("domain", "Domain of the cluster; consul unless set."),
-    switch("name-constraint", "The CA can sign for names in -domain and for localhost only."),
+    value("additional-name-constraint", "domain", "Additional domain for -name-constraint. May be repeated."),
+    value("cluster-id", "id", "Cluster ID for the certificate's URI, spiffe://ID.DOMAIN."),
+    value("common-name", "string", "Common name of the CA.").or("Consul Agent CA and the serial number"),
+    value("days", "n", "Validity of the CA, in days.").or("1825"),
+    value("domain", "name", "Domain of the cluster.").or("consul"),
+    switch("name-constraint", "Restrict the CA to names in -domain and localhost."),
 ];
 
 /// Flags of `tls cert create`.
 pub(super) const CERTIFICATE_FLAGS: &[FlagSpec] = &[
-    value("additional-dnsname", "Further name in the certificate, such as *.example.com; may be repeated."),
-    value("additional-ipaddress", "Further address in the certificate; may be repeated."),
-    value("ca", "File with the CA's certificate; DOMAIN-agent-ca.pem unless set."),
-    switch("cli", "For the command line."),
-    switch("client", "For a client agent."),
-    value("days", "Days for which the certificate is valid; 365 unless set."),
-    value("dc", "Datacenter of the agent; dc1 unless set."),
-    value("domain", "Domain of the cluster; consul unless set."),
-    value("key", "File with the CA's key; DOMAIN-agent-ca-key.pem unless set."),
-    value("node", "Name of the server's node, for a name of its own in the certificate."),
-    switch("server", "For a server. Whoever has the key can become one."),
+    value("additional-dnsname", "name", "Additional DNS name, such as *.example.com. May be repeated."),
+    value("additional-ipaddress", "ip", "Additional IP address. May be repeated."),
+    value("ca", "file", "CA certificate.").or("DOMAIN-agent-ca.pem"),
+    switch("cli", "Create a certificate for the command line."),
+    switch("client", "Create a certificate for a client agent."),
+    value("days", "n", "Validity of the certificate, in days.").or("365"),
+    value("dc", "name", "Datacenter of the agent.").or("dc1"),
+    value("domain", "name", "Domain of the cluster.").or("consul"),
+    value("key", "file", "Private key of the CA.").or("DOMAIN-agent-ca-key.pem"),
+    value("node", "name", "Node name of the server, added to the certificate as a DNS name."),
+    switch("server", "Create a server certificate. Anyone with its key can act as a server."),
 ];
 
 const SERVER_WARNING: &str = "==> WARNING: Server Certificates grants authority to become a

@@ -20,10 +20,10 @@ struct Example {
 
 static EXAMPLES: LazyLock<Vec<Example>> = LazyLock::new(|| {
     let help = |name: &str| text(&muster().args(name.split_whitespace()).arg("-help").output().expect("the binary runs").stdout);
-    let listed = help("");
+    let listed = help("-all");
     let rows = listed.split("Commands:\n").nth(1).expect("a list").lines().map_while(|row| row.trim_start().split_once("  "));
     let example = |(name, about): (&str, &str)| {
-        let help = Some(help(name)).filter(|help| help.contains("  -http-addr ") && !WAITING.contains(&name))?;
+        let help = Some(help(name)).filter(|help| help.contains("  -http-addr=") && !WAITING.contains(&name))?;
         let line = help.lines().find_map(|line| line.strip_prefix("  $ ")).expect("an example").split(" > ").next()?.to_owned();
         Some(Example { name: name.to_owned(), about: about.trim().to_owned(), line })
     };
