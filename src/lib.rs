@@ -1,8 +1,11 @@
 //! Muster: service discovery, health checking, configuration and coordination in one binary.
 //!
-//! The floors, from the bottom (`ARCHITECTURE.md` tells why): [`model`], [`config`], [`acl`]; the machines [`gossip`],
-//! [`health`], [`state`] and [`watch`], and [`filter`]; [`api`]; [`logic`] and [`dns`]; [`runtime`], [`rpc`] and
-//! [`raft`]; [`agent`]; [`cli`]. A floor imports only lower ones.
+//! The layers, from the bottom (see `ARCHITECTURE.md`): [`model`], [`config`], [`acl`]; the sans-IO state machines
+//! [`gossip`], [`health`], [`state`] and [`watch`], and [`filter`]; [`api`]; [`logic`] and [`dns`]; [`runtime`],
+//! [`tls`], [`rpc`] and [`raft`]; [`agent`]; [`cli`]. A layer imports only lower ones.
+//!
+//! Other crates are meant to use [`cli::run`] for the whole program, [`agent`], [`config`] and [`runtime`] to embed an
+//! agent, and the types of [`model`]. The other modules are public for the simulator, benchmarks and fuzz targets.
 
 pub mod acl;
 pub mod agent;
@@ -26,10 +29,10 @@ pub mod watch;
 #[path = "../tests/support/skip.rs"]
 mod skip;
 
-/// This release.
+/// Muster's release number.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The release of Consul whose surface this one has. Clients look at it to know what they may ask for.
+/// The Consul version whose API Muster implements. Clients use it for feature detection.
 pub const CONSUL_VERSION: &str = "1.10.11";
 
 /// Keeps the released name of a public constant as a deprecated alias.

@@ -2,6 +2,7 @@
 
 use super::unix_seconds;
 use crate::cli::files::UnfinishedPath;
+use crate::state::archive::ustar::{self, BLOCK};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use std::fs::{self, File};
@@ -13,7 +14,6 @@ use std::path::Path;
 /// Longest name of the packed folder, in bytes: what a header has room for.
 pub(super) const MAX_NAME_LEN: usize = 100;
 const MAX_PREFIX_LEN: usize = 155;
-const BLOCK: usize = 512;
 
 /// Packs `folder` under the last name of `named` into `file`, which its owner alone reads.
 pub(super) fn pack(folder: &Path, named: &Path, file: &Path) -> io::Result<()> {
@@ -36,7 +36,7 @@ fn add(out: &mut impl Write, source: &Path, name: &Path) -> io::Result<()> {
     let mut file = File::open(source)?;
     out.write_all(&header(name, Some(file.metadata()?.len()))?)?;
     let size = io::copy(&mut file, out)?;
-    out.write_all(&[0; BLOCK][..(size.next_multiple_of(BLOCK as u64) - size) as usize])
+    out.write_all(&[0; BLOCK][..ustar::padding(size)])
 }
 
 /// The header of a file of `size` bytes, or of a folder.
@@ -45,15 +45,5 @@ fn header(path: &Path, size: Option<u64>) -> io::Result<[u8; BLOCK]> {
     if name.len() > MAX_NAME_LEN || prefix.len() > MAX_PREFIX_LEN {
         return Err(io::Error::other(format!("{} is too long a name for an archive", path.display())));
     }
-    let mut block = [0; BLOCK];
-    let mut put = |at: usize, bytes: &[u8]| block[at..at + bytes.len()].copy_from_slice(bytes);
-    let (mode, kind) = if size.is_some() { (0o600, '0') } else { (0o700, '5') };
-    put(0, name.as_bytes());
-    // Mode, owner, group, size, time, blanks in the place of the checksum, and the kind.
-    put(100, format!("{mode:07o}\0{:07o}\0{:07o}\0{:011o}\0{:011o}\0{:8}{kind}", 0, 0, size.unwrap_or(0), unix_seconds(), "").as_bytes());
-    put(257, b"ustar\x0000");
-    put(345, prefix.as_bytes());
-    let sum: u32 = block.iter().copied().map(u32::from).sum();
-    block[148..155].copy_from_slice(format!("{sum:06o}\0").as_bytes());
-    Ok(block)
+    Ok(ustar::entry_header(prefix.as_bytes(), name.as_bytes(), size, unix_seconds()))
 }

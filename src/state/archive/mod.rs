@@ -8,7 +8,7 @@
 mod meta;
 mod read;
 mod seal;
-mod ustar;
+pub(crate) mod ustar;
 mod write;
 
 pub use super::snapshot::tally::{TableSize, Tally};

@@ -4,7 +4,7 @@
 //! that the file decides about.
 
 /// Everything comes in blocks of so many bytes.
-pub(super) const BLOCK: usize = 512;
+pub(crate) const BLOCK: usize = 512;
 
 /// Sizes from here on are written in base 256, as GNU tar does: octal digits end at 8 GiB.
 const OCTAL_END: u64 = 1 << 33;
@@ -18,10 +18,16 @@ pub(super) struct Header {
 
 /// The header of a file.
 pub(super) fn header(name: &str, size: u64) -> [u8; BLOCK] {
+    entry_header(b"", name.as_bytes(), Some(size), 0)
+}
+
+/// The header of a file, or of a directory if `size` is `None`. `prefix` must fit 155 bytes and `name` 100.
+pub(crate) fn entry_header(prefix: &[u8], name: &[u8], size: Option<u64>, mtime: u64) -> [u8; BLOCK] {
+    let (mode, kind, size) = size.map_or((b"0000700\0", b"5", 0), |size| (b"0000600\0", b"0", size));
     let mut block = [0; BLOCK];
     let mut put = |at: usize, bytes: &[u8]| block[at..at + bytes.len()].copy_from_slice(bytes);
-    put(0, name.as_bytes());
-    put(100, b"0000600\0");
+    put(0, name);
+    put(100, mode);
     put(108, b"0000000\0");
     put(116, b"0000000\0");
     if size < OCTAL_END {
@@ -30,10 +36,11 @@ pub(super) fn header(name: &str, size: u64) -> [u8; BLOCK] {
         put(124, &[0x80, 0, 0, 0]);
         put(128, &size.to_be_bytes());
     }
-    put(136, b"00000000000\0");
+    put(136, format!("{mtime:011o}\0").as_bytes());
     put(148, b"        ");
-    put(156, b"0");
+    put(156, kind);
     put(257, b"ustar\x0000");
+    put(345, prefix);
     let sum: u32 = block.iter().map(|byte| u32::from(*byte)).sum();
     block[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
     block
@@ -62,7 +69,7 @@ pub(super) fn parse(block: &[u8; BLOCK]) -> Result<Option<Header>, &'static str>
 }
 
 /// Bytes behind a file of `size` bytes, up to the next block.
-pub(super) fn padding(size: u64) -> usize {
+pub(crate) fn padding(size: u64) -> usize {
     (size.next_multiple_of(BLOCK as u64) - size) as usize
 }
 
