@@ -289,13 +289,13 @@ mod tests {
     #[test]
     fn prometheus_gets_totals_and_quantiles() {
         let want = "\
-# HELP consul_raft_peers Servers with a vote.
+# HELP consul_raft_peers Voters in the Raft configuration.
 # TYPE consul_raft_peers gauge
 consul_raft_peers 3
-# HELP consul_rpc_query Reads that this server answered or began to wait for.
+# HELP consul_rpc_query Read queries that this server received, blocking or not.
 # TYPE consul_rpc_query counter
 consul_rpc_query 0
-# HELP consul_api_http Time to answer an HTTP request, the wait of a blocking query included.
+# HELP consul_api_http HTTP request latency, including the wait of blocking queries.
 # TYPE consul_api_http summary
 consul_api_http{method=\"GET\",path=\"v1_\\\"kv\\\"_\",quantile=\"0.5\"} 4
 consul_api_http{method=\"GET\",path=\"v1_\\\"kv\\\"_\",quantile=\"0.9\"} 9
