@@ -1,18 +1,18 @@
-//! Rules merged into tables that answer a question with two binary searches.
+//! Rules merged into tables in which an authorization takes two binary searches.
 
 use super::permission::{Access, Permission, Resource};
 use super::rules::{Disposition, Rule, RuleScope};
 use crate::config::DefaultPolicy;
 use std::collections::BTreeMap;
 
-/// Decides by a set of rules. An exact rule beats a prefix, and a longer prefix beats a shorter one.
+/// Authorizes against a set of rules. An exact rule beats a prefix, and a longer prefix beats a shorter one.
 ///
-/// Where lookups ignore case, the rules also have to allow a name when all is in lower case. Otherwise `DB` would get
-/// past a rule that denies `db`, and be found under that name.
+/// For case-insensitive resources the lowercased rules must also allow the lowercased name. Otherwise `DB` would bypass
+/// a rule that denies `db`, yet be found under that name.
 #[derive(Debug)]
 pub struct Authorizer {
     tables: [RuleTable; Resource::ALL.len()],
-    /// The rules in lower case, of those resources where that changes one.
+    /// The lowercased rules, for resources where they differ from the original ones.
     caseless: [Option<Box<RuleTable>>; Resource::ALL.len()],
     default: DefaultPolicy,
 }
@@ -29,12 +29,12 @@ struct RuleTable {
 struct PrefixRule {
     prefix: Box<[u8]>,
     disposition: Disposition,
-    /// The place of the longest other prefix that this one begins with.
+    /// Index of the longest other prefix that this one starts with.
     parent: Option<usize>,
 }
 
-/// Adds the rules that follow from others: `operator` stands in for `mesh` and `peering`, and whoever sees a service
-/// sees its intentions, unless a rule says otherwise.
+/// Adds implied rules: `operator` is the fallback for `mesh` and `peering`, and reading a service implies reading its
+/// intentions, unless a rule says otherwise.
 pub(super) fn implied<'a>(rules: impl Iterator<Item = &'a Rule>) -> impl Fn(&Rule) -> Vec<Rule> {
     let stated: std::collections::BTreeSet<_> = rules.map(|rule| (rule.resource, rule.scope, rule.name.as_str())).collect();
     move |rule| {
@@ -61,7 +61,7 @@ impl Authorizer {
         Authorizer { tables: Resource::ALL.map(|(resource, _)| RuleTable::new(of(resource), str::to_owned)), caseless, default }
     }
 
-    /// Whether `permission` is given on `name`.
+    /// Whether `permission` is granted on `name`.
     pub fn allows(&self, permission: Permission, name: &[u8]) -> bool {
         let (table, caseless) = (&self.tables[permission.resource as usize], self.caseless[permission.resource as usize].as_deref());
         let allows = |table: &RuleTable, name: &[u8]| self.decides(permission, table.find(name));
@@ -102,7 +102,7 @@ fn is_lower_case(name: &[u8]) -> bool {
     name.iter().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase())
 }
 
-/// Lookups write a final sigma as `ς`. That depends on what follows, so a prefix would not stay one.
+/// Folds final sigma too: Unicode lowercases it to `ς` depending on what follows, which would break prefix matching.
 pub(super) fn lower_case(name: &str) -> String {
     let lower = name.to_lowercase();
     if lower.is_ascii() { lower } else { lower.replace('ς', "σ") }
@@ -126,7 +126,7 @@ impl RuleTable {
         table
     }
 
-    /// What the deciding rule says.
+    /// The disposition of the most specific matching rule.
     fn find(&self, name: &[u8]) -> Option<Disposition> {
         let exact = self.exact.binary_search_by(|(ruled, _)| (**ruled).cmp(name)).ok();
         exact.map(|at| self.exact[at].1).or_else(|| self.by_prefix(name))

@@ -1,4 +1,4 @@
-//! All that one token is given in one datacenter. It travels to client agents, and has no secret.
+//! The resolved policies of one token in one datacenter. Sent to client agents; contains no secret.
 
 use super::authorizer::{implied, lower_case};
 use super::permission::Resource;
@@ -13,11 +13,11 @@ use std::sync::Arc;
 pub struct Grant {
     /// The token's public ID.
     pub accessor: AclId,
-    /// When the token ends, if it does.
+    /// `None` if the token never expires.
     pub expires: Option<Timestamp>,
-    /// When its policies last changed; 0 if they are as they were when the token was made.
+    /// Index of the last change to its policies; 0 if unchanged since the token was created.
     pub changed: Index,
-    /// The policies.
+    /// Linked directly, through roles or through templates.
     pub policies: Vec<GrantedPolicy>,
 }
 
@@ -26,23 +26,23 @@ pub struct Grant {
 pub struct GrantedPolicy {
     /// Its name, or that of its template.
     pub name: String,
-    /// The role that brings it, unless the token has it itself.
+    /// The role it is inherited from; `None` if linked directly.
     pub role: Option<String>,
-    /// Its text.
+    /// The source text, in HCL or JSON.
     pub rules: Arc<str>,
 }
 
-/// A rule that is about a name, and its policy.
+/// A rule that matches a name, with its policy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuleMatch<'a> {
-    /// Where the rule stands.
+    /// The policy that contains the rule.
     pub policy: &'a GrantedPolicy,
-    /// The rule.
+    /// The matching rule.
     pub rule: Rule,
 }
 
 impl Grant {
-    /// That of a token without policies.
+    /// The grant of a token without policies.
     pub fn empty(accessor: AclId) -> Grant {
         Grant { accessor, expires: None, changed: 0, policies: Vec::new() }
     }
@@ -51,13 +51,13 @@ impl Grant {
     pub(super) fn rules(&self) -> Result<Vec<RuleMatch<'_>>, RulesError> {
         let mut all = Vec::new();
         for policy in &self.policies {
-            // Whether unknown words are allowed was decided when the policy was written.
+            // Unknown keywords were accepted or rejected when the policy was written.
             all.extend(parse_rules(&policy.rules, UnknownWords::Ignored)?.into_iter().map(|rule| RuleMatch { policy, rule }));
         }
         Ok(all)
     }
 
-    /// The rules that are about `name` of `resource`. The first one decides.
+    /// The rules that match `name` of `resource`, by precedence. The first one decides.
     pub fn matches(&self, resource: Resource, name: &str) -> Result<Vec<RuleMatch<'_>>, RulesError> {
         let rules = self.rules()?;
         let implied = implied(rules.iter().map(|found| &found.rule));
@@ -71,7 +71,7 @@ impl Grant {
             matches
         };
         let mut matches = about(str::to_owned);
-        // A rule for another spelling decides if it allows less.
+        // A rule that differs only in case wins if it is more restrictive.
         let withholds = |other: &RuleMatch<'_>| match (other.rule.disposition, matches.first().map(|first| first.rule.disposition)) {
             (other, Some(Disposition::Allow(given))) => !other.allows(given),
             (other, first) => other == Disposition::Deny && first.is_none(),

@@ -1,7 +1,7 @@
-//! Floor 0: the language of access control. Rules are parsed, merged, and asked whether they allow something.
+//! Layer 0: the ACL rule language: parsing, merging and authorization.
 //!
-//! A token's policies, those of its roles and its templated policies make a [`Grant`]. A grant is compiled once into
-//! [`Rights`], which answer a question without an allocation.
+//! A token's policies, roles and templated policies resolve to a [`Grant`]. A grant is compiled once into [`Rights`],
+//! which authorize without allocating.
 
 mod authorizer;
 mod grant;
@@ -25,5 +25,5 @@ use crate::model::AclId;
 pub const GLOBAL_MANAGEMENT: AclId = AclId::from_u128(1);
 /// The built-in policy that allows every read.
 pub const GLOBAL_READ_ONLY: AclId = AclId::from_u128(2);
-/// The accessor of the token that stands for requests without one.
+/// Accessor of the token used for requests that carry none.
 pub const ANONYMOUS_TOKEN: AclId = AclId::from_u128(2);

@@ -1,9 +1,9 @@
-//! What can be asked for: an access to a resource, written as `key:write`.
+//! Permissions: an access level on a resource, written as `key:write`.
 
 use crate::model::quote;
 use std::fmt;
 
-/// What rules protect.
+/// The kinds of resource that rules protect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Resource {
     /// Tokens, policies, roles and snapshots.
@@ -12,19 +12,19 @@ pub enum Resource {
     Agent,
     /// A user event.
     Event,
-    /// The intentions of a service. Nothing here needs it.
+    /// The intentions of a service. Parsed but never enforced.
     Intention,
-    /// A key.
+    /// A KV key.
     Key,
-    /// The gossip keys.
+    /// The gossip encryption keys.
     Keyring,
-    /// A service mesh. Nothing here needs it.
+    /// The service mesh. Parsed but never enforced.
     Mesh,
     /// A node of the catalog.
     Node,
     /// Raft and autopilot.
     Operator,
-    /// Peerings of clusters. Nothing here needs it.
+    /// Cluster peering. Parsed but never enforced.
     Peering,
     /// A prepared query.
     Query,
@@ -35,7 +35,7 @@ pub enum Resource {
 }
 
 impl Resource {
-    /// All of them with their words, in the order of the variants.
+    /// Every resource with its keyword, in variant order.
     pub const ALL: [(Resource, &str); 13] = [
         (Resource::Acl, "acl"),
         (Resource::Agent, "agent"),
@@ -52,56 +52,56 @@ impl Resource {
         (Resource::Session, "session"),
     ];
 
-    /// The resource with this word.
+    /// Parses a rule keyword such as `key`.
     pub fn parse(word: &str) -> Option<Resource> {
         Resource::ALL.iter().find(|(_, known)| *known == word).map(|(resource, _)| *resource)
     }
 
-    /// Its word.
+    /// The keyword used in rules.
     pub const fn as_str(self) -> &'static str {
         Resource::ALL[self as usize].1
     }
 
-    /// Whether there are many of it, each with a name. The others are asked for with the empty name.
+    /// Whether rules name instances of this resource. Other resources are authorized with the empty name.
     pub const fn has_names(self) -> bool {
         !matches!(self, Resource::Acl | Resource::Keyring | Resource::Mesh | Resource::Operator | Resource::Peering)
     }
 
-    /// Whether lookups of its names ignore letter case. Sessions go by the names of nodes.
+    /// Whether its names are case-insensitive. Session rules use node names.
     pub const fn ignores_case(self) -> bool {
         matches!(self, Resource::Node | Resource::Query | Resource::Service | Resource::Session)
     }
 
-    /// The permission to see it.
+    /// Read permission on this resource.
     pub const fn read(self) -> Permission {
         Permission { resource: self, access: Access::Read }
     }
 
-    /// The permission to change it.
+    /// Write permission on this resource.
     pub const fn write(self) -> Permission {
         Permission { resource: self, access: Access::Write }
     }
 }
 
-/// What is done to a resource. Each includes those before it.
+/// An access level. Each implies the lower ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Access {
-    /// It is seen.
+    /// Read the resource.
     Read,
-    /// The keys below a prefix are listed.
+    /// List the keys below a prefix.
     List,
-    /// It is changed.
+    /// Create, modify or delete the resource.
     Write,
 }
 
 impl Access {
-    /// The access with this word, if `resource` has it.
+    /// Parses an access level; `None` if `resource` does not support it.
     pub fn parse(word: &str, resource: Resource) -> Option<Access> {
         let access = [Access::Read, Access::List, Access::Write].into_iter().find(|access| access.as_str() == word)?;
         (access != Access::List || resource == Resource::Key).then_some(access)
     }
 
-    /// Its word.
+    /// The keyword used in rules.
     pub const fn as_str(self) -> &'static str {
         match self {
             Access::Read => "read",
@@ -111,17 +111,17 @@ impl Access {
     }
 }
 
-/// An access to a resource.
+/// An access level on a resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Permission {
-    /// What is protected.
+    /// The protected resource.
     pub resource: Resource,
-    /// What is done to it.
+    /// The required access level.
     pub access: Access,
 }
 
 impl Permission {
-    /// Reads both words. The error lists those that there are.
+    /// Parses both keywords. The error lists the valid ones.
     pub fn parse(resource: &str, access: &str) -> Result<Permission, String> {
         let Some(resource) = Resource::parse(resource) else {
             let known = Resource::ALL.map(|(_, word)| word).join(", ");

@@ -1,4 +1,4 @@
-//! What a request may do, and the words in which it is refused.
+//! The permissions of a request, and the errors that deny it.
 
 use super::ANONYMOUS_TOKEN;
 use super::authorizer::Authorizer;
@@ -9,7 +9,7 @@ use crate::config::DefaultPolicy;
 use crate::model::{AclId, Index, NodeName, Timestamp, quote};
 use std::sync::Arc;
 
-/// What a request may do. Cloning is cheap.
+/// The permissions of a request. Cloning is cheap.
 #[derive(Debug, Clone)]
 pub struct Rights(Option<Arc<Restriction>>);
 
@@ -22,22 +22,22 @@ struct Restriction {
 #[derive(Debug)]
 enum RightsHolder {
     Token(Arc<Grant>),
-    /// Somebody whom the servers do not know, as a refusal calls them.
+    /// An identity unknown to the servers, with its name for error messages.
     Other(&'static str),
 }
 
-/// Why a request is answered 403. Clients tell the two kinds by how the text begins.
+/// The reason for a 403. Clients distinguish the kinds by the prefix of the message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Denial {
-    /// There is no such token.
+    /// The token does not exist.
     #[error("ACL not found")]
     NotFound,
-    /// There was one.
+    /// The token has expired.
     #[error("ACL not found: token with AccessorID '{accessor}' expired at {}", at.rfc3339())]
     Expired {
-        /// Its public ID.
+        /// The token's accessor ID.
         accessor: AclId,
-        /// When it ended.
+        /// The expiration time.
         at: Timestamp,
     },
     /// The request is not allowed, for this reason.
@@ -46,27 +46,27 @@ pub enum Denial {
 }
 
 impl Denial {
-    /// Whether `text` is that of a denial. Between agents a denial travels as its text, which every release reads.
+    /// Whether `text` is a denial's message. RPCs carry denials as text so that every release understands them.
     pub fn is_text_of(text: &str) -> bool {
         text.starts_with("Permission denied: ") || text.starts_with("ACL not found")
     }
 }
 
 impl Rights {
-    /// Everything: ACLs are off, or a server does its own work.
+    /// Allows everything: used when ACLs are disabled and for a server's internal work.
     pub const UNRESTRICTED: Rights = Rights(None);
 
-    /// Those of a token.
+    /// Compiles the permissions of a token.
     pub fn of(grant: Arc<Grant>, default: DefaultPolicy) -> Rights {
         let authorizer = match grant.rules() {
             Ok(rules) => Authorizer::new(&rules.into_iter().map(|found| found.rule).collect::<Vec<_>>(), default),
-            // A policy that this release cannot read may be the one that denies.
+            // Fail closed: a policy that this release cannot parse may contain a deny rule.
             Err(_) => Authorizer::new(&[], DefaultPolicy::Deny),
         };
         Rights::restricted(RightsHolder::Token(grant), authorizer)
     }
 
-    /// Those of the recovery token of the agent on `node`.
+    /// The permissions of the recovery token of the agent on `node`.
     pub fn of_recovery_token(node: &NodeName) -> Rights {
         let allow =
             |resource, scope, name: &str, access| Rule { resource, scope, name: name.to_owned(), disposition: Disposition::Allow(access) };
@@ -77,7 +77,7 @@ impl Rights {
         Rights::restricted(RightsHolder::Other("the agent's recovery token"), Authorizer::new(&rules, DefaultPolicy::Deny))
     }
 
-    /// Everything but ACLs, for a request that is allowed although no server could be asked.
+    /// Allows everything except ACL management, for a request admitted while no server can resolve its token.
     pub fn of_unconfirmed_token() -> Rights {
         Rights::restricted(RightsHolder::Other("a token that no server has confirmed"), Authorizer::new(&[], DefaultPolicy::Allow))
     }
@@ -91,7 +91,7 @@ impl Rights {
         self.0.is_none()
     }
 
-    /// Whether no node, instance or check is hidden from them.
+    /// Whether every node, instance and check is readable, so the catalog needs no filtering.
     pub fn reads_catalog(&self) -> bool {
         self.reads_all(Resource::Node) && self.reads_all(Resource::Service)
     }
@@ -101,12 +101,12 @@ impl Rights {
         self.identity() == other.identity()
     }
 
-    /// A number that only clones of this value have, for as long as one of them lives.
+    /// A number shared only by clones of this value, valid while one of them lives.
     pub fn identity(&self) -> usize {
         self.0.as_ref().map_or(0, |restriction| Arc::as_ptr(restriction).addr())
     }
 
-    /// What they were made of, if they are a token's.
+    /// The grant these were compiled from; `None` if they are not a token's.
     pub fn grant(&self) -> Option<&Arc<Grant>> {
         match &self.0.as_ref()?.holder {
             RightsHolder::Token(grant) => Some(grant),
@@ -114,17 +114,17 @@ impl Rights {
         }
     }
 
-    /// When they last changed; 0 if they never did.
+    /// Index of the last change; 0 if there was none.
     pub fn changed_at(&self) -> Index {
         self.grant().map_or(0, |grant| grant.changed)
     }
 
-    /// Whether they are those of requests without a token.
+    /// Whether these are the anonymous token's permissions.
     pub fn is_anonymous(&self) -> bool {
         self.grant().is_some_and(|grant| grant.accessor == ANONYMOUS_TOKEN)
     }
 
-    /// The same, unless the token has expired. The clock is read only for a token that expires.
+    /// Fails if the token has expired. Reads the clock only for tokens with an expiration time.
     pub fn unexpired(self, now: impl FnOnce() -> Timestamp) -> Result<Rights, Denial> {
         let end = self.grant().and_then(|grant| Some((grant.accessor, grant.expires?)));
         match end.filter(|(_, at)| *at <= now()) {
@@ -133,7 +133,7 @@ impl Rights {
         }
     }
 
-    /// Whether `permission` is given on `name`.
+    /// Whether `permission` is granted on `name`.
     pub fn allows(&self, permission: Permission, name: impl AsRef<[u8]>) -> bool {
         self.0.as_ref().is_none_or(|restriction| restriction.authorizer.allows(permission, name.as_ref()))
     }
@@ -143,7 +143,7 @@ impl Rights {
         self.0.as_ref().is_none_or(|restriction| restriction.authorizer.reads_all(resource))
     }
 
-    /// Refuses unless `permission` is given on `name`.
+    /// Fails unless `permission` is granted on `name`.
     pub fn require(&self, permission: Permission, name: impl AsRef<[u8]>) -> Result<(), Denial> {
         match &self.0 {
             Some(restriction) if !self.allows(permission, &name) => Err(restriction.denial(permission, name.as_ref())),
@@ -151,7 +151,7 @@ impl Rights {
         }
     }
 
-    /// Refuses unless every key that begins with `prefix` may be written.
+    /// Fails unless every key with `prefix` is writable.
     pub fn require_tree(&self, prefix: &[u8]) -> Result<(), Denial> {
         let Some(restriction) = &self.0 else { return Ok(()) };
         restriction.authorizer.unwritable_below(prefix).map_or(Ok(()), |name| Err(restriction.denial(Resource::Key.write(), name)))

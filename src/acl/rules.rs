@@ -5,7 +5,7 @@ use crate::config::{ConfigTree, nearest, parse_hcl_or_json, place_of_words};
 use crate::model::quote;
 use std::fmt;
 
-/// What a rule says. Of two rules for the same names the greater counts: deny, write, list, read.
+/// The effect of a rule. Among rules for the same names the precedence is deny, write, list, read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Disposition {
     /// This access and all lesser ones.
@@ -20,7 +20,7 @@ impl Disposition {
         matches!(self, Disposition::Allow(most) if access <= most)
     }
 
-    /// Its word.
+    /// The keyword used in rules.
     pub const fn as_str(self) -> &'static str {
         match self {
             Disposition::Allow(access) => access.as_str(),
@@ -29,30 +29,30 @@ impl Disposition {
     }
 }
 
-/// Which names a rule is about. Where both kinds match, the greater counts.
+/// How a rule matches names. If both kinds match, the exact rule wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RuleScope {
-    /// All that begin with its name.
+    /// Every name with this prefix.
     Prefix,
-    /// Its name alone.
+    /// Only this name.
     Exact,
 }
 
-/// One rule. That of a resource without names is about the empty prefix.
+/// One rule. For a resource without names, it matches the empty prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rule {
-    /// What it protects.
+    /// The protected resource.
     pub resource: Resource,
     /// Whether `name` is a prefix.
     pub scope: RuleScope,
     /// The name or prefix.
     pub name: String,
-    /// What it says.
+    /// The access granted or denied.
     pub disposition: Disposition,
 }
 
 impl Rule {
-    /// Whether it is about `name`.
+    /// Whether the rule matches `name`.
     pub fn covers(&self, name: &str) -> bool {
         match self.scope {
             RuleScope::Prefix => name.starts_with(&self.name),
@@ -74,16 +74,16 @@ impl fmt::Display for Rule {
     }
 }
 
-/// What becomes of a resource or attribute that there is not.
+/// How to treat an unknown resource or attribute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnknownWords {
-    /// It is an error: a misspelt `deny` rule would leave open what it was to close.
+    /// Fail: a misspelled `deny` rule would silently leave access open.
     Refused,
-    /// It has no effect.
+    /// Skip it.
     Ignored,
 }
 
-/// Why a text is no policy, and where.
+/// A parse error in a policy, with its location.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("Failed to parse ACL rules: {0}")]
 pub struct RulesError(String);
@@ -147,7 +147,7 @@ impl RuleReader<'_> {
         Ok(())
     }
 
-    /// The last word of `path` is none of `known`.
+    /// Handles a `path` whose last segment is not in `known`.
     fn unknown_word(&self, path: &[&str], what: &str, known: &[&str]) -> Result<(), RulesError> {
         let word = path[path.len() - 1];
         match self.unknown {
@@ -161,7 +161,7 @@ impl RuleReader<'_> {
     }
 }
 
-/// The words that a rule may begin with.
+/// The keywords that can start a rule.
 fn resource_words() -> impl Iterator<Item = (String, Resource, RuleScope)> {
     Resource::ALL.into_iter().flat_map(|(resource, word)| match resource {
         Resource::Intention => Vec::new(),
@@ -176,7 +176,7 @@ fn is_unset(value: &ConfigTree) -> bool {
     matches!(value, ConfigTree::Null | ConfigTree::Text(_)) && value.is_blank()
 }
 
-/// One block or a list of them, as HCL makes of a repeated one; `None` if it is something else.
+/// One block or a list of blocks (HCL's form of a repeated block); `None` for any other value.
 fn blocks(value: &ConfigTree) -> Option<Vec<&std::collections::BTreeMap<String, ConfigTree>>> {
     let items = match value {
         ConfigTree::Null => &[],

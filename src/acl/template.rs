@@ -1,4 +1,4 @@
-//! Policies for common jobs, which a token or role has by name. Service and node identities are two of them.
+//! Templated policies, which tokens and roles link by name. Service and node identities are two of them.
 
 use crate::model::quote;
 use serde::{Deserialize, Serialize};
@@ -10,25 +10,25 @@ const MAX_NAME_LEN: usize = 256;
 /// A built-in templated policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PolicyTemplate {
-    /// For a service that registers itself and finds others.
+    /// For a service that registers itself and discovers others.
     Service,
     /// For an agent.
     Node,
-    /// For DNS.
+    /// For serving DNS.
     Dns,
-    /// For a server of Nomad.
+    /// For a Nomad server.
     NomadServer,
-    /// For a client of Nomad.
+    /// For a Nomad client.
     NomadClient,
-    /// For a gateway of a service mesh.
+    /// For a service mesh API gateway.
     ApiGateway,
 }
 
 impl PolicyTemplate {
-    /// All of them.
+    /// Every built-in template.
     pub const ALL: [PolicyTemplate; 6] = [Self::Service, Self::Node, Self::Dns, Self::NomadServer, Self::NomadClient, Self::ApiGateway];
 
-    /// The template with this name. The error lists those that there are.
+    /// Looks a template up by name. The error lists the valid names.
     pub fn parse(name: &str) -> Result<PolicyTemplate, String> {
         let unknown = || format!("Invalid templated policy Name: {}; there are {}", quote(name), Self::ALL.map(Self::name).join(", "));
         Self::ALL.into_iter().find(|template| template.name() == name).ok_or_else(unknown)
@@ -46,7 +46,7 @@ impl PolicyTemplate {
         }
     }
 
-    /// What it is for.
+    /// The description shown by the API.
     pub const fn description(self) -> &'static str {
         match self {
             Self::Service => "Registers one service and finds all others.",
@@ -63,7 +63,7 @@ impl PolicyTemplate {
         matches!(self, Self::Service | Self::Node | Self::ApiGateway)
     }
 
-    /// Refuses a value of the variable that could not be the name of a service or node.
+    /// Rejects a variable that is not a valid service or node name.
     pub fn check_name(self, name: &str) -> Result<(), &'static str> {
         // Agents are named after their hosts, so nodes may have capitals and dots as well.
         let is_node = self == Self::Node;

@@ -17,7 +17,7 @@ fn rights(rules: &str, default: DefaultPolicy) -> Rights {
     Rights::of(grant(&[rules.to_owned()]), default)
 }
 
-/// The words of the manual, one after the other.
+/// Reference implementation: a literal transcription of the documented precedence.
 fn naive(rules: &[Rule], default: DefaultPolicy, asked: Permission, name: &str) -> bool {
     let places = [(RuleScope::Exact, name)].into_iter().chain((0..=name.len()).rev().map(|end| (RuleScope::Prefix, &name[..end])));
     for (scope, name) in places {
@@ -73,7 +73,7 @@ proptest! {
 
     #[test]
     fn a_tree_may_be_deleted_if_each_key_in_it_may(rules in vec(a_rule(), 0..12), default in a_default(), prefix in "[ab]{0,2}") {
-        // No rule has a `c`, so that key stands for all that no longer rule is about.
+        // No rule contains `c`, so that key represents every key that no longer rule matches.
         let names = rules.iter().map(|rule| &rule.name).chain([&prefix]).filter(|name| name.starts_with(&prefix));
         let each = names.flat_map(|name| [name.clone(), format!("{name}c")]).all(|key| naive(&rules, default, Resource::Key.write(), &key));
         assert_eq!(Authorizer::new(&rules, default).unwritable_below(prefix.as_bytes()).is_none(), each);

@@ -1,4 +1,4 @@
-//! What an agent says of itself and of the members it knows.
+//! Responses of `/v1/agent/`: the agent itself, its host and the members it knows.
 
 use super::coordinate::CoordinateShape;
 use serde::Serialize;
@@ -8,41 +8,41 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct AgentSelf {
-    /// Who it is.
+    /// The agent's identity.
     pub config: SelfConfig,
     /// Its configuration, flat. Not a stable interface; some clients read a few keys.
     pub debug_config: BTreeMap<String, serde_json::Value>,
-    /// Where it is in the network; `None` with coordinates disabled.
+    /// The network coordinate; `None` if coordinates are disabled.
     pub coord: Option<CoordinateShape>,
-    /// How gossip sees it.
+    /// The agent's own gossip member.
     pub member: MemberShape,
-    /// Numbers by part, as text.
+    /// Statistics by subsystem, as strings.
     pub stats: BTreeMap<String, BTreeMap<String, String>>,
     /// `node_meta`.
     pub meta: BTreeMap<String, String>,
 }
 
-/// Who an agent is.
+/// The `Config` object of `/v1/agent/self`.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct SelfConfig {
-    /// Its datacenter.
+    /// The configured `datacenter`.
     pub datacenter: String,
-    /// The datacenter that decides for all; its own without federation.
+    /// The primary datacenter; the agent's own without federation.
     pub primary_datacenter: String,
-    /// Its node's name.
+    /// Unique in the datacenter.
     pub node_name: String,
-    /// Its node's id.
+    /// A UUID.
     #[serde(rename = "NodeID")]
     pub node_id: String,
     /// The revision it was built from.
     pub revision: String,
     /// Whether it takes part in Raft.
     pub server: bool,
-    /// Its version, without `v`.
+    /// The Consul API version, without a leading `v`.
     pub version: String,
-    /// `session_ttl_min` in nanoseconds. Consul had it here before 1.0 and shows it in `DebugConfig` alone since;
-    /// Patroni looks for it here when a session's TTL was refused as too short, and asks again with this one.
+    /// `session_ttl_min` in nanoseconds. Consul moved it to `DebugConfig` in 1.0, but Patroni still reads it here to
+    /// retry when its session TTL is rejected as too short.
     #[serde(rename = "SessionTTLMin")]
     pub session_ttl_min: u64,
 }
@@ -53,13 +53,13 @@ pub struct SelfConfig {
 pub struct MemberShape {
     /// Its name; in the WAN pool with its datacenter.
     pub name: String,
-    /// Its address.
+    /// The advertised IP address.
     pub addr: String,
     /// Its gossip port.
     pub port: u16,
-    /// What it says of itself.
+    /// The tags it gossips.
     pub tags: BTreeMap<String, String>,
-    /// How it stands.
+    /// Serialized as a number.
     pub status: MemberStatusCode,
     /// Lowest protocol it speaks.
     pub protocol_min: u8,
@@ -75,14 +75,14 @@ pub struct MemberShape {
     pub delegate_cur: u8,
 }
 
-/// How a member stands; clients see the number.
+/// A member's gossip status. Clients see the number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberStatusCode {
     /// It answers probes.
     Alive = 1,
-    /// Has said that it leaves.
+    /// Has announced its intent to leave.
     Leaving = 2,
-    /// It left in order.
+    /// Left gracefully.
     Left = 3,
     /// Not reachable.
     Failed = 4,
@@ -115,45 +115,45 @@ pub struct Version {
     pub sha: String,
     /// When it was built, RFC 3339.
     pub build_date: String,
-    /// The version.
+    /// The Consul API version.
     pub human_version: String,
-    /// Always empty: no certified cryptography.
+    /// Always empty: there is no FIPS build.
     #[serde(rename = "FIPS")]
     pub fips: String,
 }
 
-/// `/v1/agent/host`. Keys are those of the library Consul asks.
+/// `/v1/agent/host`. The keys follow Consul's.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct HostShape {
     /// Memory, bytes.
     pub memory: MemoryShape,
-    /// One a core.
+    /// One entry per core.
     #[serde(rename = "CPU")]
     pub cpu: Vec<Cpu>,
-    /// The machine.
+    /// Operating system details.
     pub host: HostFacts,
-    /// The disk the data is on; `None` if it cannot be asked.
+    /// Usage of the data directory's file system; `None` if unavailable.
     pub disk: Option<DiskUsage>,
     /// When this was collected, in nanoseconds since 1970.
     pub collection_time: u64,
-    /// What could not be collected.
+    /// Errors during collection.
     pub errors: Option<Vec<String>>,
 }
 
-/// Memory of a machine, bytes.
+/// Host memory, in bytes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MemoryShape {
-    /// All there is.
+    /// Physical memory.
     pub total: u64,
-    /// What programs can still have.
+    /// Available to new allocations.
     pub available: u64,
-    /// What is not available.
+    /// Total minus available.
     pub used: u64,
-    /// The same in percent.
+    /// `used` as a percentage of `total`.
     pub used_percent: f64,
-    /// What nothing uses.
+    /// Entirely unused.
     pub free: u64,
 }
 
@@ -161,23 +161,23 @@ pub struct MemoryShape {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Cpu {
-    /// Its number.
+    /// The core's index.
     pub cpu: u32,
-    /// The maker's id, such as `GenuineIntel`.
+    /// Such as `GenuineIntel`.
     pub vendor_id: String,
-    /// Its model.
+    /// The model name reported by the CPU.
     pub model_name: String,
-    /// Cores it stands for.
+    /// Number of cores that this entry represents.
     pub cores: u32,
     /// Its clock in MHz.
     pub mhz: f64,
 }
 
-/// A machine.
+/// Operating system details of a host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HostFacts {
-    /// Its name.
+    /// The host's own name, which may differ from the node name.
     pub hostname: String,
     /// Seconds since it started.
     pub uptime: u64,
@@ -189,25 +189,25 @@ pub struct HostFacts {
     pub os: String,
     /// The distribution.
     pub platform: String,
-    /// Its kernel.
+    /// The kernel release.
     pub kernel_version: String,
-    /// Its architecture.
+    /// The CPU architecture.
     pub kernel_arch: String,
 }
 
-/// A disk, bytes.
+/// File system usage, in bytes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DiskUsage {
-    /// The folder asked about.
+    /// The directory that was measured.
     pub path: String,
-    /// All there is.
+    /// Capacity.
     pub total: u64,
-    /// What can still be written.
+    /// Space still writable.
     pub free: u64,
-    /// What is taken.
+    /// Space in use.
     pub used: u64,
-    /// The same in percent.
+    /// `used` as a percentage.
     pub used_percent: f64,
 }
 

@@ -3,11 +3,11 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-/// The bytes that a text stands for (RFC 4648 section 4). Ends of lines are overlooked, as Go's decoder does: `base64`
-/// and PEM tools put one behind each 64 or 76 characters.
+/// Decodes base64 (RFC 4648 section 4). Line breaks are ignored, as in Go: `base64` and PEM tools insert one every 64
+/// or 76 characters.
 ///
 /// # Errors
-/// Where the first byte stands that cannot be.
+/// The offset of the first invalid byte.
 pub fn from_base64(text: &str) -> Result<Vec<u8>, usize> {
     use base64::DecodeError::{InvalidByte, InvalidLastSymbol, InvalidLength, InvalidPadding};
     let is_end = |c: char| matches!(c, '\r' | '\n');

@@ -1,4 +1,4 @@
-//! Nodes and instances as clients see them.
+//! JSON encoding of catalog nodes and service instances.
 
 use super::document::Document;
 use crate::model::{Datacenter, Mesh, TagAuthority};
@@ -6,7 +6,7 @@ use crate::state::nodes::Node;
 use crate::state::services::{Service, TaggedAddress};
 use std::sync::Arc;
 
-/// Writes a node, as `/v1/catalog/nodes` lists it. Maps nobody filled are `null`, as for nodes registered from outside.
+/// Writes a node, as `/v1/catalog/nodes` lists it. Empty maps are `null`, as for nodes registered externally.
 pub fn write_node(to: &mut Document, node: &Node, datacenter: &Datacenter) {
     write_node_fields(to, node, datacenter);
     to.raw(",\"Meta\":");
@@ -95,7 +95,7 @@ pub fn write_service(to: &mut Document, service: &Service, blank: EmptyList) {
     write_indexes(to, service.create_index(), service.modify_index());
 }
 
-/// Left out if there are none.
+/// Omitted if empty.
 fn write_tagged_addresses(to: &mut Document, name: &str, addresses: &[TaggedAddress]) {
     if addresses.is_empty() {
         return;

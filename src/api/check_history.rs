@@ -1,4 +1,4 @@
-//! `/v1/health/history/`, which Consul does not have.
+//! `/v1/health/history/`, a Muster extension.
 
 use super::date::rfc3339;
 use crate::state::checks::{Check, StatusChange};
@@ -8,17 +8,17 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct CheckHistoryShape {
-    /// Its node.
+    /// Name of the check's node.
     pub node: String,
     /// Unique on its node.
     #[serde(rename = "CheckID")]
     pub check_id: String,
-    /// Its instance; empty for a check of the node.
+    /// Empty for a node-level check.
     #[serde(rename = "ServiceID")]
     pub service_id: String,
-    /// Its status now.
+    /// The current status.
     pub status: String,
-    /// When it got that status, if that is known.
+    /// When it entered that status, if known.
     pub since: Option<String>,
     /// The newest first.
     pub changes: Vec<StatusChangeShape>,
@@ -28,16 +28,16 @@ pub struct CheckHistoryShape {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct StatusChangeShape {
-    /// When, as RFC 3339 writes it.
+    /// Time of the change, in RFC 3339.
     pub time: String,
-    /// The status from then on.
+    /// The new status.
     pub status: String,
-    /// The beginning of the output.
+    /// The check's output, truncated.
     pub output: String,
 }
 
 impl CheckHistoryShape {
-    /// As clients see `check` and its `changes`.
+    /// Builds the response for `check` and its `changes`.
     pub fn of(check: &Check, changes: &[StatusChange]) -> CheckHistoryShape {
         let time = |change: &StatusChange| rfc3339(change.at.as_unix_nanos() / 1_000_000_000);
         let shape = |change: &StatusChange| StatusChangeShape {

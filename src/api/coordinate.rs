@@ -1,4 +1,4 @@
-//! `/v1/coordinate/*`: where nodes lie, in Consul's shapes.
+//! `/v1/coordinate/*`: network coordinates in Consul's JSON.
 
 use super::ApiError;
 use super::limit::BodyLimit;
@@ -6,13 +6,13 @@ use crate::model::{Coordinate, NodeName};
 use crate::state::coordinates::Located;
 use serde::{Deserialize, Serialize};
 
-/// Longest body of an update that is read.
+/// Maximum size of an update's body.
 pub const MAX_BODY: BodyLimit = BodyLimit::fixed(64 * 1024);
 
-/// The refusal where coordinates are turned off.
+/// The error when coordinates are disabled.
 pub const DISABLED: &str = "Coordinate support disabled";
 
-/// A coordinate.
+/// A network coordinate.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct CoordinateShape {
@@ -31,7 +31,7 @@ impl From<&Coordinate> for CoordinateShape {
     }
 }
 
-/// A node and where it lies. Segments belong to Consul Enterprise: here all are in the one without a name.
+/// A node and its coordinate. Segments are a Consul Enterprise feature, so the segment is always empty.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct LocatedShape {
@@ -47,10 +47,10 @@ impl From<&Located> for LocatedShape {
     }
 }
 
-/// Where the servers of a datacenter lie in the WAN.
+/// The WAN coordinates of one datacenter's servers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DatacenterMap {
-    /// Its name.
+    /// The datacenter's name.
     #[serde(rename = "Datacenter")]
     pub datacenter: String,
     /// Always `wan`.
@@ -75,10 +75,10 @@ pub fn datacenter_maps(servers: &[(String, Located)]) -> Vec<DatacenterMap> {
     maps
 }
 
-/// Reads the body of an update.
+/// Parses the body of an update.
 ///
 /// # Errors
-/// What is no JSON of that shape is 400; a coordinate that is no place, or of another space, 500.
+/// 400 for malformed JSON; 500 for an invalid coordinate or the wrong number of dimensions.
 pub fn parse_update(body: &[u8]) -> Result<Located, ApiError> {
     let undecoded = |why: String| ApiError::bad_request(format!("Request decode failed: {why}"));
     if body.iter().all(u8::is_ascii_whitespace) {

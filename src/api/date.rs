@@ -1,4 +1,4 @@
-//! Dates of the Gregorian calendar in UTC, from seconds since 1970.
+//! Formats Unix time, in seconds, as UTC dates.
 
 use chrono::DateTime;
 use std::time::{Duration, UNIX_EPOCH};

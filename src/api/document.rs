@@ -1,5 +1,5 @@
-//! JSON written straight from rows into one buffer, as Go's encoder writes it: for answers of many rows, where going
-//! through a serializer's field by field calls is most of the work.
+//! Writes Go-compatible JSON directly into one buffer. Used for large list responses, where serde's per-field calls
+//! would dominate the cost.
 
 use super::json::Layout;
 use crate::model::{NodeId, Pairs};
@@ -11,7 +11,7 @@ pub struct Document {
     out: Vec<u8>,
 }
 
-/// Bytes that are not written as they are: 1 in JSON's own list or Go's, 2 where Go's two line separators may begin.
+/// Bytes that need escaping: 1 if JSON or Go always escapes it, 2 if it may start U+2028 or U+2029.
 const SPECIAL: [u8; 256] = {
     let mut table = [0; 256];
     let mut byte = 0;
@@ -29,17 +29,17 @@ const SPECIAL: [u8; 256] = {
 };
 
 impl Document {
-    /// An empty document with room for so many bytes.
+    /// An empty document with `bytes` preallocated.
     pub fn with_capacity(bytes: usize) -> Document {
         Document { out: Vec::with_capacity(bytes) }
     }
 
-    /// Writes JSON that is known beforehand.
+    /// Appends literal JSON, unescaped.
     pub fn raw(&mut self, json: &str) {
         self.out.extend_from_slice(json.as_bytes());
     }
 
-    /// Writes a text in quotes, escaped.
+    /// Writes a quoted, escaped string.
     pub fn text(&mut self, text: &str) {
         self.out.push(b'"');
         let bytes = text.as_bytes();
@@ -57,8 +57,7 @@ impl Document {
         self.out.push(b'"');
     }
 
-    /// Writes the escape of what begins with `byte` and says how many bytes that is; `third` is the byte that tells the
-    /// line separators apart.
+    /// Escapes the character that starts with `byte` and returns its length. `third` distinguishes U+2028 from U+2029.
     fn escape(&mut self, byte: u8, third: Option<u8>) -> usize {
         const HEX: &[u8; 16] = b"0123456789abcdef";
         match byte {
@@ -84,7 +83,7 @@ impl Document {
         self.index(number.unsigned_abs());
     }
 
-    /// Writes a number without a sign.
+    /// Writes an unsigned number.
     pub fn index(&mut self, mut number: u64) {
         let mut digits = [0; 20];
         let mut at = digits.len();
@@ -99,12 +98,12 @@ impl Document {
         self.out.extend_from_slice(&digits[at..]);
     }
 
-    /// Writes a truth value.
+    /// Writes a boolean.
     pub fn truth(&mut self, truth: bool) {
         self.raw(if truth { "true" } else { "false" });
     }
 
-    /// Writes a node's id; nothing in quotes if it has none.
+    /// Writes a node ID, or `""` if there is none.
     pub fn id(&mut self, id: Option<NodeId>) {
         self.out.push(b'"');
         if let Some(id) = id {
@@ -127,12 +126,12 @@ impl Document {
         self.out.push(b']');
     }
 
-    /// Writes a list of texts.
+    /// Writes a list of strings.
     pub fn texts<'t>(&mut self, texts: impl IntoIterator<Item = &'t str>) {
         self.list(texts, Document::text);
     }
 
-    /// Writes an object; its keys are in order already.
+    /// Writes an object. The keys must already be sorted.
     pub fn object<'k, T>(&mut self, fields: impl IntoIterator<Item = (&'k str, T)>, mut write: impl FnMut(&mut Document, T)) {
         self.out.push(b'{');
         for (at, (key, value)) in fields.into_iter().enumerate() {
@@ -159,7 +158,7 @@ impl Document {
         self.object(pairs.iter(), Document::text);
     }
 
-    /// The document as it is sent.
+    /// Returns the bytes in the given layout.
     pub fn finish(self, layout: Layout) -> Vec<u8> {
         match layout {
             Layout::Compact => self.out,
@@ -168,7 +167,7 @@ impl Document {
     }
 }
 
-/// A compact document spread over lines, four blanks a level, with a newline at the end.
+/// Pretty-prints compact JSON with four-space indentation and a final newline.
 fn spread(compact: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(compact.len() * 2);
     let mut depth = 0;
@@ -210,7 +209,7 @@ fn line(out: &mut Vec<u8>, depth: usize) {
     out.resize(out.len() + 4 * depth, b' ');
 }
 
-/// Copies a text whose first quote is passed already, with its last.
+/// Copies the rest of a string, after its opening quote and including its closing one.
 fn copy_text(bytes: &mut impl Iterator<Item = u8>, out: &mut Vec<u8>) {
     while let Some(byte) = bytes.next() {
         out.push(byte);

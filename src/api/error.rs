@@ -1,12 +1,12 @@
-//! A refused request.
+//! HTTP API errors.
 
 use crate::acl::Denial;
 use std::borrow::Cow;
 
-/// Why a client agent does not pass a request on. Consul answers 429 without a body then.
+/// A client agent's RPC rate limit was hit. Consul responds with 429 and no body.
 pub const RPC_RATE_EXCEEDED: &str = "RPC rate limit exceeded";
 
-/// A status and the text that tells why, as clients of Consul match it.
+/// An HTTP status and message. Consul's clients match on the message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct ApiError {
@@ -23,7 +23,7 @@ impl From<Denial> for ApiError {
 }
 
 impl ApiError {
-    /// What a server refused with this text: 500, unless it is about access or the rate of requests.
+    /// Maps a server's error message to a status: 500, except for ACL denials and rate limiting.
     pub fn of_refusal(text: String) -> ApiError {
         let status = match text.as_str() {
             RPC_RATE_EXCEEDED => return ApiError::new(429, ""),
@@ -34,7 +34,7 @@ impl ApiError {
         ApiError::new(status, text)
     }
 
-    /// A refusal with any status.
+    /// An error with an arbitrary status.
     pub fn new(status: u16, text: impl Into<Cow<'static, str>>) -> ApiError {
         ApiError { status, text: text.into() }
     }
@@ -44,7 +44,7 @@ impl ApiError {
         ApiError::new(400, text)
     }
 
-    /// 500: what Consul says of everything it has no better status for.
+    /// 500, Consul's status for every error without a more specific one.
     pub fn internal(text: impl Into<Cow<'static, str>>) -> ApiError {
         ApiError::new(500, text)
     }

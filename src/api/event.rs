@@ -1,4 +1,4 @@
-//! `/v1/event/*`: Consul's shapes of user events, and ours of questions.
+//! `/v1/event/*`: Consul's user events, and Muster's gossip queries.
 
 use super::ApiError;
 use super::json::base64;
@@ -11,10 +11,10 @@ use serde::ser::Serializer;
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
 
-/// What an event may take as Consul sends it, in bytes.
+/// Maximum size of an event in Consul's encoding, in bytes.
 const EVENT_LIMIT: usize = 512;
 
-/// Longest payload of an event or a question that is read at all.
+/// Maximum request body of an event or query.
 pub const MAX_BODY: BodyLimit = BodyLimit::fixed(64 * 1024);
 
 /// An event as Consul's clients see it.
@@ -53,10 +53,10 @@ impl<'a> From<&'a UserEvent> for EventShape<'a> {
     }
 }
 
-/// Whom `node`, `service`, `tag` and `member-tag` mean.
+/// Parses the target filters `node`, `service`, `tag` and `member-tag`.
 ///
 /// # Errors
-/// A `member-tag` that no member could match.
+/// An invalid `member-tag`.
 pub fn scope(params: &Params<'_>) -> Result<Scope, ApiError> {
     let filters: Vec<&str> = params.all("member-tag").collect();
     let checked = TagSelector::parse(filters.iter().copied()).and_then(|selector| selector.names().try_for_each(MemberTags::check_name));
@@ -65,10 +65,10 @@ pub fn scope(params: &Params<'_>) -> Result<Scope, ApiError> {
     Ok(Scope { node: text("node"), service: text("service"), tag: text("tag") }.with_member_tags(&filters))
 }
 
-/// The event that a request of this name, query and body fires, with `id`.
+/// Builds the event that a request fires.
 ///
 /// # Errors
-/// A missing name; more than Consul's limit.
+/// The name is missing, or the event exceeds Consul's size limit.
 pub fn event(name: &str, params: &Params<'_>, body: Vec<u8>, id: NodeId) -> Result<UserEvent, ApiError> {
     if name.is_empty() {
         return Err(ApiError::bad_request("Missing name"));
@@ -81,8 +81,8 @@ pub fn event(name: &str, params: &Params<'_>, body: Vec<u8>, id: NodeId) -> Resu
     Ok(event)
 }
 
-/// How many bytes Consul reckons for an event: a name with a prefix, and a MessagePack map of what there is, with keys
-/// of one or two letters.
+/// The size that Consul computes for an event: a prefixed name plus a MessagePack map of the non-empty fields, with
+/// one- or two-letter keys.
 fn length_at_consul(event: &UserEvent) -> usize {
     const PREFIX: usize = "consul:event:".len();
     let run = |length: usize| length + if length < 32 { 1 } else { 3 };
@@ -94,10 +94,10 @@ fn length_at_consul(event: &UserEvent) -> usize {
     PREFIX + event.name.len() + 1 + id + name + optional(1, event.payload.len()) + scope + version
 }
 
-/// What a request asks everybody: `timeout`, `relay-factor` (0 to 5) and `until` (1 to 100) beside what an event has.
+/// Parses a gossip query: an event's parameters plus `timeout`, `relay-factor` (0 to 5) and `until` (1 to 100).
 ///
 /// # Errors
-/// A missing name, a value that is none, more than fits.
+/// A missing name, an invalid value or an oversized query.
 pub fn question(name: &str, params: &Params<'_>, body: Vec<u8>) -> Result<QuestionSpec, ApiError> {
     if name.is_empty() {
         return Err(ApiError::bad_request("Missing name"));
@@ -122,17 +122,17 @@ pub fn question(name: &str, params: &Params<'_>, body: Vec<u8>) -> Result<Questi
     Ok(ask)
 }
 
-/// What came back to a question.
+/// The responses to a gossip query.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GossipAnswers {
-    /// Members that lived when it was asked.
+    /// Number of members alive when the query was sent.
     pub members: usize,
-    /// Whom it concerned, by name.
+    /// Members that matched the filters, sorted by name.
     pub concerned: Vec<NodeName>,
-    /// What they answered.
+    /// Response payloads by member.
     #[serde(serialize_with = "write_answers", deserialize_with = "read_answers")]
     pub answers: BTreeMap<NodeName, Bytes>,
-    /// Who never said a last word, by name.
+    /// Members that sent no final reply, sorted by name.
     pub silent: Vec<NodeName>,
 }
 
@@ -145,7 +145,7 @@ fn read_answers<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<NodeName,
 }
 
 impl GossipAnswers {
-    /// One more word.
+    /// Records one reply.
     pub fn hear(&mut self, by: NodeName, word: QuestionReply) {
         let concerned = match word {
             QuestionReply::Nothing => false,
@@ -222,7 +222,7 @@ mod tests {
     #[test]
     fn the_limit_is_consuls() {
         let room = |name: &str, query: &str| (0..600).take_while(|n| fired(name, query, &vec![b'x'; *n]).is_ok()).last();
-        // 512 less prefix, name twice, id, version and the heads of the map.
+        // 512 minus the prefix, the name (twice), the ID, the version and the map's headers.
         assert_eq!(room("e", ""), Some(512 - 13 - 1 - 1 - (1 + 2 + 39) - (2 + 2) - 3 - (2 + 3)));
         assert_eq!(room("e", "node=abc"), room("e", "").map(|n| n - 3 - 3 - 1));
         assert_eq!(fired("", "", b"").unwrap_err().status, 400);

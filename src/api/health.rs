@@ -1,4 +1,4 @@
-//! Checks, and instances with their checks, as clients see them.
+//! JSON encoding of checks, and of instances with their checks.
 
 use super::ApiError;
 use super::catalog::{EmptyList, write_indexes, write_node, write_service, write_tags};
@@ -53,10 +53,10 @@ pub fn write_instance(to: &mut Document, node: &Node, service: &Service, checks:
     to.raw("}");
 }
 
-/// Whether only instances are wanted all of whose checks pass: `passing`, alone or with a truth value of Go's.
+/// Parses `passing`, given alone or with a Go boolean: return only instances whose checks all pass.
 ///
 /// # Errors
-/// 400 for another value.
+/// 400 for any other value.
 pub fn passing(params: &Params<'_>) -> Result<bool, ApiError> {
     match params.given("passing") {
         None => Ok(false),

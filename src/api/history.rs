@@ -1,4 +1,4 @@
-//! The past of keys: parameters, and shapes of documents and events.
+//! KV history: parameters, JSON responses and server-sent events.
 
 use super::json::{Layout, to_vec};
 use super::kv::EntryShape;
@@ -9,22 +9,22 @@ use crate::state::kv::{Change, HistoryWindow};
 use serde::{Serialize, Serializer};
 use std::sync::Arc;
 
-/// What of the past a `GET` asks for.
+/// The kind of history that a `GET` requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HistoryRequest {
-    /// What was there as of an index (`at`).
+    /// The state as of an index (`at`).
     At(Index),
     /// The changes of one key (`history`).
     Changes,
-    /// Changes as they happen (`stream`), beginning behind an index, or with the next.
+    /// A stream of changes (`stream`), starting after an index, or from now.
     Stream(Option<Index>),
 }
 
 impl HistoryRequest {
-    /// Reads `at`, `history`, `stream` and `index`; `last_event` is the header by which a client goes on with a stream.
+    /// Parses `at`, `history`, `stream` and `index`. `last_event` is the header with which a client resumes a stream.
     ///
     /// # Errors
-    /// 400 for an index that is none, and for more than one of these.
+    /// 400 for an invalid index or conflicting parameters.
     pub fn parse(params: &Params<'_>, last_event: Option<&str>) -> Result<Option<HistoryRequest>, ApiError> {
         let given: Vec<&str> = ["at", "history", "stream"].into_iter().filter(|name| params.has(name)).collect();
         let index = |text: &str| number::parse_u64(text).map_err(|_| ApiError::bad_request("Invalid index"));
@@ -33,7 +33,7 @@ impl HistoryRequest {
             ["at"] => Ok(Some(HistoryRequest::At(index(params.given("at").unwrap_or_default())?))),
             ["history"] => Ok(Some(HistoryRequest::Changes)),
             ["stream"] => {
-                // A client that lost its connection repeats the address it began with, which may name an older index.
+                // A reconnecting client repeats its original URL, which may carry an older index.
                 let resumed = last_event.or(params.value("index"));
                 Ok(Some(HistoryRequest::Stream(resumed.map(index).transpose()?)))
             }
@@ -42,7 +42,7 @@ impl HistoryRequest {
     }
 }
 
-/// The refusal of what the window does not hold.
+/// The error for an index outside the history window.
 pub fn outside(at: Index, window: &HistoryWindow) -> ApiError {
     match at > window.newest {
         true => ApiError::bad_request(format!("index {at} has not been reached: the newest is {}", window.newest)),
@@ -111,7 +111,7 @@ pub fn document(layout: Layout, window: &HistoryWindow, changes: &[Arc<Change>])
     to_vec(layout, &HistoryShape { oldest: window.oldest, newest: window.newest, changes: changes.collect() })
 }
 
-/// Changes as server-sent events, those of one command in one event: who has seen its id has seen them all.
+/// Encodes changes as server-sent events, one per command, so that an event's ID covers all changes at that index.
 pub fn events(changes: &[Arc<Change>]) -> Vec<u8> {
     let mut out = Vec::new();
     for together in changes.chunk_by(|one, other| one.index == other.index) {
@@ -122,8 +122,8 @@ pub fn events(changes: &[Arc<Change>]) -> Vec<u8> {
     out
 }
 
-/// The event that ends a stream which cannot go on behind `after`: what was missed must be read anew, then it goes on
-/// at the index it names.
+/// The final event of a stream that cannot resume from `after`. The client must re-read the state and resume at the
+/// index given.
 pub fn gap(after: Index, window: &HistoryWindow) -> Vec<u8> {
     let error = outside(after, window).text.into_owned();
     let shape = GapShape { error, oldest: window.oldest, resume: window.newest };
@@ -132,12 +132,12 @@ pub fn gap(after: Index, window: &HistoryWindow) -> Vec<u8> {
     out
 }
 
-/// A sign of life: everything up to `index` has been sent. It is no event, but whoever comes back names it.
+/// A keepalive: everything up to `index` has been sent. Not an event, but it sets the ID from which a client resumes.
 pub fn alive(index: Index) -> Vec<u8> {
     format!(": alive\nid: {index}\n\n").into_bytes()
 }
 
-/// A sign of life while nothing can be read.
+/// A keepalive while reads are unavailable.
 pub fn waiting(why: &str) -> Vec<u8> {
     let line: String = why.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).collect();
     format!(": waiting: {line}\n\n").into_bytes()

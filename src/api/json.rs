@@ -1,20 +1,20 @@
-//! JSON as Go's encoder writes it: `<`, `>`, `&` and the line separators escaped, numbers without a needless point,
+//! JSON as Go's encoder writes it: `<`, `>`, `&` and the line separators escaped, numbers without a trailing `.0`,
 //! invalid UTF-8 replaced.
 
 use serde::{Serialize, Serializer};
 use serde_json::ser::{CharEscape, CompactFormatter, Formatter, PrettyFormatter};
 use std::io::{self, Write};
 
-/// Whether a document is spread over lines.
+/// Compact or pretty-printed JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Layout {
-    /// Without blanks, no newline at the end.
+    /// No whitespace and no final newline.
     Compact,
-    /// Four blanks a level, a newline at the end (`?pretty`, and always with `-dev`).
+    /// Four-space indentation and a final newline (`?pretty`, and always with `-dev`).
     Pretty,
 }
 
-/// `value` as a document.
+/// Serializes `value` as Go would.
 pub fn to_vec<T: Serialize + ?Sized>(layout: Layout, value: &T) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
     let written = match layout {
@@ -30,7 +30,7 @@ pub fn to_vec<T: Serialize + ?Sized>(layout: Layout, value: &T) -> Vec<u8> {
     out
 }
 
-/// Serializes bytes as base64 (RFC 4648 section 4), none as `null`: Go's `[]byte`.
+/// Serializes bytes as base64 (RFC 4648 section 4), empty as `null`: Go's `[]byte`.
 pub fn base64<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
     use base64::Engine;
     if bytes.is_empty() {
@@ -56,7 +56,7 @@ fn replaced(bytes: &[u8]) -> String {
     out
 }
 
-/// A formatter with Go's ways of writing strings and numbers.
+/// Formats strings and numbers as Go does.
 struct GoFormatter<F>(F);
 
 macro_rules! as_inner {
@@ -108,7 +108,7 @@ impl<F: Formatter> Formatter for GoFormatter<F> {
     }
 }
 
-/// Where the first character stands that Go escapes and JSON would not, its length in bytes, and its escape.
+/// The offset, byte length and escape of the first character that Go escapes and JSON does not require to be.
 fn first_escape(text: &str) -> Option<(usize, usize, &'static [u8])> {
     let bytes = text.as_bytes();
     let at = bytes.iter().enumerate().position(|(at, byte)| match byte {

@@ -1,4 +1,4 @@
-//! `/v1/operator/keyring`: what is asked of the keyrings of all agents, and what they answered.
+//! `/v1/operator/keyring`: keyring operations across all agents, and their results.
 
 use super::error::ApiError;
 use super::params::Params;
@@ -7,43 +7,43 @@ use crate::model::{GossipKey, GossipKeyError, NodeName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What is asked of every agent's keyring.
+/// An operation on every agent's keyring.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyringRequest {
-    /// Which keys it has.
+    /// List the installed keys.
     List,
-    /// To change them.
+    /// Install, use or remove a key.
     Change(KeyringChange),
 }
 
-/// One request to the keyrings.
+/// A parsed keyring request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyringCall {
-    /// What is asked.
+    /// The operation.
     pub request: KeyringRequest,
-    /// Members each answer is passed through, too.
+    /// Relay factor: how many members also relay each response.
     pub relays: u8,
-    /// The WAN pool is left out.
+    /// Skip the WAN pool.
     pub local_only: bool,
 }
 
-/// Which change a method of the route makes.
+/// Maps a key to the change that the HTTP method stands for.
 pub type ChangeOfKey = fn(GossipKey) -> KeyringChange;
 
-/// What one pool answered.
+/// The result from one gossip pool.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RingReport {
-    /// Whether it is the pool of all datacenters' servers.
+    /// True for the WAN pool.
     pub wan: bool,
-    /// Our datacenter.
+    /// The local datacenter.
     pub datacenter: String,
-    /// Members that were asked.
+    /// Number of members queried.
     pub members: usize,
-    /// In how many keyrings each key is.
+    /// For each key, how many members have it installed.
     pub keys: BTreeMap<String, usize>,
-    /// How many seal with it.
+    /// For each key, how many members use it as the primary key.
     pub primary: BTreeMap<String, usize>,
-    /// What went wrong, by member.
+    /// Errors by member.
     pub errors: BTreeMap<NodeName, String>,
     /// Members that did not answer.
     pub silent: Vec<NodeName>,
@@ -54,7 +54,7 @@ impl RingReport {
         if self.wan { "WAN".to_owned() } else { format!("{} (LAN)", self.datacenter) }
     }
 
-    /// One line for the pool and one for each member that has something to say.
+    /// One line for the pool and one for each member that reported an error.
     fn complaints(&self) -> Vec<String> {
         if self.errors.is_empty() && self.silent.is_empty() {
             return Vec::new();
@@ -70,7 +70,7 @@ impl RingReport {
     }
 }
 
-/// The list of errors as Consul's clients know it, if there is one.
+/// The errors in Consul's multi-error format; `None` if there are none.
 pub fn complaint(rings: &[RingReport]) -> Option<String> {
     listed(rings.iter().flat_map(RingReport::complaints).collect())
 }
@@ -87,7 +87,7 @@ struct KeyBody {
     key: String,
 }
 
-/// Reads a request. `change` is what the method does with the key in `body`; none asks for a list.
+/// Parses a request. `change` pairs the method's operation with the body that holds the key; `None` means list.
 pub fn parse(params: &Params<'_>, change: Option<(ChangeOfKey, &[u8])>, datacenter: &str) -> Result<KeyringCall, ApiError> {
     let relays = relays(params)?;
     let local_only = match params.value("local-only").map(str::to_ascii_lowercase).as_deref() {
@@ -103,7 +103,7 @@ pub fn parse(params: &Params<'_>, change: Option<(ChangeOfKey, &[u8])>, datacent
     let unreadable = |why: String| bad(format!("Request decode failed: {why}"));
     let KeyBody { key } = serde_json::from_slice(body).map_err(|error| unreadable(error.to_string()))?;
     let key = GossipKey::parse(&key).map_err(|error| match error {
-        // Consul asks no node about it, and says so for each pool.
+        // Consul queries no node in this case and reports the error once per pool.
         GossipKeyError::Base64(_) => {
             let errors = vec![format!("WAN error: {error}"), format!("{datacenter} (LAN) error: {error}")];
             ApiError::internal(listed(errors).unwrap_or_default())
@@ -126,7 +126,7 @@ fn relays(params: &Params<'_>) -> Result<u8, ApiError> {
     }
 }
 
-/// A pool's keys as a document.
+/// A pool's keys as JSON.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RingShape<'a> {

@@ -9,7 +9,7 @@ use crate::state::kv::Entry;
 use serde::{Serialize, Serializer};
 use std::time::Duration;
 
-/// What a `GET` asks.
+/// The kind of read that a `GET` requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KvRead {
     /// One key.
@@ -19,9 +19,9 @@ pub enum KvRead {
     },
     /// Every key with the path as its prefix (`recurse`).
     Entries,
-    /// The names of those (`keys`), cut at the separator; empty cuts none.
+    /// Only the key names (`keys`).
     Keys {
-        /// What they are cut behind.
+        /// Keys are truncated after this separator; empty means no truncation.
         separator: Key,
     },
 }
@@ -38,7 +38,7 @@ pub enum EntryForm {
 /// Reads the parameters of a `GET` for the path `key`.
 pub fn lookup(key: &[u8], params: &Params<'_>) -> Result<KvRead, ApiError> {
     if params.has("keys") {
-        // The misspelling is older than the word and still in use.
+        // Clients still send the misspelled parameter, which is the older one.
         let separator = params.value("separator").or_else(|| params.value("seperator")).unwrap_or_default();
         return Ok(KvRead::Keys { separator: Key::from(separator) });
     }
@@ -49,37 +49,37 @@ pub fn lookup(key: &[u8], params: &Params<'_>) -> Result<KvRead, ApiError> {
     Ok(KvRead::Entry { form: if params.has("raw") { EntryForm::Raw } else { EntryForm::Json } })
 }
 
-/// What a `PUT` does beside writing.
+/// The operation that a `PUT` requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Put {
-    /// Writes.
+    /// A plain or check-and-set write.
     Write {
-        /// The client's own 64 bits.
+        /// Opaque client flags.
         flags: u64,
         /// `cas`.
         condition: Condition,
-        /// `ttl`: after which the key is deleted.
+        /// `ttl`: the key is deleted after this time.
         ttl: Option<Duration>,
     },
-    /// Takes the lock for a session.
+    /// Acquires the lock for a session.
     Acquire {
         /// The session that takes the lock.
         session: SessionId,
-        /// The client's own 64 bits.
+        /// Opaque client flags.
         flags: u64,
     },
-    /// Gives the lock of a session back.
+    /// Releases a session's lock.
     Release {
-        /// Whose; `None` is a text that is no session's id, and holds nothing.
+        /// `None` if the parameter is not a valid session ID, and so cannot hold the lock.
         session: Option<SessionId>,
-        /// The client's own 64 bits.
+        /// Opaque client flags.
         flags: u64,
     },
-    /// The key's TTL begins anew (`ttl-refresh`); nothing is written.
+    /// Renews the key's TTL (`ttl-refresh`) without writing.
     Refresh,
 }
 
-/// The shortest TTL of a key: it ends within a second of it.
+/// Minimum key TTL. Expiry is accurate to within a second.
 pub const MIN_TTL: Duration = Duration::from_secs(1);
 
 /// Reads the parameters of a `PUT` to the path `key`.
@@ -114,10 +114,10 @@ fn ttl(text: &str) -> Result<Duration, ApiError> {
     if bounds.contains(&length) { Ok(length) } else { Err(broken("")) }
 }
 
-/// The token of the lock that must be held for a change to be made (`fence`).
+/// Parses `fence`: the fencing token of a lock that must be held for the write to apply.
 ///
 /// # Errors
-/// 400 for what is no token.
+/// 400 for an invalid token.
 pub fn fence(params: &Params<'_>) -> Result<Option<LockToken>, ApiError> {
     params.given("fence").map(super::lock::parse_token).transpose()
 }

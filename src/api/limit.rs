@@ -1,39 +1,39 @@
-//! How long a request's body may be.
+//! Size limits of request bodies.
 
 use super::ApiError;
 
-/// Room for what a transaction says beside its longest value, in bytes: verbs and keys.
+/// Allowance for a transaction's verbs and keys on top of its largest value, in bytes.
 const BESIDE_VALUE: u64 = 64 * 1_024;
 
-/// The bound of a body.
+/// The size limit of a request body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BodyLimit {
-    /// The longest, in bytes.
+    /// Maximum size, in bytes.
     pub bytes: u64,
-    /// Where to read how to have it greater; `None` if it is fixed.
+    /// Where raising the limit is documented; `None` if it is fixed.
     setting: Option<&'static str>,
 }
 
 impl BodyLimit {
-    /// A bound that no setting changes.
+    /// A limit that is not configurable.
     pub const fn fixed(bytes: u64) -> BodyLimit {
         BodyLimit { bytes, setting: None }
     }
 
-    /// The bound of a value of the KV store, `limits.kv_max_value_size`.
+    /// The limit of a KV value, `limits.kv_max_value_size`.
     pub const fn of_value(bytes: u64) -> BodyLimit {
         BodyLimit { bytes, setting: Some("https://www.consul.io/docs/agent/options.html#kv_max_value_size") }
     }
 
-    /// The bound of a transaction, `limits.txn_max_req_len`. It is never so low that a value of the KV store's greatest
-    /// size, which travels as base64, would not fit into a transaction.
+    /// The limit of a transaction, `limits.txn_max_req_len`, raised if necessary to fit one base64-encoded KV value of
+    /// maximum size.
     pub const fn of_txn(bytes: u64, longest_value: u64) -> BodyLimit {
         let with_value = longest_value.div_ceil(3).saturating_mul(4).saturating_add(BESIDE_VALUE);
         let bytes = if bytes > with_value { bytes } else { with_value };
         BodyLimit { bytes, setting: Some("https://www.consul.io/docs/agent/options.html#txn_max_req_len") }
     }
 
-    /// The refusal of a body of `length` bytes.
+    /// The error for a body of `length` bytes.
     pub fn refusal(self, length: u64) -> ApiError {
         let see = self.setting.map(|page| format!(" See {page}.")).unwrap_or_default();
         ApiError::new(413, format!("Request body({length} bytes) too large, max size: {} bytes.{see}", self.bytes))

@@ -1,4 +1,4 @@
-//! An agent's own services and their health, as clients see them.
+//! JSON encoding of the agent's local services and their health.
 
 use super::ApiError;
 use crate::model::{CheckStatus, Datacenter, ServiceSpec, quote};
@@ -84,17 +84,17 @@ impl<'a> ServiceShape<'a> {
         }
     }
 
-    /// The same with `ContentHash`, as `/v1/agent/service/` shows it.
+    /// Adds `ContentHash`, as `/v1/agent/service/` returns it.
     pub fn with_hash(self, hash: &'a str) -> ServiceShape<'a> {
         ServiceShape { content_hash: Some(hash), ..self }
     }
 }
 
-/// How a service of the agent stands with its node.
+/// The health of a local service, including its node's checks.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ServiceHealthShape<'a> {
-    /// The word for all its checks.
+    /// The aggregated status of all its checks.
     pub aggregated_status: &'static str,
     /// The service; `None` if there is none.
     pub service: Option<ServiceShape<'a>>,
@@ -102,7 +102,7 @@ pub struct ServiceHealthShape<'a> {
     pub checks: Option<Vec<HealthCheckShape<'a>>>,
 }
 
-/// A check within [`ServiceHealthShape`]: Consul's client library's shape and not its server's.
+/// A check within [`ServiceHealthShape`]. Follows the shape of Consul's client library, not of its server.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct HealthCheckShape<'a> {
@@ -143,7 +143,7 @@ impl<'a> From<&'a Check> for HealthCheckShape<'a> {
     }
 }
 
-/// Consul's agent does not say here how a check is run, but the fields are there.
+/// Consul's agent returns these fields but leaves them empty.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct EmptyDefinition {
@@ -186,16 +186,16 @@ impl Default for EmptyDefinition {
     }
 }
 
-/// The body of `/v1/agent/check/update/`: what a client says of a check.
+/// The body of `/v1/agent/check/update/`, which updates a TTL check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeartbeatBody {
-    /// How it stands.
+    /// The new status.
     pub status: CheckStatus,
-    /// What it says.
+    /// The new output.
     pub output: String,
 }
 
-/// Reads such a body. Names are compared without case; one that is unknown is refused, and so is a status that is none.
+/// Parses a TTL update. Field names are case-insensitive; unknown fields and invalid statuses are rejected.
 pub fn parse_heartbeat(body: &[u8]) -> Result<HeartbeatBody, ApiError> {
     let refused = |why: &str| ApiError::bad_request(format!("Request decode failed: {why}"));
     if body.iter().all(u8::is_ascii_whitespace) {

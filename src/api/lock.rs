@@ -1,21 +1,21 @@
-//! `/v1/lock/verify` (ours): whether the lock that a token was given for is held still.
+//! `/v1/lock/verify`, a Muster extension: checks that the lock behind a fencing token is still held.
 
 use super::ApiError;
 use crate::model::LockToken;
 use serde::Serialize;
 
-/// The header with a lock's token, on the answer that gives the lock.
+/// The response header that carries the fencing token of a newly acquired lock.
 pub const TOKEN_HEADER: &str = "x-muster-lock-token";
 
-/// Reads a token out of a parameter.
+/// Parses a fencing token.
 ///
 /// # Errors
-/// 400, with what a token looks like.
+/// 400, describing the expected format.
 pub fn parse_token(text: &str) -> Result<LockToken, ApiError> {
     LockToken::parse(text).map_err(|error| ApiError::bad_request(error.to_string()))
 }
 
-/// The answer: 200 if the lock is held, 409 if it is not, so that who looks at the status alone is not misled.
+/// The response. The status is 200 if the lock is held and 409 if not, for clients that check only the status.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Verified {
@@ -25,8 +25,8 @@ pub struct Verified {
     pub reason: String,
     /// The locked key, each byte that is not UTF-8 as U+FFFD.
     pub key: String,
-    /// Whose lock the token is.
+    /// The session that the token was issued to.
     pub session: String,
-    /// Which of the locks on that key.
+    /// The key's `LockIndex` when the lock was acquired.
     pub lock_index: u64,
 }

@@ -1,4 +1,4 @@
-//! Floor 2: Consul's HTTP surface as pure functions: JSON shapes, query parameters, status codes and error texts.
+//! Layer 2: Consul's HTTP API as pure functions: JSON shapes, query parameters, status codes and error messages.
 
 pub mod acl;
 pub mod agent;

@@ -1,4 +1,4 @@
-//! `/v1/agent/monitor`: which lines of the agent's log a client wants, and how a line is written.
+//! `/v1/agent/monitor`: log levels, and the text and JSON formats of log lines.
 
 use super::params::Params;
 use super::{ApiError, date};
@@ -6,23 +6,23 @@ use crate::model::{Timestamp, quote};
 use serde::{Deserialize, Serialize, Serializer};
 use std::collections::BTreeMap;
 
-/// How grave a line is, from the gravest.
+/// Log levels, most severe first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     /// Something failed.
     Error,
-    /// Something will, unless somebody looks after it.
+    /// Something needs attention before it fails.
     Warn,
-    /// What an operator wants to have known.
+    /// Normal events of interest to operators.
     Info,
-    /// What a developer asks first.
+    /// Details for debugging.
     Debug,
     /// Everything.
     Trace,
 }
 
 impl Level {
-    /// The level of that name, in any case.
+    /// Parses a level name, case-insensitively.
     pub fn parse(name: &str) -> Option<Level> {
         match name.to_ascii_lowercase().as_str() {
             "error" | "err" => Some(Level::Error),
@@ -55,10 +55,10 @@ pub enum LineFormat {
     Json,
 }
 
-/// What a client asks.
+/// The parameters of a monitor request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Monitor {
-    /// No line less grave (`loglevel`).
+    /// The lowest level to send (`loglevel`).
     pub level: Level,
     /// How lines are written.
     pub form: LineFormat,
@@ -67,14 +67,14 @@ pub struct Monitor {
 /// Reads the parameters of a request.
 ///
 /// # Errors
-/// 400 for a level nobody knows.
+/// 400 for an unknown level.
 pub fn monitor(params: &Params<'_>) -> Result<Monitor, ApiError> {
     let name = params.value("loglevel").unwrap_or("info");
     let level = Level::parse(name).ok_or_else(|| ApiError::bad_request(format!("Unknown log level: {name}")))?;
     Ok(Monitor { level, form: if params.has("logjson") { LineFormat::Json } else { LineFormat::Text } })
 }
 
-/// The document of `/v1/agent/log-level`, which Consul does not have.
+/// The body of `/v1/agent/log-level`, a Muster extension.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct LogLevelShape {
@@ -99,17 +99,17 @@ pub fn wanted_level(body: &[u8]) -> Result<Level, ApiError> {
 pub struct LogLine {
     /// When it was written.
     pub time: Timestamp,
-    /// How grave it is.
+    /// The severity.
     pub level: Level,
-    /// Which part of the agent says so: `agent`, `agent.raft`, ..
+    /// The logging module, such as `agent` or `agent.raft`.
     pub module: String,
     /// The message without time, level and fields.
     pub message: String,
-    /// Names and values that belong to it, in order.
+    /// Structured fields, in order.
     pub fields: Vec<(String, String)>,
 }
 
-/// Longest line sent, in bytes; what is above is cut.
+/// Maximum length of a line, in bytes. Longer ones are truncated.
 const MAX_LINE_BYTES: usize = 16 * 1024;
 
 impl LogLine {
@@ -152,12 +152,12 @@ impl LogLine {
     }
 }
 
-/// A sentence that spans lines would look like several.
+/// Keeps a multi-line message from looking like several log lines.
 fn on_one_line(text: &str) -> String {
     text.replace('\n', "\\n").replace('\r', "\\r")
 }
 
-/// The line as an object: what it is about under names that begin with `@`, then its fields.
+/// The line as a JSON object: metadata under keys that start with `@`, then its fields.
 struct LogObject<'a>(&'a LogLine);
 
 impl Serialize for LogObject<'_> {

@@ -1,6 +1,6 @@
-//! Numbers in parameters, refused in the words of Go's `strconv`, which clients of Consul have seen.
+//! Numeric parameters. Errors use the wording of Go's `strconv`, as Consul's do.
 
-/// Reads an unsigned number of 64 bits in decimal; the error is the text Consul's users know.
+/// Parses a decimal `u64`, with Consul's error message.
 pub fn parse_u64(text: &str) -> Result<u64, String> {
     let refused = |why: &str| Err(format!("strconv.ParseUint: parsing {}: {why}", crate::model::quote(text)));
     if text.is_empty() || !text.bytes().all(|b| b.is_ascii_digit()) {

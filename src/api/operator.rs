@@ -1,4 +1,4 @@
-//! Raft's configuration and autopilot, as operators see them.
+//! `/v1/operator/`: the Raft configuration and autopilot.
 
 use super::{ApiError, params::Params};
 use crate::model::duration;
@@ -7,31 +7,31 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Raft's configuration. Servers tell it to each other as it stands here; clients get a [`RaftConfigurationShape`].
+/// The Raft configuration as servers exchange it. Clients get a [`RaftConfigurationShape`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftConfiguration {
-    /// Who takes part.
+    /// Voters and non-voters.
     pub servers: Vec<RaftServer>,
-    /// The log's index of this configuration.
+    /// The log index of this configuration.
     pub index: u64,
 }
 
 /// A server in Raft's configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftServer {
-    /// Its node's id.
+    /// The node ID.
     pub id: String,
     /// Its node's name, `(unknown)` if gossip does not know it.
     pub node: String,
     /// Its RPC address.
     pub address: String,
-    /// Whether it leads.
+    /// Whether it is the leader.
     pub leader: bool,
     /// Always `"3"`.
     pub protocol_version: String,
-    /// Whether it votes.
+    /// Whether it is a voter.
     pub voter: bool,
-    /// The last entry in its log, where known: of a server that has not answered this leader it is not.
+    /// Its last log index; `None` if it has not responded to this leader.
     pub last_index: Option<u64>,
 }
 
@@ -43,7 +43,7 @@ pub struct RaftConfigurationShape<'a> {
     index: u64,
 }
 
-/// Only JSON can leave a field out: between servers every field has its place.
+/// Separate from `RaftServer` because only JSON can omit fields; the RPC encoding is positional.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct RaftServerShape<'a> {
@@ -96,7 +96,7 @@ impl PeerSelector {
         }
     }
 
-    /// The refusal when no server is meant.
+    /// The error when no server matches.
     pub fn not_found(&self) -> String {
         match self {
             PeerSelector::Id(id) => format!("id \"{id}\" was not found in the Raft configuration"),
@@ -109,7 +109,7 @@ impl PeerSelector {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct TransferLeader {
-    /// Whether it took place; otherwise the request failed.
+    /// Always true: a failed transfer is an HTTP error.
     pub success: bool,
 }
 
@@ -147,8 +147,7 @@ impl<'a> From<&'a AutopilotRow> for AutopilotShape<'a> {
     }
 }
 
-/// Reads the body that sets autopilot's settings. Names are compared without case; what is left out has the default it
-/// starts with.
+/// Parses an autopilot configuration. Field names are case-insensitive; omitted fields get their defaults.
 pub fn parse_autopilot(body: &[u8]) -> Result<AutopilotSettings, ApiError> {
     let refused = |why: String| ApiError::bad_request(format!("Bad request: Error parsing autopilot config: {why}"));
     if body.iter().all(u8::is_ascii_whitespace) {
@@ -213,42 +212,42 @@ fn span(name: &str, value: &serde_json::Value) -> Result<Duration, String> {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ServersHealth {
-    /// Whether every server is.
+    /// Whether all servers are healthy.
     pub healthy: bool,
-    /// How many voters may fail before writes stop.
+    /// How many voters can fail without losing quorum.
     pub failure_tolerance: u32,
-    /// Each server.
+    /// The health of each server.
     pub servers: Vec<ServerHealth>,
 }
 
-/// How a server is.
+/// The health of one server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ServerHealth {
-    /// Its node's id.
+    /// The node ID.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Its node's name.
+    /// The node name.
     pub name: String,
     /// Its RPC address.
     pub address: String,
     /// How gossip sees it: `alive`, `left` and so on.
     pub serf_status: String,
-    /// Its version.
+    /// The Consul version in its `build` tag.
     pub version: String,
-    /// Whether it leads.
+    /// Whether it is the leader.
     pub leader: bool,
-    /// How long ago it heard of the leader, as a Go duration.
+    /// Time since its last contact with the leader, as a Go duration.
     pub last_contact: String,
     /// The term of the last entry in its log.
     pub last_term: u64,
-    /// The last entry in its log.
+    /// Its last log index.
     pub last_index: u64,
-    /// Whether it is well.
+    /// Whether autopilot considers it healthy.
     pub healthy: bool,
-    /// Whether it votes.
+    /// Whether it is a voter.
     pub voter: bool,
-    /// Since when `healthy` is what it is, RFC 3339.
+    /// When `healthy` last changed, in RFC 3339.
     pub stable_since: String,
 }
 
@@ -256,11 +255,11 @@ pub struct ServerHealth {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct AutopilotState {
-    /// Whether every server is well.
+    /// Whether all servers are healthy.
     pub healthy: bool,
-    /// How many voters may fail before writes stop.
+    /// How many voters can fail without losing quorum.
     pub failure_tolerance: u32,
-    /// The same if non-voters took their places.
+    /// The failure tolerance if non-voters replaced failed voters.
     pub optimistic_failure_tolerance: u32,
     /// Each server by its node's id.
     pub servers: BTreeMap<String, AutopilotServer>,
@@ -274,28 +273,28 @@ pub struct AutopilotState {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct AutopilotServer {
-    /// Its node's id.
+    /// The node ID.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Its node's name.
+    /// The node name.
     pub name: String,
     /// Its RPC address.
     pub address: String,
-    /// How gossip sees it.
+    /// Its gossip status.
     pub node_status: String,
-    /// Its version.
+    /// The Consul version in its `build` tag.
     pub version: String,
-    /// How long ago it heard of the leader, as a Go duration.
+    /// Time since its last contact with the leader, as a Go duration.
     pub last_contact: String,
     /// The term of the last entry in its log.
     pub last_term: u64,
-    /// The last entry in its log.
+    /// Its last log index.
     pub last_index: u64,
-    /// Whether it is well.
+    /// Whether autopilot considers it healthy.
     pub healthy: bool,
-    /// Since when `healthy` is what it is, RFC 3339.
+    /// When `healthy` last changed, in RFC 3339.
     pub stable_since: String,
-    /// Whether it never votes.
+    /// Whether it is a permanent non-voter.
     pub read_replica: bool,
     /// `leader`, `voter`, `non-voter` or `staging`.
     pub status: String,

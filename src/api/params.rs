@@ -1,4 +1,4 @@
-//! The query part of a request's address, as Go's `url.ParseQuery` reads it.
+//! URL query strings, parsed like Go's `url.ParseQuery`.
 
 use std::borrow::Cow;
 
@@ -48,7 +48,7 @@ impl<'a> Params<'a> {
     }
 }
 
-/// Undoes percent-escapes and `+`; `None` if an escape is not two hex digits. What is not UTF-8 then is replaced.
+/// Decodes percent-escapes and `+`; `None` for an invalid escape. Invalid UTF-8 is replaced.
 fn unescape(text: &str) -> Option<Cow<'_, str>> {
     if !text.bytes().any(|b| b == b'%' || b == b'+') {
         return Some(Cow::Borrowed(text));

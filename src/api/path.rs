@@ -1,14 +1,13 @@
-//! Paths: cleaned as Go's `ServeMux` cleans them, unescaped once, and refused if they hold what cannot be printed.
+//! URL paths: cleaned like Go's `ServeMux`, unescaped once, and rejected if they contain non-printable characters.
 //!
-//! Cleaning looks at the path as it was sent, so a name with `//` in it can always be reached by escaping the slashes.
+//! Cleaning happens before unescaping, so a name that contains `//` is always reachable by escaping the slashes.
 
 use std::borrow::Cow;
 
 /// The clean form of a path: no empty, `.` or `..` segments, a final slash kept. `None` if it is clean already.
 ///
-/// What follows a route below which clients name things of their own is such a name, and stays as it is written:
-/// `//v1/kv/a//b` is `/v1/kv/a//b`, not another key. `before_name` says whether a path that is clean so far, and ends
-/// in a slash, is one of these routes.
+/// A client-chosen name after a route is left untouched: `//v1/kv/a//b` is `/v1/kv/a//b`, not another key.
+/// `before_name` returns whether a cleaned prefix, ending in a slash, is such a route.
 pub fn cleaned(path: &[u8], before_name: impl Fn(&[u8]) -> bool) -> Option<Vec<u8>> {
     if !is_dirty(path) {
         return None;
@@ -28,7 +27,7 @@ pub fn cleaned(path: &[u8], before_name: impl Fn(&[u8]) -> bool) -> Option<Vec<u
         }
         rest = behind.unwrap_or_default();
         if behind.is_none() {
-            // A slash at the end is there only if it was written, or nothing else is left.
+            // Keep a trailing slash only if the input had one, or the path is the root.
             if path.last() != Some(&b'/') && clean.len() > 1 {
                 clean.pop();
             }
@@ -82,7 +81,7 @@ fn unescape_first(text: &[u8]) -> Option<(u8, &[u8])> {
     Some(((high? * 16 + low?) as u8, behind))
 }
 
-/// Whether every character can be printed: no control characters, no blanks but the space. Bytes that are not UTF-8
+/// Whether every character can be printed: no control characters, no whitespace but the space. Bytes that are not UTF-8
 /// pass; they are shown as U+FFFD.
 pub fn is_printable(path: &[u8]) -> bool {
     path.iter().all(|b| (0x20..0x7f).contains(b)) || path.utf8_chunks().all(|chunk| chunk.valid().chars().all(can_be_printed))

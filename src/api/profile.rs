@@ -9,10 +9,10 @@ use std::time::Duration;
 /// The longest CPU profile, in seconds.
 const MAX_PROFILE_DURATION: u64 = 3_600;
 
-/// How long a request wants the processor to be watched.
+/// Parses the duration of a CPU profile.
 ///
 /// # Errors
-/// 400 for `seconds` that are none, or too many.
+/// 400 if `seconds` is invalid or too large.
 pub fn profile_length(params: &Params<'_>) -> Result<Duration, ApiError> {
     let text = params.value("seconds").unwrap_or("0");
     match text.parse() {
@@ -25,7 +25,7 @@ pub fn profile_length(params: &Params<'_>) -> Result<Duration, ApiError> {
     }
 }
 
-/// Fields of one message of Protocol Buffers.
+/// The encoded fields of one protobuf message.
 #[derive(Default)]
 struct ProtoMessage(Vec<u8>);
 
@@ -73,16 +73,16 @@ mod field {
     pub const COMMENT: u64 = 13;
 }
 
-/// A profile that is being written. Texts stand in a table, and the rest names them by their place in it.
+/// Builds a profile. Strings are interned in a table and referenced by index.
 struct ProfileWriter {
     message: ProtoMessage,
     texts: BTreeMap<String, u64>,
-    /// The id that each function shares with its one location, by the place of its name.
+    /// Maps the string index of a function's name to the ID shared by the function and its single location.
     functions: BTreeMap<u64, u64>,
 }
 
 impl ProfileWriter {
-    /// Each sample has one value of each type, given as name and unit. Samples are taken by the last.
+    /// `types` lists the name and unit of each value in a sample. The last is the period type.
     fn new(types: &[[&str; 2]], now: Timestamp) -> ProfileWriter {
         let mut writer = ProfileWriter { message: ProtoMessage::default(), texts: BTreeMap::new(), functions: BTreeMap::new() };
         writer.text("");
@@ -91,7 +91,7 @@ impl ProfileWriter {
             let value_type = ProtoMessage::default().number(1, writer.text(name)).number(2, writer.text(unit));
             writer.bytes(field, &value_type.0);
         }
-        // Id, file, and that its functions have names already: pprof then asks nobody for them.
+        // ID, file and `has_functions`, so that pprof does not try to symbolize.
         let mapping = ProtoMessage::default().number(1, 1).number(5, writer.text("muster")).number(7, 1);
         writer.bytes(field::MAPPING, &mapping.0);
         writer.number(field::TIME, now.as_unix_nanos());
@@ -128,8 +128,8 @@ impl ProfileWriter {
     }
 }
 
-/// A CPU profile, not yet compressed. `stacks` has the names of functions, the innermost first, and how often each
-/// stack was found in a look that was taken after every `period` of processor time.
+/// An uncompressed CPU profile. `stacks` maps call stacks (innermost function first) to sample counts; one sample was
+/// taken per `period` of CPU time.
 pub fn cpu_profile(stacks: &BTreeMap<Vec<String>, u64>, period: Duration, began: Timestamp, length: Duration) -> Vec<u8> {
     let mut writer = ProfileWriter::new(&[["samples", "count"], ["cpu", "nanoseconds"]], began);
     let period = period.as_nanos() as u64;
@@ -150,7 +150,7 @@ pub fn empty_profile(types: &[[&str; 2]], why: &str, now: Timestamp) -> Vec<u8> 
     writer.message.0
 }
 
-/// A trace in which one processor starts and stops, the least that `go tool trace` reads. `why` is its one string.
+/// The smallest trace that `go tool trace` accepts: one processor starts and stops. `why` is its only string.
 pub fn empty_trace(why: &str) -> Vec<u8> {
     const BATCH: u8 = 1;
     const FREQUENCY: u8 = 2;
@@ -182,7 +182,7 @@ mod tests {
         bytes.split_off(..length).unwrap().iter().rfold(0, |value, byte| value << 7 | u64::from(byte & 0x7f))
     }
 
-    /// The fields of this number that have a length.
+    /// The length-delimited fields with this number.
     fn fields(mut message: &[u8], wanted: u64) -> Vec<&[u8]> {
         let mut found = Vec::new();
         while !message.is_empty() {

@@ -3,19 +3,19 @@
 use super::metrics::Metric;
 use serde::{Deserialize, Serialize};
 
-/// How one proxy fares. Counts run from its start.
+/// The status of one proxy. Counters are totals since it started.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ProxyStatus {
-    /// Where it takes connections.
+    /// The listen address.
     pub listen: String,
-    /// Where they lead.
+    /// The upstream service.
     pub service: String,
-    /// Its clients' connections, and all attempts at instances that failed.
+    /// Client connections, and all failed upstream attempts.
     pub traffic: ProxyTraffic,
-    /// Connections that it closed because no instance took them, or at its limit.
+    /// Connections closed because no instance accepted them or the limit was reached.
     pub refused: u64,
-    /// Why it goes by the last known instances; empty while they are current.
+    /// Why it is using a stale instance list; empty while the list is current.
     pub error: String,
     /// The instances of the service.
     pub instances: Vec<UpstreamStatus>,
@@ -27,11 +27,11 @@ pub struct ProxyStatus {
 pub struct UpstreamStatus {
     /// Its node and its ID: `n1/db`.
     pub instance: String,
-    /// Where it is dialled.
+    /// The address that the proxy dials.
     pub address: String,
     /// `passing`, `warning` or `critical`.
     pub status: String,
-    /// What went there.
+    /// Traffic to this instance.
     pub traffic: ProxyTraffic,
 }
 
@@ -39,7 +39,7 @@ pub struct UpstreamStatus {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ProxyTraffic {
-    /// Connections now.
+    /// Currently open connections.
     pub open: u64,
     /// Connections so far.
     pub connections: u64,
@@ -52,7 +52,7 @@ pub struct ProxyTraffic {
 }
 
 impl ProxyStatus {
-    /// The same as metrics.
+    /// The status as metrics.
     pub fn metrics(&self) -> [Metric; 7] {
         let instances = self.instances.iter().filter(|instance| instance.status != "critical").count();
         let metrics = [

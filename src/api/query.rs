@@ -7,7 +7,7 @@ use crate::model::{Index, duration, quote};
 use crate::state::queries::{QuerySpec, ServiceQuery, TemplateSpec};
 use std::collections::BTreeSet;
 
-/// Stands for a token that is not shown; nobody means to keep it.
+/// Placeholder for a redacted token. It is never stored.
 const HIDDEN: &str = crate::model::Secret::HIDDEN;
 
 const OTHERS: &[FieldSpec] = &[field("CreateIndex", ""), field("ModifyIndex", ""), field("Namespace", ""), field("Partition", "")];
@@ -60,14 +60,14 @@ static TARGET: ObjectShape = ObjectShape { name: "QueryFailoverTarget", fields: 
 
 static DNS: ObjectShape = ObjectShape { name: "QueryDNSOptions", fields: &[&[field("TTL", "")]] };
 
-/// A query as it was sent.
+/// A prepared query from a request body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SentQuery {
-    /// The id that its sender gave it.
+    /// The client-supplied ID.
     pub id: String,
-    /// What it says. Its rules are still to be checked ([`check`]).
+    /// The definition, not yet validated by [`check`].
     pub spec: QuerySpec,
-    /// As sent: a negative one is refused by its rule.
+    /// Signed, so that validation can reject a negative value.
     nearest_n: i64,
 }
 
@@ -133,10 +133,10 @@ fn looks_like_an_id(name: &str) -> bool {
     uuid::Uuid::parse_str(name).is_ok_and(|_| name.len() == 36)
 }
 
-/// Whether a query may be kept, as far as it says itself.
+/// Validates a query without consulting the state.
 ///
 /// # Errors
-/// 500 with Consul's text.
+/// 500 with Consul's message.
 pub fn check(sent: &SentQuery) -> Result<(), ApiError> {
     let refused = |why: String| Err(ApiError::internal(format!("Invalid prepared query: {why}")));
     let spec = &sent.spec;
@@ -173,14 +173,14 @@ pub fn check(sent: &SentQuery) -> Result<(), ApiError> {
 pub enum QueryPath<'a> {
     /// The query with this id.
     Itself(&'a str),
-    /// The instances that the query with this id or name finds.
+    /// Executes the query with this ID or name.
     Execute(&'a str),
-    /// What becomes of a template asked by this name.
+    /// Shows how a template renders for this name.
     Explain(&'a str),
 }
 
 impl<'a> QueryPath<'a> {
-    /// Reads the part of the path behind the route.
+    /// Parses the part of the path after the route.
     pub fn of(segment: &'a str) -> QueryPath<'a> {
         match (segment.strip_suffix("/execute"), segment.strip_suffix("/explain")) {
             (Some(name), _) => QueryPath::Execute(name),
@@ -193,7 +193,7 @@ impl<'a> QueryPath<'a> {
 /// A query's id in lower case.
 ///
 /// # Errors
-/// 500 if it cannot be one.
+/// 500 if it is invalid.
 pub fn id(text: &str) -> Result<String, ApiError> {
     match text.len() {
         36 => Ok(text.to_lowercase()),

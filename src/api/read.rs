@@ -6,45 +6,45 @@ use crate::model::{Index, Requester, duration};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// How current an answer must be.
+/// The consistency mode of a read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReadMode {
-    /// The leader answers while its lease holds.
+    /// Served by the leader while its lease is valid.
     #[default]
     Default,
-    /// The leader asks a quorum first.
+    /// The leader first confirms its leadership with a quorum.
     Consistent,
-    /// Any server answers with what it has, however old.
+    /// Served by any server from its local state.
     Stale {
-        /// At most this old; an older answer is asked of the leader instead.
+        /// Maximum staleness; beyond it the read goes to the leader.
         max_age: Option<Duration>,
     },
 }
 
-/// How a question is to be answered.
+/// The options of a read query.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadOptions {
-    /// How current the answer must be.
+    /// The consistency mode.
     pub mode: ReadMode,
-    /// Wait until something asked for changed after this index; 0 answers at once.
+    /// Block until the result changes after this index; 0 returns immediately.
     pub min_index: Index,
-    /// How long to wait at most; `None` is the server's default, more than its maximum is cut.
+    /// The blocking timeout, capped at the server's maximum; `None` uses the server's default.
     pub wait: Option<Duration>,
-    /// The datacenter to ask, `None` for the agent's own.
+    /// The target datacenter; `None` for the agent's own.
     pub dc: Option<String>,
-    /// Whether the agent may answer from its cache (`cached`), and how old an answer may be then.
+    /// Set if the agent may respond from its cache (`cached`).
     pub cached: Option<CacheControl>,
-    /// Who reads. Between agents the call says so, because older releases read this struct.
+    /// The caller's identity. Carried separately in RPCs, because older releases decode this struct.
     #[serde(skip)]
     pub requester: Requester,
 }
 
-/// How old a cached answer may be: the `Cache-Control` header of a request with `cached`.
+/// The `Cache-Control` header of a request with `cached`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CacheControl {
-    /// `max-age`: an older answer is fetched anew; zero is `must-revalidate`. `None` takes any age.
+    /// `max-age`: older entries are refetched; zero means `must-revalidate`. `None` accepts any age.
     pub max_age: Option<Duration>,
-    /// `stale-if-error`: an answer at most this old will do if it cannot be fetched anew. `None` takes any age.
+    /// `stale-if-error`: maximum age of an entry served when refetching fails. `None` accepts any age.
     pub stale_if_error: Option<Duration>,
 }
 
@@ -52,7 +52,7 @@ impl CacheControl {
     /// Reads the header; directives of other kinds are ignored.
     ///
     /// # Errors
-    /// An age that is no number of seconds.
+    /// An age that is not a number of seconds.
     pub fn parse(header: &str) -> Result<CacheControl, ApiError> {
         let seconds = |age| match number::parse_u64(age) {
             Ok(seconds) => Ok(Some(Duration::from_secs(seconds))),
@@ -73,8 +73,8 @@ impl CacheControl {
 }
 
 impl ReadOptions {
-    /// Reads `index`, `wait`, `stale`, `consistent`, `leader`, `max_stale`, `cached` and the datacenter. The ages that
-    /// go with `cached` stand in a header ([`CacheControl::parse`]).
+    /// Reads `index`, `wait`, `stale`, `consistent`, `leader`, `max_stale`, `cached` and the datacenter. The age limits
+    /// for `cached` come from a header ([`CacheControl::parse`]).
     pub fn parse(params: &Params<'_>) -> Result<ReadOptions, ApiError> {
         let wait = match params.value("wait").map(duration::parse) {
             None | Some(Err(duration::DurationError::Negative(_))) => None,
@@ -111,12 +111,12 @@ fn mode(params: &Params<'_>) -> Result<ReadMode, ApiError> {
     }
 }
 
-/// The datacenter a request names: `datacenter`, the newer name, before `dc`.
+/// The requested datacenter. `datacenter` takes precedence over the older `dc`.
 pub fn datacenter(params: &Params<'_>) -> Option<String> {
     params.value("datacenter").or_else(|| params.value("dc")).map(str::to_owned)
 }
 
-/// Refuses a namespace other than the one there is.
+/// Rejects any namespace but the default one.
 pub fn check_namespace(params: &Params<'_>, header: Option<&str>) -> Result<(), ApiError> {
     let refused = |place: &str| ApiError::bad_request(format!("Bad request: Invalid {place} - Namespaces are a Consul Enterprise feature"));
     let foreign = |namespace: &&str| !namespace.is_empty() && *namespace != "default";

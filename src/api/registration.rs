@@ -1,5 +1,5 @@
-//! The bodies of `/v1/catalog/register` and `/v1/catalog/deregister`: Go's field names without regard to case, unknown
-//! ones refused by name, rules told in Consul's order and words.
+//! The bodies of `/v1/catalog/register` and `/v1/catalog/deregister`. Field names are case-insensitive, unknown ones
+//! are rejected, and validation errors follow Consul's order and wording.
 
 mod definition;
 
@@ -13,20 +13,20 @@ use crate::state::{CatalogCommand, NodeUpdate};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// The longest body of a registration. Consul has no bound; a registration is one entry of the Raft log, and this is
-/// what it suggests for those.
+/// Maximum size of a registration. Consul has no limit, but suggests this size for Raft log entries, and a registration
+/// is one entry.
 pub const MAX_BODY: BodyLimit = BodyLimit::fixed(512 * 1_024);
 
-/// What a body asks for.
+/// A parsed registration or deregistration.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CatalogWrite {
-    /// What is done.
+    /// The command to apply.
     pub command: CatalogCommand,
-    /// The datacenter it is done in; `None` is the agent's own.
+    /// The target datacenter; `None` for the agent's own.
     pub datacenter: Option<String>,
 }
 
-/// What newer clients and Enterprise send as well.
+/// Extra fields that newer and Enterprise clients send.
 const OTHERS: &[FieldSpec] = &[
     field("Namespace", ""),
     field("Partition", ""),
@@ -74,7 +74,7 @@ static SERVICE: ObjectShape = ObjectShape {
             field("Proxy", ""),
             field("Connect", ""),
             field("Ports", ""),
-            // An agent shows them, and they say nothing when its service is sent on.
+            // Agents return these fields; they are ignored when such a service is registered again.
             field("ContentHash", ""),
             field("Datacenter", ""),
         ],
@@ -128,7 +128,7 @@ fn unread(error: DefinitionError) -> ApiError {
     ApiError::bad_request(format!("Request decode failed: {}", error.named()))
 }
 
-/// The `ModifyIndex` in a row, by which a conditional change goes.
+/// The `ModifyIndex` of a row, for check-and-set.
 pub(super) fn modify_index(value: &DefinitionValue, kind: RowKind) -> Result<u64, ApiError> {
     let shape = match kind {
         RowKind::Service => &SERVICE,
@@ -137,7 +137,7 @@ pub(super) fn modify_index(value: &DefinitionValue, kind: RowKind) -> Result<u64
     Ok(open(value, shape)?.unsigned("ModifyIndex").map_err(unread)?.unwrap_or(0))
 }
 
-/// What a row of the catalog is.
+/// The kind of a catalog row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RowKind {
     /// An instance.
@@ -150,7 +150,7 @@ fn open<'a>(value: &'a DefinitionValue, shape: &'static ObjectShape) -> Result<F
     Fields::open(value, shape, Dialect::Http, String::new()).map_err(unread)
 }
 
-/// The same for an object that has [`OTHERS`]: no namespace but the one there is.
+/// Opens an object that may have [`OTHERS`], and rejects any namespace but the default one.
 fn open_row<'a>(value: &'a DefinitionValue, shape: &'static ObjectShape) -> Result<Fields<'a>, ApiError> {
     let fields = open(value, shape)?;
     bodies::refuse_enterprise(&fields).map_err(unread)?;
@@ -160,12 +160,12 @@ fn open_row<'a>(value: &'a DefinitionValue, shape: &'static ObjectShape) -> Resu
 /// Reads the body of a registration.
 ///
 /// # Errors
-/// 400 for what cannot be read, 500 for what breaks a rule.
+/// 400 for a malformed body, 500 for a validation failure.
 pub fn parse_registration(body: &[u8]) -> Result<CatalogWrite, ApiError> {
     let value = bodies::parse(body).map_err(unread)?;
     let fields = open_row(&value, &REGISTRATION)?;
     let text = |name| fields.text(name).map_err(unread);
-    // Everything is read before anything is judged.
+    // Decode everything before validating anything.
     let (name, id, address, datacenter) = (text("Node")?, text("ID")?, text("Address")?, text("Datacenter")?);
     let tagged_addresses = fields.text_map("TaggedAddresses").map_err(unread)?;
     let meta = fields.text_map("NodeMeta").map_err(unread)?;
@@ -226,7 +226,7 @@ pub(super) fn service(value: &DefinitionValue) -> Result<ServiceSpec, ApiError> 
     })
 }
 
-/// A service whose name is its id if it has no other, as long as it may be registered.
+/// Validates a service and fills in a missing ID from its name.
 pub(super) fn with_id(service: ServiceSpec) -> Result<ServiceSpec, ApiError> {
     if service.name.is_empty() {
         return Err(ApiError::internal("Must provide service name with ID"));
@@ -248,8 +248,7 @@ fn addresses(fields: &Fields<'_>) -> Result<BTreeMap<String, ServiceAddress>, Ap
     Ok(addresses)
 }
 
-/// Weights that cannot be are those of a service that has none, as in Consul's catalog: its Go client sends zeros where
-/// none are given.
+/// Invalid weights fall back to the defaults, as in Consul's catalog: its Go client sends zeros when none are set.
 fn weights(fields: &Fields<'_>) -> Result<Weights, ApiError> {
     let Some(value) = fields.given("Weights") else { return Ok(Weights::default()) };
     let given = open(value, &WEIGHTS)?;

@@ -1,35 +1,35 @@
-//! What `PUT /v1/agent/reload` tells. Consul's answer has no body, so the lists of keys are headers, and a document
-//! only for a client that asks for one.
+//! The result of `PUT /v1/agent/reload`. Consul's response has no body, so the key lists are sent as headers, and as
+//! JSON only on request.
 
 use crate::config::ChangedKeys;
 use serde::{Deserialize, Serialize};
 
-/// The body of a request that wants a [`ReloadReport`]. Consul and older releases overlook it.
+/// The body of a request that wants a [`ReloadReport`]. Consul and older releases ignore it.
 pub const REPORT_REQUEST: &str = r#"{"Report":true}"#;
 
-/// What is listed as changed when the files of certificates or keys hold something else than before.
+/// Listed as changed when the content of a certificate or key file has changed.
 pub const CERTIFICATES: &str = "certificates";
 
-/// Proxies refuse a head of more than 4 KiB.
+/// HTTP proxies reject more than 4 KiB of headers.
 const MAX_WARNING_HEADER: usize = 2_000;
 
 /// What a reload did, by the dotted names of keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ReloadReport {
-    /// Taken over.
+    /// Changed and applied.
     pub changed: Vec<String>,
-    /// Not as they were at the start; they take effect at the next.
+    /// Changed since startup; these take effect after a restart.
     pub needs_restart: Vec<String>,
     /// Changed, and without effect in this release.
     pub ignored: Vec<String>,
-    /// What was taken over although it may not be what the operator wants.
+    /// Warnings about the applied configuration.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
 
 impl ReloadReport {
-    /// Whether the body of a request asks for the report. Any other body is overlooked, as Consul does.
+    /// Whether the body of a request asks for the report. Any other body is ignored, as Consul does.
     pub fn is_asked_by(body: &[u8]) -> bool {
         serde_json::from_slice::<serde_json::Value>(body).is_ok_and(|request| request["Report"] == true)
     }

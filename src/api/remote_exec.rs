@@ -1,5 +1,5 @@
-//! What `exec` and the agents tell each other, as with Consul: an event names a session, and all else is keys that this
-//! session holds.
+//! The protocol between `exec` and the agents, as in Consul: an event names a session, and everything else is exchanged
+//! through keys that the session holds.
 
 use super::base64::from_base64;
 use crate::model::{Key, NodeName, SessionId};
@@ -9,23 +9,23 @@ use std::time::Duration;
 /// The name of the event.
 pub const EVENT: &str = "_rexec";
 
-/// Bounds of the time between two signs of life. Each is a write of every agent that runs the job.
+/// Limits of the heartbeat interval. Each heartbeat is a KV write by every agent that runs the job.
 const MIN_SILENCE: Duration = Duration::from_millis(100);
 const MAX_SILENCE: Duration = Duration::from_secs(30);
 
-/// Where a job stands, and where its results go.
+/// The KV location of a job and its results.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JobPlace {
     folder: String,
-    /// Holds all keys, and takes them away when it ends.
+    /// Holds all the keys; they are deleted when it ends.
     pub session: SessionId,
 }
 
 impl JobPlace {
-    /// Reads the payload of the event.
+    /// Parses the event's payload.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// A description of the invalid payload.
     pub fn parse(payload: &[u8]) -> Result<JobPlace, String> {
         #[derive(Deserialize)]
         #[serde(rename_all = "PascalCase")]
@@ -49,31 +49,31 @@ impl JobPlace {
     }
 }
 
-/// What is to be run.
+/// The program that a job runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JobProgram {
-    /// A program and its arguments; no shell reads them.
+    /// A program and its arguments, run without a shell.
     Args(Vec<String>),
     /// The text of a script.
     Script(Vec<u8>),
-    /// A line for the shell.
+    /// A shell command line.
     Line(String),
 }
 
-/// A job.
+/// A remote execution job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RemoteJob {
-    /// What is to be run.
+    /// The program to run.
     pub program: JobProgram,
-    /// How long an agent may write nothing: half of the time after which `exec` gives it up.
+    /// The heartbeat interval: half the time after which `exec` gives up on an agent.
     pub silence: Duration,
 }
 
 impl RemoteJob {
-    /// Reads the value of the job's key.
+    /// Parses the value of the job's key.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// A description of the invalid value.
     pub fn parse(value: &[u8]) -> Result<RemoteJob, String> {
         #[derive(Deserialize)]
         #[serde(rename_all = "PascalCase")]
@@ -96,7 +96,7 @@ impl RemoteJob {
     }
 }
 
-/// The interpreter that the first line of a script names, with its one argument, as the kernel would take them.
+/// Parses a script's shebang into the interpreter and its single argument, as the kernel does.
 pub fn interpreter(script: &[u8]) -> Option<Vec<String>> {
     let line = String::from_utf8_lossy(script.strip_prefix(b"#!")?.split(|byte| *byte == b'\n').next()?);
     let words: Vec<String> = line.trim().splitn(2, [' ', '\t']).map(|word| word.trim().to_owned()).collect();

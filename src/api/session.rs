@@ -10,9 +10,9 @@ use crate::state::sessions::{Behavior, ServiceCheck, Session, SessionSpec, Sessi
 use serde::Serialize;
 use std::time::Duration;
 
-/// A lock-delay that nobody asked for.
+/// The default lock-delay.
 const LOCK_DELAY: Duration = Duration::from_secs(15);
-/// A lock-delay given as a smaller number is one of seconds, not of nanoseconds.
+/// A numeric lock-delay below this is in seconds, not nanoseconds.
 const NANOSECONDS_FROM: i64 = 1_000;
 
 static SESSION: ObjectShape = ObjectShape {
@@ -41,11 +41,11 @@ fn unread(error: DefinitionError) -> ApiError {
     ApiError::bad_request(format!("Request decode failed: {}", error.named()))
 }
 
-/// Reads the body of `/v1/session/create`, which may be empty; what it has beside the known fields is left out, as in
-/// Consul. `own` is the agent's node. Whether the TTL is within bounds, the leader says: [`check_ttl`].
+/// Parses the body of `/v1/session/create`, which may be empty. Unknown fields are ignored, as in Consul. `own` is the
+/// agent's node. The leader validates the TTL with [`check_ttl`].
 ///
 /// # Errors
-/// 400 for what cannot be read, 500 for what breaks a rule.
+/// 400 for a malformed body, 500 for a validation failure.
 pub fn parse_create(body: &[u8], own: &NodeName) -> Result<SessionSpec, ApiError> {
     let value = if body.is_empty() { DefinitionValue::Object(Vec::new()) } else { bodies::parse(body).map_err(unread)? };
     let known = SESSION.overlook_unknown(&value);
@@ -73,11 +73,10 @@ fn lock_delay(fields: &Fields<'_>) -> Result<Duration, ApiError> {
     }
 }
 
-/// The checks of `NodeChecks` and of `Checks`, which is what that was called before Consul 1.7.
+/// Merges `NodeChecks` with `Checks`, its name before Consul 1.7.
 ///
-/// Whoever names some in `Checks` keeps the default of `NodeChecks`, the health of the node itself: a lock is not held
-/// for ever by a machine that died. Null or an empty list in either means that there are to be none at all, whatever
-/// the other says, as in Consul.
+/// Setting only `Checks` keeps the default of `NodeChecks`, the node's own health, so that a dead host cannot hold a
+/// lock forever. Null or an empty list in either field means no checks at all, as in Consul.
 fn node_checks(fields: &Fields<'_>) -> Result<Vec<String>, ApiError> {
     let listed = |name| match fields.given(name) {
         None if !fields.is_null(name) => Ok(vec![SERF_HEALTH.to_owned()]),
@@ -124,10 +123,10 @@ fn parse_ttl(text: String) -> Result<Option<SessionTtl>, ApiError> {
     Ok(Some(SessionTtl { text, length }))
 }
 
-/// Whether a session may have this TTL where `least` is the shortest (`session_ttl_min`). None, and zero, is for ever.
+/// Validates a session TTL against the minimum `least` (`session_ttl_min`). `None` and zero mean no expiry.
 ///
 /// # Errors
-/// The refusal, in words that clients of Consul look for.
+/// The message that Consul's clients match on.
 pub fn check_ttl(ttl: Option<&SessionTtl>, least: Duration) -> Result<(), String> {
     match ttl.map(|ttl| ttl.length) {
         Some(length) if !length.is_zero() && !(least..=MAX_TTL).contains(&length) => {
@@ -138,7 +137,7 @@ pub fn check_ttl(ttl: Option<&SessionTtl>, least: Duration) -> Result<(), String
     }
 }
 
-/// Reads the id of a session that is to hold or give back a lock; what is none is told as Consul tells it.
+/// Parses the session ID of an acquire or release, with Consul's error messages.
 pub(super) fn parse_holder(text: &str) -> Result<SessionId, String> {
     let why = match text.len() {
         0 => "missing session".to_owned(),
@@ -148,14 +147,14 @@ pub(super) fn parse_holder(text: &str) -> Result<SessionId, String> {
     SessionId::parse(text).map_err(|_| why)
 }
 
-/// The id of no session: theirs are random.
+/// An ID that no session has, since session IDs are random.
 const NOBODYS_ID: SessionId = SessionId::from_u128(0);
 
-/// Reads the id of a session as Consul's index does: 36 characters, of which up to four are dashes wherever they stand.
-/// One that is read but too long to be a session's becomes one that no session has.
+/// Parses a session ID as Consul's index does: 36 characters, up to four of them dashes in any position. An ID that
+/// parses but is too long maps to one that no session has.
 ///
 /// # Errors
-/// 500 for what is none, in words that clients of Consul look for.
+/// 500 for an invalid ID, with the message that Consul's clients match on.
 pub fn parse_id(text: &str) -> Result<SessionId, ApiError> {
     let refused = |why: &str| Err(ApiError::internal(format!("failed session lookup: index error: {why}")));
     let digits: String = text.chars().filter(|c| *c != '-').collect();
@@ -169,11 +168,11 @@ pub fn parse_id(text: &str) -> Result<SessionId, ApiError> {
     Ok(bits.map_or(NOBODYS_ID, SessionId::from_u128))
 }
 
-/// The answer of `/v1/session/create`.
+/// The response of `/v1/session/create`.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct CreatedSession {
-    /// The new session.
+    /// The new session's ID.
     #[serde(rename = "ID")]
     pub id: String,
 }

@@ -1,4 +1,4 @@
-//! `/v1/internal/ui/`: what a user interface shows of the catalog at a glance.
+//! `/v1/internal/ui/`: catalog summaries for user interfaces.
 
 use super::catalog::{EmptyList, write_service};
 use super::document::Document;
@@ -10,10 +10,10 @@ use crate::state::services::Service;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The meta key by which tools that register services name themselves.
+/// The meta key with which registration tools identify themselves.
 const EXTERNAL_SOURCE: &str = "external-source";
 
-/// Services by name, each with what its instances have in all.
+/// Per-service aggregates over all instances.
 #[derive(Debug, Default)]
 pub struct Overview<'a> {
     services: BTreeMap<&'a str, Summary<'a>>,
@@ -29,7 +29,7 @@ struct Summary<'a> {
     tally: CheckTally,
 }
 
-/// How many checks stand how.
+/// Check counts by status.
 #[derive(Debug, Clone, Copy, Default)]
 struct CheckTally {
     passing: u64,

@@ -1,5 +1,5 @@
-//! What a watch gives to its handler: the same as the HTTP interface answers, but for the order of a key's fields, and
-//! of events only the new.
+//! The JSON passed to watch handlers. It equals the HTTP response, except for the field order of keys and that only new
+//! events are included.
 
 use super::json::{Layout, to_vec};
 use serde::{Deserialize, Serialize};
@@ -18,7 +18,7 @@ struct WatchedKey {
     session: String,
 }
 
-/// An event.
+/// A user event as a watch shows it.
 #[derive(Debug, Clone, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct WatchedEvent {
@@ -34,34 +34,34 @@ struct WatchedEvent {
     at: u64,
 }
 
-/// The document about one key, of the answer about it; of none, or an empty one, `null`.
+/// Converts the response for one key; an empty response becomes `null`.
 ///
 /// # Errors
-/// What is no such answer.
+/// A malformed response.
 pub fn key(answer: &[u8]) -> Result<Vec<u8>, serde_json::Error> {
     let found: Vec<WatchedKey> = if answer.is_empty() { Vec::new() } else { serde_json::from_slice(answer)? };
     Ok(to_vec(Layout::Pretty, &found.first()))
 }
 
-/// The document about the keys with a prefix.
+/// Converts the response for a key prefix.
 ///
 /// # Errors
-/// What is no such answer.
+/// A malformed response.
 pub fn keys(answer: &[u8]) -> Result<Vec<u8>, serde_json::Error> {
     let found: Vec<WatchedKey> = if answer.is_empty() { Vec::new() } else { serde_json::from_slice(answer)? };
     Ok(to_vec(Layout::Pretty, &found))
 }
 
-/// Which event was the last that a watch told.
+/// The ID of the last event that a watch delivered.
 #[derive(Debug, Default)]
 pub struct LastEvent(Option<String>);
 
 impl LastEvent {
-    /// The document about the events after the last, oldest first; `None` if there are none. If the last is no longer
-    /// known, all of them are new.
+    /// The events after the last delivered one, oldest first; `None` if there are none. If that event is no longer
+    /// listed, all are new.
     ///
     /// # Errors
-    /// What is no answer about events.
+    /// A malformed response.
     pub fn news(&mut self, answer: &[u8]) -> Result<Option<Vec<u8>>, serde_json::Error> {
         let events: Vec<WatchedEvent> = serde_json::from_slice(answer)?;
         let told = self.0.as_ref().and_then(|last| events.iter().rposition(|event| event.id == *last)).map_or(0, |at| at + 1);

@@ -1,6 +1,6 @@
-//! Flags as Go programs take them: one dash or two, `-flag=value` or `-flag value`, all before the first argument.
+//! Go-style flags: one dash or two, `-flag=value` or `-flag value`, all before the first argument.
 //!
-//! Own code, because the crates for command lines read `-data-dir` as seven one-letter flags.
+//! Parsed here because the common argument crates read `-data-dir` as seven one-letter flags.
 
 use crate::config::nearest;
 use crate::model::duration;
@@ -60,21 +60,21 @@ impl FlagSpec {
     }
 }
 
-/// What was given on a command's line.
+/// A parsed command line.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Args {
-    /// Flags in the order given, repeated ones repeated.
+    /// Flags in the order given, including repeats.
     pub(super) flags: Vec<(&'static str, String)>,
-    /// What is left after the flags.
+    /// The positional arguments.
     pub(super) words: Vec<String>,
 }
 
-/// Why a command's line was not understood.
+/// Why parsing stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ArgsError {
     /// `-help` was asked for.
     HelpAsked,
-    /// A mistake, in words.
+    /// A usage error, with its message.
     Wrong(String),
 }
 
@@ -133,7 +133,7 @@ impl Args {
         parsed.transpose()
     }
 
-    /// A number as programs write it: 0x, 0o or 0 in front of hexadecimal and octal digits, 0b of binary ones.
+    /// Parses a number with an optional base prefix: `0x` hexadecimal, `0o` or `0` octal, `0b` binary.
     pub(super) fn number_of_any_base(&self, name: &str) -> Result<Option<u64>, String> {
         let Some(text) = self.value(name) else { return Ok(None) };
         let lower = text.to_ascii_lowercase();
@@ -163,13 +163,13 @@ impl Args {
         }
     }
 
-    /// That there are no arguments.
+    /// Fails if there are positional arguments.
     pub(super) fn no_words(&self) -> Result<(), String> {
         if self.words.is_empty() { Ok(()) } else { Err(too_many(0, self.words.len())) }
     }
 }
 
-/// Complains of too many arguments; a flag among them is most likely meant as one.
+/// The error for too many arguments. The usual cause is a flag after the first argument.
 pub(super) fn too_many(expected: usize, got: usize) -> String {
     format!("Too many arguments (expected {expected}, got {got}). Flags come before arguments")
 }

@@ -1,4 +1,4 @@
-//! What a command is, and one call of it.
+//! The definition of a command, and one invocation of it.
 
 use super::args::{Args, FlagSpec};
 use super::client::{Client, CommandEnvironment};
@@ -6,24 +6,21 @@ use super::program::ProgramName;
 use super::report::CommandResult;
 use crate::runtime::shell;
 
-/// One command.
 pub(super) struct CliCommand {
-    /// Its name, words separated by blanks.
+    /// The full name, such as `kv get`.
     pub(super) name: &'static str,
     /// The arguments after the flags, as the help shows them.
     pub(super) arguments: &'static str,
-    /// One sentence.
+    /// A one-sentence summary for help.
     pub(super) about: &'static str,
-    /// What follows its name in a line that someone might type.
+    /// The flags and arguments of the example in help.
     pub(super) example: &'static str,
-    /// Its flags.
     pub(super) flags: fn() -> Vec<FlagSpec>,
-    /// What it does.
     pub(super) action: Action,
 }
 
 impl CliCommand {
-    /// How it is called, in a program of this name.
+    /// The usage line.
     pub(super) fn usage(&self, program: ProgramName) -> String {
         format!("{program} {} [flags] {}", self.name, self.arguments).trim_end().to_owned()
     }
@@ -37,27 +34,25 @@ impl CliCommand {
 /// What a command does.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Action {
-    /// Something that ends with a report.
+    /// Runs to completion and returns a report.
     Report(fn(&Invocation<'_>) -> CommandResult),
     /// Runs an agent in this process.
     Serve,
 }
 
-/// One call of a command.
+/// One invocation of a command.
 pub(super) struct Invocation<'a> {
-    /// Its flags and arguments.
     pub(super) args: Args,
-    /// The process around it.
     pub(super) surroundings: &'a dyn CommandEnvironment,
 }
 
 impl Invocation<'_> {
-    /// The agent to ask.
+    /// A client for the agent that the flags and environment select.
     pub(super) fn client(&self) -> Result<Client<'_>, String> {
         Client::new(&self.args, self.surroundings)
     }
 
-    /// `words` as a line for the shell that the user has.
+    /// Wraps `words` in an invocation of the user's shell.
     pub(super) fn in_shell(&self, words: &[String]) -> Vec<String> {
         vec![shell(self.surroundings.env("SHELL")), "-c".to_owned(), words.join(" ")]
     }

@@ -43,7 +43,7 @@ fn lines<'n>(names: impl IntoIterator<Item = &'n String>) -> String {
     names.into_iter().map(|name| format!("{}\n", visible(name))).collect()
 }
 
-/// A node, of which the list of a service's instances tells the metadata under another name.
+/// A node. Service instance lists carry its metadata under a different field name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct ListedNode {

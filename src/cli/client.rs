@@ -1,4 +1,4 @@
-//! The agent a command talks to: where it is, with which token, and how its refusals read.
+//! The HTTP client of commands: the agent's address, the ACL token and error messages.
 
 use super::args::{Args, FlagSpec, switch, value};
 use super::files::read_file;
@@ -32,32 +32,32 @@ const MAX_TOKEN_FILE_BYTES: u64 = 64 << 10;
 
 const ASKED_DATACENTER: FlagSpec = value("datacenter", "name", "Datacenter to query.").or("the agent's");
 
-/// Flags of commands that only a leader answers.
+/// Flags of commands that only the leader serves.
 pub(super) const DATACENTER: &[FlagSpec] = &[ASKED_DATACENTER];
 
-/// Flags of commands that a server answers.
+/// Flags of commands that any server can serve.
 pub(super) const SERVER_FLAGS: &[FlagSpec] =
     &[ASKED_DATACENTER, switch("stale", "Let any server respond, not only the leader. The result may be stale.")];
 
-/// The process around a command; in tests a table of answers.
+/// The process environment and I/O of a command. Tests substitute canned responses.
 pub(super) trait CommandEnvironment {
-    /// The name that the program was called by.
+    /// The name under which the program was invoked.
     fn program(&self) -> ProgramName;
     /// An environment variable, unless it is empty.
     fn env(&self, name: &str) -> Option<String>;
-    /// Whether somebody types at standard input, and no file or program feeds it.
+    /// Whether standard input is a terminal.
     fn is_typed_to(&self) -> bool;
     /// All of standard input.
     fn stdin(&self) -> io::Result<Vec<u8>>;
     /// One HTTP exchange.
     fn send(&self, to: &HttpAddress, request: HttpRequest) -> io::Result<HttpResponse>;
-    /// The same with a file for the request's body.
+    /// Like `send`, with a file as the request body.
     fn upload(&self, to: &HttpAddress, request: HttpRequest, file: FileBody) -> io::Result<HttpResponse>;
-    /// Runs a program with this on its standard input and waits for its end; one that fails is an error.
+    /// Runs a program to completion with `input` on its standard input. A non-zero exit is an error.
     fn run(&self, args: &[String], env: &[(&str, &str)], input: &[u8]) -> io::Result<()>;
-    /// Says why on standard error, and waits.
+    /// Prints `why` to standard error and sleeps.
     fn pause(&self, pause: Duration, why: &str) -> io::Result<()>;
-    /// The same, but the body of a success goes to `into` while it comes.
+    /// Like `send`, but streams a successful response's body to `into`.
     fn stream(&self, to: &HttpAddress, request: HttpRequest, into: &mut dyn io::Write) -> io::Result<HttpResponse>;
 }
 
@@ -65,11 +65,11 @@ const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 const IN_QUERY: &AsciiSet = &IN_PATH.add(b'/');
 const IN_NO_SEGMENT: &AsciiSet = &IN_QUERY.add(b'.');
 
-/// `text` as part of a path, its slashes kept; unless it has segments which agents take for a detour to another path,
+/// Escapes `text` for a URL path. Slashes are kept, unless there are empty or dot segments, which the agent would clean
 /// and redirect.
 pub(super) fn path(text: &str) -> String {
     let mut segments = text.split('/').rev();
-    // A slash at the end leads to an empty segment that means something.
+    // A trailing slash is significant, so an empty last segment is fine.
     let detour = segments.next().is_some_and(|last| matches!(last, "." | "..")) || segments.any(|one| matches!(one, "" | "." | ".."));
     utf8_percent_encode(text, if detour { IN_NO_SEGMENT } else { IN_PATH }).to_string()
 }
@@ -102,7 +102,7 @@ impl QueryParams {
     }
 }
 
-/// An agent to ask.
+/// An HTTP client for one agent.
 pub(super) struct Client<'a> {
     surroundings: &'a dyn CommandEnvironment,
     endpoint: HttpAddress,
@@ -110,7 +110,7 @@ pub(super) struct Client<'a> {
 }
 
 impl<'a> Client<'a> {
-    /// The agent that flags and environment name.
+    /// Selects the agent from the flags and environment.
     pub(super) fn new(args: &Args, surroundings: &'a dyn CommandEnvironment) -> Result<Client<'a>, String> {
         let env = |name| surroundings.env(name);
         let address = args.value("http-addr").map(str::to_owned).or_else(|| env("MUSTER_HTTP_ADDR")).or_else(|| env("CONSUL_HTTP_ADDR"));
@@ -129,13 +129,13 @@ impl<'a> Client<'a> {
         Ok(Client { surroundings, endpoint, headers })
     }
 
-    /// Sends a request. The error is an agent that cannot be reached, with what to do.
+    /// Sends a request. Fails only if the agent is unreachable, with a hint in the message.
     pub(super) fn send(&self, method: &'static str, path: &str, query: QueryParams, body: Vec<u8>) -> Result<HttpResponse, String> {
         let request = self.request(method, path, query, body);
         self.surroundings.send(&self.endpoint, request).map_err(|error| self.unreachable(&error))
     }
 
-    /// Puts a file, which is not held in memory, and takes an answer of 200 only.
+    /// Streams a file in a `PUT`. Any status but 200 is an error.
     pub(super) fn upload(&self, path: &str, query: QueryParams, file: FileBody) -> Result<(), String> {
         let request = self.request("PUT", path, query, Vec::new());
         let response = self.surroundings.upload(&self.endpoint, request, file).map_err(|error| self.unreachable(&error))?;
@@ -146,15 +146,14 @@ impl<'a> Client<'a> {
         HttpRequest { method, target: format!("{path}{}", query.0), headers: self.headers.clone(), body }
     }
 
-    /// Gets what is long or has no end, and writes it to `into` while it comes. The body of the answer is empty, unless
-    /// it is no success.
+    /// Streams a long or endless response to `into`. The returned body is empty on success.
     pub(super) fn stream(&self, path: &str, query: QueryParams, into: &mut dyn io::Write) -> Result<HttpResponse, String> {
         let request = self.request("GET", path, query, Vec::new());
         let failed = |error| SinkError::within(&error).map_or_else(|| self.unreachable(&error), |why| format!("cannot write it: {why}"));
         self.surroundings.stream(&self.endpoint, request, into).map_err(failed)
     }
 
-    /// Sends a request and takes an answer of 200 only.
+    /// Sends a request. Any status but 200 is an error.
     pub(super) fn succeed(&self, method: &'static str, path: &str, query: QueryParams, body: Vec<u8>) -> Result<Vec<u8>, String> {
         let response = self.send(method, path, query, body)?;
         if response.status == 200 { Ok(response.body) } else { Err(unexpected(&response)) }
@@ -165,7 +164,7 @@ impl<'a> Client<'a> {
         decoded(&self.succeed("GET", path, query, Vec::new())?)
     }
 
-    /// The same agent, for a command that waits for several things at once.
+    /// An async client for the same agent, for commands that wait on several things at once.
     pub(super) fn remote(&self, args: &Args) -> RemoteAgent {
         RemoteAgent::new(self.endpoint.clone(), self.headers.clone(), args.value("datacenter").map(str::to_owned))
     }
@@ -175,7 +174,7 @@ impl<'a> Client<'a> {
     }
 }
 
-/// The text for an agent that cannot be reached, with what to do.
+/// The error message for an unreachable agent, with a hint.
 pub(super) fn unanswered(agent: &dyn std::fmt::Display, error: &io::Error) -> String {
     let agent = agent.to_string();
     let advice = match (error.kind(), agent.starts_with("unix://")) {
@@ -192,7 +191,7 @@ pub(super) fn unanswered(agent: &dyn std::fmt::Display, error: &io::Error) -> St
     format!("no answer from {agent}: {error}. {advice}")
 }
 
-/// The text for an answer that is not what was hoped for.
+/// The error message for an unexpected response.
 pub(super) fn unexpected(response: &HttpResponse) -> String {
     let body = String::from_utf8_lossy(&response.body);
     let why = match (response.status, body.trim_end()) {
@@ -226,7 +225,7 @@ fn read_token(file: &str) -> Result<String, String> {
     Ok(text.trim().to_owned())
 }
 
-/// Where `address` is, and how it is spoken to.
+/// Resolves `address` to an endpoint, with its TLS settings.
 fn located(address: &str, args: &Args, surroundings: &dyn CommandEnvironment) -> Result<HttpAddress, String> {
     match address.strip_prefix("unix://") {
         Some("") => Err(format!("-http-addr {address:?} must name a socket, such as unix:///run/muster/http.sock")),
@@ -246,7 +245,7 @@ enum AddressScheme {
     Https,
 }
 
-/// What an address says.
+/// A parsed agent address.
 #[derive(Debug)]
 struct GivenAddress {
     host: String,
@@ -268,7 +267,7 @@ fn endpoint(address: &str) -> Result<GivenAddress, String> {
     let (host, port) = match rest.strip_prefix('[').and_then(|inner| inner.split_once(']')) {
         Some((host, port)) => (host, port.strip_prefix(':')),
         None if rest.matches(':').count() > 1 => match rest.rsplit_once(':') {
-            // `fd00::1:8500`: as Consul reads it, what is behind the last colon is the port.
+            // `fd00::1:8500`: as in Consul, the part after the last colon is the port.
             Some((host, port)) if host.parse::<Ipv6Addr>().is_ok() => (host, Some(port)),
             _ => (rest, None),
         },

@@ -57,7 +57,7 @@ pub(super) fn commands() -> impl Iterator<Item = &'static CliCommand> + Clone {
     all.into_iter()
 }
 
-/// Those of groups that have no table of their own, and those of no group.
+/// Ungrouped commands, and those of groups without a table of their own.
 const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "agent",

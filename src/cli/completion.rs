@@ -1,6 +1,6 @@
-//! `completion`: what may follow on a command line.
+//! `completion`: shell completion.
 //!
-//! The shells' scripts only ask this program, so they are right for whichever release is installed.
+//! The scripts only call back into this program, so they work with whichever release is installed.
 
 use super::args::{FlagArity, FlagSpec, value};
 use super::call::Invocation;
@@ -52,9 +52,9 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     Ok(Report::text(script.replace("PROGRAM", &call.surroundings.program().to_string())))
 }
 
-/// The answer to a shell that was set up with `complete -C PROGRAM`, as Consul sets it up; `None` if none asks.
+/// Handles a callback from a shell set up with `complete -C PROGRAM`, as Consul does; `None` if this is not one.
 ///
-/// bash gives the program's name, the word and the word before as arguments. zsh and fish give none.
+/// bash passes the program name, the current word and the previous word. zsh and fish pass no arguments.
 pub(super) fn for_shell(args: &[String], surroundings: &dyn CommandEnvironment) -> Option<Report> {
     let line = surroundings.env("COMP_LINE")?;
     if !matches!(args, []) && !matches!(args, [program, _, _] if line.split_whitespace().next() == Some(program.as_str())) {
@@ -65,7 +65,7 @@ pub(super) fn for_shell(args: &[String], surroundings: &dyn CommandEnvironment) 
     Some(Report::text(candidates(&line).keys().map(|word| format!("{word}\n")).collect::<String>()))
 }
 
-/// What the last word of `line` can become, and what each is for. Nothing where a file or any text may stand.
+/// The completions of the last word of `line`, with descriptions. Empty where a file or free text is expected.
 fn candidates(line: &str) -> BTreeMap<String, &'static str> {
     let (before, begun) = line.rsplit_once(char::is_whitespace).unwrap_or((line, ""));
     let typed: Vec<&str> = before.split_whitespace().skip(1).skip_while(|word| *word == "help").collect();
@@ -82,7 +82,7 @@ fn candidates(line: &str) -> BTreeMap<String, &'static str> {
     found
 }
 
-/// The same behind a command with these flags, and the words `typed` after it.
+/// The completions after a command with these flags and the words `typed`.
 fn after_command(flags: &[FlagSpec], typed: &[&str], begun: &str) -> BTreeMap<String, &'static str> {
     let mut wants_value: Option<&FlagSpec> = None;
     for word in typed {

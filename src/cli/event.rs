@@ -1,4 +1,4 @@
-//! `event` and `query`: something for every agent.
+//! `event` and `query`: broadcast a user event or a query over gossip.
 
 use super::args::{FlagSpec, value};
 use super::call::Invocation;
@@ -56,7 +56,7 @@ pub(super) fn fire(call: &Invocation<'_>) -> CommandResult {
     Ok(Report::line(format!("Event ID: {}", fired.id)))
 }
 
-/// What came back to a question.
+/// The responses to a query.
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct AnswerList {

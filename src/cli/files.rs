@@ -1,4 +1,4 @@
-//! Files that commands read and write: with a bound on the way in, whole or not at all on the way out.
+//! File I/O of commands: size-limited reads and atomic writes.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -7,34 +7,34 @@ use std::path::{Path, PathBuf};
 /// Longest value, script or export that is read, in bytes.
 pub(super) const MAX_INPUT_BYTES: u64 = 1 << 30;
 
-/// All that `source` has, unless that is more than `most` bytes.
+/// Reads `source` to the end; fails if it exceeds `most` bytes.
 pub(super) fn read_at_most(source: impl Read, most: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     source.take(most + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > most { Err(io::Error::other(format!("it must have at most {most} bytes"))) } else { Ok(bytes) }
 }
 
-/// The same of a file.
+/// Like [`read_at_most`], for a file.
 pub(super) fn read_file(path: &str, most: u64) -> io::Result<Vec<u8>> {
     read_at_most(File::open(path)?, most)
 }
 
-/// A file or folder in the making, beside its place. It is removed unless it gets there.
+/// A temporary file or directory next to its final path. Removed on drop unless it was finished.
 pub(super) struct UnfinishedPath {
-    /// Where it is written.
+    /// The temporary path.
     pub(super) beside: PathBuf,
     place: PathBuf,
 }
 
 impl UnfinishedPath {
-    /// Names what is to become `place`.
+    /// Chooses a temporary path for `place`.
     pub(super) fn of(place: &Path) -> UnfinishedPath {
         let mut beside = place.as_os_str().to_owned();
         beside.push(format!(".{}.unfinished", std::process::id()));
         UnfinishedPath { beside: beside.into(), place: place.to_owned() }
     }
 
-    /// Gives it its name.
+    /// Renames it to the final path.
     pub(super) fn finish(self) -> io::Result<()> {
         fs::rename(&self.beside, &self.place)
     }
@@ -42,7 +42,7 @@ impl UnfinishedPath {
 
 impl Drop for UnfinishedPath {
     fn drop(&mut self) {
-        // After `finish` there is nothing of that name.
+        // After `finish` the path no longer exists, and this does nothing.
         let _ = fs::remove_file(&self.beside).or_else(|_| fs::remove_dir_all(&self.beside));
     }
 }

@@ -1,4 +1,4 @@
-//! Finding a command by its words, and helping who did not.
+//! Command lookup and help texts.
 
 use super::call::CliCommand;
 use super::command::{GROUPS, children, commands, public_commands, summaries};
@@ -6,7 +6,7 @@ use super::program::ProgramName;
 use super::report::{Report, UNKNOWN_COMMAND};
 use crate::config::nearest;
 
-/// What the program is for.
+/// The program's one-line description.
 pub(super) const ABOUT: &str = "Service discovery, health checking, configuration and coordination.";
 
 /// The commands that the first screen describes, in order.
@@ -22,11 +22,11 @@ const BY_PURPOSE: [(&str, &str); 6] = [
 ];
 const WIDTH: usize = 80;
 
-/// What the words on the line name.
+/// The result of looking a command up.
 pub(super) enum HelpTopic {
     /// A command, and how many words name it.
     Command(&'static CliCommand, usize),
-    /// A group of commands, nothing or something unknown: the report says so.
+    /// No command was named. The report contains help or an error.
     Other(Report),
 }
 

@@ -1,4 +1,4 @@
-//! One HTTP request to an agent and its answer, on hyper.
+//! A one-shot HTTP client for agents, built on hyper.
 
 use super::https::Https;
 use super::upload::FileBody;
@@ -18,16 +18,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Patience with the connection.
+/// Timeout for connecting.
 const CONNECT: Duration = Duration::from_secs(10);
-/// Patience with the answer: a server that leaves answers after its drain time.
+/// Timeout for the response. Long, because a leaving server responds only after its drain time.
 const ANSWER: Duration = Duration::from_secs(120);
-/// What is sent and worked on goes on at so many bytes a second at least.
+/// The minimum throughput assumed when scaling timeouts, in bytes per second.
 const SLOWEST: u64 = 1 << 20;
-/// Longest answer read.
+/// Maximum size of a response.
 const MAX_RESPONSE_BYTES: usize = 1 << 30;
 
-/// A connection to an agent, of whichever kind.
+/// A connection to an agent over any transport.
 trait AgentConnection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> AgentConnection for T {}
@@ -37,20 +37,20 @@ type AgentStream = Box<dyn AgentConnection>;
 /// Where an agent serves HTTP.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum HttpAddress {
-    /// At a port.
+    /// A TCP endpoint.
     Tcp {
         /// A name or an address.
         host: String,
         port: u16,
-        /// How, if in TLS.
+        /// `None` for plaintext HTTP.
         https: Option<Https>,
     },
-    /// At a Unix socket.
+    /// A Unix socket.
     Unix(PathBuf),
 }
 
 impl HttpAddress {
-    /// What the header `Host` says.
+    /// The value of the `Host` header.
     fn authority(&self) -> String {
         match self {
             HttpAddress::Tcp { host, port, .. } if host.contains(':') => format!("[{host}]:{port}"),
@@ -70,7 +70,7 @@ impl fmt::Display for HttpAddress {
     }
 }
 
-/// A request.
+/// A buffered HTTP request to an agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpRequest {
     /// `GET`, `PUT`, ...
@@ -83,12 +83,12 @@ pub struct HttpRequest {
     pub body: Vec<u8>,
 }
 
-/// An answer.
+/// A buffered HTTP response from an agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HttpResponse {
     /// The status code.
     pub status: u16,
-    /// `X-Consul-Index`: what to wait past.
+    /// `X-Consul-Index`, for the next blocking query.
     pub index: Option<u64>,
     /// The fencing token of the lock that was just taken.
     pub lock_token: Option<String>,
@@ -97,7 +97,7 @@ pub struct HttpResponse {
 }
 
 impl HttpResponse {
-    /// The answer with this head, its body still to come.
+    /// A response from this head, with an empty body.
     fn headed(head: &::http::response::Parts) -> HttpResponse {
         let text = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok());
         let index = text("x-consul-index").and_then(|text| text.parse().ok());
@@ -110,14 +110,12 @@ pub(super) fn send(to: &HttpAddress, request: HttpRequest) -> io::Result<HttpRes
     Tokio::block_on(round_trip(to, request, ANSWER))
 }
 
-/// The same for who waits for other things meanwhile, with at most `patience` for the answer once the connection
-/// stands.
+/// The async form of [`send`]. `patience` limits the wait for the response once connected.
 pub(super) async fn round_trip(to: &HttpAddress, request: HttpRequest, patience: Duration) -> io::Result<HttpResponse> {
     deliver(to, message(to, request)?, patience).await
 }
 
-/// Sends the request with a file for its body, which is not held in memory, and waits for the whole answer. Its own
-/// body is left out.
+/// Like [`send`], but streams a file as the body instead of the request's own.
 pub(super) fn upload(to: &HttpAddress, request: HttpRequest, file: FileBody) -> io::Result<HttpResponse> {
     let patience = ANSWER + Duration::from_secs(file.left() / SLOWEST);
     let message = message(to, request)?.map(|_| file);
@@ -132,20 +130,20 @@ where
     timeout::<Tokio, _>(patience, exchange(stream, message)).await.map_err(|_| late("the answer"))?
 }
 
-/// Sends the request and has `print` print the body of a success while it comes. Only the connection and the answer's
-/// head are waited for with patience.
+/// Sends the request and passes a successful response's body to `print` as it arrives. Timeouts apply only to
+/// connecting and to the response head.
 pub(super) async fn stream(to: &HttpAddress, request: HttpRequest, print: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<HttpResponse> {
     let stream = timeout::<Tokio, _>(CONNECT, connect(to)).await.map_err(|_| late("connecting"))??;
     print_while_it_comes(stream, to, request, print).await
 }
 
-/// The error of what an answer was written to, which is no fault of the agent.
+/// An error from writing the response to its destination, as opposed to an error of the agent.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct SinkError(pub(super) io::Error);
 
 impl SinkError {
-    /// The one in an error of [`stream`], if that is the cause.
+    /// Extracts it from an error of [`stream`], if that was the cause.
     pub(super) fn within(error: &io::Error) -> Option<&io::Error> {
         error.get_ref()?.downcast_ref::<SinkError>().map(|sink| &sink.0)
     }
@@ -171,7 +169,7 @@ async fn print_while_it_comes(
             let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(io::Error::other)?;
             return Ok(HttpResponse { body: body.to_bytes().to_vec(), ..response });
         }
-        // A server that ends in a hurry breaks off the last chunk: that is an end like any other.
+        // A server that shuts down abruptly truncates the last chunk. Treat that as a normal end.
         while let Some(Ok(frame)) = body.frame().await {
             if let Some(bytes) = frame.data_ref() {
                 print(bytes).map_err(|error| io::Error::other(SinkError(error)))?;
@@ -196,7 +194,7 @@ fn message(to: &HttpAddress, request: HttpRequest) -> io::Result<hyper::Request<
 }
 
 async fn connect(to: &HttpAddress) -> io::Result<AgentStream> {
-    // In Go's words, which scripts look for.
+    // Use Go's wording, which scripts match on.
     let undialled = |network: &str, error: io::Error| io::Error::new(error.kind(), format!("dial {network}: {}", os_text(&error)));
     match to {
         HttpAddress::Unix(path) => Ok(Box::new(Tokio::unix_connect(path).await.map_err(|e| undialled("unix", e))?)),
@@ -210,7 +208,7 @@ async fn connect(to: &HttpAddress) -> io::Result<AgentStream> {
     }
 }
 
-/// The first address of the host that takes the connection.
+/// Connects to the first of the host's addresses that accepts.
 async fn connect_tcp(host: &str, port: u16) -> io::Result<<Tokio as Runtime>::TcpStream> {
     let addresses = match host.parse() {
         Ok(ip) => vec![ip],
@@ -242,7 +240,7 @@ where
     }
 }
 
-/// Why a connection ended. hyper tells the request only that it did.
+/// The underlying cause of a closed connection. hyper reports to the request only that it closed.
 fn cause(ended: hyper::Error) -> io::Error {
     let io = std::error::Error::source(&ended).and_then(|source| source.downcast_ref::<io::Error>());
     match io {

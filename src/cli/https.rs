@@ -1,4 +1,4 @@
-//! Agents that are asked over HTTPS: which certificates the command shows, and whose it takes.
+//! HTTPS for commands: the client certificate and the trusted CAs.
 
 use super::args::Args;
 use super::client::CommandEnvironment;
@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio_rustls::TlsConnector;
 
-/// HTTPS to one agent.
+/// The TLS settings for one agent.
 #[derive(Clone)]
 pub(super) struct Https {
     name: ServerName<'static>,
@@ -36,7 +36,7 @@ impl PartialEq for Https {
 
 impl Eq for Https {}
 
-/// Whether the environment asks for HTTPS where an address does not say.
+/// Whether the environment selects HTTPS for addresses without a scheme.
 pub(super) fn is_asked_for(surroundings: &dyn CommandEnvironment) -> bool {
     surroundings.env("CONSUL_HTTP_SSL").is_some_and(|text| truth(&text) == Some(true))
 }
@@ -50,7 +50,7 @@ fn truth(text: &str) -> Option<bool> {
 }
 
 impl Https {
-    /// HTTPS to the agent at `host`, as flags and environment have it.
+    /// Builds the settings for `host` from the flags and environment.
     pub(super) fn new(args: &Args, surroundings: &dyn CommandEnvironment, host: &str) -> Result<Https, String> {
         let given = |flag: &str, variable: &str| {
             args.value(flag).filter(|value| !value.is_empty()).map(str::to_owned).or_else(|| surroundings.env(variable))
@@ -75,7 +75,7 @@ impl Https {
         Ok(Https { name, config })
     }
 
-    /// Agrees on TLS on a connection to the agent.
+    /// Performs the TLS handshake.
     pub(super) async fn secure(&self, stream: <Tokio as Runtime>::TcpStream) -> io::Result<MaybeTls<<Tokio as Runtime>::TcpStream>> {
         let secured = TlsConnector::from(self.config.clone()).connect(self.name.clone(), stream).await;
         secured.map(|stream| MaybeTls::Tls(Box::new(stream.into()))).map_err(|error| io::Error::new(error.kind(), handshake_text(&error)))

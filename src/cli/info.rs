@@ -1,4 +1,4 @@
-//! `info`: the agent's inner figures.
+//! `info`: the agent's Raft, gossip and runtime statistics.
 
 use super::call::Invocation;
 use super::client::QueryParams;

@@ -1,4 +1,4 @@
-//! `join`: make the agent join others.
+//! `join`: joins the agent to a cluster.
 
 use super::args::{FlagSpec, switch};
 use super::call::Invocation;

@@ -33,7 +33,7 @@ struct Ring {
     num_nodes: usize,
 }
 
-/// One new key of 32 bytes.
+/// Prints a random 32-byte key.
 pub(super) fn keygen(_: &Invocation<'_>) -> CommandResult {
     let mut bytes = Vec::with_capacity(32);
     while bytes.len() < 32 {
@@ -42,7 +42,7 @@ pub(super) fn keygen(_: &Invocation<'_>) -> CommandResult {
     Ok(Report::line(GossipKey::of(&bytes).map_err(|error| error.to_string())?.reveal()))
 }
 
-/// What is done, the line that says so, and the method that does it.
+/// Each action's flag, progress message and HTTP method.
 const ACTIONS: [(&str, &str, &str); 5] = [
     ("list", "==> Gathering installed encryption keys...", "GET"),
     ("list-primary", "==> Gathering installed primary encryption keys...", "GET"),
@@ -71,7 +71,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
         let rings = call.client()?.json::<serde_json::Value>(PATH, query(&call.args));
         return rings.map(|rings| Report::json(&rings)).map_err(|error| format!("error: {error}"));
     }
-    // Said before it is done, as Consul does, so it is there when the rest fails.
+    // The progress message is printed even if the action fails, as in Consul.
     let done = act(call, name, method);
     let (lines, failure) = match done {
         Ok(lines) => (lines, None),

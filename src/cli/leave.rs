@@ -1,4 +1,4 @@
-//! `leave` and `force-leave`: end a membership, one's own or a failed member's.
+//! `leave` and `force-leave`: remove this agent, or a failed member, from the cluster.
 
 use super::args::{FlagSpec, switch};
 use super::call::Invocation;

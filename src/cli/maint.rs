@@ -1,4 +1,4 @@
-//! `maint`: take a node or a service out of use, put it back, or tell what is out of use.
+//! `maint`: turns maintenance mode on or off for a node or service, or lists what is in it.
 
 use super::args::{FlagSpec, switch, value};
 use super::call::Invocation;
@@ -56,7 +56,7 @@ struct MaintenanceCheck {
     service: String,
 }
 
-/// Something out of use.
+/// A node or service in maintenance mode.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct MaintenanceEntry {

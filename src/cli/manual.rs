@@ -37,7 +37,7 @@ fn title(name: &str) -> String {
     format!("muster {name}").trim_end().replace(' ', "-")
 }
 
-/// Text as roff takes it, wherever in a line it stands, so that what is copied from the page can be typed.
+/// Escapes text for roff, so that it is safe anywhere in a line and can be copied from the page.
 fn escaped(text: &str) -> String {
     format!("\\&{}", text.replace('\\', "\\e").replace('-', "\\-").replace('\'', "\\(aq").replace('"', "\\(dq"))
 }

@@ -1,4 +1,4 @@
-//! `members`: who is in the pool.
+//! `members`: lists the members of a gossip pool.
 
 use super::args::{FlagSpec, switch, value};
 use super::call::Invocation;
@@ -23,7 +23,7 @@ pub(super) const FLAGS: &[FlagSpec] = &[
     switch("wan", "List the WAN pool: the servers of all datacenters."),
 ];
 
-/// What `-filter` can ask of a member.
+/// The fields available to `-filter`.
 const FIELDS: &[Field] = &[
     Field::new("Name", FieldType::Text),
     Field::new("Addr", FieldType::Text),
@@ -47,7 +47,7 @@ struct ListedMember {
     #[serde(default)]
     tags: BTreeMap<String, String>,
     status: u8,
-    /// The member as the agent told it.
+    /// The member's original JSON.
     #[serde(skip)]
     whole: Value,
 }

@@ -1,4 +1,4 @@
-//! Floor 6: the command line. Finds the command, carries it out, prints its report, says the exit code.
+//! Layer 6: the command line. Looks the command up, runs it, prints its report and returns the exit code.
 
 mod acl;
 mod agent;
@@ -69,7 +69,7 @@ use std::process::ExitCode;
 use supervise::{ChildExit, GRACE, run_to_end};
 use upload::FileBody;
 
-/// Carries out the command that `args` name, the program's own name left out.
+/// Runs the command that `args` name. `args` excludes the program name.
 // `inline` here and on `serve` leaves the agent on tokio to be compiled in the calling crate: see `sim/agent/`.
 #[cfg_attr(feature = "simulation", inline)]
 pub fn run(args: &[String]) -> ExitCode {
@@ -79,11 +79,11 @@ pub fn run(args: &[String]) -> ExitCode {
     }
 }
 
-/// What a command line comes to.
+/// The result of dispatching a command line.
 enum CommandEnd {
-    /// It has been carried out.
+    /// The command has finished.
     Report(Report),
-    /// An agent is to run, with the configuration that these arguments ask for.
+    /// Run an agent with this configuration. The arguments are kept for reloads.
     Serve(Box<Config>, Args),
 }
 
@@ -130,7 +130,7 @@ fn print(report: &Report) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Runs an agent until it is told to stop.
+/// Runs an agent until it shuts down.
 #[cfg_attr(feature = "simulation", inline)]
 fn serve(config: Config, args: &Args) -> ExitCode {
     let product = ThisProcess.program().product();
@@ -144,13 +144,13 @@ fn serve(config: Config, args: &Args) -> ExitCode {
     )
 }
 
-/// Prints for whoever looks; nobody has to.
+/// Prints to standard output, ignoring errors.
 fn say(text: &str) {
     let mut out = io::stdout().lock();
     let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
 }
 
-/// The process we are.
+/// The real process environment.
 struct ThisProcess;
 
 impl CommandEnvironment for ThisProcess {
@@ -188,7 +188,7 @@ impl CommandEnvironment for ThisProcess {
 
     fn pause(&self, pause: std::time::Duration, why: &str) -> io::Result<()> {
         writeln!(io::stderr(), "{why}; trying again in {pause:?}")?;
-        // Made within: outside of a runtime there are no timers.
+        // Create the timer inside the runtime; it cannot be created outside.
         Tokio::block_on(async { sleep::<Tokio>(pause).await });
         Ok(())
     }

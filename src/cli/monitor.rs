@@ -1,4 +1,4 @@
-//! `monitor`: the agent's log while it is written.
+//! `monitor`: streams the agent's log.
 
 use super::args::{FlagSpec, switch, value};
 use super::call::Invocation;
@@ -15,7 +15,7 @@ pub(super) const FLAGS: &[FlagSpec] = &[
     value("log-level", "level", "Lowest log level to show: trace, debug, info, warn or error.").or("info"),
 ];
 
-/// Prints lines until the agent ends, whoever reads them does, or we are told to, which is no failure.
+/// Prints lines until the agent exits, the reader closes the pipe, or a signal arrives. None of these is a failure.
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let query = QueryParams::default()
@@ -24,7 +24,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let agent = call.client()?.remote(&call.args);
     Tokio::block_on(async {
         let interrupted = interruption()?;
-        // In a task of its own: this one may be stuck in a write that nobody reads.
+        // Handle signals in a separate task: this one may be blocked writing to a full pipe.
         drop(Tokio::spawn(async move {
             interrupted.await;
             std::process::exit(0)

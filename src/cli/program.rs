@@ -1,13 +1,13 @@
-//! The name that this program was called by.
+//! The name under which this program was invoked.
 
 use std::ffi::OsStr;
 use std::fmt;
 use std::path::Path;
 
-/// Whom the user thinks to be talking to.
+/// Which product the program presents itself as.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum ProgramName {
-    /// Any name but the other.
+    /// Any name other than `consul`.
     #[default]
     Muster,
     /// A link or copy called `consul`: scripts read its version and wait for its banner.
@@ -15,12 +15,12 @@ pub(super) enum ProgramName {
 }
 
 impl ProgramName {
-    /// Of a program that was started as `path`.
+    /// Derives it from `argv[0]`.
     pub(super) fn of(path: &OsStr) -> ProgramName {
         if Path::new(path).file_name().is_some_and(|name| name == "consul") { ProgramName::Consul } else { ProgramName::Muster }
     }
 
-    /// As it stands in a sentence.
+    /// The capitalized product name.
     pub(super) fn product(self) -> &'static str {
         match self {
             ProgramName::Muster => "Muster",
@@ -29,7 +29,7 @@ impl ProgramName {
     }
 }
 
-/// As it is typed.
+/// The command name, as typed.
 impl fmt::Display for ProgramName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.product().to_ascii_lowercase())

@@ -1,4 +1,4 @@
-//! `reload`: make the agent read its configuration again.
+//! `reload`: reloads the agent's configuration.
 
 use super::call::Invocation;
 use super::client::{QueryParams, unexpected};
@@ -18,7 +18,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     }
 }
 
-/// Consul's line, and what changed. Consul and older releases answer without a report.
+/// Prints Consul's message and the changed keys. Consul and older releases send no report.
 fn shown(body: &[u8]) -> Report {
     let report: ReloadReport = serde_json::from_slice(body).unwrap_or_default();
     let lists = [("Changed", report.changed), ("Waits for a restart", report.needs_restart), ("Has no effect", report.ignored)];

@@ -1,4 +1,4 @@
-//! An agent that is asked while other things go on, and what its answers mean to who goes on in any case.
+//! An async agent client for long-running commands, which classifies errors as transient or permanent.
 
 use super::client::{QueryParams, unanswered, unexpected};
 use super::http::{HttpAddress, HttpRequest, HttpResponse, round_trip, stream};
@@ -7,17 +7,17 @@ use crate::runtime::tokio::Tokio;
 use std::io;
 use std::time::Duration;
 
-/// Patience with an answer that the agent need not wait for.
+/// Timeout of a non-blocking request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why something did not work.
+/// A failed request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum RemoteError {
-    /// It may work the next time: no answer, or no leader.
+    /// Transient: no response, or no leader.
     Passing(String),
-    /// There is no such session any more.
+    /// The session no longer exists.
     SessionGone,
-    /// It will not work the next time either.
+    /// Permanent: retrying will not help.
     Lasting(String),
 }
 
@@ -46,7 +46,7 @@ impl AgentTransport for HttpAddress {
     }
 }
 
-/// An agent, and the datacenter to ask.
+/// An agent and the target datacenter.
 #[derive(Debug, Clone)]
 pub(super) struct RemoteAgent<T = HttpAddress> {
     endpoint: T,
@@ -71,7 +71,7 @@ impl<T: AgentTransport> RemoteAgent<T> {
         self.headers.iter().find(|(name, _)| *name == "X-Consul-Token").map(|(_, token)| token.as_str())
     }
 
-    /// Asks with the usual patience.
+    /// Sends a request with the default timeout.
     pub(super) async fn ask(
         &self,
         method: &'static str,
@@ -82,7 +82,7 @@ impl<T: AgentTransport> RemoteAgent<T> {
         self.wait(method, path, query, body, Duration::ZERO).await
     }
 
-    /// Asks for something that the agent may keep open for `wait`.
+    /// Sends a blocking query that may wait up to `wait`.
     pub(super) async fn wait(
         &self,
         method: &'static str,
@@ -93,7 +93,7 @@ impl<T: AgentTransport> RemoteAgent<T> {
     ) -> Result<HttpResponse, RemoteError> {
         let QueryParams(query) = query.with_some("dc", self.datacenter.as_deref());
         let request = HttpRequest { method, target: format!("{path}{query}"), headers: self.headers.clone(), body };
-        // An agent spreads waits by up to a sixteenth.
+        // The agent adds up to a sixteenth of jitter to the wait.
         let patience = TIMEOUT + wait + wait / 16;
         let sent = self.endpoint.send(request, patience).await;
         judged(sent.map_err(|e| RemoteError::Passing(unanswered(self, &e)))?)
@@ -101,7 +101,7 @@ impl<T: AgentTransport> RemoteAgent<T> {
 }
 
 impl RemoteAgent {
-    /// Gets what has no end, and has `print` print it while it comes. The answer has a body only if it is no success.
+    /// Passes an endless response to `print` as it arrives. The returned body is empty on success.
     pub(super) async fn follow(
         &self,
         path: &str,
@@ -113,7 +113,7 @@ impl RemoteAgent {
     }
 }
 
-/// An answer that is of use: 200, or 404 for what is not there.
+/// Accepts 200 and 404, and classifies any other status as an error.
 fn judged(response: HttpResponse) -> Result<HttpResponse, RemoteError> {
     match response.status {
         200 | 404 => Ok(response),

@@ -1,4 +1,4 @@
-//! `rtt`: the round trip between two nodes, by their coordinates.
+//! `rtt`: estimates the round-trip time between two nodes from their network coordinates.
 
 use super::args::{FlagSpec, switch};
 use super::call::Invocation;

@@ -3,7 +3,7 @@
 use crate::model::visible;
 use std::borrow::Cow;
 
-/// Renders rows of equal length, the header first, each ending its line, whatever is in them.
+/// Renders rows, the header first. Control characters are escaped, so each row is one line.
 pub(super) fn table<const N: usize>(rows: &[[String; N]]) -> String {
     let rows: Vec<[Cow<'_, str>; N]> = rows.iter().map(|row| std::array::from_fn(|column| visible(&row[column]))).collect();
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);

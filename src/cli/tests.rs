@@ -19,7 +19,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 
-/// An agent that answers from a table, and keeps what it was asked.
+/// A fake agent that responds from a table and records the requests.
 #[derive(Default)]
 pub(super) struct Fake {
     answers: Vec<(&'static str, u16, &'static str)>,
@@ -28,7 +28,7 @@ pub(super) struct Fake {
     stdin: &'static str,
     asked: RefCell<Vec<(HttpAddress, HttpRequest)>>,
     ran: RefCell<Vec<String>>,
-    /// After so many answers the agent is gone; `None` is never.
+    /// The agent disappears after this many responses; `None` means never.
     answers_left: Cell<Option<usize>>,
 }
 
@@ -38,7 +38,7 @@ impl Fake {
         Fake { answers: answers.to_vec(), ..Fake::default() }
     }
 
-    /// Answers nothing, and has this on its standard input.
+    /// A fake without responses, with this on standard input.
     pub(super) fn fed(stdin: &'static str) -> Fake {
         Fake { stdin, ..Fake::default() }
     }
@@ -460,7 +460,7 @@ fn validate_judges_files_as_the_agent_would() {
     ] {
         std::fs::write(&file, format!("data_dir = \"/d\"\nbind_addr = \"127.0.0.1\"\n{text}")).unwrap();
         assert!(refusal(&fake.run(&["validate", name])).contains(why), "{text}");
-        // Without a folder for its data it is a part of a configuration, and the rest may say more.
+        // Without `data_dir` this is a partial configuration, which other files may complete.
         std::fs::write(&file, text).unwrap();
         let report = fake.run(&["validate", name]);
         assert!(report.code == 0 && report.err.contains(why), "{text}: {}", report.err);

@@ -1,4 +1,4 @@
-//! A file as the body of a request: read while it is sent, so that only a part of it is in memory.
+//! Streams a file as a request body, without loading it into memory.
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 /// Bytes that are read at once.
 const PART: usize = 256 * 1024;
 
-/// What is left of a file.
+/// The unsent remainder of a file.
 #[derive(Debug)]
 pub(super) struct FileBody {
     file: File,
@@ -18,7 +18,7 @@ pub(super) struct FileBody {
 }
 
 impl FileBody {
-    /// All of a file from where it is read next. Errors are the operating system's.
+    /// Sends a file from its current position to its end.
     pub(super) fn of_rest(mut file: File) -> io::Result<FileBody> {
         let at = io::Seek::stream_position(&mut file)?;
         let left = file.metadata()?.len().saturating_sub(at);
@@ -30,7 +30,7 @@ impl FileBody {
         self.left
     }
 
-    /// The next part; `None` at the end. A file that has become shorter is an error: what was promised cannot be sent.
+    /// The next chunk; `None` at the end. A file that has shrunk is an error, since its length was already announced.
     fn part(&mut self) -> io::Result<Option<Bytes>> {
         if self.left == 0 {
             return Ok(None);
@@ -46,7 +46,7 @@ impl Body for FileBody {
     type Data = Bytes;
     type Error = io::Error;
 
-    // It blocks: who sends a file waits for nothing else.
+    // Blocking is fine: an upload has nothing else to wait for.
     fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         Poll::Ready(self.part().transpose().map(|part| part.map(Frame::data)))
     }

@@ -32,7 +32,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let mut config = check(&sources).map_err(failed)?;
     match check_start::<Tokio>(&config) {
         Ok(()) => {}
-        // What a part of a configuration lacks may stand in the others.
+        // A partial configuration may be completed by other files.
         Err(lacking @ (StartError::Scripts(_) | StartError::Definitions(_))) if config.data_dir.is_none() => {
             config.warnings.push(format!("an agent with these files alone does not start: {lacking}"));
         }
@@ -48,7 +48,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     Ok(Report { err, ..Report::text(out) })
 }
 
-/// What a start would miss on this machine. That is no fault of the configuration, which may be meant for another one.
+/// What would prevent a start on this host. Not an error, since the configuration may be meant for another host.
 fn missing_here(config: &Config) -> Vec<String> {
     let mut missing = Vec::new();
     if let Some(path) = config.data_dir.as_deref().filter(|path| path.exists() && !path.is_dir()) {

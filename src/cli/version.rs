@@ -1,4 +1,4 @@
-//! `version`: which release this is.
+//! `version`: the release of this binary.
 
 use super::args::FlagSpec;
 use super::call::Invocation;

@@ -1,4 +1,4 @@
-//! `watch`: what is watched, now, or given to a program whenever it changes.
+//! `watch`: prints the watched data once, or runs a handler whenever it changes.
 
 use super::args::{FlagArity, FlagSpec, switch, value};
 use super::call::Invocation;
@@ -20,10 +20,10 @@ pub(super) const FLAGS: &[FlagSpec] = &[
     value("type", "type", "What to watch: key, keyprefix, services, nodes, service, checks or event. Required."),
 ];
 
-/// How long one question waits for news.
+/// The wait time of each blocking query.
 const WAIT: &str = "60s";
-/// Pause after the first failure in a row; it grows with their number, up to the longest. An agent that is back after a
-/// restart has its watchers back soon.
+/// The initial backoff. It grows with consecutive failures up to a small maximum, so watches resume soon after an agent
+/// restart.
 const PAUSE: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
@@ -73,7 +73,7 @@ impl WatchLoop<'_> {
         }
     }
 
-    /// What there is to tell of an answer.
+    /// The handler's input for a response; `None` if there is nothing new.
     fn shown(&mut self, answer: &WatchedAnswer) -> Result<Option<Vec<u8>>, String> {
         let shown = match &self.target {
             WatchTarget::Key(_) => key(&answer.body).map(Some),
@@ -90,7 +90,7 @@ impl WatchLoop<'_> {
         shown.map_err(|error| format!("the answer is not what an agent sends: {error}"))
     }
 
-    /// Gives the program what there is, then what is new, for ever.
+    /// Runs the handler for the current data and then for every change, forever.
     fn follow(&mut self, first: WatchedAnswer) -> CommandResult {
         let mut seen = first;
         self.hand_over(&seen)?;
@@ -102,8 +102,8 @@ impl WatchLoop<'_> {
                     if next.body != seen.body {
                         self.hand_over(&next)?;
                     }
-                    // An index that went back is another cluster's: everything is asked for anew. Those of events never
-                    // rise.
+                    // If the index went backwards, the cluster was rebuilt, so start over. Event indexes are not
+                    // monotonic.
                     let back = next.index < seen.index && !matches!(self.target, WatchTarget::Event(_));
                     seen = WatchedAnswer { index: if back { 0 } else { next.index }, body: next.body };
                 }
@@ -128,7 +128,7 @@ impl WatchLoop<'_> {
     }
 }
 
-/// Where the answer is.
+/// The path and query that `target` polls.
 fn request(target: &WatchTarget) -> Result<(String, QueryParams), String> {
     let plain = QueryParams::default;
     Ok(match target {

@@ -1,4 +1,4 @@
-//! The block `acl`, and the older keys `acl_*`. Where both say something, the block counts.
+//! The `acl` block and the legacy `acl_*` keys. If both are set, the block wins.
 
 use super::error::Problem;
 use super::reader::SettingsReader;
@@ -17,24 +17,24 @@ pub struct AclSettings {
     pub default_policy: DefaultPolicy,
     /// `acl.down_policy`.
     pub down_policy: DownPolicy,
-    /// `acl.token_ttl`: how long a known token works without the leader before the down policy decides.
+    /// `acl.token_ttl`: how long a cached token works without the leader before the down policy applies.
     pub token_ttl: Duration,
     /// `acl.enable_key_list_policy`: listing keys needs `key:list` on the prefix.
     pub key_list_policy: bool,
-    /// `acl.enable_token_persistence`: agent tokens that are set over HTTP outlive a restart.
+    /// `acl.enable_token_persistence`: agent tokens set over HTTP survive a restart.
     pub persist_tokens: bool,
-    /// `acl.lenient_rules`: a policy may contain unknown words, which grant nothing.
+    /// `acl.lenient_rules`: a policy may contain unknown keywords, which grant nothing.
     pub lenient_rules: bool,
-    /// `acl.tokens.initial_management`: the leader makes a management token with this secret.
+    /// `acl.tokens.initial_management`: the leader creates a management token with this secret.
     pub initial_management: Option<Secret>,
     /// The other `acl.tokens`.
     pub tokens: BTreeMap<AgentTokenKind, Secret>,
 }
 
-/// What holds where no rule matches.
+/// The decision when no rule matches.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum DefaultPolicy {
-    /// Everything is allowed, except to see or change ACLs.
+    /// Everything is allowed, except reading or changing ACLs.
     #[default]
     Allow,
     /// Nothing is allowed.
@@ -42,7 +42,7 @@ pub enum DefaultPolicy {
 }
 
 impl DefaultPolicy {
-    /// Its word in files and headers.
+    /// Its name in configuration files and headers.
     pub const fn as_str(self) -> &'static str {
         match self {
             DefaultPolicy::Allow => "allow",
@@ -51,34 +51,34 @@ impl DefaultPolicy {
     }
 }
 
-/// What holds for a token that the leader cannot confirm.
+/// The policy for a token that cannot be confirmed with the leader.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum DownPolicy {
-    /// Everything is allowed, except to see or change ACLs.
+    /// Everything is allowed, except reading or changing ACLs.
     Allow,
     /// Nothing is allowed.
     Deny,
-    /// It keeps the rights that it had.
+    /// The token keeps its cached permissions.
     #[default]
     ExtendCache,
-    /// The same, and a request does not wait to find out whether the leader answers.
+    /// Like `ExtendCache`, but requests do not wait for the attempt to reach the leader.
     AsyncCache,
 }
 
 /// What an agent uses one of its own tokens for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AgentTokenKind {
-    /// Requests that bring no token.
+    /// Requests that carry no token.
     Default,
-    /// Its node in the catalog.
+    /// Registering the agent's node in the catalog.
     Agent,
-    /// Opens this agent's own endpoints, also when no server answers.
+    /// Access to this agent's own endpoints, even without servers.
     Recovery,
     /// Replication from another datacenter.
     Replication,
     /// Services and checks of configuration files that have no token.
     FileRegistration,
-    /// DNS questions.
+    /// DNS queries.
     Dns,
 }
 
@@ -93,7 +93,7 @@ const TOKEN_KEYS: [(AgentTokenKind, &[&str]); 6] = [
 ];
 
 impl AgentTokenKind {
-    /// The kind with this name, new or old.
+    /// Parses a current or legacy name.
     pub fn parse(name: &str) -> Option<AgentTokenKind> {
         let is_named = |keys: &[&str]| keys.iter().any(|key| key.rsplit('.').next() == Some(name));
         TOKEN_KEYS.iter().find(|(_, keys)| is_named(keys)).map(|(kind, _)| *kind)
@@ -148,7 +148,7 @@ pub(super) fn acl(reader: &mut SettingsReader<'_>, is_primary: bool) -> AclSetti
     }
 }
 
-/// The first of `keys` that has a text, and that text.
+/// The first of `keys` that is set, with its value.
 fn first_text<'a>(reader: &SettingsReader<'a>, keys: &[&'static str]) -> Option<(&'static str, &'a str)> {
     keys.iter().find_map(|key| Some((*key, reader.settings.text(key).filter(|text| !text.is_empty())?)))
 }

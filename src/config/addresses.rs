@@ -1,4 +1,4 @@
-//! Where to listen and what to tell others to connect to.
+//! Bind and advertise addresses.
 
 use super::error::Problem;
 use super::reader::SettingsReader;
@@ -52,7 +52,7 @@ fn bind(reader: &mut SettingsReader<'_>) -> IpAddr {
     LOOPBACK
 }
 
-/// What was given, else the address bound to, else the one that the host's addresses leave no doubt about.
+/// The configured address, else the bind address, else the host's only suitable address.
 fn advertise(reader: &mut SettingsReader<'_>, bind: IpAddr) -> IpAddr {
     let given = ["advertise_addr", "advertise_addr_ipv4", "advertise_addr_ipv6"].iter().find_map(|key| reader.address(key));
     match given {
@@ -119,7 +119,7 @@ fn socket_access(reader: &mut SettingsReader<'_>) -> SocketAccess {
     SocketAccess { user: given("unix_sockets.user").map(str::to_owned), group: given("unix_sockets.group").map(str::to_owned), mode }
 }
 
-/// Two services cannot have one socket.
+/// Rejects two listeners on the same socket.
 fn refuse_shared_sockets(reader: &mut SettingsReader<'_>, listen: &Listen) {
     let mut taken: BTreeMap<SocketAddr, &str> = BTreeMap::new();
     let dns = listen.dns.iter().map(|addr| ("DNS", *addr));

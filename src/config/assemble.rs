@@ -1,4 +1,4 @@
-//! The merged settings become a [`Config`], with every rule checked that one key alone cannot tell.
+//! Builds a [`Config`] from the merged settings, and validates the rules that span several keys.
 
 use super::addresses::{self, Addresses, AgentRole};
 use super::changed_keys::MergedSettings;
@@ -98,7 +98,7 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
     })
 }
 
-/// How long a blocking query waits unless it says so, and at most.
+/// The default and maximum wait of a blocking query.
 fn query_times(reader: &mut SettingsReader<'_>) -> (Duration, Duration) {
     let longest = reader.span("max_query_time", Duration::from_secs(600), Duration::from_secs(1));
     (reader.span("default_query_time", Duration::from_secs(300), Duration::from_millis(1)).min(longest), longest)
@@ -115,7 +115,7 @@ fn tls(reader: &mut SettingsReader<'_>, server: bool, datacenter: Option<&Datace
     tls
 }
 
-/// The name that certificates of a datacenter's servers are made for.
+/// The DNS name in the certificates of a datacenter's servers.
 fn server_name(reader: &SettingsReader<'_>, datacenter: Option<&Datacenter>) -> String {
     let domain = reader.settings.text("domain").unwrap_or("consul").trim_matches('.').to_ascii_lowercase();
     format!("server.{}.{domain}", datacenter.map_or("dc1", Datacenter::as_str))

@@ -1,4 +1,4 @@
-//! What was given in all sources together, kept to see later what another reading changes.
+//! Compares configurations to find the keys that a reload changes.
 
 use super::keys;
 use super::settings::Settings;
@@ -7,16 +7,16 @@ use super::settings::Settings;
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct MergedSettings(pub(super) Settings);
 
-/// Keys that two readings of a configuration do not agree on, by their dotted names, in alphabetical order.
+/// The dotted names of the keys that differ between two configurations, in alphabetical order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ChangedKeys {
-    /// Those that a running agent takes over.
+    /// Applied by a reload.
     pub live: Vec<&'static str>,
-    /// Those that have an effect when the agent is started again.
+    /// Effective only after a restart.
     pub at_restart: Vec<&'static str>,
-    /// Those that are accepted and have no effect.
+    /// Accepted but without effect.
     pub ignored: Vec<&'static str>,
-    /// What a reload took over although it may not be what the operator wants.
+    /// Warnings about the applied configuration.
     pub warnings: Vec<String>,
 }
 
@@ -37,7 +37,7 @@ impl MergedSettings {
         changes
     }
 
-    /// The keys that a running agent takes over when it reads its configuration again, in alphabetical order.
+    /// The keys that a reload applies, in alphabetical order.
     pub fn live_keys() -> Vec<&'static str> {
         let mut live: Vec<&str> = keys::all().filter(|key| key.effect == keys::KeyEffect::Live).map(|key| key.path).collect();
         live.sort_unstable();

@@ -13,8 +13,8 @@ const EXPECTS_ONE: &str =
     "bootstrap_expect is 1, the same as bootstrap = true: this server forms a cluster of its own; do not use unless that is meant";
 
 impl Config {
-    /// Whether one of [`Config::warnings`] only says what was plainly meant: that a server which has no others to join
-    /// is a cluster by itself.
+    /// Whether one of [`Config::warnings`] is merely informational: a server with nobody to join forms a cluster by
+    /// itself.
     pub fn is_remark(&self, warning: &str) -> bool {
         [BOOTSTRAPS_ALONE, EXPECTS_ONE].contains(&warning) && self.retry_join.is_empty() && self.start_join.is_empty()
     }
@@ -65,7 +65,7 @@ fn warn_of_size(reader: &mut SettingsReader<'_>, expect: i64, alone: bool) {
     reader.warnings.push(warning.to_owned());
 }
 
-/// The `host` and `host:port` entries of a list of agents to join, templates replaced.
+/// The `host` and `host:port` entries of a list of agents to join, with templates expanded.
 pub(super) fn join_addresses(reader: &mut SettingsReader<'_>, key: &'static str) -> Vec<String> {
     let mut addresses = Vec::new();
     for entry in reader.settings.texts(key) {

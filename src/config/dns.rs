@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// Where recursors listen unless they name a port (RFC 1035 section 4.2).
+/// The default port of a recursor (RFC 1035 section 4.2).
 const PORT: u16 = 53;
-/// Most recursors: each costs its timeout when all are silent.
+/// Maximum number of recursors: each adds its timeout when all are down.
 const MAX_RECURSORS: usize = 16;
-/// Ten years: any server may answer.
+/// Ten years: effectively unlimited.
 const MAX_STALE: Duration = Duration::from_secs(87_600 * 3_600);
 
 /// Reads all keys that are about DNS.
@@ -63,8 +63,8 @@ fn domain(reader: &mut SettingsReader<'_>, key: &'static str) -> Option<String> 
     None
 }
 
-/// The recursors in their order, each once; a template may stand for several. Containers whose only DNS server is this
-/// agent have to find other names, too: the host's servers stand in where none are set.
+/// The distinct recursors in order; a template may expand to several. If none is set and the agent serves containers,
+/// the host's resolvers are used, since the containers have no other DNS server.
 fn recursors(reader: &mut SettingsReader<'_>) -> Vec<SocketAddr> {
     let mut recursors: Vec<SocketAddr> = Vec::new();
     for text in reader.settings.texts("recursors") {

@@ -11,7 +11,7 @@ use std::time::Duration;
 pub struct DockerTuning {
     /// `enabled`: containers of this host are registered.
     pub enabled: bool,
-    /// `socket`: where the engine listens; `None` is `DOCKER_HOST`, or where Docker's packages put it.
+    /// `socket`: the Docker Engine socket; `None` uses `DOCKER_HOST` or the standard path.
     pub socket: Option<PathBuf>,
     /// `dns`: DNS is answered at the addresses that this host has in the containers' networks.
     pub dns: bool,
@@ -30,27 +30,27 @@ pub struct ContainerRules {
     pub explicit: bool,
     /// `use_ip_from_label`: the label that holds a service's address; empty for none.
     pub ip_label: String,
-    /// `tags`: tags of every service, with commas between them; a template over what the engine says of the container.
+    /// `tags`: comma-separated tags for every service; a template over the container's inspect data.
     pub tags: String,
-    /// `deregister`: which containers' services go when they end.
+    /// `deregister`: when to deregister the services of exited containers.
     pub deregister: DeregisterMode,
     /// `cleanup`: what registrator left behind is removed.
     pub cleanup: bool,
-    /// `resync`: how often what runs is compared with what is registered.
+    /// `resync`: the interval between full syncs of containers and registrations.
     pub resync: Duration,
 }
 
 /// Which containers' services are deregistered when they end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeregisterMode {
-    /// All.
+    /// Those of every exited container.
     Always,
     /// Those that ended with exit code 0 or by a signal. The services of others stay and turn critical.
     OnSuccess,
 }
 
 impl DeregisterMode {
-    /// Reads registrator's words.
+    /// Parses registrator's option values.
     pub fn parse(text: &str) -> Option<DeregisterMode> {
         match text {
             "always" => Some(DeregisterMode::Always),
@@ -60,7 +60,7 @@ impl DeregisterMode {
     }
 }
 
-/// Between two comparisons unless `resync` says something else.
+/// The default of `resync`.
 const RESYNC: Duration = Duration::from_secs(60);
 
 impl Default for ContainerRules {

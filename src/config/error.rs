@@ -1,4 +1,4 @@
-//! Why a configuration was refused: everything that is wrong with it at once, each by key, value and rule.
+//! Configuration errors. All problems are reported at once, each with its key, value and rule.
 
 use crate::model::{Secret, without_credentials};
 use std::fmt;
@@ -9,7 +9,7 @@ pub enum Problem {
     /// The text is not JSON or HCL.
     #[error("{0}")]
     Syntax(String),
-    /// A key nobody knows, by its dotted name. The wording up to the semicolon is what tools built on Consul look for.
+    /// An unknown key. Tools built on Consul match the message up to the semicolon.
     #[error("invalid config key {key}{}", hint(.nearest))]
     UnknownKey {
         /// The dotted name.
@@ -17,7 +17,7 @@ pub enum Problem {
         /// The known key most like it.
         nearest: Option<&'static str>,
     },
-    /// A value of the wrong type, out of bounds or at odds with another key.
+    /// A value of the wrong type, out of range, or in conflict with another key.
     #[error("{key} {value} {rule}")]
     Value {
         /// The dotted name.
@@ -30,14 +30,15 @@ pub enum Problem {
     /// A rule over several keys, or one whose wording operators know from Consul.
     #[error("{0}")]
     Rule(String),
-    /// A key that asks for protection which is not there: starting anyway would open what was meant to be closed.
+    /// A key that enables an unsupported security feature. Starting anyway would run with less protection than
+    /// configured.
     #[error(
         "{key} asks for {what}, which this version does not have: refusing to start rather than run unprotected. Remove {key} to start without"
     )]
     Unprotected {
         /// The dotted name.
         key: &'static str,
-        /// What it would have given.
+        /// The missing feature.
         what: &'static str,
     },
 }
@@ -55,10 +56,10 @@ impl Problem {
     }
 }
 
-/// A refused configuration.
+/// An invalid configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigError {
-    /// The file, fragment or flag that was not understood; `None` when all of them together break a rule.
+    /// The file, fragment or flag at fault; `None` if only the merged configuration is invalid.
     pub source: Option<String>,
     /// What is wrong, in the order it was found. Never empty.
     pub problems: Vec<Problem>,

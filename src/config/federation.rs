@@ -1,4 +1,4 @@
-//! The keys that are about other datacenters.
+//! WAN federation settings.
 
 use super::cluster::join_addresses;
 use super::reader::SettingsReader;
@@ -6,7 +6,7 @@ use super::{Config, Problem};
 use crate::model::Datacenter;
 use std::time::Duration;
 
-/// How this datacenter finds others, and what it is among them.
+/// How this datacenter joins others, and which is the primary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FederationSettings {
     /// `primary_datacenter`, if it is another one: where ACLs come from.
@@ -17,7 +17,7 @@ pub struct FederationSettings {
     pub retry_join: Vec<String>,
     /// `retry_interval_wan`.
     pub retry_interval: Duration,
-    /// `retry_max_wan`; 0 never gives up.
+    /// `retry_max_wan`; 0 means no limit.
     pub retry_max: u32,
     /// `reconnect_timeout_wan`: how long a failed server stays listed.
     pub reconnect_timeout: Duration,
@@ -41,7 +41,7 @@ pub(super) fn federation(reader: &mut SettingsReader<'_>, own: Option<&Datacente
     }
 }
 
-/// Release 0.1.0 starts with any text under these keys, so what cannot be used is only a warning.
+/// Release 0.1.0 accepted any value for these keys, so an invalid one is only a warning.
 fn addresses(reader: &mut SettingsReader<'_>, key: &'static str) -> Vec<String> {
     let before = reader.problems.len();
     let found = join_addresses(reader, key);

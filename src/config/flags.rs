@@ -1,17 +1,17 @@
-//! `agent`'s flags, each standing for a key. `-config-file`, `-config-dir`, `-config-format`, `-hcl` and `-dev` name
-//! sources instead.
+//! The flags of `agent` that set configuration keys. `-config-file`, `-config-dir`, `-config-format`, `-hcl` and `-dev`
+//! name sources instead.
 
 use super::keys::{self, ConfigKey, KeyEffect, KeyLookup, ValueType};
 
 /// What flags are called in errors.
 pub(super) const SOURCE: &str = "command line flags";
 
-/// A flag that stands for a key.
+/// A flag that sets a configuration key.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Flag {
     /// Without its dash.
     pub name: &'static str,
-    /// What it says, for `-help`.
+    /// The description for `-help`.
     pub about: &'static str,
     path: &'static str,
 }

@@ -9,11 +9,11 @@ use std::time::Duration;
 /// How a node's pools are encrypted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GossipEncryption {
-    /// `encrypt`: the first key. A keyring file that exists wins over it.
+    /// `encrypt`: the initial key. An existing keyring file takes precedence.
     pub key: Option<GossipKey>,
-    /// `encrypt_verify_incoming`: messages in clear are refused.
+    /// `encrypt_verify_incoming`: reject plaintext messages.
     pub verify_incoming: bool,
-    /// `encrypt_verify_outgoing`: nothing is said in clear.
+    /// `encrypt_verify_outgoing`: never send plaintext.
     pub verify_outgoing: bool,
     /// Keys are kept on disk, unless `disable_keyring_file`.
     pub keyring_file: bool,
@@ -25,7 +25,7 @@ impl Default for GossipEncryption {
     }
 }
 
-/// The keys that have to do with encryption. A wrong key is told without itself.
+/// Reads the encryption settings. The error for an invalid key does not include the key.
 pub(super) fn encryption(reader: &mut SettingsReader<'_>) -> GossipEncryption {
     let text = reader.settings.text("encrypt").filter(|text| !text.is_empty());
     let key = text.map(GossipKey::parse).transpose().map_err(|error| Problem::Rule(format!("encrypt has invalid key: {error}")));
@@ -42,25 +42,25 @@ pub(super) fn encryption(reader: &mut SettingsReader<'_>) -> GossipEncryption {
 pub struct GossipTuning {
     /// Time between probes of one member.
     pub probe_interval: Duration,
-    /// How long a direct probe waits for its ack before others are asked.
+    /// Timeout of a direct probe, after which indirect probes are sent.
     pub probe_timeout: Duration,
     /// How many members are asked to probe indirectly.
     pub indirect_checks: usize,
-    /// Shortest suspicion, as a multiple of log10(members) probe intervals.
+    /// Minimum suspicion timeout, as a multiple of log10(members) probe intervals.
     pub suspicion_mult: u32,
-    /// Longest suspicion, as a multiple of the shortest.
+    /// Maximum suspicion timeout, as a multiple of the minimum.
     pub suspicion_max_mult: u32,
     /// Time between rounds of broadcasts.
     pub gossip_interval: Duration,
-    /// Members told in each round.
+    /// Fanout: members contacted in each round.
     pub gossip_nodes: usize,
     /// Each broadcast is sent `retransmit_mult * ceil(log10(members + 1))` times.
     pub retransmit_mult: u32,
     /// Time between push/pull syncs; longer in pools above 32 members.
     pub push_pull_interval: Duration,
-    /// How long a failed member is still told news.
+    /// How long a failed member still receives gossip.
     pub gossip_to_the_dead: Duration,
-    /// Patience with a TCP exchange.
+    /// Timeout of a TCP exchange.
     pub tcp_timeout: Duration,
     /// Highest local health score (Lifeguard).
     pub awareness_max: u32,
@@ -68,7 +68,7 @@ pub struct GossipTuning {
     pub udp_buffer: usize,
     /// After this long a failed member's name may be taken by a new address.
     pub dead_node_reclaim: Duration,
-    /// `serf_lan_allowed_cidrs` or `serf_wan_allowed_cidrs`: where members may be; empty is everywhere.
+    /// `serf_lan_allowed_cidrs` or `serf_wan_allowed_cidrs`: the networks allowed to join; empty allows all.
     pub allowed_cidrs: Vec<Network>,
 }
 

@@ -7,7 +7,7 @@
 use super::hcl_lexer::{Lexer, Token};
 use super::tree::{ConfigTree, Object};
 
-/// Blocks and lists may nest this deep; deeper is refused.
+/// Maximum nesting depth of blocks and lists.
 const DEPTH: usize = 32;
 
 /// Parses a file. The error says line, column and what is wrong.
@@ -27,7 +27,7 @@ pub(crate) fn parse_hcl_or_json(text: &str) -> Result<Object, String> {
 }
 
 /// Line and column of the last of `words`, for an error about a text that parses. The words are a path in its tree,
-/// such as `key`, `app`, `policy`; each is looked for behind the one before.
+/// such as `key`, `app`, `policy`; each is searched for after the previous one.
 pub(crate) fn place_of_words(text: &str, words: &[&str]) -> String {
     // With `=` for `:`, JSON has the tokens of HCL in the same places.
     let text = text.replace(':', "=");
@@ -57,7 +57,7 @@ impl HclParser<'_> {
         Ok(std::mem::replace(&mut self.token, next))
     }
 
-    /// What was found is not quoted: it may be a token or a key.
+    /// Does not quote the offending token, which may be a secret.
     fn expected<T>(&self, what: &str, found: &Token) -> Result<T, String> {
         let found = match found {
             Token::Word(_) => "a word without quotes".to_owned(),
@@ -164,7 +164,7 @@ impl HclParser<'_> {
     }
 }
 
-/// Adds a value. Lists given twice add up: `retry_join = ["a"]` and further down `retry_join = ["b"]` join both.
+/// Adds a value. Repeated lists are concatenated: `retry_join = ["a"]` and further down `retry_join = ["b"]` join both.
 fn put(object: &mut Object, key: String, value: ConfigTree) {
     match (object.get_mut(&key), value) {
         (Some(ConfigTree::List(items)), ConfigTree::List(more)) => items.extend(more),
@@ -172,12 +172,12 @@ fn put(object: &mut Object, key: String, value: ConfigTree) {
     }
 }
 
-/// Parses JSON that stands in a `.hcl` file: a comma may follow the last item of a list or block.
+/// Parses JSON in a `.hcl` file: a comma may follow the last item of a list or block.
 pub(super) fn parse_json(text: &str) -> Result<Object, String> {
     let (mut plain, mut quoted, mut escaped) = (String::with_capacity(text.len()), false, false);
     for (at, c) in text.char_indices() {
         let last = || text[at + 1..].trim_start().starts_with([']', '}']);
-        // A blank in its place, so that errors tell the right column.
+        // Replace it with a space, so that error columns stay correct.
         plain.push(if c == ',' && !quoted && last() { ' ' } else { c });
         quoted ^= c == '"' && !escaped;
         escaped = c == '\\' && !escaped;

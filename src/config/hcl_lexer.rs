@@ -20,7 +20,7 @@ pub(super) enum Token {
     End,
 }
 
-/// Cuts text into tokens, on demand.
+/// Splits text into tokens, on demand.
 pub(super) struct Lexer<'a> {
     chars: Peekable<Chars<'a>>,
     line: usize,
@@ -32,7 +32,7 @@ impl<'a> Lexer<'a> {
         Lexer { chars: text.trim_start_matches('\u{feff}').chars().peekable(), line: 1, column: 1 }
     }
 
-    /// Where the next character stands, for errors.
+    /// The position of the next character, for errors.
     pub(super) fn place(&self) -> String {
         format!("line {}, column {}", self.line, self.column)
     }
@@ -137,7 +137,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// A double-quoted string. What stands in `${...}` is kept as it is, quotes included.
+    /// A double-quoted string. The content of `${...}` is kept as it is, quotes included.
     fn quoted(&mut self) -> Result<String, String> {
         let opened = self.place();
         self.bump();
@@ -201,7 +201,7 @@ impl<'a> Lexer<'a> {
         char::from_u32(code).filter(|_| code < 256).ok_or_else(|| format!("{}: no such character", self.place()))
     }
 
-    /// `<<WORD` up to a line holding only `WORD`; `<<-WORD` also takes away the indent of that last line.
+    /// `<<WORD` up to a line holding only `WORD`; `<<-WORD` also strips the indentation of that last line.
     fn heredoc(&mut self) -> Result<String, String> {
         let opened = self.place();
         self.bump();

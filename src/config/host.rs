@@ -1,17 +1,17 @@
-//! What the configuration needs to know of the machine it is for. Asked of the operating system above; plain values
-//! here.
+//! Facts about the host that the configuration depends on. Plain values; a higher layer reads them from the operating
+//! system.
 
 use super::error::Problem;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The machine's name and addresses.
+/// The host's name and addresses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Host {
-    /// The host's name: `node_name` unless set.
+    /// The hostname, which is the default `node_name`.
     pub name: String,
     /// Addresses of its interfaces, in the system's order.
     pub addresses: Vec<HostAddress>,
-    /// The DNS servers that its programs ask.
+    /// The system's DNS resolvers.
     pub resolvers: Vec<IpAddr>,
 }
 
@@ -20,15 +20,15 @@ pub struct Host {
 pub struct HostAddress {
     /// The interface's name, such as `eth0`.
     pub interface: String,
-    /// The address.
+    /// IPv4 or IPv6.
     pub ip: IpAddr,
     /// Length of the prefix that all addresses of its network share: 24 in `10.1.2.3/24`.
     pub prefix: u8,
-    /// The interface works.
+    /// Whether the interface is up.
     pub is_up: bool,
-    /// The route to everywhere else that is in use leads over this interface.
+    /// Whether the default route uses this interface.
     pub on_default_route: bool,
-    /// The interface's flags as Linux numbers them (netdevice(7)); `None` where the system does not tell.
+    /// The interface's flags as Linux numbers them (netdevice(7)); `None` if unavailable.
     pub interface_flags: Option<u32>,
 }
 
@@ -69,7 +69,7 @@ fn is_public_v6(ip: Ipv6Addr) -> bool {
     !(ip.is_loopback() || ip.is_unspecified() || ip.is_unique_local() || ip.is_unicast_link_local() || ip.is_multicast())
 }
 
-/// Reaches no further than its link.
+/// Whether the address is link-local.
 pub(super) fn is_link_local(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(v4) => v4.is_link_local(),
@@ -98,7 +98,7 @@ pub(super) fn is_private(ip: IpAddr) -> bool {
 pub(super) mod tests {
     use super::{Host, HostAddress};
 
-    /// Interfaces, addresses, and `default` for those on the default route.
+    /// Builds a host from interface names, addresses, and `default` to mark the default route.
     pub(in super::super) fn host(addresses: &[(&str, &str, &str)]) -> Host {
         let address = |(interface, ip, route): &(&str, &str, &str)| HostAddress {
             interface: (*interface).to_owned(),

@@ -1,4 +1,4 @@
-//! What clients send. They often send back all that they have read, so fields such as `Hash` are taken and ignored.
+//! ACL request bodies. Clients often send back what they read, so fields such as `Hash` are accepted and ignored.
 
 use crate::acl::{Permission, PolicyTemplate};
 use crate::api::ApiError;
@@ -8,9 +8,9 @@ use crate::state::acl::{AclLink, AclLinks, PolicySpec, RoleSpec, TemplatedPolicy
 use serde::Serialize;
 use std::time::Duration;
 
-/// The most questions of one request to `/v1/internal/acl/authorize`.
+/// Maximum number of authorizations in one request to `/v1/internal/acl/authorize`.
 const MAX_AUTHORIZATIONS: usize = 64;
-/// IDs up to this one are kept for built-in rows.
+/// IDs up to this one are reserved for built-in objects.
 const RESERVED: u128 = 0xff;
 
 const TENANCY: &[FieldSpec] = &[field("Namespace", ""), field("Partition", "")];
@@ -52,9 +52,9 @@ static QUESTION: ObjectShape = ObjectShape {
 
 /// Why a body is refused.
 enum BodyFault {
-    /// It cannot be read: 400.
+    /// Malformed: 400.
     Unreadable(DefinitionError),
-    /// It breaks a rule: 500, as in Consul.
+    /// Fails validation: 500, as in Consul.
     Invalid(String),
 }
 
@@ -64,7 +64,7 @@ impl From<DefinitionError> for BodyFault {
     }
 }
 
-/// Reads a body with `read`. `failed` begins the text for one that cannot be read.
+/// Decodes a body with `read`. `failed` prefixes the error for a malformed one.
 fn decode<T>(body: &[u8], failed: &str, read: impl FnOnce(&DefinitionValue) -> Result<T, BodyFault>) -> Result<T, ApiError> {
     bodies::parse(body).map_err(BodyFault::from).and_then(|value| read(&value)).map_err(|fault| match fault {
         BodyFault::Unreadable(error) => ApiError::bad_request(format!("{failed}: {}", error.named())),
@@ -89,21 +89,21 @@ fn each<T>(
     fields.objects(list)?.into_iter().map(|(value, path)| read(&Fields::open(value, shape, Dialect::Http, path)?)).collect()
 }
 
-/// A token as it was sent.
+/// A token from a request body, not yet validated.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SentToken {
     /// Its accessor; empty if none was given.
     pub accessor: String,
-    /// Its secret.
+    /// `None` if the client left it to be generated.
     pub secret: Option<Secret>,
-    /// What it says.
+    /// The token's content.
     pub spec: TokenSpec,
-    /// How long it is to live.
+    /// The requested lifetime.
     pub ttl: Option<Duration>,
 }
 
 impl SentToken {
-    /// The accessor that the client chose for a new token. Refuses it, or the secret, unless it is a UUID.
+    /// The client-chosen accessor of a new token. Fails unless it and the secret are UUIDs.
     pub fn chosen_accessor(&self) -> Result<Option<AclId>, ApiError> {
         let check = |field: &str, text: &str| match AclId::parse(text) {
             _ if text.is_empty() => Ok(None),
@@ -128,7 +128,7 @@ pub fn parse_token(body: &[u8]) -> Result<SentToken, ApiError> {
             }
         }
         let (accessor, expires) = (fields.text("AccessorID")?, expiration_time(&fields)?);
-        // RFC 3339 also allows `t`, `z` and a blank, which Go's clients could not read back.
+        // RFC 3339 also allows `t`, `z` and a space, which Go's clients could not read back.
         let time = fields.text("ExpirationTime")?.to_ascii_uppercase().replace(' ', "T");
         let is_plain = time.is_ascii() && !time.contains(":60");
         let spelling = TokenSpelling {
@@ -148,7 +148,7 @@ pub fn parse_token(body: &[u8]) -> Result<SentToken, ApiError> {
 
 fn expiration_time(fields: &Fields<'_>) -> Result<Option<Timestamp>, DefinitionError> {
     let text = fields.text("ExpirationTime")?;
-    // The second is Go's "no time".
+    // The second form is Go's zero time.
     if text.is_empty() || text.starts_with("0001-01-01T") {
         return Ok(None);
     }
@@ -156,7 +156,7 @@ fn expiration_time(fields: &Fields<'_>) -> Result<Option<Timestamp>, DefinitionE
     Timestamp::parse_rfc3339(&text).map(Some).ok_or_else(malformed)
 }
 
-/// A negative one must not pass for none: the token would live for ever.
+/// A negative TTL must not be treated as absent: the token would never expire.
 fn ttl(fields: &Fields<'_>) -> Result<Option<Duration>, BodyFault> {
     let below_zero = |nanos: u64| format!("-{}", duration::format(Duration::from_nanos(nanos)));
     let negative = match fields.given("ExpirationTTL") {
@@ -233,7 +233,7 @@ pub fn parse_template_name(body: &[u8]) -> Result<String, ApiError> {
     if body.trim_ascii().is_empty() { Ok(String::new()) } else { one_text(body, &VARIABLES, "Name") }
 }
 
-/// A question to `/v1/internal/acl/authorize`, with its answer.
+/// One entry of a request to `/v1/internal/acl/authorize`, with its result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct AccessQuestion {
@@ -244,7 +244,7 @@ pub struct AccessQuestion {
     allow: bool,
 }
 
-/// Reads the questions and has `allows` answer each.
+/// Parses the entries and authorizes each with `allows`.
 pub fn parse_questions(body: &[u8], allows: impl Fn(Permission, &str) -> bool) -> Result<Vec<AccessQuestion>, ApiError> {
     let asked: Vec<[String; 3]> = decode(body, "Bad request: Failed to decode request body", |value| {
         let items = if let DefinitionValue::List(items) = value { items.as_slice() } else { std::slice::from_ref(value) };

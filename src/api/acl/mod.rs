@@ -1,4 +1,4 @@
-//! `/v1/acl/`: bodies and answers about tokens, policies and roles.
+//! `/v1/acl/`: request and response bodies for tokens, policies and roles.
 
 mod bodies;
 mod shapes;
@@ -9,5 +9,5 @@ pub use bodies::{
 };
 pub use shapes::{AclShape, ExplainedPolicy, Explanation, ReplicationShape, TemplateShape};
 
-/// The answer of an agent with ACLs off, with status 401.
+/// Body of the 401 response when ACLs are disabled.
 pub const DISABLED: &str = "ACL support disabled";

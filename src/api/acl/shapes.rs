@@ -1,4 +1,4 @@
-//! The JSON of answers, in Consul's order of fields. Empty lists are left out.
+//! JSON responses, in Consul's field order. Empty lists are left out.
 
 use crate::acl::{Grant, Permission, PolicyTemplate, Rights, RulesError};
 use crate::config::DefaultPolicy;
@@ -13,9 +13,9 @@ use std::sync::Arc;
 /// A token, policy or role.
 #[derive(Debug, Clone, Copy)]
 pub enum AclShape<'a> {
-    /// As it is read or written.
+    /// The full object, as returned by reads and writes.
     Whole(&'a AclRow),
-    /// In a list, where a policy has no rules.
+    /// A list entry; policies omit their rules.
     Listed(&'a AclRow),
     /// The first management token, whose secret old clients look for in `ID`.
     Bootstrap(&'a AclRow),
@@ -112,7 +112,7 @@ impl Serialize for IdentityShape<'_> {
     }
 }
 
-/// A template of policies.
+/// A policy template.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct TemplateShape {
@@ -136,36 +136,36 @@ impl From<PolicyTemplate> for TemplateShape {
 pub struct ReplicationShape {
     /// Whether this is a secondary with ACLs.
     pub enabled: bool,
-    /// Whether its leader copies, or tries to.
+    /// Whether the leader is replicating, or trying to.
     pub running: bool,
-    /// The primary.
+    /// The primary datacenter.
     pub source_datacenter: String,
     /// `tokens`, which includes policies and roles.
     pub replication_type: String,
-    /// The primary's index of the policies that are here.
+    /// The primary's index up to which policies are replicated.
     pub replicated_index: u64,
-    /// The same of roles.
+    /// The primary's index up to which roles are replicated.
     pub replicated_role_index: u64,
-    /// The same of tokens.
+    /// The primary's index up to which tokens are replicated.
     pub replicated_token_index: u64,
-    /// When the primary last confirmed them.
+    /// Time of the last successful replication round.
     pub last_success: String,
     /// When an attempt last failed.
     pub last_error: String,
-    /// Why, until one succeeds.
+    /// The last error; cleared by the next success.
     pub last_error_message: Option<String>,
     /// The time since the last success.
     pub lag_seconds: Option<u64>,
 }
 
 impl ReplicationShape {
-    /// That of a datacenter which copies from no other.
+    /// The status of a datacenter that does not replicate.
     pub fn of_primary() -> ReplicationShape {
         let never = "0001-01-01T00:00:00Z";
         ReplicationShape { last_success: never.to_owned(), last_error: never.to_owned(), ..ReplicationShape::default() }
     }
 
-    /// Without the fields that have no value. The shape itself cannot skip them: it also travels between agents.
+    /// Omits empty fields. The struct cannot skip them through serde, because it is also sent in RPCs.
     pub fn to_json(&self) -> serde_json::Value {
         let mut fields = serde_json::to_value(self).unwrap_or_default();
         fields.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, value| !value.is_null()));
@@ -177,20 +177,20 @@ impl ReplicationShape {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Explanation {
-    /// The token.
+    /// The token's accessor ID.
     #[serde(rename = "AccessorID")]
     pub accessor: String,
-    /// What was asked, such as `key:write`.
+    /// The permission checked, such as `key:write`.
     pub permission: String,
-    /// On which name.
+    /// The resource name checked.
     pub name: String,
-    /// The verdict.
+    /// The decision.
     pub allowed: bool,
-    /// What decided, in a sentence.
+    /// A human-readable reason for the decision.
     pub reason: String,
     /// The token's policies in this datacenter.
     pub policies: Vec<ExplainedPolicy>,
-    /// The rules that are about the name. The first one decides.
+    /// The matching rules, by precedence. The first one decides.
     pub rules: Vec<ExplainedPolicy>,
 }
 
@@ -200,16 +200,16 @@ pub struct Explanation {
 pub struct ExplainedPolicy {
     /// The policy's name.
     pub policy: String,
-    /// The role that brings it.
+    /// The role it is inherited from, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
-    /// The rule.
+    /// The rule as HCL; `None` for a whole policy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule: Option<String>,
 }
 
 impl Explanation {
-    /// Asks the same authorizer as a request does.
+    /// Explains a decision, using the same authorizer as real requests.
     pub fn of(
         grant: &Arc<Grant>,
         default: DefaultPolicy,

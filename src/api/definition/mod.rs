@@ -1,4 +1,4 @@
-//! The bodies of `/v1/agent/service/register` and `/v1/agent/check/register`. Fields, rules and defaults stand in
+//! The bodies of `/v1/agent/service/register` and `/v1/agent/check/register`. Fields, rules and defaults are in
 //! [`crate::config`], which reads the same definitions from files.
 
 mod write;

@@ -1,5 +1,4 @@
-//! A definition as the body that registers it: what [`service_from_json`](super::service_from_json) reads as the same
-//! definition.
+//! Serializes a definition as a registration body: the inverse of [`service_from_json`](super::service_from_json).
 
 use crate::model::{
     CertificateTrust, CheckDefinition, HttpProbe, NativeProbe, Probe, ProbeTree, Protocol, Redirects, ServiceDefinition, ServiceSpec,
@@ -10,7 +9,7 @@ use std::time::Duration;
 
 type FieldList = Map<String, Value>;
 
-/// The body of a service's registration. The definition's token is not in it: an agent takes that of the request.
+/// The body that registers a service. Omits the definition's token: the agent uses the request's.
 pub fn service_to_json(definition: &ServiceDefinition) -> Value {
     let ServiceSpec { id, name, tags, address, port, socket_path, tagged_addresses, meta, weights, tag_authority, mesh } = &definition.spec;
     let tagged = |(tag, at): (&String, &crate::model::ServiceAddress)| (tag.clone(), json!({"Address": at.address, "Port": at.port}));
@@ -34,7 +33,7 @@ pub fn service_to_json(definition: &ServiceDefinition) -> Value {
     Value::Object(fields)
 }
 
-/// Adds a field unless it says what is said without it.
+/// Adds a field unless it has its default value.
 fn put(fields: &mut FieldList, name: &str, value: impl Into<Value>) {
     let value = value.into();
     let blank = match &value {
@@ -64,7 +63,7 @@ fn check_of_service(check: &CheckDefinition) -> Value {
     Value::Object(fields)
 }
 
-/// What a check says wherever it stands.
+/// The fields common to top-level and nested checks.
 fn in_tree(check: &CheckDefinition) -> FieldList {
     let mut fields = FieldList::new();
     put(&mut fields, "Notes", check.notes.clone());
@@ -101,7 +100,7 @@ fn put_probe(fields: &mut FieldList, probe: &Probe) {
         Probe::H2Ping { addr, tls } => {
             put(fields, "H2PING", addr.clone());
             put_tls(fields, "H2PingUseTLS", tls.as_ref());
-            // Left out it would mean that TLS is spoken.
+            // If omitted, it would default to TLS.
             fields.insert("H2PingUseTLS".to_owned(), tls.is_some().into());
         }
         Probe::Alias { node, service } => {
@@ -113,7 +112,7 @@ fn put_probe(fields: &mut FieldList, probe: &Probe) {
             let (name, branches) = tree_of(tree);
             put(fields, name, branches);
         }
-        // Nobody defines it: the agent does.
+        // Only the agent itself creates maintenance checks.
         Probe::Maintenance => {}
     }
 }

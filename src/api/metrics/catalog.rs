@@ -1,22 +1,22 @@
-//! Every metric that an agent can have, with its help text. `docs/metrics.md` is made from this table.
+//! Every metric that an agent can report, with its help text. `docs/metrics.md` is generated from this table.
 
 use super::Names;
 use MetricKind::{Counter, Gauge, Summary};
 use std::fmt::Write;
 
-/// What Prometheus is told a metric is.
+/// The Prometheus type of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MetricKind {
-    /// How much there is now.
+    /// A current value.
     Gauge,
-    /// How much there was since the start.
+    /// A total since startup.
     Counter,
     /// Durations in milliseconds.
     Summary,
 }
 
 impl MetricKind {
-    /// Prometheus' word for it.
+    /// The name used in `# TYPE` lines.
     pub const fn as_str(self) -> &'static str {
         match self {
             Gauge => "gauge",
@@ -184,7 +184,7 @@ pub(super) fn help_of(name: &str) -> Option<&'static str> {
     METRICS.binary_search_by_key(&name, |(name, ..)| *name).ok().map(|at| METRICS[at].3)
 }
 
-/// The names of all metrics as Prometheus has them under the usual prefix.
+/// The Prometheus names of all metrics, with the default prefix.
 pub fn metric_names() -> impl Iterator<Item = (String, MetricKind)> {
     METRICS.iter().map(|(name, kind, ..)| (Names { prefix: "consul", hostname: None }.of_prometheus(name), *kind))
 }

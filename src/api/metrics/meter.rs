@@ -1,33 +1,32 @@
-//! Durations, added up by interval and since the start.
+//! Duration histograms, aggregated per interval and since startup.
 
 use super::{INTERVAL, QUANTILES, Sum, Totals};
 use crate::model::Instant;
 use std::time::Duration;
 
-/// Buckets for each doubling of a duration: quantiles are right within a fifth.
+/// Buckets per doubling of the duration, which makes quantiles accurate to 20 %.
 const STEPS: usize = 4;
 /// From 1 us to about 71 minutes.
 const BUCKETS: usize = 32 * STEPS;
-/// Quantiles are forgotten when nothing was measured for so long: a server that no longer leads must not go on showing
-/// how fast it once committed.
+/// Quantiles expire after this long without samples, so that a former leader stops reporting its old commit latency.
 const QUANTILE_LIFE: Duration = Duration::from_secs(120);
 
-/// How long something took each time, in milliseconds. One that never moved takes no memory for buckets.
+/// A histogram of durations in milliseconds. Buckets are allocated on the first sample.
 #[derive(Debug, Default)]
 pub struct Meter {
     began: Instant,
     current: Sum,
     finished: Sum,
-    /// For each bucket, its values in this interval and since the start.
+    /// Per bucket, the counts in this interval and since startup.
     buckets: Vec<(u32, u64)>,
-    /// Of the last finished interval that had values, and when that began.
+    /// Quantiles and start time of the last finished interval that had samples.
     quantiles: Option<([f64; 3], Instant)>,
     count: u64,
     sum: f64,
 }
 
 impl Meter {
-    /// Notes something that took `length` and ended `now`.
+    /// Records a duration of `length` that ended at `now`.
     pub fn record(&mut self, length: Duration, now: Instant) {
         self.roll(now);
         let millis = length.as_secs_f64() * 1_000.0;
@@ -40,12 +39,12 @@ impl Meter {
         *in_all += 1;
     }
 
-    /// How many were noted.
+    /// The number of samples recorded.
     pub fn count(&self) -> u64 {
         self.count
     }
 
-    /// What was noted until `now`.
+    /// The aggregates as of `now`.
     pub fn totals(&mut self, now: Instant) -> Totals {
         self.roll(now);
         let recent = self.quantiles.filter(|(_, began)| now.since(*began) < QUANTILE_LIFE);
@@ -54,7 +53,7 @@ impl Meter {
         Totals { interval: self.finished, count: self.count, sum: self.sum, quantiles, buckets }
     }
 
-    /// Ends the intervals that are over.
+    /// Closes the intervals that have elapsed.
     fn roll(&mut self, now: Instant) {
         let over = (now.since(self.began).as_secs() / INTERVAL.as_secs()) as u32;
         if over == 0 {
@@ -69,7 +68,7 @@ impl Meter {
         self.finished = if over == 1 { current } else { Sum::default() };
     }
 
-    /// The upper ends of the buckets that hold the quantiles of this interval.
+    /// The upper bounds of the buckets that contain this interval's quantiles.
     fn quantiles_now(&self) -> [f64; 3] {
         QUANTILES.map(|quantile| {
             let rank = ((quantile * self.current.count as f64).ceil() as u64).max(1);
@@ -88,7 +87,7 @@ fn bucket_of(millis: f64) -> usize {
     ((micros.log2() * STEPS as f64) as usize).min(BUCKETS - 1)
 }
 
-/// The milliseconds at a place among the buckets: bucket 7 reaches from 7.0 to 8.0.
+/// Converts a fractional bucket position to milliseconds; bucket 7 spans 7.0 to 8.0.
 pub(super) fn value_at(place: f64) -> f64 {
     (place / STEPS as f64).exp2() / 1_000.0
 }

@@ -16,17 +16,17 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
-/// How long an interval is.
+/// The aggregation interval.
 pub const INTERVAL: Duration = Duration::from_secs(10);
-/// The quantiles told of samples.
+/// The quantiles reported for summaries: p50, p90 and p99.
 pub const QUANTILES: [f64; 3] = [0.5, 0.9, 0.99];
 
-/// What the names of all series have in front.
+/// The prefixes of metric names.
 #[derive(Debug, Clone, Copy)]
 pub struct Names<'a> {
-    /// What every name begins with.
+    /// Prepended to every name.
     pub prefix: &'a str,
-    /// What the name of a gauge has after it in JSON.
+    /// Inserted after the prefix in the JSON names of gauges.
     pub hostname: Option<&'a str>,
 }
 
@@ -48,14 +48,14 @@ impl Names<'_> {
     }
 }
 
-/// A named series of numbers.
+/// A named time series.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Metric {
     /// Its name without the prefix, parts separated by dots: `raft.apply`.
     pub name: String,
-    /// What tells it from others of its name.
+    /// Distinguish series of the same name.
     pub labels: BTreeMap<String, String>,
-    /// Its numbers.
+    /// The current value.
     pub reading: Reading,
 }
 
@@ -75,41 +75,41 @@ impl Metric {
         Metric { name: name.to_owned(), labels: BTreeMap::new(), reading: Reading::Sample(totals) }
     }
 
-    /// The same with one more label.
+    /// Adds a label.
     pub fn labelled(mut self, label: &str, value: impl Into<String>) -> Metric {
         self.labels.insert(label.to_owned(), value.into());
         self
     }
 }
 
-/// What is known of a series.
+/// The value of a series.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reading {
-    /// How much it is now.
+    /// A current value.
     Gauge(f64),
-    /// How much there was since the start. It is counted without a look at the clock, so it has no intervals, and JSON
-    /// lists it among the gauges.
+    /// A total since startup. Counting does not read the clock, so there are no intervals, and JSON lists it among the
+    /// gauges.
     Total(f64),
-    /// How much something took each time.
+    /// A distribution of durations.
     Sample(Totals),
 }
 
-/// Numbers that were added up.
+/// The aggregates of a distribution.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Totals {
-    /// Of the last finished interval.
+    /// Aggregates of the last finished interval.
     pub interval: Sum,
-    /// How many since the start.
+    /// Number of samples since startup.
     pub count: u64,
     /// The sum of all values.
     pub sum: f64,
-    /// The values of [`QUANTILES`], of late; not a number without any.
+    /// Recent values of [`QUANTILES`]; NaN without samples.
     pub quantiles: [f64; 3],
     /// How many values fell into each bucket of a [`Meter`] since the start; empty without any.
     pub buckets: Vec<u64>,
 }
 
-/// Numbers added up.
+/// Running statistics of a set of samples.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Sum {
     /// How many values were counted.
@@ -118,9 +118,9 @@ pub struct Sum {
     pub sum: f64,
     /// The sum of their squares.
     pub squares: f64,
-    /// The smallest.
+    /// The smallest sample.
     pub min: f64,
-    /// The largest.
+    /// The largest sample.
     pub max: f64,
 }
 
@@ -137,7 +137,7 @@ impl Sum {
         if self.count == 0 { 0.0 } else { self.sum / self.count as f64 }
     }
 
-    /// The deviation of the sample.
+    /// The sample standard deviation.
     fn deviation(&self) -> f64 {
         let count = self.count as f64;
         if self.count < 2 { 0.0 } else { ((self.squares - self.sum * self.sum / count).max(0.0) / (count - 1.0)).sqrt() }
@@ -201,7 +201,7 @@ fn sum_shape<'a>(name: String, labels: &'a BTreeMap<String, String>, sum: &Sum) 
     SumShape { name, count: sum.count, rate, sum: sum.sum, min: sum.min, max: sum.max, mean: sum.mean(), stddev: sum.deviation(), labels }
 }
 
-/// The Prometheus text. Series of one name must stand together; each name is declared where it first comes.
+/// Renders Prometheus text. Series of the same name must be adjacent; each name is declared at its first occurrence.
 pub fn to_prometheus(names: &Names<'_>, metrics: &[Metric]) -> String {
     let mut out = String::new();
     let mut declared = String::new();

@@ -1,38 +1,38 @@
-//! Metrics as datagrams for statsd and DogStatsD.
+//! Metrics as statsd and DogStatsD datagrams.
 //!
-//! The agent adds numbers up and sends what is new, so no request waits for a socket. Durations are known only by
-//! bucket: they are sent as values that are spread like them, with a sample rate that makes their number right.
+//! The agent aggregates and sends deltas, so no request waits on a socket. Durations are kept only as histograms, so
+//! they are sent as representative values with a sample rate that restores the true count.
 
 use super::meter::value_at;
 use super::{Metric, Names, Reading};
 use std::collections::BTreeMap;
 
-/// Longest datagram of several lines: it fits an Ethernet frame, also in IPv6.
+/// Maximum size of a multi-line datagram: fits an Ethernet frame, also with IPv6.
 const DATAGRAM: usize = 1_400;
-/// Most values sent of one series at a time; enough for a 99th percentile.
+/// Maximum values sent per series and flush; enough for a p99.
 const MAX_VALUES: u64 = 100;
 
 /// How labels are written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StatsdDialect {
-    /// Their values are parts of the name.
+    /// Label values become parts of the name.
     Plain,
-    /// As tags, behind these that every line has. The receiver adds the host.
+    /// Labels become tags, after these global ones. The receiver adds the host.
     Datadog(Vec<String>),
 }
 
 type SeriesKey = (String, BTreeMap<String, String>);
 
-/// Writes what changed since it was last asked.
+/// Encodes the changes since the previous flush.
 #[derive(Debug)]
 pub struct StatsdWriter {
     dialect: StatsdDialect,
-    /// The series of the last round, and no others.
+    /// The readings of the previous flush only.
     sent: BTreeMap<SeriesKey, Reading>,
 }
 
 impl StatsdWriter {
-    /// One that has sent nothing.
+    /// A writer with no previous flush.
     pub fn new(dialect: StatsdDialect) -> StatsdWriter {
         StatsdWriter { dialect, sent: BTreeMap::new() }
     }
@@ -69,18 +69,18 @@ impl StatsdWriter {
     }
 }
 
-/// Names of services and checks are the users': they must not end a field or a line.
+/// Sanitizes user-supplied names so that they cannot terminate a field or line.
 fn harmless(text: &str, separators: &str) -> String {
     text.replace(|c: char| c.is_whitespace() || c.is_control() || separators.contains(c), "_")
 }
 
-/// Values with their types.
+/// The deltas to send, with their statsd types.
 fn news(before: Option<&Reading>, now: &Reading) -> Vec<String> {
     match (before, now) {
         (_, Reading::Gauge(value)) => vec![format!("{value}|g")],
         (Some(Reading::Total(before)), Reading::Total(total)) if total == before => Vec::new(),
         (Some(Reading::Total(before)), Reading::Total(total)) if total > before => vec![format!("{}|c", total - before)],
-        // It is new, or began again with what it counts.
+        // The counter is new or was reset.
         (_, Reading::Total(total)) => vec![format!("{total}|c")],
         (Some(Reading::Sample(before)), Reading::Sample(totals)) => durations(&before.buckets, &totals.buckets),
         (_, Reading::Sample(totals)) => durations(&[], &totals.buckets),

@@ -1,4 +1,4 @@
-//! How a check of the catalog is run, for whoever runs it: kept as JSON text in the form Consul gives it back.
+//! The `Definition` of a catalog check, for external runners. Stored as JSON text in the form that Consul returns.
 
 use super::unread;
 use crate::api::ApiError;
@@ -11,14 +11,13 @@ use std::time::Duration;
 /// A `Definition` object.
 #[derive(Debug, Default)]
 pub(super) struct Definition {
-    /// As JSON text; empty if it says nothing.
+    /// The JSON text; empty if no field is set.
     pub(super) json: String,
-    /// What sort of check it is.
+    /// The check type.
     pub(super) kind: &'static str,
 }
 
-/// The fields in the order they are given back. Those after the durations are given back as they came, unless they say
-/// nothing.
+/// The fields in response order. Those after the durations are returned verbatim unless empty.
 const SPANS: [(&str, &str); 3] = [
     ("Interval", "IntervalDuration"),
     ("Timeout", "TimeoutDuration"),
@@ -81,7 +80,7 @@ const FIELDS: &[FieldSpec] = &{
 
 static SHAPE: ObjectShape = ObjectShape { name: "HealthCheckDefinition", fields: &[FIELDS] };
 
-/// Reads a `Definition`. What it has beside the known fields is left out, as in Consul.
+/// Parses a `Definition`. Unknown fields are dropped, as in Consul.
 pub(super) fn read(value: &DefinitionValue) -> Result<Definition, ApiError> {
     let known = SHAPE.overlook_unknown(value);
     let fields = Fields::open(&known, &SHAPE, Dialect::Http, String::new()).map_err(unread)?;
@@ -113,7 +112,7 @@ fn write(fields: &Fields<'_>) -> Result<String, DefinitionError> {
     Ok(String::from_utf8(to.finish(Layout::Compact)).expect("a document is made of texts"))
 }
 
-/// A field that says something.
+/// A non-empty field.
 enum DefinitionPart {
     Text(String),
     Truth,
@@ -142,7 +141,7 @@ fn part(fields: &Fields<'_>, name: &'static str, kind: Type) -> Result<Option<De
         Type::Number => fields.int(name)?.filter(|number| *number != 0).map(DefinitionPart::Number),
         Type::Texts => Some(fields.texts(name)?).filter(|list| !list.is_empty()).map(DefinitionPart::Texts),
         Type::TextsMap => Some(fields.texts_map(name)?).filter(|map| !map.is_empty()).map(DefinitionPart::TextsMap),
-        // Alone among the durations it is given back as a number of nanoseconds.
+        // Unlike the other durations, this one is returned as nanoseconds.
         Type::Span => Some(fields.span(name)?).filter(|span| *span != Duration::ZERO).map(|span| DefinitionPart::Number(nanos(span))),
     })
 }
@@ -151,7 +150,7 @@ fn nanos(span: Duration) -> i64 {
     i64::try_from(span.as_nanos()).unwrap_or(i64::MAX)
 }
 
-/// What sort of check it is; the first that fits.
+/// The check type; the first match wins.
 fn kind(fields: &Fields<'_>) -> Result<&'static str, DefinitionError> {
     let has = |name| Ok(!fields.text(name)?.is_empty());
     let runs = !fields.texts("ScriptArgs")?.is_empty();

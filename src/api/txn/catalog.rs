@@ -1,4 +1,4 @@
-//! Operations on nodes, instances and checks, as they are sent.
+//! Parses transaction operations on nodes, services and checks.
 
 use super::{OTHERS, OperationError, of_row, open, open_spaced, text, unsigned};
 use crate::api::registration::{self, RowKind};
@@ -39,7 +39,7 @@ enum CatalogVerb {
     Delete(Condition),
 }
 
-/// Reads the verb of an operation on rows of a `kind` that were last changed at `index`, as it says.
+/// Parses the verb of an operation on a row of `kind`. `index` is the expected `ModifyIndex`.
 fn act(verb: &str, kind: &str, index: u64) -> Result<CatalogVerb, OperationError> {
     Ok(match verb {
         "get" => CatalogVerb::Get,
@@ -101,7 +101,7 @@ pub(super) fn service(value: &DefinitionValue) -> Result<TxnOp, OperationError> 
     })
 }
 
-/// An id that was left out is the name.
+/// The ID, or the name if the ID is empty.
 fn either(id: String, name: String) -> String {
     if id.is_empty() { name } else { id }
 }

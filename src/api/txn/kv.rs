@@ -1,4 +1,4 @@
-//! Operations on keys, as they are sent.
+//! Parses KV transaction operations.
 
 use super::{OTHERS, OperationError, failed_to_parse, open_spaced, text, unsigned};
 use crate::api::session::parse_holder;
@@ -24,7 +24,7 @@ static KV: ObjectShape = ObjectShape {
     ],
 };
 
-/// What is sent, whatever the verb makes of it.
+/// The fields of an operation; the verb decides which are used.
 struct KvArguments {
     key: Key,
     value: Bytes,
@@ -91,7 +91,7 @@ fn session_id(text: &str) -> Result<SessionId, OperationError> {
     parse_holder(text).map_err(OperationError::Change)
 }
 
-/// A key beside the token must be the one it was given for.
+/// If a key is given with the fencing token, it must be the token's key.
 fn check_token(key: &Key, token: &str) -> Result<TxnRead, OperationError> {
     let token = LockToken::parse(token).map_err(|error| OperationError::Look(error.to_string()))?;
     if !key.is_empty() && *key != token.key {

@@ -1,4 +1,4 @@
-//! `/v1/txn`: the body and the answer.
+//! `/v1/txn`: request and response bodies.
 
 mod catalog;
 mod kv;
@@ -14,27 +14,27 @@ use crate::model::SessionId;
 use crate::state::txn::TxnError;
 use crate::state::{TxnOp, TxnRead};
 
-/// The bounds of a transaction.
+/// The limits of a transaction.
 #[derive(Debug, Clone, Copy)]
 pub struct TxnLimits {
-    /// Most operations (`limits.txn_max_ops`).
+    /// Maximum number of operations (`limits.txn_max_ops`).
     pub ops: usize,
-    /// Longest value in bytes (`limits.kv_max_value_size`).
+    /// Maximum value size in bytes (`limits.kv_max_value_size`).
     pub value: u64,
 }
 
-/// What a body asks for.
+/// A parsed transaction.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Txn {
-    /// Operations that change nothing.
+    /// Read-only operations.
     Reads(Vec<TxnRead>),
-    /// Operations at least one of which may change something.
+    /// Operations that include at least one write.
     Changes(Vec<TxnOp>),
-    /// It is not even tried: which operations say who or what they are about in a way that cannot be, and why.
+    /// Rejected before execution, with the invalid operations and their errors.
     Failed(Vec<TxnError>),
 }
 
-/// What newer clients and Enterprise send as well.
+/// Extra fields that newer and Enterprise clients send.
 const OTHERS: &[FieldSpec] = &[field("Namespace", ""), field("Partition", "")];
 
 static OP: ObjectShape = ObjectShape {
@@ -52,15 +52,15 @@ static OP: ObjectShape = ObjectShape {
 static SESSION_OP: ObjectShape = ObjectShape { name: "SessionOp", fields: &[&[field("Verb", ""), field("Session", "")]] };
 static SESSION: ObjectShape = ObjectShape { name: "Session", fields: &[&[field("ID", ""), field("Node", "")], OTHERS] };
 
-/// Why an operation is not one.
+/// Why an operation is invalid.
 enum OperationError {
     /// The whole body is refused.
     Body(ApiError),
-    /// The operation is not even tried, and the transaction with it.
+    /// The transaction is rejected without being executed.
     Op(String),
-    /// The operation, a change, fails when it is tried: the others are tried as well.
+    /// A write that fails during execution; the other operations are still evaluated.
     Change(String),
-    /// The same of one that changes nothing.
+    /// Like `Change`, for a read.
     Look(String),
 }
 
@@ -78,8 +78,7 @@ fn failed_to_parse(why: &str) -> ApiError {
     ApiError::bad_request(format!("Failed to parse body: {why}"))
 }
 
-/// What was refused in a row of the catalog: one that cannot be read refuses the body, one that breaks a rule fails its
-/// operation.
+/// Classifies a catalog row's error: a malformed row rejects the body, a validation failure fails only its operation.
 fn of_row(error: ApiError) -> OperationError {
     match error.status {
         400 => OperationError::Body(failed_to_parse(error.text.trim_start_matches("Request decode failed: "))),
@@ -91,7 +90,7 @@ fn open<'a>(value: &'a DefinitionValue, shape: &'static ObjectShape) -> Result<F
     Fields::open(value, shape, Dialect::Http, String::new()).map_err(unread)
 }
 
-/// The same for an object that has [`OTHERS`]: no namespace but the one there is.
+/// Opens an object that may have [`OTHERS`], and rejects any namespace but the default one.
 fn open_spaced<'a>(value: &'a DefinitionValue, shape: &'static ObjectShape) -> Result<Fields<'a>, OperationError> {
     let fields = open(value, shape)?;
     bodies::refuse_enterprise(&fields).map_err(unread)?;
@@ -109,7 +108,7 @@ fn unsigned(fields: &Fields<'_>, name: &'static str) -> Result<u64, OperationErr
 /// Reads the body of a transaction.
 ///
 /// # Errors
-/// 400 for what cannot be read, 413 for what is beyond the bounds.
+/// 400 for a malformed body, 413 if a limit is exceeded.
 pub fn parse(body: &[u8], bounds: TxnLimits) -> Result<Txn, ApiError> {
     let value = bodies::parse(body).map_err(|error| failed_to_parse(&error.text))?;
     let DefinitionValue::List(items) = &value else {
@@ -133,7 +132,7 @@ pub fn parse(body: &[u8], bounds: TxnLimits) -> Result<Txn, ApiError> {
     Ok(if errors.is_empty() { sorted(ops) } else { Txn::Failed(errors) })
 }
 
-/// Tells reads from changes.
+/// Classifies the transaction as read-only or writing.
 fn sorted(ops: Vec<TxnOp>) -> Txn {
     let is_read = |op: &TxnOp| matches!(op, TxnOp::Read(_));
     if !ops.iter().all(is_read) {

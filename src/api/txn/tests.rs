@@ -24,7 +24,7 @@ fn failure(body: &str) -> String {
     }
 }
 
-/// What is tried, though it can only fail.
+/// The error of an operation that is executed but can only fail.
 fn refusal(body: &str) -> String {
     match read(body).unwrap() {
         Txn::Changes(ops) => match &ops[..] {

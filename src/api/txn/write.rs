@@ -1,4 +1,4 @@
-//! The answer of a transaction.
+//! Encodes the response of a transaction.
 
 use crate::api::catalog::{EmptyList, write_node, write_service};
 use crate::api::document::Document;
@@ -11,18 +11,18 @@ use crate::state::kv::Entry;
 use crate::state::txn::{TxnError, TxnRow};
 use std::time::Duration;
 
-/// What the answer of a transaction that changes nothing says of its currency.
+/// The query metadata of a read-only transaction.
 #[derive(Debug, Clone, Copy)]
 pub struct TxnFreshness {
-    /// The last change of anything.
+    /// The index of the last change to the state.
     pub index: Index,
-    /// How long ago the server that answered heard of the leader.
+    /// Time since the responding server's last contact with the leader.
     pub last_contact: Duration,
-    /// Whether it knows one.
+    /// Whether that server knows a leader.
     pub known_leader: bool,
 }
 
-/// Writes the answer; `currency` if nothing was to be changed.
+/// Writes the response. `currency` is set for a read-only transaction.
 pub fn write_reply(to: &mut Document, reply: &TxnReply, currency: Option<TxnFreshness>, datacenter: &Datacenter) {
     match reply {
         TxnReply::Done(rows) => {

@@ -1,4 +1,4 @@
-//! Calls to `/v1/acl/`, and how a beginning of an ID or a name leads to a row.
+//! Requests to `/v1/acl/`, and resolving ID prefixes and names to objects.
 
 use crate::acl::ANONYMOUS_TOKEN;
 use crate::cli::args::Args;
@@ -18,7 +18,7 @@ pub(super) enum AclKind {
 }
 
 impl AclKind {
-    /// Its word in paths and sentences, that of its list, and that at the start of a sentence.
+    /// Its singular, plural and capitalized names, for paths and messages.
     pub const fn words(self) -> [&'static str; 3] {
         match self {
             AclKind::Token => ["token", "tokens", "Token"],
@@ -34,7 +34,7 @@ impl std::fmt::Display for AclKind {
     }
 }
 
-/// The agent that a command asks.
+/// An ACL API client, with the command's flags.
 pub(super) struct AclApi<'a> {
     client: Client<'a>,
     pub args: &'a Args,
@@ -42,7 +42,7 @@ pub(super) struct AclApi<'a> {
 }
 
 impl<'a> AclApi<'a> {
-    /// Refuses an unknown format now: afterwards there would be a token whose secret nobody has seen.
+    /// Validates `-format` up front: failing later could create a token whose secret is never printed.
     pub fn of(call: &'a Invocation<'_>) -> Result<AclApi<'a>, String> {
         let unknown = |_| format!("Unknown format: {}; there are pretty and json", call.args.value("format").unwrap_or_default());
         Ok(AclApi { format: OutputFormat::of(&call.args).map_err(unknown)?, client: call.client()?, args: &call.args })
@@ -53,7 +53,7 @@ impl<'a> AclApi<'a> {
         self.args.value(name).filter(|text| !text.is_empty())
     }
 
-    /// The answer; null for a row that is not there.
+    /// Returns the response, or null if the object does not exist.
     pub fn send(&self, method: &'static str, path: &str, body: &Value) -> Result<Value, String> {
         let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
         let query = QueryParams::default().with_server_flags(self.args);
@@ -69,7 +69,7 @@ impl<'a> AclApi<'a> {
         self.send("GET", path, &Value::Null)
     }
 
-    /// The ID that begins with `beginning`.
+    /// Resolves an ID prefix to the full ID.
     pub fn whole_id(&self, kind: AclKind, beginning: &str) -> Result<String, String> {
         match (kind, beginning) {
             (AclKind::Token, "anonymous") => return Ok(ANONYMOUS_TOKEN.to_string()),
@@ -84,7 +84,7 @@ impl<'a> AclApi<'a> {
         )
     }
 
-    /// The ID of the row called `name`.
+    /// Resolves a name to its ID.
     pub fn id_of(&self, kind: AclKind, name: &str) -> Result<String, String> {
         self.only(kind, |_, found| found.eq_ignore_ascii_case(name), format!("No such {kind} with name {name}"))
     }
@@ -111,7 +111,7 @@ pub(super) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// The text that an argument stands for: itself, a file after `@`, or standard input for `-`.
+/// Resolves an argument: `@FILE` reads a file, `-` reads standard input, anything else is literal.
 pub(super) fn content(call: &Invocation<'_>, argument: &str) -> Result<String, String> {
     let bytes = crate::cli::kv::content(call, argument).map_err(|error| error.trim_start_matches("Error! ").to_owned())?;
     decode_text(bytes).map_err(|error| error.to_string())

@@ -3,7 +3,7 @@
 use super::api::{AclApi, AclKind, items, text};
 use serde_json::{Value, json};
 
-/// Each list of a token or role, the flags that fill it, and the flag of `token update` that keeps what it has.
+/// For each list of a token or role: its field, the flags that fill it, and its `-merge-*` flag.
 const LISTS: [(&str, &[&str], &str); 5] = [
     ("Policies", &["policy-name", "policy-id"], "merge-policies"),
     ("Roles", &["role-name", "role-id"], "merge-roles"),
@@ -12,12 +12,12 @@ const LISTS: [(&str, &[&str], &str); 5] = [
     ("TemplatedPolicies", &["templated-policy"], ""),
 ];
 
-/// Whether `row` gives nothing.
+/// Whether `row` grants no permissions.
 pub(super) fn is_empty(row: &Value) -> bool {
     LISTS.iter().all(|(list, ..)| items(&row[list]).is_empty())
 }
 
-/// Writes what the flags name into `row`. A list that no flag is about stays as it is.
+/// Applies the flags to `row`. Lists that no flag mentions are left unchanged.
 pub(super) fn apply(api: &AclApi<'_>, kind: AclKind, row: &mut Value) -> Result<(), String> {
     for (list, flags, merge) in LISTS {
         let of_flags = |prefix: &str| -> Result<Vec<Value>, String> {
@@ -28,7 +28,7 @@ pub(super) fn apply(api: &AclApi<'_>, kind: AclKind, row: &mut Value) -> Result<
         let keeps = named.is_empty() || kind == AclKind::Role || api.args.is_on(merge);
         let new = [named, appended].concat();
         if !new.is_empty() {
-            // A service that is named again gets its new datacenters.
+            // A service identity that is given again replaces the old one's datacenters.
             let is_renewed = |old: &Value| new.iter().any(|one| !one["ServiceName"].is_null() && one["ServiceName"] == old["ServiceName"]);
             row[list] = items(&row[list]).iter().filter(|old| keeps && !is_renewed(old)).chain(&new).cloned().collect();
         }
@@ -36,7 +36,7 @@ pub(super) fn apply(api: &AclApi<'_>, kind: AclKind, row: &mut Value) -> Result<
     Ok(())
 }
 
-/// The names of what `before` gave and `after` does not.
+/// The names of the links in `before` that are missing from `after`.
 pub(super) fn lost<'a>(before: &'a Value, after: &Value) -> Vec<&'a str> {
     let gone = LISTS.iter().flat_map(|(list, ..)| items(&before[list]).iter().filter(move |old| !items(&after[list]).contains(old)));
     gone.filter_map(|old| ["Name", "ServiceName", "NodeName", "TemplateName"].iter().find_map(|field| old.get(field))).map(text).collect()
@@ -57,7 +57,7 @@ fn grant(api: &AclApi<'_>, flag: &str, value: &str) -> Result<Value, String> {
     })
 }
 
-/// What `-var` says; null without it.
+/// The variables from `-var`; null if it is absent.
 pub(super) fn variables(api: &AclApi<'_>) -> Result<Value, String> {
     let Some(given) = api.flag("var") else { return Ok(Value::Null) };
     match given.split_once(':') {

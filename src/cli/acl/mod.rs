@@ -28,7 +28,7 @@ const fn command(
     CliCommand { name, arguments: "", about, example, flags, action: Action::Report(run) }
 }
 
-/// `own`, and the flags that say which agent is asked.
+/// The flags in `own`, plus the connection flags.
 fn with(own: &[&[FlagSpec]]) -> Vec<FlagSpec> {
     [own, &[CLIENT_FLAGS, SERVER_FLAGS]].concat().concat()
 }

@@ -1,4 +1,4 @@
-//! The short commands below `acl`: bootstrap, the agent's tokens, templates, old rules, and what is not there.
+//! The smaller `acl` commands: bootstrap, agent tokens, templates, legacy rules, and stubs for unsupported features.
 
 use super::api::{AclApi, AclKind, content, text};
 use super::{grants, print};
@@ -110,7 +110,7 @@ fn required<'a>(api: &AclApi<'a>, flag: &str) -> Result<&'a str, String> {
     api.flag(flag).ok_or_else(|| format!("Missing required '-{flag}' flag"))
 }
 
-/// As with Consul, deleting what is not there is no failure.
+/// As in Consul, deleting a missing object succeeds.
 pub(super) fn delete_absent(call: &Invocation<'_>, kind: &str, flag: &str) -> CommandResult {
     let (api, words) = (AclApi::of(call)?, kind.replace('-', " "));
     let name = api.flag(flag).ok_or_else(|| format!("Must specify the -{flag} parameter"))?;

@@ -1,4 +1,4 @@
-//! Tokens, policies and roles as Consul's command line prints them: scripts cut these columns.
+//! Prints tokens, policies and roles in Consul's layout, which scripts parse.
 
 use super::api::{AclApi, AclKind, items, text};
 use crate::api::from_base64;
@@ -46,7 +46,7 @@ pub(super) fn json(value: &Value) -> Report {
     Report { out: to_vec(Layout::Pretty, &InConsulsOrder(value)), ..Report::default() }
 }
 
-/// The row with the fields that Consul's Go client has of it.
+/// Adds the fields that Consul's Go client always has.
 fn completed(kind: AclKind, mut row: Value) -> Value {
     match (kind, row.as_object_mut()) {
         (AclKind::Policy, Some(fields)) => _ = fields.entry("Datacenters").or_insert(Value::Null),

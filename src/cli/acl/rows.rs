@@ -6,7 +6,7 @@ use crate::cli::call::Invocation;
 use crate::cli::report::{CommandResult, Report};
 use serde_json::{Value, json};
 
-/// None of these commands takes arguments, and flags behind one would be overlooked.
+/// Rejects positional arguments: these commands take none, and flags after one would be silently ignored.
 fn connect<'a>(call: &'a Invocation<'_>) -> Result<AclApi<'a>, String> {
     call.args.no_words().and_then(|()| AclApi::of(call))
 }
@@ -95,7 +95,7 @@ fn by_id(api: &AclApi<'_>, kind: AclKind) -> Option<Result<String, String>> {
     api.flag("id").or(api.flag("accessor-id")).map(|id| api.whole_id(kind, id))
 }
 
-/// The ID of the row that `-id` or else `-name` means.
+/// Resolves `-id`, or else `-name`, to an ID.
 fn selected(api: &AclApi<'_>, kind: AclKind) -> Result<Option<String>, String> {
     by_id(api, kind).or_else(|| api.flag("name").map(|name| api.id_of(kind, name))).transpose()
 }
@@ -113,7 +113,7 @@ fn fetch(api: &AclApi<'_>, kind: AclKind, id: &str) -> Result<Value, String> {
     Some(row).filter(Value::is_object).ok_or_else(|| format!("{} not found with ID {id:?}", kind.words()[2]))
 }
 
-/// `row` with all that the flags say.
+/// Applies all flags to `row`.
 fn with_flags(call: &Invocation<'_>, api: &AclApi<'_>, kind: AclKind, mut row: Value) -> Result<Value, String> {
     let texts = [
         ("name", "Name"),

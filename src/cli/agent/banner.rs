@@ -1,11 +1,11 @@
-//! What `agent` says once it serves.
+//! The banner that `agent` prints once it is serving.
 
 use super::super::version::VERSION;
 use crate::config::Config;
 use crate::model::NodeId;
 use std::net::SocketAddr;
 
-/// Who serves where.
+/// The agent's identity and addresses.
 pub(in crate::cli) fn banner(config: &Config, id: NodeId) -> String {
     let addresses = |list: &[SocketAddr]| {
         let ips: std::collections::BTreeSet<_> = list.iter().map(|addr| addr.ip().to_string()).collect();
@@ -35,7 +35,7 @@ pub(in crate::cli) fn banner(config: &Config, id: NodeId) -> String {
     text
 }
 
-/// What is encrypted, as Consul's banner says it.
+/// The encryption status, in the format of Consul's banner.
 fn encrypted(config: &Config) -> String {
     let (gossip, tls) = (config.encryption.key.is_some(), &config.tls);
     format!("Gossip: {gossip}, TLS-Outgoing: {}, TLS-Incoming: {}", tls.verify_outgoing, tls.rpc.verify_incoming)

@@ -1,4 +1,4 @@
-//! Asks the operating system what the configuration needs to know of this machine.
+//! Reads the host facts that the configuration depends on: hostname, addresses and default route.
 
 use crate::cli::docker::of_host;
 use crate::config::{Host, HostAddress};
@@ -6,26 +6,25 @@ use if_addrs::IfAddr;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::net::Ipv4Addr;
 
-/// So many files an agent may have open, if the machine allows it.
+/// The desired limit of open files, capped by the hard limit.
 const OPEN_FILES: u64 = 65_536;
 
-/// Raises the soft limit of open files towards the hard one. Shells and service managers leave it at 1,024 for the sake
-/// of programs that use select(2), and each client that waits for a change holds a file.
+/// Raises the soft limit of open files. Shells and service managers leave it at 1,024 for programs that use select(2),
+/// but each blocking query holds a socket.
 pub(in crate::cli) fn raise_open_files() {
     let now = getrlimit(Resource::Nofile);
     let wanted = now.maximum.map_or(OPEN_FILES, |hard| hard.min(OPEN_FILES));
     if now.current.is_some_and(|soft| soft < wanted) {
-        // Refused only to those whose limits somebody else keeps: they have what they have.
+        // Best effort: if the limit cannot be raised, run with the current one.
         let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..now });
     }
 }
 
-/// This machine's name and addresses. What cannot be found out is left out: the configuration says so where it is
-/// needed.
+/// The hostname and addresses. Anything undetectable is omitted; the configuration reports an error if it needs it.
 pub(super) fn ask() -> Host {
     let table = |path| std::fs::read_to_string(path).unwrap_or_default();
     let over_v4 = default_route(&table("/proc/net/route")).map(|route| route.interface);
-    // Without an IPv6 route to everywhere, IPv6 addresses count as those of the machine's main interface.
+    // Without an IPv6 default route, use the IPv4 default interface for IPv6 too.
     let over_v6 = default_interface_v6(&table("/proc/net/ipv6_route")).or_else(|| over_v4.clone());
     let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
     let addresses = interfaces.into_iter().map(|interface| HostAddress {
@@ -50,17 +49,17 @@ fn flags_of(interface: &str) -> Option<u32> {
     u32::from_str_radix(flags.trim().strip_prefix("0x")?, 16).ok()
 }
 
-/// The way to everywhere.
+/// The IPv4 default route.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::cli) struct DefaultRoute {
     pub(in crate::cli) interface: String,
-    /// The next host; unspecified if the interface itself leads on.
+    /// The next hop; unspecified for a directly connected route.
     pub(in crate::cli) gateway: Ipv4Addr,
 }
 
 /// The default route in Linux's table of IPv4 routes (proc(5): name, destination, gateway, flags, two counters, metric,
-/// mask). Addresses are hexadecimal, in the order in which they lie in memory. Of several routes, the system uses the
-/// one with the lowest metric.
+/// mask). Addresses are hexadecimal, in memory byte order. Of several routes, the system uses the one with the lowest
+/// metric.
 pub(in crate::cli) fn default_route(table: &str) -> Option<DefaultRoute> {
     let routes = table.lines().skip(1).filter_map(|line| match line.split_whitespace().collect::<Vec<_>>().as_slice() {
         [name, "00000000", gateway, flags, _, _, metric, "00000000", ..] if is_usable(flags) => {
@@ -83,7 +82,7 @@ fn default_interface_v6(table: &str) -> Option<String> {
     routes.min_by_key(|(metric, _)| *metric).map(|(_, name)| name.to_owned())
 }
 
-/// Whether a route with these hexadecimal flags works (`RTF_UP`) and does not refuse what it gets (`RTF_REJECT`).
+/// Whether a route with these hexadecimal flags is up (`RTF_UP`) and not a reject route (`RTF_REJECT`).
 fn is_usable(flags: &str) -> bool {
     u32::from_str_radix(flags, 16).is_ok_and(|flags| flags & 0x201 == 1)
 }

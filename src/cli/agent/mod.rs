@@ -1,4 +1,4 @@
-//! `agent`: flags and files become a configuration; the server floor runs it.
+//! `agent`: builds the configuration from flags and files. The `agent` layer runs it.
 
 mod banner;
 mod host;
@@ -12,7 +12,7 @@ use super::args::{Args, FlagSpec, NO_EFFECT, switch, value};
 use crate::config::{Config, Flag, load};
 use sources::SOURCE_FLAGS;
 
-/// The flags that name sources, and those that stand for keys.
+/// The flags that name configuration sources, and the flags that set keys.
 pub(super) fn flags() -> Vec<FlagSpec> {
     let of_key = Flag::all().iter().map(|flag| {
         let (about, default) = if flag.has_effect() { (flag.about, flag.default_value()) } else { (NO_EFFECT, "") };
@@ -23,10 +23,10 @@ pub(super) fn flags() -> Vec<FlagSpec> {
     flags
 }
 
-/// The configuration the command line asks for.
+/// Loads the configuration that the command line specifies.
 pub(super) fn configuration(args: &Args) -> Result<Config, String> {
     if !args.words.is_empty() {
-        // As after `-encrypt= KEY`.
+        // Redact a stray gossip key, as left by `-encrypt= KEY`.
         let shown =
             args.words.iter().map(|word| if crate::model::GossipKey::parse(word).is_ok() { crate::model::Secret::HIDDEN } else { word });
         return Err(format!("Unexpected extra arguments: {:?}. Flags begin with a dash", shown.collect::<Vec<_>>()));
@@ -35,7 +35,7 @@ pub(super) fn configuration(args: &Args) -> Result<Config, String> {
     load(&sources, &host::ask()).map_err(|e| e.to_string())
 }
 
-/// The configuration files alone, as an agent would take them; for `validate`.
+/// Loads configuration files as an agent would, for `validate`.
 pub(super) fn check(sources: &crate::config::Sources) -> Result<Config, String> {
     load(sources, &host::ask()).map_err(|e| e.to_string())
 }

@@ -1,4 +1,4 @@
-//! The files and fragments a command line names, read in its order.
+//! Reads the configuration files and fragments named on the command line, in order.
 
 use super::super::args::{Args, FlagSpec, switch, value};
 use crate::config::{ConfigSource, DefaultsProfile, Flag, SourceFormat, Sources};
@@ -11,7 +11,7 @@ use std::path::Path;
 /// Longest configuration file, in bytes.
 const MAX_FILE_BYTES: u64 = 16 << 20;
 
-/// Flags that name sources instead of standing for a key.
+/// Flags that name configuration sources rather than set a key.
 pub(super) const SOURCE_FLAGS: &[FlagSpec] = &[
     value("config-dir", "dir", "Load the .json and .hcl files of this directory in lexical order. May be repeated."),
     value("config-env", "name", "Load HCL or JSON from this environment variable, if it is set. May be repeated."),
@@ -41,15 +41,15 @@ pub(super) fn read(args: &Args) -> Result<Sources, String> {
     Ok(sources)
 }
 
-/// The configuration in a variable; none if that is not set, or empty.
+/// The configuration in an environment variable; `None` if it is unset or empty.
 fn read_variable(name: &str, value: Option<OsString>) -> Result<Option<ConfigSource>, String> {
     let Some(value) = value.filter(|value| !value.is_empty()) else { return Ok(None) };
     let text = value.into_string().map_err(|_| format!("failed to read the variable {name}: not UTF-8"))?;
     Ok(Some(ConfigSource { name: name.to_owned(), format: SourceFormat::Hcl, text }))
 }
 
-/// Adds what a command's argument names: files as an agent reads them, or with `-` the standard input as HCL, which
-/// JSON is too. Whoever is used to the `@FILE` of other commands means that file here as well.
+/// Adds the source that an argument names: a file or directory, or `-` for standard input, parsed as HCL (which
+/// includes JSON). `@FILE` is accepted too, as in other commands.
 pub(in crate::cli) fn read_argument(argument: &str, format: Option<SourceFormat>, sources: &mut Sources) -> Result<(), String> {
     if argument == "-" {
         sources.files.push(read_file(Path::new("/dev/stdin"), format.unwrap_or(SourceFormat::Hcl))?);
@@ -60,8 +60,8 @@ pub(in crate::cli) fn read_argument(argument: &str, format: Option<SourceFormat>
     read_path(marked.unwrap_or(path), format, sources)
 }
 
-/// Adds the file at `path`, or the files of a folder there. Files of a folder that are neither `.json` nor `.hcl` are
-/// passed over, and so are folders in it: which, is told.
+/// Adds the file at `path`, or the `.json` and `.hcl` files of that directory. Other files and subdirectories are
+/// skipped and reported.
 fn read_path(path: &Path, format: Option<SourceFormat>, sources: &mut Sources) -> Result<(), String> {
     let failed = |e: std::io::Error| format!("failed to read {}: {e}", path.display());
     if !fs::metadata(path).map_err(failed)?.is_dir() {
@@ -80,7 +80,7 @@ fn read_path(path: &Path, format: Option<SourceFormat>, sources: &mut Sources) -
         let named = SourceFormat::of_file(&file.to_string_lossy()).map(|own| format.unwrap_or(own));
         let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
         match named {
-            // Kubernetes keeps the files that it mounts in folders whose names begin with dots, and links to them.
+            // Kubernetes stores mounted files in directories whose names start with `..`, and symlinks to them.
             _ if file.is_dir() && name.starts_with("..") => {}
             _ if file.is_dir() => folders.push(name),
             Some(named) => sources.files.push(read_file(&file, named)?),

@@ -1,4 +1,4 @@
-//! A folder as a `.tar.gz` (POSIX ustar).
+//! Packs a directory as a `.tar.gz` (POSIX ustar).
 
 use super::unix_seconds;
 use crate::cli::files::UnfinishedPath;
@@ -11,11 +11,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// Longest name of the packed folder, in bytes: what a header has room for.
+/// Maximum length of the directory's name, in bytes: the size of the ustar name field.
 pub(super) const MAX_NAME_LEN: usize = 100;
 const MAX_PREFIX_LEN: usize = 155;
 
-/// Packs `folder` under the last name of `named` into `file`, which its owner alone reads.
+/// Packs `folder`, renamed to the last component of `named`, into `file` with mode 0600.
 pub(super) fn pack(folder: &Path, named: &Path, file: &Path) -> io::Result<()> {
     let unfinished = UnfinishedPath::of(file);
     let out = File::options().write(true).create_new(true).mode(0o600).open(&unfinished.beside)?;

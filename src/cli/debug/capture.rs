@@ -1,5 +1,5 @@
-//! Asks the agent, and writes its answers into a folder. What the agent does not give is a warning; only the disk
-//! ends a capture.
+//! Fetches diagnostics from the agent into a directory. Failed requests are warnings; only a disk error aborts the
+//! capture.
 
 use super::{DebugPlan, MEMBERS, unix_seconds};
 use crate::cli::client::{QueryParams, unanswered, unexpected};
@@ -16,19 +16,18 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
-/// Bytes of the log that are kept of one interval.
+/// Maximum log bytes kept per interval.
 const MAX_LOG_BYTES: u64 = 64 << 20;
-/// A profile covers the beginning of a longer interval.
+/// Maximum duration of a profile; it covers the start of a longer interval.
 const MAX_PROFILE_DURATION: Duration = Duration::from_secs(60);
 
-/// One capture.
 pub(super) struct DebugCapture<'a> {
     plan: &'a DebugPlan,
     agent: &'a RemoteAgent,
     folder: &'a Path,
-    /// The log's file of this interval, and how much it holds.
+    /// The current interval's log file and its size.
     log: RefCell<Option<(File, u64)>>,
-    /// The first thing that went wrong with each kind of file.
+    /// The first error for each kind of file.
     warnings: RefCell<BTreeMap<String, String>>,
 }
 
@@ -37,7 +36,7 @@ impl<'a> DebugCapture<'a> {
         DebugCapture { plan, agent, folder, log: RefCell::default(), warnings: RefCell::default() }
     }
 
-    /// What is missing, a line for each.
+    /// One line for each thing that could not be captured.
     pub(super) fn warnings(&self) -> String {
         self.warnings.borrow().iter().map(|(what, why)| format!("[WARN] Unable to capture {what}. {why}\n")).collect()
     }
@@ -50,7 +49,7 @@ impl<'a> DebugCapture<'a> {
         fs::write(self.folder.join(name), format!("{value:#}\n"))
     }
 
-    /// Captures all that is asked for; `itself` is what the agent says of itself.
+    /// Runs the whole capture. `itself` is the response of `/v1/agent/self`.
     pub(super) async fn all(&self, itself: &Value) -> io::Result<()> {
         if self.plan.wants("agent") {
             self.write_json("agent.json", itself)?;
@@ -64,7 +63,7 @@ impl<'a> DebugCapture<'a> {
         if !profiles && !self.plan.wants("metrics") && !self.plan.wants("logs") {
             return Ok(());
         }
-        // The intervals are first, so that there is a file for the log's first line.
+        // Poll the intervals first, so that a log file exists before the first line arrives.
         tokio::select! {
             biased;
             ended = self.intervals(profiles) => ended,
@@ -102,7 +101,7 @@ impl<'a> DebugCapture<'a> {
             ];
             let wanted = files.into_iter().filter(|(wanted, ..)| *wanted);
             try_join_all(wanted.map(|(_, name, place, lasts)| self.fetch(&folder, name, place, lasts))).await?;
-            // An agent that is slow to answer costs intervals, and does not prolong the capture.
+            // A slow agent causes skipped intervals rather than a longer capture.
             let passed = Tokio::now().since(begun);
             at = passed.max(at + length);
             sleep::<Tokio>(at - passed).await;
@@ -110,7 +109,7 @@ impl<'a> DebugCapture<'a> {
         Ok(())
     }
 
-    /// Keeps the answer of `place`, which takes the agent `lasts` to make, as the file `name`.
+    /// Saves the response of `place` as the file `name`. The agent takes `lasts` to produce it.
     async fn fetch(&self, folder: &Path, name: &str, place: &str, lasts: Duration) -> io::Result<()> {
         match self.answer(place, lasts).await {
             Ok(body) => fs::write(folder.join(name), body)?,
@@ -127,7 +126,7 @@ impl<'a> DebugCapture<'a> {
         if answer.status == 200 { Ok(answer.body) } else { Err(unexpected(&answer)) }
     }
 
-    /// Keeps the log. One request serves all intervals, so that no line falls between two. Ends only with the disk.
+    /// Streams the log. One request spans all intervals, so no line is lost between them. Returns only on a disk error.
     async fn follow_log(&self) -> io::Error {
         let followed =
             self.agent.follow("/v1/agent/monitor", QueryParams::default().with("loglevel", "debug"), |lines| self.keep(lines)).await;

@@ -1,4 +1,4 @@
-//! `debug`: records an agent for a while, into an archive for whoever is to find a fault.
+//! `debug`: records an agent's diagnostics for a while into an archive.
 
 mod archive;
 mod capture;
@@ -27,7 +27,7 @@ pub(super) const FLAGS: &[FlagSpec] = &[
     value("output", "dir", "Output directory to create.").or("consul-debug-TIME"),
 ];
 
-/// What is recorded unless something else is asked for.
+/// The default of `-capture`.
 const USUAL: [&str; 6] = ["metrics", "pprof", "logs", "host", "agent", "cluster"];
 /// What later releases of Consul call `cluster`.
 const MEMBERS: &str = "members";
@@ -36,14 +36,14 @@ const MIN_DURATION: Duration = Duration::from_secs(10);
 const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What was asked for.
+/// The parsed flags.
 #[derive(Debug)]
 struct DebugPlan {
     targets: Vec<&'static str>,
     duration: Duration,
     interval: Duration,
     folder: PathBuf,
-    /// Where the folder is packed to, if it is.
+    /// `None` with `-archive=false`.
     archive: Option<PathBuf>,
 }
 
@@ -85,7 +85,7 @@ fn timing(args: &Args) -> Result<(Duration, Duration), String> {
     }
 }
 
-/// Refuses now what would fail after all the recording.
+/// Checks the output location up front, rather than failing after the recording.
 fn check_place(folder: &Path, archive: Option<&Path>) -> Result<(), String> {
     if folder.symlink_metadata().is_ok() {
         return Err(format!("output directory already exists: {}; give another -output", folder.display()));
@@ -120,7 +120,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
         let interrupted = interruption()?;
         let folder = UnfinishedPath::of(&plan.folder);
         let unwritten = |e: std::io::Error| format!("Error writing {place}: {}", os_text(&e));
-        // Logs and the configuration are for the eyes of whoever has the token.
+        // Logs and configuration are privileged, so only the owner may read them.
         DirBuilder::new().recursive(true).mode(0o700).create(&folder.beside).map_err(unwritten)?;
         super::say(&format!(
             "==> Starting debugger and capturing static information...\n     Agent Version: '{version}'\n          Interval: '{interval}'\n          \

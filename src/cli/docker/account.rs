@@ -1,4 +1,4 @@
-//! The user that an agent is in a container, and what it has to be allowed.
+//! The user that an agent runs as in a container, and the permissions it needs.
 
 use crate::agent::LAYOUT_FILE;
 use rustix::fs::{Access, access};
@@ -12,26 +12,26 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
-/// Number of the user and of its group. The image's `/etc/passwd` names them `muster`.
+/// The UID and GID. The image's `/etc/passwd` names them `muster`.
 const OWN: u32 = 8500;
 
-/// Below this port, Linux lets only those listen who may.
+/// Holds the lowest port that an unprivileged process may bind.
 const FIRST_FREE_PORT: &str = "/proc/sys/net/ipv4/ip_unprivileged_port_start";
 const DNS_PORT: u32 = 53;
 
-/// What an agent uses in its container.
+/// The paths that an agent needs access to in its container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Belongings {
-    /// The folder that keeps what is durable.
+    /// The data directory.
     pub(super) folder: Option<PathBuf>,
-    /// Docker's socket, if it may be there.
+    /// The Docker socket, which may not exist.
     pub(super) socket: Option<PathBuf>,
 }
 
-/// Root gives itself up for Muster's own user, who gets the folder, keeps the group of Docker's socket, and may listen
-/// on ports below 1024. Anybody else stays who they are. What is then missing is told.
+/// If running as root, drops to Muster's user, which gets the data directory, the group of the Docker socket and the
+/// capability to bind low ports. Other users are left as they are. Returns warnings about missing permissions.
 ///
-/// It changes the calling thread, so it comes before there is a second one.
+/// This changes only the calling thread, so it must run before other threads start.
 pub(super) fn settle(belongings: &Belongings) -> Vec<String> {
     let mut told = Vec::new();
     if geteuid().is_root() {
@@ -49,8 +49,8 @@ pub(super) fn settle(belongings: &Belongings) -> Vec<String> {
     told
 }
 
-/// Makes the user own a folder, and all that is in it if an agent of another user kept its data there. Otherwise what
-/// is in it is none of ours: people mount folders of their host that hold other things, too.
+/// Chowns a directory. Recurses only if it holds the data of an agent that ran as another user, because mounted host
+/// directories may contain unrelated files.
 fn hand_over(folder: &Path) -> io::Result<()> {
     let mark = folder.join(LAYOUT_FILE);
     if fs::symlink_metadata(&mark).is_ok_and(|mark| !is_own(&mark)) {
@@ -60,7 +60,7 @@ fn hand_over(folder: &Path) -> io::Result<()> {
                 hand_over_all(&path)?;
             }
         }
-        // Last, so that one who is interrupted begins again.
+        // Do this last, so that an interrupted run starts over.
         lchown(mark, Some(OWN), Some(OWN))?;
     }
     if is_own(&fs::symlink_metadata(folder)?) { Ok(()) } else { lchown(folder, Some(OWN), Some(OWN)) }
@@ -84,7 +84,7 @@ fn is_own(metadata: &Metadata) -> bool {
     (metadata.uid(), metadata.gid()) == (OWN, OWN)
 }
 
-/// Becomes the user, for good. Of root's privileges one is kept, also by the programs that this one starts.
+/// Permanently drops root. One capability is kept, and is inherited by child processes.
 fn step_down(group: Option<u32>) -> io::Result<()> {
     let (user, own) = (Uid::from_raw(OWN), Gid::from_raw(OWN));
     let kept = capabilities(None)?.permitted & CapabilitySet::NET_BIND_SERVICE;
@@ -99,7 +99,7 @@ fn step_down(group: Option<u32>) -> io::Result<()> {
     Ok(())
 }
 
-/// What this process may not do, and how to allow it.
+/// Warnings about missing permissions, with their fixes.
 fn missing(belongings: &Belongings) -> Vec<String> {
     let mut told = Vec::new();
     let who = geteuid().as_raw();

@@ -1,4 +1,4 @@
-//! Docker's bridge: the address of the host by which its containers reach it.
+//! Finds the Docker bridge address, at which containers reach the host.
 
 use crate::cli::agent::{DefaultRoute, default_route};
 use if_addrs::get_if_addrs;
@@ -8,14 +8,14 @@ use std::path::Path;
 /// The interface of Docker's default bridge, as the host sees it.
 const INTERFACE: &str = "docker0";
 
-/// Files by which container engines let a program know where it runs.
+/// Marker files that container engines create inside containers.
 const MARKS: [&str; 2] = ["/.dockerenv", "/run/.containerenv"];
 
 /// The address of the bridge. On the host, and in a container that shares its network, it is that of an interface; in
 /// other containers, the gateway.
 ///
 /// # Errors
-/// There is neither.
+/// Neither exists.
 pub(super) fn find() -> Result<IpAddr, String> {
     if let Some(ip) = own_addresses().into_iter().find_map(|(interface, ip)| (interface == INTERFACE && ip.is_ipv4()).then_some(ip)) {
         return Ok(ip);
@@ -34,7 +34,7 @@ pub(super) fn own_addresses() -> Vec<(String, IpAddr)> {
     all.into_iter().map(|interface| (interface.name.clone(), interface.ip())).collect()
 }
 
-/// The default route, if it leads over another host.
+/// The default route, if it has a gateway.
 pub(super) fn default_gateway() -> Option<DefaultRoute> {
     default_route(&std::fs::read_to_string("/proc/net/route").ok()?).filter(|route| !route.gateway.is_unspecified())
 }

@@ -1,4 +1,4 @@
-//! `docker dns-setup`: what Docker's daemon has to be told so that containers find services by their bare names.
+//! `docker dns-setup`: dockerd options that let containers resolve services by their bare names.
 
 use super::{bridge, resolvers};
 use crate::cli::args::{FlagSpec, value};
@@ -21,7 +21,7 @@ pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
         None => bridge::find()?,
     };
     let domain = Domain::parse(call.args.value("domain").unwrap_or("consul")).map_err(|e| e.to_string())?;
-    // The second answers while no agent runs.
+    // The second server is a fallback for when no agent is running.
     let servers: Vec<String> = [bridge].into_iter().chain(resolvers::for_containers(bridge)).map(|ip| ip.to_string()).collect();
     let search = format!("service.{}", domain.name().to_string().trim_end_matches('.'));
     match call.args.value("format").unwrap_or("options") {

@@ -16,16 +16,16 @@ use std::path::{Path, PathBuf};
 
 pub(in crate::cli) const FLAGS: &[FlagSpec] = &[];
 
-/// The folder whose files an agent reads if it is there.
+/// The agent loads this directory if it exists.
 const CONFIG_DIR: &str = "/config";
 
-/// The variable by which the image's own configuration reaches the agent.
+/// The environment variable that passes the image's defaults to the agent.
 const DEFAULTS: &str = "MUSTER_IMAGE_CONFIG";
 
-/// Variables whose text is configuration, on top of the files.
+/// Environment variables with configuration that overrides the files.
 const LOCAL: [&str; 2] = ["CONSUL_LOCAL_CONFIG", "MUSTER_LOCAL_CONFIG"];
 
-/// Where Docker's socket is mounted unless `DOCKER_HOST` says so.
+/// The Docker socket's path if `DOCKER_HOST` is not set.
 const SOCKET: &str = "/var/run/docker.sock";
 
 /// What a container's arguments ask for.
@@ -51,7 +51,7 @@ impl ContainerTask {
     }
 }
 
-/// Whether commands begin with this word.
+/// Whether this is the first word of a command.
 fn is_command(word: &str) -> bool {
     let is_known = match help::find(&[word.to_owned(), "-help".to_owned()], ProgramName::Muster) {
         HelpTopic::Command(..) => true,
@@ -60,8 +60,7 @@ fn is_command(word: &str) -> bool {
     is_known && !word.starts_with('-')
 }
 
-/// The words of `muster agent` for an agent with these arguments: the image's configuration comes first, so that
-/// everything else is on top of it.
+/// The arguments of `muster agent`. The image's defaults come first, so that everything else overrides them.
 fn agent_words(args: Vec<String>, given: &Args, has_config_dir: bool) -> Vec<String> {
     let mut words = vec!["agent".to_owned(), format!("-config-env={DEFAULTS}")];
     if has_config_dir && !given.values("config-dir").any(|folder| Path::new(folder) == Path::new(CONFIG_DIR)) {
@@ -76,14 +75,14 @@ pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
     let (words, variables) = match ContainerTask::of(&call.args.words) {
         ContainerTask::PrintRunLine(words) => return Ok(run_line::report(&words, None, call.surroundings)),
         ContainerTask::Command(words) => {
-            // It runs as long as an agent does.
+            // `registrator` is long-running, like an agent.
             if words.first().is_some_and(|name| name == "registrator") {
                 settle(call, None);
             }
             (words, Vec::new())
         }
         ContainerTask::Agent(args) => {
-            // What is wrong with them, the agent says.
+            // The agent itself reports invalid flags.
             let given = Args::parse(&args, &agent::flags()).unwrap_or_default();
             let is_dev = given.is_on("dev");
             let folder = given.value("data-dir").or(Some(DATA_DIR).filter(|_| !is_dev)).map(PathBuf::from);

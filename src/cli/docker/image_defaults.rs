@@ -1,19 +1,18 @@
-//! How an agent runs in Muster's image unless files, variables or flags say otherwise.
+//! The default configuration of an agent in Muster's image. Files, variables and flags override it.
 
 use serde_json::json;
 use std::net::IpAddr;
 
-/// Where a container keeps what is durable.
+/// The data directory in a container.
 pub(super) const DATA_DIR: &str = "/data";
 
-/// The configuration, as JSON, for an agent that passes other questions on to these DNS servers. One with `-dev` keeps
-/// nothing.
+/// The default configuration as JSON, with these DNS recursors. With `-dev` there is no data directory.
 pub(super) fn configuration(recursors: &[IpAddr], is_dev: bool) -> String {
     let mut defaults = json!({
         "client_addr": "0.0.0.0",
         "ports": { "dns": 53 },
         "recursors": recursors,
-        // `docker stop` is not to wait for an agent that leaves.
+        // Keep the drain short, so that `docker stop` is quick.
         "performance": { "leave_drain_time": "500ms" },
     });
     if !is_dev {

@@ -1,7 +1,6 @@
-//! The first process of a container: it starts the one that does the work, passes signals on, and reaps what others
-//! leave behind.
+//! A minimal init for containers: starts the real process, forwards signals and reaps orphans.
 //!
-//! An agent cannot do that itself. Who reaps all children takes the exit codes of script checks away.
+//! The agent cannot do this itself: reaping all children would steal the exit codes of script checks.
 
 use crate::cli::supervise::{ChildExit, Notices, RemainingChildren, SignalNotice, reap};
 use rustix::process::{Pid, Signal, kill_process};
@@ -14,7 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 /// This program, whatever its file is called.
 const OWN: &str = "/proc/self/exe";
 
-/// Runs `muster` with these arguments and variables until it has ended.
+/// Runs `muster` with these arguments and variables until it exits.
 ///
 /// # Errors
 /// It cannot be started.
@@ -23,11 +22,12 @@ pub(super) async fn run(args: &[String], variables: &[(&str, String)]) -> io::Re
     let mut ended = signal(SignalKind::child())?;
     let mut command = Command::new(OWN);
     command.arg0("muster").args(args).envs(variables.iter().map(|(name, value)| (*name, value)));
-    // A group of its own: a terminal would send ^C to both of us, and the second one that we pass on means "at once".
+    // Use a separate process group. Otherwise ^C reaches both of us, and the forwarded second signal would force an
+    // immediate exit.
     let child = command.process_group(0).spawn()?;
     let child = i32::try_from(child.id()).ok().and_then(Pid::from_raw).ok_or_else(|| io::Error::other("a process without a number"))?;
     if io::stdin().is_terminal() && tcsetpgrp(io::stdin(), child).is_ok() {
-        // It may have read from the terminal before that was its own.
+        // It may have been stopped for reading the terminal before it became the foreground group.
         pass(child, Signal::CONT);
     }
     loop {
@@ -47,7 +47,7 @@ pub(super) async fn run(args: &[String], variables: &[(&str, String)]) -> io::Re
     }
 }
 
-/// The child was not waited for yet, so it is there.
+/// The child has not been reaped yet, so its PID is still valid.
 fn pass(child: Pid, signal: Signal) {
     let _ = kill_process(child, signal);
 }

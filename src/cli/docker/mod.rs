@@ -1,4 +1,4 @@
-//! `docker`: what makes Muster's image start with one line a host, and serve as the containers' DNS server.
+//! `docker`: the image's entrypoint, and commands that set up an agent's container and DNS for other containers.
 
 mod account;
 mod bridge;

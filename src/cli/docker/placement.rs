@@ -1,24 +1,22 @@
-//! Where an agent is to run and whom it joins: `ADVERTISE[::JOIN[::client]]`.
+//! Parses `ADVERTISE[::JOIN[::client]]`: an agent's address, whom it joins, and its role.
 
 use std::net::IpAddr;
 
-/// A placement, read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Placement {
     /// The host's address, by which others reach the agent.
     pub(super) advertise: IpAddr,
-    /// An agent to join; `None` is the first of a cluster.
+    /// The agent to join; `None` for the first agent of a cluster.
     pub(super) join: Option<String>,
-    /// It is a client agent.
     pub(super) is_client: bool,
 }
 
 impl Placement {
-    /// Reads it. One colon parts as two do, so an IPv6 address stands in brackets; any text in the third place means
-    /// client.
+    /// Parses a placement. One colon separates like two, so IPv6 addresses need brackets. Any text in the third
+    /// position means client.
     ///
     /// # Errors
-    /// What is wrong, in words.
+    /// A message for the user.
     pub(super) fn parse(text: &str) -> Result<Placement, String> {
         let parts = parts(text);
         let part = |place: usize| parts.get(place).map(String::as_str).unwrap_or_default();
@@ -43,7 +41,7 @@ impl Placement {
     }
 }
 
-/// What stands between colons, single or double ones, that are not in brackets.
+/// Splits at single or double colons outside brackets.
 fn parts(text: &str) -> Vec<String> {
     let (mut parts, mut is_address) = (vec![String::new()], false);
     let mut letters = text.chars().peekable();
@@ -70,7 +68,7 @@ fn address(text: &str) -> Option<IpAddr> {
     }
 }
 
-/// Names as hosts have them (RFC 1123), and the underscores that Compose puts into its own. What ends in a number is a
+/// Accepts RFC 1123 host names, plus the underscores that Compose uses. A name that ends in a number is treated as a
 /// mistyped address.
 fn is_host_name(text: &str) -> bool {
     let is_label = |label: &str| {

@@ -1,14 +1,14 @@
-//! Words for a line that goes through `$(...)` and `eval`.
+//! Shell quoting for a line that passes through `$(...)` and `eval`.
 //!
-//! The shell splits what `$(...)` gives at white space, and `eval` joins the pieces with single blanks before it reads
-//! them. So a quoted word may hold single blanks, but nothing that the split would swallow.
+//! The shell splits the output of `$(...)` at whitespace, and `eval` rejoins the pieces with single spaces. So a quoted
+//! word may contain single spaces, but no other whitespace.
 
-/// What a shell takes literally wherever it stands in a word.
+/// Whether the shell treats this character literally anywhere in a word.
 fn is_plain(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || "-_./:,@%+=".contains(letter)
 }
 
-/// The word as the shell has to read it; `None` if no spelling survives: it has a tab or the end of a line.
+/// Quotes a word; `None` if it contains a tab or newline, which no quoting preserves.
 pub(super) fn for_eval(word: &str) -> Option<String> {
     if word.chars().any(char::is_control) {
         return None;
@@ -21,7 +21,7 @@ pub(super) fn for_eval(word: &str) -> Option<String> {
     for letter in word.chars() {
         match letter {
             '\'' => quoted.push_str(r"'\''"),
-            // Of two blanks in a row one would be lost: the quotes are closed and opened between them.
+            // Consecutive spaces would collapse, so close and reopen the quotes between them.
             ' ' if quoted.ends_with(' ') => quoted.push_str("'' "),
             letter => quoted.push(letter),
         }
@@ -46,7 +46,7 @@ mod tests {
         assert_eq!((for_eval("a\tb"), for_eval("a\nb")), (None, None));
     }
 
-    /// The way of a printed line: split by `$(...)`, joined and read by `eval`.
+    /// Follows a printed line through `$(...)` and `eval`.
     #[test]
     fn a_shell_gives_every_word_back() {
         let words =

@@ -1,45 +1,45 @@
-//! The DNS servers that a machine or container was given.
+//! The DNS resolvers configured on a host or in a container.
 
 use super::bridge;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Where they stand. The second file is systemd-resolved's, which names only itself in the first.
+/// The second file is systemd-resolved's upstream list; the first then names only its stub.
 const FILES: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
-/// Docker's own, in networks that somebody made. It passes questions on to the servers that the daemon was told, of
-/// which Muster may be the first.
+/// Docker's embedded resolver in user-defined networks. It forwards to the daemon's DNS servers, the first of which may
+/// be Muster.
 const OF_NETWORKS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
 
-/// Those to which the agent in this container can pass questions on.
+/// The resolvers that the agent in this container can use as recursors.
 ///
-/// Who names Muster as the containers' DNS server names it to Muster's own container, too. There it is the gateway,
-/// and a question passed there would come back.
+/// If Muster is the containers' DNS server, its own container lists it too, as the gateway. Forwarding there would
+/// loop.
 pub(super) fn for_agent() -> Vec<IpAddr> {
     let gateway = bridge::default_gateway().filter(|route| is_virtual(&route.interface)).map(|route| IpAddr::V4(route.gateway));
     let ours: Vec<IpAddr> = bridge::own_addresses().into_iter().map(|(_, ip)| ip).chain(gateway).chain([OF_NETWORKS]).collect();
     of_host().into_iter().filter(|ip| !ours.contains(ip)).collect()
 }
 
-/// Those that programs here ask.
+/// The resolvers that local programs use.
 pub(in crate::cli) fn of_host() -> Vec<IpAddr> {
     named(&std::fs::read_to_string(FILES[0]).unwrap_or_default())
 }
 
-/// Those that containers can ask beside `bridge`.
+/// The resolvers that containers can use besides `bridge`.
 pub(super) fn for_containers(bridge: IpAddr) -> Vec<IpAddr> {
     let read = |file: &&str| named(&std::fs::read_to_string(file).unwrap_or_default());
     let reachable = |all: Vec<IpAddr>| all.into_iter().filter(|ip| !ip.is_loopback() && *ip != bridge).collect::<Vec<_>>();
     FILES.iter().map(read).map(reachable).find(|found| !found.is_empty()).unwrap_or_default()
 }
 
-/// Whether an interface is one end of a wire whose other end lies in another network namespace, as a container's is:
-/// its index and that of its other end differ (sysfs-class-net).
+/// Whether an interface is one end of a veth pair, as a container's is: its index differs from its peer's
+/// (sysfs-class-net).
 fn is_virtual(interface: &str) -> bool {
     let index = |file: &str| std::fs::read_to_string(format!("/sys/class/net/{interface}/{file}")).ok();
     index("ifindex") != index("iflink")
 }
 
-/// The addresses behind `nameserver` (resolv.conf(5)), each once.
+/// The distinct `nameserver` addresses (resolv.conf(5)).
 fn named(text: &str) -> Vec<IpAddr> {
     let mut found = Vec::new();
     for line in text.lines() {

@@ -13,13 +13,13 @@ use std::net::IpAddr;
 pub(in crate::cli) const FLAGS: &[FlagSpec] =
     &[value("bridge", "ip", "Docker bridge address, to which containers send DNS queries.").or("detected")];
 
-/// Exit code of a line that is refused.
+/// Exit code for invalid arguments.
 const REFUSED: u8 = 2;
 
-/// Servers of a cluster unless `EXPECT` says so.
+/// The number of servers if `EXPECT` is not set.
 const SERVERS: &str = "3";
 
-/// Ports that other hosts connect to, with their protocols. On 8400 nothing listens: it is printed for who compares.
+/// The published ports. Nothing listens on 8400; it is kept so that the printed line stays comparable.
 const PORTS: [&str; 7] = ["8300:8300", "8301:8301", "8301:8301/udp", "8302:8302", "8302:8302/udp", "8400:8400", "8500:8500"];
 const LEGACY_PORT: &str = "8400:8400";
 
@@ -71,7 +71,7 @@ fn line(
     let quoted = rest.iter().map(|word| {
         quote::for_eval(word).ok_or_else(|| format!("{word:?} has a tab or the end of a line in it, which the shell would lose"))
     });
-    // The dollar is for the shell of the host, which knows its name.
+    // `$HOSTNAME` is left for the host's shell to expand.
     Ok(format!("eval docker run --name consul -h $HOSTNAME {}", quoted.collect::<Result<Vec<_>, _>>()?.join(" ")))
 }
 

@@ -1,4 +1,4 @@
-//! One job from its session to the removal of its keys.
+//! The life cycle of a job, from creating its session to deleting its keys.
 
 use super::results::JobResults;
 use super::{ExecFailure, ExecPlan};
@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 use std::io::Write;
 use std::time::Duration;
 
-/// How long the session, and with it the job, outlives a command that was killed.
+/// The session TTL: how long the job outlives a killed `exec`.
 const TTL: Duration = Duration::from_secs(15);
 const RENEWAL: Duration = Duration::from_secs(5);
-/// After a failure that may pass.
+/// Delay before retrying a transient failure.
 const PAUSE: Duration = Duration::from_millis(250);
 
 /// Runs the job and prints its results to `out`, until it is over or `interrupted` completes.
@@ -46,7 +46,7 @@ pub(super) async fn carry_out<T: AgentTransport>(
     Ok(report)
 }
 
-/// An answer of 200.
+/// Requires status 200.
 fn found(answer: Result<HttpResponse, RemoteError>) -> Result<HttpResponse, String> {
     answer.map_err(|e| e.to_string()).and_then(|answer| if answer.status == 200 { Ok(answer) } else { Err(unexpected(&answer)) })
 }
@@ -54,7 +54,7 @@ fn found(answer: Result<HttpResponse, RemoteError>) -> Result<HttpResponse, Stri
 async fn create_session<T: AgentTransport>(plan: &ExecPlan, agent: &RemoteAgent<T>) -> Result<String, String> {
     let mut session = json!({"Name": "Remote Exec", "Behavior": "delete", "TTL": duration::format(TTL)});
     if let Some(datacenter) = &plan.datacenter {
-        // Our own node may be unknown there, so the session is a server's, and only its TTL ends it.
+        // Our node may be unknown in that datacenter, so the session uses a server's node and ends only by its TTL.
         let servers = agent.ask("GET", "/v1/health/service/consul", QueryParams::default().with("passing", "true"), Vec::new()).await;
         let servers: Value = decoded(&found(servers)?.body)?;
         let none =
@@ -71,7 +71,7 @@ struct SentJob<'a, T> {
     plan: &'a ExecPlan,
     agent: &'a RemoteAgent<T>,
     session: String,
-    /// What its keys begin with.
+    /// The prefix of the job's keys.
     folder: String,
 }
 
@@ -84,7 +84,7 @@ impl<T: AgentTransport> SentJob<'_, T> {
         results.tell(format_args!("Created remote execution session: {}", self.session))?;
         self.store().await.map_err(|e| ExecFailure::Said(format!("Failed to create job file: {e}")))?;
         results.tell(format_args!("Uploaded remote execution spec"))?;
-        // Agents read the job from any server.
+        // Agents read the job from any server, so wait for it to replicate.
         sleep::<T::Runtime>(self.plan.replication).await;
         let event = self.fire().await.map_err(|e| ExecFailure::Said(format!("Failed to fire event: {e}")))?;
         results.tell(format_args!("Fired remote execution event: {event}"))?;
@@ -97,14 +97,14 @@ impl<T: AgentTransport> SentJob<'_, T> {
         if took_effect(&stored) { Ok(()) } else { Err(format!("failed to acquire key {}job", self.folder)) }
     }
 
-    /// Tells the agents; the ID of the event.
+    /// Fires the event that notifies the agents, and returns its ID.
     async fn fire(&self) -> Result<String, String> {
         let payload = json!({"Prefix": self.plan.prefix, "Session": self.session}).to_string().into_bytes();
         let fired: Value = decoded(&found(self.agent.ask("PUT", "/v1/event/fire/_rexec", self.plan.scope.clone(), payload).await)?.body)?;
         Ok(fired["ID"].as_str().unwrap_or_default().to_owned())
     }
 
-    /// Takes results until a look, which is never older than the time allowed, finds nothing new.
+    /// Collects results until a read finds nothing new within the timeout.
     async fn collect(&self, results: &mut JobResults<'_>) -> Result<(), ExecFailure> {
         let (mut index, mut news, mut answered) = (0, T::Runtime::now(), T::Runtime::now());
         loop {
@@ -128,7 +128,8 @@ impl<T: AgentTransport> SentJob<'_, T> {
         }
     }
 
-    /// Waits up to `wait` for keys behind `index`: the index to wait past next, and some of the new keys with values.
+    /// Blocks up to `wait` for keys newer than `index`. Returns the next index and a batch of new keys with their
+    /// values.
     async fn look(&self, index: u64, wait: Duration, results: &JobResults<'_>) -> Result<(u64, Vec<(String, Vec<u8>)>), RemoteError> {
         let plain = || QueryParams::default().with_some("stale", self.plan.stale.then_some("true"));
         let mut query = plain().with("keys", "true");
@@ -149,7 +150,7 @@ impl<T: AgentTransport> SentJob<'_, T> {
         Ok((listed.index.filter(|_| is_all).unwrap_or(0), fetched))
     }
 
-    /// Renews the session for as long as that works; why it does not.
+    /// Renews the session until that fails, and returns the error.
     async fn keep_session(&self) -> RemoteError {
         let renew = format!("/v1/session/renew/{}", path(&self.session));
         loop {
@@ -162,7 +163,7 @@ impl<T: AgentTransport> SentJob<'_, T> {
         }
     }
 
-    /// Ends the session first: agents write with it, so nothing comes after the keys are gone.
+    /// Destroys the session first: agents write with it, so nothing is written after the keys are deleted.
     async fn remove(&self) -> Result<(), RemoteError> {
         let destroy = format!("/v1/session/destroy/{}", path(&self.session));
         let destroyed = self.agent.ask("PUT", &destroy, QueryParams::default(), Vec::new()).await;

@@ -1,7 +1,7 @@
 //! `exec`: runs a command on the agents that allow it.
 //!
-//! The job lies in the key-value store under a session of ours, an event tells the agents of it, and they write their
-//! results beside it. Nobody knows who will take part, so it ends when nothing new has come for a while.
+//! The job is stored in the KV store under our session, an event notifies the agents, and they write their results next
+//! to it. The participants are not known in advance, so `exec` ends when no new result has arrived for a while.
 
 mod job;
 mod results;
@@ -34,12 +34,12 @@ pub(super) const FLAGS: &[FlagSpec] = &[
 
 const MAX_WAIT: Duration = Duration::from_secs(3600);
 
-/// What was asked for.
+/// The parsed command line.
 struct ExecPlan {
     prefix: String,
     /// The job, as agents read it.
     job: Vec<u8>,
-    /// Who is meant.
+    /// The filters that select the agents.
     scope: QueryParams,
     datacenter: Option<String>,
     stale: bool,
@@ -113,11 +113,11 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     Tokio::block_on(async { job::carry_out(&plan, &agent, &mut std::io::stdout(), interruption()?).await })
 }
 
-/// Why a job was not followed to its end.
+/// Why `exec` stopped before the job finished.
 enum ExecFailure {
-    /// What went wrong, in words.
+    /// An error, with its message.
     Said(String),
-    /// Standard output takes no more.
+    /// Writing to standard output failed.
     Unprinted(std::io::Error),
 }
 

@@ -1,4 +1,4 @@
-//! What the agents write below a job, and how it is printed.
+//! Parses and prints the results that agents write under a job's prefix.
 
 use super::ExecFailure;
 use crate::cli::report::Report;
@@ -7,21 +7,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::Write;
 
-/// Values that are fetched before any of them is printed.
+/// Maximum number of values fetched before printing.
 const BATCH: usize = 64;
-/// Bytes of a line that wait for its end. A longer one is printed in parts.
+/// Maximum buffered length of an unfinished line. Longer lines are printed in parts.
 const MAX_LINE_BYTES: usize = 64 << 10;
 
-/// What a key says of its node, in the order in which that happens.
+/// The kind of a result key, in chronological order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ResultKind {
     Ack,
-    /// The part of its output with this number; a heartbeat if it is empty.
+    /// A numbered chunk of output; an empty one is a heartbeat.
     Output(u64),
     Exit,
 }
 
-/// Whose a key below the job is, and what it says.
+/// Parses a result key into its node and kind.
 fn meaning(name: &str) -> Option<(&str, ResultKind)> {
     match name.rsplit_once('/')? {
         (node, "ack") => Some((node, ResultKind::Ack)),
@@ -34,9 +34,9 @@ fn meaning(name: &str) -> Option<(&str, ResultKind)> {
 pub(super) struct JobResults<'a> {
     out: &'a mut dyn Write,
     verbose: bool,
-    /// Keys that were taken: no more than the agent lists in one answer.
+    /// Keys already processed. Bounded by the size of one list response.
     taken: BTreeSet<String>,
-    /// Nodes whose command runs, with the line that it has begun.
+    /// Nodes whose command is running, with their unfinished line of output.
     running: BTreeMap<String, Vec<u8>>,
     completed: usize,
     failed: usize,
@@ -51,14 +51,14 @@ impl<'a> JobResults<'a> {
         !self.running.is_empty()
     }
 
-    /// Which of these keys to take next, in that order, and whether these are all that are new.
+    /// The next batch of keys to process, in order, and whether it includes all new keys.
     pub(super) fn due<'n>(&self, names: impl Iterator<Item = &'n str>) -> (Vec<&'n str>, bool) {
         let new: BTreeMap<_, _> =
             names.filter(|name| !self.taken.contains(*name)).filter_map(|name| Some((meaning(name)?, name))).collect();
         (new.values().copied().take(BATCH).collect(), new.len() <= BATCH)
     }
 
-    /// Prints what a key says.
+    /// Prints the result in one key.
     pub(super) fn take(&mut self, name: String, value: &[u8]) -> Result<(), ExecFailure> {
         let Some((node, kind)) = meaning(&name) else { return Ok(()) };
         let (shown, mut begun) = (visible(node), self.running.remove(node).unwrap_or_default());
@@ -85,7 +85,7 @@ impl<'a> JobResults<'a> {
         Ok(())
     }
 
-    /// Prints for whoever asked to be told what goes on.
+    /// Prints only with `-verbose`.
     pub(super) fn tell(&mut self, text: fmt::Arguments<'_>) -> Result<(), ExecFailure> {
         if self.verbose { self.print(text) } else { Ok(()) }
     }

@@ -1,4 +1,4 @@
-//! Jobs against an agent whose results come one at each look, so that no test depends on time.
+//! Runs jobs against a fake agent that yields results per read, so that no test depends on time.
 
 use super::{ExecPlan, FLAGS, job};
 use crate::cli::args::Args;
@@ -19,10 +19,10 @@ use std::time::Duration;
 struct Cluster {
     /// Keys below the job, in the order in which they are written.
     results: Vec<(String, &'static str)>,
-    /// How many come at each look.
+    /// Results yielded per read.
     step: usize,
     written: Cell<usize>,
-    /// All but reads.
+    /// All requests except reads.
     changes: RefCell<Vec<(String, Value)>>,
 }
 

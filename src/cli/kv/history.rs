@@ -28,7 +28,7 @@ struct KeyChange {
     entry: Option<serde_json::Value>,
 }
 
-/// Prints the changes of a key that are remembered, the oldest first.
+/// Prints a key's retained changes, oldest first.
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let format = OutputFormat::of(&call.args)?;
     let key = without_slash(call.args.only_word("KEY")?);

@@ -13,22 +13,22 @@ use std::path::Path;
 
 pub(crate) const FLAGS: &[FlagSpec] = &[value("prefix", "string", "Prefix to prepend to every key.")];
 
-/// How data are given.
+/// The hint on how to supply the input.
 const WAYS: &str = "give @FILE, - for standard input, or the JSON itself";
 
-/// A key as `kv export` prints it, or as `GET /v1/kv/?recurse` answers it, with more that says nothing elsewhere.
+/// A key as printed by `kv export` or returned by `GET /v1/kv/?recurse`. Extra fields are ignored.
 #[derive(serde::Deserialize)]
 struct ImportedKey {
     #[serde(alias = "Key")]
     key: String,
     #[serde(alias = "Flags", default, deserialize_with = "flags")]
     flags: u64,
-    /// Base64; null for a key without a value, such as a folder of the web interface.
+    /// Base64; null for a key without a value, such as a directory marker.
     #[serde(alias = "Value", default)]
     value: Option<String>,
 }
 
-/// Flags however another program wrote the number: null, with a point or in quotes.
+/// Accepts the forms in which other tools write flags: null, a float or a string.
 fn flags<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
     let given = DefinitionValue::deserialize(from)?;
     let number = if given == DefinitionValue::Null { Some(0) } else { given.whole_number() };
@@ -65,7 +65,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     Ok(report)
 }
 
-/// The data: a list in JSON begins with a bracket, so that the name of a file without its `@` cannot be meant as one.
+/// Reads the input. A JSON list starts with a bracket, so a file name without its `@` is not mistaken for one.
 fn given(call: &Invocation<'_>) -> Result<Vec<u8>, String> {
     match call.args.words.as_slice() {
         [] if call.surroundings.is_typed_to() => Err(format!("Error! Missing DATA argument: {WAYS}")),

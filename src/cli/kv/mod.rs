@@ -76,11 +76,11 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     },
 ];
 
-/// The flag of changes that a lock protects.
+/// `-fence`, shared by all writes.
 const FENCE: FlagSpec =
     value("fence", "token", "Write only while the lock of this fencing token is held. 'lock' sets it in MUSTER_LOCK_TOKEN.");
 
-/// A key and all that is kept with it.
+/// A key with its value and metadata.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct KvPair {
@@ -101,7 +101,7 @@ impl KvPair {
     }
 }
 
-/// A key as it is asked for: without the slash people put in front.
+/// Strips a leading slash from a key.
 fn without_slash(key: &str) -> &str {
     key.strip_prefix('/').unwrap_or(key)
 }
@@ -116,7 +116,7 @@ fn pairs(client: &Client<'_>, key: &str, query: QueryParams) -> Result<Vec<KvPai
     }
 }
 
-/// What a value argument means: `@file`, `-` for standard input, or itself.
+/// Resolves a value argument: `@file`, `-` for standard input, or a literal.
 pub(super) fn content(call: &Invocation<'_>, argument: &str) -> Result<Vec<u8>, String> {
     match (argument, argument.strip_prefix('@')) {
         ("-", _) => call.surroundings.stdin().map_err(|e| format!("Error! Failed to read stdin: {e}")),

@@ -8,7 +8,7 @@ use crate::cli::report::{CommandResult, Report};
 
 pub(crate) const FLAGS: &[FlagSpec] = &[value("index", "n", "Index to roll back to, as shown by 'kv history'. Required.")];
 
-/// Makes a key what it was, unless somebody changes it meanwhile.
+/// Restores a key's earlier value, unless it is modified concurrently.
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let key = without_slash(call.args.only_word("KEY")?);
     let index = call.args.number("index")?.ok_or("Error! Missing flag -index")?;

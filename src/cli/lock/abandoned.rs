@@ -1,4 +1,5 @@
-//! The lock of a holder that was killed. Its guard releases it, so that nobody waits for TTL and lock-delay.
+//! Releases the lock of a holder that was killed. Its guard does this, so that waiters need not sit out the TTL and
+//! lock-delay.
 
 use super::LockPlan;
 use super::claim::LockClaim;
@@ -10,11 +11,11 @@ use crate::runtime::tokio::Tokio;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// How long a guard tries again: enough for an election or an agent's restart.
+/// How long the guard retries: enough for a leader election or an agent restart.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What a guard needs to release a lock. It has the ACL token, so it goes over the guard's socket and never on a
-/// command line.
+/// Everything a guard needs to release a lock. It contains the ACL token, so it is sent over the guard's socket, never
+/// on a command line.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::cli) struct EntrustedLock {
     agent_flags: Vec<String>,
@@ -32,12 +33,12 @@ impl std::fmt::Debug for EntrustedLock {
 impl EntrustedLock {
     pub(super) fn of(plan: &LockPlan, session: &str) -> EntrustedLock {
         let mut agent_flags = plan.agent_flags.clone();
-        // The token's file may be gone by then, or have been a pipe.
+        // Pass the token itself: its file may be gone by then, or may have been a pipe.
         agent_flags.push(format!("-token={}", plan.agent.token().unwrap_or("")));
         EntrustedLock { agent_flags, prefix: plan.prefix.clone(), limit: plan.limit, session: session.to_owned() }
     }
 
-    /// Releases it. Nothing of its command may be left.
+    /// Releases the lock. All of the command's processes must have exited.
     pub(in crate::cli) fn release(&self, surroundings: &dyn CommandEnvironment) -> Result<(), String> {
         let failed =
             |why: String| format!("muster: the lock {:?} was not released, it is free once its session is over: {why}", self.prefix);
@@ -48,12 +49,12 @@ impl EntrustedLock {
     }
 }
 
-/// The flags that say how the agent is reached.
+/// The connection flags for the agent.
 pub(super) fn agent_flags(args: &Args) -> Vec<String> {
     CLIENT_FLAGS.iter().chain(DATACENTER).filter_map(|flag| Some(format!("-{}={}", flag.name, args.value(flag.name)?))).collect()
 }
 
-/// Gives up whatever `session` has of the lock. A lock that is another's by now is left alone.
+/// Releases `session`'s hold on the lock. Does nothing if another session holds it by now.
 pub(super) async fn release<T: AgentTransport>(agent: RemoteAgent<T>, prefix: &str, limit: u64, session: &str) -> Result<(), RemoteError> {
     match LockClaim::new(agent, prefix, limit, "", session).give_up(TIMEOUT).await {
         Err(RemoteError::SessionGone) => Ok(()),

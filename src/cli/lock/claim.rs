@@ -10,7 +10,7 @@ use crate::model::Instant;
 use crate::runtime::{Runtime, sleep};
 use std::time::Duration;
 
-/// How long an agent is asked to keep a question open.
+/// The wait time of blocking queries.
 pub(super) const WAIT: Duration = Duration::from_secs(15);
 
 /// How waiting with one session ended.
@@ -22,7 +22,7 @@ pub(super) enum SessionWaitEnd {
     Failed(String),
 }
 
-/// A session that wants a lock or has it.
+/// A session that holds a lock or waits for it.
 pub(super) struct LockClaim<T = HttpAddress> {
     pub(super) place: LockPlace<T>,
     pub(super) roster: LockRoster<T>,
@@ -35,7 +35,7 @@ impl<T: AgentTransport> LockClaim<T> {
         LockClaim { place, roster: LockRoster { agent, prefix: prefix.to_owned(), value: value.to_owned(), session: session.to_owned() } }
     }
 
-    /// Tries until the lock is ours or `give_up` has come. `tell` hears what holds us up.
+    /// Retries until the lock is acquired or `give_up` is reached. `tell` receives the reasons for waiting.
     pub(super) async fn acquire(&self, give_up: Option<Instant>, tell: impl Fn(String)) -> SessionWaitEnd {
         let (mut index, mut is_listed, since) = (None, false, T::Runtime::wall());
         loop {
@@ -55,7 +55,7 @@ impl<T: AgentTransport> LockClaim<T> {
                 Err(RemoteError::Passing(why)) => tell(format!("Trouble while waiting: {why}")),
             }
             if is_answered && !is_listed {
-                // A token that may write the lock's key alone is refused, and is not tried again.
+                // A token that may write only the lock's key is denied here; do not retry.
                 is_listed = !matches!(self.roster.enter(ContenderRole::Waiter, since).await, Err(RemoteError::Passing(_)));
             }
             if index.is_none() {
@@ -64,8 +64,8 @@ impl<T: AgentTransport> LockClaim<T> {
         }
     }
 
-    /// Releases the lock if it is ours, trying again for `patience`, and then ends the session. In the other order the
-    /// next holder would have to wait for the lock-delay.
+    /// Releases the lock if held, retrying for `patience`, then destroys the session. The reverse order would make the
+    /// next holder wait for the lock-delay.
     pub(super) async fn give_up(&self, patience: Duration) -> Result<(), RemoteError> {
         let deadline = T::Runtime::boot_time() + patience;
         let mut released = self.place.release().await;
@@ -73,7 +73,7 @@ impl<T: AgentTransport> LockClaim<T> {
             sleep::<T::Runtime>(RETRY).await;
             released = self.place.release().await;
         }
-        // Should these fail, the session ends with its TTL, and the next contender removes its entry.
+        // If these fail, the session expires by its TTL and the next contender removes its entry.
         if released.is_ok() {
             let _ = self.roster.leave().await;
         }
@@ -83,7 +83,7 @@ impl<T: AgentTransport> LockClaim<T> {
     }
 }
 
-/// `pause` and up to a quarter of it, so that those who wait for the same do not ask at the same time.
+/// Adds up to 25 % of jitter to `pause`, so that waiters do not retry in lockstep.
 fn spread<R: Runtime>(pause: Duration) -> Duration {
     pause + pause.mul_f64((R::random() >> 11) as f64 / (1_u64 << 53) as f64 / 4.0)
 }

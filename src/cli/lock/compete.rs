@@ -19,21 +19,21 @@ const LOOKUP: Duration = Duration::from_secs(5);
 
 /// How waiting ended.
 pub(super) enum WaitEnd {
-    /// The lock is ours.
+    /// The lock was acquired.
     Won(Box<AcquiredLock>),
-    /// It is not: the text says why.
+    /// Gave up, for this reason.
     Left(String),
 }
 
-/// A lock that is ours.
+/// A held lock.
 pub(super) struct AcquiredLock {
     pub(super) session: LockSession,
     pub(super) claim: LockClaim,
     pub(super) held: HeldPlace,
 }
 
-/// Waits for the lock. A session that is lost meanwhile is replaced; only the first one has to be there at once, since
-/// an agent that cannot be asked even once is most likely the wrong one.
+/// Waits for the lock, replacing the session if it is lost. Only creating the first session must succeed immediately:
+/// an agent that never responds is most likely the wrong one.
 pub(super) async fn compete(plan: &LockPlan, guarded: &mut GuardedCommand, notices: &mut Notices) -> Result<WaitEnd, String> {
     let give_up = plan.timeout.map(|timeout| now() + timeout);
     let mut created = create(plan).await;
@@ -56,18 +56,18 @@ pub(super) async fn compete(plan: &LockPlan, guarded: &mut GuardedCommand, notic
             SessionWaitEnd::Told => "Shutdown triggered during lock acquisition".to_owned(),
             SessionWaitEnd::Failed(why) => format!("Lock acquisition failed: {why}"),
         };
-        // It may be ours without our knowing. Given back first, nobody has to wait for a lock-delay.
+        // We may hold the lock without knowing it. Releasing it first spares others the lock-delay.
         let _ = claim.give_up(Duration::ZERO).await;
         return Ok(WaitEnd::Left(why));
     }
 }
 
-/// What the lock's key is to say of us.
+/// The value to store in the lock's key.
 async fn value(plan: &LockPlan, session: &LockSession) -> String {
     if let Some(value) = &plan.value {
         return value.clone();
     }
-    // Nobody renews the session meanwhile.
+    // The session is not renewed during this lookup.
     let found = timeout::<Tokio, _>(LOOKUP.min(plan.terms.renewal()), node_and_address(&plan.agent, &session.id)).await;
     found.ok().flatten().unwrap_or_else(|| plan.name.clone())
 }
@@ -103,12 +103,12 @@ async fn heat(
     }
 }
 
-/// Returns when the user wants us to end.
+/// Returns when a signal asks us to exit.
 async fn told(notices: &mut Notices) {
     loop {
         match notices.next().await {
             SignalNotice::End(_) => return,
-            // There is nobody to pass these on to, who would end by them.
+            // There is no command yet to forward these to, so they end us.
             SignalNotice::Forward(signal) if [Signal::HUP, Signal::QUIT].contains(&signal) => return,
             SignalNotice::Forward(_) => {}
             SignalNotice::Pause => pause(),

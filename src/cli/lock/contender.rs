@@ -24,7 +24,7 @@ impl<T: AgentTransport> LockContender<T> {
         Ok(LockContender { claim: LockClaim::new(agent, prefix, limit, "", &session.id), limit })
     }
 
-    /// Waits up to `patience` for the lock: whether it is ours.
+    /// Waits up to `patience` for the lock, and returns whether it was acquired.
     pub async fn acquire(&self, patience: Duration) -> bool {
         let is_ours = matches!(self.claim.acquire(Some(T::Runtime::boot_time() + patience), drop).await, SessionWaitEnd::Ours(_));
         if is_ours {
@@ -33,7 +33,7 @@ impl<T: AgentTransport> LockContender<T> {
         is_ours
     }
 
-    /// Does what the guard does after its holder was killed, with no more than a guard knows.
+    /// Releases the lock as a guard does after its holder was killed, using only what a guard knows.
     pub async fn abandon(self) -> Result<(), String> {
         let roster = self.claim.roster;
         abandoned::release(roster.agent, &roster.prefix, self.limit, &roster.session).await.map_err(|e| e.to_string())

@@ -1,47 +1,47 @@
-//! A lock while it is held, as a machine: when the session is renewed, how long the holder may believe in it, when its
-//! command is ended.
+//! The state machine of a held lock: when to renew the session, how long the lease is valid, and when to terminate the
+//! command.
 //!
-//! A session lives at least one TTL from the moment its server took the last renewal, and the server took it no earlier
-//! than it was asked. So the holder counts from when it *asked*: whatever became of the answers, of the network or of
-//! the holder's own processor time since, nobody else has the lock before that TTL is over, and by then the command is
-//! dead. (Gray and Cheriton, "Leases", SOSP 1989; Chubby's "jeopardy".)
+//! A session lives at least one TTL after the server processed its last renewal, which is no earlier than the renewal
+//! was sent. So the holder counts from the *send* time. Whatever happens to responses, the network or the holder's
+//! scheduling, nobody else gets the lock before that TTL elapses, and by then the command is dead. (Gray and Cheriton,
+//! "Leases", SOSP 1989; Chubby's "jeopardy".)
 //!
-//! A session that is bound to its node's health may end sooner, when gossip takes the node for dead. Then the
-//! lock-delay stands between the holders, so a session is bound only where that is no shorter than the TTL.
+//! A session bound to its node's health may end sooner, when gossip declares the node failed. The lock-delay then
+//! separates the holders, so a session is bound only if the lock-delay is at least the TTL.
 
 use crate::cli::supervise::GRACE;
 use crate::model::Instant;
 use rustix::process::Signal;
 use std::time::Duration;
 
-/// How long after a failure the next attempt is made.
+/// Delay before retrying after a failure.
 pub(super) const RETRY: Duration = Duration::from_secs(1);
 
-/// On what terms a lock is held.
+/// The timing parameters of a held lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct HoldTerms {
     /// The TTL of the session that holds the lock.
     pub(super) ttl: Duration,
-    /// How long after the session's end by force nobody is given the lock. Zero for a semaphore, whose places are free
-    /// at once.
+    /// How long the lock stays unavailable after the session is invalidated. Zero for a semaphore, whose slots are
+    /// freed immediately.
     pub(super) lock_delay: Duration,
-    /// How many failures in a row to see whether the lock is still ours are borne.
+    /// Consecutive failures to tolerate when checking that the lock is still held.
     pub(super) monitor_retry: u64,
 }
 
 impl HoldTerms {
-    /// How long after a renewal the next one is due: there is time to ask again before the command has to be ended.
+    /// The renewal interval. It leaves time for a retry before the command must be terminated.
     pub(super) fn renewal(&self) -> Duration {
         self.ttl / 3
     }
 
-    /// What a command gets between SIGTERM and SIGKILL.
+    /// The grace period between SIGTERM and SIGKILL.
     pub(super) fn grace(&self) -> Duration {
         GRACE.min(self.ttl / 3)
     }
 
-    /// When the command of a session last renewed by a request of `asked` has to be told to end: it is dead before
-    /// anybody else has the lock.
+    /// When to send SIGTERM if the last successful renewal was sent at `asked`, so that the command is dead before
+    /// anyone else can get the lock.
     pub(super) fn lapse(&self, asked: Instant) -> Instant {
         asked + (self.ttl - self.grace())
     }
@@ -52,33 +52,33 @@ impl HoldTerms {
     }
 }
 
-/// What a holder hears.
+/// Inputs of the state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum HolderEvent {
-    /// The renewal asked for at this time was granted.
+    /// The renewal sent at this time succeeded.
     Renewed(Instant),
-    /// The renewal failed; nobody knows why.
+    /// The renewal failed, with an unknown outcome.
     NotRenewed,
-    /// There is no such session any more.
+    /// The session no longer exists.
     SessionGone,
-    /// The lock was seen to be ours.
+    /// A read confirmed that we hold the lock.
     StillOurs,
-    /// The lock was seen to be another's, or nobody's.
+    /// A read showed that we do not hold the lock.
     NotOurs(String),
-    /// Nobody could tell whose the lock is.
+    /// Reading the lock failed.
     NotSeen(String),
-    /// The other process that watches the holder has gone.
+    /// The guard process has exited.
     Unguarded,
-    /// The user wants the command to end with this signal.
+    /// The user asked to terminate the command with this signal.
     Told(Signal),
 }
 
-/// What a holder does.
+/// Outputs of the state machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HolderAction {
-    /// Ask for a renewal.
+    /// Renew the session.
     Renew,
-    /// Look whose the lock is.
+    /// Read the lock's current holder.
     Look,
     /// Send the command this signal.
     End(Signal),
@@ -86,12 +86,12 @@ pub(super) enum HolderAction {
     Kill,
 }
 
-/// Why a command was ended.
+/// Why the command is being terminated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum EndCause {
-    /// The user wanted it.
+    /// The user requested it.
     Told,
-    /// The lock is not ours, or may not be: the text says why.
+    /// The lock is lost, or may be, for this reason.
     Lost(String),
 }
 
@@ -105,11 +105,11 @@ enum HoldStage {
 #[derive(Debug, Clone)]
 pub(super) struct LockHold {
     terms: HoldTerms,
-    /// When the last granted renewal was asked for.
+    /// When the last successful renewal was sent.
     asked: Instant,
-    /// `None` while one is asked for, and once the session is known to be gone.
+    /// `None` while a renewal is in flight, and once the session is known to be gone.
     renew_at: Option<Instant>,
-    /// `None` while we look, and once the command is to end.
+    /// `None` while a read is in flight, and once the command is being terminated.
     look_at: Option<Instant>,
     failures: u64,
     stage: HoldStage,
@@ -118,18 +118,18 @@ pub(super) struct LockHold {
 }
 
 impl LockHold {
-    /// A lock that was just taken with a session whose last renewal was asked for at `asked`.
+    /// A newly acquired lock, whose session's last renewal was sent at `asked`.
     pub(super) fn new(terms: HoldTerms, asked: Instant) -> LockHold {
         let (renew_at, look_at) = (Some(asked + terms.renewal()), Some(asked));
         LockHold { terms, asked, renew_at, look_at, failures: 0, stage: HoldStage::Holding, has_had_sigterm: false }
     }
 
-    /// When the command is to be told to end, if nothing better is heard: what a guard has to know.
+    /// When the command must be terminated unless a renewal succeeds. The guard enforces this too.
     pub(super) fn lapse(&self) -> Instant {
         self.terms.lapse(self.asked)
     }
 
-    /// Why the command is ended, if it is.
+    /// Why the command is being terminated, if it is.
     pub(super) fn cause(&self) -> Option<&EndCause> {
         match &self.stage {
             HoldStage::Holding => None,
@@ -137,7 +137,7 @@ impl LockHold {
         }
     }
 
-    /// Takes what was heard at `now`.
+    /// Handles an event received at `now`.
     pub(super) fn handle(&mut self, event: HolderEvent, now: Instant) {
         match event {
             HolderEvent::Renewed(asked) => {
@@ -163,8 +163,8 @@ impl LockHold {
         }
     }
 
-    /// One loss is often heard of twice, by the look and by the next renewal. The command gets one SIGTERM: many
-    /// programs take a second as the order to stop without cleaning up.
+    /// A loss is often reported twice, by the read and by the next renewal. Send only one SIGTERM: many programs treat
+    /// a second one as an order to exit without cleanup.
     fn lose(&mut self, why: String) {
         if self.has_had_sigterm {
             self.look_at = None;
@@ -173,7 +173,7 @@ impl LockHold {
         }
     }
 
-    /// The first reason counts, and so does the time it gives the command; a later signal of the user's is passed on.
+    /// The first cause and its grace period win. Later signals from the user are still forwarded.
     fn end(&mut self, cause: EndCause, signal: Signal) {
         self.look_at = None;
         self.has_had_sigterm |= signal == Signal::TERM;
@@ -183,8 +183,8 @@ impl LockHold {
         }
     }
 
-    /// What is to be done at `now`, one order at a time until there is none. A holder that was not running for a while
-    /// learns here, before anything else, that its time is over.
+    /// The next action due at `now`; call it until it returns `None`. Lease expiry comes first, for a holder that was
+    /// paused.
     pub(super) fn next(&mut self, now: Instant) -> Option<HolderAction> {
         if self.stage == HoldStage::Holding && now >= self.lapse() {
             let silent = now.since(self.asked).as_secs();
@@ -196,7 +196,7 @@ impl LockHold {
                 return Some(HolderAction::End(signal));
             }
             if kill_at.is_some_and(|at| now >= at) {
-                // Again and again until it has gone: a process that the group starts meanwhile is hit too.
+                // Repeat until the group is gone, to catch processes forked in the meantime.
                 *kill_at = Some(now + RETRY);
                 return Some(HolderAction::Kill);
             }
@@ -212,7 +212,7 @@ impl LockHold {
         None
     }
 
-    /// When [`LockHold::next`] has something to say, if nothing is heard before.
+    /// When [`LockHold::next`] will next return an action, absent new events.
     pub(super) fn deadline(&self) -> Instant {
         let of_stage = match &self.stage {
             HoldStage::Holding => Some(self.lapse()),

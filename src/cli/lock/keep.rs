@@ -18,14 +18,14 @@ use rustix::process::Signal;
 use std::io;
 use std::time::Duration;
 
-/// Exit code for a command that failed, where it is asked for.
+/// Exit code for a failed command, with `-child-exit-code`.
 const COMMAND_FAILED: u8 = 2;
 
-/// Runs the command as long as the lock is ours, and gives it back once nothing of the command is left.
+/// Runs the command while the lock is held, and releases the lock once all its processes have exited.
 pub(super) async fn keep(plan: &LockPlan, won: AcquiredLock, guarded: GuardedCommand, notices: &mut Notices) -> CommandResult {
     plan.tell(format_args!("Lock acquired: {}", won.held.key));
     let mut hold = LockHold::new(plan.terms, won.session.asked());
-    // The command does not wait for the roster, and runs just as well without an entry.
+    // The roster entry is best effort, and the command does not wait for it.
     let listed = won.claim.roster.enter(ContenderRole::Holder, Tokio::wall());
     let (end, _) = join(run(&won, guarded, &mut hold, notices), listed).await;
     let mut report = Report::default();
@@ -53,7 +53,7 @@ pub(super) async fn keep(plan: &LockPlan, won: AcquiredLock, guarded: GuardedCom
     Ok(report)
 }
 
-/// Runs the command: how it ended, if that is known.
+/// Runs the command and returns its exit status, if known.
 async fn run(won: &AcquiredLock, guarded: GuardedCommand, hold: &mut LockHold, notices: &mut Notices) -> io::Result<Option<ChildExit>> {
     let AcquiredLock { session, claim, held } = won;
     let alarm = BoottimeTimer::new()?;
@@ -64,7 +64,7 @@ async fn run(won: &AcquiredLock, guarded: GuardedCommand, hold: &mut LockHold, n
     holder.begin(&env);
     let (mut renewal, mut look) = (None, None);
     loop {
-        // First of all, also after a freeze: is it still ours to run?
+        // Check the lease before anything else, also after a process pause.
         let next = holder.obey(&mut renewal, &mut look);
         tokio::select! {
             biased;
@@ -76,7 +76,7 @@ async fn run(won: &AcquiredLock, guarded: GuardedCommand, hold: &mut LockHold, n
                     return Err(io::Error::other(why));
                 }
                 CommandEvent::Ended(end) if holder.hold.cause().is_none() && holder.guarded.is_peaceful(end) => {
-                    // Given up in peace: a service that the command has started goes on.
+                    // After a normal exit, leave any daemon that the command started running.
                     holder.guarded.dismiss();
                     return Ok(Some(end));
                 }
@@ -97,17 +97,17 @@ async fn run(won: &AcquiredLock, guarded: GuardedCommand, hold: &mut LockHold, n
     }
 }
 
-/// What [`run`] holds.
+/// The state of [`run`].
 struct LockHolder<'a> {
     session: &'a LockSession,
     place: &'a LockPlace,
     hold: &'a mut LockHold,
     guarded: GuardedCommand,
-    /// How the command ended, while something that it started may still run.
+    /// The command's exit status. Its descendants may still be running.
     ended: Option<ChildExit>,
-    /// The last signal that it was sent to end by.
+    /// The last termination signal sent to the command.
     told: Option<Signal>,
-    /// The index of the last look.
+    /// The index of the last read of the lock.
     index: Option<u64>,
 }
 
@@ -115,7 +115,7 @@ type PendingRenewal<'a> = Option<LocalBoxFuture<'a, Result<Instant, RemoteError>
 type PendingRead<'a> = Option<LocalBoxFuture<'a, (HolderEvent, Option<u64>)>>;
 
 impl<'a> LockHolder<'a> {
-    /// Does all that is due; when the next thing is.
+    /// Performs all due actions and returns the next deadline.
     fn obey(&mut self, renewal: &mut PendingRenewal<'a>, look: &mut PendingRead<'a>) -> Instant {
         while let Some(order) = self.hold.next(now()) {
             match order {
@@ -131,15 +131,15 @@ impl<'a> LockHolder<'a> {
         self.hold.deadline()
     }
 
-    /// Has the command run.
+    /// Starts the command.
     fn begin(&mut self, env: &[(&str, String)]) {
         if self.guarded.extend(self.hold.lapse()).and_then(|()| self.guarded.run(env)).is_err() {
             self.hold.handle(HolderEvent::Unguarded, now());
         }
     }
 
-    /// The command has ended by a signal, or was told to. What it started has to go before the lock does. Parts of it
-    /// may have been deaf to the signal: a shell's background commands ignore SIGINT and SIGQUIT.
+    /// Handles the command's exit. After a signal, its descendants must exit before the lock is released. Some may have
+    /// ignored the signal: a shell's background jobs ignore SIGINT and SIGQUIT.
     fn ended(&mut self, end: ChildExit) {
         self.ended = Some(end);
         if self.told != Some(Signal::TERM) {
@@ -162,13 +162,13 @@ impl<'a> LockHolder<'a> {
     fn notice(&mut self, notice: SignalNotice) {
         match notice {
             SignalNotice::End(signal) => self.hold.handle(HolderEvent::Told(signal), now()),
-            // It ends us. A command that goes on all the same, as bash does, would keep the lock.
+            // SIGQUIT terminates us. A command that survives it, as bash does, would otherwise keep the lock.
             SignalNotice::Forward(Signal::QUIT) => self.hold.handle(HolderEvent::Told(Signal::QUIT), now()),
             SignalNotice::Forward(signal) => self.guarded.pass(signal),
             SignalNotice::Pause => {
                 self.guarded.pass(Signal::STOP);
                 pause();
-                // Continued. What is stopped can be ended before it does more work.
+                // We were resumed. A command that is still stopped can be killed before it does more work.
                 if self.hold.cause().is_none() && now() < self.hold.lapse() {
                     self.guarded.pass(Signal::CONT);
                 }
@@ -177,7 +177,7 @@ impl<'a> LockHolder<'a> {
     }
 }
 
-/// Looks whether the place is still ours, once something has changed or a while has passed.
+/// Checks with a blocking query that we still hold the lock.
 async fn see(place: &LockPlace, index: Option<u64>) -> (HolderEvent, Option<u64>) {
     match place.look(index, WAIT).await {
         Ok(seen) if seen.ours => (HolderEvent::StillOurs, Some(seen.index)),

@@ -1,8 +1,8 @@
-//! `lock`: runs a command while a lock is held, in one copy in the whole cluster or in `-n` of them.
+//! `lock`: runs a command while holding a lock, so that at most one copy runs in the cluster, or `-n` copies.
 //!
-//! A lock without a fencing token is a hint: whatever this program does, a command that a machine froze may do one more
-//! thing after it lost the lock. The command finds its token in `MUSTER_LOCK_TOKEN`; a write that carries it
-//! (`?fence=`) is refused once the lock is another's.
+//! Without fencing, a lock is only advisory: a command on a paused host may still act after losing it. The command gets
+//! its fencing token in `MUSTER_LOCK_TOKEN`, and a write that carries the token (`?fence=`) is rejected once the lock
+//! has moved on.
 
 mod abandoned;
 mod claim;
@@ -49,16 +49,16 @@ pub(super) const FLAGS: &[FlagSpec] = &[
     switch("who", "Show the holders and waiters of the lock at PREFIX instead of running a command."),
 ];
 
-/// Time a session or a lock-delay has unless something else is asked for.
+/// The default session TTL and lock-delay.
 const USUAL: Duration = Duration::from_secs(15);
 
-/// Failures to look that are borne, unless something else is asked for.
+/// The default of `-monitor-retry`.
 const MONITOR_RETRY: u64 = 3;
 
 /// Longest `-value` in bytes: each waiter stores it, and all contenders read it.
 const MAX_VALUE_BYTES: usize = 4096;
 
-/// What was asked for.
+/// The parsed command line.
 struct LockPlan {
     agent: RemoteAgent,
     /// How the guard reaches the same agent.
@@ -69,13 +69,13 @@ struct LockPlan {
     /// How long to wait for the lock.
     timeout: Option<Duration>,
     terms: HoldTerms,
-    /// What the lock's key says, unless that is the node's name and address.
+    /// The value of the lock's key; `None` uses the node's name and address.
     value: Option<String>,
     /// Whether the command gets our standard input.
     passes_stdin: bool,
     /// The program and its arguments.
     command: Vec<String>,
-    /// Whether a failure of the command is one of ours.
+    /// Whether to fail if the command fails.
     child_exit_code: bool,
     verbose: bool,
 }
@@ -146,7 +146,7 @@ fn timeout(args: &Args) -> Result<Option<Duration>, String> {
         (Some(Duration::ZERO), _) => Err("Timeout must be positive: -try is how long to try".to_owned()),
         (Some(_), Some(_)) => Err("Give either -try or -timeout, not both".to_owned()),
         (Some(trying), None) => Ok(Some(trying)),
-        // As with Consul's: none.
+        // As in Consul, zero means no timeout.
         (None, given) => Ok(given.filter(|timeout| !timeout.is_zero())),
     }
 }
@@ -158,7 +158,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let plan = LockPlan::of(call)?;
     Tokio::block_on(async {
         let mut notices = Notices::take().map_err(|e| format!("Error catching signals: {e}"))?;
-        // It is there before it is needed: the lock is not held up by its start.
+        // Start the guard early, so that its startup does not happen while the lock is held.
         let stdin = plan.passes_stdin.then(our_stdin).transpose();
         let guarded = stdin.and_then(|stdin| GuardedCommand::start(&plan.command, stdin, plan.terms.grace()));
         let mut guarded = guarded.map_err(|e| format!("Error executing command: {e}"))?;

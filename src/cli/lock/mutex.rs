@@ -1,5 +1,5 @@
-//! A lock for one holder: a key that a session acquires. Laid out as Consul's clients do, so that theirs and ours
-//! exclude each other.
+//! A lock with one holder: a key that a session acquires. Uses the same layout as Consul's clients, so that theirs and
+//! ours exclude each other.
 
 use super::place::{AcquireResult, HeldPlace, LockObservation, conflict, rows, wait_query};
 use crate::cli::client::{QueryParams, path};
@@ -7,27 +7,27 @@ use crate::cli::http::HttpResponse;
 use crate::cli::remote::{AgentTransport, RemoteAgent, RemoteError, took_effect};
 use std::time::Duration;
 
-/// What tells a lock from other keys.
+/// The KV flags that mark a key as a lock.
 pub(super) const FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;
 
 /// The lock as one session sees it.
 pub(super) struct Mutex<T> {
     pub(super) agent: RemoteAgent<T>,
     pub(super) key: String,
-    /// Who we are, for whoever reads the key's value.
+    /// Identifies the holder; stored as the key's value.
     pub(super) value: String,
     pub(super) session: String,
 }
 
 impl<T: AgentTransport> Mutex<T> {
-    /// Takes the lock if nobody has it; with an index only after the key has changed since, or `wait` has passed.
+    /// Acquires the lock if it is free. With an index, first blocks until the key changes or `wait` elapses.
     pub(super) async fn attempt(&self, index: Option<u64>, wait: Duration) -> Result<AcquireResult, RemoteError> {
         if let LockObservation { holder: Some(other), index, .. } = self.look(index, wait).await?
             && other != self.session
         {
             return Ok(AcquireResult::Full(index));
         }
-        // Also if it is ours already: the answer to that request was lost, and the token with it.
+        // Acquire even if we already hold it: that response was lost, and the fencing token with it.
         let response = self.put("acquire").await?;
         if took_effect(&response) {
             return Ok(AcquireResult::Ours(HeldPlace { key: self.key.clone(), token: response.lock_token }));
@@ -38,7 +38,7 @@ impl<T: AgentTransport> Mutex<T> {
         }
     }
 
-    /// Whose the lock is.
+    /// Reads the current holder.
     pub(super) async fn look(&self, index: Option<u64>, wait: Duration) -> Result<LockObservation, RemoteError> {
         let response = self.agent.wait("GET", &self.path(), wait_query(index, wait), Vec::new(), wait).await?;
         let index = response.index.unwrap_or(0);
@@ -50,13 +50,13 @@ impl<T: AgentTransport> Mutex<T> {
         }
     }
 
-    /// Gives the lock back, and takes its key away unless somebody else has it by then. A token carries the index at
-    /// which its key was made, so none is valid again when the key is made anew.
+    /// Releases the lock, and deletes its key unless someone else has acquired it. A fencing token includes the key's
+    /// create index, so old tokens stay invalid when the key is recreated.
     pub(super) async fn release(&self) -> Result<(), RemoteError> {
         if !took_effect(&self.put("release").await?) {
             return Ok(());
         }
-        // The lock is free, whatever becomes of its key: whoever deletes keys by hand may do so.
+        // The lock is released by now; deleting its key is best effort.
         let Ok(response) = self.agent.ask("GET", &self.path(), wait_query(None, Duration::ZERO), Vec::new()).await else { return Ok(()) };
         let row = rows(&response)?.into_iter().next();
         if let Some(row) = row.filter(|row| row.flags == FLAGS && row.session.is_none()) {

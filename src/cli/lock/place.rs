@@ -1,4 +1,4 @@
-//! What a mutex and a semaphore have in common: a place that a session may hold.
+//! The common interface of a mutex and a semaphore: a slot that a session can hold.
 
 use super::mutex::Mutex;
 use super::semaphore::Semaphore;
@@ -11,7 +11,7 @@ use serde::Deserialize;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// A key as the store has it.
+/// A KV entry from the HTTP API.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct KeyRow {
@@ -24,61 +24,61 @@ pub(super) struct KeyRow {
 }
 
 impl KeyRow {
-    /// Its value.
+    /// The decoded value.
     pub(super) fn bytes(&self) -> Result<Vec<u8>, RemoteError> {
         let decoded = STANDARD.decode(self.value.as_deref().unwrap_or(""));
         decoded.map_err(|e| RemoteError::Lasting(format!("the value of {} is not base64: {e}", self.key)))
     }
 }
 
-/// The keys of an answer; none if there is nothing there.
+/// The entries of a response; empty for a 404.
 pub(super) fn rows(response: &HttpResponse) -> Result<Vec<KeyRow>, RemoteError> {
     if response.status == 404 { Ok(Vec::new()) } else { decoded(&response.body).map_err(RemoteError::Lasting) }
 }
 
-/// A linearizable read, kept open until what is read has changed since `index`.
+/// A linearizable blocking query that returns after a change past `index`.
 pub(super) fn wait_query(index: Option<u64>, wait: Duration) -> QueryParams {
     let wait = index.map(|_| format!("{}ms", wait.as_millis()));
     QueryParams::default().with("consistent", "true").with_some("index", index).with_some("wait", wait)
 }
 
-/// Somebody else's key where ours would be.
+/// The error for an unrelated key at the lock's path.
 pub(super) fn conflict(key: &str, what: &str) -> RemoteError {
     RemoteError::Lasting(format!("the key {key} exists and is not {what}: choose another prefix, or delete it if nobody uses it"))
 }
 
-/// A place that is ours.
+/// A slot that we hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct HeldPlace {
     /// The key that our session holds.
     pub(super) key: String,
-    /// The fencing token, where the agent gives one.
+    /// The fencing token, if the agent issues them.
     pub(super) token: Option<String>,
 }
 
-/// What came of an attempt.
+/// The outcome of an attempt to acquire.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum AcquireResult {
-    /// The place is ours.
+    /// Acquired.
     Ours(HeldPlace),
-    /// Others have all there is; the index to wait past.
+    /// All slots are taken. Holds the index to block on.
     Full(u64),
-    /// Nobody has it and nobody may, yet: its last holder was lost, and the lock-delay runs.
+    /// Free, but in lock-delay because its last holder was lost.
     Delayed,
 }
 
-/// A look at a place.
+/// The result of reading a lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct LockObservation {
-    /// Whether it is ours.
+    /// Whether we hold it.
     pub(super) ours: bool,
-    /// Whose it is, where one alone can have it.
+    /// The holder of a mutex.
     pub(super) holder: Option<String>,
-    /// The index to wait past.
+    /// The index to block on.
     pub(super) index: u64,
 }
 
-/// A place to hold, as one session sees it.
+/// A mutex or semaphore, as one session sees it.
 pub(super) enum LockPlace<T = HttpAddress> {
     /// A lock with one holder.
     Mutex(Mutex<T>),
@@ -87,7 +87,7 @@ pub(super) enum LockPlace<T = HttpAddress> {
 }
 
 impl<T: AgentTransport> LockPlace<T> {
-    /// The place below `prefix` for `limit` holders.
+    /// The lock below `prefix` for `limit` holders.
     pub(super) fn new(agent: RemoteAgent<T>, prefix: &str, limit: u64, value: &str, session: &str) -> Self {
         let (prefix, value, session) = (prefix.to_owned(), value.to_owned(), session.to_owned());
         match limit {
@@ -96,7 +96,7 @@ impl<T: AgentTransport> LockPlace<T> {
         }
     }
 
-    /// Tries to take it, see [`Mutex::attempt`] and [`Semaphore::attempt`].
+    /// Tries to acquire it; see [`Mutex::attempt`] and [`Semaphore::attempt`].
     pub(super) async fn attempt(&self, index: Option<u64>, wait: Duration) -> Result<AcquireResult, RemoteError> {
         match self {
             LockPlace::Mutex(mutex) => mutex.attempt(index, wait).await,
@@ -104,7 +104,7 @@ impl<T: AgentTransport> LockPlace<T> {
         }
     }
 
-    /// Looks whose it is.
+    /// Reads whether we hold it.
     pub(super) async fn look(&self, index: Option<u64>, wait: Duration) -> Result<LockObservation, RemoteError> {
         match self {
             LockPlace::Mutex(mutex) => mutex.look(index, wait).await,
@@ -112,7 +112,7 @@ impl<T: AgentTransport> LockPlace<T> {
         }
     }
 
-    /// Gives it back, if it is ours.
+    /// Releases it if we hold it.
     pub(super) async fn release(&self) -> Result<(), RemoteError> {
         match self {
             LockPlace::Mutex(mutex) => mutex.release().await,

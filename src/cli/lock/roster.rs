@@ -9,20 +9,20 @@ use crate::cli::remote::{AgentTransport, RemoteAgent, RemoteError};
 use crate::model::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// What tells an entry from other keys.
+/// The KV flags that mark a key as a roster entry.
 pub(super) const FLAGS: u64 = 0x6d75_7374_6572;
 
-/// The most entries of ended sessions that one contender removes.
+/// Maximum number of stale entries that one contender removes.
 const SWEPT: usize = 16;
 
-/// What a contender does.
+/// Whether a contender holds the lock or waits for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum ContenderRole {
     Holder,
     Waiter,
 }
 
-/// What a contender says of itself.
+/// A contender's entry.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct RosterEntry {
@@ -54,7 +54,7 @@ impl<T: AgentTransport> LockRoster<T> {
         self.agent.ask("PUT", &target(&key(&self.prefix, &self.session)), query, body).await.map(drop)
     }
 
-    /// Removes our entry, and those that contenders on dead machines left behind.
+    /// Removes our entry, and stale ones left by contenders that died.
     pub(super) async fn leave(&self) -> Result<(), RemoteError> {
         let all = QueryParams::default().with("recurse", "true");
         let mut entries = rows(&self.agent.ask("GET", &target(&key(&self.prefix, "")), all, Vec::new()).await?)?;

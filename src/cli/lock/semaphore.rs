@@ -1,5 +1,5 @@
-//! A lock for several holders: a document that names them, changed by compare-and-set, and a key of each contender that
-//! lives as long as its session. Laid out as Consul's clients do, so that theirs and ours exclude each other.
+//! A lock with several holders: a record that lists them, updated by check-and-set, and a key per contender that lives
+//! as long as its session. Uses the same layout as Consul's clients, so that theirs and ours exclude each other.
 
 use super::place::{AcquireResult, HeldPlace, KeyRow, LockObservation, conflict, rows, wait_query};
 use super::{mutex, roster};
@@ -11,13 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// What tells a semaphore's keys from others.
+/// The KV flags that mark a key as part of a semaphore.
 pub(super) const FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
 
-/// How often a release is tried anew because somebody else changed the document meanwhile.
+/// Maximum attempts of a release when its check-and-set conflicts.
 const TRIES: usize = 64;
 
-/// Who holds the semaphore.
+/// The record of the semaphore's holders.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct SemaphoreRecord {
@@ -25,7 +25,7 @@ struct SemaphoreRecord {
     holders: BTreeMap<String, bool>,
 }
 
-/// The document, without the holders whose sessions are over, and the index it was last changed at; 0 if there is none.
+/// The record without holders whose sessions have ended, and its modify index (0 if it does not exist).
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct SemaphoreState {
     document: SemaphoreRecord,
@@ -33,14 +33,14 @@ struct SemaphoreState {
 }
 
 impl SemaphoreState {
-    /// What the keys below the prefix say.
+    /// Derives the state from the keys below the prefix.
     fn of(rows: &[KeyRow], key: &str, limit: u64) -> Result<SemaphoreState, RemoteError> {
         let alive: BTreeSet<&str> =
             rows.iter().filter(|row| row.key != key && row.flags != roster::FLAGS).filter_map(|row| row.session.as_deref()).collect();
         let Some(row) = rows.iter().find(|row| row.key == key) else {
             return Ok(SemaphoreState { document: SemaphoreRecord { limit, holders: BTreeMap::new() }, modified: 0 });
         };
-        // A lock leaves its key when it is given back: nobody has it, so it may become a semaphore.
+        // A released mutex may leave its key behind. It is unheld, so it may become a semaphore.
         if row.flags == mutex::FLAGS && row.session.is_none() {
             return Ok(SemaphoreState { document: SemaphoreRecord { limit, holders: BTreeMap::new() }, modified: row.modify_index });
         }
@@ -66,7 +66,7 @@ impl SemaphoreState {
     }
 }
 
-/// The limit of the semaphore whose document is `lock`, and the live sessions that hold it.
+/// The limit of the semaphore whose record is `lock`, and the live sessions that hold it.
 pub(super) fn holders(rows: &[KeyRow], lock: &KeyRow) -> Result<(u64, BTreeSet<String>), RemoteError> {
     let SemaphoreRecord { limit, .. } = serde_json::from_slice(&lock.bytes()?).map_err(|_| conflict(&lock.key, "a semaphore"))?;
     Ok((limit, SemaphoreState::of(rows, &lock.key, limit)?.document.holders.into_keys().collect()))
@@ -77,16 +77,15 @@ pub(super) struct Semaphore<T> {
     pub(super) agent: RemoteAgent<T>,
     pub(super) prefix: String,
     pub(super) limit: u64,
-    /// Who we are, for whoever reads the contender's key.
+    /// Identifies the contender; stored as its key's value.
     pub(super) value: String,
     pub(super) session: String,
-    /// Our contender's key, once it is there.
+    /// Our contender key, once created.
     pub(super) contender: OnceLock<HeldPlace>,
 }
 
 impl<T: AgentTransport> Semaphore<T> {
-    /// Takes a place if there is one; with an index only after something below the prefix has changed since, or `wait`
-    /// has passed.
+    /// Takes a slot if one is free. With an index, first blocks until the prefix changes or `wait` elapses.
     pub(super) async fn attempt(&self, mut index: Option<u64>, wait: Duration) -> Result<AcquireResult, RemoteError> {
         let held = self.contend().await?;
         loop {
@@ -104,13 +103,13 @@ impl<T: AgentTransport> Semaphore<T> {
         }
     }
 
-    /// Whether we hold a place.
+    /// Reads whether we hold a slot.
     pub(super) async fn look(&self, index: Option<u64>, wait: Duration) -> Result<LockObservation, RemoteError> {
         let (standing, index) = self.standing(index, wait).await?;
         Ok(LockObservation { ours: standing.holds(&self.session), holder: None, index })
     }
 
-    /// Gives the place back, and takes the document away if nobody is left. The contender's key goes with its session.
+    /// Releases our slot, and deletes the record if no holder remains. The contender key is deleted with its session.
     pub(super) async fn release(&self) -> Result<(), RemoteError> {
         for _ in 0..TRIES {
             let (mut standing, _) = self.standing(None, Duration::ZERO).await?;
@@ -130,7 +129,7 @@ impl<T: AgentTransport> Semaphore<T> {
         Err(RemoteError::Passing(format!("others changed the semaphore {TRIES} times meanwhile")))
     }
 
-    /// Makes our contender's key: who has none is no holder.
+    /// Creates our contender key. A holder without one does not count.
     async fn contend(&self) -> Result<HeldPlace, RemoteError> {
         if let Some(held) = self.contender.get().cloned() {
             return Ok(held);
@@ -151,7 +150,7 @@ impl<T: AgentTransport> Semaphore<T> {
         Ok((standing, response.index.unwrap_or(0)))
     }
 
-    /// Writes the document unless somebody else has since it was read.
+    /// Writes the record with check-and-set.
     async fn replace(&self, standing: &SemaphoreState) -> Result<bool, RemoteError> {
         let query = QueryParams::default().with("cas", standing.modified).with("flags", FLAGS);
         let body = serde_json::to_vec(&standing.document).expect("the keys of its map are text");

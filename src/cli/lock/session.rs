@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::json;
 use std::cell::Cell;
 
-/// What becomes of a session's keys when it ends.
+/// What happens to a session's keys when it is invalidated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EndBehavior {
     /// Other sessions may lock them.
@@ -45,17 +45,16 @@ async fn text_at(agent: &RemoteAgent, target: &str, pointer: &str) -> Option<Str
     decoded::<serde_json::Value>(&response.body).ok()?.pointer(pointer)?.as_str().map(str::to_owned)
 }
 
-/// A session of ours.
+/// A session that this process created.
 pub(super) struct LockSession<T = HttpAddress> {
     agent: RemoteAgent<T>,
     terms: HoldTerms,
-    /// Its id.
     pub(super) id: String,
     asked: Cell<Instant>,
 }
 
 impl<T: AgentTransport> LockSession<T> {
-    /// Has one made.
+    /// Creates the session on the servers.
     pub(super) async fn create(agent: RemoteAgent<T>, name: &str, behavior: EndBehavior, terms: HoldTerms) -> Result<Self, RemoteError> {
         #[derive(Deserialize)]
         struct NewSession {
@@ -80,12 +79,12 @@ impl<T: AgentTransport> LockSession<T> {
         Ok(LockSession { agent, terms, id: created.id, asked: Cell::new(asked) })
     }
 
-    /// When the last renewal that was granted was asked for.
+    /// When the last successful renewal was sent.
     pub(super) fn asked(&self) -> Instant {
         self.asked.get()
     }
 
-    /// Renews it once: when that was asked for.
+    /// Renews the session once, and returns when the request was sent.
     pub(super) async fn renew(&self) -> Result<Instant, RemoteError> {
         let asked = T::Runtime::boot_time();
         let response = self.agent.ask("PUT", &self.path("renew"), QueryParams::default(), Vec::new()).await?;
@@ -96,7 +95,7 @@ impl<T: AgentTransport> LockSession<T> {
         Ok(asked)
     }
 
-    /// When it is to be renewed next, before anything is known of how that went.
+    /// When the next renewal is due.
     pub(super) fn due(&self) -> Instant {
         self.asked() + self.terms.renewal()
     }

@@ -53,7 +53,7 @@ async fn read(agent: &RemoteAgent, prefix: &str) -> Result<LockListing, RemoteEr
     let keys = rows(&agent.ask("GET", &folder, query.clone().with("recurse", "true"), Vec::new()).await?)?;
     let mut listing = LockListing::of(prefix, &keys)?;
     if listing.limit.is_none() {
-        // A list hides what the token may not read, which would look like a free lock. A single key is refused.
+        // A list omits unreadable keys, which would look like a free lock. Reading a single key is denied instead.
         agent.ask("GET", &format!("{folder}.lock"), query, Vec::new()).await?;
     }
     let everybody = stream::iter(listing.holders.iter_mut().chain(&mut listing.waiters));
@@ -62,7 +62,7 @@ async fn read(agent: &RemoteAgent, prefix: &str) -> Result<LockListing, RemoteEr
 }
 
 impl LockListing {
-    /// Who holds it is read from the lock itself; the roster only adds times and waiters.
+    /// The holders come from the lock itself; the roster only adds timestamps and waiters.
     fn of(prefix: &str, keys: &[KeyRow]) -> Result<LockListing, RemoteError> {
         let lock = format!("{prefix}/.lock");
         let (limit, holding) = match keys.iter().find(|row| row.key == lock) {

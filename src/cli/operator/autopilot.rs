@@ -1,4 +1,4 @@
-//! `operator autopilot`: the servers' health and number.
+//! `operator autopilot`: autopilot's configuration and the servers' health.
 
 use crate::cli::args::{Args, FlagArity, FlagSpec, NO_EFFECT, switch, value};
 use crate::cli::call::Invocation;
@@ -51,7 +51,8 @@ pub(crate) fn show_config(call: &Invocation<'_>) -> CommandResult {
     })
 }
 
-/// `operator autopilot set-config`: what is not given stays, and a change in between is noticed.
+/// `operator autopilot set-config`: keeps the settings that are not given, and detects concurrent changes with
+/// check-and-set.
 pub(crate) fn change_config(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let client = call.client()?;

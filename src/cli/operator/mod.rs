@@ -1,4 +1,4 @@
-//! `operator`: what looks after the servers.
+//! `operator`: commands that manage the servers.
 
 pub(super) mod autopilot;
 pub(super) mod raft;

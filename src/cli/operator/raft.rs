@@ -1,4 +1,4 @@
-//! `operator raft`: the servers in Raft.
+//! `operator raft`: Raft peers and leadership.
 
 use crate::cli::args::{FlagSpec, value};
 use crate::cli::call::Invocation;

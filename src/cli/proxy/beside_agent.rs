@@ -1,4 +1,4 @@
-//! A proxy in a command's own process. It asks an agent for the instances, and tells it how it fares.
+//! A standalone proxy in a command's process. It gets the instances from an agent and reports its status back.
 
 use crate::agent::proxy::{InstanceSource, ProxyListener, ServiceProxy};
 use crate::cli::HttpResponse;
@@ -15,15 +15,16 @@ use std::time::Duration;
 
 pub(super) const PROXIES: &str = "/v1/agent/proxies";
 const WAIT: Duration = Duration::from_secs(30);
-/// Distances need a server, and health does not wait longer than this for them.
+/// Timeout for network distances. They need a server, and must not delay health updates.
 const DISTANCES_WITHIN: Duration = Duration::from_millis(250);
 const REPORT_EVERY: Duration = Duration::from_millis(500);
-/// After the agent has refused a report: the token may not write to it, or it is of an older release.
+/// Delay after the agent rejects a report, because the token lacks write access or the agent is an older release.
 const REPORT_AGAIN: Duration = Duration::from_secs(60);
-/// Instances in a report, which keeps it within what an agent takes.
+/// Maximum instances in a report, to stay within the agent's body limit.
 const MAX_REPORTED: usize = 500;
 
-/// Starts a proxy that runs until the process ends, and says where it listens. `flag` is what named that address.
+/// Starts a proxy that runs until the process exits, and returns its listen address. `flag` names the flag that set the
+/// address.
 pub(in crate::cli) async fn start(agent: &RemoteAgent, settings: ProxySettings, flag: &str) -> Result<ListenAddress, String> {
     let listener = ProxyListener::bind::<Tokio>(&settings.listen).await;
     let listener = listener.map_err(|error| format!("Cannot listen on {}: {error}; change {flag}", settings.listen))?;

@@ -1,4 +1,4 @@
-//! `proxy`: a fixed local port that leads to a service, and the status of all proxies of an agent.
+//! `proxy`: forwards a local port to a service, or shows the status of an agent's proxies.
 
 mod beside_agent;
 

@@ -37,13 +37,13 @@ pub(super) const FLAGS: &[FlagSpec] = &[
     value("useIpFromLabel", "label", "Container label that holds the address of its services."),
 ];
 
-/// What was asked for.
+/// The parsed command line.
 struct RegistratorPlan {
     agent: RemoteAgent,
     socket: PathBuf,
     host: String,
     rules: ContainerRules,
-    /// `None` is for ever.
+    /// `None` retries forever.
     attempts: Option<u32>,
     interval: Duration,
 }
@@ -128,7 +128,7 @@ fn rules(args: &Args) -> Result<ContainerRules, String> {
     })
 }
 
-/// Registers containers until a signal ends it. What is registered stays.
+/// Registers containers until a signal arrives. Registrations are left in place on exit.
 async fn serve(plan: RegistratorPlan) -> CommandResult {
     let mut notices = Notices::take().map_err(|e| format!("Error catching signals: {e}"))?;
 
@@ -139,22 +139,22 @@ async fn serve(plan: RegistratorPlan) -> CommandResult {
     }
 }
 
-/// Why it cannot go on.
+/// Runs until a fatal error, and returns it.
 async fn work(plan: RegistratorPlan) -> String {
-    // Several hosts may register with one agent, and each looks after its own.
+    // Several hosts may register with one agent; each manages only its own services.
     let registry = HttpRegistry { agent: plan.agent, registrar: plan.host.clone() };
     let host_address = match agent_address(&registry, plan.attempts, plan.interval).await {
         Ok(address) => address,
         Err(why) => return why,
     };
-    // Whether it runs scripts, the agent decides.
+    // The agent decides whether script checks are allowed.
     let scripts = HostScripts::Allowed;
     let options = RegistrarOptions { rules: plan.rules, registrar: plan.host.clone(), host: plan.host, host_address, scripts };
     ContainerRegistrar { socket: plan.socket, options, registry }.run::<Tokio>().await;
     "Nothing is registered any more".to_owned()
 }
 
-/// The agent's own address: its services are there unless they say something else.
+/// The agent's own address, which is the default address of its services.
 async fn agent_address(registry: &HttpRegistry, attempts: Option<u32>, interval: Duration) -> Result<IpAddr, String> {
     let mut failed = 0;
     loop {

@@ -1,4 +1,4 @@
-//! An agent with which containers are registered over HTTP.
+//! Registers containers with an agent over HTTP.
 
 use crate::agent::containers::ServiceRegistry;
 use crate::api::definition::service_to_json;
@@ -14,7 +14,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Services that are registered together.
+/// Maximum number of services registered concurrently.
 const MAX_BATCH_SIZE: usize = 8;
 
 #[derive(Clone)]
@@ -82,7 +82,7 @@ impl HttpRegistry {
         self.agent.ask("PUT", &target, query, body).await.map(drop)
     }
 
-    /// Makes the changes of one service, in order. What is refused; an error if the agent cannot be reached.
+    /// Applies one service's changes in order. Returns a rejection, if any; fails if the agent is unreachable.
     async fn make_all(&self, changes: Vec<RegistrationChange>) -> Result<Option<(String, String)>, String> {
         for change in changes {
             let service = change.service().to_owned();
@@ -122,8 +122,7 @@ impl ServiceRegistry for HttpRegistry {
     }
 }
 
-/// Changes by service, in stages that must not overlap: what is removed first, what is registered, and what is removed
-/// last.
+/// Groups changes by service into sequential stages: initial removals, registrations, final removals.
 fn in_stages(changes: Vec<RegistrationChange>) -> Vec<Vec<Vec<RegistrationChange>>> {
     let mut stages: Vec<(bool, Vec<Vec<RegistrationChange>>)> = Vec::new();
     for change in changes {
@@ -132,7 +131,7 @@ fn in_stages(changes: Vec<RegistrationChange>) -> Vec<Vec<Vec<RegistrationChange
             stages.push((removes, Vec::new()));
         }
         let (_, stage) = stages.last_mut().expect("just pushed");
-        // The changes of one service follow each other.
+        // The changes of one service are adjacent.
         match stage.last_mut().filter(|last| last[0].service() == change.service()) {
             Some(last) => last.push(change),
             None => stage.push(vec![change]),

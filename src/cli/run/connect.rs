@@ -5,7 +5,7 @@ use crate::cli::remote::RemoteAgent;
 use crate::config::ProxySettings;
 use std::collections::BTreeMap;
 
-/// The proxies that the flags ask for, by the names of their variables.
+/// The requested proxies, by environment variable name.
 pub(super) fn wanted(args: &Args) -> Result<BTreeMap<String, ProxySettings>, String> {
     let mut wanted = BTreeMap::<String, ProxySettings>::new();
     for text in args.values("connect") {
@@ -26,7 +26,7 @@ pub(super) fn wanted(args: &Args) -> Result<BTreeMap<String, ProxySettings>, Str
     Ok(wanted)
 }
 
-/// Starts them, and gives the program's variables.
+/// Starts the proxies and returns the program's environment variables.
 pub(super) async fn open<'a>(agent: &RemoteAgent, wanted: &'a BTreeMap<String, ProxySettings>) -> Result<Vec<(&'a str, String)>, String> {
     let mut variables = Vec::new();
     if !wanted.is_empty() {

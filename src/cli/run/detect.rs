@@ -1,7 +1,8 @@
-//! The check that `run` finds by itself when none is given: the service's port, then HTTP on it.
+//! Detects a check when `run` is given none: first the service's port, then HTTP on it.
 //!
-//! We probe and report through the heartbeat's check, because the agent may not reach what we reach (in a container),
-//! and a guess must not hide a service that works. For the same reason only what was seen to work is required later.
+//! `run` probes by itself and reports through the TTL check, because the agent may not be able to reach the service (in
+//! a container), and a wrong guess must not hide a working service. For the same reason, only behavior that was once
+//! observed is required later.
 
 use crate::cli::client::{QueryParams, decoded};
 use crate::cli::remote::{RemoteAgent, RemoteError};
@@ -15,14 +16,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// The first beats come quickly, so that a service is checked soon after it has opened its port.
+/// The first probes are frequent, so that a service is checked soon after it opens its port.
 const QUICK_BEATS: u32 = 40;
 const QUICK: Duration = Duration::from_millis(250);
 
-/// How often a silent port is sent a request: a server may listen long before it serves.
+/// HTTP attempts on a silent port: a server may listen long before it serves.
 const HTTP_TRIES: u8 = 12;
 
-/// How the check's output begins.
+/// The prefix of the check's output.
 const HTTP_OUTPUT: &str = "muster run: HTTP GET";
 const TCP_OUTPUT: &str = "muster run: TCP connect";
 
@@ -31,36 +32,36 @@ pub(in crate::cli) fn detected_kind(output: &str) -> Option<&'static str> {
     [(HTTP_OUTPUT, "http"), (TCP_OUTPUT, "tcp")].into_iter().find_map(|(start, kind)| output.starts_with(start).then_some(kind))
 }
 
-/// Says which check is used, and how to give another.
+/// Prints which check was detected, and how to override it.
 pub(super) fn announce(check: impl std::fmt::Display) {
     say(format_args!("Health check: {check}. Give another with -check-http, -check-tcp, -check-grpc, -check-cmd or -check-ttl"));
 }
 
-/// What a port did.
+/// The result of probing a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum PortReply {
     Unreachable(String),
-    /// It accepted the connection and said nothing in time.
+    /// It accepted the connection but did not respond in time.
     Silent,
-    /// It accepted the connection, and was not asked or does not speak HTTP.
+    /// It accepted the connection, and either was sent no request or does not speak HTTP.
     Open,
     Status(u16),
 }
 
-/// The best that the service has shown so far.
+/// The strongest check that the service has passed so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum DetectedCheck {
     Tcp {
         http_tries: u8,
     },
-    /// Some servers answer `/` with 5xx all their life. It is a failure only of those that have answered better.
+    /// Some servers always respond to `/` with 5xx, so that fails only a server that has done better before.
     Http {
         has_succeeded: bool,
     },
 }
 
 impl DetectedCheck {
-    /// The check from now on, and whether this reply passes it.
+    /// Returns the check to use from now on, and whether this reply passes it.
     fn judge(self, reply: &PortReply) -> (DetectedCheck, bool) {
         match (self, reply) {
             (DetectedCheck::Http { has_succeeded: true }, PortReply::Status(status)) => (self, *status < 500),
@@ -77,7 +78,7 @@ impl DetectedCheck {
 /// Finds a service's check, and runs it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CheckDetector {
-    /// Empty for this machine.
+    /// Empty for the local host.
     host: String,
     port: u16,
     timeout: Duration,
@@ -91,17 +92,17 @@ impl CheckDetector {
         CheckDetector { host, port, timeout, beats: Cell::new(0), node_address: OnceCell::new(), found: Cell::new(None) }
     }
 
-    /// The time until the next beat.
+    /// The delay until the next probe.
     pub(super) fn pause(&self, usual: Duration) -> Duration {
         if self.found.get().is_none() && self.beats.get() <= QUICK_BEATS { QUICK.min(usual) } else { usual }
     }
 
-    /// One beat, which takes no longer than the timeout: the body for the agent.
+    /// Probes once, within the timeout, and returns the TTL update's body.
     pub(super) async fn look(&self, agent: &RemoteAgent) -> Value {
         let beat = self.beats.replace(self.beats.get().saturating_add(1));
         let (before, started) = (self.found.get(), Tokio::now());
         let found = match before {
-            // The first heartbeat waits for nothing.
+            // The first heartbeat is sent without delay.
             None if beat > 0 => timeout::<Tokio, _>(self.timeout, self.search(agent)).await.ok().flatten(),
             known => known,
         };
@@ -131,7 +132,7 @@ impl CheckDetector {
         json!({"Status": if passes { "passing" } else { "critical" }, "Output": format!("{asked}: {outcome}")})
     }
 
-    /// Where the port is open, and the check to begin with.
+    /// Finds the address at which the port is open, and the initial check.
     async fn search(&self, agent: &RemoteAgent) -> Option<(SocketAddr, DetectedCheck)> {
         let candidates: Vec<IpAddr> = if self.host.is_empty() {
             [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()].into_iter().chain(self.node_address(agent).await).collect()
@@ -160,7 +161,7 @@ impl CheckDetector {
 }
 
 async fn probe(address: SocketAddr, check: DetectedCheck, patience: Duration) -> PortReply {
-    /// The most of an answer that is read.
+    /// Maximum number of response bytes to read.
     const MAX_FILE_BYTES: u64 = 1 << 20;
     let mut reply = PortReply::Unreachable("no connection in time".to_owned());
     let talk = async {
@@ -182,11 +183,11 @@ async fn probe(address: SocketAddr, check: DetectedCheck, patience: Duration) ->
         let status = String::from_utf8_lossy(&start[9..]).parse().ok().filter(|_| is_read && start.starts_with(b"HTTP/1."));
         reply = status.map_or(PortReply::Open, PortReply::Status);
         if status.is_some() {
-            // Servers log an error when their client leaves in the middle of an answer.
+            // Drain the response: servers log an error when a client disconnects in the middle of one.
             let _ = tokio::io::copy(&mut stream.take(MAX_FILE_BYTES), &mut tokio::io::sink()).await;
         }
     };
-    // When the time is over, how far it came is the reply.
+    // On timeout, the progress so far is the result.
     let _ = timeout::<Tokio, _>(patience, talk).await;
     reply
 }

@@ -1,8 +1,8 @@
-//! `run`: runs a service that is registered with the agent as long as it runs.
+//! `run`: runs a service and keeps it registered with the agent while it runs.
 //!
-//! Nothing is restarted: that is for whoever started us. An agent that is not there does not keep the service from
-//! running; it is registered when the agent is. A service does not outlive us: should we be killed, its guard ends it,
-//! with all that it started.
+//! It restarts nothing; that is the job of its own supervisor. An unreachable agent does not keep the service from
+//! starting: it is registered once the agent is back. If `run` is killed, its guard terminates the service and all its
+//! descendants.
 
 mod connect;
 mod detect;
@@ -43,19 +43,19 @@ pub(super) const FLAGS: &[FlagSpec] = &[
     value("tagged-address", "name=address[:port]", "Additional address. May be repeated."),
 ];
 
-/// Time between checks, and what one may take, unless something else is asked for.
+/// The default check interval and timeout.
 const USUAL: Duration = Duration::from_secs(10);
 
 /// The longest `-drain`.
 const MAX_DRAIN: Duration = Duration::from_secs(3600);
 
-/// What was asked for.
+/// The parsed command line.
 struct RunPlan {
     agent: RemoteAgent,
     /// `None` for a program that only connects to others.
     registration: Option<Registration>,
     command: Vec<String>,
-    /// How long the service goes on after it has left the catalog.
+    /// How long the service keeps running after it is deregistered.
     drain: Duration,
 }
 

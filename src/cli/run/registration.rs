@@ -1,4 +1,4 @@
-//! What the flags of `run` ask the agent to register, and how the service is kept alive in the catalog.
+//! Builds the registration from the flags of `run`, and chooses how to report the service's health.
 
 use super::detect::CheckDetector;
 use super::{USUAL, time};
@@ -9,36 +9,36 @@ use crate::model::duration;
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 
-/// How long we may be silent, unless something else is asked for.
+/// The default TTL of the heartbeat check.
 const SILENCE: Duration = Duration::from_secs(15);
 
-/// Interval and timeout of a detected check, and the slack beyond them: together they are [`SILENCE`].
+/// Interval, timeout and slack of a detected check; together they equal [`SILENCE`].
 const DETECTED: Duration = Duration::from_secs(5);
 
-/// How the agent learns that the service lives.
+/// How the agent learns that the service is alive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum HeartbeatMethod {
-    /// We say so.
+    /// `run` sends TTL heartbeats.
     Heartbeat {
-        /// The check that hears it.
+        /// The ID of the TTL check.
         check: String,
     },
-    /// We run a program that tells.
+    /// `run` executes a check program and reports its result.
     Program {
-        /// The check that hears it.
+        /// The ID of the TTL check.
         check: String,
         /// The program and its arguments.
         command: Vec<String>,
         /// How long it may run.
         timeout: Duration,
     },
-    /// We probe its port, once that is open.
+    /// `run` probes the service's port once it is open.
     Detected {
-        /// The check that hears it.
+        /// The ID of the TTL check.
         check: String,
         detector: CheckDetector,
     },
-    /// It looks itself. We see to it that it has not forgotten the service.
+    /// The agent runs the checks. `run` only verifies that the service is still registered.
     Watched,
 }
 
@@ -50,13 +50,13 @@ pub(super) struct Registration {
     /// The request's body.
     pub(super) body: Vec<u8>,
     pub(super) pulse: HeartbeatMethod,
-    /// Time from one beat to the next.
+    /// The heartbeat interval.
     pub(super) beat: Duration,
     /// No check was given, and there is no port to detect one on.
     pub(super) is_unchecked: bool,
 }
 
-/// What the flags describe. `in_shell` makes a program of a line.
+/// Builds the registration from the flags. `in_shell` wraps a command line in a shell invocation.
 pub(super) fn registration(args: &Args, in_shell: impl Fn(String) -> Vec<String>) -> Result<Registration, String> {
     let service = of_flags(args, "service")?;
     let id = service.spec.id.clone();
@@ -101,7 +101,7 @@ pub(super) fn registration(args: &Args, in_shell: impl Fn(String) -> Vec<String>
     Ok(Registration { id, body: body.to_string().into_bytes(), pulse, beat, is_unchecked: !is_given && port.is_none() })
 }
 
-/// How the service is kept alive, the TTL this takes, and how often.
+/// Chooses the heartbeat method, its TTL and its interval.
 fn pulse(
     args: &Args,
     id: &str,
@@ -112,7 +112,7 @@ fn pulse(
     let given = time(args, "check-ttl")?;
     match program {
         Some(command) => {
-            // A program that takes all the time it may is not silence.
+            // The TTL must cover a check program that uses its whole timeout.
             let least = interval + timeout;
             let ttl = given.unwrap_or(least + SILENCE);
             if ttl <= least {

@@ -1,4 +1,4 @@
-//! A service from its start to its end.
+//! Supervises a service from start to exit.
 
 use super::RunPlan;
 use super::detect::announce;
@@ -19,17 +19,16 @@ use serde_json::json;
 use std::io;
 use std::time::Duration;
 
-/// How long after a failure the next attempt is made.
+/// Delay before retrying after a failure.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// How long the service's end waits for the agent to take it out of the catalog.
+/// Timeout for deregistering the service on exit.
 const FAREWELL: Duration = Duration::from_secs(2);
 
-/// The most of a check program's output that is kept, in bytes.
+/// Maximum output kept from a check program, in bytes.
 const OUTPUT: usize = 4096;
 
-/// Runs the service. What the agent refuses is refused before anything is started; one that does not answer is asked
-/// again later.
+/// Runs the service. A rejected registration fails before anything starts; an unreachable agent is retried later.
 pub(super) async fn serve(plan: RunPlan, variables: &[(&str, String)], mut notices: Notices) -> CommandResult {
     let RunPlan { agent, registration, command, drain } = plan;
     let registration = registration.as_ref();
@@ -48,7 +47,7 @@ pub(super) async fn serve(plan: RunPlan, variables: &[(&str, String)], mut notic
             return Err(format!("Error executing command: {error}"));
         }
     };
-    // For the connections of `-connect`. Only now, so that the program keeps the limit that it was given.
+    // For the connections of `-connect`. Raised only now, so that the program inherits the original limit.
     crate::cli::agent::raise_open_files();
     if registration.is_some_and(|registration| registration.is_unchecked) {
         announce("heartbeats only, as there is no -port; a frozen process still passes");
@@ -58,14 +57,14 @@ pub(super) async fn serve(plan: RunPlan, variables: &[(&str, String)], mut notic
         Err(error) => Err(error),
     };
     deregister(&agent, registration).await;
-    // What a service that ended by itself left behind goes on.
+    // After a voluntary exit, leave the service's descendants running.
     guarded.dismiss();
     let end = ended.map_err(|e| format!("Error running the command: {e}"))?;
     Ok(Report { code: end.exit_code(), ..Report::default() })
 }
 
-/// Beats, and passes signals on, until the command has ended: how. If a signal ended it, nothing that it started is
-/// left either.
+/// Sends heartbeats and forwards signals until the command exits, and returns its status. After a signal, also waits
+/// for its descendants.
 async fn tend(
     agent: &RemoteAgent,
     mut pulse: Option<Heartbeats<'_>>,
@@ -101,9 +100,10 @@ async fn tend(
             notice = notices.next() => match notice {
                 SignalNotice::Forward(signal) => guarded.pass(signal),
                 SignalNotice::End(signal) => {
-                    // Nobody is sent here any more by the time it stops to serve. A second signal cuts the drain short.
+                    // Deregister first, so that no traffic arrives once it stops serving. A second signal cuts the
+                    // drain short.
                     if !std::mem::replace(&mut leaving, true) {
-                        // The drain counts from the signal, as does the stop timeout of whoever sent it.
+                        // The drain counts from the signal, like the sender's stop timeout.
                         let drained = now() + drain;
                         beating = None;
                         deregister(agent, registration).await;
@@ -155,7 +155,7 @@ impl Heartbeats<'_> {
         Ok(())
     }
 
-    /// Takes a beat's outcome; when the next one is due. Trouble is told once, and so is its end.
+    /// Handles a heartbeat's result and returns when the next is due. Logs a failure once, and the recovery once.
     fn heard(&mut self, beat: Result<(), RemoteError>) -> Instant {
         let known = if beat.is_ok() { RegistrationState::Yes } else { RegistrationState::No };
         match (beat, std::mem::replace(&mut self.known, known)) {
@@ -197,7 +197,7 @@ async fn beat(agent: &RemoteAgent, registration: &Registration, known: Registrat
     taken(sent?)
 }
 
-/// Runs the check's program: the body for the agent.
+/// Runs the check program and returns the TTL update's body.
 async fn look(command: &[String], timeout: Duration) -> serde_json::Value {
     let ran =
         Tokio::run_command(ProgramSpec { args: command.to_vec(), env: Vec::new(), input: Bytes::new(), timeout, output_limit: OUTPUT })

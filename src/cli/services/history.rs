@@ -1,4 +1,4 @@
-//! `services history`: when the checks of a service changed, and what they said.
+//! `services history`: the status changes of a service's checks, with their output.
 
 use crate::api::check_history::CheckHistoryShape;
 use crate::cli::call::Invocation;

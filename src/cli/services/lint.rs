@@ -1,4 +1,4 @@
-//! `services lint`: which services have checks that say little about their work.
+//! `services lint`: finds services whose checks say little about their health.
 
 use super::defined_in;
 use crate::cli::args::FlagSpec;
@@ -35,7 +35,8 @@ struct LintedService {
 }
 
 impl LintedCheck {
-    /// What Docker says of a container, and `muster run` of a port, is told as a heartbeat is, but comes from a probe.
+    /// The effective check type. Docker health and the checks that `muster run` detects are reported as TTL checks, but
+    /// come from probes.
     fn kind(&self) -> &str {
         if self.id == docker_check_id(&self.service) { "docker" } else { detected_kind(&self.output).unwrap_or(&self.r#type) }
     }
@@ -49,7 +50,7 @@ struct Finding {
     finding: String,
 }
 
-/// Looks at the services of files, or without files at those of the agent. What is found is no failure.
+/// Lints the services defined in files, or the agent's if there are none. Findings do not fail the command.
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let findings = if call.args.words.is_empty() { of_agent(call)? } else { of_files(&call.args.words)? };
     match OutputFormat::of(&call.args)? {

@@ -1,4 +1,4 @@
-//! `services`: what is registered on the agent.
+//! `services`: manages the agent's service registrations.
 
 pub(super) mod deregister;
 pub(super) mod history;

@@ -49,7 +49,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     Ok(report)
 }
 
-/// The service that the flags describe, its name in the flag `name`.
+/// Builds a service from the flags. `name` is the flag that holds its name.
 pub(crate) fn of_flags(args: &Args, name: &str) -> Result<ServiceDefinition, String> {
     let text = |flag: &str| args.value(flag).unwrap_or("").to_owned();
     let name = text(name);

@@ -18,7 +18,7 @@ pub(crate) const FLAGS: &[FlagSpec] = &[
     value("kvfilter", "prefix", "With -kvdetails, count only keys with this prefix."),
 ];
 
-/// Keys of one folder.
+/// Totals for one key prefix.
 #[derive(Debug, Default, Clone, Copy)]
 struct Keys {
     count: u64,
@@ -114,7 +114,7 @@ fn write_table<'a>(out: &mut String, title: &str, lines: impl Iterator<Item = (&
     line("Total", "", &size(total));
 }
 
-/// A size for people.
+/// Formats a size for humans.
 fn size(bytes: u64) -> String {
     let units = [("GB", 1 << 30), ("MB", 1 << 20), ("KB", 1 << 10)];
     match units.iter().find(|(_, unit)| bytes >= *unit) {

@@ -1,4 +1,4 @@
-//! `snapshot`: the whole state in a file.
+//! `snapshot`: backups of the cluster state.
 
 pub(super) mod inspect;
 pub(super) mod restore;
@@ -39,14 +39,14 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     },
 ];
 
-/// Bytes of a state that are looked at together.
+/// The read buffer size, in bytes.
 const PIECE: usize = 1 << 20;
 
 fn open(file: &str) -> Result<File, String> {
     File::open(file).map_err(|e| format!("Error opening snapshot file: {file}: {e}"))
 }
 
-/// Reads and checks all of an archive, in pieces; `each` is shown every key.
+/// Reads and verifies a whole archive in chunks, calling `each` for every key.
 fn check(file: &str, opened: &File, each: &mut dyn FnMut(&Entry)) -> Result<(Meta, Vec<TableSize>), String> {
     let wrong = |e: &dyn std::fmt::Display| format!("{file}: {e}");
     let damaged = |e: ArchiveError| match e {
@@ -58,7 +58,7 @@ fn check(file: &str, opened: &File, each: &mut dyn FnMut(&Entry)) -> Result<(Met
     let mut reader = ArchiveReader::open(BufReader::with_capacity(PIECE, opened)).map_err(damaged)?;
     let mut tally = Ok(Tally::default());
     while let Some(piece) = reader.piece(PIECE).map_err(damaged)? {
-        // What cannot be made sense of is most likely damage: then the checksum at the end says so.
+        // A decoding error most likely means corruption, which the final checksum reports better.
         tally = tally.and_then(|mut tally| tally.take(&piece, each).map(|()| tally));
     }
     let tables = tally.and_then(Tally::finish).map_err(|e| wrong(&e))?;

@@ -10,8 +10,8 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// Fetches a snapshot beside its file, checks it and puts it in place: what is there is whole, also after the machine
-/// lost its power.
+/// Downloads a snapshot to a temporary file, verifies it and renames it, so that the file is complete even after a
+/// power loss.
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let file = call.args.only_word("FILE")?;
     let client = call.client()?;
@@ -25,7 +25,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     Ok(Report::line(format_args!("Saved and verified snapshot to index {index}")))
 }
 
-/// Writes what the agent sends to the file `beside`, and reads all of it again; the last change in it.
+/// Downloads to the file `beside`, verifies it, and returns the snapshot's index.
 fn fetch(client: &Client<'_>, query: QueryParams, beside: &str) -> Result<Index, String> {
     let mut out = create(beside).map_err(|e| format!("Error opening snapshot file: {beside}: {e}"))?;
     let wrong = |e: String| format!("Error saving snapshot: {e}");
@@ -38,7 +38,7 @@ fn fetch(client: &Client<'_>, query: QueryParams, beside: &str) -> Result<Index,
     Ok(meta.index)
 }
 
-/// A new file, which its owner alone reads: keys hold secrets. What an earlier attempt left there goes.
+/// Creates a file with mode 0600, since snapshots contain secrets. Removes any leftover of an earlier attempt.
 fn create(path: &str) -> io::Result<File> {
     match fs::remove_file(path) {
         Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
@@ -47,7 +47,7 @@ fn create(path: &str) -> io::Result<File> {
     File::options().write(true).create_new(true).mode(0o600).open(path)
 }
 
-/// Has the folder keep the name.
+/// Syncs the directory, to make the rename durable.
 fn settle(file: &str) -> io::Result<()> {
     let folder = Path::new(file).parent().filter(|folder| !folder.as_os_str().is_empty());
     File::open(folder.unwrap_or(Path::new(".")))?.sync_all()

@@ -1,6 +1,6 @@
-//! A clock and an alarm that count the time the machine was suspended.
+//! A clock and a timer that include time spent suspended (`CLOCK_BOOTTIME`).
 //!
-//! The runtime's clock stands still while a machine sleeps; a session at a server does not.
+//! The runtime's clock stops while the host is suspended, but a session's TTL on the server keeps running.
 
 use crate::model::Instant;
 use crate::runtime::Runtime;
@@ -14,25 +14,25 @@ use tokio::io::unix::AsyncFd;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// The time since the machine was started, the same for all its processes.
+/// The time since boot, which all processes of the host share.
 pub(in crate::cli) fn now() -> Instant {
     Tokio::boot_time()
 }
 
-/// An alarm that can be set anew.
+/// A resettable timer.
 pub(in crate::cli) struct BoottimeTimer(AsyncFd<OwnedFd>);
 
 impl BoottimeTimer {
-    /// One that is not set. Errors are the operating system's.
+    /// Creates a disarmed timer.
     #[allow(deprecated, reason = "sound for a descriptor that is owned; the constructor that replaces it is unsafe to call")]
     pub(in crate::cli) fn new() -> io::Result<BoottimeTimer> {
         let timer = timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)?;
         Ok(BoottimeTimer(AsyncFd::with_interest(timer, Interest::READABLE)?))
     }
 
-    /// Waits until [`now`] has reached `deadline`. Errors are the operating system's.
+    /// Waits until [`now`] reaches `deadline`.
     pub(in crate::cli) async fn at(&self, deadline: Instant) -> io::Result<()> {
-        // Setting it forgets that it rang before. An earlier point than the first nanosecond would switch it off.
+        // Arming clears earlier expirations. A deadline of zero would disarm the timer.
         let nanos = deadline.as_nanos().max(1);
         let clipped = |number: u64| number.try_into().unwrap_or(i64::MAX);
         let it_value = Timespec { tv_sec: clipped(nanos / SECOND), tv_nsec: clipped(nanos % SECOND) };

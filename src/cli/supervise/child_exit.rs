@@ -1,4 +1,4 @@
-//! How a command ended.
+//! Exit statuses of child processes.
 
 use serde::{Deserialize, Serialize};
 use std::io::{self, Write};
@@ -6,14 +6,14 @@ use std::io::{self, Write};
 /// How a process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::cli) enum ChildExit {
-    /// By itself, with this code.
+    /// Exited with this code.
     Code(i32),
-    /// By this signal.
+    /// Killed by this signal.
     Signal(i32),
 }
 
 impl ChildExit {
-    /// As a shell tells it: 128 and the number of the signal, for who was killed.
+    /// The exit code as a shell reports it: 128 plus the signal number if the process was killed.
     pub(in crate::cli) fn exit_code(self) -> u8 {
         let code = match self {
             ChildExit::Code(code) => code,
@@ -22,7 +22,7 @@ impl ChildExit {
         u8::try_from(code & 0xff).expect("eight bits are left")
     }
 
-    /// Whether no signal was the reason. A shell whose command was ended by one exits with a code above 128.
+    /// Whether the exit was not caused by a signal. A shell whose command was killed exits with a code above 128.
     pub(in crate::cli) fn is_voluntary(self) -> bool {
         self.exit_code() <= 128
     }
@@ -37,7 +37,7 @@ impl std::fmt::Display for ChildExit {
     }
 }
 
-/// Tells whoever reads standard error; nobody has to.
+/// Prints to standard error, ignoring errors.
 pub(in crate::cli) fn say(text: impl std::fmt::Display) {
     let _ = io::stderr().lock().write_all(format!("{text}\n").as_bytes());
 }

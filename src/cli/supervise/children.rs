@@ -1,8 +1,8 @@
-//! All that a command started, and its end.
+//! Tracks and terminates all descendants of a command.
 //!
-//! A process group is not enough: what calls setsid(2) leaves it, and what is left behind by its parent has no known
-//! one. So whoever looks after a command is a subreaper (prctl(2), `PR_SET_CHILD_SUBREAPER`): orphans become its
-//! children. It has no child left exactly when nothing of the command is left.
+//! A process group is not enough, because setsid(2) leaves it and orphans lose their parent. So the supervisor is a
+//! subreaper (prctl(2), `PR_SET_CHILD_SUBREAPER`) and adopts the orphans. It has no children exactly when all of the
+//! command's processes are gone.
 
 use super::{BoottimeTimer, ChildExit, now};
 use crate::runtime::tokio::descendants::descendants;
@@ -11,20 +11,19 @@ use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, kill_proce
 use std::io;
 use std::time::Duration;
 
-/// How often a family that is ending is looked at.
+/// The poll interval while waiting for descendants to exit.
 const POLL: Duration = Duration::from_millis(20);
-/// The same once it was sent SIGKILL: what still lives hangs in the kernel, or was started in the same moment.
+/// The poll interval after SIGKILL. Survivors are stuck in the kernel, or were forked at that moment.
 const POLL_KILLED: Duration = Duration::from_millis(100);
 
-/// Makes orphans below this process its children. Errors are the operating system's.
+/// Makes this process a subreaper.
 pub(super) fn adopt_orphans() -> io::Result<()> {
     Ok(set_child_subreaper(Some(getpid()))?)
 }
 
-/// Sends a signal to all processes below this one. Those in the process group `command`, if there still is one, get it
-/// in one step.
+/// Signals all descendants. Those in the process group `command`, if it still exists, are signaled atomically.
 pub(super) fn signal_all(command: Option<Pid>, signal: Signal) {
-    // Whoever is signalled here can only be gone already.
+    // Signaling can fail only for a process that has already exited.
     let below = descendants(getpid());
     if let Some(group) = command {
         let _ = kill_process_group(group, signal);
@@ -37,20 +36,19 @@ pub(super) fn signal_all(command: Option<Pid>, signal: Signal) {
 /// A child that has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::cli) struct ReapedChild {
-    /// Its number, which may be another's from now on.
+    /// Its PID, which may be reused from now on.
     pub(in crate::cli) id: Pid,
-    /// How it ended.
     pub(in crate::cli) end: ChildExit,
 }
 
-/// What is left below this process.
+/// The result of trying to reap a child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::cli) enum RemainingChildren {
-    /// A child has ended and was reaped; there may be others.
+    /// A child exited and was reaped; there may be others.
     Ended(ReapedChild),
-    /// All children run.
+    /// All children are still running.
     Running,
-    /// There is none.
+    /// There are no children.
     Nothing,
 }
 
@@ -71,7 +69,7 @@ pub(in crate::cli) fn reap() -> io::Result<RemainingChildren> {
     }
 }
 
-/// Waits until nothing is left below this process. What still runs at `killed_at` is sent SIGKILL.
+/// Waits until all descendants have exited. Those still running at `killed_at` get SIGKILL.
 pub(super) async fn ended(killed_at: crate::model::Instant, alarm: &BoottimeTimer) -> io::Result<()> {
     loop {
         match reap()? {
@@ -86,8 +84,7 @@ pub(super) async fn ended(killed_at: crate::model::Instant, alarm: &BoottimeTime
     }
 }
 
-/// Ends all that runs below this process: SIGTERM, `grace`, SIGKILL. For who has lost the guard that should have done
-/// it.
+/// Terminates all descendants: SIGTERM, `grace`, then SIGKILL. Used when the guard is gone.
 pub(super) async fn end_all(grace: Duration) -> io::Result<()> {
     let alarm = BoottimeTimer::new()?;
     signal_all(None, Signal::TERM);

@@ -1,16 +1,16 @@
-//! The guard: the process between a holder (`muster lock`, `run`, `watch`) and its command. It starts the command and
-//! ends it, with all that it started, when the holder cannot.
+//! The guard: a process between a holder (`muster lock`, `run`, `watch`) and its command. It starts the command, and
+//! terminates it and its descendants when the holder cannot.
 //!
-//! A holder that is frozen (`kill -STOP`, a debugger) or killed (`kill -9`) leaves its command running, and a session
-//! then passes the lock to another. The guard knows until when the holder's word counts. It ends the command when that
-//! time is over, or when the holder has gone. Like the holder it never asks whether the lock is in fact another's: it
-//! goes by the clock. A holder whose guard is killed becomes the parent of all that is left, and ends it. Should both
-//! be killed together, the command is at least sent SIGTERM ([`parent_death`](super::parent_death)).
+//! A holder that is paused (`kill -STOP`, a debugger) or killed (`kill -9`) leaves its command running while the lock
+//! passes to someone else. So the guard tracks the holder's lease, and terminates the command when the lease expires or
+//! the holder exits. Like the holder, it goes by the clock and never asks who has the lock. If the guard is killed, the
+//! holder adopts and terminates the remaining processes. If both are killed, the command still gets SIGTERM
+//! ([`parent_death`](super::parent_death)).
 //!
-//! The guard of a killed `muster lock` also releases the lock, but only when it has no descendant left.
+//! The guard of a killed `muster lock` also releases the lock, once it has no descendants left.
 //!
-//! When all of them are frozen together and wake together, the command may run for as long as the guard takes to get a
-//! processor. That is what fencing tokens are for.
+//! If all of them are paused and resumed together, the command can run until the guard is scheduled. Fencing tokens
+//! cover that case.
 
 use super::children::{self, RemainingChildren};
 use super::guard_channel::{GuardChannel, GuardOrder, GuardReport, take_over};
@@ -36,7 +36,7 @@ pub(in crate::cli) const NAME: &str = "guard";
 
 pub(in crate::cli) const FLAGS: &[FlagSpec] = &[value("grace-millis", "n", "Grace period between SIGTERM and SIGKILL.")];
 
-/// The guard's own life: `guard`, its holder at the other end of the standard input.
+/// The entry point of `guard`. Standard input is a socket to the holder.
 pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let grace = call.args.number("grace-millis")?.ok_or("guard is for `muster lock`, `muster run` and `muster watch` to start")?;
@@ -47,7 +47,7 @@ pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
     Ok(Report::default())
 }
 
-/// Returns when nothing of the command is left: the lock of a holder that has gone.
+/// Returns once all of the command's processes have exited, with the lock to release if the holder is gone.
 async fn guard(grace: Duration) -> io::Result<Option<EntrustedLock>> {
     children::adopt_orphans()?;
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
@@ -104,14 +104,14 @@ struct CommandInCare {
     command: Option<Child>,
     has_ended: bool,
     lock: Option<EntrustedLock>,
-    /// When the holder's word is worth nothing any more.
+    /// When the holder's lease expires.
     lapse: Option<Instant>,
-    /// When it was first told to end.
+    /// When the first termination signal was sent.
     told: Option<Instant>,
 }
 
 impl CommandInCare {
-    /// The process group of the command while that runs: then its number is no other's.
+    /// The command's process group, but only while it runs: afterwards the ID may be reused.
     fn group(&self) -> Option<Pid> {
         let id = self.command.as_ref().filter(|_| !self.has_ended)?.id();
         i32::try_from(id).ok().and_then(Pid::from_raw)
@@ -120,7 +120,7 @@ impl CommandInCare {
     fn obey(&mut self, word: GuardOrder, line: &mut GuardChannel) -> io::Result<()> {
         match word {
             GuardOrder::Prepare { command, is_poised } => {
-                // What cannot be prepared fails when it is to run.
+                // If preparing fails, the error surfaces when the command is run.
                 self.poised = if is_poised { ReadyCommand::start(&command).ok() } else { None };
                 self.words = command;
             }
@@ -139,7 +139,7 @@ impl CommandInCare {
             GuardOrder::Until { nanos } => self.lapse = Some(Instant::from_nanos(nanos)),
             GuardOrder::Pass { signal } => {
                 if let (Some(group), Some(signal)) = (self.group(), GuardOrder::signal(signal)) {
-                    // It can only be gone already.
+                    // This fails only if the group has already exited.
                     let _ = kill_process_group(group, signal);
                 }
             }
@@ -153,23 +153,23 @@ impl CommandInCare {
         Ok(())
     }
 
-    /// Sends the command and all that it started a signal to end by: when that was first done.
+    /// Sends a termination signal to the command and its descendants. Returns when the first one was sent.
     fn end(&mut self, signal: Signal) -> Instant {
         children::signal_all(self.group(), signal);
         if signal != Signal::KILL {
-            // What was stopped takes the signal first and goes on only to obey it.
+            // Resume stopped processes only after signaling them, so that they handle the signal first.
             children::signal_all(self.group(), Signal::CONT);
         }
         *self.told.get_or_insert_with(now)
     }
 
-    /// Reaps whoever has ended, and tells of the command.
+    /// Reaps exited children, and reports the command's exit to the holder.
     fn reap(&mut self, line: &mut GuardChannel) -> io::Result<RemainingChildren> {
         loop {
             match children::reap()? {
                 RemainingChildren::Ended(child) if self.group() == Some(child.id) => {
                     self.has_ended = true;
-                    // A holder that has gone is noticed next.
+                    // If the holder is gone, the next read detects it.
                     let _ = line.tell(&GuardReport::Ended { end: child.end });
                 }
                 RemainingChildren::Ended(_) => {}

@@ -1,5 +1,4 @@
-//! What a holder and the guard of its command tell each other: JSON, a line each, over a socket that is the guard's
-//! standard input.
+//! The protocol between a holder and its guard: JSON lines over a socket that is the guard's standard input.
 
 use super::ChildExit;
 use crate::cli::lock::EntrustedLock;
@@ -19,44 +18,44 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use tokio::io::AsyncReadExt;
 
-/// Longest line in bytes: a command and its variables are shorter, or could not be started.
+/// Maximum line length in bytes. A larger command and environment could not be executed anyway.
 const MAX_MESSAGE_BYTES: usize = 8 << 20;
 
-/// What a guard is told.
+/// A message from the holder to the guard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum GuardOrder {
-    /// This is the command, which does not run yet. One without standard input is poised to.
+    /// Announces the command. One without standard input is forked ahead of time (`is_poised`).
     Prepare { command: Vec<String>, is_poised: bool },
-    /// It runs now, with these variables beside the guard's own.
+    /// Starts the command, with these additional environment variables.
     Run { variables: Vec<(String, String)> },
-    /// The holder's word counts until then, in nanoseconds since the machine was started.
+    /// Extends the lease to this time, in nanoseconds since boot.
     Until { nanos: u64 },
-    /// The lock to release should the holder go, in place of any named before.
+    /// Sets the lock to release if the holder dies, replacing any earlier one.
     Entrust { lock: Option<EntrustedLock> },
     /// A signal for the command's process group.
     Pass { signal: i32 },
-    /// The signal by which the command, and all that it started, is to end.
+    /// Terminates the command and its descendants with this signal.
     End { signal: i32 },
-    /// The command has ended. What it started ends, too.
+    /// The command has exited; terminate its descendants.
     Finish,
 }
 
-/// What a guard tells. When it has gone without another word, nothing of the command is left.
+/// A message from the guard to the holder. The guard exits once all of the command's processes are gone.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum GuardReport {
     /// The command could not be started.
     Failed { why: String },
-    /// It has ended. Something that it started may still run.
+    /// The command has exited. Its descendants may still be running.
     Ended { end: ChildExit },
 }
 
 impl GuardOrder {
-    /// The signal of a number, if it has a name.
+    /// Converts a number to a named signal.
     pub(super) fn signal(number: i32) -> Option<Signal> {
         Signal::from_named_raw(number)
     }
 
-    /// The end of the holder's word.
+    /// The message that extends the lease to `lapse`.
     pub(super) fn until(lapse: Instant) -> GuardOrder {
         GuardOrder::Until { nanos: lapse.as_nanos() }
     }
@@ -72,21 +71,21 @@ pub(super) struct GuardChannel {
 }
 
 impl GuardChannel {
-    /// Over this socket. Errors are the operating system's.
+    /// Wraps a connected socket.
     pub(super) fn over(socket: UnixStream) -> io::Result<GuardChannel> {
         socket.set_nonblocking(true)?;
         let write = socket.try_clone()?;
         Ok(GuardChannel { write, read: AsyncSocket::from_std(socket)?, heard: Vec::new() })
     }
 
-    /// Tells the other side. An error is one that has gone, or that has not listened for long.
+    /// Sends a message. Fails if the peer has exited, or has not been reading for long.
     pub(super) fn tell(&mut self, what: &impl Serialize) -> io::Result<()> {
         let mut line = serde_json::to_vec(what)?;
         line.push(b'\n');
         self.write.write_all(&line)
     }
 
-    /// What the other side tells next; `None` when it has gone. Dropping the future loses nothing.
+    /// Receives the next message; `None` once the peer has exited. Cancel-safe.
     pub(super) async fn next<T: DeserializeOwned>(&mut self) -> Option<T> {
         loop {
             if let Some(end) = self.heard.iter().position(|byte| *byte == b'\n') {
@@ -100,7 +99,7 @@ impl GuardChannel {
     }
 }
 
-/// Hands a file over: what is sent first on a new socket.
+/// Sends a file descriptor. It must be the first message on the socket.
 pub(super) fn hand_over(socket: &UnixStream, file: BorrowedFd<'_>) -> io::Result<()> {
     let files = [file];
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
@@ -110,7 +109,7 @@ pub(super) fn hand_over(socket: &UnixStream, file: BorrowedFd<'_>) -> io::Result
     Ok(())
 }
 
-/// Takes the file that was handed over; waits for it.
+/// Blocks until it receives the file descriptor.
 pub(super) fn take_over(socket: &impl AsFd) -> io::Result<OwnedFd> {
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);

@@ -1,4 +1,4 @@
-//! A command behind its guard, as its holder sees it.
+//! The holder's handle to a guarded command.
 
 use super::guard::NAME;
 use super::guard_channel::{GuardChannel, GuardOrder, GuardReport, hand_over};
@@ -14,32 +14,32 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command};
 use std::time::Duration;
 
-/// A command and its guard. Dropping it is the holder's end: the guard ends the command.
+/// A command and its guard. On drop, the guard terminates the command.
 pub(in crate::cli) struct GuardedCommand {
     guard: Child,
     line: GuardChannel,
     grace: Duration,
-    /// When a signal by which most programs end was last passed on.
+    /// When a normally fatal signal was last forwarded.
     passed: Option<Instant>,
 }
 
-/// What a holder hears of its command.
+/// An event of the command, as the holder sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::cli) enum CommandEvent {
     /// It could not be started.
     Failed(String),
-    /// It has ended. What it started may still run.
+    /// It has exited. Its descendants may still be running.
     Ended(ChildExit),
-    /// The guard has ended: after [`CommandEvent::Ended`] because nothing is left, otherwise somebody killed it.
+    /// The guard has exited: normally after [`CommandEvent::Ended`], otherwise because it was killed.
     Gone,
 }
 
 impl GuardedCommand {
-    /// Starts a guard with the `command`, which does not run yet. It will read `stdin`; without one, it stands ready
-    /// and will run at once. When it is to end it gets `grace` between SIGTERM and SIGKILL.
+    /// Starts a guard for `command`, without running the command yet. Without `stdin`, the command is forked ahead of
+    /// time so that it starts instantly. `grace` is its time between SIGTERM and SIGKILL.
     ///
     /// # Errors
-    /// There is no such program, or a process cannot be started.
+    /// The program does not exist, or a process cannot be spawned.
     pub(in crate::cli) fn start(command: &[String], stdin: Option<OwnedFd>, grace: Duration) -> io::Result<GuardedCommand> {
         parent_death::check(command)?;
         children::adopt_orphans()?;
@@ -54,18 +54,18 @@ impl GuardedCommand {
         Ok(guarded)
     }
 
-    /// Has the command run, with these variables beside our own. An error is a guard that has gone.
+    /// Starts the command with these additional environment variables. Fails if the guard is gone.
     pub(in crate::cli) fn run(&mut self, variables: &[(&str, String)]) -> io::Result<()> {
         let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
         self.line.tell(&GuardOrder::Run { variables })
     }
 
-    /// Says that our word counts until `lapse`. An error is a guard that has gone.
+    /// Extends the lease to `lapse`. Fails if the guard is gone.
     pub(in crate::cli) fn extend(&mut self, lapse: Instant) -> io::Result<()> {
         self.line.tell(&GuardOrder::until(lapse))
     }
 
-    /// Names the lock that the guard releases should we be killed, once nothing of the command is left.
+    /// Sets the lock that the guard releases if we are killed, once the command's processes are gone.
     pub(in crate::cli) fn entrust(&mut self, lock: Option<EntrustedLock>) {
         self.order(&GuardOrder::Entrust { lock });
     }
@@ -78,22 +78,22 @@ impl GuardedCommand {
         self.order(&GuardOrder::Pass { signal: signal.as_raw() });
     }
 
-    /// Whether a command that has ended just now did so in peace. One that handles a signal may exit with any code.
+    /// Whether a command that just exited did so on its own. One that handles a signal may exit with any code.
     pub(in crate::cli) fn is_peaceful(&self, end: ChildExit) -> bool {
         end.is_voluntary() && self.passed.is_none_or(|at| now().since(at) > GRACE)
     }
 
-    /// Sends the command, and all that it started, a signal to end by.
+    /// Sends a termination signal to the command and its descendants.
     pub(in crate::cli) fn end(&mut self, signal: Signal) {
         self.order(&GuardOrder::End { signal: signal.as_raw() });
     }
 
-    /// Ends what a command that has ended left behind; [`CommandEvent::Gone`] says that it is done.
+    /// Terminates the descendants of an exited command; [`CommandEvent::Gone`] signals completion.
     pub(in crate::cli) fn finish(&mut self) {
         self.order(&GuardOrder::Finish);
     }
 
-    /// A guard that has gone is heard of; one that was stopped is to go on.
+    /// Sends a message, resuming the guard if it was stopped. A dead guard is reported as an event.
     fn order(&mut self, word: &GuardOrder) {
         let _ = self.line.tell(word);
         if let Some(guard) = i32::try_from(self.guard.id()).ok().and_then(Pid::from_raw) {
@@ -101,7 +101,7 @@ impl GuardedCommand {
         }
     }
 
-    /// What there is to hear next. Dropping the future loses nothing.
+    /// The next event. Cancel-safe.
     pub(in crate::cli) async fn next(&mut self) -> CommandEvent {
         match self.line.next().await {
             Some(GuardReport::Failed { why }) => CommandEvent::Failed(why),
@@ -110,33 +110,33 @@ impl GuardedCommand {
         }
     }
 
-    /// Ends the guard alone: what the command left behind goes on.
+    /// Kills only the guard, leaving the command's descendants running.
     pub(in crate::cli) fn dismiss(mut self) {
         // It may have gone already.
         let _ = self.guard.kill();
         let _ = self.guard.wait();
     }
 
-    /// Ends all that is left when the guard was killed: then it is below us.
+    /// Terminates the remaining processes after the guard was killed, which made them our children.
     pub(in crate::cli) async fn end_without_guard(&self) -> io::Result<()> {
         children::end_all(self.grace).await
     }
 }
 
-/// Our standard input, for a command. A process group in the background is stopped when it reads from a terminal, so
-/// that we read for it.
+/// Our standard input, for a command. A background process group is stopped when it reads a terminal, so we read on its
+/// behalf.
 pub(in crate::cli) fn our_stdin() -> io::Result<OwnedFd> {
     let stdin = io::stdin();
     if !stdin.is_terminal() {
         return stdin.as_fd().try_clone_to_owned();
     }
     let (reader, mut writer) = io::pipe()?;
-    // Ends with the terminal, with the command or with us.
+    // The thread ends when the terminal closes, the command exits, or we do.
     std::thread::Builder::new().spawn(move || io::copy(&mut io::stdin().lock(), &mut writer).map(drop))?;
     Ok(reader.into())
 }
 
-/// Runs a command to its end with `input` on its standard input. Should we be ended, it is, too.
+/// Runs a command to completion with `input` on its standard input. It is terminated if we are.
 pub(in crate::cli) async fn run_to_end(
     command: &[String],
     variables: &[(&str, String)],
@@ -147,7 +147,7 @@ pub(in crate::cli) async fn run_to_end(
     let mut guarded = GuardedCommand::start(command, Some(reader.into()), grace)?;
     guarded.run(variables)?;
     let input = input.to_vec();
-    // A program that does not read to the end has its reasons.
+    // The program need not read all of its input.
     std::thread::Builder::new().spawn(move || io::Write::write_all(&mut writer, &input))?;
     let mut ended = None;
     loop {

@@ -1,5 +1,5 @@
-//! A command of the user's that runs under our eyes: its guard, all that it started, the signals it is to get, a clock
-//! that goes on while the machine sleeps.
+//! Supervision of user commands: the guard process, descendants, signal forwarding, and a clock that counts suspended
+//! time.
 
 mod boottime_timer;
 mod child_exit;
@@ -16,10 +16,10 @@ pub(super) use children::{RemainingChildren, reap};
 pub(super) use guarded::{CommandEvent, GuardedCommand, our_stdin, run_to_end};
 pub(super) use signals::{Notices, SignalNotice, interruption, pause};
 
-/// What a command gets between SIGTERM and SIGKILL, unless there is less time.
+/// The grace period between SIGTERM and SIGKILL, unless the lease leaves less time.
 pub(super) const GRACE: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// Waits for what is in `slot` and takes it out; for ever if there is nothing.
+/// Awaits and removes the future in `slot`. Never completes if the slot is empty.
 pub(super) async fn finished<T>(slot: &mut Option<futures_util::future::LocalBoxFuture<'_, T>>) -> T {
     let Some(future) = slot else { return std::future::pending().await };
     let value = future.await;

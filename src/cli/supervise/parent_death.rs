@@ -1,9 +1,8 @@
-//! A command that does not outlive whoever started it, however that one ended.
+//! Runs a command that does not outlive its parent, however the parent dies.
 //!
-//! Linux sends a process that asked for it a signal when its parent has gone (prctl(2), `PR_SET_PDEATHSIG`), and lets
-//! it keep that wish when it becomes another program. Between fork and exec only unsafe code could ask, so a command is
-//! started as this program, which asks and then becomes the command. What the command itself starts is not reached:
-//! that is for its [`guard`](super::guard).
+//! Linux can signal a process when its parent dies (prctl(2), `PR_SET_PDEATHSIG`), and the setting survives exec.
+//! Setting it between fork and exec would need unsafe code, so this program is started instead, sets it, and execs the
+//! command. The command's descendants are not covered; its [`guard`](super::guard) handles them.
 
 use crate::cli::args::{FlagSpec, switch, value};
 use crate::cli::call::Invocation;
@@ -16,7 +15,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// The name under which `muster` starts itself to become a command.
+/// The subcommand that sets the parent-death signal and execs a command.
 pub(in crate::cli) const NAME: &str = "tethered";
 
 pub(in crate::cli) const FLAGS: &[FlagSpec] = &[
@@ -24,13 +23,13 @@ pub(in crate::cli) const FLAGS: &[FlagSpec] = &[
     switch("poised", "Read the command's environment from standard input before starting it."),
 ];
 
-/// The program that runs, even if another one has its name by now.
+/// This executable, even if its path has been replaced since.
 pub(super) const OWN: &str = "/proc/self/exe";
 
-/// Where programs are looked for unless `PATH` says so.
+/// The search path if `PATH` is not set.
 const PATH: &str = "/bin:/usr/bin";
 
-/// Exit codes of who could not become the command, as a shell has them.
+/// Exit codes for a failed exec, as in a shell.
 const NOT_FOUND: u8 = 127;
 const NOT_STARTED: u8 = 126;
 
@@ -44,8 +43,7 @@ pub(super) fn check(command: &[String]) -> io::Result<()> {
     find(program, &path).map(drop).map_err(|e| io::Error::new(e.kind(), format!("{program}: {e}")))
 }
 
-/// What is to be started so that `command` runs in a process group of its own and is sent SIGTERM when this process has
-/// gone.
+/// Builds a process that runs `command` in its own process group and gets SIGTERM when this process dies.
 fn tethered(command: &[String], flags: &[&str]) -> Command {
     let mut own = Command::new(OWN);
     own.arg(NAME).arg(format!("-parent={}", getpid().as_raw_nonzero())).args(flags).arg("--").args(command);
@@ -53,24 +51,23 @@ fn tethered(command: &[String], flags: &[&str]) -> Command {
     own
 }
 
-/// Starts `command` with `variables` beside our own. Errors are those of starting a process.
+/// Starts `command` with the additional environment `variables`.
 pub(super) fn start(command: &[String], variables: &[(String, String)], stdin: Stdio) -> io::Result<Child> {
     tethered(command, &[]).envs(variables.iter().map(|(name, value)| (name, value))).stdin(stdin).spawn()
 }
 
-/// A command without standard input that is started but for its last step, which takes no time. Without it, it goes
-/// with this.
+/// A command without standard input that is spawned and waiting to exec. It exits if this is dropped first.
 pub(super) struct ReadyCommand {
     child: Child,
 }
 
 impl ReadyCommand {
-    /// Prepares `command`. Errors are those of starting a process.
+    /// Spawns the process that will exec `command`.
     pub(super) fn start(command: &[String]) -> io::Result<ReadyCommand> {
         Ok(ReadyCommand { child: tethered(command, &["-poised"]).stdin(Stdio::piped()).spawn()? })
     }
 
-    /// Has it run with these variables beside our own. Errors are those of a process that has gone.
+    /// Lets it exec, with these additional environment variables. Fails if the process has exited.
     pub(super) fn go(mut self, env: &[(String, String)]) -> io::Result<Child> {
         let mut pipe = self.child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
         pipe.write_all(&told(env))?;
@@ -78,13 +75,13 @@ impl ReadyCommand {
     }
 }
 
-/// Variables as a poised command is told them, with an end by which it knows that it was told all and may run.
+/// Encodes the environment for a waiting command, with a terminator that tells it to proceed.
 fn told(env: &[(String, String)]) -> Vec<u8> {
     let lines = env.iter().map(|(name, value)| format!("{name}={value}\0"));
     (lines.collect::<String>() + "\0").into_bytes()
 }
 
-/// Reads them; `None` if there is no end.
+/// Decodes the environment; `None` if the terminator is missing.
 fn variables(told: &[u8]) -> Option<Vec<(String, String)>> {
     let text = String::from_utf8(told.to_vec()).ok()?;
     let lines = text.strip_suffix('\0').filter(|lines| lines.is_empty() || lines.ends_with('\0'))?;
@@ -106,15 +103,15 @@ fn find(program: &str, path: &str) -> io::Result<PathBuf> {
     Err(why.into())
 }
 
-/// Becomes the command.
+/// Sets the parent-death signal and execs the command.
 pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
     let parent = call.args.number("parent")?.ok_or("tethered is for the guard of a command to start")?;
     let (program, args) = call.args.words.split_first().ok_or("no program is named")?;
     set_parent_process_death_signal(Some(Signal::TERM)).map_err(|e| format!("Error tying {program} to its parent: {e}"))?;
-    // It may have gone before we asked.
+    // The parent may have died before the signal was set up.
     let stands = getppid().is_some_and(|pid| u64::try_from(pid.as_raw_nonzero().get()) == Ok(parent));
     if !stands && call.args.is_on("poised") {
-        // It was only made ready, and whoever gave up has said why.
+        // The command was only being prepared, and the parent has reported why it gave up.
         return Ok(Report { code: 1, ..Report::default() });
     }
     if !stands {
@@ -127,7 +124,7 @@ pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
         io::stdin().lock().read_to_end(&mut said).map_err(|e| format!("Error reading the variables of {program}: {e}"))?;
         match variables(&said) {
             Some(variables) => command.envs(variables).stdin(Stdio::null()),
-            // It is not wanted any more.
+            // The parent no longer wants the command to run.
             None => return Ok(Report::default()),
         };
     }

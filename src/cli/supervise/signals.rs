@@ -1,21 +1,21 @@
-//! What the operating system tells a command that runs another one.
+//! Signal handling for commands that supervise another process.
 
 use rustix::process::{Signal, getpid, kill_process};
 use std::io;
 use tokio::signal::unix::{self, SignalKind, signal};
 
-/// A signal that came.
+/// A received signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::cli) enum SignalNotice {
-    /// We are to end: SIGTERM or SIGINT.
+    /// Terminate: SIGTERM or SIGINT.
     End(Signal),
-    /// We are to stop for a while, as a terminal's ^Z asks.
+    /// Suspend, as after ^Z.
     Pause,
-    /// It means whoever does the work.
+    /// To be forwarded to the supervised command.
     Forward(Signal),
 }
 
-/// The signals we take.
+/// The installed signal handlers.
 pub(in crate::cli) struct Notices {
     end: [(unix::Signal, Signal); 2],
     pause: unix::Signal,
@@ -23,7 +23,7 @@ pub(in crate::cli) struct Notices {
 }
 
 impl Notices {
-    /// Completes when the process is told to end.
+    /// Completes on a termination signal.
     pub(in crate::cli) async fn until_end(&mut self) {
         loop {
             match self.next().await {
@@ -34,12 +34,12 @@ impl Notices {
         }
     }
 
-    /// Takes signals from now on. Errors are the operating system's.
+    /// Installs the signal handlers.
     pub(in crate::cli) fn take() -> io::Result<Notices> {
         let named = |kind: SignalKind, name: Signal| signal(kind).map(|stream| (stream, name));
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let hangup = match ignores(&status, Signal::HUP) {
-            // As nohup(1) asks, for the command as well.
+            // Keep ignoring it, as under nohup(1), so that the command inherits that.
             true => None,
             false => Some(named(SignalKind::hangup(), Signal::HUP)?),
         };
@@ -56,7 +56,7 @@ impl Notices {
         })
     }
 
-    /// The next one.
+    /// Waits for the next signal.
     pub(in crate::cli) async fn next(&mut self) -> SignalNotice {
         let Notices { end, pause, forward } = self;
         tokio::select! {
@@ -68,7 +68,7 @@ impl Notices {
     }
 }
 
-/// Takes SIGTERM and SIGINT from now on, and completes at the first. For commands that run no other one.
+/// Installs handlers for SIGTERM and SIGINT, and completes on the first. For commands that supervise nothing.
 pub(in crate::cli) fn interruption() -> Result<impl Future<Output = ()> + Send + 'static, String> {
     let named = |kind, name| signal(kind).map(|stream| (stream, name)).map_err(|e| format!("Error catching signals: {e}"));
     let mut ends = [named(SignalKind::terminate(), Signal::TERM)?, named(SignalKind::interrupt(), Signal::INT)?];
@@ -92,7 +92,7 @@ async fn any(streams: &mut [(unix::Signal, Signal)]) -> Signal {
 
 /// Stops this process until it is continued.
 pub(in crate::cli) fn pause() {
-    // Our own process: that cannot be refused.
+    // Signaling our own process cannot fail.
     let _ = kill_process(getpid(), Signal::STOP);
 }
 

@@ -29,7 +29,7 @@ fn a_line_follows_its_variables() {
     assert!(line.contains(" -p 10.0.1.1:8302:8302/udp -p 10.0.1.1:8400:8400 -p 10.0.1.1:8500:8500 "), "{line}");
 }
 
-/// It stands in `$(...)`: what is wrong must not be run.
+/// The output is evaluated in `$(...)`, so an invalid line must not be printed.
 #[test]
 fn a_wrong_line_is_not_printed() {
     let refused = |fake: Fake, words: &[&str], why: &str| {

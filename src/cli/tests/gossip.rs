@@ -83,8 +83,7 @@ fn a_watch_runs_its_command_for_what_there_is_and_for_what_is_new() {
         ("GET /v1/event/list?name=d&pretty=true", 200, leak(before)),
         ("GET /v1/event/list?name=d&pretty=true&index=7&wait=60s", 200, leak(after)),
     ]);
-    // The second answer comes again and again: that is no news, and the table has no end, so the test gives the agent
-    // two answers and then none.
+    // A repeated response is not a change and the table never ends, so the agent disappears after two responses.
     let env = std::collections::BTreeMap::from([("SHELL", "/bin/bash")]);
     let agent = Fake { answers_left: std::cell::Cell::new(Some(3)), env, ..agent };
     let report = agent.run(&["watch", "-type=event", "-name=d", "cat", "-n"]);

@@ -1,11 +1,11 @@
-//! What is made from the table of commands: help with examples, completion, manual pages, and the program's two names.
+//! Everything derived from the command table: help, completion, man pages, and the program's two names.
 
 use super::{Fake, out};
 use crate::cli::args::{Args, FlagArity, NO_EFFECT};
 use crate::cli::command::{GROUPS, INTERNAL, children, commands, public_commands};
 use crate::cli::program::ProgramName;
 
-/// The words that a shell gives the program, of a line that has no quotes but single ones.
+/// Splits a line as a shell would. Only single quotes are supported.
 fn words(line: &str) -> Vec<String> {
     let parts = line.split(" > ").next().unwrap().split('\'').enumerate();
     let marked: String = parts.map(|(at, part)| if at % 2 == 0 { part.replace(' ', "\0") } else { part.to_owned() }).collect();

@@ -1,4 +1,4 @@
-//! Mistakes on a command line, and that they are told in the words which Consul's users look for.
+//! Usage errors, and that their messages match Consul's.
 
 use super::{Fake, out, refusal};
 use crate::cli::args::FlagArity;

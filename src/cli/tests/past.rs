@@ -1,4 +1,4 @@
-//! The past of keys, and snapshots.
+//! KV history and snapshots.
 
 use super::{Fake, out, refusal};
 use crate::state::State;
@@ -76,7 +76,7 @@ fn a_damaged_state_is_told_by_its_checksum_and_not_by_the_nonsense_it_reads_as()
     archive::write(fs::File::create(&file).unwrap(), &State::default(), Meta::new(7, 1, 0)).unwrap();
     let mut plain = Vec::new();
     MultiGzDecoder::new(fs::File::open(&file).unwrap()).read_to_end(&mut plain).unwrap();
-    // Behind the two files' heads and the metadata.
+    // Skip the two tar headers and the metadata.
     let state = 512 + 1_024 + 512;
     let fake = Fake::answering(&[]);
     for at in state..state + 16 {

@@ -5,7 +5,7 @@ use crate::cli::report::Report;
 use std::fs;
 use std::path::PathBuf;
 
-/// A file that is gone with it.
+/// A temporary file, removed on drop.
 struct File(PathBuf);
 
 impl File {

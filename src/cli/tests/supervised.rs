@@ -1,4 +1,4 @@
-//! Lines of `lock` and `run` that are refused before anything is asked or started, and of changes under a lock.
+//! Invalid `lock` and `run` command lines, which fail before any request or process, and fenced writes.
 
 use super::{Fake, out, refusal};
 use crate::cli::ThisProcess;

@@ -1,4 +1,4 @@
-//! Authorities: new ones, and those in the files of Muster, Consul and openssl.
+//! CAs: creating one, and loading those written by Muster, Consul and openssl.
 
 use super::{keys, pem};
 use crate::model::Timestamp;
@@ -28,21 +28,21 @@ impl fmt::Debug for KeyedCertificate {
     }
 }
 
-/// What is to be in the certificate of a new authority.
+/// The parameters of a new CA certificate.
 #[derive(Debug, Default)]
 pub(crate) struct NewAuthority {
-    /// Its name; `Consul Agent CA` and the serial number unless set, by which Consul's tools know it.
+    /// Default: `Consul Agent CA` and the serial number, which Consul's tools recognize.
     pub(crate) common_name: Option<String>,
-    /// The cluster that it is for.
+    /// The URI that identifies the cluster.
     pub(crate) uri: Option<String>,
-    /// The domains for which it may sign; all if there are none.
+    /// Name constraints: the domains it may sign for; empty means all.
     pub(crate) permitted: Vec<String>,
     /// How long it is valid.
     pub(crate) days: u32,
 }
 
 impl NewAuthority {
-    /// Makes it, valid from `now`.
+    /// Creates the CA, valid from `now`.
     pub(crate) fn make(&self, now: Timestamp, serial: u128) -> Result<KeyedCertificate, String> {
         let common_name = self.common_name.clone().unwrap_or_else(|| format!("Consul Agent CA {serial}"));
         let mut params = draft(&common_name, self.days, now, serial);
@@ -62,7 +62,7 @@ impl NewAuthority {
     }
 }
 
-/// What the certificates of authorities and agents have in common.
+/// The parameters common to CA and agent certificates.
 pub(super) fn draft(common_name: &str, days: u32, now: Timestamp, serial: u128) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
@@ -78,25 +78,25 @@ pub(super) fn ascii(text: &str) -> Result<Ia5String, String> {
     Ia5String::try_from(text).map_err(|_| format!("{text:?} must be ASCII"))
 }
 
-/// Since 1970.
+/// Unix time in seconds.
 pub(super) fn seconds(time: Timestamp) -> u64 {
     time.as_unix_nanos() / 1_000_000_000
 }
 
-/// The certificate of an authority that may sign now.
+/// A CA certificate that is currently valid for signing.
 #[derive(Debug)]
 pub(crate) struct AuthorityCertificate {
     pub(super) certificate: CertificateDer<'static>,
-    /// Its name, as it has to stand in the certificates that it signs.
+    /// The encoded subject, which issued certificates must repeat as their issuer.
     pub(super) subject: Vec<u8>,
-    /// How those tell its key from others; not every authority says it.
+    /// The subject key identifier; not every CA has one.
     pub(super) key_id: Option<Vec<u8>>,
-    /// The domains for which it may sign; all if there are none.
+    /// Name constraints: the domains it may sign for; empty means all.
     pub(super) permitted: Vec<String>,
     public_key: Vec<u8>,
 }
 
-/// An authority that signs.
+/// A CA certificate with its private key.
 #[derive(Debug)]
 pub(crate) struct Authority {
     pub(super) certificate: AuthorityCertificate,
@@ -104,7 +104,7 @@ pub(crate) struct Authority {
 }
 
 impl AuthorityCertificate {
-    /// The first certificate of a PEM file. The error follows the file's name.
+    /// Reads the first certificate of a PEM file. The error is meant to follow the file name.
     pub(crate) fn read(file: Vec<u8>, now: Timestamp) -> Result<AuthorityCertificate, String> {
         let certificate: CertificateDer<'static> = pem::read(file, "certificate")?;
         let (_, parsed) = X509Certificate::from_der(&certificate).map_err(|_| "has a damaged certificate".to_owned())?;
@@ -139,7 +139,7 @@ impl AuthorityCertificate {
         self.permitted.is_empty() || self.permitted.iter().any(holds)
     }
 
-    /// The authority, with its key from a PEM file. The error follows the file's name.
+    /// Pairs the CA with its key from a PEM file. The error is meant to follow the file name.
     pub(crate) fn with_key(self, file: Vec<u8>) -> Result<Authority, String> {
         let key = keys::belonging(file, &self.public_key)?;
         Ok(Authority { certificate: self, key })

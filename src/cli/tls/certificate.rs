@@ -1,4 +1,4 @@
-//! Certificates of agents and of those who talk to them.
+//! Certificates for agents and their clients.
 
 use super::authority::{Authority, AuthorityCertificate, KeyedCertificate, ascii, draft, seconds};
 use super::{keys, pem};
@@ -14,7 +14,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// For whom a certificate is.
+/// The role that a certificate is issued for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CertificateHolder {
     /// A server.
@@ -26,7 +26,7 @@ pub(crate) enum CertificateHolder {
 }
 
 impl CertificateHolder {
-    /// As it stands in names.
+    /// The label used in DNS and file names.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             CertificateHolder::Server => "server",
@@ -36,27 +36,26 @@ impl CertificateHolder {
     }
 }
 
-/// What is to be in a new certificate.
+/// The parameters of a new certificate.
 #[derive(Debug)]
 pub(crate) struct NewCertificate {
-    /// For whom it is.
     pub(crate) holder: CertificateHolder,
     /// The datacenter of the holder.
     pub(crate) datacenter: String,
     /// The domain of the cluster.
     pub(crate) domain: String,
-    /// A server's node, for a name of its own.
+    /// A server's node name, added as a DNS name.
     pub(crate) node: Option<String>,
-    /// Further names.
+    /// Additional DNS names.
     pub(crate) dns_names: Vec<String>,
-    /// Further addresses.
+    /// Additional IP addresses.
     pub(crate) addresses: Vec<IpAddr>,
     /// How long it is valid.
     pub(crate) days: u32,
 }
 
 impl NewCertificate {
-    /// Makes it, valid from `now`.
+    /// Issues the certificate, valid from `now`.
     pub(crate) fn make(&self, authority: &Authority, now: Timestamp, serial: u128) -> Result<KeyedCertificate, String> {
         let name = format!("{}.{}.{}", self.holder.as_str(), self.datacenter, self.domain);
         let mut params = draft(&name, self.days, now, serial);
@@ -96,8 +95,8 @@ fn sign(
         params.use_authority_key_identifier_extension = true;
     }
     let drafted = params.signed_by(holder, &Issuer::new(issuer, &authority.key))?;
-    // Clients compare the issuer's name byte by byte, and `rcgen` keeps one part of each kind: not both of DC=example,
-    // DC=com. So the name is put in as it is, and the whole signed again.
+    // Clients compare the issuer byte by byte, but `rcgen` keeps only one attribute of each type, losing one of
+    // DC=example, DC=com. So splice in the original name and sign again.
     let parts = Vec::<AnyRef<'_>>::from_der(drafted.der())?;
     let [content, algorithm, _] = parts[..] else { return Err("it has not three parts".into()) };
     let mut fields: Vec<AnyRef<'_>> = content.decode_as()?;
@@ -108,8 +107,8 @@ fn sign(
     Ok(whole.to_der()?.into())
 }
 
-/// Whether a client that trusts the authority accepts the certificate. It does not if the authority may not sign for
-/// one of the addresses, for example.
+/// Verifies the certificate as a client that trusts the CA would. This catches, for example, an address that the CA may
+/// not sign for.
 fn accept(certificate: &CertificateDer<'_>, authority: &Authority, name: String, now: Timestamp) -> Result<(), String> {
     let refused = |error: &dyn std::fmt::Display| format!("no client would accept the certificate: {error}");
     let mut roots = RootCertStore::empty();

@@ -1,4 +1,4 @@
-//! Puts a certificate and its key into files of their own: whole or not at all, and never over another file.
+//! Writes a certificate and its key atomically, never overwriting an existing file.
 
 use super::authority::KeyedCertificate;
 use crate::runtime::{Runtime, tokio::Tokio};
@@ -14,12 +14,12 @@ pub(super) fn names(stem: &str) -> [String; 2] {
     [format!("{stem}.pem"), format!("{stem}-key.pem")]
 }
 
-/// The first file of `stem` that is there.
+/// The first file of `stem` that already exists.
 pub(super) fn taken(folder: &Path, stem: &str) -> Option<String> {
     names(stem).into_iter().find(|name| fs::symlink_metadata(folder.join(name)).is_ok())
 }
 
-/// A certificate and its key on disk, under names that nobody looks for.
+/// A certificate and its key in temporary files.
 pub(super) struct UnplacedFiles {
     folder: PathBuf,
     certificate: PathBuf,
@@ -36,7 +36,8 @@ impl UnplacedFiles {
         Ok(files)
     }
 
-    /// Gives them the names of `stem`; `false` if one is taken. The key is first: no certificate is without its own.
+    /// Renames them to the names of `stem`; `false` if one exists. The key goes first, so a certificate never lacks its
+    /// key.
     pub(super) fn place(&self, stem: &str) -> io::Result<bool> {
         let [certificate, key] = names(stem).map(|name| self.folder.join(name));
         if !rename(&self.key, &key)? {
@@ -44,7 +45,7 @@ impl UnplacedFiles {
         }
         let placed = rename(&self.certificate, &certificate);
         if !matches!(placed, Ok(true)) {
-            // Back to where the next attempt finds it.
+            // Undo the key's rename, for the next attempt.
             fs::rename(&key, &self.key)?;
             return placed;
         }
@@ -54,7 +55,7 @@ impl UnplacedFiles {
 }
 
 impl Drop for UnplacedFiles {
-    /// What has its place is no longer there under these names.
+    /// Removes the temporary files, unless they were renamed.
     fn drop(&mut self) {
         let _ = (fs::remove_file(&self.key), fs::remove_file(&self.certificate));
     }
@@ -66,12 +67,12 @@ fn create(path: &Path, text: &str, mode: u32) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Renames unless there is something of the new name: then `false`.
+/// Renames without replacing; `false` if the target exists.
 fn rename(from: &Path, to: &Path) -> io::Result<bool> {
     match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
         Ok(()) => Ok(true),
         Err(Errno::EXIST) => Ok(false),
-        // Some file systems, such as NFS, only know it as two steps.
+        // Some file systems, such as NFS, lack this flag and need two steps.
         Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => link(from, to),
         Err(error) => Err(error.into()),
     }

@@ -1,4 +1,4 @@
-//! Keys: new ones as Go programs write them, and those of authorities in every form that Consul and openssl write.
+//! Private keys: generates them in Go's format, and reads CA keys in every format that Consul and openssl write.
 
 use super::pem;
 use crate::tls::{ELLIPTIC, P256, P384, RSA, whole_pkcs8};
@@ -12,7 +12,7 @@ use sec1::{EcParameters, EcPrivateKey, LineEnding};
 
 const ED25519: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.101.112");
 
-/// Bytes of an RSA modulus that `ring` signs with.
+/// The RSA modulus sizes that `ring` can sign with, in bytes.
 const MODULUS: std::ops::RangeInclusive<usize> = 256..=512;
 
 /// A new key on the curve P-256, and its file: an `EC PRIVATE KEY` that names its curve.
@@ -29,7 +29,7 @@ fn sec1_file(pkcs8: &[u8]) -> der::Result<String> {
     inner.to_pem(LineEnding::LF)
 }
 
-/// The key in `file`, which has to belong to the certificate with this public key. The error follows the file's name.
+/// Reads the key in `file` and checks that it matches `public`. The error is meant to follow the file name.
 pub(super) fn belonging(file: Vec<u8>, public: &[u8]) -> Result<KeyPair, String> {
     let key: PrivateKeyDer<'_> = pem::read(file, "private key")?;
     let foreign = || "has a key that does not belong to the CA's certificate".to_owned();
@@ -40,7 +40,7 @@ pub(super) fn belonging(file: Vec<u8>, public: &[u8]) -> Result<KeyPair, String>
     key.ok().filter(|key| key.der_bytes() == public.subject_public_key.raw_bytes()).ok_or_else(foreign)
 }
 
-/// How an authority with this public key signs.
+/// The signature algorithm for a CA with this public key.
 fn algorithm(public: &SubjectPublicKeyInfoRef<'_>) -> Result<&'static SignatureAlgorithm, String> {
     let curve = public.algorithm.parameters_oid().ok();
     let modulus = || Vec::<UintRef<'_>>::from_der(public.subject_public_key.raw_bytes()).ok()?.first().map(|n| n.as_bytes().len());

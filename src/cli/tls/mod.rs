@@ -1,4 +1,4 @@
-//! `tls`: makes the certificates with which agents trust each other.
+//! `tls`: creates a CA and agent certificates.
 
 mod authority;
 mod certificate;
@@ -130,7 +130,7 @@ fn certificate_in(folder: &Path, args: &Args, now: Timestamp) -> CommandResult {
     }
 }
 
-/// The authority in these two files.
+/// Loads a CA from its certificate and key files.
 fn authority(folder: &Path, certificate: &str, key: &str, now: Timestamp) -> Result<Authority, String> {
     let read = |what: &str, name: &str| {
         std::fs::read(folder.join(name)).map_err(|error| format!("Error reading {what}: open {name}: {}", os_text(&error)))
@@ -149,7 +149,7 @@ fn saved(stem: &str) -> String {
     names(stem).map(|name| format!("==> Saved {name}\n")).concat()
 }
 
-/// Not negative, and not so long that a reader has to take it for something else.
+/// A random serial number, positive and short enough for every parser.
 fn serial() -> u128 {
     (u128::from(Tokio::random()) << 64 | u128::from(Tokio::random())) >> 1
 }
@@ -178,7 +178,7 @@ fn label<'a>(flag: &str, text: &'a str) -> Result<&'a str, String> {
 
 fn domain(args: &Args) -> Result<&str, String> {
     let text = given(args, "domain").unwrap_or("consul");
-    // As in a configuration, where the final dot means nothing.
+    // As in the configuration, a trailing dot is ignored.
     is_domain(text.trim_end_matches('.')).ok_or_else(|| invalid("domain", text, "a domain name such as consul"))
 }
 

@@ -1,13 +1,13 @@
-//! PEM files as people have them: with a byte-order mark, Windows line ends, other text around.
+//! Tolerant PEM reading: accepts a byte-order mark, CRLF and surrounding text.
 
 use crate::model::decode_text;
 use rustls::pki_types::pem::{Error, PemObject};
 use sec1::der::pem::{LineEnding, encode_string};
 
-/// The first certificate or key of a file. The error follows the file's name, and quotes nothing of what is in it: that
-/// may be a key.
+/// Reads the first certificate or key of a file. The error is meant to follow the file name, and never quotes the
+/// content, which may be a key.
 pub(super) fn read<T: PemObject>(file: Vec<u8>, what: &str) -> Result<T, String> {
-    // The text around may be in any code page. What counts is ASCII.
+    // The surrounding text may be in any encoding; only the ASCII part matters.
     let text = decode_text(file.clone()).map_or(file, String::into_bytes);
     T::from_pem_slice(&text).map_err(|error| match error {
         _ if text.windows(9).any(|word| word == b"ENCRYPTED") => {

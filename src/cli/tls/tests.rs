@@ -21,7 +21,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 const NOW: u64 = 1_797_854_400;
 const DAY: u64 = 86_400;
 
-/// A folder of one test, gone with it.
+/// A temporary directory, removed on drop.
 pub(super) struct Folder(pub(super) PathBuf);
 
 impl Folder {
@@ -77,7 +77,7 @@ impl Folder {
         String::from_utf8(done.stdout).unwrap()
     }
 
-    /// What stands in a certificate, a line for each thing.
+    /// A certificate's fields, one per line.
     fn content(&self, file: &str) -> String {
         let der = CertificateDer::from_pem_slice(self.text(file).as_bytes()).unwrap();
         let (rest, certificate) = X509Certificate::from_der(&der).unwrap();

@@ -1,4 +1,4 @@
-//! One check.
+//! Parses a check definition.
 
 use super::error::DefinitionError;
 use super::field_names;
@@ -9,12 +9,12 @@ use super::value::DefinitionValue;
 use crate::model::{CheckDefinition, CheckStatus, Probe, ProbeTree, Thresholds};
 use std::time::Duration;
 
-/// Trees may nest this deep.
+/// Maximum nesting depth of a check tree.
 const DEEPEST_TREE: usize = 8;
 /// Most checks in a tree.
 const MAX_LEAVES: usize = 64;
 
-/// What a check is called and belongs to unless it says so itself.
+/// The defaults for a check's identity and service.
 #[derive(Debug, Clone)]
 pub(super) struct CheckDefaults {
     pub(super) id: String,
@@ -25,7 +25,7 @@ pub(super) struct CheckDefaults {
     pub(super) timeout: Option<Duration>,
 }
 
-/// The status a check begins with, whatever word stands there.
+/// Parses a check's initial status.
 pub(super) fn status(fields: &Fields<'_>, refusal: &str) -> Result<Option<CheckStatus>, DefinitionError> {
     let word = fields.text("Status")?;
     if word.is_empty() {
@@ -89,7 +89,7 @@ fn thresholds(fields: &Fields<'_>) -> Result<Thresholds, DefinitionError> {
     Ok(thresholds)
 }
 
-/// How much of a tree has been read.
+/// Tracks a tree's size against its limits.
 struct TreeBound {
     depth: usize,
     leaves: usize,
@@ -137,7 +137,7 @@ fn branch_of(fields: &Fields<'_>, seat: CheckDefaults, bound: &mut TreeBound) ->
     read(fields, CheckDefaults { name, ..seat }, initial).map(|leaf| ProbeTree::Leaf(Box::new(leaf)))
 }
 
-/// Reads a check of its own: `ID` (the name unless given), `Name`, `ServiceID`.
+/// Reads a standalone check: `ID` (default: the name), `Name`, `ServiceID`.
 pub(super) fn standalone(value: &DefinitionValue, dialect: Dialect) -> Result<CheckDefinition, DefinitionError> {
     let fields = Fields::open(value, &field_names::CHECK, dialect, String::new())?;
     super::refuse_enterprise(&fields)?;
@@ -159,7 +159,7 @@ pub(super) fn standalone(value: &DefinitionValue, dialect: Dialect) -> Result<Ch
     Ok(CheckDefinition { token: if dialect == Dialect::File { token } else { String::new() }, ..check })
 }
 
-/// Consul's words before a rule that a check breaks.
+/// Adds Consul's prefix to a check's validation error.
 pub(super) fn as_invalid_check(error: DefinitionError) -> DefinitionError {
     match error.mistake {
         super::MistakeKind::Unreadable | super::MistakeKind::UnknownKey => error,

@@ -1,27 +1,26 @@
-//! Why a definition was refused.
+//! Errors in service and check definitions.
 
 use std::fmt;
 
-/// What kind of mistake it is. Consul tells a body that it cannot read apart from one that it can read and does not
-/// take.
+/// The kind of error. Consul distinguishes a malformed body from one that fails validation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MistakeKind {
-    /// It is no definition: an unknown field, or a value of the wrong type.
+    /// Malformed: an unknown field, or a value of the wrong type.
     Unreadable,
-    /// A file has a key that there is not; the text is what may be said after its name.
+    /// An unknown key in a file; the text is a hint to append to its name.
     UnknownKey,
-    /// It breaks a rule.
+    /// Fails validation.
     Rule,
 }
 
-/// A refused definition.
+/// An invalid definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DefinitionError {
-    /// What kind of mistake.
+    /// The kind of error.
     pub mistake: MistakeKind,
     /// Which field, from the definition's root: `checks[1].interval`; empty for the definition as a whole.
     pub field: String,
-    /// What is wrong, where Consul has words for it in those.
+    /// The message, in Consul's wording where it has one.
     pub text: String,
 }
 
@@ -30,14 +29,13 @@ impl DefinitionError {
         DefinitionError { mistake: MistakeKind::Unreadable, field: field.into(), text: text.into() }
     }
 
-    /// The same where the definition stands under `path`.
+    /// Prefixes the field with `path`.
     pub(in crate::config) fn below(self, path: &str) -> DefinitionError {
         let dot = if self.field.is_empty() { "" } else { "." };
         DefinitionError { field: format!("{path}{dot}{}", self.field), ..self }
     }
 
-    /// What is wrong, for the sender of a request: in Consul's words, with the field in front where those leave it open
-    /// which of several is meant.
+    /// The message for an HTTP client: Consul's wording, prefixed with the field where that is ambiguous.
     ///
     /// A registration may have five durations, and `time: missing unit in duration "5"` alone fits each.
     pub fn named(&self) -> String {
@@ -51,7 +49,7 @@ impl DefinitionError {
     }
 }
 
-/// The field and what is wrong with it, for whoever wrote a file.
+/// The field and the message, for errors in files.
 impl fmt::Display for DefinitionError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.mistake {

@@ -1,7 +1,6 @@
-//! The fields of definitions: Go's names as clients send them, the names in files, and what else is taken.
+//! The field names of definitions: Go's names in requests, the names in files, and aliases.
 //!
-//! Names of ours, which Consul has not: `Postgres`, `Redis`, `MySQL`, `DNS`, `SMTP`, `HTTPBody`, `HTTPStatus`, `All`,
-//! `Any`.
+//! Muster's extensions: `Postgres`, `Redis`, `MySQL`, `DNS`, `SMTP`, `HTTPBody`, `HTTPStatus`, `All`, `Any`.
 
 use super::fields::{FieldSpec, ObjectShape, aliased, field};
 
@@ -28,7 +27,7 @@ const SERVICE_FIELDS: &[FieldSpec] = &[
     field("Ports", "ports"),
 ];
 
-/// What only Enterprise has; `default` and nothing are taken.
+/// Enterprise-only fields. Only `default` and the empty string are accepted.
 const ENTERPRISE_FIELDS: &[FieldSpec] = &[field("Namespace", "namespace"), field("Partition", "partition")];
 
 pub(super) static WEIGHTS: ObjectShape =
@@ -53,17 +52,17 @@ pub(super) static CHECK_OF_SERVICE: ObjectShape = ObjectShape {
     ],
 };
 
-/// What a check of its own has, and clients that know but one sort of check send for every one. Inside a service it
-/// says nothing: the check is that service's.
+/// A standalone check's field, which some clients send for every check. Ignored inside a service, since the check
+/// belongs to that service.
 const OF_ANOTHER_PLACE: &[FieldSpec] = &[aliased("ServiceID", "service_id", &["service_id"]), field("Token", "token")];
 
-/// A check inside a service in a file, whose id may be called either.
+/// A check inside a service in a file, where its ID has two spellings.
 pub(super) static CHECK_OF_SERVICE_IN_FILE: ObjectShape = ObjectShape {
     name: "CheckType",
     fields: &[&[aliased("CheckID", "id", &["check_id", "checkid"])], OF_ANOTHER_PLACE, CHECK_FIELDS, PROBE_FIELDS],
 };
 
-/// A check of its own.
+/// A standalone check.
 pub(super) static CHECK: ObjectShape = ObjectShape {
     name: "CheckDefinition",
     fields: &[

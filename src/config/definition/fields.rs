@@ -1,4 +1,4 @@
-//! Takes an object's fields by name, in either way that definitions are written.
+//! Typed access to an object's fields, in both dialects of definitions.
 
 use super::error::{DefinitionError, MistakeKind};
 use super::value::DefinitionValue;
@@ -16,13 +16,13 @@ pub enum Dialect {
     File,
 }
 
-/// Go's types that a number may be too large for, or not whole.
+/// Go's integer types, for errors about numbers that are too large or fractional.
 const NUMBERS: [&str; 2] = ["int", "uint64"];
 
-/// Objects that Consul decodes through a struct without a name, so that its errors name their fields alone.
+/// Objects that Consul decodes through an anonymous struct, so its errors name only the field.
 const NAMELESS: [&str; 5] = ["ServiceDefinition", "CheckDefinition", "CheckType", "NodeService", "HealthCheckDefinition"];
 
-/// Fields that Consul had before its release 1.0, with those that do the job now.
+/// Fields removed in Consul 1.0, with their replacements.
 const REPLACED: [(&str, &str); 2] = [("Script", "ScriptArgs"), ("Tag", "Tags")];
 
 /// A field and how it may be spelt.
@@ -32,16 +32,16 @@ pub(crate) struct FieldSpec {
     pub(crate) name: &'static str,
     /// In files, where it may also be written without the underscores.
     pub(crate) file: &'static str,
-    /// What else it may be called, in requests and in files.
+    /// Alternative names, in requests and in files.
     aliases: &'static [&'static str],
 }
 
-/// A field whose name in files is not taken in requests.
+/// A field whose file spelling is not accepted in requests.
 pub(crate) const fn field(name: &'static str, file: &'static str) -> FieldSpec {
     FieldSpec { name, file, aliases: &[] }
 }
 
-/// A field with further names that are taken everywhere.
+/// A field with aliases that are accepted everywhere.
 pub(crate) const fn aliased(name: &'static str, file: &'static str, aliases: &'static [&'static str]) -> FieldSpec {
     FieldSpec { name, file, aliases }
 }
@@ -70,8 +70,7 @@ pub(crate) struct ObjectShape {
 }
 
 impl ObjectShape {
-    /// `value` without the fields that an object of this shape does not have: for the few bodies in which Consul
-    /// overlooks them.
+    /// Drops the fields that this shape does not have, for the few bodies in which Consul ignores unknown fields.
     pub(crate) fn overlook_unknown(&self, value: &DefinitionValue) -> DefinitionValue {
         let is_known = |name: &str| self.fields.iter().copied().flatten().any(|field| field.is_called(name, Dialect::Http));
         match value {
@@ -92,7 +91,7 @@ pub(crate) struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// Takes an object apart. Null has no fields; a field that is not in the shape is refused by name.
+    /// Indexes an object's fields. Null has none; an unknown field is an error.
     pub(crate) fn open(
         value: &'a DefinitionValue,
         shape: &'static ObjectShape,
@@ -135,7 +134,7 @@ impl<'a> Fields<'a> {
             let known = self.shape.fields.iter().copied().flatten().find(|field| field.is_called(name, self.dialect));
             let known = known.ok_or_else(|| self.unknown(name))?;
             if *value == DefinitionValue::Null {
-                // It takes back nothing that was given under another spelling.
+                // Do not override a value given under another spelling.
                 self.found.entry(known.name).or_insert(value);
             } else {
                 self.found.insert(known.name, value);
@@ -163,7 +162,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// The field that does what one called `name` did in older releases of Consul, if this object has it.
+    /// The replacement of the legacy field `name`, if this object has it.
     fn replaced(&self, name: &str) -> Option<&'static FieldSpec> {
         let (_, new) = REPLACED.iter().find(|(old, _)| old.eq_ignore_ascii_case(name))?;
         self.shape.fields.iter().copied().flatten().find(|field| field.name == *new)
@@ -189,17 +188,17 @@ impl<'a> Fields<'a> {
         self.found.get(field).copied().filter(|value| **value != DefinitionValue::Null)
     }
 
-    /// Whether a field is given as null: most are then as if they were not there.
+    /// Whether a field is explicitly null. Most fields treat that as absent.
     pub(crate) fn is_null(&self, field: &'static str) -> bool {
         self.found.get(field).is_some_and(|value| **value == DefinitionValue::Null)
     }
 
-    /// That a field breaks a rule.
+    /// A validation error for a field.
     pub(crate) fn broken(&self, field: &'static str, text: impl Into<String>) -> DefinitionError {
         DefinitionError::rule(self.path_of(field), text)
     }
 
-    /// That a value is of the wrong type: Go's name of the right one, and ours.
+    /// A type error, with the expected type's name in Go and in Muster's configuration.
     fn wrong(&self, field: &'static str, value: &DefinitionValue, go: &str, ours: &str) -> DefinitionError {
         let text = match self.dialect {
             Dialect::Http => {
@@ -212,7 +211,7 @@ impl<'a> Fields<'a> {
         DefinitionError::unreadable(self.path_of(field), text)
     }
 
-    /// A text; empty if it is not given.
+    /// A string; empty if absent.
     pub(crate) fn text(&self, field: &'static str) -> Result<String, DefinitionError> {
         match self.given(field) {
             None => Ok(String::new()),
@@ -221,7 +220,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A switch.
+    /// A boolean.
     pub(crate) fn switch(&self, field: &'static str) -> Result<Option<bool>, DefinitionError> {
         match self.given(field) {
             None => Ok(None),
@@ -230,7 +229,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A whole number.
+    /// An integer.
     pub(crate) fn int(&self, field: &'static str) -> Result<Option<i64>, DefinitionError> {
         match self.given(field) {
             None => Ok(None),
@@ -241,7 +240,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A number of 64 bits without a sign.
+    /// An unsigned 64-bit integer.
     pub(crate) fn unsigned(&self, field: &'static str) -> Result<Option<u64>, DefinitionError> {
         match self.given(field) {
             None => Ok(None),
@@ -252,14 +251,14 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// How often; below zero is refused, which Consul takes for zero.
+    /// A count. Negative values are rejected, whereas Consul treats them as zero.
     pub(crate) fn count(&self, field: &'static str) -> Result<Option<u32>, DefinitionError> {
         let Some(n) = self.int(field)? else { return Ok(None) };
         let count = u32::try_from(n).map_err(|_| self.broken(field, format!("{n} must be between 0 and {}", u32::MAX)))?;
         Ok(Some(count))
     }
 
-    /// A duration; zero if it is not given, and zero too if it is negative, as everything that asks takes it.
+    /// A duration; zero if absent or negative.
     pub(crate) fn span(&self, field: &'static str) -> Result<Duration, DefinitionError> {
         let nanos = |nanos: f64| Duration::from_nanos(nanos as u64);
         match (self.given(field), self.dialect) {
@@ -276,7 +275,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A list of texts.
+    /// A list of strings.
     pub(crate) fn texts(&self, field: &'static str) -> Result<Vec<String>, DefinitionError> {
         match self.given(field) {
             None => Ok(Vec::new()),
@@ -295,7 +294,7 @@ impl<'a> Fields<'a> {
         items.iter().map(text).collect()
     }
 
-    /// The pairs of a map; a repeated key's last value counts.
+    /// The pairs of a map; a repeated key's last value wins.
     pub(crate) fn pairs(&self, field: &'static str) -> Result<Vec<(&'a String, &'a DefinitionValue)>, DefinitionError> {
         match self.given(field) {
             None => Ok(Vec::new()),
@@ -312,7 +311,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A map of texts.
+    /// A map of strings.
     pub(crate) fn text_map(&self, field: &'static str) -> Result<BTreeMap<String, String>, DefinitionError> {
         let mut map = BTreeMap::new();
         for (key, value) in self.pairs(field)? {
@@ -326,7 +325,7 @@ impl<'a> Fields<'a> {
         Ok(map)
     }
 
-    /// A map of lists of texts.
+    /// A map of string lists.
     pub(crate) fn texts_map(&self, field: &'static str) -> Result<BTreeMap<String, Vec<String>>, DefinitionError> {
         let pairs = self.pairs(field)?.into_iter();
         pairs

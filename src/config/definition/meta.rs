@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 /// Most pairs.
 const MAX_PAIRS: usize = 64;
-/// Keys that are Consul's own and may be set all the same.
+/// Keys with Consul's reserved prefix that may still be set.
 const RESERVED_BUT_ALLOWED: [&str; 2] = ["consul-network-segment", "consul-version"];
 
-/// Whose metadata it is.
+/// The owner of the metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::config) enum MetaOwner {
     /// A node's.
     Node,
-    /// A service's. Its keys may be dotted names and paths as well, `spring.boot.version` and `/actuator:port`: that is
-    /// what the libraries of Spring and Dubbo register.
+    /// A service's. Its keys may be dotted names and paths as well, `spring.boot.version` and `/actuator:port`, which
+    /// Spring and Dubbo register.
     Service,
 }
 
@@ -37,7 +37,7 @@ pub(in crate::config) fn broken_rules(owner: MetaOwner, meta: &BTreeMap<String, 
     broken
 }
 
-/// What is wrong with one pair of a service's metadata, by the rules of every release of Consul, if anything.
+/// Validates one pair of service metadata against the rules common to all Consul releases.
 pub fn fault_of_pair(key: &str, value: &str) -> Option<&'static str> {
     broken_by(MetaOwner::Node, key, value)
 }

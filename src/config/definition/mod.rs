@@ -1,9 +1,9 @@
-//! Definitions of services and checks, as they come in the body of a request and in configuration files: one set of
-//! names, rules and defaults for both, which are Consul's.
+//! Service and check definitions, from request bodies and configuration files. Both share Consul's names, rules and
+//! defaults.
 //!
-//! What Consul has not: a check may be `Postgres`, `Redis`, `MySQL`, `DNS` or `SMTP` (an address, or a block with
-//! parameters), an `HTTP` check may say what its answer must be (`HTTPBody`, a regular expression, and `HTTPStatus`),
-//! and `All` and `Any` join checks into one.
+//! Extensions: a check may be `Postgres`, `Redis`, `MySQL`, `DNS` or `SMTP` (an address, or a block with parameters);
+//! an `HTTP` check may constrain the response (`HTTPBody`, a regular expression, and `HTTPStatus`); and `All` and `Any`
+//! combine checks.
 
 mod check;
 mod error;
@@ -37,11 +37,10 @@ pub fn service_from_json(body: &[u8]) -> Result<ServiceDefinition, DefinitionErr
     service::read(&parse(body)?, Dialect::Http)
 }
 
-/// Whether the body of a service's registration gives it several named ports, as newer clients may; its one `Port` is
-/// all that counts here.
+/// Whether a service registration has named ports, as newer clients send. Muster uses only `Port`.
 pub fn names_ports(body: &[u8]) -> bool {
     const KEY: &[u8] = br#""Ports""#;
-    // Hardly any body does, and reading each of them twice would cost more than telling is worth.
+    // This is rare, so scan for the key before parsing the body a second time.
     body.windows(KEY.len()).any(|part| part.eq_ignore_ascii_case(KEY)) && parse(body).is_ok_and(|value| service::names_ports(&value))
 }
 
@@ -63,8 +62,7 @@ pub(super) fn check_from_file(block: &ConfigTree) -> Result<CheckDefinition, Def
     check::standalone(&DefinitionValue::from(block), Dialect::File)
 }
 
-/// Bytes that are not UTF-8 become U+FFFD, as Go's decoder has it; a file that is sent as Windows saves it is read all
-/// the same. Nesting is bounded by the parser.
+/// Invalid UTF-8 becomes U+FFFD, as in Go's decoder; Windows encodings are accepted. The parser limits nesting.
 pub(crate) fn parse(body: &[u8]) -> Result<DefinitionValue, DefinitionError> {
     let text = match body {
         [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
@@ -78,7 +76,7 @@ pub(crate) fn parse(body: &[u8]) -> Result<DefinitionValue, DefinitionError> {
     serde_json::from_str(&text).map_err(|error| DefinitionError::unreadable("", json_fault(&text, &error)))
 }
 
-/// Namespaces and partitions other than the one that everything is in.
+/// Rejects any namespace or partition but the default.
 pub(crate) fn refuse_enterprise(fields: &Fields<'_>) -> Result<(), DefinitionError> {
     for field in ["Namespace", "Partition"] {
         let name = fields.text(field)?;

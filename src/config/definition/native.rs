@@ -1,4 +1,4 @@
-//! Checks of ours that speak a protocol: one word is the address, a block has parameters too.
+//! Muster's protocol checks, given as an address or as a block with parameters.
 
 use super::error::DefinitionError;
 use super::field_names;
@@ -20,7 +20,7 @@ fn protocol(field: &str) -> Option<(Protocol, &'static ObjectShape)> {
 }
 
 /// Reads the check that `field` holds: `"127.0.0.1:5432"`, or `{"Address": "127.0.0.1:5432", "User": "probe"}`. `None`
-/// if the field is no protocol's.
+/// if the field does not name a protocol.
 pub(super) fn read(fields: &Fields<'_>, field: &'static str) -> Result<Option<Probe>, DefinitionError> {
     let (Some((protocol, shape)), Some(value)) = (protocol(field), fields.given(field)) else { return Ok(None) };
     let (addr, params) = match value {
@@ -45,7 +45,7 @@ fn parameters(block: &Fields<'_>, shape: &'static ObjectShape) -> Result<(String
     Ok((block.text("Address")?, params))
 }
 
-/// `host`, `host:port` or `[ip6]:port`. Whether there is such a host is found out by the check.
+/// `host`, `host:port` or `[ip6]:port`. The host is not resolved here.
 fn is_address(text: &str) -> bool {
     let (host, port) = match text.strip_prefix('[').map(|inner| inner.split_once(']')) {
         Some(Some((host, ""))) => (host, None),

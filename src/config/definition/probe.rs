@@ -1,4 +1,4 @@
-//! What a check does: one probe, chosen among the fields given as Consul chooses.
+//! Selects a check's probe from the given fields, with Consul's precedence.
 
 use super::error::DefinitionError;
 use super::fields::Fields;
@@ -18,12 +18,12 @@ pub(super) struct Timing {
     pub(super) ttl: Duration,
 }
 
-/// Where a check stands.
+/// Whether a check is top-level or part of a tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CheckPosition {
-    /// By itself: clients see it.
+    /// Top-level, and visible to clients.
     Whole,
-    /// As a leaf of a tree: nobody can feed it or ask for it.
+    /// A leaf of a tree, which cannot be updated or queried on its own.
     Leaf,
 }
 
@@ -63,13 +63,13 @@ impl ProbeFields {
         !self.alias_node.is_empty() || !self.alias_service.is_empty()
     }
 
-    /// Whether something is done at each interval.
+    /// Whether the check runs periodically.
     fn is_run(&self) -> bool {
         let texts = [&self.http, &self.tcp, &self.udp, &self.grpc, &self.h2ping, &self.os_service];
         self.ours.is_some() || !self.script.is_empty() || texts.iter().any(|text| !text.is_empty())
     }
 
-    /// Consul's rules in its order, and ours.
+    /// Validates Consul's rules in its order, and Muster's own.
     pub(super) fn check_rules(&self, fields: &Fields<'_>, timing: Timing, position: CheckPosition) -> Result<(), DefinitionError> {
         let Timing { interval, ttl } = timing;
         if !interval.is_zero() && !ttl.is_zero() {
@@ -96,7 +96,7 @@ impl ProbeFields {
         self.only_one_of_ours(fields)
     }
 
-    /// Consul chooses when several of its kinds are given; with ours there is no precedent, so two are a mistake.
+    /// Consul picks one if several of its kinds are given. Muster's kinds have no such precedent, so two are an error.
     fn only_one_of_ours(&self, fields: &Fields<'_>) -> Result<(), DefinitionError> {
         let Some(ours) = self.ours else { return Ok(()) };
         let consuls = ["ScriptArgs", "HTTP", "TCP", "UDP", "GRPC", "H2PING"];
@@ -109,13 +109,13 @@ impl ProbeFields {
     }
 }
 
-/// Whether a field says something.
+/// Whether a field is set and non-empty.
 pub(super) fn is_given(fields: &Fields<'_>, name: &'static str) -> bool {
     fields.given(name).is_some_and(|value| !value.is_blank())
 }
 
-/// Reads the probe of a check of Consul's kinds. Every field is read whatever the probe is, so that a wrong type is
-/// told always.
+/// Reads the probe of one of Consul's check kinds. All fields are read regardless, so that type errors are always
+/// reported.
 pub(super) fn read(fields: &Fields<'_>, kinds: ProbeFields, timing: Timing) -> Result<Probe, DefinitionError> {
     let tls = tls(fields)?;
     let http = http(fields, &kinds.http, tls.clone())?;
@@ -162,7 +162,7 @@ fn http(fields: &Fields<'_>, url: &str, tls: TlsProbe) -> Result<HttpProbe, Defi
     })
 }
 
-/// What the answer must be besides a good one.
+/// Additional constraints on the HTTP response.
 fn expectation(fields: &Fields<'_>, url: &str) -> Result<Option<HttpExpectation>, DefinitionError> {
     let (body, status) = (fields.text("HTTPBody")?, fields.int("HTTPStatus")?);
     let status = status.filter(|status| *status != 0);

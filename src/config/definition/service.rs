@@ -1,4 +1,4 @@
-//! One service with its checks.
+//! Parses a service definition with its checks.
 
 use super::check::{self, CheckDefaults};
 use super::error::DefinitionError;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// Addresses that stand for every address of a host, where a service cannot be reached.
+/// Wildcard addresses, at which a service cannot be reached.
 const NOWHERE: [&str; 3] = ["0.0.0.0", "::", "[::]"];
 
 /// Reads a service.
@@ -25,13 +25,13 @@ pub(super) fn read(value: &DefinitionValue, dialect: Dialect) -> Result<ServiceD
     Ok(ServiceDefinition { spec, checks, token: if dialect == Dialect::File { token } else { String::new() } })
 }
 
-/// Whether `Ports` says anything.
+/// Whether `Ports` is non-empty.
 pub(super) fn names_ports(value: &DefinitionValue) -> bool {
     let fields = Fields::open(value, &field_names::SERVICE, Dialect::Http, String::new());
     fields.is_ok_and(|fields| fields.given("Ports").is_some_and(|ports| !ports.is_blank()))
 }
 
-/// The service itself; its rules are told in Consul's order.
+/// Reads the service without its checks. Errors follow Consul's order.
 fn spec(fields: &Fields<'_>) -> Result<ServiceSpec, DefinitionError> {
     let (id, name) = (fields.text("ID")?, fields.text("Name")?);
     let mut spec = ServiceSpec {
@@ -138,9 +138,9 @@ fn checks(fields: &Fields<'_>, spec: &ServiceSpec) -> Result<Vec<CheckDefinition
         let number = if count > 1 { format!(":{}", at + 1) } else { String::new() };
         let mut check = one_check(&fields, spec, number)?;
         match matches!(check.probe, Probe::Ttl { .. }) {
-            // It is told by its id how it stands, so of two the later one counts.
+            // A TTL check is updated by its ID, so the later duplicate wins.
             true => checks.retain(|earlier| earlier.id != check.id),
-            // Otherwise both are wanted, and one that fails must not vanish behind the other.
+            // Otherwise keep both, so that a failing one is not hidden by the other.
             false if checks.iter().any(|earlier| earlier.id == check.id) => check.id = format!("{}:{}", check.id, at + 1),
             false => {}
         }

@@ -1,7 +1,6 @@
-//! What a definition says before anyone asks whether it makes sense: JSON and HCL both become a [`DefinitionValue`].
+//! Untyped definitions: JSON and HCL both parse to a [`DefinitionValue`].
 //!
-//! Unlike the configuration's [`ConfigTree`] it keeps the fields' order, because of two spellings of one field Go's
-//! decoder takes the last.
+//! Unlike [`ConfigTree`] it preserves field order, because Go's decoder takes the last of two spellings of a field.
 
 use crate::config::tree::ConfigTree;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
@@ -14,7 +13,7 @@ pub(crate) enum DefinitionValue {
     Null,
     Bool(bool),
     Int(i64),
-    /// A whole number beyond those.
+    /// An integer above `i64::MAX`.
     Big(u64),
     /// Any other number.
     Float(f64),
@@ -25,7 +24,7 @@ pub(crate) enum DefinitionValue {
 }
 
 impl DefinitionValue {
-    /// Whether it says nothing: null, false, zero, empty.
+    /// Whether it is null, false, zero or empty.
     pub(crate) fn is_blank(&self) -> bool {
         match self {
             DefinitionValue::Null => true,
@@ -39,13 +38,12 @@ impl DefinitionValue {
         }
     }
 
-    /// The whole number that it is, however it is written: `8080`, `8080.0` as programs without whole numbers write it,
-    /// `"8080"` as templates do.
+    /// The value as an integer: `8080`, `8080.0` from languages without integers, or `"8080"` from templates.
     pub(crate) fn whole_number(&self) -> Option<i128> {
         match self {
             DefinitionValue::Int(n) => Some((*n).into()),
             DefinitionValue::Big(n) => Some((*n).into()),
-            // Beyond this not every whole number can be told from the next.
+            // Beyond this, floats cannot represent every integer.
             DefinitionValue::Float(x) if x.fract() == 0.0 && x.abs() < 9e15 => Some(*x as i128),
             DefinitionValue::Text(text) => written_number(text),
             DefinitionValue::Float(_)
@@ -56,7 +54,7 @@ impl DefinitionValue {
         }
     }
 
-    /// What sort of value it is, in the words of Go's decoder.
+    /// The type's name in Go's decoder errors.
     pub(crate) fn json_kind(&self) -> &'static str {
         match self {
             DefinitionValue::Null => "null",
@@ -68,7 +66,7 @@ impl DefinitionValue {
         }
     }
 
-    /// The same where a number was wanted: one that does not fit is told.
+    /// Like `json_kind`, but includes the value of a number that does not fit.
     pub(crate) fn json_kind_or_number(&self) -> String {
         match self {
             DefinitionValue::Int(n) => format!("number {n}"),
@@ -82,7 +80,7 @@ impl DefinitionValue {
         }
     }
 
-    /// What sort of value it is, in the configuration's words.
+    /// The type's name in configuration errors.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             DefinitionValue::Null => "null",
@@ -95,7 +93,7 @@ impl DefinitionValue {
     }
 }
 
-/// The whole number that a text holds and nothing else.
+/// Parses a string that contains only an integer.
 pub(in crate::config) fn written_number(text: &str) -> Option<i128> {
     let digits = text.strip_prefix('-').unwrap_or(text);
     let is_number = (1..=20).contains(&digits.len()) && digits.bytes().all(|digit| digit.is_ascii_digit());

@@ -1,4 +1,4 @@
-//! The machine is stepped through renewals, failures and freezes.
+//! Steps the state machine through renewals, failures and process pauses.
 
 use super::{EndCause, HoldTerms, HolderAction, HolderEvent, LockHold, RETRY};
 use crate::model::Instant;
@@ -67,7 +67,7 @@ fn who_was_frozen_past_its_time_ends_its_command_before_anything_else() {
         assert_eq!(orders(&mut hold, at(thawed + 5.0)), [HolderAction::Kill]);
         assert_eq!(hold.deadline(), at(thawed + 5.0) + RETRY);
     }
-    // An answer that was on its way all the while proves nothing about now.
+    // A response that was delayed that long proves nothing about the present.
     let mut hold = LockHold::new(TERMS, at(0.0));
     hold.handle(HolderEvent::Renewed(at(7.5)), at(100.0));
     assert_eq!(hold.next(at(100.0)), Some(HolderAction::End(Signal::TERM)));
@@ -162,8 +162,8 @@ fn event() -> impl Strategy<Value = HolderEvent> {
 }
 
 proptest! {
-    /// Whatever is heard, with freezes of any length: a command that is not ended has a session that cannot have
-    /// expired, and the deadline is never later than that.
+    /// For any events and pauses: while the command runs, its session cannot have expired, and the deadline is never
+    /// later than the expiry.
     #[test]
     fn no_command_outlives_its_lease(steps in prop::collection::vec((0..20_000_u64, event()), 1..60)) {
         let mut now = at(0.0);
@@ -172,7 +172,7 @@ proptest! {
         for (millis, event) in steps {
             now += Duration::from_millis(millis);
             let event = match event {
-                // Asked for up to 20 s ago, as far as it was asked for after the lock was taken.
+                // Sent up to 20 s ago, but not before the lock was acquired.
                 HolderEvent::Renewed(ago) => {
                     let asked = (now - ago.since(Instant::ZERO)).max(at(0.0));
                     last = last.max(asked);

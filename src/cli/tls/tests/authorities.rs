@@ -1,4 +1,4 @@
-//! Authorities that others made, those whose files were edited, and those that cannot sign.
+//! CAs created by other tools, CAs with edited files, and CAs that cannot sign.
 
 use super::{DAY, Folder, NOW, seconds};
 use crate::runtime::{Runtime, tokio::Tokio};
@@ -23,7 +23,7 @@ fn authorities_of_openssl_sign_with_keys_of_every_kind_and_form() {
         ("RSA -pkeyopt rsa_keygen_bits:2048", "rsa -traditional"),
         ("ED25519", "pkey"),
     ] {
-        // Two parts of one kind: the issuer's name has to keep both.
+        // Two attributes of one type: the issuer name must keep both.
         foreign(&folder, kind, "-subj /DC=com/DC=example/O=Ex/CN=Root");
         folder.openssl(&format!("{old_form} -in ca-key.pem -out old-key.pem"));
         for key in ["ca-key.pem", "old-key.pem"] {
