@@ -109,12 +109,12 @@ pub fn question(name: &str, params: &Params<'_>, body: Vec<u8>) -> Result<Questi
             given.ok_or_else(|| ApiError::bad_request(format!("{key} {text:?} must be {} to {}", range.start(), range.end())))
         }
     };
-    let patience = match params.value("timeout") {
+    let timeout = match params.value("timeout") {
         None => None,
         Some(text) => Some(duration::parse(text).map_err(|error| ApiError::bad_request(format!("timeout {text:?}: {error}")))?),
     };
     let (relays, until) = (number("relay-factor", 0, 0..=5)?, number("until", 100, 1..=100)?);
-    let ask = QuestionSpec { name: name.to_owned(), payload: body.into(), scope: scope(params)?, patience, relays, until };
+    let ask = QuestionSpec { name: name.to_owned(), payload: body.into(), scope: scope(params)?, patience: timeout, relays, until };
     let length = ask.name.len() + ask.payload.len() + ask.scope.node.len() + ask.scope.service.len() + ask.scope.tag.len();
     if length > MAX_SAID {
         return Err(ApiError::internal(format!("a question takes {length} bytes; the limit is {MAX_SAID}")));

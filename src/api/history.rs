@@ -184,9 +184,9 @@ mod tests {
 
     #[test]
     fn changes_of_one_command_are_one_event() {
-        let told = events(&[change(5, "a", Some(b"x")), change(5, "b\n", None), change(7, "c", None)]);
+        let actual = events(&[change(5, "a", Some(b"x")), change(5, "b\n", None), change(7, "c", None)]);
         assert_eq!(
-            String::from_utf8(told).unwrap(),
+            String::from_utf8(actual).unwrap(),
             "event: change\nid: 5\ndata: {\"Index\":5,\"Changes\":[\
              {\"Key\":\"a\",\"Deleted\":false,\"Entry\":{\"LockIndex\":0,\"Key\":\"a\",\"Flags\":0,\"Value\":\"eA==\",\"CreateIndex\":5,\"ModifyIndex\":5}},\
              {\"Key\":\"b\\n\",\"Deleted\":true,\"Entry\":null}]}\n\n\
@@ -200,13 +200,13 @@ mod tests {
     fn what_the_window_does_not_hold_is_refused_with_its_bounds() {
         let window = HistoryWindow { oldest: 10, newest: 20 };
         assert_eq!((outside(9, &window).status, outside(21, &window).status), (410, 400));
-        let told = String::from_utf8(gap(9, &window)).unwrap();
-        assert!(told.starts_with("event: gap\nid: 20\ndata: {\"Error\":\"index 9 is not"), "{told}");
-        assert!(told.ends_with("\"Oldest\":10,\"Resume\":20}\n\n"), "{told}");
-        let told = String::from_utf8(document(Layout::Compact, &window, &[change(12, "a", None)])).unwrap();
+        let actual = String::from_utf8(gap(9, &window)).unwrap();
+        assert!(actual.starts_with("event: gap\nid: 20\ndata: {\"Error\":\"index 9 is not"), "{actual}");
+        assert!(actual.ends_with("\"Oldest\":10,\"Resume\":20}\n\n"), "{actual}");
+        let actual = String::from_utf8(document(Layout::Compact, &window, &[change(12, "a", None)])).unwrap();
         assert!(
-            told.starts_with("{\"Oldest\":10,\"Newest\":20,\"Changes\":[{\"Index\":12,\"Time\":\"1970-01-01T00:00:01Z\",\"Key\":\"a\""),
-            "{told}"
+            actual.starts_with("{\"Oldest\":10,\"Newest\":20,\"Changes\":[{\"Index\":12,\"Time\":\"1970-01-01T00:00:01Z\",\"Key\":\"a\""),
+            "{actual}"
         );
     }
 }

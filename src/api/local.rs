@@ -263,8 +263,8 @@ mod tests {
 
     #[test]
     fn a_heartbeat_names_a_status_and_nothing_unknown() {
-        let told = parse_heartbeat(br#"{"status":"warning","Output":"x"}"#).unwrap();
-        assert_eq!(told, HeartbeatBody { status: CheckStatus::Warning, output: "x".to_owned() });
+        let actual = parse_heartbeat(br#"{"status":"warning","Output":"x"}"#).unwrap();
+        assert_eq!(actual, HeartbeatBody { status: CheckStatus::Warning, output: "x".to_owned() });
         for (body, text) in [
             ("", "Request decode failed: EOF"),
             (r#"{"Status":"zz"}"#, "Invalid check status: 'zz'"),

@@ -64,8 +64,8 @@ impl LastEvent {
     /// A malformed response.
     pub fn news(&mut self, answer: &[u8]) -> Result<Option<Vec<u8>>, serde_json::Error> {
         let events: Vec<WatchedEvent> = serde_json::from_slice(answer)?;
-        let told = self.0.as_ref().and_then(|last| events.iter().rposition(|event| event.id == *last)).map_or(0, |at| at + 1);
-        let news = &events[told..];
+        let delivered = self.0.as_ref().and_then(|last| events.iter().rposition(|event| event.id == *last)).map_or(0, |at| at + 1);
+        let news = &events[delivered..];
         let Some(newest) = news.last() else { return Ok(None) };
         self.0 = Some(newest.id.clone());
         Ok(Some(to_vec(Layout::Pretty, news)))
@@ -100,14 +100,14 @@ mod tests {
     #[test]
     fn of_events_the_new_ones_are_told_once() {
         let mut last = LastEvent::default();
-        let mut told = |ids: &[&str]| {
+        let mut delivered = |ids: &[&str]| {
             let events: Vec<String> = ids.iter().map(|id| event(id)).collect();
             let news = last.news(format!("[{}]", events.join(",")).as_bytes()).unwrap();
             news.map(|news| String::from_utf8(news).unwrap().matches("\"ID\"").count())
         };
-        assert_eq!(told(&[]), None);
-        assert_eq!(told(&["1", "2"]), Some(2), "what there is at first is told");
-        assert_eq!((told(&["1", "2"]), told(&["1", "2", "3"]), told(&["2", "3", "4", "5"])), (None, Some(1), Some(2)));
-        assert_eq!(told(&["8", "9"]), Some(2), "the last one has fallen out of the list");
+        assert_eq!(delivered(&[]), None);
+        assert_eq!(delivered(&["1", "2"]), Some(2), "what there is at first is told");
+        assert_eq!((delivered(&["1", "2"]), delivered(&["1", "2", "3"]), delivered(&["2", "3", "4", "5"])), (None, Some(1), Some(2)));
+        assert_eq!(delivered(&["8", "9"]), Some(2), "the last one has fallen out of the list");
     }
 }

@@ -43,17 +43,17 @@ pub(super) enum Action {
 /// One invocation of a command.
 pub(super) struct Invocation<'a> {
     pub(super) args: Args,
-    pub(super) surroundings: &'a dyn CommandEnvironment,
+    pub(super) env: &'a dyn CommandEnvironment,
 }
 
 impl Invocation<'_> {
     /// A client for the agent that the flags and environment select.
     pub(super) fn client(&self) -> Result<Client<'_>, String> {
-        Client::new(&self.args, self.surroundings)
+        Client::new(&self.args, self.env)
     }
 
     /// Wraps `words` in an invocation of the user's shell.
     pub(super) fn in_shell(&self, words: &[String]) -> Vec<String> {
-        vec![shell(self.surroundings.env("SHELL")), "-c".to_owned(), words.join(" ")]
+        vec![shell(self.env.var("SHELL")), "-c".to_owned(), words.join(" ")]
     }
 }

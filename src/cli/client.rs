@@ -44,9 +44,9 @@ pub(super) trait CommandEnvironment {
     /// The name under which the program was invoked.
     fn program(&self) -> ProgramName;
     /// An environment variable, unless it is empty.
-    fn env(&self, name: &str) -> Option<String>;
+    fn var(&self, name: &str) -> Option<String>;
     /// Whether standard input is a terminal.
-    fn is_typed_to(&self) -> bool;
+    fn stdin_is_terminal(&self) -> bool;
     /// All of standard input.
     fn stdin(&self) -> io::Result<Vec<u8>>;
     /// One HTTP exchange.
@@ -104,41 +104,41 @@ impl QueryParams {
 
 /// An HTTP client for one agent.
 pub(super) struct Client<'a> {
-    surroundings: &'a dyn CommandEnvironment,
+    env: &'a dyn CommandEnvironment,
     endpoint: HttpAddress,
     headers: Vec<(&'static str, String)>,
 }
 
 impl<'a> Client<'a> {
     /// Selects the agent from the flags and environment.
-    pub(super) fn new(args: &Args, surroundings: &'a dyn CommandEnvironment) -> Result<Client<'a>, String> {
-        let env = |name| surroundings.env(name);
-        let address = args.value("http-addr").map(str::to_owned).or_else(|| env("MUSTER_HTTP_ADDR")).or_else(|| env("CONSUL_HTTP_ADDR"));
-        let endpoint = located(address.as_deref().unwrap_or("127.0.0.1:8500"), args, surroundings)?;
+    pub(super) fn new(args: &Args, env: &'a dyn CommandEnvironment) -> Result<Client<'a>, String> {
+        let var = |name| env.var(name);
+        let address = args.value("http-addr").map(str::to_owned).or_else(|| var("MUSTER_HTTP_ADDR")).or_else(|| var("CONSUL_HTTP_ADDR"));
+        let endpoint = located(address.as_deref().unwrap_or("127.0.0.1:8500"), args, env)?;
         let mut headers = Vec::new();
-        if let Some(token) = token(args, surroundings)? {
+        if let Some(token) = token(args, env)? {
             if token.contains(char::is_control) {
                 return Err("The token must be one line of text: check -token, -token-file and CONSUL_HTTP_TOKEN".to_owned());
             }
             headers.push(("X-Consul-Token", token));
         }
-        if let Some(login) = env("CONSUL_HTTP_AUTH") {
+        if let Some(login) = var("CONSUL_HTTP_AUTH") {
             use base64::Engine;
             headers.push(("Authorization", format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(login))));
         }
-        Ok(Client { surroundings, endpoint, headers })
+        Ok(Client { env, endpoint, headers })
     }
 
     /// Sends a request. Fails only if the agent is unreachable, with a hint in the message.
     pub(super) fn send(&self, method: &'static str, path: &str, query: QueryParams, body: Vec<u8>) -> Result<HttpResponse, String> {
         let request = self.request(method, path, query, body);
-        self.surroundings.send(&self.endpoint, request).map_err(|error| self.unreachable(&error))
+        self.env.send(&self.endpoint, request).map_err(|error| self.unreachable(&error))
     }
 
     /// Streams a file in a `PUT`. Any status but 200 is an error.
     pub(super) fn upload(&self, path: &str, query: QueryParams, file: FileBody) -> Result<(), String> {
         let request = self.request("PUT", path, query, Vec::new());
-        let response = self.surroundings.upload(&self.endpoint, request, file).map_err(|error| self.unreachable(&error))?;
+        let response = self.env.upload(&self.endpoint, request, file).map_err(|error| self.unreachable(&error))?;
         if response.status == 200 { Ok(()) } else { Err(unexpected(&response)) }
     }
 
@@ -150,7 +150,7 @@ impl<'a> Client<'a> {
     pub(super) fn stream(&self, path: &str, query: QueryParams, into: &mut dyn io::Write) -> Result<HttpResponse, String> {
         let request = self.request("GET", path, query, Vec::new());
         let failed = |error| SinkError::within(&error).map_or_else(|| self.unreachable(&error), |why| format!("cannot write it: {why}"));
-        self.surroundings.stream(&self.endpoint, request, into).map_err(failed)
+        self.env.stream(&self.endpoint, request, into).map_err(failed)
     }
 
     /// Sends a request. Any status but 200 is an error.
@@ -206,13 +206,13 @@ pub(super) fn decoded<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
     serde_json::from_slice(body).map_err(|e| format!("the answer is not what an agent sends: {e}. Check -http-addr or CONSUL_HTTP_ADDR"))
 }
 
-fn token(args: &Args, surroundings: &dyn CommandEnvironment) -> Result<Option<String>, String> {
+fn token(args: &Args, env: &dyn CommandEnvironment) -> Result<Option<String>, String> {
     let file = args.value("token-file").map(str::to_owned);
     let given = args.value("token").map(str::to_owned);
     match (given, file) {
         (Some(token), _) => Ok(Some(token).filter(|token| !token.is_empty())),
         (None, Some(file)) => read_token(&file).map(Some),
-        (None, None) => match (surroundings.env("CONSUL_HTTP_TOKEN"), surroundings.env("CONSUL_HTTP_TOKEN_FILE")) {
+        (None, None) => match (env.var("CONSUL_HTTP_TOKEN"), env.var("CONSUL_HTTP_TOKEN_FILE")) {
             (_, Some(file)) => read_token(&file).map(Some),
             (token, None) => Ok(token),
         },
@@ -226,14 +226,14 @@ fn read_token(file: &str) -> Result<String, String> {
 }
 
 /// Resolves `address` to an endpoint, with its TLS settings.
-fn located(address: &str, args: &Args, surroundings: &dyn CommandEnvironment) -> Result<HttpAddress, String> {
+fn located(address: &str, args: &Args, env: &dyn CommandEnvironment) -> Result<HttpAddress, String> {
     match address.strip_prefix("unix://") {
         Some("") => Err(format!("-http-addr {address:?} must name a socket, such as unix:///run/muster/http.sock")),
         Some(path) => Ok(HttpAddress::Unix(path.into())),
         None => {
             let GivenAddress { host, port, scheme } = endpoint(address)?;
-            let in_tls = scheme == Some(AddressScheme::Https) || scheme.is_none() && https::is_asked_for(surroundings);
-            let https = in_tls.then(|| Https::new(args, surroundings, &host)).transpose()?;
+            let in_tls = scheme == Some(AddressScheme::Https) || scheme.is_none() && https::is_asked_for(env);
+            let https = in_tls.then(|| Https::new(args, env, &host)).transpose()?;
             Ok(HttpAddress::Tcp { host, port, https })
         }
     }

@@ -322,8 +322,8 @@ const COMMANDS: &[CliCommand] = &[
         arguments: "",
         about: "Creates a CA certificate and its private key.",
         example: "-days=3650",
-        flags: || [tls::AUTHORITY_FLAGS].concat(),
-        action: Action::Report(tls::create_authority),
+        flags: || [tls::CA_FLAGS].concat(),
+        action: Action::Report(tls::create_ca),
     },
     CliCommand {
         name: "tls cert create",

@@ -49,18 +49,18 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
         "fish" => FISH,
         other => return Err(format!("invalid SHELL {other:?}: must be bash, zsh or fish")),
     };
-    Ok(Report::text(script.replace("PROGRAM", &call.surroundings.program().to_string())))
+    Ok(Report::text(script.replace("PROGRAM", &call.env.program().to_string())))
 }
 
 /// Handles a callback from a shell set up with `complete -C PROGRAM`, as Consul does; `None` if this is not one.
 ///
 /// bash passes the program name, the current word and the previous word. zsh and fish pass no arguments.
-pub(super) fn for_shell(args: &[String], surroundings: &dyn CommandEnvironment) -> Option<Report> {
-    let line = surroundings.env("COMP_LINE")?;
+pub(super) fn for_shell(args: &[String], env: &dyn CommandEnvironment) -> Option<Report> {
+    let line = env.var("COMP_LINE")?;
     if !matches!(args, []) && !matches!(args, [program, _, _] if line.split_whitespace().next() == Some(program.as_str())) {
         return None;
     }
-    let cursor = surroundings.env("COMP_POINT").and_then(|at| at.parse().ok()).unwrap_or(usize::MAX);
+    let cursor = env.var("COMP_POINT").and_then(|at| at.parse().ok()).unwrap_or(usize::MAX);
     let line: String = line.chars().take(cursor).collect();
     Some(Report::text(candidates(&line).keys().map(|word| format!("{word}\n")).collect::<String>()))
 }

@@ -96,12 +96,12 @@ pub(super) fn query(call: &Invocation<'_>) -> CommandResult {
     let code = if answers.silent.is_empty() { 0 } else { 2 };
     let report = match format {
         OutputFormat::Json => Report::json(&answers),
-        OutputFormat::Pretty => Report::text(told(&answers)),
+        OutputFormat::Pretty => Report::text(render(&answers)),
     };
     Ok(Report { code, ..report })
 }
 
-fn told(answers: &AnswerList) -> String {
+fn render(answers: &AnswerList) -> String {
     let mut text: String = answers.answers.iter().map(|answer| format!("{}: {}\n", answer.node, answer.text())).collect();
     let (acks, spoke) = (answers.acks.len(), answers.members.saturating_sub(answers.silent.len()));
     text.push_str(&format!("{} answered, {acks} acknowledged, {spoke} of {} members spoke\n", answers.answers.len(), answers.members));

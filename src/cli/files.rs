@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 /// Longest value, script or export that is read, in bytes.
 pub(super) const MAX_INPUT_BYTES: u64 = 1 << 30;
 
-/// Reads `source` to the end; fails if it exceeds `most` bytes.
-pub(super) fn read_at_most(source: impl Read, most: u64) -> io::Result<Vec<u8>> {
+/// Reads `source` to the end; fails if it exceeds `max` bytes.
+pub(super) fn read_at_most(source: impl Read, max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    source.take(most + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > most { Err(io::Error::other(format!("it must have at most {most} bytes"))) } else { Ok(bytes) }
+    source.take(max + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > max { Err(io::Error::other(format!("it must have at most {max} bytes"))) } else { Ok(bytes) }
 }
 
 /// Like [`read_at_most`], for a file.
-pub(super) fn read_file(path: &str, most: u64) -> io::Result<Vec<u8>> {
-    read_at_most(File::open(path)?, most)
+pub(super) fn read_file(path: &str, max: u64) -> io::Result<Vec<u8>> {
+    read_at_most(File::open(path)?, max)
 }
 
 /// A temporary file or directory next to its final path. Removed on drop unless it was finished.
@@ -60,15 +60,15 @@ mod tests {
 
     #[test]
     fn what_is_not_finished_leaves_nothing() {
-        let folder = std::env::temp_dir().join(format!("muster-unfinished-{}", std::process::id()));
-        fs::create_dir_all(&folder).unwrap();
-        let [kept, file, tree] = ["kept", "file", "tree"].map(|name| UnfinishedPath::of(&folder.join(name)));
+        let dir = std::env::temp_dir().join(format!("muster-unfinished-{}", std::process::id()));
+        fs::create_dir_all(&dir).unwrap();
+        let [kept, file, tree] = ["kept", "file", "tree"].map(|name| UnfinishedPath::of(&dir.join(name)));
         fs::write(&kept.beside, "x").and_then(|()| fs::write(&file.beside, "x")).unwrap();
         fs::create_dir_all(tree.beside.join("below")).unwrap();
         kept.finish().unwrap();
         drop((file, tree));
-        let left: Vec<_> = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        let left: Vec<_> = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(left, ["kept"]);
-        fs::remove_dir_all(folder).unwrap();
+        fs::remove_dir_all(dir).unwrap();
     }
 }

@@ -19,11 +19,11 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Timeout for connecting.
-const CONNECT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the response. Long, because a leaving server responds only after its drain time.
-const ANSWER: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The minimum throughput assumed when scaling timeouts, in bytes per second.
-const SLOWEST: u64 = 1 << 20;
+const MIN_THROUGHPUT: u64 = 1 << 20;
 /// Maximum size of a response.
 const MAX_RESPONSE_BYTES: usize = 1 << 30;
 
@@ -107,33 +107,33 @@ impl HttpResponse {
 
 /// Sends the request and waits for the whole answer.
 pub(super) fn send(to: &HttpAddress, request: HttpRequest) -> io::Result<HttpResponse> {
-    Tokio::block_on(round_trip(to, request, ANSWER))
+    Tokio::block_on(round_trip(to, request, RESPONSE_TIMEOUT))
 }
 
-/// The async form of [`send`]. `patience` limits the wait for the response once connected.
-pub(super) async fn round_trip(to: &HttpAddress, request: HttpRequest, patience: Duration) -> io::Result<HttpResponse> {
-    deliver(to, message(to, request)?, patience).await
+/// The async form of [`send`]. `limit` limits the wait for the response once connected.
+pub(super) async fn round_trip(to: &HttpAddress, request: HttpRequest, limit: Duration) -> io::Result<HttpResponse> {
+    deliver(to, message(to, request)?, limit).await
 }
 
 /// Like [`send`], but streams a file as the body instead of the request's own.
 pub(super) fn upload(to: &HttpAddress, request: HttpRequest, file: FileBody) -> io::Result<HttpResponse> {
-    let patience = ANSWER + Duration::from_secs(file.left() / SLOWEST);
+    let limit = RESPONSE_TIMEOUT + Duration::from_secs(file.left() / MIN_THROUGHPUT);
     let message = message(to, request)?.map(|_| file);
-    Tokio::block_on(deliver(to, message, patience))
+    Tokio::block_on(deliver(to, message, limit))
 }
 
-async fn deliver<B>(to: &HttpAddress, message: hyper::Request<B>, patience: Duration) -> io::Result<HttpResponse>
+async fn deliver<B>(to: &HttpAddress, message: hyper::Request<B>, limit: Duration) -> io::Result<HttpResponse>
 where
     B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + 'static,
 {
-    let stream = timeout::<Tokio, _>(CONNECT.min(patience), connect(to)).await.map_err(|_| late("connecting"))??;
-    timeout::<Tokio, _>(patience, exchange(stream, message)).await.map_err(|_| late("the answer"))?
+    let stream = timeout::<Tokio, _>(CONNECT_TIMEOUT.min(limit), connect(to)).await.map_err(|_| late("connecting"))??;
+    timeout::<Tokio, _>(limit, exchange(stream, message)).await.map_err(|_| late("the answer"))?
 }
 
 /// Sends the request and passes a successful response's body to `print` as it arrives. Timeouts apply only to
 /// connecting and to the response head.
 pub(super) async fn stream(to: &HttpAddress, request: HttpRequest, print: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<HttpResponse> {
-    let stream = timeout::<Tokio, _>(CONNECT, connect(to)).await.map_err(|_| late("connecting"))??;
+    let stream = timeout::<Tokio, _>(CONNECT_TIMEOUT, connect(to)).await.map_err(|_| late("connecting"))??;
     print_while_it_comes(stream, to, request, print).await
 }
 
@@ -162,7 +162,7 @@ async fn print_while_it_comes(
     let message = message(to, request)?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
     let answer = async move {
-        let head = timeout::<Tokio, _>(ANSWER, sender.send_request(message)).await.map_err(|_| late("the answer"))?;
+        let head = timeout::<Tokio, _>(RESPONSE_TIMEOUT, sender.send_request(message)).await.map_err(|_| late("the answer"))?;
         let (head, mut body) = head.map_err(io::Error::other)?.into_parts();
         let response = HttpResponse::headed(&head);
         if !head.status.is_success() {
@@ -251,7 +251,7 @@ fn cause(ended: hyper::Error) -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use super::{ANSWER, HttpAddress, HttpRequest, HttpResponse, round_trip};
+    use super::{HttpAddress, HttpRequest, HttpResponse, RESPONSE_TIMEOUT, round_trip};
     use crate::runtime::tokio::Tokio;
     use crate::runtime::{Runtime, TcpListener};
     use futures_util::future;
@@ -278,7 +278,8 @@ mod tests {
                 HttpAddress::Tcp { host: "localhost".to_owned(), port: TcpListener::local_addr(&listener).unwrap().port(), https: None };
             let headers = vec![("X-Consul-Token", "t".to_owned())];
             let request = HttpRequest { method: "PUT", target: "/v1/kv/a%20b?flags=1".to_owned(), headers, body: b"the body".to_vec() };
-            let (response, read) = future::join(round_trip(&to, request, ANSWER), serve_one(&listener, b"the body", answer)).await;
+            let (response, read) =
+                future::join(round_trip(&to, request, RESPONSE_TIMEOUT), serve_one(&listener, b"the body", answer)).await;
             (response, String::from_utf8(read).unwrap())
         })
     }

@@ -37,8 +37,8 @@ impl PartialEq for Https {
 impl Eq for Https {}
 
 /// Whether the environment selects HTTPS for addresses without a scheme.
-pub(super) fn is_asked_for(surroundings: &dyn CommandEnvironment) -> bool {
-    surroundings.env("CONSUL_HTTP_SSL").is_some_and(|text| truth(&text) == Some(true))
+pub(super) fn is_asked_for(env: &dyn CommandEnvironment) -> bool {
+    env.var("CONSUL_HTTP_SSL").is_some_and(|text| truth(&text) == Some(true))
 }
 
 fn truth(text: &str) -> Option<bool> {
@@ -51,9 +51,9 @@ fn truth(text: &str) -> Option<bool> {
 
 impl Https {
     /// Builds the settings for `host` from the flags and environment.
-    pub(super) fn new(args: &Args, surroundings: &dyn CommandEnvironment, host: &str) -> Result<Https, String> {
+    pub(super) fn new(args: &Args, env: &dyn CommandEnvironment, host: &str) -> Result<Https, String> {
         let given = |flag: &str, variable: &str| {
-            args.value(flag).filter(|value| !value.is_empty()).map(str::to_owned).or_else(|| surroundings.env(variable))
+            args.value(flag).filter(|value| !value.is_empty()).map(str::to_owned).or_else(|| env.var(variable))
         };
         let path = |flag, variable| given(flag, variable).map(PathBuf::from);
         let identity = match (path("client-cert", "CONSUL_CLIENT_CERT"), path("client-key", "CONSUL_CLIENT_KEY")) {
@@ -65,7 +65,7 @@ impl Https {
         };
         let (ca_file, ca_path) = (path("ca-file", "CONSUL_CACERT"), path("ca-path", "CONSUL_CAPATH"));
         let files = TlsFiles { ca_file, ca_path, identity, ..TlsFiles::default() };
-        let verified = surroundings.env("CONSUL_HTTP_SSL_VERIFY").and_then(|text| truth(&text)) != Some(false);
+        let verified = env.var("CONSUL_HTTP_SSL_VERIFY").and_then(|text| truth(&text)) != Some(false);
         let trust = if verified { ServerTrust::Verified } else { ServerTrust::Anybody };
         let config = Tokio::block_on(https_client::<Tokio>(&files, trust, &read_certificates));
         let config = config.map_err(|error| format!("Error connecting to Consul agent: {error}"))?;

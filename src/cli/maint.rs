@@ -78,11 +78,11 @@ fn modes(call: &Invocation<'_>) -> CommandResult {
     }
     match OutputFormat::of(&call.args)? {
         OutputFormat::Json => Ok(Report::json(&modes)),
-        OutputFormat::Pretty => Ok(Report::text(modes.iter().map(told).collect::<Vec<_>>().join("\n"))),
+        OutputFormat::Pretty => Ok(Report::text(modes.iter().map(render).collect::<Vec<_>>().join("\n"))),
     }
 }
 
-fn told(mode: &MaintenanceEntry) -> String {
+fn render(mode: &MaintenanceEntry) -> String {
     let name = if mode.kind == "Node" { "Name" } else { "ID" };
     format!("{}:\n  {:<8}{}\n  Reason: {}\n", mode.kind, format!("{name}:"), visible(&mode.name), visible(&mode.reason))
 }

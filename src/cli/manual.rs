@@ -20,16 +20,16 @@ const EXIT_CODES: [(&str, &str); 5] = [
 ];
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
-    let folder = Path::new(call.args.only_word("DIR")?);
-    let failed = |e: std::io::Error| format!("Error writing pages in {}: {}", folder.display(), os_text(&e));
-    fs::create_dir_all(folder).map_err(failed)?;
+    let dir = Path::new(call.args.only_word("DIR")?);
+    let failed = |e: std::io::Error| format!("Error writing pages in {}: {}", dir.display(), os_text(&e));
+    fs::create_dir_all(dir).map_err(failed)?;
     let groups = [("", ABOUT)].iter().chain(GROUPS).map(|(name, about)| (*name, of_group(name, about)));
     let pages: Vec<(&str, String)> = groups.chain(public_commands().map(|command| (command.name, of_command(command)))).collect();
     for (name, text) in &pages {
-        let file = UnfinishedPath::of(&folder.join(format!("{}.1", title(name))));
+        let file = UnfinishedPath::of(&dir.join(format!("{}.1", title(name))));
         fs::write(&file.beside, text).and_then(|()| file.finish()).map_err(failed)?;
     }
-    Ok(Report::line(format_args!("Wrote {} pages to {}", pages.len(), folder.display())))
+    Ok(Report::line(format_args!("Wrote {} pages to {}", pages.len(), dir.display())))
 }
 
 /// What the page of a command or group is called.

@@ -53,8 +53,8 @@ struct ListedMember {
 }
 
 impl Filterable for ListedMember {
-    fn field(&self, name: &str, judge: &mut dyn FnMut(FieldValue<'_>) -> bool) -> bool {
-        judge(match &self.whole[name] {
+    fn field(&self, name: &str, predicate: &mut dyn FnMut(FieldValue<'_>) -> bool) -> bool {
+        predicate(match &self.whole[name] {
             Value::Object(_) => FieldValue::TextMap(&self.tags),
             Value::String(text) => FieldValue::Text(text),
             other => other.as_i64().map_or(FieldValue::Nothing, FieldValue::Integer),
@@ -73,9 +73,10 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     } else {
         QueryParams::default().with("segment", call.args.value("segment").unwrap_or("_all"))
     };
-    let told: Option<Vec<Value>> = call.client()?.json("/v1/agent/members", query).map_err(|e| format!("Error retrieving members: {e}"))?;
+    let listed: Option<Vec<Value>> =
+        call.client()?.json("/v1/agent/members", query).map_err(|e| format!("Error retrieving members: {e}"))?;
     let read = |whole: Value| decoded(whole.to_string().as_bytes()).map(|member| ListedMember { whole, ..member });
-    let mut members: Vec<ListedMember> = told.into_iter().flatten().map(read).collect::<Result<_, _>>()?;
+    let mut members: Vec<ListedMember> = listed.into_iter().flatten().map(read).collect::<Result<_, _>>()?;
     members.retain(|member| {
         wanted.is_match(status(u64::from(member.status)))
             && selector.matches(&MemberTags::overlaid(&member.tags))
@@ -93,7 +94,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     Ok(match format {
         OutputFormat::Json => Report::json(&members.iter().map(|member| &member.whole).collect::<Vec<_>>()),
         OutputFormat::Pretty if call.args.is_on("detailed") => Report::text(detailed(&members)),
-        OutputFormat::Pretty => Report::text(standard(&members, call.surroundings.program())),
+        OutputFormat::Pretty => Report::text(standard(&members, call.env.program())),
     })
 }
 

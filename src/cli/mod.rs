@@ -73,7 +73,7 @@ use upload::FileBody;
 // `inline` here and on `serve` leaves the agent on tokio to be compiled in the calling crate: see `sim/agent/`.
 #[cfg_attr(feature = "simulation", inline)]
 pub fn run(args: &[String]) -> ExitCode {
-    match carry_out(args, &ThisProcess) {
+    match execute(args, &ThisProcess) {
         CommandEnd::Report(report) => print(&report),
         CommandEnd::Serve(config, args) => serve(*config, &args),
     }
@@ -87,22 +87,22 @@ enum CommandEnd {
     Serve(Box<Config>, Args),
 }
 
-fn carry_out(args: &[String], surroundings: &dyn CommandEnvironment) -> CommandEnd {
-    if let Some(words) = completion::for_shell(args, surroundings) {
+fn execute(args: &[String], env: &dyn CommandEnvironment) -> CommandEnd {
+    if let Some(words) = completion::for_shell(args, env) {
         return CommandEnd::Report(words);
     }
-    let program = surroundings.program();
+    let program = env.program();
     if matches!(args, [only] if matches!(only.as_str(), "-v" | "-version" | "--version")) {
         return CommandEnd::Report(Report::text(version::text(program)));
     }
     match help::find(args, program) {
-        HelpTopic::Command(command, words) => call(command, &args[words..], surroundings),
+        HelpTopic::Command(command, words) => call(command, &args[words..], env),
         HelpTopic::Other(report) => CommandEnd::Report(report),
     }
 }
 
-fn call(command: &CliCommand, args: &[String], surroundings: &dyn CommandEnvironment) -> CommandEnd {
-    let program = surroundings.program();
+fn call(command: &CliCommand, args: &[String], env: &dyn CommandEnvironment) -> CommandEnd {
+    let program = env.program();
     let args = match Args::parse(args, &(command.flags)()) {
         Ok(args) => args,
         Err(ArgsError::HelpAsked) => return CommandEnd::Report(Report::text(help::of_command(command, program))),
@@ -111,7 +111,7 @@ fn call(command: &CliCommand, args: &[String], surroundings: &dyn CommandEnviron
         }
     };
     match command.action {
-        Action::Report(run) => CommandEnd::Report(run(&Invocation { args, surroundings }).unwrap_or_else(Report::failed).advised()),
+        Action::Report(run) => CommandEnd::Report(run(&Invocation { args, env }).unwrap_or_else(Report::failed).advised()),
         Action::Serve => match agent::configuration(&args) {
             Ok(config) => CommandEnd::Serve(Box::new(config), args),
             Err(error) => CommandEnd::Report(Report::failed(format!("==> {error}"))),
@@ -158,11 +158,11 @@ impl CommandEnvironment for ThisProcess {
         ProgramName::of(&std::env::args_os().next().unwrap_or_default())
     }
 
-    fn env(&self, name: &str) -> Option<String> {
+    fn var(&self, name: &str) -> Option<String> {
         std::env::var(name).ok().filter(|value| !value.is_empty())
     }
 
-    fn is_typed_to(&self) -> bool {
+    fn stdin_is_terminal(&self) -> bool {
         io::stdin().is_terminal()
     }
 

@@ -34,15 +34,15 @@ impl std::fmt::Display for RemoteError {
 pub trait AgentTransport: Clone + std::fmt::Display {
     /// The clock and timers on the caller's side.
     type Runtime: Runtime;
-    /// Sends a request and waits up to `patience` for the answer.
-    fn send(&self, request: HttpRequest, patience: Duration) -> impl Future<Output = io::Result<HttpResponse>>;
+    /// Sends a request and waits up to `timeout` for the answer.
+    fn send(&self, request: HttpRequest, timeout: Duration) -> impl Future<Output = io::Result<HttpResponse>>;
 }
 
 impl AgentTransport for HttpAddress {
     type Runtime = Tokio;
 
-    async fn send(&self, request: HttpRequest, patience: Duration) -> io::Result<HttpResponse> {
-        round_trip(self, request, patience).await
+    async fn send(&self, request: HttpRequest, timeout: Duration) -> io::Result<HttpResponse> {
+        round_trip(self, request, timeout).await
     }
 }
 
@@ -94,9 +94,9 @@ impl<T: AgentTransport> RemoteAgent<T> {
         let QueryParams(query) = query.with_some("dc", self.datacenter.as_deref());
         let request = HttpRequest { method, target: format!("{path}{query}"), headers: self.headers.clone(), body };
         // The agent adds up to a sixteenth of jitter to the wait.
-        let patience = TIMEOUT + wait + wait / 16;
-        let sent = self.endpoint.send(request, patience).await;
-        judged(sent.map_err(|e| RemoteError::Passing(unanswered(self, &e)))?)
+        let timeout = TIMEOUT + wait + wait / 16;
+        let sent = self.endpoint.send(request, timeout).await;
+        classify(sent.map_err(|e| RemoteError::Passing(unanswered(self, &e)))?)
     }
 }
 
@@ -114,7 +114,7 @@ impl RemoteAgent {
 }
 
 /// Accepts 200 and 404, and classifies any other status as an error.
-fn judged(response: HttpResponse) -> Result<HttpResponse, RemoteError> {
+fn classify(response: HttpResponse) -> Result<HttpResponse, RemoteError> {
     match response.status {
         200 | 404 => Ok(response),
         500.. if String::from_utf8_lossy(&response.body).contains("invalid session") => Err(RemoteError::SessionGone),
@@ -130,13 +130,13 @@ pub(super) fn took_effect(response: &HttpResponse) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{RemoteError, judged};
+    use super::{RemoteError, classify};
     use crate::cli::http::HttpResponse;
 
     #[test]
     fn what_an_answer_means_depends_on_its_status_and_on_lost_sessions() {
         let answer = |status, body: &str| {
-            judged(HttpResponse { status, body: body.as_bytes().to_vec(), ..HttpResponse::default() }).map(|r| r.status)
+            classify(HttpResponse { status, body: body.as_bytes().to_vec(), ..HttpResponse::default() }).map(|r| r.status)
         };
         assert_eq!((answer(200, "true"), answer(404, "")), (Ok(200), Ok(404)));
         assert_eq!(answer(500, "raft apply failed: invalid session \"x\""), Err(RemoteError::SessionGone));

@@ -14,7 +14,7 @@ use super::http::{HttpAddress, HttpRequest, HttpResponse};
 use super::program::ProgramName;
 use super::report::Report;
 use super::upload::FileBody;
-use super::{CommandEnd, carry_out};
+use super::{CommandEnd, execute};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
@@ -45,7 +45,7 @@ impl Fake {
 
     fn run(&self, line: &[&str]) -> Report {
         let args: Vec<String> = line.iter().map(|arg| (*arg).to_owned()).collect();
-        match carry_out(&args, self) {
+        match execute(&args, self) {
             CommandEnd::Report(report) => report,
             CommandEnd::Serve(..) => panic!("{line:?} runs an agent"),
         }
@@ -57,8 +57,8 @@ impl Fake {
     }
 
     fn requests(&self) -> Vec<String> {
-        let told = |(_, request): &(HttpAddress, HttpRequest)| format!("{} {}", request.method, request.target);
-        self.asked.borrow().iter().map(told).collect()
+        let actual = |(_, request): &(HttpAddress, HttpRequest)| format!("{} {}", request.method, request.target);
+        self.asked.borrow().iter().map(actual).collect()
     }
 }
 
@@ -67,11 +67,11 @@ impl CommandEnvironment for Fake {
         self.program
     }
 
-    fn env(&self, name: &str) -> Option<String> {
+    fn var(&self, name: &str) -> Option<String> {
         self.env.get(name).map(|value| (*value).to_owned())
     }
 
-    fn is_typed_to(&self) -> bool {
+    fn stdin_is_terminal(&self) -> bool {
         self.stdin.is_empty()
     }
 
@@ -167,8 +167,8 @@ fn the_agents_address_and_token_come_from_flags_then_the_environment() {
     fake.line("leave");
     fake.line("leave -http-addr=c:3 -token=flag");
     let asked = fake.asked.borrow();
-    let told = |at: usize| format!("{} {}", asked[at].0, asked[at].1.headers[0].1);
-    assert_eq!([told(0), told(1), told(2)], ["http://a:1 env", "http://b:2 env", "http://c:3 flag"]);
+    let actual = |at: usize| format!("{} {}", asked[at].0, asked[at].1.headers[0].1);
+    assert_eq!([actual(0), actual(1), actual(2)], ["http://a:1 env", "http://b:2 env", "http://c:3 flag"]);
     assert_eq!(asked[0].1.headers[1], ("Authorization", "Basic dTpw".to_owned()));
 }
 
@@ -422,7 +422,7 @@ fn agent_refuses_bad_configuration_before_anything_starts() {
     assert!(refusal(&fake.line("agent -dev -encrypt=x")).contains("encrypt has invalid key"));
     assert!(refusal(&fake.line("agent -config-file=/none.hcl")).contains("/none.hcl"));
     let args: Vec<String> = ["agent", "-dev", "-node=n", "-hcl", "ports { dns = -1 http = 1 }"].map(str::to_owned).to_vec();
-    match carry_out(&args, &fake) {
+    match execute(&args, &fake) {
         CommandEnd::Serve(config, _) => assert_eq!((config.node_name.as_str(), config.listen.http[0].port()), ("n", 1)),
         CommandEnd::Report(report) => panic!("{}", report.err),
     }
@@ -430,9 +430,9 @@ fn agent_refuses_bad_configuration_before_anything_starts() {
 
 #[test]
 fn validate_tells_what_this_machine_lacks() {
-    let folder = std::env::temp_dir().join(format!("muster-lacks-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).unwrap();
-    let (file, fake) = (folder.join("a.hcl"), Fake::default());
+    let dir = std::env::temp_dir().join(format!("muster-lacks-{}", std::process::id()));
+    std::fs::create_dir_all(&dir).unwrap();
+    let (file, fake) = (dir.join("a.hcl"), Fake::default());
     // 192.0.2.0/24 is for documentation: no machine has it.
     let text = format!("data_dir = {file:?} pid_file = \"/none/here/pid\" client_addr = \"192.0.2.1\" bind_addr = \"127.0.0.1\"");
     std::fs::write(&file, text).unwrap();
@@ -442,14 +442,14 @@ fn validate_tells_what_this_machine_lacks() {
         assert!(report.err.contains(part), "{}", report.err);
     }
     assert!(!report.err.contains("127.0.0.1"), "{}", report.err);
-    std::fs::remove_dir_all(folder).unwrap();
+    std::fs::remove_dir_all(dir).unwrap();
 }
 
 #[test]
 fn validate_judges_files_as_the_agent_would() {
-    let folder = std::env::temp_dir().join(format!("muster-validate-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).unwrap();
-    let file = folder.join("a.hcl");
+    let dir = std::env::temp_dir().join(format!("muster-validate-{}", std::process::id()));
+    std::fs::create_dir_all(&dir).unwrap();
+    let file = dir.join("a.hcl");
     let name = file.to_str().unwrap();
     std::fs::write(&file, "data_dir = \"/d\" bind_addr = \"127.0.0.1\"").unwrap();
     let fake = Fake::default();
@@ -470,11 +470,11 @@ fn validate_judges_files_as_the_agent_would() {
     std::fs::write(&file, "server = true").unwrap();
     let report = fake.run(&["validate", name]);
     assert!(report.code == 0 && report.err.contains("-data-dir"), "{}", report.err);
-    std::fs::write(folder.join("web.JSON"), "{}").unwrap();
-    let report = fake.run(&["validate", folder.to_str().unwrap()]);
+    std::fs::write(dir.join("web.JSON"), "{}").unwrap();
+    let report = fake.run(&["validate", dir.to_str().unwrap()]);
     assert!(report.err.contains("web.JSON: names must end in .json or .hcl"), "{}", report.err);
     std::fs::write(&file, "bogus = 1").unwrap();
     let refused = refusal(&fake.run(&["validate", name]));
     assert_eq!(refused, format!("Config validation failed: failed to parse {name}: 1 error occurred:\n\t* invalid config key bogus"));
-    std::fs::remove_dir_all(&folder).unwrap();
+    std::fs::remove_dir_all(&dir).unwrap();
 }

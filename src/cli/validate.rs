@@ -54,9 +54,9 @@ fn missing_here(config: &Config) -> Vec<String> {
     if let Some(path) = config.data_dir.as_deref().filter(|path| path.exists() && !path.is_dir()) {
         missing.push(format!("data_dir {} is no folder: an agent does not start on this machine", path.display()));
     }
-    let folder = config.pid_file.as_deref().and_then(Path::parent).filter(|folder| !folder.as_os_str().is_empty());
-    if let Some(folder) = folder.filter(|folder| !folder.is_dir()) {
-        missing.push(format!("pid_file needs the folder {}, which this machine does not have", folder.display()));
+    let dir = config.pid_file.as_deref().and_then(Path::parent).filter(|dir| !dir.as_os_str().is_empty());
+    if let Some(dir) = dir.filter(|dir| !dir.is_dir()) {
+        missing.push(format!("pid_file needs the folder {}, which this machine does not have", dir.display()));
     }
     let listen = &config.listen;
     let addresses: BTreeSet<IpAddr> = listen.http.iter().chain(&listen.dns).chain([&listen.serf_lan]).map(|address| address.ip()).collect();

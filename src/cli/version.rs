@@ -14,7 +14,7 @@ pub(super) const FLAGS: &[FlagSpec] = &[FORMAT];
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
-    Ok(match (OutputFormat::of(&call.args)?, call.surroundings.program()) {
+    Ok(match (OutputFormat::of(&call.args)?, call.env.program()) {
         (OutputFormat::Pretty, program) => Report::text(text(program)),
         (OutputFormat::Json, ProgramName::Muster) => Report::line(json!({"Version": VERSION, "HumanVersion": VERSION, "Revision": ""})),
         (OutputFormat::Json, ProgramName::Consul) => Report::json(&json!({

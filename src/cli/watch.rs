@@ -110,7 +110,7 @@ impl WatchLoop<'_> {
                 Err(error) => {
                     failures = failures.saturating_add(1);
                     let pause = (PAUSE * failures).min(MAX_BACKOFF);
-                    self.call.surroundings.pause(pause, &error).map_err(|_| error)?;
+                    self.call.env.pause(pause, &error).map_err(|_| error)?;
                 }
             }
         }
@@ -124,7 +124,7 @@ impl WatchLoop<'_> {
         let program = if shell { self.call.in_shell(words) } else { words.clone() };
         let index = answer.index.to_string();
         let env = [("CONSUL_INDEX", index.as_str()), ("MUSTER_INDEX", index.as_str())];
-        self.call.surroundings.run(&program, &env, &document).map_err(|e| format!("Error executing handler: {e}"))
+        self.call.env.run(&program, &env, &document).map_err(|e| format!("Error executing handler: {e}"))
     }
 }
 

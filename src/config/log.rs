@@ -83,9 +83,9 @@ mod tests {
     #[test]
     fn numbers_of_rotation_mean_what_they_mean_to_consul() {
         let of = |more: &str| parse(&format!("log_file = \"/l/\" {more}")).unwrap().log_outputs.file.unwrap();
-        let usual = of("");
-        assert_eq!((usual.path.to_str(), usual.rotate_bytes, usual.kept_files), (Some("/l/consul.log"), None, None));
-        assert_eq!(of("log_rotate_bytes = -5 log_rotate_duration = \"0s\" log_rotate_max_files = 0"), usual);
+        let default = of("");
+        assert_eq!((default.path.to_str(), default.rotate_bytes, default.kept_files), (Some("/l/consul.log"), None, None));
+        assert_eq!(of("log_rotate_bytes = -5 log_rotate_duration = \"0s\" log_rotate_max_files = 0"), default);
         assert_eq!((of("log_rotate_max_files = -1").kept_files, of("log_rotate_max_files = 3").kept_files), (Some(0), Some(3)));
     }
 

@@ -98,12 +98,12 @@ impl ProxySettings {
     pub fn parse(tags: Vec<String>, given: impl Fn(&'static str) -> Option<String>) -> Result<ProxySettings, ProxyProblem> {
         let given = |key| given(key).filter(|text| !text.trim().is_empty());
         let wrong = |key, rule: &str| (key, format!("{} must be {rule}", quote(&given(key).unwrap_or_default())));
-        let time = |key, usual| {
-            let parsed = given(key).map_or(Some(Duration::from_secs(usual)), |text| duration::parse(&text).ok());
+        let time = |key, default| {
+            let parsed = given(key).map_or(Some(Duration::from_secs(default)), |text| duration::parse(&text).ok());
             parsed.ok_or_else(|| wrong(key, "a duration, such as 30s"))
         };
-        let count = |key, usual, most| {
-            let parsed = given(key).map_or(Some(usual), |text| text.parse().ok()).filter(|count| (1..=most).contains(count));
+        let count = |key, default, most| {
+            let parsed = given(key).map_or(Some(default), |text| text.parse().ok()).filter(|count| (1..=most).contains(count));
             parsed.ok_or_else(|| wrong(key, &format!("a number from 1 to {most}")))
         };
         let choice = |key, words: &[&str]| {

@@ -36,31 +36,31 @@ impl SettingsReader<'_> {
     }
 
     /// A switch, `off` or on unless set.
-    pub(super) fn switch(&self, path: &str, unless_set: bool) -> bool {
-        self.settings.switch(path).unwrap_or(unless_set)
+    pub(super) fn switch(&self, path: &str, default: bool) -> bool {
+        self.settings.switch(path).unwrap_or(default)
     }
 
-    /// A whole number from `least` to `most`.
-    pub(super) fn int(&mut self, path: &str, unless_set: i64, least: i64, most: i64) -> i64 {
+    /// A whole number from `min` to `max`.
+    pub(super) fn int(&mut self, path: &str, default: i64, min: i64, max: i64) -> i64 {
         match self.settings.int(path) {
-            None => unless_set,
-            Some(n) if (least..=most).contains(&n) => n,
+            None => default,
+            Some(n) if (min..=max).contains(&n) => n,
             Some(n) => {
-                self.problems.push(Problem::value(path, n, format!("must be between {least} and {most}")));
-                unless_set
+                self.problems.push(Problem::value(path, n, format!("must be between {min} and {max}")));
+                default
             }
         }
     }
 
     /// A count: [`SettingsReader::int`] with no upper bound but what the machine can count to in a `u32`.
-    pub(super) fn count(&mut self, path: &str, unless_set: u32, least: u32) -> u32 {
-        let n = self.int(path, i64::from(unless_set), i64::from(least), i64::from(u32::MAX));
+    pub(super) fn count(&mut self, path: &str, default: u32, min: u32) -> u32 {
+        let n = self.int(path, i64::from(default), i64::from(min), i64::from(u32::MAX));
         u32::try_from(n).expect("within its bounds")
     }
 
     /// Like [`SettingsReader::count`], with a greatest value too.
-    pub(super) fn count_within(&mut self, path: &str, unless_set: u32, least: u32, most: u32) -> u32 {
-        let n = self.int(path, i64::from(unless_set), i64::from(least), i64::from(most));
+    pub(super) fn count_within(&mut self, path: &str, default: u32, min: u32, max: u32) -> u32 {
+        let n = self.int(path, i64::from(default), i64::from(min), i64::from(max));
         u32::try_from(n).expect("within its bounds")
     }
 
@@ -72,28 +72,28 @@ impl SettingsReader<'_> {
         }
     }
 
-    /// A duration of at least `least`.
-    pub(super) fn span(&mut self, path: &str, unless_set: Duration, least: Duration) -> Duration {
+    /// A duration of at least `min`.
+    pub(super) fn span(&mut self, path: &str, default: Duration, min: Duration) -> Duration {
         match self.settings.span(path) {
-            None => unless_set,
-            Some(d) if d >= least => d,
+            None => default,
+            Some(d) if d >= min => d,
             Some(d) => {
-                let rule = format!("must be at least {}", crate::model::duration::format(least));
+                let rule = format!("must be at least {}", crate::model::duration::format(min));
                 self.problems.push(Problem::value(path, crate::model::duration::format(d), rule));
-                unless_set
+                default
             }
         }
     }
 
-    /// A duration from `least` to `most`.
-    pub(super) fn span_within(&mut self, path: &str, unless_set: Duration, least: Duration, most: Duration) -> Duration {
-        let given = self.span(path, unless_set, least);
-        if given <= most {
+    /// A duration from `min` to `max`.
+    pub(super) fn span_within(&mut self, path: &str, default: Duration, min: Duration, max: Duration) -> Duration {
+        let given = self.span(path, default, min);
+        if given <= max {
             return given;
         }
-        let [shown, least, most] = [given, least, most].map(crate::model::duration::format);
-        self.problems.push(Problem::value(path, shown, format!("must be between {least} and {most}")));
-        unless_set
+        let [shown, min, max] = [given, min, max].map(crate::model::duration::format);
+        self.problems.push(Problem::value(path, shown, format!("must be between {min} and {max}")));
+        default
     }
 
     /// The addresses under a key, templates replaced; `None` if it is not set.
@@ -139,8 +139,8 @@ impl SettingsReader<'_> {
     }
 
     /// The port under a key; zero and below is off, as in Consul.
-    pub(super) fn port(&mut self, path: &str, unless_set: u16) -> Option<u16> {
-        let n = self.settings.int(path).unwrap_or(i64::from(unless_set));
+    pub(super) fn port(&mut self, path: &str, default: u16) -> Option<u16> {
+        let n = self.settings.int(path).unwrap_or(i64::from(default));
         match u16::try_from(n) {
             Ok(port) if port > 0 => Some(port),
             Err(_) if n > 0 => {

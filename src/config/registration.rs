@@ -65,8 +65,8 @@ pub(super) fn definitions(reader: &mut SettingsReader<'_>) -> Definitions {
 
 /// What comes more than once, each told once.
 fn repeated<'a>(ids: impl Iterator<Item = &'a str>) -> impl Iterator<Item = &'a str> {
-    let (mut seen, mut told) = (BTreeSet::new(), BTreeSet::new());
-    ids.filter(move |id| !seen.insert(*id) && told.insert(*id))
+    let (mut seen, mut reported) = (BTreeSet::new(), BTreeSet::new());
+    ids.filter(move |id| !seen.insert(*id) && reported.insert(*id))
 }
 
 pub(super) fn checks(reader: &mut SettingsReader<'_>) -> CheckTuning {
@@ -227,10 +227,10 @@ mod tests {
             ("c.hcl", "services = [{ name = \"db\" checks = [{ ttl = \"1s\" }] }]"),
         ])
         .unwrap();
-        let told = |place: Option<SourceLocation>| place.map(|place| place.to_string());
-        assert_eq!(told(config.place_of_check_for("nobody")).as_deref(), Some("b.hcl: checks[1].service_id"));
-        assert_eq!(told(config.place_of_check("service:db")).as_deref(), Some("c.hcl: services[0].checks"));
-        assert_eq!((told(config.place_of_check_for("db")), told(config.place_of_check("db"))), (None, None));
+        let reported = |place: Option<SourceLocation>| place.map(|place| place.to_string());
+        assert_eq!(reported(config.place_of_check_for("nobody")).as_deref(), Some("b.hcl: checks[1].service_id"));
+        assert_eq!(reported(config.place_of_check("service:db")).as_deref(), Some("c.hcl: services[0].checks"));
+        assert_eq!((reported(config.place_of_check_for("db")), reported(config.place_of_check("db"))), (None, None));
     }
 
     #[test]

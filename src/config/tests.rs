@@ -146,13 +146,14 @@ fn a_rate_of_requests_is_a_limit_only_above_zero() {
 
 #[test]
 fn the_cache_is_on_and_unbounded_unless_told_otherwise() {
-    let usual = parse("").unwrap().cache;
-    assert!(usual.http && usual.streaming && usual.publish);
-    assert_eq!((usual.fetch_interval, usual.fetch_burst), (Duration::ZERO, 2));
-    let told = "cache { entry_fetch_rate = 0.5 entry_fetch_max_burst = 7 } http_config { use_cache = false } use_streaming_backend = false";
-    let told = parse(told).unwrap().cache;
-    assert!(!told.http && !told.streaming && told.publish);
-    assert_eq!((told.fetch_interval, told.fetch_burst), (Duration::from_secs(2), 7));
+    let default = parse("").unwrap().cache;
+    assert!(default.http && default.streaming && default.publish);
+    assert_eq!((default.fetch_interval, default.fetch_burst), (Duration::ZERO, 2));
+    let actual =
+        "cache { entry_fetch_rate = 0.5 entry_fetch_max_burst = 7 } http_config { use_cache = false } use_streaming_backend = false";
+    let actual = parse(actual).unwrap().cache;
+    assert!(!actual.http && !actual.streaming && actual.publish);
+    assert_eq!((actual.fetch_interval, actual.fetch_burst), (Duration::from_secs(2), 7));
     assert!(parse("cache { entry_fetch_rate = -1.0 }").unwrap_err().contains("cache.entry_fetch_rate"));
 }
 
@@ -265,15 +266,15 @@ fn a_file_of_hcl_may_be_json() {
 
 #[test]
 fn names_of_metrics_have_the_prefix_and_the_host_as_asked_for() {
-    let told = |text: &str| {
+    let actual = |text: &str| {
         let TelemetryTuning { prefix, hostname, .. } = parse(text).unwrap().telemetry;
         (prefix, hostname)
     };
     let name = || Some(host().name);
-    assert_eq!(told(""), ("consul".to_owned(), None));
-    assert_eq!(told("telemetry { prometheus_retention_time = \"60s\" }"), ("consul".to_owned(), name()));
-    assert_eq!(told("telemetry { prometheus_retention_time = \"60s\" metrics_prefix = \"m\" }"), ("m".to_owned(), name()));
-    assert_eq!(told("telemetry { prometheus_retention_time = \"60s\" disable_hostname = true }"), ("consul".to_owned(), None));
+    assert_eq!(actual(""), ("consul".to_owned(), None));
+    assert_eq!(actual("telemetry { prometheus_retention_time = \"60s\" }"), ("consul".to_owned(), name()));
+    assert_eq!(actual("telemetry { prometheus_retention_time = \"60s\" metrics_prefix = \"m\" }"), ("m".to_owned(), name()));
+    assert_eq!(actual("telemetry { prometheus_retention_time = \"60s\" disable_hostname = true }"), ("consul".to_owned(), None));
 }
 
 #[test]

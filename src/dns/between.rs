@@ -2,8 +2,8 @@
 //! the name exists (RFC 4592 section 2.2.2). To deny it would deny everything below it (RFC 8020), and resolvers that
 //! ask label by label (RFC 9156) would never get to the node.
 
+use super::context::{LookupResult, QuestionContext};
 use super::grammar::{NameMeaning, is_marked};
-use super::inquiry::{LookupResult, QuestionContext};
 use super::plan::{QuestionPlan, found_nothing};
 use crate::logic::query::{Query, RowFilter, Rows};
 

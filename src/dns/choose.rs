@@ -1,7 +1,7 @@
 //! Which instances are answered, and where they are.
 
+use super::context::{InstanceOrder, LookupResult, QuestionContext};
 use super::grammar::NameMeaning;
-use super::inquiry::{InstanceOrder, LookupResult, QuestionContext};
 use super::plan::QuestionPlan;
 use crate::logic::query::{Instance, InstanceList, RowPosition, Rows};
 use crate::model::CheckStatus;

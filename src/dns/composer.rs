@@ -1,11 +1,11 @@
 //! Writing answers.
 
 use super::choose::ChosenInstance;
+use super::context::{FollowedTarget as Followed, LookedUpRecord, LookupResult, QuestionContext};
 use super::edns::Opt;
 use super::explain;
 use super::follow::MAX_HOPS;
 use super::grammar::NameMeaning;
-use super::inquiry::{FollowedTarget as Followed, LookedUpRecord, LookupResult, QuestionContext};
 use super::kind::{Rcode, RecordType};
 use super::name::{Name, OwnedName};
 use super::plan::{KnownAnswer, QuestionPlan};
@@ -57,33 +57,32 @@ impl Composer {
     /// Decides by chance which instances are answered and in which order. Returns the names that have to be resolved
     /// for the answer to be whole: those that are the addresses of instances or nodes. What was found under them goes
     /// into [`Composer::compose`].
-    pub fn choose<R: Rng>(&mut self, inquiry: &QuestionContext<'_>, rng: &mut R) -> Vec<OwnedName> {
-        inquiry.pick(&mut self.picks, rng);
-        inquiry.names_to_follow(&self.picks)
+    pub fn choose<R: Rng>(&mut self, query: &QuestionContext<'_>, rng: &mut R) -> Vec<OwnedName> {
+        query.pick(&mut self.picks, rng);
+        query.names_to_follow(&self.picks)
     }
 
     /// Writes the answer, with the records that were found under the names that [`Composer::choose`] returned for the
     /// same inquiry just before. `now` numbers the zone.
-    pub fn compose(&mut self, inquiry: &QuestionContext<'_>, followed: &[LookedUpRecord], now: Timestamp) -> ComposedAnswer {
+    pub fn compose(&mut self, query: &QuestionContext<'_>, followed: &[LookedUpRecord], now: Timestamp) -> ComposedAnswer {
         let Composer { message, extras, picks, why } = self;
-        let request = inquiry.request;
+        let request = query.request;
         let mut opt = request.edns.map(|edns| Opt {
             udp_size: edns.udp_size,
             rcode: 0,
             dnssec_ok: edns.dnssec_ok,
-            subnet: edns.subnet.map(|subnet| (subnet, inquiry.scope(subnet.prefix))),
+            subnet: edns.subnet.map(|subnet| (subnet, query.scope(subnet.prefix))),
             cookie: request.cookie,
             explained: None,
         });
         let limit = request.limit() - opt.map_or(0, |opt| opt.len());
-        let writer = MessageWriter::begin(message, extras, (request.name, request.question), limit, inquiry.naming());
-        let mut sheet =
-            ResponseBuilder { writer, inquiry: *inquiry, picks, followed, now, rcode: Rcode::NoError, cut: Truncation::Nothing };
-        sheet.fill();
-        let composed = sheet.close(opt.as_ref());
+        let writer = MessageWriter::begin(message, extras, (request.name, request.question), limit, query.naming());
+        let mut response = ResponseBuilder { writer, query: *query, picks, followed, now, rcode: Rcode::NoError, cut: Truncation::Nothing };
+        response.fill();
+        let composed = response.close(opt.as_ref());
         if let Some(opt) = &mut opt {
             opt.rcode = composed.rcode.number();
-            let explained = explain::explain(inquiry, composed.rcode, why).map(|explained| (explained, why.as_str()));
+            let explained = explain::explain(query, composed.rcode, why).map(|explained| (explained, why.as_str()));
             let whole = Opt { explained, ..*opt };
             let fits = message.len() + whole.len() <= request.limit();
             if fits { whole } else { *opt }.write(message);
@@ -130,7 +129,7 @@ impl<'a> QuestionContext<'a> {
 /// An answer that is being written.
 pub(super) struct ResponseBuilder<'s, 'a> {
     pub(super) writer: MessageWriter<'s>,
-    pub(super) inquiry: QuestionContext<'a>,
+    pub(super) query: QuestionContext<'a>,
     pub(super) picks: &'s mut Vec<ChosenInstance>,
     followed: &'a [LookedUpRecord],
     now: Timestamp,
@@ -140,12 +139,12 @@ pub(super) struct ResponseBuilder<'s, 'a> {
 
 impl ResponseBuilder<'_, '_> {
     fn fill(&mut self) {
-        match (self.inquiry.plan, self.inquiry.found) {
+        match (self.query.plan, self.query.found) {
             (QuestionPlan::Settled(settled), _) => self.settled(settled),
             (QuestionPlan::Recurse, _) => self.unresolved(),
             (_, LookupResult::Between) => self.negative(Rcode::NoError),
             (QuestionPlan::PreparedQuery { .. }, LookupResult::Executed { service, ttl, .. }) => {
-                let ttl = ttl.unwrap_or_else(|| self.inquiry.settings.service_ttl.of(&service.to_lowercase()));
+                let ttl = ttl.unwrap_or_else(|| self.query.settings.service_ttl.of(&service.to_lowercase()));
                 service::answer(self, ttl);
             }
             (QuestionPlan::PreparedQuery { .. }, LookupResult::NoQuery) => self.negative(Rcode::NxDomain),
@@ -170,7 +169,7 @@ impl ResponseBuilder<'_, '_> {
         match (subject, rows) {
             (NameMeaning::Apex, Rows::Instances(_)) => zone::apex(self),
             (NameMeaning::Service { name, .. } | NameMeaning::Instance { name, .. }, Rows::Instances(_)) => {
-                let ttl = self.inquiry.settings.service_ttl.of(name);
+                let ttl = self.query.settings.service_ttl.of(name);
                 service::answer(self, ttl);
             }
             (NameMeaning::Node(_), Rows::NodeServices(found)) => match found {
@@ -180,11 +179,11 @@ impl ResponseBuilder<'_, '_> {
             (NameMeaning::ServiceList, Rows::ServiceNames(names)) => zone::services(self, names),
             (NameMeaning::Reverse(_), Rows::Nodes(nodes)) => match nodes.first() {
                 Some(node) => zone::reverse(self, NameTarget::Node(node.spec.name.as_str())),
-                None => self.nobody_there(),
+                None => self.no_reverse_match(),
             },
             (NameMeaning::Reverse(_), Rows::Instances(instances)) => match instances.first() {
                 Some(instance) => zone::reverse(self, NameTarget::Service(instance.service.name())),
-                None => self.nobody_there(),
+                None => self.no_reverse_match(),
             },
             // Another answer than to what was asked says nothing.
             _ => self.rcode = Rcode::ServFail,
@@ -192,8 +191,8 @@ impl ResponseBuilder<'_, '_> {
     }
 
     /// Nobody in the catalog has an address. Where there are recursors, others may.
-    fn nobody_there(&mut self) {
-        match self.inquiry.settings.recursion {
+    fn no_reverse_match(&mut self) {
+        match self.query.settings.recursion {
             Recursion::Offered => self.unresolved(),
             Recursion::Refused => self.negative(Rcode::NxDomain),
         }
@@ -201,23 +200,23 @@ impl ResponseBuilder<'_, '_> {
 
     /// A name is the recursors' to answer, and they did not: none could, or the asker does not want them to be asked.
     fn unresolved(&mut self) {
-        self.rcode = if self.inquiry.request.recursion_desired { Rcode::ServFail } else { Rcode::Refused };
+        self.rcode = if self.query.request.recursion_desired { Rcode::ServFail } else { Rcode::Refused };
     }
 
     /// What is asked for.
     pub(super) fn kind(&self) -> RecordType {
-        self.inquiry.request.kind
+        self.query.request.kind
     }
 
     /// Whether the answer goes where no more than 512 bytes can be counted on.
     pub(super) fn is_plain(&self) -> bool {
-        let request = self.inquiry.request;
+        let request = self.query.request;
         request.transport == Transport::Udp && request.edns.is_none_or(|edns| usize::from(edns.udp_size) <= 512)
     }
 
     /// The most answers, of which there could be more.
-    pub(super) fn most_answers(&self) -> usize {
-        let limit = self.inquiry.settings.udp_answer_limit;
+    pub(super) fn max_answers(&self) -> usize {
+        let limit = self.query.settings.udp_answer_limit;
         if self.is_plain() { limit.clamp(1, MAX_PLAIN) } else { usize::MAX }
     }
 
@@ -225,23 +224,23 @@ impl ResponseBuilder<'_, '_> {
     pub(super) fn answer(&mut self, ttl: DnsTtl, content: RecordContent<'_>) -> Result<(), RecordTooLong> {
         let written = self.writer.record(MessageSection::Answer, NameTarget::Question, ttl, content);
         if written == Err(RecordTooLong::Full) {
-            self.leave_out();
+            self.omit();
         }
         written
     }
 
     /// Answers are left out for want of room.
-    pub(super) fn leave_out(&mut self) {
+    pub(super) fn omit(&mut self) {
         self.cut = if self.writer.counts[MessageSection::Answer as usize] == 0 { Truncation::All } else { Truncation::Some };
     }
 
     /// Appends another name for the one that was asked, and what was found under it.
     pub(super) fn alias(&mut self, ttl: DnsTtl, address: &str) {
-        let Some(name) = self.inquiry.name_at(address) else { return };
+        let Some(name) = self.query.name_at(address) else { return };
         if self.answer(ttl, RecordContent::Cname(NameTarget::Whole(name.as_name()))).is_err() {
             return;
         }
-        let most = if self.inquiry.request.edns.is_some() { usize::MAX } else { MAX_FOLLOWED };
+        let most = if self.query.request.edns.is_some() { usize::MAX } else { MAX_FOLLOWED };
         for record in self.followed.iter().take(most) {
             let content = match &record.content {
                 Followed::Address(address) => RecordContent::Address(*address),
@@ -259,7 +258,7 @@ impl ResponseBuilder<'_, '_> {
             if self.writer.record(MessageSection::Answer, NameTarget::Whole(record.owner.as_name()), record.ttl, content)
                 == Err(RecordTooLong::Full)
             {
-                return self.leave_out();
+                return self.omit();
             }
         }
     }
@@ -296,7 +295,7 @@ impl ResponseBuilder<'_, '_> {
 
     /// Appends the zone's record.
     pub(super) fn soa(&mut self, section: MessageSection, owner: NameTarget<'_>) -> Result<(), RecordTooLong> {
-        let soa = self.inquiry.settings.soa;
+        let soa = self.query.settings.soa;
         let serial = (self.now.as_unix_nanos() / 1_000_000_000) as u32;
         self.writer.record(section, owner, soa.min_ttl, RecordContent::Soa { serial, soa })
     }
@@ -315,9 +314,9 @@ impl ResponseBuilder<'_, '_> {
 
     /// Writes the header and joins the sections.
     fn close(self, opt: Option<&Opt<'_>>) -> ComposedAnswer {
-        let ResponseBuilder { writer, inquiry, rcode, cut, .. } = self;
+        let ResponseBuilder { writer, query, rcode, cut, .. } = self;
         let counts = writer.counts;
-        let QuestionContext { request, settings, .. } = inquiry;
+        let QuestionContext { request, settings, .. } = query;
         let authoritative = !matches!(rcode, Rcode::ServFail | Rcode::Refused);
         let truncated = match cut {
             Truncation::Nothing => false,

@@ -1,8 +1,8 @@
 //! Why an answer is as it is (RFC 8914), for whoever looks at it with a tool.
 
+use super::context::{LookupResult, QuestionContext};
 use super::edns::ExtendedError;
 use super::grammar::NameMeaning;
-use super::inquiry::{LookupResult, QuestionContext};
 use super::kind::Rcode;
 use super::plan::{KnownAnswer, NoSuchName, QuestionPlan};
 use std::fmt::Write as _;
@@ -14,24 +14,24 @@ pub(super) const STALE: Duration = Duration::from_secs(5);
 const MAX_TEXT_BYTES: usize = 160;
 
 /// Writes the reason into `why`, if there is one to tell.
-pub(super) fn explain(inquiry: &QuestionContext<'_>, rcode: Rcode, why: &mut String) -> Option<ExtendedError> {
+pub(super) fn explain(query: &QuestionContext<'_>, rcode: Rcode, why: &mut String) -> Option<ExtendedError> {
     why.clear();
-    let explained = match (inquiry.plan, inquiry.found) {
+    let explained = match (query.plan, query.found) {
         (QuestionPlan::Settled(settled), _) => of_settled(settled, why),
-        (QuestionPlan::Recurse, _) if !inquiry.request.recursion_desired => {
-            told(why, ExtendedError::NotAuthoritative, format_args!("not a name of ours, and the question does not want recursion"))
+        (QuestionPlan::Recurse, _) if !query.request.recursion_desired => {
+            reason(why, ExtendedError::NotAuthoritative, format_args!("not a name of ours, and the question does not want recursion"))
         }
-        (QuestionPlan::Recurse, _) => told(why, ExtendedError::NoReachableAuthority, format_args!("no recursor answers")),
+        (QuestionPlan::Recurse, _) => reason(why, ExtendedError::NoReachableAuthority, format_args!("no recursor answers")),
         (_, LookupResult::Between) => None,
         (_, LookupResult::Unknown | LookupResult::Nothing) => {
-            told(why, ExtendedError::NoReachableAuthority, format_args!("no server answers"))
+            reason(why, ExtendedError::NoReachableAuthority, format_args!("no server answers"))
         }
-        (_, LookupResult::NoQuery) => told(why, ExtendedError::Other, format_args!("no such prepared query")),
+        (_, LookupResult::NoQuery) => reason(why, ExtendedError::Other, format_args!("no such prepared query")),
         (_, LookupResult::Rows { age, .. } | LookupResult::Executed { age, .. }) if age > STALE => {
             let code = if rcode == Rcode::NxDomain { ExtendedError::StaleNxDomain } else { ExtendedError::StaleAnswer };
-            told(why, code, format_args!("as of {} s ago: no server answers", age.as_secs()))
+            reason(why, code, format_args!("as of {} s ago: no server answers", age.as_secs()))
         }
-        (_, LookupResult::Rows { .. } | LookupResult::Executed { .. }) if rcode == Rcode::NxDomain => of_none(inquiry, why),
+        (_, LookupResult::Rows { .. } | LookupResult::Executed { .. }) if rcode == Rcode::NxDomain => of_none(query, why),
         (_, LookupResult::Rows { .. } | LookupResult::Executed { .. }) => None,
     };
     if why.len() > MAX_TEXT_BYTES {
@@ -41,40 +41,44 @@ pub(super) fn explain(inquiry: &QuestionContext<'_>, rcode: Rcode, why: &mut Str
     explained
 }
 
-fn told(why: &mut String, code: ExtendedError, text: std::fmt::Arguments<'_>) -> Option<ExtendedError> {
+fn reason(why: &mut String, code: ExtendedError, text: std::fmt::Arguments<'_>) -> Option<ExtendedError> {
     why.write_fmt(text).expect("a string takes any text");
     Some(code)
 }
 
 fn of_settled(settled: &KnownAnswer, why: &mut String) -> Option<ExtendedError> {
     match settled {
-        KnownAnswer::NotOurs => told(why, ExtendedError::NotAuthoritative, format_args!("not a name of ours, and there are no recursors")),
-        KnownAnswer::NoName(NoSuchName::Form | NoSuchName::Label(_)) => {
-            told(why, ExtendedError::Other, format_args!("no name of ours has this form"))
+        KnownAnswer::NotOurs => {
+            reason(why, ExtendedError::NotAuthoritative, format_args!("not a name of ours, and there are no recursors"))
         }
-        KnownAnswer::NoName(NoSuchName::Datacenter(name)) => told(why, ExtendedError::Other, format_args!("no datacenter {name} is known")),
-        KnownAnswer::NoName(NoSuchName::Mesh) => told(why, ExtendedError::Other, format_args!("there is no service mesh")),
+        KnownAnswer::NoName(NoSuchName::Form | NoSuchName::Label(_)) => {
+            reason(why, ExtendedError::Other, format_args!("no name of ours has this form"))
+        }
+        KnownAnswer::NoName(NoSuchName::Datacenter(name)) => {
+            reason(why, ExtendedError::Other, format_args!("no datacenter {name} is known"))
+        }
+        KnownAnswer::NoName(NoSuchName::Mesh) => reason(why, ExtendedError::Other, format_args!("there is no service mesh")),
         KnownAnswer::Apex | KnownAnswer::Between | KnownAnswer::Address(_) | KnownAnswer::Domains => None,
     }
 }
 
 /// Why nothing was answered of what was found.
-fn of_none(inquiry: &QuestionContext<'_>, why: &mut String) -> Option<ExtendedError> {
-    let QuestionPlan::Ask(ask) = inquiry.plan else { return None };
-    let found = inquiry.instances().len();
+fn of_none(query: &QuestionContext<'_>, why: &mut String) -> Option<ExtendedError> {
+    let QuestionPlan::Ask(ask) = query.plan else { return None };
+    let found = query.instances().len();
     match &ask.subject {
         NameMeaning::Service { name, tag: Some(tag), .. } if found == 0 => {
-            told(why, ExtendedError::Other, format_args!("no instance of {name} has the tag {tag}"))
+            reason(why, ExtendedError::Other, format_args!("no instance of {name} has the tag {tag}"))
         }
         NameMeaning::Service { name, .. } | NameMeaning::Instance { name, .. } if found == 0 => {
-            told(why, ExtendedError::Other, format_args!("no instance of {name} is registered"))
+            reason(why, ExtendedError::Other, format_args!("no instance of {name} is registered"))
         }
         NameMeaning::Service { .. } => {
             let instances = if found == 1 { "instance" } else { "instances" };
-            told(why, ExtendedError::Other, format_args!("{found} {instances}, none passing"))
+            reason(why, ExtendedError::Other, format_args!("{found} {instances}, none passing"))
         }
-        NameMeaning::Instance { .. } => told(why, ExtendedError::Other, format_args!("no such instance passes")),
-        NameMeaning::Node(name) => told(why, ExtendedError::Other, format_args!("no node {name} is registered")),
+        NameMeaning::Instance { .. } => reason(why, ExtendedError::Other, format_args!("no such instance passes")),
+        NameMeaning::Node(name) => reason(why, ExtendedError::Other, format_args!("no node {name} is registered")),
         NameMeaning::Apex
         | NameMeaning::Between
         | NameMeaning::ServiceList

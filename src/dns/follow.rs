@@ -1,8 +1,8 @@
 //! Addresses that are names: which one has to be followed, and what is found under a name of ours.
 
 use super::choose::{ChosenInstance, Locality, address_of, distinct};
+use super::context::{FollowedTarget, LookedUpRecord, LookupResult, QuestionContext};
 use super::grammar::NameMeaning;
-use super::inquiry::{FollowedTarget, LookedUpRecord, LookupResult, QuestionContext};
 use super::kind::RecordType;
 use super::name::{Name, OwnedName};
 use super::plan::{KnownAnswer, QuestionPlan};

@@ -8,12 +8,12 @@
 mod between;
 mod choose;
 mod composer;
+mod context;
 pub mod cookie;
 mod edns;
 mod explain;
 mod follow;
 mod grammar;
-mod inquiry;
 mod kind;
 mod name;
 mod node;
@@ -29,10 +29,10 @@ mod zone;
 
 pub use between::NamesBelow;
 pub use composer::{ComposedAnswer, Composer, Truncation};
+pub use context::{FollowedTarget, InstanceOrder, LookedUpRecord, LookupResult, QuestionContext};
 pub use cookie::{CookieSecret, CookieStatus, FullCookie};
 pub use edns::{Cookie, Edns, ExtendedError, Subnet};
 pub use follow::MAX_HOPS;
-pub use inquiry::{FollowedTarget, InstanceOrder, LookedUpRecord, LookupResult, QuestionContext};
 pub use kind::{Rcode, RecordType};
 pub use name::{MAX_NAME_LEN, Name, OwnedName};
 pub use plan::{CatalogLookup, KnownAnswer, NoSuchName, QuestionPlan, found_nothing};

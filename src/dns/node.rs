@@ -8,20 +8,20 @@ use super::writer::{MessageSection, NameTarget, RecordContent};
 use crate::state::nodes::Node;
 
 /// Answers with a node's address and its meta.
-pub(super) fn answer(sheet: &mut ResponseBuilder<'_, '_>, node: &Node) {
-    let ttl = sheet.inquiry.settings.node_ttl;
-    let kind = sheet.kind();
+pub(super) fn answer(response: &mut ResponseBuilder<'_, '_>, node: &Node) {
+    let ttl = response.query.settings.node_ttl;
+    let kind = response.kind();
     match Locality::of(&node.spec.address) {
         Locality::At(address) if is_wanted(address, kind) => {
             // An address that finds no room is told by TC.
-            let _ = sheet.answer(ttl, RecordContent::Address(address));
+            let _ = response.answer(ttl, RecordContent::Address(address));
         }
-        Locality::Named if takes_alias(kind) => sheet.alias(ttl, &node.spec.address),
+        Locality::Named if takes_alias(kind) => response.alias(ttl, &node.spec.address),
         Locality::At(_) | Locality::Named => {}
     }
     let section = match kind {
         RecordType::Txt | RecordType::Any => Some(MessageSection::Answer),
-        RecordType::A | RecordType::Aaaa if sheet.inquiry.settings.node_meta_txt => Some(MessageSection::Additional),
+        RecordType::A | RecordType::Aaaa if response.query.settings.node_meta_txt => Some(MessageSection::Additional),
         RecordType::A
         | RecordType::Aaaa
         | RecordType::Ns
@@ -35,13 +35,13 @@ pub(super) fn answer(sheet: &mut ResponseBuilder<'_, '_>, node: &Node) {
     };
     for (key, value) in node.spec.meta.iter().filter(|_| section.is_some()) {
         let written = match section {
-            Some(MessageSection::Answer) => sheet.answer(ttl, RecordContent::Pair(key, value)),
-            Some(section) => sheet.writer.record(section, NameTarget::Question, ttl, RecordContent::Pair(key, value)),
+            Some(MessageSection::Answer) => response.answer(ttl, RecordContent::Pair(key, value)),
+            Some(section) => response.writer.record(section, NameTarget::Question, ttl, RecordContent::Pair(key, value)),
             None => break,
         };
         if written.is_err() {
             break;
         }
     }
-    sheet.settle();
+    response.settle();
 }

@@ -2,7 +2,7 @@
 
 use super::choose::{ChosenInstance, Locality, address_of, distinct, lead, worst};
 use super::composer::ResponseBuilder;
-use super::inquiry::QuestionContext;
+use super::context::QuestionContext;
 use super::kind::{Rcode, RecordType};
 use super::settings::DnsTtl;
 use super::svcb;
@@ -46,51 +46,51 @@ pub(super) fn is_called(instance: &Instance, label: &str) -> bool {
 }
 
 /// Answers with the instances that were picked.
-pub(super) fn answer(sheet: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
-    if sheet.picks.is_empty() {
-        return sheet.negative(Rcode::NxDomain);
+pub(super) fn answer(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
+    if response.picks.is_empty() {
+        return response.negative(Rcode::NxDomain);
     }
-    match sheet.kind() {
-        RecordType::A | RecordType::Aaaa | RecordType::Any | RecordType::Cname => addresses(sheet, ttl),
-        RecordType::Srv => places(sheet, ttl),
+    match response.kind() {
+        RecordType::A | RecordType::Aaaa | RecordType::Any | RecordType::Cname => addresses(response, ttl),
+        RecordType::Srv => places(response, ttl),
         RecordType::Svcb | RecordType::Https => {
-            let instances = sheet.inquiry.instances();
-            sheet.picks.retain(|pick| svcb::alpn_of(&instances[pick.row]).is_some());
-            places(sheet, ttl);
+            let instances = response.query.instances();
+            response.picks.retain(|pick| svcb::alpn_of(&instances[pick.row]).is_some());
+            places(response, ttl);
         }
-        RecordType::Ptr => instances(sheet, ttl),
-        RecordType::Txt => texts(sheet, ttl),
+        RecordType::Ptr => instances(response, ttl),
+        RecordType::Txt => texts(response, ttl),
         RecordType::Ns | RecordType::Soa | RecordType::Other(_) => {}
     }
-    sheet.settle();
+    response.settle();
 }
 
-fn addresses(sheet: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
-    let kind = sheet.kind();
+fn addresses(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
+    let kind = response.kind();
     let wanted = |pick: &ChosenInstance| match pick.place {
         Locality::At(address) if is_wanted(address, kind) => Some(address),
         Locality::At(_) | Locality::Named => None,
     };
-    if !sheet.picks.iter().any(|pick| wanted(pick).is_some()) {
-        let named = sheet.picks.iter().find(|pick| pick.place == Locality::Named).map(|pick| pick.row);
+    if !response.picks.iter().any(|pick| wanted(pick).is_some()) {
+        let named = response.picks.iter().find(|pick| pick.place == Locality::Named).map(|pick| pick.row);
         if let Some(row) = named {
-            let instances = sheet.inquiry.instances();
-            sheet.alias(ttl, address_of(&instances[row]));
+            let instances = response.query.instances();
+            response.alias(ttl, address_of(&instances[row]));
         }
         return;
     }
-    sheet.picks.retain(|pick| wanted(pick).is_some());
-    distinct(sheet.picks, |one, other| wanted(one).cmp(&wanted(other)));
-    match sheet.inquiry.settings.a_record_limit {
+    response.picks.retain(|pick| wanted(pick).is_some());
+    distinct(response.picks, |one, other| wanted(one).cmp(&wanted(other)));
+    match response.query.settings.a_record_limit {
         0 => {}
-        limit => sheet.picks.truncate(limit),
+        limit => response.picks.truncate(limit),
     }
-    for at in 0..sheet.picks.len() {
-        if at == sheet.most_answers() {
-            return sheet.leave_out();
+    for at in 0..response.picks.len() {
+        if at == response.max_answers() {
+            return response.omit();
         }
-        let Some(address) = wanted(&sheet.picks[at]) else { continue };
-        if sheet.answer(ttl, RecordContent::Address(address)).is_err() {
+        let Some(address) = wanted(&response.picks[at]) else { continue };
+        if response.answer(ttl, RecordContent::Address(address)).is_err() {
             return;
         }
     }
@@ -123,36 +123,36 @@ fn port_of(instance: &Instance) -> Option<u16> {
 }
 
 /// SRV, SVCB and HTTPS: where instances are, with the addresses of the targets in the additional section.
-fn places(sheet: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
-    let inquiry = sheet.inquiry;
-    let instances = inquiry.instances();
+fn places(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
+    let query = response.query;
+    let instances = query.instances();
     let leads = |pick: &ChosenInstance| SrvTarget::of(&instances[pick.row], pick.place);
     let port = |pick: &ChosenInstance| instances[pick.row].service.port();
     let node = |pick: &ChosenInstance| instances[pick.row].node.spec.name.as_str();
-    sheet.picks.retain(|pick| port_of(&instances[pick.row]).is_some());
-    distinct(sheet.picks, |one, other| leads(one).cmp(&leads(other)).then_with(|| port(one).cmp(&port(other))));
-    lead(sheet.picks, |one, other| leads(one).cmp(&leads(other)), |pick, leads| pick.leads_target = leads);
+    response.picks.retain(|pick| port_of(&instances[pick.row]).is_some());
+    distinct(response.picks, |one, other| leads(one).cmp(&leads(other)).then_with(|| port(one).cmp(&port(other))));
+    lead(response.picks, |one, other| leads(one).cmp(&leads(other)), |pick, leads| pick.leads_target = leads);
     lead(
-        sheet.picks,
+        response.picks,
         |one: &ChosenInstance, other: &ChosenInstance| -> Ordering { node(one).cmp(node(other)) },
         |pick, leads| pick.leads_node = leads,
     );
     let mut written = 0;
-    for at in 0..sheet.picks.len() {
-        if written == sheet.most_answers() {
-            return sheet.leave_out();
+    for at in 0..response.picks.len() {
+        if written == response.max_answers() {
+            return response.omit();
         }
-        let pick = sheet.picks[at];
-        let outcome = match place(sheet, ttl, &pick, AdditionalRecords::All) {
+        let pick = response.picks[at];
+        let outcome = match place(response, ttl, &pick, AdditionalRecords::All) {
             // The first is answered even if only it fits.
             Err(RecordTooLong::Full) if written == 0 => {
-                place(sheet, ttl, &pick, AdditionalRecords::Addresses).or_else(|_| place(sheet, ttl, &pick, AdditionalRecords::None))
+                place(response, ttl, &pick, AdditionalRecords::Addresses).or_else(|_| place(response, ttl, &pick, AdditionalRecords::None))
             }
             outcome => outcome,
         };
         match outcome {
             Ok(()) => written += 1,
-            Err(RecordTooLong::Full) => return sheet.leave_out(),
+            Err(RecordTooLong::Full) => return response.omit(),
             Err(RecordTooLong::NoName) => {}
         }
     }
@@ -167,62 +167,69 @@ enum AdditionalRecords {
 }
 
 /// One instance with what belongs to it, or nothing of it.
-fn place(sheet: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl, pick: &ChosenInstance, extras: AdditionalRecords) -> Result<(), RecordTooLong> {
-    let mark = sheet.writer.mark();
-    let instances = sheet.inquiry.instances();
+fn place(
+    response: &mut ResponseBuilder<'_, '_>,
+    ttl: DnsTtl,
+    pick: &ChosenInstance,
+    extras: AdditionalRecords,
+) -> Result<(), RecordTooLong> {
+    let mark = response.writer.mark();
+    let instances = response.query.instances();
     let named;
     let target = match SrvTarget::of(&instances[pick.row], pick.place) {
         SrvTarget::Node(name) => NameTarget::Node(name),
         SrvTarget::Address(address) => NameTarget::Hex(address),
         SrvTarget::Name(name) => {
-            named = sheet.inquiry.name_at(name).ok_or(RecordTooLong::NoName)?;
+            named = response.query.name_at(name).ok_or(RecordTooLong::NoName)?;
             NameTarget::Whole(named.as_name())
         }
     };
-    let mut outcome = place_behind(sheet, ttl, pick, target, extras);
+    let mut outcome = place_behind(response, ttl, pick, target, extras);
     if let (Err(RecordTooLong::NoName), Locality::At(address)) = (outcome, pick.place) {
         // The node has a name that DNS cannot write.
-        sheet.writer.reset(mark);
-        outcome = place_behind(sheet, ttl, pick, NameTarget::Hex(address), extras);
+        response.writer.reset(mark);
+        outcome = place_behind(response, ttl, pick, NameTarget::Hex(address), extras);
     }
     if outcome.is_err() {
-        sheet.writer.reset(mark);
+        response.writer.reset(mark);
     }
     outcome
 }
 
 fn place_behind(
-    sheet: &mut ResponseBuilder<'_, '_>,
+    response: &mut ResponseBuilder<'_, '_>,
     ttl: DnsTtl,
     pick: &ChosenInstance,
     target: NameTarget<'_>,
     extras: AdditionalRecords,
 ) -> Result<(), RecordTooLong> {
-    let inquiry = sheet.inquiry;
-    let instance = &inquiry.instances()[pick.row];
-    let record = sheet.writer.len();
-    let (content, skipped) = match content_of(&inquiry, instance, pick, target) {
+    let query = response.query;
+    let instance = &query.instances()[pick.row];
+    let record = response.writer.len();
+    let (content, skipped) = match content_of(&query, instance, pick, target) {
         Some(content) => content,
         None => return Err(RecordTooLong::NoName),
     };
-    sheet.writer.record(MessageSection::Answer, NameTarget::Question, ttl, content)?;
+    response.writer.record(MessageSection::Answer, NameTarget::Question, ttl, content)?;
     let own_name = match target {
         NameTarget::Whole(name) => Some(name),
         _ => None,
     };
-    let target = sheet.writer.name_in(record, skipped).map_or(target, NameTarget::Written);
+    let target = response.writer.name_in(record, skipped).map_or(target, NameTarget::Written);
     if extras != AdditionalRecords::None && pick.leads_target {
         match (pick.place, own_name) {
-            (Locality::At(address), _) => sheet.writer.record(MessageSection::Additional, target, ttl, RecordContent::Address(address))?,
-            (Locality::Named, Some(name)) => sheet.target_addresses(name)?,
-            (Locality::Named, None) => named(sheet, ttl, target, &instance.node.spec.address)?,
+            (Locality::At(address), _) => {
+                response.writer.record(MessageSection::Additional, target, ttl, RecordContent::Address(address))?
+            }
+            (Locality::Named, Some(name)) => response.target_addresses(name)?,
+            (Locality::Named, None) => named(response, ttl, target, &instance.node.spec.address)?,
         }
     }
-    if extras == AdditionalRecords::All && inquiry.settings.node_meta_txt && pick.leads_node {
+    if extras == AdditionalRecords::All && query.settings.node_meta_txt && pick.leads_node {
         let node = &instance.node.spec;
         let owner = if instance.service.address().is_empty() { target } else { NameTarget::Node(node.name.as_str()) };
         for (key, value) in &node.meta {
-            match sheet.writer.record(MessageSection::Additional, owner, ttl, RecordContent::Pair(key, value)) {
+            match response.writer.record(MessageSection::Additional, owner, ttl, RecordContent::Pair(key, value)) {
                 // A node that has no name in DNS has no records either.
                 Ok(()) | Err(RecordTooLong::NoName) => {}
                 Err(RecordTooLong::Full) => return Err(RecordTooLong::Full),
@@ -233,24 +240,24 @@ fn place_behind(
 }
 
 /// The name that a node's address is, and what was found under it, unless it cannot be written.
-fn named(sheet: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl, owner: NameTarget<'_>, address: &str) -> Result<(), RecordTooLong> {
-    let Some(name) = sheet.inquiry.name_at(address) else { return Ok(()) };
+fn named(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl, owner: NameTarget<'_>, address: &str) -> Result<(), RecordTooLong> {
+    let Some(name) = response.query.name_at(address) else { return Ok(()) };
     let alias = RecordContent::Cname(NameTarget::Whole(name.as_name()));
-    sheet.writer.record(MessageSection::Additional, owner, ttl, alias)?;
-    sheet.target_addresses(name.as_name())
+    response.writer.record(MessageSection::Additional, owner, ttl, alias)?;
+    response.target_addresses(name.as_name())
 }
 
 /// What the record of an instance says, and how many bytes stand before the target in it.
 fn content_of<'a>(
-    inquiry: &QuestionContext<'a>,
+    query: &QuestionContext<'a>,
     instance: &'a Instance,
     pick: &ChosenInstance,
     target: NameTarget<'a>,
 ) -> Option<(RecordContent<'a>, usize)> {
     let port = port_of(instance)?;
-    let kind = inquiry.request.kind;
+    let kind = query.request.kind;
     if kind == RecordType::Srv {
-        return Some((RecordContent::Srv { weight: weight_of(inquiry, instance), port, target }, 6));
+        return Some((RecordContent::Srv { weight: weight_of(query, instance), port, target }, 6));
     }
     let hint = match pick.place {
         Locality::At(address) => Some(address),
@@ -260,26 +267,26 @@ fn content_of<'a>(
 }
 
 /// An instance's share of the clients while its checks stand as they do.
-fn weight_of(inquiry: &QuestionContext<'_>, instance: &Instance) -> u16 {
+fn weight_of(query: &QuestionContext<'_>, instance: &Instance) -> u16 {
     let weights = instance.service.weights();
     let weight = match worst(instance) {
         CheckStatus::Passing => weights.passing,
         CheckStatus::Warning => weights.warning,
         CheckStatus::Critical => 0,
     };
-    let factor = i64::from(inquiry.settings.weight_factor);
+    let factor = i64::from(query.settings.weight_factor);
     weight.clamp(0, i64::from(u16::MAX)).saturating_mul(factor).min(i64::from(u16::MAX)) as u16
 }
 
 /// The instances as browsing names them (RFC 6763 section 4).
-fn instances(sheet: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
-    let instances = sheet.inquiry.instances();
-    for at in 0..sheet.picks.len() {
-        if at == sheet.most_answers() {
-            return sheet.leave_out();
+fn instances(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
+    let instances = response.query.instances();
+    for at in 0..response.picks.len() {
+        if at == response.max_answers() {
+            return response.omit();
         }
-        let label = label_of(&instances[sheet.picks[at].row]);
-        match sheet.answer(ttl, RecordContent::Ptr(NameTarget::BelowQuestion(&label))) {
+        let label = label_of(&instances[response.picks[at].row]);
+        match response.answer(ttl, RecordContent::Ptr(NameTarget::BelowQuestion(&label))) {
             // A longer label than can be written cannot be browsed.
             Ok(()) | Err(RecordTooLong::NoName) => {}
             Err(RecordTooLong::Full) => return,
@@ -288,11 +295,11 @@ fn instances(sheet: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
 }
 
 /// What one instance says of itself.
-fn texts(sheet: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
-    let instances = sheet.inquiry.instances();
-    if let ([pick], true) = (sheet.picks.as_slice(), sheet.inquiry.is_of_instance()) {
+fn texts(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
+    let instances = response.query.instances();
+    if let ([pick], true) = (response.picks.as_slice(), response.query.is_of_instance()) {
         let meta = instances[pick.row].service.meta();
         // What finds no room is told by TC.
-        let _ = sheet.answer(ttl, RecordContent::Pairs(meta));
+        let _ = response.answer(ttl, RecordContent::Pairs(meta));
     }
 }

@@ -1,8 +1,8 @@
 //! Messages to and from recursors. Of an answer to a foreign question nothing is read; only what a name is followed to
 //! is.
 
+use super::context::{FollowedTarget, LookedUpRecord};
 use super::edns::Opt;
-use super::inquiry::{FollowedTarget, LookedUpRecord};
 use super::kind::RecordType;
 use super::name::{Name, OwnedName};
 use super::request::{DnsRequest, HEADER};

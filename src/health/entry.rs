@@ -84,13 +84,13 @@ impl CheckEntry {
     }
 
     /// How long the service may be critical, if there is an end to it.
-    pub fn patience(&self) -> Option<Duration> {
+    pub fn timeout(&self) -> Option<Duration> {
         let after = self.definition.deregister_after.filter(|after| !after.is_zero() && !self.definition.service_id.is_empty())?;
         Some(after.max(MIN_DEREGISTER_AFTER))
     }
 
     /// What the check says once its TTL is over.
-    pub fn silence(&self) -> CheckResult {
+    pub fn expired_result(&self) -> CheckResult {
         CheckResult { status: CheckStatus::Critical, output: expired(&self.verdict.output) }
     }
 }

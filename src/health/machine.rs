@@ -98,7 +98,8 @@ impl Checks {
         let mut entry = CheckEntry { id: id.clone(), definition, verdict, kind, critical: None };
         if entry.verdict.status == CheckStatus::Critical {
             let since = since.unwrap_or(now);
-            entry.critical = Some(CriticalSince { since, look: entry.patience().map(|patience| (since + patience).max(now)) });
+            entry.critical =
+                Some(CriticalSince { since, look: entry.deregister_after().map(|deregister_after| (since + deregister_after).max(now)) });
         }
         for (at, part) in entry.timers() {
             self.timers.add(at, ordinal, part);
@@ -220,7 +221,7 @@ impl Checks {
         }
         match (entry.critical, verdict.status) {
             (None, CheckStatus::Critical) => {
-                let look = entry.patience().map(|patience| now + patience);
+                let look = entry.deregister_after().map(|deregister_after| now + deregister_after);
                 entry.critical = Some(CriticalSince { since: now, look });
                 if let Some(look) = look {
                     self.timers.add(look, ordinal, TimerKind::GiveUp);
@@ -280,21 +281,21 @@ impl Checks {
         match again {
             Some(again) => self.timers.add(again, ordinal, TimerKind::Expiry),
             None => {
-                let silence = entry.silence();
-                self.settle(now, ordinal, silence);
+                let expired = entry.expired_result();
+                self.settle(now, ordinal, expired);
             }
         }
     }
 
     fn look_at_critical(&mut self, now: Instant, ordinal: CheckNumber) {
         let entry = self.entries.get_mut(&ordinal).expect("what is due belongs to a check");
-        let patience = entry.patience().expect("only a service that may be given up is looked at");
+        let deregister_after = entry.deregister_after().expect("only a service that may be given up is looked at");
         let critical = entry.critical.as_mut().expect("only what is critical is looked at");
         let late = now.since(critical.look.expect("a look was due"));
         if late > STALL {
             critical.since = now;
         }
-        let ripe = critical.since + patience;
+        let ripe = critical.since + deregister_after;
         let again = if ripe > now { ripe } else { now + GIVE_UP_LOOK };
         critical.look = Some(again);
         self.timers.add(again, ordinal, TimerKind::GiveUp);

@@ -62,7 +62,7 @@ mod tests {
     use crate::model::CheckStatus::{self, Critical, Passing, Warning};
     use crate::model::Thresholds;
 
-    fn told(found: &[CheckStatus], thresholds: Thresholds) -> Vec<Option<CheckStatus>> {
+    fn reported(found: &[CheckStatus], thresholds: Thresholds) -> Vec<Option<CheckStatus>> {
         let mut streak = Streak::default();
         found.iter().map(|status| streak.count(*status, &thresholds)).collect()
     }
@@ -70,14 +70,14 @@ mod tests {
     #[test]
     fn thresholds_hold_for_the_first_results_too() {
         let slow = Thresholds { success_before_passing: 3, failures_before_warning: None, failures_before_critical: 2 };
-        assert_eq!(told(&[Passing, Passing, Passing], slow), [None, None, Some(Passing)]);
-        assert_eq!(told(&[Critical, Critical], slow), [None, Some(Critical)]);
+        assert_eq!(reported(&[Passing, Passing, Passing], slow), [None, None, Some(Passing)]);
+        assert_eq!(reported(&[Critical, Critical], slow), [None, Some(Critical)]);
     }
 
     #[test]
     fn without_thresholds_every_result_counts() {
         let all = [Passing, Critical, Warning, Critical, Passing];
-        assert_eq!(told(&all, Thresholds::default()), all.map(Some));
+        assert_eq!(reported(&all, Thresholds::default()), all.map(Some));
     }
 
     #[test]
@@ -85,19 +85,19 @@ mod tests {
         let thresholds = Thresholds { success_before_passing: 2, failures_before_warning: Some(2), failures_before_critical: 4 };
         let found = [Passing, Critical, Critical, Critical, Critical, Critical, Warning, Passing];
         let expected = [None, None, Some(Warning), Some(Warning), Some(Critical), Some(Critical), None, Some(Passing)];
-        assert_eq!(told(&found, thresholds), expected);
+        assert_eq!(reported(&found, thresholds), expected);
     }
 
     #[test]
     fn a_success_in_between_begins_the_count_of_failures_anew() {
         let thresholds = Thresholds { success_before_passing: 0, failures_before_warning: None, failures_before_critical: 2 };
         let found = [Passing, Critical, Warning, Critical, Critical];
-        assert_eq!(told(&found, thresholds), [Some(Passing), None, Some(Warning), None, Some(Critical)]);
+        assert_eq!(reported(&found, thresholds), [Some(Passing), None, Some(Warning), None, Some(Critical)]);
     }
 
     #[test]
     fn a_warning_counts_as_a_success() {
         let thresholds = Thresholds { success_before_passing: 2, failures_before_warning: None, failures_before_critical: 0 };
-        assert_eq!(told(&[Critical, Warning, Passing], thresholds), [Some(Critical), None, Some(Passing)]);
+        assert_eq!(reported(&[Critical, Warning, Passing], thresholds), [Some(Critical), None, Some(Passing)]);
     }
 }

@@ -44,7 +44,7 @@ impl StatsdWriter {
         for metric in metrics {
             let key = (metric.name.clone(), metric.labels.clone());
             let (name, tags) = self.name_and_tags(names, metric);
-            for value in news(before.get(&key), &metric.reading) {
+            for value in deltas(before.get(&key), &metric.reading) {
                 let line = format!("{name}:{value}{tags}\n");
                 match datagrams.last_mut().filter(|last| last.len() + line.len() <= DATAGRAM) {
                     Some(last) => last.push_str(&line),
@@ -61,21 +61,21 @@ impl StatsdWriter {
             let is_gauge = matches!(metric.reading, Reading::Gauge(_));
             let name = if is_gauge { names.of_gauge(&metric.name) } else { names.of_sum(&metric.name) };
             let values = metric.labels.values().filter(|value| !value.is_empty()).map(String::as_str);
-            return (harmless(&[name.as_str()].into_iter().chain(values).collect::<Vec<_>>().join("."), ":|@#,"), String::new());
+            return (sanitized(&[name.as_str()].into_iter().chain(values).collect::<Vec<_>>().join("."), ":|@#,"), String::new());
         };
         let labels = metric.labels.iter().filter(|(_, value)| !value.is_empty()).map(|(label, value)| format!("{label}:{value}"));
-        let tags: Vec<String> = own.iter().cloned().chain(labels).map(|tag| harmless(&tag, "|#,")).collect();
-        (harmless(&names.of_sum(&metric.name), ":|@#,"), if tags.is_empty() { String::new() } else { format!("|#{}", tags.join(",")) })
+        let tags: Vec<String> = own.iter().cloned().chain(labels).map(|tag| sanitized(&tag, "|#,")).collect();
+        (sanitized(&names.of_sum(&metric.name), ":|@#,"), if tags.is_empty() { String::new() } else { format!("|#{}", tags.join(",")) })
     }
 }
 
 /// Sanitizes user-supplied names so that they cannot terminate a field or line.
-fn harmless(text: &str, separators: &str) -> String {
+fn sanitized(text: &str, separators: &str) -> String {
     text.replace(|c: char| c.is_whitespace() || c.is_control() || separators.contains(c), "_")
 }
 
 /// The deltas to send, with their statsd types.
-fn news(before: Option<&Reading>, now: &Reading) -> Vec<String> {
+fn deltas(before: Option<&Reading>, now: &Reading) -> Vec<String> {
     match (before, now) {
         (_, Reading::Gauge(value)) => vec![format!("{value}|g")],
         (Some(Reading::Total(before)), Reading::Total(total)) if total == before => Vec::new(),

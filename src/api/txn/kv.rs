@@ -83,7 +83,7 @@ fn of_verb(verb: &str, sent: KvArguments) -> Result<TxnOp, OperationError> {
         "check-session" => TxnOp::Read(TxnRead::CheckSession { key, session }),
         "check-not-exists" => TxnOp::Read(TxnRead::CheckNotExists { key }),
         "check-token" => TxnOp::Read(check_token(&key, &token)?),
-        unknown => return Err(OperationError::Look(format!("unknown KV verb {}", quote(unknown)))),
+        unknown => return Err(OperationError::Read(format!("unknown KV verb {}", quote(unknown)))),
     })
 }
 
@@ -93,10 +93,10 @@ fn session_id(text: &str) -> Result<SessionId, OperationError> {
 
 /// If a key is given with the fencing token, it must be the token's key.
 fn check_token(key: &Key, token: &str) -> Result<TxnRead, OperationError> {
-    let token = LockToken::parse(token).map_err(|error| OperationError::Look(error.to_string()))?;
+    let token = LockToken::parse(token).map_err(|error| OperationError::Read(error.to_string()))?;
     if !key.is_empty() && *key != token.key {
         let (key, of) = (String::from_utf8_lossy(key), String::from_utf8_lossy(&token.key));
-        return Err(OperationError::Look(format!("the token is one of key {}, not of {}", quote(&of), quote(&key))));
+        return Err(OperationError::Read(format!("the token is one of key {}, not of {}", quote(&of), quote(&key))));
     }
     Ok(TxnRead::CheckToken { token })
 }

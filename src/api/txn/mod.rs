@@ -61,7 +61,7 @@ enum OperationError {
     /// A write that fails during execution; the other operations are still evaluated.
     Change(String),
     /// Like `Change`, for a read.
-    Look(String),
+    Read(String),
 }
 
 impl From<ApiError> for OperationError {
@@ -126,7 +126,7 @@ pub fn parse(body: &[u8], bounds: TxnLimits) -> Result<Txn, ApiError> {
             Err(OperationError::Body(error)) => return Err(error),
             Err(OperationError::Op(what)) => errors.push(TxnError { op: at, what }),
             Err(OperationError::Change(what)) => ops.push(TxnOp::Refused { what }),
-            Err(OperationError::Look(what)) => ops.push(TxnOp::Read(TxnRead::Refused { what })),
+            Err(OperationError::Read(what)) => ops.push(TxnOp::Read(TxnRead::Refused { what })),
         }
     }
     Ok(if errors.is_empty() { sorted(ops) } else { Txn::Failed(errors) })

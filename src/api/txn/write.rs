@@ -22,8 +22,8 @@ pub struct TxnFreshness {
     pub known_leader: bool,
 }
 
-/// Writes the response. `currency` is set for a read-only transaction.
-pub fn write_reply(to: &mut Document, reply: &TxnReply, currency: Option<TxnFreshness>, datacenter: &Datacenter) {
+/// Writes the response. `freshness` is set for a read-only transaction.
+pub fn write_reply(to: &mut Document, reply: &TxnReply, freshness: Option<TxnFreshness>, datacenter: &Datacenter) {
     match reply {
         TxnReply::Done(rows) => {
             to.raw("{\"Results\":");
@@ -35,8 +35,8 @@ pub fn write_reply(to: &mut Document, reply: &TxnReply, currency: Option<TxnFres
             to.list(errors, write_error);
         }
     }
-    if let Some(currency) = currency {
-        write_currency(to, currency);
+    if let Some(freshness) = freshness {
+        write_currency(to, freshness);
     }
     to.raw("}");
 }
@@ -76,13 +76,13 @@ fn write_entry(to: &mut Document, entry: &Entry) {
     to.raw(std::str::from_utf8(&json).expect("JSON is text"));
 }
 
-fn write_currency(to: &mut Document, currency: TxnFreshness) {
+fn write_currency(to: &mut Document, freshness: TxnFreshness) {
     to.raw(",\"Index\":");
-    to.index(currency.index);
+    to.index(freshness.index);
     to.raw(",\"LastContact\":");
-    to.index(u64::try_from(currency.last_contact.as_nanos()).unwrap_or(u64::MAX));
+    to.index(u64::try_from(freshness.last_contact.as_nanos()).unwrap_or(u64::MAX));
     to.raw(",\"KnownLeader\":");
-    to.truth(currency.known_leader);
+    to.truth(freshness.known_leader);
     // Consul leaves it empty here, whatever was asked for.
     to.raw(",\"ConsistencyLevel\":\"\",\"NotModified\":false,\"Backend\":0");
 }

@@ -75,19 +75,19 @@ fn read_path(path: &Path, format: Option<SourceFormat>, sources: &mut Sources) -
         paths.push(entry.map_err(failed)?.path());
     }
     paths.sort();
-    let (mut files, mut folders) = (Vec::new(), Vec::new());
+    let (mut files, mut dirs) = (Vec::new(), Vec::new());
     for file in paths {
         let named = SourceFormat::of_file(&file.to_string_lossy()).map(|own| format.unwrap_or(own));
         let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
         match named {
             // Kubernetes stores mounted files in directories whose names start with `..`, and symlinks to them.
             _ if file.is_dir() && name.starts_with("..") => {}
-            _ if file.is_dir() => folders.push(name),
+            _ if file.is_dir() => dirs.push(name),
             Some(named) => sources.files.push(read_file(&file, named)?),
             None => files.push(name),
         }
     }
-    for (names, why) in [(files, "names must end in .json or .hcl"), (folders, "folders in a folder are not looked into")] {
+    for (names, why) in [(files, "names must end in .json or .hcl"), (dirs, "folders in a folder are not looked into")] {
         if !names.is_empty() {
             sources.skipped.push(format!("not read in {}: {}: {why}", path.display(), names.join(", ")));
         }
@@ -118,18 +118,18 @@ mod tests {
         super::read_argument(path.to_str().unwrap(), format, &mut sources).map(|()| sources.files)
     }
 
-    struct Folder(PathBuf);
+    struct TestDir(PathBuf);
 
-    impl Folder {
-        fn new(name: &str, files: &[(&str, &str)]) -> Folder {
-            let folder = Folder(std::env::temp_dir().join(format!("muster-sources-{}-{name}", std::process::id())));
-            fs::create_dir_all(folder.0.join("below.hcl")).unwrap();
-            files.iter().for_each(|(name, text)| fs::write(folder.0.join(name), text).unwrap());
-            folder
+    impl TestDir {
+        fn new(name: &str, files: &[(&str, &str)]) -> TestDir {
+            let dir = TestDir(std::env::temp_dir().join(format!("muster-sources-{}-{name}", std::process::id())));
+            fs::create_dir_all(dir.0.join("below.hcl")).unwrap();
+            files.iter().for_each(|(name, text)| fs::write(dir.0.join(name), text).unwrap());
+            dir
         }
     }
 
-    impl Drop for Folder {
+    impl Drop for TestDir {
         fn drop(&mut self) {
             let _ = fs::remove_dir_all(&self.0);
         }
@@ -137,16 +137,16 @@ mod tests {
 
     #[test]
     fn a_folders_files_are_read_in_the_order_of_their_names() {
-        let folder = Folder::new("order", &[("b.hcl", "2"), ("a.json", "1"), ("README.md", "3"), ("c.json~", "4")]);
-        let files = read_path(&folder.0, None).unwrap();
-        let told: Vec<_> = files.iter().map(|file| (file.text.as_str(), file.format)).collect();
-        assert_eq!(told, [("1", SourceFormat::Json), ("2", SourceFormat::Hcl)]);
-        let files = read_path(&folder.0, Some(SourceFormat::Hcl)).unwrap();
+        let dir = TestDir::new("order", &[("b.hcl", "2"), ("a.json", "1"), ("README.md", "3"), ("c.json~", "4")]);
+        let files = read_path(&dir.0, None).unwrap();
+        let actual: Vec<_> = files.iter().map(|file| (file.text.as_str(), file.format)).collect();
+        assert_eq!(actual, [("1", SourceFormat::Json), ("2", SourceFormat::Hcl)]);
+        let files = read_path(&dir.0, Some(SourceFormat::Hcl)).unwrap();
         assert!(files.iter().all(|file| file.format == SourceFormat::Hcl));
         let mut sources = Sources::default();
-        super::read_path(&folder.0, None, &mut sources).unwrap();
-        let told: Vec<&str> = sources.skipped.iter().filter_map(|text| text.split(": ").nth(1)).collect();
-        assert_eq!(told, ["README.md, c.json~", "below.hcl"]);
+        super::read_path(&dir.0, None, &mut sources).unwrap();
+        let actual: Vec<&str> = sources.skipped.iter().filter_map(|text| text.split(": ").nth(1)).collect();
+        assert_eq!(actual, ["README.md, c.json~", "below.hcl"]);
     }
 
     #[test]
@@ -161,14 +161,14 @@ mod tests {
 
     #[test]
     fn a_file_of_unknown_kind_or_missing_is_refused_by_name() {
-        let folder = Folder::new("kinds", &[("a.conf", ""), ("b.hcl", "x"), ("c.json", "")]);
-        let error = read_path(&folder.0.join("a.conf"), None).unwrap_err();
+        let dir = TestDir::new("kinds", &[("a.conf", ""), ("b.hcl", "x"), ("c.json", "")]);
+        let error = read_path(&dir.0.join("a.conf"), None).unwrap_err();
         assert!(error.ends_with("a.conf: its name must end in .json or .hcl, or -config-format say which it is"), "{error}");
-        assert_eq!(read_path(&folder.0.join("a.conf"), Some(SourceFormat::Json)).unwrap().len(), 1);
-        let marked = format!("@{}", folder.0.join("c.json").display());
+        assert_eq!(read_path(&dir.0.join("a.conf"), Some(SourceFormat::Json)).unwrap().len(), 1);
+        let marked = format!("@{}", dir.0.join("c.json").display());
         assert_eq!(read_path(Path::new(&marked), None).unwrap().len(), 1);
-        assert!(read_path(&folder.0.join("none.hcl"), None).unwrap_err().contains("none.hcl: No such file"));
-        fs::write(folder.0.join("b.hcl"), [0xff]).unwrap();
-        assert!(read_path(&folder.0.join("b.hcl"), None).unwrap_err().contains("not UTF-8"));
+        assert!(read_path(&dir.0.join("none.hcl"), None).unwrap_err().contains("none.hcl: No such file"));
+        fs::write(dir.0.join("b.hcl"), [0xff]).unwrap();
+        assert!(read_path(&dir.0.join("b.hcl"), None).unwrap_err().contains("not UTF-8"));
     }
 }

@@ -15,12 +15,12 @@ use std::path::Path;
 pub(super) const MAX_NAME_LEN: usize = 100;
 const MAX_PREFIX_LEN: usize = 155;
 
-/// Packs `folder`, renamed to the last component of `named`, into `file` with mode 0600.
-pub(super) fn pack(folder: &Path, named: &Path, file: &Path) -> io::Result<()> {
+/// Packs `dir`, renamed to the last component of `named`, into `file` with mode 0600.
+pub(super) fn pack(dir: &Path, named: &Path, file: &Path) -> io::Result<()> {
     let unfinished = UnfinishedPath::of(file);
     let out = File::options().write(true).create_new(true).mode(0o600).open(&unfinished.beside)?;
     let mut packer = GzEncoder::new(BufWriter::new(out), Compression::default());
-    add(&mut packer, folder, Path::new(named.file_name().unwrap_or_default()))?;
+    add(&mut packer, dir, Path::new(named.file_name().unwrap_or_default()))?;
     packer.write_all(&[0; 2 * BLOCK])?;
     packer.finish()?.into_inner()?.sync_all()?;
     unfinished.finish()

@@ -24,7 +24,7 @@ const MAX_PROFILE_DURATION: Duration = Duration::from_secs(60);
 pub(super) struct DebugCapture<'a> {
     plan: &'a DebugPlan,
     agent: &'a RemoteAgent,
-    folder: &'a Path,
+    dir: &'a Path,
     /// The current interval's log file and its size.
     log: RefCell<Option<(File, u64)>>,
     /// The first error for each kind of file.
@@ -32,8 +32,8 @@ pub(super) struct DebugCapture<'a> {
 }
 
 impl<'a> DebugCapture<'a> {
-    pub(super) fn new(plan: &'a DebugPlan, agent: &'a RemoteAgent, folder: &'a Path) -> DebugCapture<'a> {
-        DebugCapture { plan, agent, folder, log: RefCell::default(), warnings: RefCell::default() }
+    pub(super) fn new(plan: &'a DebugPlan, agent: &'a RemoteAgent, dir: &'a Path) -> DebugCapture<'a> {
+        DebugCapture { plan, agent, dir, log: RefCell::default(), warnings: RefCell::default() }
     }
 
     /// One line for each thing that could not be captured.
@@ -46,7 +46,7 @@ impl<'a> DebugCapture<'a> {
     }
 
     pub(super) fn write_json(&self, name: &str, value: &Value) -> io::Result<()> {
-        fs::write(self.folder.join(name), format!("{value:#}\n"))
+        fs::write(self.dir.join(name), format!("{value:#}\n"))
     }
 
     /// Runs the whole capture. `itself` is the response of `/v1/agent/self`.
@@ -56,7 +56,7 @@ impl<'a> DebugCapture<'a> {
         }
         for (target, place) in [("host", "/v1/agent/host"), ("cluster", "/v1/agent/members"), (MEMBERS, "/v1/agent/members")] {
             if self.plan.wants(target) {
-                self.fetch(self.folder, &format!("{target}.json"), place, Duration::ZERO).await?;
+                self.fetch(self.dir, &format!("{target}.json"), place, Duration::ZERO).await?;
             }
         }
         let profiles = self.plan.wants("pprof") && self.has_profiles().await;
@@ -86,10 +86,10 @@ impl<'a> DebugCapture<'a> {
         while at < self.plan.duration {
             let (second, length) = (first + at.as_secs(), self.plan.interval.min(self.plan.duration - at));
             crate::cli::say(&format!("==> Beginning capture interval {second}\n"));
-            let folder = self.folder.join(second.to_string());
-            fs::create_dir(&folder)?;
+            let dir = self.dir.join(second.to_string());
+            fs::create_dir(&dir)?;
             if self.plan.wants("logs") {
-                self.log.replace(Some((File::create(folder.join("consul.log"))?, 0)));
+                self.log.replace(Some((File::create(dir.join("consul.log"))?, 0)));
             }
             let sampled = length.clamp(Duration::from_secs(1), MAX_PROFILE_DURATION);
             let files = [
@@ -100,7 +100,7 @@ impl<'a> DebugCapture<'a> {
                 (profiles, "trace.out", "/debug/pprof/trace", sampled),
             ];
             let wanted = files.into_iter().filter(|(wanted, ..)| *wanted);
-            try_join_all(wanted.map(|(_, name, place, lasts)| self.fetch(&folder, name, place, lasts))).await?;
+            try_join_all(wanted.map(|(_, name, place, lasts)| self.fetch(&dir, name, place, lasts))).await?;
             // A slow agent causes skipped intervals rather than a longer capture.
             let passed = Tokio::now().since(begun);
             at = passed.max(at + length);
@@ -110,9 +110,9 @@ impl<'a> DebugCapture<'a> {
     }
 
     /// Saves the response of `place` as the file `name`. The agent takes `lasts` to produce it.
-    async fn fetch(&self, folder: &Path, name: &str, place: &str, lasts: Duration) -> io::Result<()> {
+    async fn fetch(&self, dir: &Path, name: &str, place: &str, lasts: Duration) -> io::Result<()> {
         match self.answer(place, lasts).await {
-            Ok(body) => fs::write(folder.join(name), body)?,
+            Ok(body) => fs::write(dir.join(name), body)?,
             Err(why) => self.warn(name, why),
         }
         Ok(())

@@ -28,7 +28,7 @@ pub(super) const FLAGS: &[FlagSpec] = &[
 ];
 
 /// The default of `-capture`.
-const USUAL: [&str; 6] = ["metrics", "pprof", "logs", "host", "agent", "cluster"];
+const DEFAULT_CAPTURES: [&str; 6] = ["metrics", "pprof", "logs", "host", "agent", "cluster"];
 /// What later releases of Consul call `cluster`.
 const MEMBERS: &str = "members";
 
@@ -42,7 +42,7 @@ struct DebugPlan {
     targets: Vec<&'static str>,
     duration: Duration,
     interval: Duration,
-    folder: PathBuf,
+    dir: PathBuf,
     /// `None` with `-archive=false`.
     archive: Option<PathBuf>,
 }
@@ -50,16 +50,16 @@ struct DebugPlan {
 impl DebugPlan {
     fn of(args: &Args) -> Result<DebugPlan, String> {
         let (duration, interval) = timing(args)?;
-        let known = || USUAL.into_iter().chain([MEMBERS]);
+        let known = || DEFAULT_CAPTURES.into_iter().chain([MEMBERS]);
         if let Some(unknown) = args.values("capture").find(|given| !known().any(|target| target == *given)) {
             return Err(format!("target not found: {unknown}; -capture takes {}", known().collect::<Vec<_>>().join(", ")));
         }
         let asked: Vec<&str> = known().filter(|target| args.values("capture").any(|given| given == *target)).collect();
         let output = args.value("output").map_or_else(|| format!("consul-debug-{}", unix_seconds()), str::to_owned);
-        let folder = PathBuf::from(output.trim_end_matches('/'));
-        let archive = (args.value("archive") != Some("false")).then(|| PathBuf::from(format!("{}.tar.gz", folder.display())));
-        check_place(&folder, archive.as_deref())?;
-        Ok(DebugPlan { targets: if asked.is_empty() { USUAL.to_vec() } else { asked }, duration, interval, folder, archive })
+        let dir = PathBuf::from(output.trim_end_matches('/'));
+        let archive = (args.value("archive") != Some("false")).then(|| PathBuf::from(format!("{}.tar.gz", dir.display())));
+        check_place(&dir, archive.as_deref())?;
+        Ok(DebugPlan { targets: if asked.is_empty() { DEFAULT_CAPTURES.to_vec() } else { asked }, duration, interval, dir, archive })
     }
 
     fn wants(&self, target: &str) -> bool {
@@ -86,12 +86,12 @@ fn timing(args: &Args) -> Result<(Duration, Duration), String> {
 }
 
 /// Checks the output location up front, rather than failing after the recording.
-fn check_place(folder: &Path, archive: Option<&Path>) -> Result<(), String> {
-    if folder.symlink_metadata().is_ok() {
-        return Err(format!("output directory already exists: {}; give another -output", folder.display()));
+fn check_place(dir: &Path, archive: Option<&Path>) -> Result<(), String> {
+    if dir.symlink_metadata().is_ok() {
+        return Err(format!("output directory already exists: {}; give another -output", dir.display()));
     }
-    let Some(name) = folder.file_name() else {
-        return Err(format!("could not create output directory {folder:?}: no such file or directory; -output must end in a name"));
+    let Some(name) = dir.file_name() else {
+        return Err(format!("could not create output directory {dir:?}: no such file or directory; -output must end in a name"));
     };
     match archive {
         Some(archive) if archive.symlink_metadata().is_ok() => Err(format!("{} already exists; give another -output", archive.display())),
@@ -114,20 +114,20 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let itself = itself.map_err(|e| invalid(format!("error querying target agent: {e}")))?;
     let version = itself["Config"]["Version"].as_str().unwrap_or("unknown");
     let [interval, lasts] = [plan.interval, plan.duration].map(duration::format);
-    let place = plan.archive.as_ref().unwrap_or(&plan.folder).display();
+    let place = plan.archive.as_ref().unwrap_or(&plan.dir).display();
     let agent = client.remote(&call.args);
     Tokio::block_on(async {
         let interrupted = interruption()?;
-        let folder = UnfinishedPath::of(&plan.folder);
+        let dir = UnfinishedPath::of(&plan.dir);
         let unwritten = |e: std::io::Error| format!("Error writing {place}: {}", os_text(&e));
         // Logs and configuration are privileged, so only the owner may read them.
-        DirBuilder::new().recursive(true).mode(0o700).create(&folder.beside).map_err(unwritten)?;
+        DirBuilder::new().recursive(true).mode(0o700).create(&dir.beside).map_err(unwritten)?;
         super::say(&format!(
             "==> Starting debugger and capturing static information...\n     Agent Version: '{version}'\n          Interval: '{interval}'\n          \
              Duration: '{lasts}'\n            Output: '{place}'\n           Capture: '{}'\n",
             plan.targets.join(", ")
         ));
-        let capture = DebugCapture::new(&plan, &agent, &folder.beside);
+        let capture = DebugCapture::new(&plan, &agent, &dir.beside);
         let index = json!({"Version": 1, "AgentVersion": version, "Interval": interval, "Duration": lasts, "Targets": plan.targets});
         capture.write_json("index.json", &index).map_err(unwritten)?;
         tokio::select! {
@@ -137,8 +137,8 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
         }
         let err = capture.warnings();
         match &plan.archive {
-            Some(file) => archive::pack(&folder.beside, &plan.folder, file),
-            None => folder.finish(),
+            Some(file) => archive::pack(&dir.beside, &plan.dir, file),
+            None => dir.finish(),
         }
         .map_err(unwritten)?;
         Ok(Report { err, ..Report::line(format_args!("Saved debug archive: {place}")) })

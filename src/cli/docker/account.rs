@@ -21,9 +21,9 @@ const DNS_PORT: u32 = 53;
 
 /// The paths that an agent needs access to in its container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Belongings {
+pub(super) struct ContainerPaths {
     /// The data directory.
-    pub(super) folder: Option<PathBuf>,
+    pub(super) dir: Option<PathBuf>,
     /// The Docker socket, which may not exist.
     pub(super) socket: Option<PathBuf>,
 }
@@ -32,49 +32,49 @@ pub(super) struct Belongings {
 /// capability to bind low ports. Other users are left as they are. Returns warnings about missing permissions.
 ///
 /// This changes only the calling thread, so it must run before other threads start.
-pub(super) fn settle(belongings: &Belongings) -> Vec<String> {
-    let mut told = Vec::new();
+pub(super) fn settle(paths: &ContainerPaths) -> Vec<String> {
+    let mut warnings = Vec::new();
     if geteuid().is_root() {
-        if let Some(folder) = &belongings.folder
-            && let Err(error) = fs::create_dir_all(folder).and_then(|()| hand_over(folder))
+        if let Some(dir) = &paths.dir
+            && let Err(error) = fs::create_dir_all(dir).and_then(|()| chown_dir(dir))
         {
-            told.push(format!("{} is not handed over to the user {OWN}: {error}", folder.display()));
+            warnings.push(format!("{} is not handed over to the user {OWN}: {error}", dir.display()));
         }
-        let group = belongings.socket.as_deref().and_then(|socket| fs::metadata(socket).ok()).map(|socket| socket.gid());
-        if let Err(error) = step_down(group) {
-            told.push(format!("the agent runs as root, because it cannot become the user {OWN}: {error}"));
+        let group = paths.socket.as_deref().and_then(|socket| fs::metadata(socket).ok()).map(|socket| socket.gid());
+        if let Err(error) = drop_privileges(group) {
+            warnings.push(format!("the agent runs as root, because it cannot become the user {OWN}: {error}"));
         }
     }
-    told.extend(missing(belongings));
-    told
+    warnings.extend(missing(paths));
+    warnings
 }
 
 /// Chowns a directory. Recurses only if it holds the data of an agent that ran as another user, because mounted host
 /// directories may contain unrelated files.
-fn hand_over(folder: &Path) -> io::Result<()> {
-    let mark = folder.join(LAYOUT_FILE);
+fn chown_dir(dir: &Path) -> io::Result<()> {
+    let mark = dir.join(LAYOUT_FILE);
     if fs::symlink_metadata(&mark).is_ok_and(|mark| !is_own(&mark)) {
-        for entry in fs::read_dir(folder)? {
+        for entry in fs::read_dir(dir)? {
             let path = entry?.path();
             if path != mark {
-                hand_over_all(&path)?;
+                chown_all(&path)?;
             }
         }
         // Do this last, so that an interrupted run starts over.
         lchown(mark, Some(OWN), Some(OWN))?;
     }
-    if is_own(&fs::symlink_metadata(folder)?) { Ok(()) } else { lchown(folder, Some(OWN), Some(OWN)) }
+    if is_own(&fs::symlink_metadata(dir)?) { Ok(()) } else { lchown(dir, Some(OWN), Some(OWN)) }
 }
 
 /// Links are not followed.
-fn hand_over_all(path: &Path) -> io::Result<()> {
+fn chown_all(path: &Path) -> io::Result<()> {
     let metadata = fs::symlink_metadata(path)?;
     if !is_own(&metadata) {
         lchown(path, Some(OWN), Some(OWN))?;
     }
     if metadata.is_dir() {
         for entry in fs::read_dir(path)? {
-            hand_over_all(&entry?.path())?;
+            chown_all(&entry?.path())?;
         }
     }
     Ok(())
@@ -85,7 +85,7 @@ fn is_own(metadata: &Metadata) -> bool {
 }
 
 /// Permanently drops root. One capability is kept, and is inherited by child processes.
-fn step_down(group: Option<u32>) -> io::Result<()> {
+fn drop_privileges(group: Option<u32>) -> io::Result<()> {
     let (user, own) = (Uid::from_raw(OWN), Gid::from_raw(OWN));
     let kept = capabilities(None)?.permitted & CapabilitySet::NET_BIND_SERVICE;
     set_thread_groups(&group.map(Gid::from_raw).into_iter().collect::<Vec<_>>())?;
@@ -100,23 +100,23 @@ fn step_down(group: Option<u32>) -> io::Result<()> {
 }
 
 /// Warnings about missing permissions, with their fixes.
-fn missing(belongings: &Belongings) -> Vec<String> {
-    let mut told = Vec::new();
+fn missing(paths: &ContainerPaths) -> Vec<String> {
+    let mut warnings = Vec::new();
     let who = geteuid().as_raw();
-    if let Some(folder) = belongings.folder.as_deref().filter(|folder| access(*folder, Access::WRITE_OK | Access::EXEC_OK).is_err()) {
-        told.push(format!("the user {who} cannot write to {}: mount a folder that belongs to it", folder.display()));
+    if let Some(dir) = paths.dir.as_deref().filter(|dir| access(*dir, Access::WRITE_OK | Access::EXEC_OK).is_err()) {
+        warnings.push(format!("the user {who} cannot write to {}: mount a folder that belongs to it", dir.display()));
     }
-    if let Some(socket) = belongings.socket.as_deref()
+    if let Some(socket) = paths.socket.as_deref()
         && let Ok(metadata) = fs::metadata(socket)
         && access(socket, Access::READ_OK | Access::WRITE_OK).is_err()
     {
-        told.push(format!("the user {who} may not use {}: start the container with --group-add {}", socket.display(), metadata.gid()));
+        warnings.push(format!("the user {who} may not use {}: start the container with --group-add {}", socket.display(), metadata.gid()));
     }
     let first_free = fs::read_to_string(FIRST_FREE_PORT).ok().and_then(|text| text.trim().parse::<u32>().ok()).unwrap_or(1024);
     let may_listen = capabilities(None).is_ok_and(|own| own.effective.contains(CapabilitySet::NET_BIND_SERVICE));
     if !may_listen && first_free > DNS_PORT {
         let ways = "--sysctl net.ipv4.ip_unprivileged_port_start=53, or the agent with -dns-port=8600";
-        told.push(format!("the user {who} may not answer DNS on port {DNS_PORT}: start the container with {ways}"));
+        warnings.push(format!("the user {who} may not answer DNS on port {DNS_PORT}: start the container with {ways}"));
     }
-    told
+    warnings
 }

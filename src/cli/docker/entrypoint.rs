@@ -1,6 +1,6 @@
 //! `docker entrypoint`: what Muster's image runs first.
 
-use super::account::{self, Belongings};
+use super::account::{self, ContainerPaths};
 use super::image_defaults::{self, DATA_DIR};
 use super::{init, resolvers, run_line};
 use crate::cli::agent;
@@ -63,7 +63,7 @@ fn is_command(word: &str) -> bool {
 /// The arguments of `muster agent`. The image's defaults come first, so that everything else overrides them.
 fn agent_words(args: Vec<String>, given: &Args, has_config_dir: bool) -> Vec<String> {
     let mut words = vec!["agent".to_owned(), format!("-config-env={DEFAULTS}")];
-    if has_config_dir && !given.values("config-dir").any(|folder| Path::new(folder) == Path::new(CONFIG_DIR)) {
+    if has_config_dir && !given.values("config-dir").any(|dir| Path::new(dir) == Path::new(CONFIG_DIR)) {
         words.push(format!("-config-dir={CONFIG_DIR}"));
     }
     words.extend(LOCAL.map(|name| format!("-config-env={name}")));
@@ -73,7 +73,7 @@ fn agent_words(args: Vec<String>, given: &Args, has_config_dir: bool) -> Vec<Str
 
 pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
     let (words, variables) = match ContainerTask::of(&call.args.words) {
-        ContainerTask::PrintRunLine(words) => return Ok(run_line::report(&words, None, call.surroundings)),
+        ContainerTask::PrintRunLine(words) => return Ok(run_line::report(&words, None, call.env)),
         ContainerTask::Command(words) => {
             // `registrator` is long-running, like an agent.
             if words.first().is_some_and(|name| name == "registrator") {
@@ -85,8 +85,8 @@ pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
             // The agent itself reports invalid flags.
             let given = Args::parse(&args, &agent::flags()).unwrap_or_default();
             let is_dev = given.is_on("dev");
-            let folder = given.value("data-dir").or(Some(DATA_DIR).filter(|_| !is_dev)).map(PathBuf::from);
-            settle(call, folder);
+            let dir = given.value("data-dir").or(Some(DATA_DIR).filter(|_| !is_dev)).map(PathBuf::from);
+            settle(call, dir);
             let defaults = image_defaults::configuration(&resolvers::for_agent(), is_dev);
             (agent_words(args, &given, Path::new(CONFIG_DIR).is_dir()), vec![(DEFAULTS, defaults)])
         }
@@ -96,10 +96,10 @@ pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
     Ok(Report { code: end.exit_code(), ..Report::default() })
 }
 
-fn settle(call: &Invocation<'_>, folder: Option<PathBuf>) {
-    let host = call.surroundings.env("DOCKER_HOST");
+fn settle(call: &Invocation<'_>, dir: Option<PathBuf>) {
+    let host = call.env.var("DOCKER_HOST");
     let socket = host.as_deref().and_then(|host| host.strip_prefix("unix://")).unwrap_or(SOCKET);
-    account::settle(&Belongings { folder, socket: Some(socket.into()) }).iter().for_each(|told| say(format!("==> {told}")));
+    account::settle(&ContainerPaths { dir, socket: Some(socket.into()) }).iter().for_each(|actual| say(format!("==> {actual}")));
 }
 
 #[cfg(test)]
@@ -130,13 +130,13 @@ mod tests {
 
     #[test]
     fn flags_come_last_and_a_folder_is_read_once() {
-        let told = |line: &str, is_there: bool| {
+        let actual = |line: &str, is_there: bool| {
             let given = Args::parse(&words(line), &agent::flags()).unwrap();
             agent_words(words(line), &given, is_there).join(" ")
         };
         let (first, last) = ("agent -config-env=MUSTER_IMAGE_CONFIG", "-config-env=CONSUL_LOCAL_CONFIG -config-env=MUSTER_LOCAL_CONFIG");
-        assert_eq!(told("-dev", true), format!("{first} -config-dir=/config {last} -dev"));
-        assert_eq!(told("-dev", false), format!("{first} {last} -dev"));
-        assert_eq!(told("-config-dir /config/", true), format!("{first} {last} -config-dir /config/"));
+        assert_eq!(actual("-dev", true), format!("{first} -config-dir=/config {last} -dev"));
+        assert_eq!(actual("-dev", false), format!("{first} {last} -dev"));
+        assert_eq!(actual("-config-dir /config/", true), format!("{first} {last} -config-dir /config/"));
     }
 }

@@ -33,12 +33,12 @@ mod tests {
             let files = vec![ConfigSource { name: "image".to_owned(), format: SourceFormat::Json, text }];
             let host = Host { name: "box".to_owned(), ..Host::default() };
             let config = load(&Sources { profile, files, ..Sources::default() }, &host).unwrap();
-            let told = |list: &[std::net::SocketAddr]| list.iter().map(ToString::to_string).collect::<Vec<_>>();
+            let actual = |list: &[std::net::SocketAddr]| list.iter().map(ToString::to_string).collect::<Vec<_>>();
             assert_eq!(
-                (told(&config.listen.http), told(&config.listen.dns)),
+                (actual(&config.listen.http), actual(&config.listen.dns)),
                 (vec!["0.0.0.0:8500".to_owned()], vec!["0.0.0.0:53".to_owned()])
             );
-            assert_eq!((told(&config.dns.recursors), config.data_dir.is_some()), (vec!["10.0.0.2:53".to_owned()], !is_dev));
+            assert_eq!((actual(&config.dns.recursors), config.data_dir.is_some()), (vec!["10.0.0.2:53".to_owned()], !is_dev));
             assert!(config.warnings.is_empty(), "{:?}", config.warnings);
         }
     }

@@ -84,7 +84,7 @@ fn is_host_name(text: &str) -> bool {
 mod tests {
     use super::Placement;
 
-    fn told(text: &str) -> (String, Option<String>, bool) {
+    fn actual(text: &str) -> (String, Option<String>, bool) {
         let placement = Placement::parse(text).unwrap();
         (placement.advertise.to_string(), placement.join, placement.is_client)
     }
@@ -93,15 +93,15 @@ mod tests {
     fn one_colon_parts_as_two_do() {
         let join = Some("10.0.1.1".to_owned());
         for text in ["10.0.1.2::10.0.1.1", "10.0.1.2:10.0.1.1", "10.0.1.2::10.0.1.1::"] {
-            assert_eq!(told(text), ("10.0.1.2".to_owned(), join.clone(), false), "{text}");
+            assert_eq!(actual(text), ("10.0.1.2".to_owned(), join.clone(), false), "{text}");
         }
         for text in ["10.0.1.2::10.0.1.1::client", "10.0.1.2:10.0.1.1:x"] {
-            assert_eq!(told(text), ("10.0.1.2".to_owned(), join.clone(), true), "{text}");
+            assert_eq!(actual(text), ("10.0.1.2".to_owned(), join.clone(), true), "{text}");
         }
-        assert_eq!(told("10.0.1.2"), ("10.0.1.2".to_owned(), None, false));
-        assert_eq!(told("10.0.1.2::"), told("10.0.1.2"));
-        assert_eq!(told("[fd00::2]::[fd00::1]::client"), ("fd00::2".to_owned(), Some("[fd00::1]".to_owned()), true));
-        assert_eq!(told("10.0.1.2::s1.example").1.as_deref(), Some("s1.example"));
+        assert_eq!(actual("10.0.1.2"), ("10.0.1.2".to_owned(), None, false));
+        assert_eq!(actual("10.0.1.2::"), actual("10.0.1.2"));
+        assert_eq!(actual("[fd00::2]::[fd00::1]::client"), ("fd00::2".to_owned(), Some("[fd00::1]".to_owned()), true));
+        assert_eq!(actual("10.0.1.2::s1.example").1.as_deref(), Some("s1.example"));
     }
 
     #[test]

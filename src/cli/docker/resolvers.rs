@@ -57,8 +57,8 @@ mod tests {
     #[test]
     fn servers_are_read_in_their_order() {
         let text = "# nameserver 1.1.1.1\nsearch example\nnameserver 10.0.0.2\nnameserver\tfd00::1 \nnameserver 10.0.0.2\nnameserver x\n";
-        let told: Vec<String> = named(text).iter().map(ToString::to_string).collect();
-        assert_eq!(told, ["10.0.0.2", "fd00::1"]);
+        let actual: Vec<String> = named(text).iter().map(ToString::to_string).collect();
+        assert_eq!(actual, ["10.0.0.2", "fd00::1"]);
         assert!(named("").is_empty());
     }
 }

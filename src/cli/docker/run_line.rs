@@ -29,27 +29,23 @@ pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
         Some(Ok(bridge)) => Some(bridge),
         Some(Err(_)) => return Ok(refused("-bridge must be an ip address")),
     };
-    Ok(report(&call.args.words, bridge, call.surroundings))
+    Ok(report(&call.args.words, bridge, call.env))
 }
 
 /// The line for `words`: a placement, and arguments for `docker run`.
-pub(super) fn report(words: &[String], bridge: Option<IpAddr>, surroundings: &dyn CommandEnvironment) -> Report {
+pub(super) fn report(words: &[String], bridge: Option<IpAddr>, env: &dyn CommandEnvironment) -> Report {
     let find = || bridge.map_or_else(bridge::find, Ok);
-    line(words, find, surroundings).map_or_else(refused, Report::line)
+    line(words, find, env).map_or_else(refused, Report::line)
 }
 
 fn refused(why: impl std::fmt::Display) -> Report {
     Report { code: REFUSED, ..Report::failed(why) }
 }
 
-fn line(
-    words: &[String],
-    bridge: impl FnOnce() -> Result<IpAddr, String>,
-    surroundings: &dyn CommandEnvironment,
-) -> Result<String, String> {
+fn line(words: &[String], bridge: impl FnOnce() -> Result<IpAddr, String>, env: &dyn CommandEnvironment) -> Result<String, String> {
     let (placement, arguments) = words.split_first().ok_or("Give ADVERTISE[::JOIN[::client]], then arguments for docker run")?;
     let placement = Placement::parse(placement)?;
-    let is_legacy = surroundings.env("MUSTER_LEGACY").as_deref() == Some("1");
+    let is_legacy = env.var("MUSTER_LEGACY").as_deref() == Some("1");
     let published = |ip: IpAddr, port: &str| match ip {
         IpAddr::V4(ip) => format!("{ip}:{port}"),
         IpAddr::V6(ip) => format!("[{ip}]:{port}"),
@@ -59,14 +55,14 @@ fn line(
     let ports = ports.chain(["53:53", "53:53/udp"].map(|port| published(bridge, port)));
     let mut rest: Vec<String> = ports.flat_map(|port| ["-p".to_owned(), port]).collect();
     rest.extend(arguments.iter().cloned());
-    rest.push(surroundings.env("MUSTER_IMAGE").unwrap_or_else(|| "muster".to_owned()));
+    rest.push(env.var("MUSTER_IMAGE").unwrap_or_else(|| "muster".to_owned()));
     if !placement.is_client {
         rest.push("-server".to_owned());
     }
     rest.extend(["-advertise".to_owned(), placement.advertise.to_string()]);
     rest.extend(match placement.join {
         Some(join) => ["-join".to_owned(), join],
-        None => ["-bootstrap-expect".to_owned(), servers(surroundings)?],
+        None => ["-bootstrap-expect".to_owned(), servers(env)?],
     });
     let quoted = rest.iter().map(|word| {
         quote::for_eval(word).ok_or_else(|| format!("{word:?} has a tab or the end of a line in it, which the shell would lose"))
@@ -75,8 +71,8 @@ fn line(
     Ok(format!("eval docker run --name consul -h $HOSTNAME {}", quoted.collect::<Result<Vec<_>, _>>()?.join(" ")))
 }
 
-fn servers(surroundings: &dyn CommandEnvironment) -> Result<String, String> {
-    let text = surroundings.env("EXPECT").unwrap_or_else(|| SERVERS.to_owned());
+fn servers(env: &dyn CommandEnvironment) -> Result<String, String> {
+    let text = env.var("EXPECT").unwrap_or_else(|| SERVERS.to_owned());
     let number = text.parse::<u8>().ok().filter(|number| *number > 0);
     number.map(|number| number.to_string()).ok_or_else(|| format!("EXPECT {text:?} must be the number of servers, 1 to 255"))
 }

@@ -19,7 +19,7 @@ const RENEWAL: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(250);
 
 /// Runs the job and prints its results to `out`, until it is over or `interrupted` completes.
-pub(super) async fn carry_out<T: AgentTransport>(
+pub(super) async fn execute<T: AgentTransport>(
     plan: &ExecPlan,
     agent: &RemoteAgent<T>,
     out: &mut dyn Write,
@@ -31,17 +31,17 @@ pub(super) async fn carry_out<T: AgentTransport>(
         session = create_session(plan, agent) => session.map_err(|e| format!("Failed to create session: {e}"))?,
         () = &mut interrupted => return Err("Interrupted before the command was sent".to_owned()),
     };
-    let job = SentJob { plan, agent, folder: format!("{}/{session}/", plan.prefix), session };
+    let job = SentJob { plan, agent, dir: format!("{}/{session}/", plan.prefix), session };
     let mut results = JobResults::new(out, plan.verbose);
     let ended = tokio::select! {
         biased;
-        () = interrupted => Err(ExecFailure::Said("Interrupted: commands that have begun may still run".to_owned())),
+        () = interrupted => Err(ExecFailure::Message("Interrupted: commands that have begun may still run".to_owned())),
         ended = job.run(&mut results) => ended,
-        why = job.keep_session() => Err(ExecFailure::Said(format!("Failed to renew session: {why}"))),
+        why = job.keep_session() => Err(ExecFailure::Message(format!("Failed to renew session: {why}"))),
     };
     let mut report = ended.and_then(|()| results.summary()).unwrap_or_else(ExecFailure::report);
     if let (Err(why), 0 | 2) = (job.remove().await, report.code) {
-        report.err.push_str(&format!("Failed to remove the keys below {}: {why}\n", job.folder));
+        report.err.push_str(&format!("Failed to remove the keys below {}: {why}\n", job.dir));
     }
     Ok(report)
 }
@@ -72,21 +72,21 @@ struct SentJob<'a, T> {
     agent: &'a RemoteAgent<T>,
     session: String,
     /// The prefix of the job's keys.
-    folder: String,
+    dir: String,
 }
 
 impl<T: AgentTransport> SentJob<'_, T> {
     fn key(&self, name: &str) -> String {
-        format!("/v1/kv/{}", path(&format!("{}{name}", self.folder)))
+        format!("/v1/kv/{}", path(&format!("{}{name}", self.dir)))
     }
 
     async fn run(&self, results: &mut JobResults<'_>) -> Result<(), ExecFailure> {
         results.tell(format_args!("Created remote execution session: {}", self.session))?;
-        self.store().await.map_err(|e| ExecFailure::Said(format!("Failed to create job file: {e}")))?;
+        self.store().await.map_err(|e| ExecFailure::Message(format!("Failed to create job file: {e}")))?;
         results.tell(format_args!("Uploaded remote execution spec"))?;
         // Agents read the job from any server, so wait for it to replicate.
         sleep::<T::Runtime>(self.plan.replication).await;
-        let event = self.fire().await.map_err(|e| ExecFailure::Said(format!("Failed to fire event: {e}")))?;
+        let event = self.fire().await.map_err(|e| ExecFailure::Message(format!("Failed to fire event: {e}")))?;
         results.tell(format_args!("Fired remote execution event: {event}"))?;
         self.collect(results).await
     }
@@ -94,7 +94,7 @@ impl<T: AgentTransport> SentJob<'_, T> {
     async fn store(&self) -> Result<(), String> {
         let query = QueryParams::default().with("acquire", &self.session);
         let stored = found(self.agent.ask("PUT", &self.key("job"), query, self.plan.job.clone()).await)?;
-        if took_effect(&stored) { Ok(()) } else { Err(format!("failed to acquire key {}job", self.folder)) }
+        if took_effect(&stored) { Ok(()) } else { Err(format!("failed to acquire key {}job", self.dir)) }
     }
 
     /// Fires the event that notifies the agents, and returns its ID.
@@ -109,9 +109,9 @@ impl<T: AgentTransport> SentJob<'_, T> {
         let (mut index, mut news, mut answered) = (0, T::Runtime::now(), T::Runtime::now());
         loop {
             // A command that is silent sends a heartbeat after `wait`.
-            let patience = if results.is_anybody_running() { self.plan.wait * 2 } else { self.plan.wait };
-            let left = patience.saturating_sub(T::Runtime::now().since(news));
-            match self.look(index, left, results).await {
+            let timeout = if results.is_anybody_running() { self.plan.wait * 2 } else { self.plan.wait };
+            let left = timeout.saturating_sub(T::Runtime::now().since(news));
+            match self.poll_keys(index, left, results).await {
                 Ok((newest, fetched)) => {
                     (index, answered) = (newest, T::Runtime::now());
                     if fetched.is_empty() && left.is_zero() {
@@ -122,15 +122,15 @@ impl<T: AgentTransport> SentJob<'_, T> {
                         news = T::Runtime::now();
                     }
                 }
-                Err(RemoteError::Passing(_)) if T::Runtime::now().since(answered) < TTL + patience => sleep::<T::Runtime>(PAUSE).await,
-                Err(why) => return Err(ExecFailure::Said(format!("Failed to read results: {why}"))),
+                Err(RemoteError::Passing(_)) if T::Runtime::now().since(answered) < TTL + timeout => sleep::<T::Runtime>(PAUSE).await,
+                Err(why) => return Err(ExecFailure::Message(format!("Failed to read results: {why}"))),
             }
         }
     }
 
     /// Blocks up to `wait` for keys newer than `index`. Returns the next index and a batch of new keys with their
     /// values.
-    async fn look(&self, index: u64, wait: Duration, results: &JobResults<'_>) -> Result<(u64, Vec<(String, Vec<u8>)>), RemoteError> {
+    async fn poll_keys(&self, index: u64, wait: Duration, results: &JobResults<'_>) -> Result<(u64, Vec<(String, Vec<u8>)>), RemoteError> {
         let plain = || QueryParams::default().with_some("stale", self.plan.stale.then_some("true"));
         let mut query = plain().with("keys", "true");
         if !wait.is_zero() {
@@ -138,12 +138,12 @@ impl<T: AgentTransport> SentJob<'_, T> {
         }
         let listed = self.agent.wait("GET", &self.key(""), query, Vec::new(), wait).await?;
         let keys: Vec<String> = if listed.status == 404 { Vec::new() } else { decoded(&listed.body).map_err(RemoteError::Lasting)? };
-        let (due, is_all) = results.due(keys.iter().filter_map(|key| key.strip_prefix(&self.folder)));
+        let (due, is_all) = results.due(keys.iter().filter_map(|key| key.strip_prefix(&self.dir)));
         let mut fetched = Vec::new();
         for name in due {
             let value = self.agent.ask("GET", &self.key(name), plain().with("raw", "true"), Vec::new()).await?;
             if value.status == 404 {
-                return Err(RemoteError::Passing(format!("the key {}{name} is listed, but not there", self.folder)));
+                return Err(RemoteError::Passing(format!("the key {}{name} is listed, but not there", self.dir)));
             }
             fetched.push((name.to_owned(), value.body));
         }

@@ -73,9 +73,9 @@ impl ExecPlan {
     }
 }
 
-fn pause(args: &Args, flag: &str, usual: Duration) -> Result<Duration, String> {
+fn pause(args: &Args, flag: &str, default: Duration) -> Result<Duration, String> {
     let too_long = || format!("invalid value {:?} for flag -{flag}: must be at most 1h", args.value(flag).unwrap_or_default());
-    Some(args.duration(flag)?.unwrap_or(usual)).filter(|pause| *pause <= MAX_WAIT).ok_or_else(too_long)
+    Some(args.duration(flag)?.unwrap_or(default)).filter(|pause| *pause <= MAX_WAIT).ok_or_else(too_long)
 }
 
 fn scope(args: &Args) -> Result<QueryParams, String> {
@@ -98,7 +98,7 @@ fn described(call: &Invocation<'_>, wait: Duration) -> Result<Vec<u8>, String> {
         "" => return Err(missing()),
         "-" if !in_shell => return Err("Cannot configure -shell=false when reading from stdin".to_owned()),
         "-" => {
-            let script = call.surroundings.stdin().map_err(|e| format!("Failed to read stdin: {e}"))?;
+            let script = call.env.stdin().map_err(|e| format!("Failed to read stdin: {e}"))?;
             job["Script"] = STANDARD.encode(Some(script).filter(|script| !script.is_empty()).ok_or_else(missing)?).into();
         }
         line if in_shell => job["Command"] = line.into(),
@@ -110,13 +110,13 @@ fn described(call: &Invocation<'_>, wait: Duration) -> Result<Vec<u8>, String> {
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let plan = ExecPlan::of(call)?;
     let agent = call.client()?.remote(&call.args);
-    Tokio::block_on(async { job::carry_out(&plan, &agent, &mut std::io::stdout(), interruption()?).await })
+    Tokio::block_on(async { job::execute(&plan, &agent, &mut std::io::stdout(), interruption()?).await })
 }
 
 /// Why `exec` stopped before the job finished.
 enum ExecFailure {
     /// An error, with its message.
-    Said(String),
+    Message(String),
     /// Writing to standard output failed.
     Unprinted(std::io::Error),
 }
@@ -124,7 +124,7 @@ enum ExecFailure {
 impl ExecFailure {
     fn report(self) -> Report {
         match self {
-            ExecFailure::Said(why) => Report::failed(why),
+            ExecFailure::Message(why) => Report::failed(why),
             ExecFailure::Unprinted(error) => Report::unprinted(&error),
         }
     }

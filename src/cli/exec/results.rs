@@ -26,7 +26,7 @@ fn meaning(name: &str) -> Option<(&str, ResultKind)> {
     match name.rsplit_once('/')? {
         (node, "ack") => Some((node, ResultKind::Ack)),
         (node, "exit") => Some((node, ResultKind::Exit)),
-        (folder, number) => Some((folder.strip_suffix("/out")?, ResultKind::Output(u64::from_str_radix(number, 16).ok()?))),
+        (dir, number) => Some((dir.strip_suffix("/out")?, ResultKind::Output(u64::from_str_radix(number, 16).ok()?))),
     }
 }
 

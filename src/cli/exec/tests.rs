@@ -64,7 +64,7 @@ impl Cluster {
     fn exec(&self, line: &str, out: &mut dyn Write) -> Report {
         let plan = plan(&format!("-wait=1ms -wait-repl=0s {line}")).unwrap();
         let agent = RemoteAgent::new(self, Vec::new(), plan.datacenter.clone());
-        Tokio::block_on(job::carry_out(&plan, &agent, out, std::future::pending())).unwrap()
+        Tokio::block_on(job::execute(&plan, &agent, out, std::future::pending())).unwrap()
     }
 
     /// The exit code, and all of standard output.
@@ -78,7 +78,7 @@ impl Cluster {
 fn plan(line: &str) -> Result<ExecPlan, String> {
     let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
     let args = Args::parse(&words, &[FLAGS, SERVER_FLAGS].concat()).unwrap();
-    ExecPlan::of(&Invocation { args, surroundings: &Fake::fed("date\n") })
+    ExecPlan::of(&Invocation { args, env: &Fake::fed("date\n") })
 }
 
 const WHOLE: [(&str, &str); 5] =

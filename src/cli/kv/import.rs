@@ -68,7 +68,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
 /// Reads the input. A JSON list starts with a bracket, so a file name without its `@` is not mistaken for one.
 fn given(call: &Invocation<'_>) -> Result<Vec<u8>, String> {
     match call.args.words.as_slice() {
-        [] if call.surroundings.is_typed_to() => Err(format!("Error! Missing DATA argument: {WAYS}")),
+        [] if call.env.stdin_is_terminal() => Err(format!("Error! Missing DATA argument: {WAYS}")),
         [] => content(call, "-"),
         [word] if word == "-" || word.starts_with('@') || word.trim_start().starts_with(['[', '{']) => content(call, word),
         [word] if Path::new(word).is_file() => content(call, &format!("@{word}")),

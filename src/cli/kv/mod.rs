@@ -119,7 +119,7 @@ fn pairs(client: &Client<'_>, key: &str, query: QueryParams) -> Result<Vec<KvPai
 /// Resolves a value argument: `@file`, `-` for standard input, or a literal.
 pub(super) fn content(call: &Invocation<'_>, argument: &str) -> Result<Vec<u8>, String> {
     match (argument, argument.strip_prefix('@')) {
-        ("-", _) => call.surroundings.stdin().map_err(|e| format!("Error! Failed to read stdin: {e}")),
+        ("-", _) => call.env.stdin().map_err(|e| format!("Error! Failed to read stdin: {e}")),
         (_, Some(file)) => read_file(file, MAX_INPUT_BYTES).map_err(|e| format!("Error! Failed to read file {file:?}: {e}")),
         (literal, None) => Ok(literal.as_bytes().to_vec()),
     }

@@ -18,7 +18,7 @@ pub(super) enum SessionWaitEnd {
     Ours(HeldPlace),
     TimedOut,
     SessionGone,
-    Told,
+    Interrupted,
     Failed(String),
 }
 
@@ -64,10 +64,10 @@ impl<T: AgentTransport> LockClaim<T> {
         }
     }
 
-    /// Releases the lock if held, retrying for `patience`, then destroys the session. The reverse order would make the
+    /// Releases the lock if held, retrying for `timeout`, then destroys the session. The reverse order would make the
     /// next holder wait for the lock-delay.
-    pub(super) async fn give_up(&self, patience: Duration) -> Result<(), RemoteError> {
-        let deadline = T::Runtime::boot_time() + patience;
+    pub(super) async fn give_up(&self, timeout: Duration) -> Result<(), RemoteError> {
+        let deadline = T::Runtime::boot_time() + timeout;
         let mut released = self.place.release().await;
         while matches!(released, Err(RemoteError::Passing(_))) && T::Runtime::boot_time() < deadline {
             sleep::<T::Runtime>(RETRY).await;

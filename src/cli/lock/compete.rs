@@ -1,7 +1,7 @@
 //! Waiting for a lock.
 
 use super::LockPlan;
-use super::abandoned::EntrustedLock;
+use super::abandoned::LockHandoff;
 use super::claim::{LockClaim, SessionWaitEnd};
 use super::hold::RETRY;
 use super::place::HeldPlace;
@@ -40,10 +40,10 @@ pub(super) async fn compete(plan: &LockPlan, guarded: &mut GuardedCommand, notic
     loop {
         let session = match created {
             Ok(session) => session,
-            Err(trouble) => return Ok(WaitEnd::Left(format!("Lock acquisition failed: {trouble}"))),
+            Err(error) => return Ok(WaitEnd::Left(format!("Lock acquisition failed: {error}"))),
         };
         plan.tell(format_args!("Attempting lock acquisition with session {}", session.id));
-        guarded.entrust(Some(EntrustedLock::of(plan, &session.id)));
+        guarded.entrust(Some(LockHandoff::of(plan, &session.id)));
         let claim = LockClaim::new(plan.agent.clone(), &plan.prefix, plan.limit, &value(plan, &session).await, &session.id);
         let why = match heat(plan, &session, &claim, give_up, notices).await? {
             SessionWaitEnd::Ours(held) => return Ok(WaitEnd::Won(Box::new(AcquiredLock { session, claim, held }))),
@@ -53,7 +53,7 @@ pub(super) async fn compete(plan: &LockPlan, guarded: &mut GuardedCommand, notic
                 continue;
             }
             SessionWaitEnd::TimedOut => "Lock acquisition timed out".to_owned(),
-            SessionWaitEnd::Told => "Shutdown triggered during lock acquisition".to_owned(),
+            SessionWaitEnd::Interrupted => "Shutdown triggered during lock acquisition".to_owned(),
             SessionWaitEnd::Failed(why) => format!("Lock acquisition failed: {why}"),
         };
         // We may hold the lock without knowing it. Releasing it first spares others the lock-delay.
@@ -97,14 +97,14 @@ async fn heat(
 ) -> Result<SessionWaitEnd, String> {
     tokio::select! {
         biased;
-        () = told(notices) => Ok(SessionWaitEnd::Told),
+        () = interrupted(notices) => Ok(SessionWaitEnd::Interrupted),
         gone = keep_alive(session) => gone.map(|()| SessionWaitEnd::SessionGone).map_err(|e| format!("Error setting an alarm: {e}")),
         heat = claim.acquire(give_up, |text| plan.tell(text)) => Ok(heat),
     }
 }
 
 /// Returns when a signal asks us to exit.
-async fn told(notices: &mut Notices) {
+async fn interrupted(notices: &mut Notices) {
     loop {
         match notices.next().await {
             SignalNotice::End(_) => return,

@@ -24,9 +24,9 @@ impl<T: AgentTransport> LockContender<T> {
         Ok(LockContender { claim: LockClaim::new(agent, prefix, limit, "", &session.id), limit })
     }
 
-    /// Waits up to `patience` for the lock, and returns whether it was acquired.
-    pub async fn acquire(&self, patience: Duration) -> bool {
-        let is_ours = matches!(self.claim.acquire(Some(T::Runtime::boot_time() + patience), drop).await, SessionWaitEnd::Ours(_));
+    /// Waits up to `timeout` for the lock, and returns whether it was acquired.
+    pub async fn acquire(&self, timeout: Duration) -> bool {
+        let is_ours = matches!(self.claim.acquire(Some(T::Runtime::boot_time() + timeout), drop).await, SessionWaitEnd::Ours(_));
         if is_ours {
             let _ = self.claim.roster.enter(ContenderRole::Holder, T::Runtime::wall()).await;
         }

@@ -70,7 +70,7 @@ pub(super) enum HolderEvent {
     /// The guard process has exited.
     Unguarded,
     /// The user asked to terminate the command with this signal.
-    Told(Signal),
+    Interrupted(Signal),
 }
 
 /// Outputs of the state machine.
@@ -79,7 +79,7 @@ pub(super) enum HolderAction {
     /// Renew the session.
     Renew,
     /// Read the lock's current holder.
-    Look,
+    Observe,
     /// Send the command this signal.
     End(Signal),
     /// Send the command SIGKILL.
@@ -90,7 +90,7 @@ pub(super) enum HolderAction {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum EndCause {
     /// The user requested it.
-    Told,
+    Interrupted,
     /// The lock is lost, or may be, for this reason.
     Lost(String),
 }
@@ -110,7 +110,7 @@ pub(super) struct LockHold {
     /// `None` while a renewal is in flight, and once the session is known to be gone.
     renew_at: Option<Instant>,
     /// `None` while a read is in flight, and once the command is being terminated.
-    look_at: Option<Instant>,
+    observe_at: Option<Instant>,
     failures: u64,
     stage: HoldStage,
     /// Whether the command was sent SIGTERM, or is about to be.
@@ -120,8 +120,8 @@ pub(super) struct LockHold {
 impl LockHold {
     /// A newly acquired lock, whose session's last renewal was sent at `asked`.
     pub(super) fn new(terms: HoldTerms, asked: Instant) -> LockHold {
-        let (renew_at, look_at) = (Some(asked + terms.renewal()), Some(asked));
-        LockHold { terms, asked, renew_at, look_at, failures: 0, stage: HoldStage::Holding, has_had_sigterm: false }
+        let (renew_at, observe_at) = (Some(asked + terms.renewal()), Some(asked));
+        LockHold { terms, asked, renew_at, observe_at, failures: 0, stage: HoldStage::Holding, has_had_sigterm: false }
     }
 
     /// When the command must be terminated unless a renewal succeeds. The guard enforces this too.
@@ -148,18 +148,18 @@ impl LockHold {
             HolderEvent::SessionGone => self.lose("the session has expired or was destroyed".to_owned()),
             HolderEvent::StillOurs => {
                 self.failures = 0;
-                self.look_at = Some(now);
+                self.observe_at = Some(now);
             }
             HolderEvent::NotOurs(whose) => self.lose(whose),
             HolderEvent::NotSeen(why) => {
                 self.failures += 1;
-                self.look_at = Some(now + RETRY);
+                self.observe_at = Some(now + RETRY);
                 if self.failures > self.terms.monitor_retry {
                     self.lose(format!("nobody can tell whether it is still ours: {why}"));
                 }
             }
             HolderEvent::Unguarded => self.lose("the process that guards it has ended".to_owned()),
-            HolderEvent::Told(signal) => self.end(EndCause::Told, signal),
+            HolderEvent::Interrupted(signal) => self.end(EndCause::Interrupted, signal),
         }
     }
 
@@ -167,7 +167,7 @@ impl LockHold {
     /// a second one as an order to exit without cleanup.
     fn lose(&mut self, why: String) {
         if self.has_had_sigterm {
-            self.look_at = None;
+            self.observe_at = None;
         } else {
             self.end(EndCause::Lost(why), Signal::TERM);
         }
@@ -175,7 +175,7 @@ impl LockHold {
 
     /// The first cause and its grace period win. Later signals from the user are still forwarded.
     fn end(&mut self, cause: EndCause, signal: Signal) {
-        self.look_at = None;
+        self.observe_at = None;
         self.has_had_sigterm |= signal == Signal::TERM;
         match &mut self.stage {
             HoldStage::Holding => self.stage = HoldStage::Ending { cause, signal: Some(signal), kill_at: None },
@@ -205,9 +205,9 @@ impl LockHold {
             self.renew_at = None;
             return Some(HolderAction::Renew);
         }
-        if self.look_at.is_some_and(|at| now >= at) {
-            self.look_at = None;
-            return Some(HolderAction::Look);
+        if self.observe_at.is_some_and(|at| now >= at) {
+            self.observe_at = None;
+            return Some(HolderAction::Observe);
         }
         None
     }
@@ -219,7 +219,7 @@ impl LockHold {
             HoldStage::Ending { signal: Some(_), .. } => Some(Instant::ZERO),
             HoldStage::Ending { signal: None, kill_at, .. } => *kill_at,
         };
-        let all = [of_stage, self.renew_at, self.look_at];
+        let all = [of_stage, self.renew_at, self.observe_at];
         all.into_iter().flatten().min().expect("a command that is held can lapse, one that is ended can be killed")
     }
 }

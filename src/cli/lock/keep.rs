@@ -35,10 +35,10 @@ pub(super) async fn keep(plan: &LockPlan, won: AcquiredLock, guarded: GuardedCom
     };
     match hold.cause() {
         Some(EndCause::Lost(why)) => failed(format!("Lock lost: {why}")),
-        Some(EndCause::Told) | None => {}
+        Some(EndCause::Interrupted) | None => {}
     }
-    if let Err(trouble) = won.claim.give_up(Duration::ZERO).await {
-        failed(format!("Lock release failed, it is free once the session is over: {trouble}"));
+    if let Err(cause) = won.claim.give_up(Duration::ZERO).await {
+        failed(format!("Lock release failed, it is free once the session is over: {cause}"));
     }
     match end {
         Err(error) => failed(format!("Error executing command: {error}")),
@@ -60,12 +60,12 @@ async fn run(won: &AcquiredLock, guarded: GuardedCommand, hold: &mut LockHold, n
     let mut env =
         vec![("CONSUL_LOCK_HELD", "true".to_owned()), ("MUSTER_LOCK_KEY", held.key.clone()), ("MUSTER_LOCK_SESSION", session.id.clone())];
     env.extend(held.token.clone().map(|token| ("MUSTER_LOCK_TOKEN", token)));
-    let mut holder = LockHolder { session, place: &claim.place, hold, guarded, ended: None, told: None, index: None };
+    let mut holder = LockHolder { session, place: &claim.place, hold, guarded, ended: None, last_signal: None, index: None };
     holder.begin(&env);
-    let (mut renewal, mut look) = (None, None);
+    let (mut renewal, mut observe) = (None, None);
     loop {
         // Check the lease before anything else, also after a process pause.
-        let next = holder.obey(&mut renewal, &mut look);
+        let next = holder.run_due_actions(&mut renewal, &mut observe);
         tokio::select! {
             biased;
             rang = alarm.at(next) => rang?,
@@ -75,7 +75,7 @@ async fn run(won: &AcquiredLock, guarded: GuardedCommand, hold: &mut LockHold, n
                     holder.guarded.entrust(None);
                     return Err(io::Error::other(why));
                 }
-                CommandEvent::Ended(end) if holder.hold.cause().is_none() && holder.guarded.is_peaceful(end) => {
+                CommandEvent::Ended(end) if holder.hold.cause().is_none() && holder.guarded.is_clean_exit(end) => {
                     // After a normal exit, leave any daemon that the command started running.
                     holder.guarded.dismiss();
                     return Ok(Some(end));
@@ -89,7 +89,7 @@ async fn run(won: &AcquiredLock, guarded: GuardedCommand, hold: &mut LockHold, n
                 }
             },
             renewed = finished(&mut renewal) => holder.renewed(renewed),
-            (event, index) = finished(&mut look) => {
+            (event, index) = finished(&mut observe) => {
                 holder.index = index;
                 holder.hold.handle(event, now());
             }
@@ -106,7 +106,7 @@ struct LockHolder<'a> {
     /// The command's exit status. Its descendants may still be running.
     ended: Option<ChildExit>,
     /// The last termination signal sent to the command.
-    told: Option<Signal>,
+    last_signal: Option<Signal>,
     /// The index of the last read of the lock.
     index: Option<u64>,
 }
@@ -116,16 +116,16 @@ type PendingRead<'a> = Option<LocalBoxFuture<'a, (HolderEvent, Option<u64>)>>;
 
 impl<'a> LockHolder<'a> {
     /// Performs all due actions and returns the next deadline.
-    fn obey(&mut self, renewal: &mut PendingRenewal<'a>, look: &mut PendingRead<'a>) -> Instant {
+    fn run_due_actions(&mut self, renewal: &mut PendingRenewal<'a>, observe: &mut PendingRead<'a>) -> Instant {
         while let Some(order) = self.hold.next(now()) {
             match order {
                 HolderAction::End(signal) => {
-                    self.told = Some(signal);
+                    self.last_signal = Some(signal);
                     self.guarded.end(signal);
                 }
                 HolderAction::Kill => self.guarded.end(Signal::KILL),
                 HolderAction::Renew => *renewal = Some(Box::pin(self.session.renew())),
-                HolderAction::Look => *look = Some(Box::pin(see(self.place, self.index))),
+                HolderAction::Observe => *observe = Some(Box::pin(see(self.place, self.index))),
             }
         }
         self.hold.deadline()
@@ -142,8 +142,8 @@ impl<'a> LockHolder<'a> {
     /// ignored the signal: a shell's background jobs ignore SIGINT and SIGQUIT.
     fn ended(&mut self, end: ChildExit) {
         self.ended = Some(end);
-        if self.told != Some(Signal::TERM) {
-            self.hold.handle(HolderEvent::Told(Signal::TERM), now());
+        if self.last_signal != Some(Signal::TERM) {
+            self.hold.handle(HolderEvent::Interrupted(Signal::TERM), now());
         }
     }
 
@@ -161,9 +161,9 @@ impl<'a> LockHolder<'a> {
 
     fn notice(&mut self, notice: SignalNotice) {
         match notice {
-            SignalNotice::End(signal) => self.hold.handle(HolderEvent::Told(signal), now()),
+            SignalNotice::End(signal) => self.hold.handle(HolderEvent::Interrupted(signal), now()),
             // SIGQUIT terminates us. A command that survives it, as bash does, would otherwise keep the lock.
-            SignalNotice::Forward(Signal::QUIT) => self.hold.handle(HolderEvent::Told(Signal::QUIT), now()),
+            SignalNotice::Forward(Signal::QUIT) => self.hold.handle(HolderEvent::Interrupted(Signal::QUIT), now()),
             SignalNotice::Forward(signal) => self.guarded.pass(signal),
             SignalNotice::Pause => {
                 self.guarded.pass(Signal::STOP);
@@ -179,12 +179,12 @@ impl<'a> LockHolder<'a> {
 
 /// Checks with a blocking query that we still hold the lock.
 async fn see(place: &LockPlace, index: Option<u64>) -> (HolderEvent, Option<u64>) {
-    match place.look(index, WAIT).await {
+    match place.observe(index, WAIT).await {
         Ok(seen) if seen.ours => (HolderEvent::StillOurs, Some(seen.index)),
         Ok(seen) => {
             let whose = seen.holder.map_or_else(|| "it was taken from us".to_owned(), |other| format!("session {other} holds it"));
             (HolderEvent::NotOurs(whose), None)
         }
-        Err(trouble) => (HolderEvent::NotSeen(trouble.to_string()), None),
+        Err(cause) => (HolderEvent::NotSeen(cause.to_string()), None),
     }
 }

@@ -17,7 +17,7 @@ mod semaphore;
 mod session;
 mod who;
 
-pub(super) use abandoned::EntrustedLock;
+pub(super) use abandoned::LockHandoff;
 pub use contender::LockContender;
 
 use super::args::{Args, FlagSpec, switch, value};
@@ -50,7 +50,7 @@ pub(super) const FLAGS: &[FlagSpec] = &[
 ];
 
 /// The default session TTL and lock-delay.
-const USUAL: Duration = Duration::from_secs(15);
+const DEFAULT_DURATION: Duration = Duration::from_secs(15);
 
 /// The default of `-monitor-retry`.
 const MONITOR_RETRY: u64 = 3;
@@ -99,7 +99,7 @@ impl LockPlan {
         }
         let line = command.join(" ");
         let name = args.value("name").map_or_else(|| format!("Lock for '{line}' at '{prefix}'"), str::to_owned);
-        let lock_delay = args.duration("lock-delay")?.unwrap_or(USUAL);
+        let lock_delay = args.duration("lock-delay")?.unwrap_or(DEFAULT_DURATION);
         let in_shell = args.value("shell") != Some("false");
         Ok(LockPlan {
             agent: call.client()?.remote(args),
@@ -109,7 +109,7 @@ impl LockPlan {
             name,
             timeout: timeout(args)?,
             terms: HoldTerms {
-                ttl: args.duration("ttl")?.unwrap_or(USUAL),
+                ttl: args.duration("ttl")?.unwrap_or(DEFAULT_DURATION),
                 lock_delay: if limit == 1 { lock_delay } else { Duration::ZERO },
                 monitor_retry: args
                     .number("monitor-retry")

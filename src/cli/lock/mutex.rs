@@ -22,7 +22,7 @@ pub(super) struct Mutex<T> {
 impl<T: AgentTransport> Mutex<T> {
     /// Acquires the lock if it is free. With an index, first blocks until the key changes or `wait` elapses.
     pub(super) async fn attempt(&self, index: Option<u64>, wait: Duration) -> Result<AcquireResult, RemoteError> {
-        if let LockObservation { holder: Some(other), index, .. } = self.look(index, wait).await?
+        if let LockObservation { holder: Some(other), index, .. } = self.observe(index, wait).await?
             && other != self.session
         {
             return Ok(AcquireResult::Full(index));
@@ -32,14 +32,14 @@ impl<T: AgentTransport> Mutex<T> {
         if took_effect(&response) {
             return Ok(AcquireResult::Ours(HeldPlace { key: self.key.clone(), token: response.lock_token }));
         }
-        match self.look(None, Duration::ZERO).await? {
+        match self.observe(None, Duration::ZERO).await? {
             LockObservation { holder: Some(other), index, .. } if other != self.session => Ok(AcquireResult::Full(index)),
             LockObservation { .. } => Ok(AcquireResult::Delayed),
         }
     }
 
     /// Reads the current holder.
-    pub(super) async fn look(&self, index: Option<u64>, wait: Duration) -> Result<LockObservation, RemoteError> {
+    pub(super) async fn observe(&self, index: Option<u64>, wait: Duration) -> Result<LockObservation, RemoteError> {
         let response = self.agent.wait("GET", &self.path(), wait_query(index, wait), Vec::new(), wait).await?;
         let index = response.index.unwrap_or(0);
         let row = rows(&response)?.into_iter().next();

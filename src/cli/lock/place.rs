@@ -105,10 +105,10 @@ impl<T: AgentTransport> LockPlace<T> {
     }
 
     /// Reads whether we hold it.
-    pub(super) async fn look(&self, index: Option<u64>, wait: Duration) -> Result<LockObservation, RemoteError> {
+    pub(super) async fn observe(&self, index: Option<u64>, wait: Duration) -> Result<LockObservation, RemoteError> {
         match self {
-            LockPlace::Mutex(mutex) => mutex.look(index, wait).await,
-            LockPlace::Semaphore(semaphore) => semaphore.look(index, wait).await,
+            LockPlace::Mutex(mutex) => mutex.observe(index, wait).await,
+            LockPlace::Semaphore(semaphore) => semaphore.observe(index, wait).await,
         }
     }
 

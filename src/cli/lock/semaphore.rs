@@ -89,38 +89,38 @@ impl<T: AgentTransport> Semaphore<T> {
     pub(super) async fn attempt(&self, mut index: Option<u64>, wait: Duration) -> Result<AcquireResult, RemoteError> {
         let held = self.contend().await?;
         loop {
-            let (mut standing, seen) = self.standing(index.take(), wait).await?;
-            if standing.holds(&self.session) {
+            let (mut state, seen) = self.state(index.take(), wait).await?;
+            if state.holds(&self.session) {
                 return Ok(AcquireResult::Ours(held));
             }
-            if standing.is_full() {
+            if state.is_full() {
                 return Ok(AcquireResult::Full(seen));
             }
-            standing.document.holders.insert(self.session.clone(), true);
-            if self.replace(&standing).await? {
+            state.document.holders.insert(self.session.clone(), true);
+            if self.replace(&state).await? {
                 return Ok(AcquireResult::Ours(held));
             }
         }
     }
 
     /// Reads whether we hold a slot.
-    pub(super) async fn look(&self, index: Option<u64>, wait: Duration) -> Result<LockObservation, RemoteError> {
-        let (standing, index) = self.standing(index, wait).await?;
-        Ok(LockObservation { ours: standing.holds(&self.session), holder: None, index })
+    pub(super) async fn observe(&self, index: Option<u64>, wait: Duration) -> Result<LockObservation, RemoteError> {
+        let (state, index) = self.state(index, wait).await?;
+        Ok(LockObservation { ours: state.holds(&self.session), holder: None, index })
     }
 
     /// Releases our slot, and deletes the record if no holder remains. The contender key is deleted with its session.
     pub(super) async fn release(&self) -> Result<(), RemoteError> {
         for _ in 0..TRIES {
-            let (mut standing, _) = self.standing(None, Duration::ZERO).await?;
-            if standing.document.holders.remove(&self.session).is_none() {
+            let (mut state, _) = self.state(None, Duration::ZERO).await?;
+            if state.document.holders.remove(&self.session).is_none() {
                 return Ok(());
             }
-            let done = if standing.document.holders.is_empty() {
-                let query = QueryParams::default().with("cas", standing.modified);
+            let done = if state.document.holders.is_empty() {
+                let query = QueryParams::default().with("cas", state.modified);
                 took_effect(&self.agent.ask("DELETE", &self.path(".lock"), query, Vec::new()).await?)
             } else {
-                self.replace(&standing).await?
+                self.replace(&state).await?
             };
             if done {
                 return Ok(());
@@ -143,17 +143,17 @@ impl<T: AgentTransport> Semaphore<T> {
         Ok(self.contender.get_or_init(|| held).clone())
     }
 
-    async fn standing(&self, index: Option<u64>, wait: Duration) -> Result<(SemaphoreState, u64), RemoteError> {
+    async fn state(&self, index: Option<u64>, wait: Duration) -> Result<(SemaphoreState, u64), RemoteError> {
         let query = wait_query(index, wait).with("recurse", "true");
         let response = self.agent.wait("GET", &self.path(""), query, Vec::new(), wait).await?;
-        let standing = SemaphoreState::of(&rows(&response)?, &format!("{}/.lock", self.prefix), self.limit)?;
-        Ok((standing, response.index.unwrap_or(0)))
+        let state = SemaphoreState::of(&rows(&response)?, &format!("{}/.lock", self.prefix), self.limit)?;
+        Ok((state, response.index.unwrap_or(0)))
     }
 
     /// Writes the record with check-and-set.
-    async fn replace(&self, standing: &SemaphoreState) -> Result<bool, RemoteError> {
-        let query = QueryParams::default().with("cas", standing.modified).with("flags", FLAGS);
-        let body = serde_json::to_vec(&standing.document).expect("the keys of its map are text");
+    async fn replace(&self, state: &SemaphoreState) -> Result<bool, RemoteError> {
+        let query = QueryParams::default().with("cas", state.modified).with("flags", FLAGS);
+        let body = serde_json::to_vec(&state.document).expect("the keys of its map are text");
         let response: HttpResponse = self.agent.ask("PUT", &self.path(".lock"), query, body).await?;
         Ok(took_effect(&response))
     }

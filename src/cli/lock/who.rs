@@ -41,7 +41,7 @@ struct ListedContender {
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let (prefix, format) = (checked_prefix(call.args.only_word("PREFIX")?)?, OutputFormat::of(&call.args)?);
     let agent = call.client()?.remote(&call.args);
-    let listing = Tokio::block_on(read(&agent, prefix)).map_err(|trouble| format!("Error reading the lock {prefix:?}: {trouble}"))?;
+    let listing = Tokio::block_on(read(&agent, prefix)).map_err(|error| format!("Error reading the lock {prefix:?}: {error}"))?;
     Ok(match format {
         OutputFormat::Json => Report::json(&listing),
         OutputFormat::Pretty => Report::text(listing.text()),
@@ -49,12 +49,12 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
 }
 
 async fn read(agent: &RemoteAgent, prefix: &str) -> Result<LockListing, RemoteError> {
-    let (folder, query) = (format!("/v1/kv/{}/", path(prefix)), wait_query(None, Duration::ZERO));
-    let keys = rows(&agent.ask("GET", &folder, query.clone().with("recurse", "true"), Vec::new()).await?)?;
+    let (dir, query) = (format!("/v1/kv/{}/", path(prefix)), wait_query(None, Duration::ZERO));
+    let keys = rows(&agent.ask("GET", &dir, query.clone().with("recurse", "true"), Vec::new()).await?)?;
     let mut listing = LockListing::of(prefix, &keys)?;
     if listing.limit.is_none() {
         // A list omits unreadable keys, which would look like a free lock. Reading a single key is denied instead.
-        agent.ask("GET", &format!("{folder}.lock"), query, Vec::new()).await?;
+        agent.ask("GET", &format!("{dir}.lock"), query, Vec::new()).await?;
     }
     let everybody = stream::iter(listing.holders.iter_mut().chain(&mut listing.waiters));
     everybody.for_each_concurrent(LOOKUPS, |one| async move { one.node = node_of(agent, &one.session).await }).await;

@@ -61,7 +61,7 @@ fn plan(call: &Invocation<'_>) -> Result<RegistratorPlan, String> {
     };
     let mut args = call.args.clone();
     args.flags.extend(address(uri)?.map(|address| ("http-addr", address)));
-    let client = super::client::Client::new(&args, call.surroundings)?;
+    let client = super::client::Client::new(&args, call.env)?;
     let attempts = number(&args, "retry-attempts")?.unwrap_or(-1);
     let ttl = (number(&args, "ttl")?, number(&args, "ttl-refresh")?);
     if matches!(ttl, (Some(ttl), Some(refresh)) if ttl <= refresh) {
@@ -69,7 +69,7 @@ fn plan(call: &Invocation<'_>) -> Result<RegistratorPlan, String> {
     }
     Ok(RegistratorPlan {
         agent: client.remote(&args),
-        socket: socket(call.surroundings)?,
+        socket: socket(call.env)?,
         host: rustix::system::uname().nodename().to_string_lossy().into_owned(),
         rules: rules(&args)?,
         attempts: u32::try_from(attempts).ok(),
@@ -89,8 +89,8 @@ fn address(uri: &str) -> Result<Option<String>, String> {
     }
 }
 
-fn socket(surroundings: &dyn CommandEnvironment) -> Result<PathBuf, String> {
-    match surroundings.env("DOCKER_HOST") {
+fn socket(env: &dyn CommandEnvironment) -> Result<PathBuf, String> {
+    match env.var("DOCKER_HOST") {
         // Where registrator's image looks for it.
         None if PathBuf::from("/tmp/docker.sock").exists() => Ok("/tmp/docker.sock".into()),
         None => Ok(USUAL_SOCKET.into()),
@@ -114,7 +114,7 @@ fn rules(args: &Args) -> Result<ContainerRules, String> {
     let deregister = args.value("deregister").map(|mode| {
         DeregisterMode::parse(mode).ok_or_else(|| format!("invalid value {mode:?} for flag -deregister: must be always or on-success"))
     });
-    let usual = ContainerRules::default();
+    let default = ContainerRules::default();
     let resync = number(args, "resync")?.and_then(|seconds| u64::try_from(seconds).ok()).filter(|seconds| *seconds > 0);
     Ok(ContainerRules {
         ip: ip.transpose()?,
@@ -122,9 +122,9 @@ fn rules(args: &Args) -> Result<ContainerRules, String> {
         explicit: args.is_on("explicit"),
         ip_label: text("useIpFromLabel"),
         tags: text("tags"),
-        deregister: deregister.transpose()?.unwrap_or(usual.deregister),
+        deregister: deregister.transpose()?.unwrap_or(default.deregister),
         cleanup: args.is_on("cleanup"),
-        resync: resync.map_or(usual.resync, Duration::from_secs),
+        resync: resync.map_or(default.resync, Duration::from_secs),
     })
 }
 

@@ -62,7 +62,7 @@ enum DetectedCheck {
 
 impl DetectedCheck {
     /// Returns the check to use from now on, and whether this reply passes it.
-    fn judge(self, reply: &PortReply) -> (DetectedCheck, bool) {
+    fn evaluate(self, reply: &PortReply) -> (DetectedCheck, bool) {
         match (self, reply) {
             (DetectedCheck::Http { has_succeeded: true }, PortReply::Status(status)) => (self, *status < 500),
             (_, PortReply::Status(status)) => (DetectedCheck::Http { has_succeeded: *status < 500 }, true),
@@ -93,12 +93,12 @@ impl CheckDetector {
     }
 
     /// The delay until the next probe.
-    pub(super) fn pause(&self, usual: Duration) -> Duration {
-        if self.found.get().is_none() && self.beats.get() <= QUICK_BEATS { QUICK.min(usual) } else { usual }
+    pub(super) fn pause(&self, default: Duration) -> Duration {
+        if self.found.get().is_none() && self.beats.get() <= QUICK_BEATS { QUICK.min(default) } else { default }
     }
 
     /// Probes once, within the timeout, and returns the TTL update's body.
-    pub(super) async fn look(&self, agent: &RemoteAgent) -> Value {
+    pub(super) async fn probe_once(&self, agent: &RemoteAgent) -> Value {
         let beat = self.beats.replace(self.beats.get().saturating_add(1));
         let (before, started) = (self.found.get(), Tokio::now());
         let found = match before {
@@ -113,7 +113,7 @@ impl CheckDetector {
             return json!({"Status": "passing", "Output": ""});
         };
         let reply = probe(address, check, self.timeout.saturating_sub(Tokio::now().since(started))).await;
-        let (check, passes) = check.judge(&reply);
+        let (check, passes) = check.evaluate(&reply);
         self.found.set(Some((address, check)));
         let is_http = |check| matches!(check, DetectedCheck::Http { .. });
         match (before.map(|(_, check)| is_http(check)), is_http(check)) {
@@ -160,7 +160,7 @@ impl CheckDetector {
     }
 }
 
-async fn probe(address: SocketAddr, check: DetectedCheck, patience: Duration) -> PortReply {
+async fn probe(address: SocketAddr, check: DetectedCheck, limit: Duration) -> PortReply {
     /// Maximum number of response bytes to read.
     const MAX_FILE_BYTES: u64 = 1 << 20;
     let mut reply = PortReply::Unreachable("no connection in time".to_owned());
@@ -188,7 +188,7 @@ async fn probe(address: SocketAddr, check: DetectedCheck, patience: Duration) ->
         }
     };
     // On timeout, the progress so far is the result.
-    let _ = timeout::<Tokio, _>(patience, talk).await;
+    let _ = timeout::<Tokio, _>(limit, talk).await;
     reply
 }
 
@@ -197,22 +197,22 @@ mod tests {
     use super::DetectedCheck;
     use super::PortReply::{self, Open, Silent, Status, Unreachable};
 
-    fn judged(replies: &[(PortReply, bool)]) -> DetectedCheck {
+    fn classify(replies: &[(PortReply, bool)]) -> DetectedCheck {
         replies.iter().fold(DetectedCheck::Tcp { http_tries: 2 }, |check, (reply, passes)| {
-            assert_eq!(check.judge(reply).1, *passes, "{check:?}, {reply:?}");
-            check.judge(reply).0
+            assert_eq!(check.evaluate(reply).1, *passes, "{check:?}, {reply:?}");
+            check.evaluate(reply).0
         })
     }
 
     #[test]
     fn only_what_has_worked_is_required() {
-        judged(&[(Silent, true), (Status(501), true), (Silent, false), (Status(404), true), (Status(500), false), (Open, false)]);
+        classify(&[(Silent, true), (Status(501), true), (Silent, false), (Status(404), true), (Status(500), false), (Open, false)]);
     }
 
     #[test]
     fn a_port_without_http_is_not_sent_requests_for_ever() {
         for replies in [[(Open, true), (Unreachable(String::new()), false)], [(Silent, true), (Silent, true)]] {
-            assert_eq!(judged(&replies), DetectedCheck::Tcp { http_tries: 0 });
+            assert_eq!(classify(&replies), DetectedCheck::Tcp { http_tries: 0 });
         }
     }
 }

@@ -44,7 +44,7 @@ pub(super) const FLAGS: &[FlagSpec] = &[
 ];
 
 /// The default check interval and timeout.
-const USUAL: Duration = Duration::from_secs(10);
+const DEFAULT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The longest `-drain`.
 const MAX_DRAIN: Duration = Duration::from_secs(3600);

@@ -1,7 +1,7 @@
 //! Builds the registration from the flags of `run`, and chooses how to report the service's health.
 
 use super::detect::CheckDetector;
-use super::{USUAL, time};
+use super::{DEFAULT_CHECK_INTERVAL, time};
 use crate::api::definition::service_to_json;
 use crate::cli::args::Args;
 use crate::cli::services::register::of_flags;
@@ -10,9 +10,9 @@ use serde_json::{Map, Value, json};
 use std::time::Duration;
 
 /// The default TTL of the heartbeat check.
-const SILENCE: Duration = Duration::from_secs(15);
+const DEFAULT_TTL: Duration = Duration::from_secs(15);
 
-/// Interval, timeout and slack of a detected check; together they equal [`SILENCE`].
+/// Interval, timeout and slack of a detected check; together they equal [`DEFAULT_TTL`].
 const DETECTED: Duration = Duration::from_secs(5);
 
 /// How the agent learns that the service is alive.
@@ -49,7 +49,7 @@ pub(super) struct Registration {
     pub(super) id: String,
     /// The request's body.
     pub(super) body: Vec<u8>,
-    pub(super) pulse: HeartbeatMethod,
+    pub(super) heartbeat_plan: HeartbeatMethod,
     /// The heartbeat interval.
     pub(super) beat: Duration,
     /// No check was given, and there is no port to detect one on.
@@ -60,7 +60,8 @@ pub(super) struct Registration {
 pub(super) fn registration(args: &Args, in_shell: impl Fn(String) -> Vec<String>) -> Result<Registration, String> {
     let service = of_flags(args, "service")?;
     let id = service.spec.id.clone();
-    let (interval, timeout) = (time(args, "check-interval")?.unwrap_or(USUAL), time(args, "check-timeout")?.unwrap_or(USUAL));
+    let (interval, timeout) =
+        (time(args, "check-interval")?.unwrap_or(DEFAULT_CHECK_INTERVAL), time(args, "check-timeout")?.unwrap_or(DEFAULT_CHECK_INTERVAL));
     let after = time(args, "deregister-after")?;
     let check = |kind: &str| {
         let mut check = Map::new();
@@ -82,14 +83,14 @@ pub(super) fn registration(args: &Args, in_shell: impl Fn(String) -> Vec<String>
     let program = args.value("check-cmd").map(|line| in_shell(line.to_owned()));
     let is_given = !checks.is_empty() || program.is_some() || args.value("check-ttl").is_some();
     let port = u16::try_from(service.spec.port).ok().filter(|port| *port != 0);
-    let (pulse, ttl, beat) = match port.filter(|_| !is_given) {
+    let (heartbeat_plan, ttl, beat) = match port.filter(|_| !is_given) {
         Some(port) => {
             let (interval, timeout) = (time(args, "check-interval")?.unwrap_or(DETECTED), time(args, "check-timeout")?.unwrap_or(DETECTED));
             let detector = CheckDetector::new(service.spec.address.clone(), port, timeout);
-            let ttl = SILENCE.max(interval + timeout + DETECTED);
+            let ttl = DEFAULT_TTL.max(interval + timeout + DETECTED);
             (HeartbeatMethod::Detected { check: format!("service:{id}:alive"), detector }, Some(ttl), interval)
         }
-        None => pulse(args, &id, (program, interval, timeout), checks.is_empty())?,
+        None => heartbeat_plan(args, &id, (program, interval, timeout), checks.is_empty())?,
     };
     if let Some(ttl) = ttl {
         let mut check = check("alive");
@@ -98,11 +99,11 @@ pub(super) fn registration(args: &Args, in_shell: impl Fn(String) -> Vec<String>
     }
     let mut body = service_to_json(&service);
     body["Checks"] = Value::Array(checks);
-    Ok(Registration { id, body: body.to_string().into_bytes(), pulse, beat, is_unchecked: !is_given && port.is_none() })
+    Ok(Registration { id, body: body.to_string().into_bytes(), heartbeat_plan, beat, is_unchecked: !is_given && port.is_none() })
 }
 
 /// Chooses the heartbeat method, its TTL and its interval.
-fn pulse(
+fn heartbeat_plan(
     args: &Args,
     id: &str,
     (program, interval, timeout): (Option<Vec<String>>, Duration, Duration),
@@ -114,7 +115,7 @@ fn pulse(
         Some(command) => {
             // The TTL must cover a check program that uses its whole timeout.
             let least = interval + timeout;
-            let ttl = given.unwrap_or(least + SILENCE);
+            let ttl = given.unwrap_or(least + DEFAULT_TTL);
             if ttl <= least {
                 let least = duration::format(least);
                 return Err(format!("-check-ttl must be above {least}, the sum of -check-interval and -check-timeout"));
@@ -122,10 +123,10 @@ fn pulse(
             Ok((HeartbeatMethod::Program { check, command, timeout }, Some(ttl), interval))
         }
         None if is_only || given.is_some() => {
-            let ttl = given.unwrap_or(SILENCE);
+            let ttl = given.unwrap_or(DEFAULT_TTL);
             Ok((HeartbeatMethod::Heartbeat { check }, Some(ttl), ttl / 3))
         }
-        None => Ok((HeartbeatMethod::Watched, None, SILENCE)),
+        None => Ok((HeartbeatMethod::Watched, None, DEFAULT_TTL)),
     }
 }
 
@@ -141,15 +142,15 @@ mod tests {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let in_shell = |line: String| vec!["/bin/bash".to_owned(), "-c".to_owned(), line];
         let registration = registration(&Args::parse(&words, FLAGS).unwrap(), in_shell)?;
-        Ok((serde_json::from_slice(&registration.body).unwrap(), registration.pulse, registration.beat))
+        Ok((serde_json::from_slice(&registration.body).unwrap(), registration.heartbeat_plan, registration.beat))
     }
 
     #[test]
     fn a_service_without_a_check_is_kept_alive_by_heartbeats() {
-        let (body, pulse, beat) = of("-service=web -port=80 -tag=a -id=web-1").unwrap();
+        let (body, heartbeat_plan, beat) = of("-service=web -port=80 -tag=a -id=web-1").unwrap();
         assert_eq!((&body["Name"], &body["ID"], &body["Port"], &body["Tags"]), (&json!("web"), &json!("web-1"), &json!(80), &json!(["a"])));
         assert_eq!(body["Checks"], json!([{"CheckID": "service:web-1:alive", "TTL": "15s"}]));
-        assert!(matches!(pulse, HeartbeatMethod::Detected { .. }) && beat == Duration::from_secs(5));
+        assert!(matches!(heartbeat_plan, HeartbeatMethod::Detected { .. }) && beat == Duration::from_secs(5));
         for line in ["-service=web", "-service=web -port=80 -check-ttl=15s"] {
             assert_eq!(of(line).unwrap().1, HeartbeatMethod::Heartbeat { check: "service:web:alive".to_owned() });
         }
@@ -157,19 +158,20 @@ mod tests {
 
     #[test]
     fn checks_of_the_agents_need_no_heartbeat_unless_one_is_asked_for() {
-        let (body, pulse, _) = of("-service=web -check-http=http://x/ -check-tcp=x:1 -check-interval=1s -deregister-after=1m").unwrap();
+        let (body, heartbeat_plan, _) =
+            of("-service=web -check-http=http://x/ -check-tcp=x:1 -check-interval=1s -deregister-after=1m").unwrap();
         let http = json!({"CheckID": "service:web:http", "HTTP": "http://x/", "Interval": "1s", "Timeout": "10s", "DeregisterCriticalServiceAfter": "1m0s"});
-        assert_eq!((&body["Checks"][0], &body["Checks"][1]["TCP"], pulse), (&http, &json!("x:1"), HeartbeatMethod::Watched));
-        let (body, pulse, beat) = of("-service=web -check-http=http://x/ -check-ttl=3s").unwrap();
+        assert_eq!((&body["Checks"][0], &body["Checks"][1]["TCP"], heartbeat_plan), (&http, &json!("x:1"), HeartbeatMethod::Watched));
+        let (body, heartbeat_plan, beat) = of("-service=web -check-http=http://x/ -check-ttl=3s").unwrap();
         assert_eq!((&body["Checks"][1]["TTL"], beat), (&json!("3s"), Duration::from_secs(1)));
-        assert!(matches!(pulse, HeartbeatMethod::Heartbeat { .. }));
+        assert!(matches!(heartbeat_plan, HeartbeatMethod::Heartbeat { .. }));
     }
 
     #[test]
     fn a_program_that_tells_has_time_to_end_before_its_silence_counts() {
-        let (body, pulse, beat) = of("-service=web -check-cmd=true -check-interval=2s -check-timeout=1s").unwrap();
+        let (body, heartbeat_plan, beat) = of("-service=web -check-cmd=true -check-interval=2s -check-timeout=1s").unwrap();
         assert_eq!((&body["Checks"][0]["TTL"], beat), (&json!("18s"), Duration::from_secs(2)));
-        assert!(matches!(pulse, HeartbeatMethod::Program { command, .. } if command == ["/bin/bash", "-c", "true"]));
+        assert!(matches!(heartbeat_plan, HeartbeatMethod::Program { command, .. } if command == ["/bin/bash", "-c", "true"]));
         let refused = of("-service=web -check-cmd=true -check-interval=2s -check-timeout=1s -check-ttl=3s").unwrap_err();
         assert_eq!(refused, "-check-ttl must be above 3s, the sum of -check-interval and -check-timeout");
         assert!(of("-service=web -check-ttl=0s").unwrap_err().contains("must be above zero"));

@@ -23,7 +23,7 @@ use std::time::Duration;
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Timeout for deregistering the service on exit.
-const FAREWELL: Duration = Duration::from_secs(2);
+const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum output kept from a check program, in bytes.
 const OUTPUT: usize = 4096;
@@ -32,12 +32,12 @@ const OUTPUT: usize = 4096;
 pub(super) async fn serve(plan: RunPlan, variables: &[(&str, String)], mut notices: Notices) -> CommandResult {
     let RunPlan { agent, registration, command, drain } = plan;
     let registration = registration.as_ref();
-    let mut pulse = registration.map(|registration| Heartbeats { agent: &agent, registration, known: RegistrationState::No });
-    if let Some(pulse) = &mut pulse {
-        match pulse.register().await {
+    let mut heartbeat_plan = registration.map(|registration| Heartbeats { agent: &agent, registration, known: RegistrationState::No });
+    if let Some(heartbeat_plan) = &mut heartbeat_plan {
+        match heartbeat_plan.register().await {
             Ok(()) => {}
-            Err(RemoteError::Lasting(why)) => return Err(format!("Error registering service {:?}: {why}", pulse.registration.id)),
-            Err(trouble) => say(format_args!("The service is not registered yet: {trouble}")),
+            Err(RemoteError::Lasting(why)) => return Err(format!("Error registering service {:?}: {why}", heartbeat_plan.registration.id)),
+            Err(cause) => say(format_args!("The service is not registered yet: {cause}")),
         }
     }
     let mut guarded = match our_stdin().and_then(|stdin| GuardedCommand::start(&command, Some(stdin), GRACE)) {
@@ -53,7 +53,7 @@ pub(super) async fn serve(plan: RunPlan, variables: &[(&str, String)], mut notic
         announce("heartbeats only, as there is no -port; a frozen process still passes");
     }
     let ended = match guarded.run(variables) {
-        Ok(()) => tend(&agent, pulse, &mut guarded, &mut notices, drain).await,
+        Ok(()) => supervise_service(&agent, heartbeat_plan, &mut guarded, &mut notices, drain).await,
         Err(error) => Err(error),
     };
     deregister(&agent, registration).await;
@@ -65,14 +65,14 @@ pub(super) async fn serve(plan: RunPlan, variables: &[(&str, String)], mut notic
 
 /// Sends heartbeats and forwards signals until the command exits, and returns its status. After a signal, also waits
 /// for its descendants.
-async fn tend(
+async fn supervise_service(
     agent: &RemoteAgent,
-    mut pulse: Option<Heartbeats<'_>>,
+    mut heartbeat_plan: Option<Heartbeats<'_>>,
     guarded: &mut GuardedCommand,
     notices: &mut Notices,
     drain: Duration,
 ) -> io::Result<ChildExit> {
-    let (alarm, registration) = (BoottimeTimer::new()?, pulse.as_ref().map(|pulse| pulse.registration));
+    let (alarm, registration) = (BoottimeTimer::new()?, heartbeat_plan.as_ref().map(|heartbeat_plan| heartbeat_plan.registration));
     let (mut next, mut beating): (Instant, Option<futures_util::future::LocalBoxFuture<'_, Result<(), RemoteError>>>) = (now(), None);
     let (mut leaving, mut ended) = (false, None);
     // The signal that is held back until `next`, while the service drains.
@@ -80,9 +80,9 @@ async fn tend(
     loop {
         tokio::select! {
             biased;
-            heard = guarded.next() => match (heard, ended) {
+            on_result = guarded.next() => match (on_result, ended) {
                 (CommandEvent::Failed(why), _) => return Err(io::Error::other(why)),
-                (CommandEvent::Ended(end), _) if !leaving && guarded.is_peaceful(end) => return Ok(end),
+                (CommandEvent::Ended(end), _) if !leaving && guarded.is_clean_exit(end) => return Ok(end),
                 (CommandEvent::Ended(end), _) => {
                     if !std::mem::replace(&mut leaving, true) {
                         beating = None;
@@ -122,12 +122,12 @@ async fn tend(
                     guarded.pass(Signal::CONT);
                 }
             },
-            beat = finished(&mut beating) => next = pulse.as_mut().map_or(next, |pulse| pulse.heard(beat)),
-            rang = alarm.at(next), if held_back.is_some() || beating.is_none() && !leaving && pulse.is_some() => {
+            beat = finished(&mut beating) => next = heartbeat_plan.as_mut().map_or(next, |heartbeat_plan| heartbeat_plan.on_result(beat)),
+            rang = alarm.at(next), if held_back.is_some() || beating.is_none() && !leaving && heartbeat_plan.is_some() => {
                 rang?;
                 match held_back.take() {
                     Some(signal) => guarded.pass(signal),
-                    None => beating = pulse.as_ref().map(|pulse| beat(agent, pulse.registration, pulse.known).boxed_local()),
+                    None => beating = heartbeat_plan.as_ref().map(|heartbeat_plan| beat(agent, heartbeat_plan.registration, heartbeat_plan.known).boxed_local()),
                 }
             }
         }
@@ -156,16 +156,16 @@ impl Heartbeats<'_> {
     }
 
     /// Handles a heartbeat's result and returns when the next is due. Logs a failure once, and the recovery once.
-    fn heard(&mut self, beat: Result<(), RemoteError>) -> Instant {
+    fn on_result(&mut self, beat: Result<(), RemoteError>) -> Instant {
         let known = if beat.is_ok() { RegistrationState::Yes } else { RegistrationState::No };
         match (beat, std::mem::replace(&mut self.known, known)) {
             (Ok(()), RegistrationState::No) => say(format_args!("The service {:?} is registered", self.registration.id)),
-            (Err(trouble), RegistrationState::Yes) => {
-                say(format_args!("The service {:?} is lost to the agent: {trouble}", self.registration.id))
+            (Err(cause), RegistrationState::Yes) => {
+                say(format_args!("The service {:?} is lost to the agent: {cause}", self.registration.id))
             }
             (Ok(()), RegistrationState::Yes) | (Err(_), RegistrationState::No) => {}
         }
-        let pause = match (known, &self.registration.pulse) {
+        let pause = match (known, &self.registration.heartbeat_plan) {
             (RegistrationState::No, _) => RETRY,
             (RegistrationState::Yes, HeartbeatMethod::Detected { detector, .. }) => detector.pause(self.registration.beat),
             (RegistrationState::Yes, _) => self.registration.beat,
@@ -178,19 +178,19 @@ async fn beat(agent: &RemoteAgent, registration: &Registration, known: Registrat
     if known == RegistrationState::No {
         register(agent, registration).await?;
     }
-    let sent = match &registration.pulse {
+    let sent = match &registration.heartbeat_plan {
         HeartbeatMethod::Heartbeat { check } => {
             agent.ask("PUT", &format!("/v1/agent/check/pass/{}", path(check)), QueryParams::default(), Vec::new()).await
         }
         HeartbeatMethod::Detected { check, detector } => {
-            let body = detector.look(agent).await.to_string().into_bytes();
+            let body = detector.probe_once(agent).await.to_string().into_bytes();
             agent.ask("PUT", &format!("/v1/agent/check/update/{}", path(check)), QueryParams::default(), body).await
         }
         HeartbeatMethod::Watched => {
             agent.ask("GET", &format!("/v1/agent/service/{}", path(&registration.id)), QueryParams::default(), Vec::new()).await
         }
         HeartbeatMethod::Program { check, command, timeout } => {
-            let body = look(command, *timeout).await.to_string().into_bytes();
+            let body = probe_once(command, *timeout).await.to_string().into_bytes();
             agent.ask("PUT", &format!("/v1/agent/check/update/{}", path(check)), QueryParams::default(), body).await
         }
     };
@@ -198,7 +198,7 @@ async fn beat(agent: &RemoteAgent, registration: &Registration, known: Registrat
 }
 
 /// Runs the check program and returns the TTL update's body.
-async fn look(command: &[String], timeout: Duration) -> serde_json::Value {
+async fn probe_once(command: &[String], timeout: Duration) -> serde_json::Value {
     let ran =
         Tokio::run_command(ProgramSpec { args: command.to_vec(), env: Vec::new(), input: Bytes::new(), timeout, output_limit: OUTPUT })
             .await;
@@ -229,9 +229,9 @@ async fn deregister(agent: &RemoteAgent, registration: Option<&Registration>) {
     let Some(Registration { id, .. }) = registration else { return };
     let target = format!("/v1/agent/service/deregister/{}", path(id));
     let asked = agent.ask("PUT", &target, QueryParams::default(), Vec::new());
-    match timeout::<Tokio, _>(FAREWELL, asked).await {
+    match timeout::<Tokio, _>(DEREGISTER_TIMEOUT, asked).await {
         Ok(Ok(_)) => {}
-        Ok(Err(trouble)) => say(format_args!("Error deregistering service {id:?}: {trouble}")),
+        Ok(Err(cause)) => say(format_args!("Error deregistering service {id:?}: {cause}")),
         Err(_) => say(format_args!("The deregistration of {id:?} is not confirmed yet: the agent is slow, or waits for a leader")),
     }
 }

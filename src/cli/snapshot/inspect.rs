@@ -49,36 +49,36 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let depth = call.args.number("kvdepth")?.unwrap_or(2).clamp(1, 64) as usize;
     let filter = call.args.value("kvfilter").unwrap_or_default().as_bytes();
     let details = call.args.is_on("kvdetails");
-    let mut folders: BTreeMap<String, Keys> = BTreeMap::new();
+    let mut dirs: BTreeMap<String, Keys> = BTreeMap::new();
     let mut count = |entry: &Entry| {
         if details && entry.key.starts_with(filter) {
-            let keys = folders.entry(folder(&entry.key, depth)).or_default();
+            let keys = dirs.entry(dir(&entry.key, depth)).or_default();
             *keys = Keys { count: keys.count + 1, bytes: keys.bytes + (entry.key.len() + entry.value.len()) as u64 };
         }
     };
     let (meta, tables) = check(file, &open(file)?, &mut count).map_err(|e| format!("Error reading snapshot: {e}"))?;
-    let mut folders: Vec<(String, Keys)> = folders.into_iter().collect();
-    folders.sort_by_key(|(_, keys)| std::cmp::Reverse(keys.bytes));
+    let mut dirs: Vec<(String, Keys)> = dirs.into_iter().collect();
+    dirs.sort_by_key(|(_, keys)| std::cmp::Reverse(keys.bytes));
     Ok(match format {
-        OutputFormat::Pretty => Report::text(pretty(&meta, &tables, details.then_some(&folders))),
-        OutputFormat::Json => Report::json(&shape(&meta, &tables, details.then_some(&folders))),
+        OutputFormat::Pretty => Report::text(pretty(&meta, &tables, details.then_some(&dirs))),
+        OutputFormat::Json => Report::json(&shape(&meta, &tables, details.then_some(&dirs))),
     })
 }
 
 /// The first `depth` parts of a key.
-fn folder(key: &[u8], depth: usize) -> String {
+fn dir(key: &[u8], depth: usize) -> String {
     let end = key.iter().enumerate().filter(|(_, byte)| **byte == b'/').map(|(at, _)| at).nth(depth - 1).unwrap_or(key.len());
     String::from_utf8_lossy(&key[..end]).into_owned()
 }
 
-fn shape<'a>(meta: &'a Meta, tables: &'a [TableSize], folders: Option<&'a Vec<(String, Keys)>>) -> InspectionShape<'a> {
+fn shape<'a>(meta: &'a Meta, tables: &'a [TableSize], dirs: Option<&'a Vec<(String, Keys)>>) -> InspectionShape<'a> {
     let stats = tables.iter().map(|table| TableLine { name: table.table, sum: table.bytes, count: table.rows }).collect();
-    let of_folder = |(name, keys): &'a (String, Keys)| TableLine { name, sum: keys.bytes, count: keys.count };
-    let stats_kv = folders.map(|folders| folders.iter().map(of_folder).collect());
+    let of_dir = |(name, keys): &'a (String, Keys)| TableLine { name, sum: keys.bytes, count: keys.count };
+    let stats_kv = dirs.map(|dirs| dirs.iter().map(of_dir).collect());
     InspectionShape { meta, stats, stats_kv, total_size: tables.iter().map(|table| table.bytes).sum() }
 }
 
-fn pretty(meta: &Meta, tables: &[TableSize], folders: Option<&Vec<(String, Keys)>>) -> String {
+fn pretty(meta: &Meta, tables: &[TableSize], dirs: Option<&Vec<(String, Keys)>>) -> String {
     let mut out = String::new();
     let facts: [(&str, &dyn std::fmt::Display); 6] = [
         ("ID", &meta.id),
@@ -93,8 +93,8 @@ fn pretty(meta: &Meta, tables: &[TableSize], folders: Option<&Vec<(String, Keys)
     }
     let lines = tables.iter().map(|table| (table.table, table.rows, table.bytes));
     write_table(&mut out, "Type", lines);
-    if let Some(folders) = folders {
-        write_table(&mut out, "Key Name", folders.iter().map(|(name, keys)| (name.as_str(), keys.count, keys.bytes)));
+    if let Some(dirs) = dirs {
+        write_table(&mut out, "Key Name", dirs.iter().map(|(name, keys)| (name.as_str(), keys.count, keys.bytes)));
     }
     out
 }
@@ -125,14 +125,11 @@ fn size(bytes: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{folder, size};
+    use super::{dir, size};
 
     #[test]
     fn a_folder_is_the_first_parts_of_a_key() {
-        assert_eq!(
-            (folder(b"a/b/c/d", 2), folder(b"a/b", 2), folder(b"a", 1), folder(b"/x", 1)),
-            ("a/b".into(), "a/b".into(), "a".into(), "".into())
-        );
+        assert_eq!((dir(b"a/b/c/d", 2), dir(b"a/b", 2), dir(b"a", 1), dir(b"/x", 1)), ("a/b".into(), "a/b".into(), "a".into(), "".into()));
         assert_eq!((size(17), size(2_048), size(3 << 30)), ("17B".into(), "2.0KB".into(), "3.0GB".into()));
     }
 }

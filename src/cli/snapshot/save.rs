@@ -49,6 +49,6 @@ fn create(path: &str) -> io::Result<File> {
 
 /// Syncs the directory, to make the rename durable.
 fn settle(file: &str) -> io::Result<()> {
-    let folder = Path::new(file).parent().filter(|folder| !folder.as_os_str().is_empty());
-    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+    let dir = Path::new(file).parent().filter(|dir| !dir.as_os_str().is_empty());
+    File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
 }

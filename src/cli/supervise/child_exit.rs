@@ -48,9 +48,9 @@ mod tests {
 
     #[test]
     fn an_end_is_told_as_a_shell_would() {
-        let told = |end: ChildExit| (end.exit_code(), end.is_voluntary());
+        let actual = |end: ChildExit| (end.exit_code(), end.is_voluntary());
         assert_eq!(
-            (told(ChildExit::Code(7)), told(ChildExit::Signal(15)), told(ChildExit::Code(143))),
+            (actual(ChildExit::Code(7)), actual(ChildExit::Signal(15)), actual(ChildExit::Code(143))),
             ((7, true), (143, false), (143, false))
         );
     }

@@ -18,7 +18,7 @@ use super::parent_death::{self, ReadyCommand};
 use super::{BoottimeTimer, now, say};
 use crate::cli::args::{FlagSpec, value};
 use crate::cli::call::Invocation;
-use crate::cli::lock::EntrustedLock;
+use crate::cli::lock::LockHandoff;
 use crate::cli::report::{CommandResult, Report};
 use crate::model::Instant;
 use crate::runtime::Runtime;
@@ -42,22 +42,22 @@ pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
     let grace = call.args.number("grace-millis")?.ok_or("guard is for `muster lock`, `muster run` and `muster watch` to start")?;
     let abandoned = Tokio::block_on(guard(Duration::from_millis(grace))).map_err(|e| format!("the guard of a command failed: {e}"))?;
     if let Some(lock) = abandoned {
-        lock.release(call.surroundings)?;
+        lock.release(call.env)?;
     }
     Ok(Report::default())
 }
 
 /// Returns once all of the command's processes have exited, with the lock to release if the holder is gone.
-async fn guard(grace: Duration) -> io::Result<Option<EntrustedLock>> {
+async fn guard(grace: Duration) -> io::Result<Option<LockHandoff>> {
     children::adopt_orphans()?;
     let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let stdin = take_over(&socket)?;
     let mut line = GuardChannel::over(socket)?;
     let (mut children, alarm) = (signal(SignalKind::child())?, BoottimeTimer::new()?);
-    let mut charge = CommandInCare { stdin: Some(stdin), ..CommandInCare::default() };
+    let mut supervised = SupervisedCommand { stdin: Some(stdin), ..SupervisedCommand::default() };
     let mut abandoned = None;
     let why = loop {
-        let lapse = charge.lapse;
+        let lapse = supervised.lapse;
         let over = async {
             match lapse {
                 Some(lapse) => alarm.at(lapse).await,
@@ -68,13 +68,13 @@ async fn guard(grace: Duration) -> io::Result<Option<EntrustedLock>> {
             biased;
             word = line.next() => match word {
                 Some(GuardOrder::Finish) => break None,
-                Some(word) => charge.obey(word, &mut line)?,
+                Some(word) => supervised.obey(word, &mut line)?,
                 None => {
-                    abandoned = charge.lock.take();
+                    abandoned = supervised.lock.take();
                     break Some("its holder has gone");
                 }
             },
-            _ = children.recv() => if charge.reap(&mut line)? == RemainingChildren::Nothing {
+            _ = children.recv() => if supervised.reap(&mut line)? == RemainingChildren::Nothing {
                 return Ok(None);
             },
             rang = over => {
@@ -83,34 +83,34 @@ async fn guard(grace: Duration) -> io::Result<Option<EntrustedLock>> {
             }
         }
     };
-    if charge.command.is_none() {
+    if supervised.command.is_none() {
         return Ok(abandoned);
     }
     if let Some(why) = why {
         say(format_args!("muster: the command is ended, {why}"));
     }
-    let told = charge.told.unwrap_or_else(|| charge.end(Signal::TERM));
-    children::ended(told + grace, &alarm).await?;
+    let signaled_at = supervised.signaled_at.unwrap_or_else(|| supervised.end(Signal::TERM));
+    children::ended(signaled_at + grace, &alarm).await?;
     Ok(abandoned)
 }
 
 /// The command that is guarded.
 #[derive(Default)]
-struct CommandInCare {
+struct SupervisedCommand {
     words: Vec<String>,
     stdin: Option<OwnedFd>,
     poised: Option<ReadyCommand>,
     /// Set once it runs.
     command: Option<Child>,
     has_ended: bool,
-    lock: Option<EntrustedLock>,
+    lock: Option<LockHandoff>,
     /// When the holder's lease expires.
     lapse: Option<Instant>,
     /// When the first termination signal was sent.
-    told: Option<Instant>,
+    signaled_at: Option<Instant>,
 }
 
-impl CommandInCare {
+impl SupervisedCommand {
     /// The command's process group, but only while it runs: afterwards the ID may be reused.
     fn group(&self) -> Option<Pid> {
         let id = self.command.as_ref().filter(|_| !self.has_ended)?.id();
@@ -132,7 +132,7 @@ impl CommandInCare {
                 };
                 match started {
                     Ok(command) => self.command = Some(command),
-                    Err(error) => line.tell(&GuardReport::Failed { why: error.to_string() })?,
+                    Err(error) => line.send(&GuardReport::Failed { why: error.to_string() })?,
                 }
             }
             GuardOrder::Entrust { lock } => self.lock = lock,
@@ -160,7 +160,7 @@ impl CommandInCare {
             // Resume stopped processes only after signaling them, so that they handle the signal first.
             children::signal_all(self.group(), Signal::CONT);
         }
-        *self.told.get_or_insert_with(now)
+        *self.signaled_at.get_or_insert_with(now)
     }
 
     /// Reaps exited children, and reports the command's exit to the holder.
@@ -170,7 +170,7 @@ impl CommandInCare {
                 RemainingChildren::Ended(child) if self.group() == Some(child.id) => {
                     self.has_ended = true;
                     // If the holder is gone, the next read detects it.
-                    let _ = line.tell(&GuardReport::Ended { end: child.end });
+                    let _ = line.send(&GuardReport::Ended { end: child.end });
                 }
                 RemainingChildren::Ended(_) => {}
                 left @ (RemainingChildren::Running | RemainingChildren::Nothing) => return Ok(left),

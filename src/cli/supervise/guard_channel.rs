@@ -1,7 +1,7 @@
 //! The protocol between a holder and its guard: JSON lines over a socket that is the guard's standard input.
 
 use super::ChildExit;
-use crate::cli::lock::EntrustedLock;
+use crate::cli::lock::LockHandoff;
 use crate::model::Instant;
 use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
@@ -31,7 +31,7 @@ pub(super) enum GuardOrder {
     /// Extends the lease to this time, in nanoseconds since boot.
     Until { nanos: u64 },
     /// Sets the lock to release if the holder dies, replacing any earlier one.
-    Entrust { lock: Option<EntrustedLock> },
+    Entrust { lock: Option<LockHandoff> },
     /// A signal for the command's process group.
     Pass { signal: i32 },
     /// Terminates the command and its descendants with this signal.
@@ -79,7 +79,7 @@ impl GuardChannel {
     }
 
     /// Sends a message. Fails if the peer has exited, or has not been reading for long.
-    pub(super) fn tell(&mut self, what: &impl Serialize) -> io::Result<()> {
+    pub(super) fn send(&mut self, what: &impl Serialize) -> io::Result<()> {
         let mut line = serde_json::to_vec(what)?;
         line.push(b'\n');
         self.write.write_all(&line)
@@ -142,11 +142,11 @@ mod tests {
                 GuardOrder::Run { variables: vec![("A".to_owned(), "1=\n".to_owned())] },
                 GuardOrder::Finish,
             ];
-            words.iter().for_each(|word| holder.tell(word).unwrap());
+            words.iter().for_each(|word| holder.send(word).unwrap());
             for word in words {
                 assert_eq!(guard.next().await, Some(word));
             }
-            guard.tell(&GuardReport::Ended { end: ChildExit::Signal(9) }).unwrap();
+            guard.send(&GuardReport::Ended { end: ChildExit::Signal(9) }).unwrap();
             drop(guard);
             assert_eq!(holder.next().await, Some(GuardReport::Ended { end: ChildExit::Signal(9) }));
             assert_eq!(holder.next::<GuardReport>().await, None);

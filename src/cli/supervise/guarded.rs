@@ -3,7 +3,7 @@
 use super::guard::NAME;
 use super::guard_channel::{GuardChannel, GuardOrder, GuardReport, hand_over};
 use super::{ChildExit, GRACE, children, now, parent_death};
-use crate::cli::lock::EntrustedLock;
+use crate::cli::lock::LockHandoff;
 use crate::model::Instant;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
@@ -50,23 +50,23 @@ impl GuardedCommand {
         let mut own = Command::new(parent_death::OWN);
         own.arg(NAME).arg(format!("-grace-millis={}", grace.as_millis())).stdin(OwnedFd::from(theirs)).process_group(0);
         let mut guarded = GuardedCommand { guard: own.spawn()?, line: GuardChannel::over(ours)?, grace, passed: None };
-        guarded.line.tell(&GuardOrder::Prepare { command: command.to_vec(), is_poised })?;
+        guarded.line.send(&GuardOrder::Prepare { command: command.to_vec(), is_poised })?;
         Ok(guarded)
     }
 
     /// Starts the command with these additional environment variables. Fails if the guard is gone.
     pub(in crate::cli) fn run(&mut self, variables: &[(&str, String)]) -> io::Result<()> {
         let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
-        self.line.tell(&GuardOrder::Run { variables })
+        self.line.send(&GuardOrder::Run { variables })
     }
 
     /// Extends the lease to `lapse`. Fails if the guard is gone.
     pub(in crate::cli) fn extend(&mut self, lapse: Instant) -> io::Result<()> {
-        self.line.tell(&GuardOrder::until(lapse))
+        self.line.send(&GuardOrder::until(lapse))
     }
 
     /// Sets the lock that the guard releases if we are killed, once the command's processes are gone.
-    pub(in crate::cli) fn entrust(&mut self, lock: Option<EntrustedLock>) {
+    pub(in crate::cli) fn entrust(&mut self, lock: Option<LockHandoff>) {
         self.order(&GuardOrder::Entrust { lock });
     }
 
@@ -79,7 +79,7 @@ impl GuardedCommand {
     }
 
     /// Whether a command that just exited did so on its own. One that handles a signal may exit with any code.
-    pub(in crate::cli) fn is_peaceful(&self, end: ChildExit) -> bool {
+    pub(in crate::cli) fn is_clean_exit(&self, end: ChildExit) -> bool {
         end.is_voluntary() && self.passed.is_none_or(|at| now().since(at) > GRACE)
     }
 
@@ -95,7 +95,7 @@ impl GuardedCommand {
 
     /// Sends a message, resuming the guard if it was stopped. A dead guard is reported as an event.
     fn order(&mut self, word: &GuardOrder) {
-        let _ = self.line.tell(word);
+        let _ = self.line.send(word);
         if let Some(guard) = i32::try_from(self.guard.id()).ok().and_then(Pid::from_raw) {
             let _ = kill_process(guard, Signal::CONT);
         }

@@ -70,30 +70,30 @@ impl ReadyCommand {
     /// Lets it exec, with these additional environment variables. Fails if the process has exited.
     pub(super) fn go(mut self, env: &[(String, String)]) -> io::Result<Child> {
         let mut pipe = self.child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
-        pipe.write_all(&told(env))?;
+        pipe.write_all(&encoded(env))?;
         Ok(self.child)
     }
 }
 
 /// Encodes the environment for a waiting command, with a terminator that tells it to proceed.
-fn told(env: &[(String, String)]) -> Vec<u8> {
+fn encoded(env: &[(String, String)]) -> Vec<u8> {
     let lines = env.iter().map(|(name, value)| format!("{name}={value}\0"));
     (lines.collect::<String>() + "\0").into_bytes()
 }
 
 /// Decodes the environment; `None` if the terminator is missing.
-fn variables(told: &[u8]) -> Option<Vec<(String, String)>> {
-    let text = String::from_utf8(told.to_vec()).ok()?;
+fn variables(encoded: &[u8]) -> Option<Vec<(String, String)>> {
+    let text = String::from_utf8(encoded.to_vec()).ok()?;
     let lines = text.strip_suffix('\0').filter(|lines| lines.is_empty() || lines.ends_with('\0'))?;
     lines.split_terminator('\0').map(|line| line.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()))).collect()
 }
 
 /// The file that is run under this name, as execvp(3) finds it.
 fn find(program: &str, path: &str) -> io::Result<PathBuf> {
-    let folders: Vec<&str> = if program.contains('/') { vec![""] } else { path.split(':').collect() };
+    let dirs: Vec<&str> = if program.contains('/') { vec![""] } else { path.split(':').collect() };
     let mut why = Errno::NOENT;
-    for folder in folders {
-        let file = Path::new(folder).join(program);
+    for dir in dirs {
+        let file = Path::new(dir).join(program);
         match access(&file, Access::EXEC_OK) {
             Ok(()) if !file.is_dir() => return Ok(file),
             Ok(()) | Err(Errno::ACCESS) => why = Errno::ACCESS,
@@ -135,32 +135,32 @@ pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
 
 #[cfg(test)]
 mod tests {
-    use super::{check, find, told, variables};
+    use super::{check, encoded, find, variables};
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
     fn a_program_is_found_where_it_will_be_run_from() {
-        let folder = std::env::temp_dir().join(format!("muster-tether-{}", std::process::id()));
-        fs::create_dir_all(folder.join("folder")).unwrap();
-        fs::write(folder.join("program"), "").unwrap();
-        let path = format!("/none/such:{}:/bin", folder.display());
+        let dir = std::env::temp_dir().join(format!("muster-tether-{}", std::process::id()));
+        fs::create_dir_all(dir.join("folder")).unwrap();
+        fs::write(dir.join("program"), "").unwrap();
+        let path = format!("/none/such:{}:/bin", dir.display());
         let kind = |program: &str| find(program, &path).map_err(|e| e.kind());
         assert_eq!(kind("program"), Err(std::io::ErrorKind::PermissionDenied));
         assert_eq!(kind("folder"), Err(std::io::ErrorKind::PermissionDenied));
-        fs::set_permissions(folder.join("program"), fs::Permissions::from_mode(0o755)).unwrap();
-        assert_eq!(kind("program"), Ok(folder.join("program")));
+        fs::set_permissions(dir.join("program"), fs::Permissions::from_mode(0o755)).unwrap();
+        assert_eq!(kind("program"), Ok(dir.join("program")));
         assert_eq!(kind("sh"), Ok("/bin/sh".into()));
         assert_eq!(kind("/bin/sh"), Ok("/bin/sh".into()));
         assert_eq!(kind("none-such"), Err(std::io::ErrorKind::NotFound));
-        fs::remove_dir_all(folder).unwrap();
+        fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]
     fn variables_are_told_whole_or_the_command_does_not_run() {
         let env = [("A", "1=\n"), ("B", "")].map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let whole = told(&env);
-        assert_eq!((variables(&whole), variables(&told(&[]))), (Some(env.to_vec()), Some(Vec::new())));
+        let whole = encoded(&env);
+        assert_eq!((variables(&whole), variables(&encoded(&[]))), (Some(env.to_vec()), Some(Vec::new())));
         assert!((0..whole.len()).all(|length| variables(&whole[..length]).is_none()));
     }
 

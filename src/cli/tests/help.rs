@@ -112,15 +112,15 @@ fn a_shell_that_was_set_up_for_consul_is_answered() {
 
 #[test]
 fn every_command_has_a_manual_page_with_all_its_flags() {
-    let folder = std::env::temp_dir().join(format!("muster-man-{}", std::process::id()));
-    out(&Fake::default().run(&["man", folder.to_str().unwrap()]));
-    let page = |title: &str| std::fs::read_to_string(folder.join(format!("{title}.1"))).unwrap().replace("\\-", "-");
+    let dir = std::env::temp_dir().join(format!("muster-man-{}", std::process::id()));
+    out(&Fake::default().run(&["man", dir.to_str().unwrap()]));
+    let page = |title: &str| std::fs::read_to_string(dir.join(format!("{title}.1"))).unwrap().replace("\\-", "-");
     for command in public_commands() {
         let title = format!("muster-{}", command.name.replace(' ', "-"));
         let text = page(&title);
         assert!((command.flags)().iter().all(|flag| text.contains(&format!("\\&-{}", flag.name))), "{text}");
         assert!(page("muster").contains(&format!("{title}(1)")), "{title}");
     }
-    assert_eq!(std::fs::read_dir(&folder).unwrap().count(), public_commands().count() + GROUPS.len() + 1);
-    std::fs::remove_dir_all(folder).unwrap();
+    assert_eq!(std::fs::read_dir(&dir).unwrap().count(), public_commands().count() + GROUPS.len() + 1);
+    std::fs::remove_dir_all(dir).unwrap();
 }

@@ -12,8 +12,8 @@ fn members_are_filtered_by_their_fields() {
         assert_eq!(text.lines().skip(1).filter_map(|row| row.split(' ').next()).collect::<Vec<_>>(), [name], "{filter}");
     }
     assert_eq!(fake.run(&["members", "-filter", "Name == nobody"]).code, 2);
-    let said = refusal(&Fake::default().run(&["members", "-filter", "Node == s1"]));
-    assert!(said.starts_with("invalid value \"Node == s1\" for flag -filter") && said.contains("fields Name, Addr"), "{said}");
+    let message = refusal(&Fake::default().run(&["members", "-filter", "Node == s1"]));
+    assert!(message.starts_with("invalid value \"Node == s1\" for flag -filter") && message.contains("fields Name, Addr"), "{message}");
 }
 
 #[test]

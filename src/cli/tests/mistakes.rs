@@ -9,12 +9,12 @@ fn every_command_refuses_a_wrong_flag_and_a_missing_argument() {
     let fake = Fake::default();
     for command in commands() {
         let name = command.name;
-        let said = refusal(&fake.line(&format!("{name} -no-such-flag")));
-        assert_eq!(said, format!("flag provided but not defined: -no-such-flag\n'muster {name} -help' lists its flags"));
+        let message = refusal(&fake.line(&format!("{name} -no-such-flag")));
+        assert_eq!(message, format!("flag provided but not defined: -no-such-flag\n'muster {name} -help' lists its flags"));
         for flag in (command.flags)() {
             let wrong = if flag.takes == FlagArity::Value { "" } else { "=perhaps" };
-            let said = refusal(&fake.line(&format!("{name} -{}{wrong}", flag.name)));
-            assert!(said.lines().next().unwrap().ends_with(&format!(" -{}", flag.name)), "{name}: {said}");
+            let message = refusal(&fake.line(&format!("{name} -{}{wrong}", flag.name)));
+            assert!(message.lines().next().unwrap().ends_with(&format!(" -{}", flag.name)), "{name}: {message}");
         }
         if command.arguments.trim_start_matches("-- ").starts_with(char::is_alphabetic) {
             let report = fake.line(name);
@@ -46,8 +46,8 @@ fn a_mistake_is_told_before_the_agent_is_asked() {
         ("members -token=a\nb", "must be one line"),
         ("members -token-file=/dev/zero", "at most 65536 bytes"),
     ] {
-        let said = refusal(&fake.line(line));
-        assert!(said.contains(why), "{line}: {said}");
+        let message = refusal(&fake.line(line));
+        assert!(message.contains(why), "{line}: {message}");
     }
     assert!(fake.requests().is_empty());
 }
@@ -63,10 +63,10 @@ fn the_value_of_passingonly_is_not_taken_for_the_handler() {
 fn an_archive_that_is_cut_off_is_neither_kept_nor_sent() {
     let file = std::env::temp_dir().join(format!("muster-cut-{}.snap", std::process::id()));
     let (name, fake) = (file.to_str().unwrap(), Fake::answering(&[("GET /v1/snapshot", 200, "\x1f")]));
-    let said = refusal(&fake.run(&["snapshot", "save", name]));
-    assert!(said.starts_with("Error verifying snapshot file: ") && said.contains("unexpected EOF"), "{said}");
+    let message = refusal(&fake.run(&["snapshot", "save", name]));
+    assert!(message.starts_with("Error verifying snapshot file: ") && message.contains("unexpected EOF"), "{message}");
     assert!(!file.exists() && !file.with_extension("snap.unverified").exists());
-    let said = refusal(&fake.run(&["snapshot", "restore", "/dev/null"]));
-    assert!(said.starts_with("Error restoring snapshot: /dev/null") && said.contains("unexpected EOF"), "{said}");
+    let message = refusal(&fake.run(&["snapshot", "restore", "/dev/null"]));
+    assert!(message.starts_with("Error restoring snapshot: /dev/null") && message.contains("unexpected EOF"), "{message}");
     assert_eq!(fake.requests(), ["GET /v1/snapshot"]);
 }

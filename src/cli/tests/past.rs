@@ -49,16 +49,16 @@ fn a_history_shows_values_and_deletions() {
     );
 }
 
-fn folder(test: &str) -> PathBuf {
-    let folder = std::env::temp_dir().join(format!("muster-cli-{test}-{}", std::process::id()));
-    fs::create_dir_all(&folder).unwrap();
-    folder
+fn dir(test: &str) -> PathBuf {
+    let dir = std::env::temp_dir().join(format!("muster-cli-{test}-{}", std::process::id()));
+    fs::create_dir_all(&dir).unwrap();
+    dir
 }
 
 #[test]
 fn a_snapshot_is_sent_as_it_lies_there() {
-    let folder = folder("sent");
-    let file = folder.join("s").display().to_string();
+    let dir = dir("sent");
+    let file = dir.join("s").display().to_string();
     archive::write(fs::File::create(&file).unwrap(), &State::default(), Meta::new(7, 1, 0)).unwrap();
     let fake = Fake::answering(&[("PUT /v1/snapshot?dc=dc1", 200, "")]);
     assert_eq!(out(&fake.run(&["snapshot", "restore", "-datacenter=dc1", &file])), "Restored snapshot\n");
@@ -66,13 +66,13 @@ fn a_snapshot_is_sent_as_it_lies_there() {
     let refusing = Fake::answering(&[("PUT /v1/snapshot", 500, "No cluster leader")]);
     let refused = refusal(&refusing.run(&["snapshot", "restore", &file]));
     assert_eq!(refused, "Error restoring snapshot: Unexpected response code: 500 (No cluster leader)");
-    fs::remove_dir_all(folder).unwrap();
+    fs::remove_dir_all(dir).unwrap();
 }
 
 #[test]
 fn a_damaged_state_is_told_by_its_checksum_and_not_by_the_nonsense_it_reads_as() {
-    let folder = folder("damaged");
-    let file = folder.join("s").display().to_string();
+    let dir = dir("damaged");
+    let file = dir.join("s").display().to_string();
     archive::write(fs::File::create(&file).unwrap(), &State::default(), Meta::new(7, 1, 0)).unwrap();
     let mut plain = Vec::new();
     MultiGzDecoder::new(fs::File::open(&file).unwrap()).read_to_end(&mut plain).unwrap();
@@ -86,24 +86,24 @@ fn a_damaged_state_is_told_by_its_checksum_and_not_by_the_nonsense_it_reads_as()
         packed.write_all(&damaged).unwrap();
         packed.finish().unwrap();
         for verb in ["restore", "inspect"] {
-            let told = refusal(&fake.run(&["snapshot", verb, &file]));
-            assert!(told.ends_with("hash check failed for \"state.bin\""), "{verb}, byte {at}: {told}");
+            let actual = refusal(&fake.run(&["snapshot", verb, &file]));
+            assert!(actual.ends_with("hash check failed for \"state.bin\""), "{verb}, byte {at}: {actual}");
         }
     }
     assert!(fake.requests().is_empty());
-    fs::remove_dir_all(folder).unwrap();
+    fs::remove_dir_all(dir).unwrap();
 }
 
 #[test]
 fn what_is_no_snapshot_is_neither_kept_nor_sent() {
-    let folder = folder("none");
-    let file = folder.join("s").display().to_string();
+    let dir = dir("none");
+    let file = dir.join("s").display().to_string();
     let fake = Fake::answering(&[("GET /v1/snapshot?stale=true", 200, "cut off"), ("PUT /v1/snapshot", 200, "")]);
     assert!(refusal(&fake.run(&["snapshot", "save", "-stale", &file])).contains("failed to decompress snapshot"));
-    assert_eq!(fs::read_dir(&folder).unwrap().count(), 0, "nothing is left of it");
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 0, "nothing is left of it");
     fs::write(&file, "cut off").unwrap();
     assert!(refusal(&fake.run(&["snapshot", "restore", &file])).contains("failed to decompress snapshot"));
     assert_eq!(fake.requests(), ["GET /v1/snapshot?stale=true"]);
     assert!(refusal(&fake.run(&["snapshot", "inspect", &file])).contains("failed to decompress snapshot"));
-    fs::remove_dir_all(folder).unwrap();
+    fs::remove_dir_all(dir).unwrap();
 }

@@ -83,8 +83,8 @@ fn lint_tells_which_checks_prove_little() {
         ),
     ]);
     let text = out(&fake.line("services lint"));
-    let told: Vec<&str> = text.lines().map(|line| &line[..1]).collect();
-    assert_eq!(told, ["S", "a", "c"], "{text}");
+    let actual: Vec<&str> = text.lines().map(|line| &line[..1]).collect();
+    assert_eq!(actual, ["S", "a", "c"], "{text}");
     assert!(text.contains("only a heartbeat") && text.contains("no check"));
     assert!(out(&fake.line("services lint -format=json")).contains("\"Service\": \"a\""));
     let file = File::new("lint.hcl", "service { name = \"web\" check { dns = \"ns\" interval = \"5s\" } }");

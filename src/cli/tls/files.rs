@@ -1,6 +1,6 @@
 //! Writes a certificate and its key atomically, never overwriting an existing file.
 
-use super::authority::KeyedCertificate;
+use super::ca::KeyedCertificate;
 use crate::runtime::{Runtime, tokio::Tokio};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
@@ -15,22 +15,22 @@ pub(super) fn names(stem: &str) -> [String; 2] {
 }
 
 /// The first file of `stem` that already exists.
-pub(super) fn taken(folder: &Path, stem: &str) -> Option<String> {
-    names(stem).into_iter().find(|name| fs::symlink_metadata(folder.join(name)).is_ok())
+pub(super) fn taken(dir: &Path, stem: &str) -> Option<String> {
+    names(stem).into_iter().find(|name| fs::symlink_metadata(dir.join(name)).is_ok())
 }
 
 /// A certificate and its key in temporary files.
 pub(super) struct UnplacedFiles {
-    folder: PathBuf,
+    dir: PathBuf,
     certificate: PathBuf,
     key: PathBuf,
 }
 
 impl UnplacedFiles {
     /// Writes both.
-    pub(super) fn write(folder: &Path, pair: &KeyedCertificate) -> io::Result<UnplacedFiles> {
-        let name = |what: &str| folder.join(format!("{what}.{:016x}.unfinished", Tokio::random()));
-        let files = UnplacedFiles { folder: folder.to_owned(), certificate: name("certificate"), key: name("key") };
+    pub(super) fn write(dir: &Path, pair: &KeyedCertificate) -> io::Result<UnplacedFiles> {
+        let name = |what: &str| dir.join(format!("{what}.{:016x}.unfinished", Tokio::random()));
+        let files = UnplacedFiles { dir: dir.to_owned(), certificate: name("certificate"), key: name("key") };
         create(&files.key, &pair.key, 0o600)?;
         create(&files.certificate, &pair.certificate, 0o644)?;
         Ok(files)
@@ -39,7 +39,7 @@ impl UnplacedFiles {
     /// Renames them to the names of `stem`; `false` if one exists. The key goes first, so a certificate never lacks its
     /// key.
     pub(super) fn place(&self, stem: &str) -> io::Result<bool> {
-        let [certificate, key] = names(stem).map(|name| self.folder.join(name));
+        let [certificate, key] = names(stem).map(|name| self.dir.join(name));
         if !rename(&self.key, &key)? {
             return Ok(false);
         }
@@ -49,7 +49,7 @@ impl UnplacedFiles {
             fs::rename(&key, &self.key)?;
             return placed;
         }
-        File::open(&self.folder)?.sync_all()?;
+        File::open(&self.dir)?.sync_all()?;
         Ok(true)
     }
 }
@@ -88,14 +88,14 @@ fn link(from: &Path, to: &Path) -> io::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::{KeyedCertificate, UnplacedFiles, link, rename};
-    use crate::cli::tls::tests::Folder;
+    use crate::cli::tls::tests::TestDir;
     use std::fs;
 
     #[test]
     fn both_ways_to_rename_leave_what_is_there() {
         for (way, name) in [(rename as fn(&_, &_) -> _, "rename"), (link, "link")] {
-            let folder = Folder::new(name);
-            let [new, old, free] = ["new", "old", "free"].map(|name| folder.0.join(name));
+            let dir = TestDir::new(name);
+            let [new, old, free] = ["new", "old", "free"].map(|name| dir.0.join(name));
             fs::write(&new, "new").unwrap();
             fs::write(&old, "old").unwrap();
             assert!(!way(&new, &old).unwrap(), "{name}");
@@ -107,16 +107,16 @@ mod tests {
 
     #[test]
     fn a_pair_takes_two_free_names_or_none() {
-        let folder = Folder::new("pair");
-        let text = |name: &str| fs::read_to_string(folder.0.join(name)).ok();
+        let dir = TestDir::new("pair");
+        let text = |name: &str| fs::read_to_string(dir.0.join(name)).ok();
         let pair = KeyedCertificate { certificate: "new".to_owned(), key: "secret".to_owned() };
-        fs::write(folder.0.join("a.pem"), "old").unwrap();
-        let files = UnplacedFiles::write(&folder.0, &pair).unwrap();
+        fs::write(dir.0.join("a.pem"), "old").unwrap();
+        let files = UnplacedFiles::write(&dir.0, &pair).unwrap();
         assert!(!files.place("a").unwrap());
         assert_eq!((text("a.pem").as_deref(), text("a-key.pem")), (Some("old"), None));
         assert!(files.place("b").unwrap());
         assert_eq!((text("b.pem").as_deref(), text("b-key.pem").as_deref()), (Some("new"), Some("secret")));
-        drop(UnplacedFiles::write(&folder.0, &pair).unwrap());
-        assert_eq!(fs::read_dir(&folder.0).unwrap().count(), 3);
+        drop(UnplacedFiles::write(&dir.0, &pair).unwrap());
+        assert_eq!(fs::read_dir(&dir.0).unwrap().count(), 3);
     }
 }

@@ -1,6 +1,6 @@
 //! `tls`: creates a CA and agent certificates.
 
-mod authority;
+mod ca;
 mod certificate;
 mod files;
 mod keys;
@@ -14,7 +14,7 @@ use super::call::Invocation;
 use super::report::{CommandResult, Report};
 use crate::model::{Timestamp, is_dns_label};
 use crate::runtime::{Runtime, os_text, tokio::Tokio};
-use authority::{Authority, AuthorityCertificate, NewAuthority};
+use ca::{Ca, CaCertificate, NewCa};
 use certificate::{CertificateHolder, NewCertificate};
 use files::{UnplacedFiles, names, taken};
 use rustls::pki_types::DnsName;
@@ -23,7 +23,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 /// Flags of `tls ca create`.
-pub(super) const AUTHORITY_FLAGS: &[FlagSpec] = &[
+pub(super) const CA_FLAGS: &[FlagSpec] = &[
     value("additional-name-constraint", "domain", "Additional domain for -name-constraint. May be repeated."),
     value("cluster-id", "id", "Cluster ID for the certificate's URI, spiffe://ID.DOMAIN."),
     value("common-name", "string", "Common name of the CA.").or("Consul Agent CA and the serial number"),
@@ -57,8 +57,8 @@ const SERVER_WARNING: &str = "==> WARNING: Server Certificates grants authority 
 const MAX_DAYS: u64 = 1_000_000;
 
 /// `tls ca create`.
-pub(super) fn create_authority(call: &Invocation<'_>) -> CommandResult {
-    authority_in(Path::new("."), &call.args, Tokio::wall())
+pub(super) fn create_ca(call: &Invocation<'_>) -> CommandResult {
+    ca_in(Path::new("."), &call.args, Tokio::wall())
 }
 
 /// `tls cert create`.
@@ -66,7 +66,7 @@ pub(super) fn create_certificate(call: &Invocation<'_>) -> CommandResult {
     certificate_in(Path::new("."), &call.args, Tokio::wall())
 }
 
-fn authority_in(folder: &Path, args: &Args, now: Timestamp) -> CommandResult {
+fn ca_in(dir: &Path, args: &Args, now: Timestamp) -> CommandResult {
     args.no_words()?;
     let domain = domain(args)?;
     let additional = domains(args, "additional-name-constraint", ".")?;
@@ -77,21 +77,21 @@ fn authority_in(folder: &Path, args: &Args, now: Timestamp) -> CommandResult {
     };
     let common_name = given(args, "common-name").map(str::to_owned);
     let uri = given(args, "cluster-id").map(|id| label("cluster-id", id).map(|id| format!("spiffe://{id}.{domain}"))).transpose()?;
-    let new = NewAuthority { common_name, uri, permitted, days: days(args, 1825)? };
+    let new = NewCa { common_name, uri, permitted, days: days(args, 1825)? };
     let stem = format!("{domain}-agent-ca");
-    let exists = || format!("{} already exists.", taken(folder, &stem).unwrap_or_else(|| format!("{stem}.pem")));
-    if taken(folder, &stem).is_some() {
+    let exists = || format!("{} already exists.", taken(dir, &stem).unwrap_or_else(|| format!("{stem}.pem")));
+    if taken(dir, &stem).is_some() {
         return Err(exists());
     }
     let made = new.make(now, serial())?;
-    let placed = UnplacedFiles::write(folder, &made).and_then(|files| files.place(&stem));
-    if !placed.map_err(|error| unwritten(folder, &error))? {
+    let placed = UnplacedFiles::write(dir, &made).and_then(|files| files.place(&stem));
+    if !placed.map_err(|error| unwritten(dir, &error))? {
         return Err(exists());
     }
     Ok(Report::text(saved(&stem)))
 }
 
-fn certificate_in(folder: &Path, args: &Args, now: Timestamp) -> CommandResult {
+fn certificate_in(dir: &Path, args: &Args, now: Timestamp) -> CommandResult {
     args.no_words()?;
     if let Some(flag) = ["ca", "key"].into_iter().find(|flag| args.value(flag) == Some("")) {
         return Err(format!("Please provide the {flag}: -{flag} names a file, and must not be empty"));
@@ -116,14 +116,14 @@ fn certificate_in(folder: &Path, args: &Args, now: Timestamp) -> CommandResult {
     };
     let [certificate, key] = names(&format!("{domain}-agent-ca"));
     let (certificate, key) = (given(args, "ca").unwrap_or(&certificate), given(args, "key").unwrap_or(&key));
-    let authority = authority(folder, certificate, key, now)?;
-    let made = new.make(&authority, now, serial())?;
-    let files = UnplacedFiles::write(folder, &made).map_err(|error| unwritten(folder, &error))?;
+    let ca = ca(dir, certificate, key, now)?;
+    let made = new.make(&ca, now, serial())?;
+    let files = UnplacedFiles::write(dir, &made).map_err(|error| unwritten(dir, &error))?;
     let warning = if holder == CertificateHolder::Server { SERVER_WARNING } else { "" };
     let mut number = 0;
     loop {
         let stem = format!("{datacenter}-{}-{domain}-{number}", holder.as_str());
-        if taken(folder, &stem).is_none() && files.place(&stem).map_err(|error| unwritten(folder, &error))? {
+        if taken(dir, &stem).is_none() && files.place(&stem).map_err(|error| unwritten(dir, &error))? {
             return Ok(Report::text(format!("{warning}==> Using {certificate} and {key}\n{}", saved(&stem))));
         }
         number += 1;
@@ -131,18 +131,18 @@ fn certificate_in(folder: &Path, args: &Args, now: Timestamp) -> CommandResult {
 }
 
 /// Loads a CA from its certificate and key files.
-fn authority(folder: &Path, certificate: &str, key: &str, now: Timestamp) -> Result<Authority, String> {
+fn ca(dir: &Path, certificate: &str, key: &str, now: Timestamp) -> Result<Ca, String> {
     let read = |what: &str, name: &str| {
-        std::fs::read(folder.join(name)).map_err(|error| format!("Error reading {what}: open {name}: {}", os_text(&error)))
+        std::fs::read(dir.join(name)).map_err(|error| format!("Error reading {what}: open {name}: {}", os_text(&error)))
     };
-    let found = AuthorityCertificate::read(read("CA", certificate)?, now);
+    let found = CaCertificate::read(read("CA", certificate)?, now);
     let found = found.map_err(|error| format!("Error reading CA: {certificate} {error}"))?;
     found.with_key(read("CA key", key)?).map_err(|error| format!("Error reading CA key: {key} {error}"))
 }
 
-fn unwritten(folder: &Path, error: &io::Error) -> String {
-    let folder = std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned());
-    format!("Error writing files in {}: {}", folder.display(), os_text(error))
+fn unwritten(dir: &Path, error: &io::Error) -> String {
+    let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
+    format!("Error writing files in {}: {}", dir.display(), os_text(error))
 }
 
 fn saved(stem: &str) -> String {
@@ -163,9 +163,9 @@ fn invalid(flag: &str, text: &str, rule: &str) -> String {
     format!("invalid value {text:?} for flag -{flag}: must be {rule}")
 }
 
-fn days(args: &Args, usual: u32) -> Result<u32, String> {
+fn days(args: &Args, default: u32) -> Result<u32, String> {
     match args.number("days")? {
-        None => Ok(usual),
+        None => Ok(default),
         Some(days @ 1..=MAX_DAYS) => Ok(days as u32),
         Some(days) => Err(invalid("days", &days.to_string(), &format!("1 to {MAX_DAYS}"))),
     }

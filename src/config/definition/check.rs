@@ -35,16 +35,16 @@ pub(super) fn status(fields: &Fields<'_>, refusal: &str) -> Result<Option<CheckS
 }
 
 /// Reads a check whose id and name have been chosen.
-pub(super) fn read(fields: &Fields<'_>, seat: CheckDefaults, initial: Option<CheckStatus>) -> Result<CheckDefinition, DefinitionError> {
+pub(super) fn read(fields: &Fields<'_>, defaults: CheckDefaults, initial: Option<CheckStatus>) -> Result<CheckDefinition, DefinitionError> {
     let given = Timing { interval: fields.span("Interval")?, ttl: fields.span("TTL")? };
     let unless_given = |given: Duration, default: Duration| if given.is_zero() { default } else { given };
-    let timing = Timing { interval: unless_given(given.interval, seat.interval), ttl: given.ttl };
-    let timeout = Some(fields.span("Timeout")?).filter(|timeout| !timeout.is_zero()).or(seat.timeout);
+    let timing = Timing { interval: unless_given(given.interval, defaults.interval), ttl: given.ttl };
+    let timeout = Some(fields.span("Timeout")?).filter(|timeout| !timeout.is_zero()).or(defaults.timeout);
     let kinds = ProbeFields::read(fields)?;
-    kinds.check_rules(fields, timing, seat.position)?;
+    kinds.check_rules(fields, timing, defaults.position)?;
     let output_limit = output_limit(fields)?;
     let thresholds = thresholds(fields)?;
-    let whole = CheckDefaults { interval: timing.interval, timeout, ..seat.clone() };
+    let whole = CheckDefaults { interval: timing.interval, timeout, ..defaults.clone() };
     let probe = match kinds.ours {
         None => probe::read(fields, kinds, timing)?,
         Some(ours) => match native::read(fields, ours)? {
@@ -54,10 +54,10 @@ pub(super) fn read(fields: &Fields<'_>, seat: CheckDefaults, initial: Option<Che
     };
     let is_run = !matches!(probe, Probe::Ttl { .. } | Probe::Alias { .. });
     Ok(CheckDefinition {
-        id: seat.id,
-        name: seat.name,
+        id: defaults.id,
+        name: defaults.name,
         notes: fields.text("Notes")?,
-        service_id: seat.service_id,
+        service_id: defaults.service_id,
         initial,
         probe,
         interval: if is_run { timing.interval } else { Duration::ZERO },
@@ -96,7 +96,7 @@ struct TreeBound {
 }
 
 /// Reads `All` or `Any`, whichever is given, with its branches.
-fn tree(fields: &Fields<'_>, seat: &CheckDefaults, bound: &mut TreeBound) -> Result<ProbeTree, DefinitionError> {
+fn tree(fields: &Fields<'_>, defaults: &CheckDefaults, bound: &mut TreeBound) -> Result<ProbeTree, DefinitionError> {
     let (field, join): (_, fn(Vec<ProbeTree>) -> ProbeTree) =
         if is_given(fields, "All") { ("All", ProbeTree::All) } else { ("Any", ProbeTree::Any) };
     if bound.depth == DEEPEST_TREE {
@@ -106,8 +106,8 @@ fn tree(fields: &Fields<'_>, seat: &CheckDefaults, bound: &mut TreeBound) -> Res
     let mut branches = Vec::new();
     for (at, (value, path)) in fields.objects(field)?.into_iter().enumerate() {
         let branch = Fields::open(value, &field_names::BRANCH, fields.dialect, path)?;
-        let seat = CheckDefaults { id: format!("{}/{}", seat.id, at + 1), position: CheckPosition::Leaf, ..seat.clone() };
-        branches.push(branch_of(&branch, seat, bound)?);
+        let defaults = CheckDefaults { id: format!("{}/{}", defaults.id, at + 1), position: CheckPosition::Leaf, ..defaults.clone() };
+        branches.push(branch_of(&branch, defaults, bound)?);
     }
     bound.depth -= 1;
     if branches.is_empty() {
@@ -116,14 +116,14 @@ fn tree(fields: &Fields<'_>, seat: &CheckDefaults, bound: &mut TreeBound) -> Res
     Ok(join(branches))
 }
 
-fn branch_of(fields: &Fields<'_>, seat: CheckDefaults, bound: &mut TreeBound) -> Result<ProbeTree, DefinitionError> {
+fn branch_of(fields: &Fields<'_>, defaults: CheckDefaults, bound: &mut TreeBound) -> Result<ProbeTree, DefinitionError> {
     if is_given(fields, "All") || is_given(fields, "Any") {
         ProbeFields::read(fields)?.check_rules(
             fields,
-            Timing { interval: seat.interval, ttl: fields.span("TTL")? },
+            Timing { interval: defaults.interval, ttl: fields.span("TTL")? },
             CheckPosition::Leaf,
         )?;
-        return tree(fields, &seat, bound);
+        return tree(fields, &defaults, bound);
     }
     bound.leaves += 1;
     if bound.leaves > MAX_LEAVES {
@@ -132,9 +132,9 @@ fn branch_of(fields: &Fields<'_>, seat: CheckDefaults, bound: &mut TreeBound) ->
     if !fields.span("DeregisterCriticalServiceAfter")?.is_zero() {
         return Err(fields.broken("DeregisterCriticalServiceAfter", "belongs to the tree as a whole"));
     }
-    let name = Some(fields.text("Name")?).filter(|name| !name.is_empty()).unwrap_or_else(|| seat.id.clone());
+    let name = Some(fields.text("Name")?).filter(|name| !name.is_empty()).unwrap_or_else(|| defaults.id.clone());
     let initial = status(fields, "Status for checks must 'passing', 'warning', 'critical'")?;
-    read(fields, CheckDefaults { name, ..seat }, initial).map(|leaf| ProbeTree::Leaf(Box::new(leaf)))
+    read(fields, CheckDefaults { name, ..defaults }, initial).map(|leaf| ProbeTree::Leaf(Box::new(leaf)))
 }
 
 /// Reads a standalone check: `ID` (default: the name), `Name`, `ServiceID`.
@@ -147,7 +147,7 @@ pub(super) fn standalone(value: &DefinitionValue, dialect: Dialect) -> Result<Ch
     }
     let initial = status(&fields, "Bad check status")?;
     let id = if id.is_empty() { name.clone() } else { id };
-    let seat = CheckDefaults {
+    let defaults = CheckDefaults {
         id,
         name,
         service_id: fields.text("ServiceID")?,
@@ -155,7 +155,7 @@ pub(super) fn standalone(value: &DefinitionValue, dialect: Dialect) -> Result<Ch
         interval: Duration::ZERO,
         timeout: None,
     };
-    let check = read(&fields, seat, initial).map_err(as_invalid_check)?;
+    let check = read(&fields, defaults, initial).map_err(as_invalid_check)?;
     Ok(CheckDefinition { token: if dialect == Dialect::File { token } else { String::new() }, ..check })
 }
 

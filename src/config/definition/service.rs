@@ -151,7 +151,7 @@ fn checks(fields: &Fields<'_>, spec: &ServiceSpec) -> Result<Vec<CheckDefinition
 
 fn one_check(fields: &Fields<'_>, spec: &ServiceSpec, number: String) -> Result<CheckDefinition, DefinitionError> {
     let unless_empty = |given: String, default: String| if given.is_empty() { default } else { given };
-    let seat = CheckDefaults {
+    let defaults = CheckDefaults {
         id: unless_empty(fields.text("CheckID")?, format!("service:{}{number}", spec.id)),
         name: unless_empty(fields.text("Name")?, format!("Service '{}' check", spec.name)),
         service_id: spec.id.clone(),
@@ -159,7 +159,7 @@ fn one_check(fields: &Fields<'_>, spec: &ServiceSpec, number: String) -> Result<
         interval: Duration::ZERO,
         timeout: None,
     };
-    let check = check::read(fields, seat, None).map_err(check::as_invalid_check)?;
+    let check = check::read(fields, defaults, None).map_err(check::as_invalid_check)?;
     let initial = check::status(fields, "Status for checks must 'passing', 'warning', 'critical'")?;
     Ok(CheckDefinition { initial, ..check })
 }

@@ -148,7 +148,7 @@ fn a_check_inside_a_service_may_be_sent_as_one_of_its_own() {
 
 #[test]
 fn the_sender_hears_which_field_is_meant() {
-    for (json, told) in [
+    for (json, actual) in [
         (r#"{"Name":"w","Check":{"HTTP":"x","Interval":"1s","Timeout":"5"}}"#, "Check.Timeout: time: missing unit in duration \"5\""),
         (r#"{"Name":"w","Checks":[{"TTL":"1s"},{"TTL":"x"}]}"#, "Checks[1].TTL: time: invalid duration \"x\""),
         (
@@ -158,8 +158,8 @@ fn the_sender_hears_which_field_is_meant() {
         (r#"{"Port":1}"#, "Missing service name"),
         (r#"{"Name":"w","Check":{"Script":"x"}}"#, "json: unknown field \"Script\"; ScriptArgs does that now"),
     ] {
-        let said = refused(json).named();
-        assert_eq!(said.replace("Invalid check: ", ""), told, "{json}");
+        let message = refused(json).named();
+        assert_eq!(message.replace("Invalid check: ", ""), actual, "{json}");
     }
     assert_eq!(
         in_file(r#"name = "w" check { script = "x" }"#).unwrap_err().to_string(),
@@ -262,9 +262,9 @@ fn what_newer_clients_send_is_taken_and_has_no_effect() {
     let newer =
         service(r#"{"Name":"w","Port":1,"Ports":[{"Name":"a","Port":2,"Default":true}],"Locality":{"Region":"r"},"Partition":"default"}"#);
     assert_eq!(newer, service(r#"{"Name":"w","Port":1}"#));
-    let told = |json: &str| names_ports(json.as_bytes());
-    assert!(told(r#"{"Name":"w","ports":[{"Port":2}]}"#));
-    assert!(!told(r#"{"Name":"w","Ports":[]}"#) && !told(r#"{"Name":"w","Meta":{"Ports":"2"}}"#));
+    let actual = |json: &str| names_ports(json.as_bytes());
+    assert!(actual(r#"{"Name":"w","ports":[{"Port":2}]}"#));
+    assert!(!actual(r#"{"Name":"w","Ports":[]}"#) && !actual(r#"{"Name":"w","Meta":{"Ports":"2"}}"#));
 }
 
 #[test]
@@ -359,11 +359,11 @@ fn a_tree_joins_checks_that_have_its_timing_unless_their_own() {
     let Probe::Tree(ProbeTree::All(branches)) = check.probe else { panic!("{:?}", check.probe) };
     let [ProbeTree::Leaf(tcp), ProbeTree::Any(redises)] = branches.as_slice() else { panic!("{branches:?}") };
     let [ProbeTree::Leaf(first), ProbeTree::Leaf(second)] = redises.as_slice() else { panic!("{redises:?}") };
-    let told = |leaf: &CheckDefinition| (leaf.id.clone(), leaf.name.clone(), leaf.interval, leaf.timeout);
+    let actual = |leaf: &CheckDefinition| (leaf.id.clone(), leaf.name.clone(), leaf.interval, leaf.timeout);
     let id = |text: &str| format!("service:web/{text}");
-    assert_eq!(told(tcp), (id("1"), id("1"), SECOND * 5, Some(SECOND * 2)));
-    assert_eq!(told(first), (id("2/1"), id("2/1"), SECOND * 5, Some(SECOND * 2)));
-    assert_eq!(told(second), (id("2/2"), "b".to_owned(), SECOND, Some(SECOND)));
+    assert_eq!(actual(tcp), (id("1"), id("1"), SECOND * 5, Some(SECOND * 2)));
+    assert_eq!(actual(first), (id("2/1"), id("2/1"), SECOND * 5, Some(SECOND * 2)));
+    assert_eq!(actual(second), (id("2/2"), "b".to_owned(), SECOND, Some(SECOND)));
     assert_eq!((check.interval, second.service_id.as_str()), (SECOND * 5, "web"));
 }
 

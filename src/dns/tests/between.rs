@@ -1,7 +1,7 @@
 //! Names between the zone and its entries.
 
 use super::SOA;
-use super::world::{EDNS, Manner, World, web};
+use super::world::{EDNS, QueryOptions, World, web};
 use crate::dns::RecordType;
 use crate::model::ServiceSpec;
 
@@ -23,8 +23,8 @@ fn names_with_others_below_them_exist() {
     let found = "com.node example.com.node Com.node.dc1 b.web.service _v1.service _v1 main._tcp.service main._tcp near.query";
     for text in [settled, protocols, found].iter().flat_map(|texts| texts.split(' ')) {
         for kind in [RecordType::A, RecordType::Ns, RecordType::Other(15)] {
-            let heard = world.ask(&format!("{text}.consul"), kind);
-            assert_eq!((heard.rcode(), heard.answers(), heard.authorities()), ("NOERROR", vec![], vec![SOA.to_owned()]), "{text}");
+            let response = world.ask(&format!("{text}.consul"), kind);
+            assert_eq!((response.rcode(), response.answers(), response.authorities()), ("NOERROR", vec![], vec![SOA.to_owned()]), "{text}");
         }
     }
 }
@@ -41,8 +41,8 @@ fn names_with_nothing_below_them_do_not() {
 
 #[test]
 fn below_what_nobody_could_be_asked_about_anything_may_lie() {
-    let heard = world().ask_so("com.node.consul", RecordType::A, Manner { known: false, ..EDNS });
-    assert_eq!(heard.rcode(), "SERVFAIL");
+    let response = world().ask_so("com.node.consul", RecordType::A, QueryOptions { known: false, ..EDNS });
+    assert_eq!(response.rcode(), "SERVFAIL");
 }
 
 #[test]
@@ -51,8 +51,8 @@ fn names_that_begin_with_an_underscore_are_names_all_the_same() {
     for name in ["mail_relay", "_x", "_tcp"] {
         world.service("db.Example.com", ServiceSpec { tags: vec!["t".to_owned()], ..ServiceSpec::new(name, name) }, &[]);
         for text in [format!("{name}.service"), format!("t.{name}.service"), format!("_{name}._tcp.service"), format!("_{name}._tcp")] {
-            let heard = world.ask(&format!("{text}.consul"), RecordType::A);
-            assert_eq!(heard.answers(), [format!("{text}.consul. 0 IN A 10.0.0.1")], "{text}");
+            let response = world.ask(&format!("{text}.consul"), RecordType::A);
+            assert_eq!(response.answers(), [format!("{text}.consul. 0 IN A 10.0.0.1")], "{text}");
         }
     }
     world.settings.datacenter = crate::model::Datacenter::parse("_dc").unwrap();

@@ -1,6 +1,6 @@
 //! What Consul has not: SVCB and HTTPS, reasons, browsing; and subnets and cookies.
 
-use super::world::{EDNS, Heard, Manner, PLAIN, World, pairs, web};
+use super::world::{EDNS, PLAIN, QueryOptions, Received, World, pairs, web};
 use crate::dns::{CookieSecret, DnsRequest, Name, RecordType, Transport};
 use crate::model::ServiceSpec;
 use std::time::Duration;
@@ -22,13 +22,13 @@ fn instances_that_say_their_protocols_are_told_with_them() {
         "1 n1.node.dc1.consul. alpn=h2,http/1.1 port=8443 ipv4hint=10.0.0.1",
     ];
     for (kind, word) in [(RecordType::Https, "HTTPS"), (RecordType::Svcb, "SVCB")] {
-        let heard = world.ask_so("web.service.consul", kind, EDNS);
-        let answers: Vec<String> = heard.answers().iter().map(|answer| answer.replace(", ", ",").replace([',', ' '], " ")).collect();
+        let response = world.ask_so("web.service.consul", kind, EDNS);
+        let answers: Vec<String> = response.answers().iter().map(|answer| answer.replace(", ", ",").replace([',', ' '], " ")).collect();
         let expected = told.map(|told| format!("web.service.consul. 0 IN {word} {told}").replace(',', " "));
         let squeezed =
             |texts: &[String]| texts.iter().map(|text| text.split_whitespace().collect::<Vec<_>>().join(" ")).collect::<Vec<_>>();
         assert_eq!(squeezed(&answers), squeezed(&expected));
-        assert_eq!(heard.additionals().len(), 2);
+        assert_eq!(response.additionals().len(), 2);
     }
 }
 
@@ -39,21 +39,21 @@ fn protocols_that_cannot_be_written_are_none() {
     for (port, alpn) in [(1, ""), (2, "h2,,h3"), (3, &*"x".repeat(256)), (4, &*"h2,".repeat(400))] {
         world.service("n1", ServiceSpec { meta: pairs(&[("alpn", alpn)]), ..web(port) }, &[]);
     }
-    let heard = world.ask("web.service.consul", RecordType::Https);
-    assert_eq!((heard.rcode(), heard.answers().len(), heard.authorities().len()), ("NOERROR", 0, 1));
+    let response = world.ask("web.service.consul", RecordType::Https);
+    assert_eq!((response.rcode(), response.answers().len(), response.authorities().len()), ("NOERROR", 0, 1));
 }
 
 /// The extended error's code and text.
-fn reason(heard: &Heard) -> Option<(u16, String)> {
-    let option = option(heard, 15)?;
+fn reason(response: &Received) -> Option<(u16, String)> {
+    let option = option(response, 15)?;
     Some((u16::from_be_bytes([option[0], option[1]]), String::from_utf8(option[2..].to_vec()).unwrap()))
 }
 
 /// An option of the OPT record that ends an answer.
-fn option(heard: &Heard, code: u16) -> Option<Vec<u8>> {
+fn option(response: &Received, code: u16) -> Option<Vec<u8>> {
     use hickory_proto::rr::rdata::opt::EdnsCode;
     use hickory_proto::serialize::binary::BinEncodable;
-    let option = heard.message.edns.as_ref()?.option(EdnsCode::from(code))?;
+    let option = response.message.edns.as_ref()?.option(EdnsCode::from(code))?;
     Some(option.to_bytes().unwrap())
 }
 
@@ -71,21 +71,21 @@ fn an_empty_answer_says_why() {
         ("web.service.dc9.consul", 0, "no datacenter dc9 is known"),
         ("www.example.test", 20, "not a name of ours, and there are no recursors"),
     ] {
-        let heard = world.ask_so(text, RecordType::A, EDNS);
-        assert_eq!(reason(&heard), Some((code, why.to_owned())), "{text}");
+        let response = world.ask_so(text, RecordType::A, EDNS);
+        assert_eq!(reason(&response), Some((code, why.to_owned())), "{text}");
     }
-    let heard = world.ask_so("web.service.consul", RecordType::A, Manner { known: false, ..EDNS });
-    assert_eq!(reason(&heard), Some((22, "no server answers".to_owned())));
+    let response = world.ask_so("web.service.consul", RecordType::A, QueryOptions { known: false, ..EDNS });
+    assert_eq!(reason(&response), Some((22, "no server answers".to_owned())));
     assert_eq!(reason(&world.ask_so("n1.node.consul", RecordType::A, EDNS)), None);
 }
 
 #[test]
 fn an_answer_from_before_contact_was_lost_says_so() {
     let mut world = world();
-    let aged = |secs| Manner { age: Duration::from_secs(secs), ..EDNS };
+    let aged = |secs| QueryOptions { age: Duration::from_secs(secs), ..EDNS };
     assert_eq!(reason(&world.ask_so("web.service.consul", RecordType::A, aged(5))), None);
-    let heard = world.ask_so("web.service.consul", RecordType::A, aged(61));
-    assert_eq!((heard.answers().len(), reason(&heard)), (1, Some((3, "as of 61 s ago: no server answers".to_owned()))));
+    let response = world.ask_so("web.service.consul", RecordType::A, aged(61));
+    assert_eq!((response.answers().len(), reason(&response)), (1, Some((3, "as of 61 s ago: no server answers".to_owned()))));
     assert_eq!(reason(&world.ask_so("none.service.consul", RecordType::A, aged(61))).map(|(code, _)| code), Some(19));
 }
 
@@ -94,21 +94,21 @@ fn a_reason_that_has_no_room_is_left_out() {
     let mut world = World::new();
     let label = "x".repeat(62);
     let long = format!("{label}.{label}.{label}.node.consul");
-    let heard = world.ask_so(&long, RecordType::A, Manner { edns: Some((512, &[])), ..PLAIN });
-    assert_eq!(heard.rcode(), "NXDOMAIN");
-    assert!(reason(&heard).is_none_or(|(_, why)| why.len() <= 160));
+    let response = world.ask_so(&long, RecordType::A, QueryOptions { edns: Some((512, &[])), ..PLAIN });
+    assert_eq!(response.rcode(), "NXDOMAIN");
+    assert!(reason(&response).is_none_or(|(_, why)| why.len() <= 160));
 }
 
 #[test]
 fn the_askers_subnet_comes_back_and_no_answer_is_for_it_alone() {
     let mut world = world();
     let subnet = [0, 8, 0, 7, 0, 1, 24, 0, 198, 51, 100];
-    let heard = world.ask_so("web.service.consul", RecordType::A, Manner { edns: Some((1232, &subnet)), ..PLAIN });
-    assert!(heard.bytes.windows(11).any(|window| window == subnet));
-    assert_eq!(heard.message.edns.as_ref().map(|edns| edns.max_payload()), Some(1232));
-    let heard = world.ask_so("q.query.consul", RecordType::A, Manner { edns: Some((1232, &subnet)), ..PLAIN });
+    let response = world.ask_so("web.service.consul", RecordType::A, QueryOptions { edns: Some((1232, &subnet)), ..PLAIN });
+    assert!(response.bytes.windows(11).any(|window| window == subnet));
+    assert_eq!(response.message.edns.as_ref().map(|edns| edns.max_payload()), Some(1232));
+    let response = world.ask_so("q.query.consul", RecordType::A, QueryOptions { edns: Some((1232, &subnet)), ..PLAIN });
     let scoped = [0, 8, 0, 7, 0, 1, 24, 24, 198, 51, 100];
-    assert!(heard.bytes.windows(11).any(|window| window == scoped));
+    assert!(response.bytes.windows(11).any(|window| window == scoped));
 }
 
 #[test]
@@ -121,21 +121,21 @@ fn a_cookie_that_was_made_is_sent() {
     request.cookie = Some(full);
     let world = World::new();
     let plan = crate::dns::QuestionPlan::of(request.name, request.kind, &world.settings);
-    let inquiry =
+    let query =
         crate::dns::QuestionContext { settings: &world.settings, request: &request, plan: &plan, found: crate::dns::LookupResult::Unknown };
     let mut composer = crate::dns::Composer::default();
-    composer.compose(&inquiry, &[], crate::model::Timestamp::default());
+    composer.compose(&query, &[], crate::model::Timestamp::default());
     assert!(composer.message().windows(24).any(|window| window == full.as_bytes()));
 }
 
 #[test]
 fn services_can_be_browsed_down_to_one_instance() {
     let mut world = world();
-    let heard = world.ask("_services._dns-sd._udp.consul", RecordType::Ptr);
-    assert_eq!(heard.answers(), ["_services._dns-sd._udp.consul. 0 IN PTR _web._tcp.consul."]);
+    let response = world.ask("_services._dns-sd._udp.consul", RecordType::Ptr);
+    assert_eq!(response.answers(), ["_services._dns-sd._udp.consul. 0 IN PTR _web._tcp.consul."]);
     assert_eq!(world.ask("lb._dns-sd._udp.consul", RecordType::Ptr).answers(), ["lb._dns-sd._udp.consul. 0 IN PTR consul."]);
-    let heard = world.ask("_web._tcp.consul", RecordType::Ptr);
-    let instances = heard.answers();
+    let response = world.ask("_web._tcp.consul", RecordType::Ptr);
+    let instances = response.answers();
     assert_eq!(instances.len(), 3);
     assert!(instances.contains(&"_web._tcp.consul. 0 IN PTR web-8443\\@n1._web._tcp.consul.".to_owned()), "{instances:?}");
     let one = Name::read(b"\x0bweb-8443@n1\x04_web\x04_tcp\x06consul\x00").unwrap();

@@ -22,8 +22,8 @@ fn texts(ttl: u32) -> Vec<String> {
 fn a_node_has_an_address_and_its_meta_beside_it() {
     let mut world = world();
     world.settings.node_ttl = DnsTtl::of_secs(11);
-    let heard = world.ask("n1.node.consul", RecordType::A);
-    assert_eq!((heard.answers(), heard.additionals()), (vec!["n1.node.consul. 11 IN A 10.0.0.1".to_owned()], texts(11)));
+    let response = world.ask("n1.node.consul", RecordType::A);
+    assert_eq!((response.answers(), response.additionals()), (vec!["n1.node.consul. 11 IN A 10.0.0.1".to_owned()], texts(11)));
     world.settings.node_meta_txt = false;
     assert!(world.ask("n1.node.consul", RecordType::A).additionals().is_empty());
     assert_eq!(world.ask("n1.node.consul", RecordType::Txt).answers(), texts(11));
@@ -31,21 +31,21 @@ fn a_node_has_an_address_and_its_meta_beside_it() {
 
 #[test]
 fn any_is_the_address_and_the_meta() {
-    let heard = world().ask("n1.node.consul", RecordType::Any);
+    let response = world().ask("n1.node.consul", RecordType::Any);
     let mut all = texts(0);
     all.insert(0, "n1.node.consul. 0 IN A 10.0.0.1".to_owned());
-    assert_eq!((heard.answers(), heard.additionals()), (all, vec![]));
+    assert_eq!((response.answers(), response.additionals()), (all, vec![]));
 }
 
 #[test]
 fn a_node_without_what_is_asked_for_says_so_with_the_zones_record() {
     let mut world = world();
-    let heard = world.ask("n1.node.consul", RecordType::Aaaa);
-    assert_eq!((heard.rcode(), heard.answers(), heard.authorities()), ("NOERROR", vec![], vec![SOA.to_owned()]));
-    assert_eq!(heard.additionals(), texts(0));
+    let response = world.ask("n1.node.consul", RecordType::Aaaa);
+    assert_eq!((response.rcode(), response.answers(), response.authorities()), ("NOERROR", vec![], vec![SOA.to_owned()]));
+    assert_eq!(response.additionals(), texts(0));
     for kind in [RecordType::Srv, RecordType::Other(15), RecordType::Ptr] {
-        let heard = world.ask("n1.node.consul", kind);
-        assert_eq!((heard.rcode(), heard.answers(), heard.authorities()), ("NOERROR", vec![], vec![SOA.to_owned()]));
+        let response = world.ask("n1.node.consul", kind);
+        assert_eq!((response.rcode(), response.answers(), response.authorities()), ("NOERROR", vec![], vec![SOA.to_owned()]));
     }
     assert_eq!(world.ask("six.node.consul", RecordType::Aaaa).answers(), ["six.node.consul. 0 IN AAAA 2001:db8::5"]);
 }
@@ -62,9 +62,9 @@ fn nodes_are_found_in_any_case_and_with_dots_in_their_names() {
 #[test]
 fn a_node_whose_address_is_a_name_is_an_alias() {
     let mut world = world();
-    let heard = world.ask("named.node.consul", RecordType::A);
-    assert_eq!(heard.answers(), ["named.node.consul. 0 IN CNAME www.example.test."]);
-    assert_eq!(heard.follow, [name("www.example.test")]);
+    let response = world.ask("named.node.consul", RecordType::A);
+    assert_eq!(response.answers(), ["named.node.consul. 0 IN CNAME www.example.test."]);
+    assert_eq!(response.follow, [name("www.example.test")]);
     assert_eq!(world.ask("named.node.consul", RecordType::Cname).answers().len(), 1);
     assert_eq!(world.ask("named.node.consul", RecordType::Txt).answers(), ["named.node.consul. 0 IN TXT k=v"]);
 }
@@ -74,10 +74,10 @@ fn a_text_that_is_longer_than_a_string_is_divided() {
     let mut world = World::new();
     let long = "x".repeat(600);
     world.node("n1", "10.0.0.1", &[("k", &long)]);
-    let heard = world.ask_so("n1.node.consul", RecordType::Txt, super::world::TCP);
-    let text = heard.message.answers[0].data.to_string();
+    let response = world.ask_so("n1.node.consul", RecordType::Txt, super::world::TCP);
+    let text = response.message.answers[0].data.to_string();
     assert_eq!(text.matches('x').count(), 600);
-    assert_eq!(heard.bytes[heard.bytes.len() - (602 + 3)], 255, "the first of three strings");
+    assert_eq!(response.bytes[response.bytes.len() - (602 + 3)], 255, "the first of three strings");
     // It has no room in a datagram, which is told.
     assert!(world.ask_so("n1.node.consul", RecordType::Txt, PLAIN).is_truncated());
 }

@@ -1,7 +1,7 @@
 //! Instances of a service.
 
 use super::SOA;
-use super::world::{EDNS, Manner, PLAIN, TCP, World, name, web};
+use super::world::{EDNS, PLAIN, QueryOptions, TCP, World, name, web};
 use crate::dns::{DnsTtl, FollowedTarget, LookedUpRecord, RecordType, ServiceTtls};
 use crate::model::{CheckStatus, ServiceSpec, Weights};
 use std::collections::BTreeMap;
@@ -22,11 +22,11 @@ fn at(address: &str, port: i64) -> ServiceSpec {
 #[test]
 fn a_service_is_where_its_node_is_or_where_it_says() {
     let mut world = one();
-    let heard = world.ask("Web.Service.consul", RecordType::A);
-    assert_eq!((heard.rcode(), heard.answers()), ("NOERROR", vec!["Web.Service.consul. 0 IN A 10.0.0.1".to_owned()]));
-    let flags = heard.message.metadata;
+    let response = world.ask("Web.Service.consul", RecordType::A);
+    assert_eq!((response.rcode(), response.answers()), ("NOERROR", vec!["Web.Service.consul. 0 IN A 10.0.0.1".to_owned()]));
+    let flags = response.message.metadata;
     assert!(flags.authoritative && !flags.truncation && flags.recursion_desired && !flags.recursion_available);
-    assert!(heard.authorities().is_empty() && heard.additionals().is_empty());
+    assert!(response.authorities().is_empty() && response.additionals().is_empty());
     world.service("n1", at("10.9.9.9", 80), &[]);
     assert_eq!(world.ask("web.service.dc1.consul", RecordType::A).answers(), ["web.service.dc1.consul. 0 IN A 10.9.9.9"]);
 }
@@ -34,13 +34,13 @@ fn a_service_is_where_its_node_is_or_where_it_says() {
 #[test]
 fn places_are_told_with_the_addresses_of_their_targets() {
     let mut world = one();
-    let heard = world.ask("web.service.consul", RecordType::Srv);
-    assert_eq!(heard.answers(), ["web.service.consul. 0 IN SRV 1 1 80 n1.node.dc1.consul."]);
-    assert_eq!(heard.additionals(), ["n1.node.dc1.consul. 0 IN A 10.0.0.1"]);
+    let response = world.ask("web.service.consul", RecordType::Srv);
+    assert_eq!(response.answers(), ["web.service.consul. 0 IN SRV 1 1 80 n1.node.dc1.consul."]);
+    assert_eq!(response.additionals(), ["n1.node.dc1.consul. 0 IN A 10.0.0.1"]);
     world.service("n1", at("2001:db8::7", 80), &[]);
-    let heard = world.ask("web.service.consul", RecordType::Srv);
-    assert_eq!(heard.answers(), ["web.service.consul. 0 IN SRV 1 1 80 20010db8000000000000000000000007.addr.dc1.consul."]);
-    assert_eq!(heard.additionals(), ["20010db8000000000000000000000007.addr.dc1.consul. 0 IN AAAA 2001:db8::7"]);
+    let response = world.ask("web.service.consul", RecordType::Srv);
+    assert_eq!(response.answers(), ["web.service.consul. 0 IN SRV 1 1 80 20010db8000000000000000000000007.addr.dc1.consul."]);
+    assert_eq!(response.additionals(), ["20010db8000000000000000000000007.addr.dc1.consul. 0 IN AAAA 2001:db8::7"]);
 }
 
 #[test]
@@ -51,8 +51,8 @@ fn nodes_tell_their_meta_beside_a_place_once_and_only_if_they_should() {
     world.service("n1", at("10.0.0.5", 81), &[]);
     let txt = "n1.node.dc1.consul. 0 IN TXT rack=r1";
     let address = "0a000005.addr.dc1.consul. 0 IN A 10.0.0.5";
-    let heard = world.ask("web.service.consul", RecordType::Srv);
-    assert_eq!((heard.answers().len(), heard.additionals()), (2, vec![address.to_owned(), txt.to_owned()]));
+    let response = world.ask("web.service.consul", RecordType::Srv);
+    assert_eq!((response.answers().len(), response.additionals()), (2, vec![address.to_owned(), txt.to_owned()]));
     assert!(world.ask("web.service.consul", RecordType::A).additionals().is_empty());
     world.settings.node_meta_txt = false;
     assert_eq!(world.ask("web.service.consul", RecordType::Srv).additionals(), [address]);
@@ -64,9 +64,9 @@ fn two_on_one_node_are_one_address_but_two_places() {
     world.service("n1", web(81), &[]);
     world.service("n1", ServiceSpec { id: "again".to_owned(), ..web(81) }, &[]);
     assert_eq!(world.ask("web.service.consul", RecordType::A).answers().len(), 1);
-    let heard = world.ask("web.service.consul", RecordType::Srv);
-    assert_eq!(heard.answers(), [80, 81].map(|port| format!("web.service.consul. 0 IN SRV 1 1 {port} n1.node.dc1.consul.")));
-    assert_eq!(heard.additionals(), ["n1.node.dc1.consul. 0 IN A 10.0.0.1"]);
+    let response = world.ask("web.service.consul", RecordType::Srv);
+    assert_eq!(response.answers(), [80, 81].map(|port| format!("web.service.consul. 0 IN SRV 1 1 {port} n1.node.dc1.consul.")));
+    assert_eq!(response.additionals(), ["n1.node.dc1.consul. 0 IN A 10.0.0.1"]);
 }
 
 #[test]
@@ -96,8 +96,8 @@ fn whoever_is_critical_is_left_out_and_whoever_warns_if_so_configured() {
     world.settings.only_passing = true;
     assert_eq!(found(&mut world), [of(3)]);
     world.check_node("n3", CheckStatus::Critical);
-    let heard = world.ask("web.service.consul", RecordType::A);
-    assert_eq!((heard.rcode(), heard.authorities()), ("NXDOMAIN", vec![SOA.to_owned()]));
+    let response = world.ask("web.service.consul", RecordType::A);
+    assert_eq!((response.rcode(), response.authorities()), ("NXDOMAIN", vec![SOA.to_owned()]));
 }
 
 #[test]
@@ -106,9 +106,9 @@ fn nobody_there_is_no_such_name() {
     for (text, kind) in
         [("none.service.consul", RecordType::A), ("none.service.consul", RecordType::Srv), ("v3.web.service.consul", RecordType::Txt)]
     {
-        let heard = world.ask(text, kind);
-        assert_eq!((heard.rcode(), heard.answers(), heard.authorities()), ("NXDOMAIN", vec![], vec![SOA.to_owned()]));
-        assert!(heard.message.metadata.authoritative);
+        let response = world.ask(text, kind);
+        assert_eq!((response.rcode(), response.answers(), response.authorities()), ("NXDOMAIN", vec![], vec![SOA.to_owned()]));
+        assert!(response.message.metadata.authoritative);
     }
 }
 
@@ -118,8 +118,8 @@ fn a_service_without_what_is_asked_for_says_so() {
     for kind in
         [RecordType::Aaaa, RecordType::Other(15), RecordType::Txt, RecordType::Soa, RecordType::Ns, RecordType::Cname, RecordType::Https]
     {
-        let heard = world.ask("web.service.consul", kind);
-        assert_eq!((heard.rcode(), heard.answers(), heard.authorities()), ("NOERROR", vec![], vec![SOA.to_owned()]), "{kind:?}");
+        let response = world.ask("web.service.consul", kind);
+        assert_eq!((response.rcode(), response.answers(), response.authorities()), ("NOERROR", vec![], vec![SOA.to_owned()]), "{kind:?}");
     }
 }
 
@@ -136,8 +136,8 @@ fn a_doubt_is_never_no_such_name() {
     let mut world = one();
     for text in ["web.service.consul", "none.service.consul", "n1.node.consul", "q.query.consul", "1.0.0.10.in-addr.arpa"] {
         let kind = if text.ends_with("arpa") { RecordType::Ptr } else { RecordType::A };
-        let heard = world.ask_so(text, kind, Manner { known: false, ..EDNS });
-        assert_eq!((heard.rcode(), heard.answers().len(), heard.authorities().len()), ("SERVFAIL", 0, 0), "{text}");
+        let response = world.ask_so(text, kind, QueryOptions { known: false, ..EDNS });
+        assert_eq!((response.rcode(), response.answers().len(), response.authorities().len()), ("SERVFAIL", 0, 0), "{text}");
     }
 }
 
@@ -169,11 +169,11 @@ fn a_service_registered_in_capitals_is_found_however_it_is_asked_for() {
 fn an_address_that_is_a_name_is_an_alias_only_where_there_is_no_address() {
     let mut world = one();
     world.service("n1", at("www.example.test", 81), &[]);
-    let heard = world.ask("web.service.consul", RecordType::A);
-    assert_eq!((heard.answers(), heard.follow), (vec!["web.service.consul. 0 IN A 10.0.0.1".to_owned()], vec![]));
-    let heard = world.ask("web.service.consul", RecordType::Aaaa);
-    assert_eq!(heard.answers(), ["web.service.consul. 0 IN CNAME www.example.test."]);
-    assert_eq!(heard.follow, [name("www.example.test")]);
+    let response = world.ask("web.service.consul", RecordType::A);
+    assert_eq!((response.answers(), response.follow), (vec!["web.service.consul. 0 IN A 10.0.0.1".to_owned()], vec![]));
+    let response = world.ask("web.service.consul", RecordType::Aaaa);
+    assert_eq!(response.answers(), ["web.service.consul. 0 IN CNAME www.example.test."]);
+    assert_eq!(response.follow, [name("www.example.test")]);
     let targets = world.ask("web.service.consul", RecordType::Srv);
     assert!(targets.answers().contains(&"web.service.consul. 0 IN SRV 1 1 81 www.example.test.".to_owned()));
     assert_eq!(targets.additionals(), ["n1.node.dc1.consul. 0 IN A 10.0.0.1"]);
@@ -190,11 +190,14 @@ fn what_was_found_under_an_alias_stands_behind_it() {
         content: FollowedTarget::Address([198, 51, 100, last].into()),
     };
     let followed: Vec<LookedUpRecord> = (1..=9).map(record).collect();
-    let heard = world.ask_so("web.service.consul", RecordType::A, Manner { followed: &followed, ..PLAIN });
-    assert_eq!(heard.message.answers.len(), 1 + 5);
-    assert_eq!(heard.message.answers[0].to_string(), "web.service.consul. 0 IN CNAME www.example.test.");
-    assert_eq!(heard.message.answers[1].to_string(), "www.example.test. 60 IN A 198.51.100.1");
-    assert_eq!(world.ask_so("web.service.consul", RecordType::A, Manner { followed: &followed, ..EDNS }).message.answers.len(), 1 + 9);
+    let response = world.ask_so("web.service.consul", RecordType::A, QueryOptions { followed: &followed, ..PLAIN });
+    assert_eq!(response.message.answers.len(), 1 + 5);
+    assert_eq!(response.message.answers[0].to_string(), "web.service.consul. 0 IN CNAME www.example.test.");
+    assert_eq!(response.message.answers[1].to_string(), "www.example.test. 60 IN A 198.51.100.1");
+    assert_eq!(
+        world.ask_so("web.service.consul", RecordType::A, QueryOptions { followed: &followed, ..EDNS }).message.answers.len(),
+        1 + 9
+    );
 }
 
 #[test]
@@ -202,9 +205,9 @@ fn ttls_are_those_of_the_service() {
     let mut world = one();
     world.settings.service_ttl = ServiceTtls::from_iter([("web*".to_owned(), Duration::from_secs(20))]);
     assert_eq!(world.ask("web.service.consul", RecordType::A).answers(), ["web.service.consul. 20 IN A 10.0.0.1"]);
-    let heard = world.ask("WEB.service.consul", RecordType::Srv);
-    assert_eq!(heard.answers(), ["WEB.service.consul. 20 IN SRV 1 1 80 n1.node.dc1.consul."]);
-    assert_eq!(heard.additionals(), ["n1.node.dc1.consul. 20 IN A 10.0.0.1"]);
+    let response = world.ask("WEB.service.consul", RecordType::Srv);
+    assert_eq!(response.answers(), ["WEB.service.consul. 20 IN SRV 1 1 80 n1.node.dc1.consul."]);
+    assert_eq!(response.additionals(), ["n1.node.dc1.consul. 20 IN A 10.0.0.1"]);
 }
 
 #[test]
@@ -213,9 +216,9 @@ fn each_instance_comes_first_as_often_as_any_other() {
     world.fleet(4, |n| format!("n{n}"));
     let mut firsts: BTreeMap<String, u32> = BTreeMap::new();
     for _ in 0..4000 {
-        let heard = world.ask_so("web.service.consul", RecordType::A, TCP);
-        assert_eq!(heard.message.answers.len(), 4);
-        *firsts.entry(heard.message.answers[0].to_string()).or_default() += 1;
+        let response = world.ask_so("web.service.consul", RecordType::A, TCP);
+        assert_eq!(response.message.answers.len(), 4);
+        *firsts.entry(response.message.answers[0].to_string()).or_default() += 1;
     }
     assert_eq!(firsts.len(), 4);
     assert!(firsts.values().all(|count| (850..1150).contains(count)), "{firsts:?}");
@@ -226,9 +229,9 @@ fn places_that_cannot_be_written_are_left_out_or_told_by_address() {
     let mut world = World::new();
     world.node("has a.very..odd name", "10.0.0.1", &[]);
     world.service("has a.very..odd name", web(80), &[]);
-    let heard = world.ask("web.service.consul", RecordType::Srv);
-    assert_eq!(heard.answers(), ["web.service.consul. 0 IN SRV 1 1 80 0a000001.addr.dc1.consul."]);
-    assert_eq!(heard.additionals(), ["0a000001.addr.dc1.consul. 0 IN A 10.0.0.1"]);
+    let response = world.ask("web.service.consul", RecordType::Srv);
+    assert_eq!(response.answers(), ["web.service.consul. 0 IN SRV 1 1 80 0a000001.addr.dc1.consul."]);
+    assert_eq!(response.additionals(), ["0a000001.addr.dc1.consul. 0 IN A 10.0.0.1"]);
     world.service("has a.very..odd name", web(70_000), &[]);
     world.service("has a.very..odd name", at("no name..", 90), &[]);
     assert_eq!(world.ask("web.service.consul", RecordType::Srv).answers().len(), 1);
@@ -245,11 +248,11 @@ fn a_target_that_is_a_name_of_ours_brings_its_addresses_along() {
         record("db.service.consul", FollowedTarget::Alias(name("n7.node.consul"))),
         record("n7.node.consul", FollowedTarget::Address([10, 0, 0, 7].into())),
     ];
-    let heard = world.ask_so("web.service.consul", RecordType::Srv, Manner { followed: &followed, ..EDNS });
-    assert_eq!(heard.follow, [name("db.service.consul")], "others' names are the asker's to resolve");
-    assert_eq!(heard.answers().len(), 3);
+    let response = world.ask_so("web.service.consul", RecordType::Srv, QueryOptions { followed: &followed, ..EDNS });
+    assert_eq!(response.follow, [name("db.service.consul")], "others' names are the asker's to resolve");
+    assert_eq!(response.answers().len(), 3);
     let told = ["db.service.consul. 0 IN CNAME n7.node.consul.", "n1.node.dc1.consul. 0 IN A 10.0.0.1", "n7.node.consul. 0 IN A 10.0.0.7"];
-    assert_eq!(heard.additionals(), told);
+    assert_eq!(response.additionals(), told);
 }
 
 #[test]
@@ -258,7 +261,7 @@ fn addresses_that_a_recursor_had_no_room_for_are_never_none() {
     world.node("n1", "10.0.0.1", &[]);
     world.service("n1", at("www.example.test", 80), &[]);
     let cut = [LookedUpRecord { owner: name("www.example.test"), ttl: DnsTtl::ZERO, content: FollowedTarget::CutShort }];
-    assert!(world.ask_so("web.service.consul", RecordType::A, Manner { followed: &cut, ..PLAIN }).is_truncated());
+    assert!(world.ask_so("web.service.consul", RecordType::A, QueryOptions { followed: &cut, ..PLAIN }).is_truncated());
 }
 
 #[test]
@@ -267,6 +270,6 @@ fn a_service_whose_outside_name_does_not_exist_is_no_bare_alias() {
     world.node("n1", "10.0.0.1", &[]);
     world.service("n1", at("gone.example.test", 80), &[]);
     let gone = [LookedUpRecord { owner: name("gone.example.test"), ttl: DnsTtl::ZERO, content: FollowedTarget::Nonexistent }];
-    let heard = world.ask_so("web.service.consul", RecordType::A, Manner { followed: &gone, ..EDNS });
-    assert_eq!((heard.rcode(), heard.answers().len()), ("NXDOMAIN", 1), "the alias tells whose name is missing");
+    let response = world.ask_so("web.service.consul", RecordType::A, QueryOptions { followed: &gone, ..EDNS });
+    assert_eq!((response.rcode(), response.answers().len()), ("NXDOMAIN", 1), "the alias tells whose name is missing");
 }

@@ -1,6 +1,6 @@
 //! How much is answered.
 
-use super::world::{EDNS, Manner, PLAIN, TCP, World};
+use super::world::{EDNS, PLAIN, QueryOptions, TCP, World};
 use crate::dns::{MAX_UDP_BYTES, RecordType, Truncation};
 use std::collections::BTreeSet;
 
@@ -15,8 +15,8 @@ const WEB: &str = "web.service.consul";
 #[test]
 fn a_plain_datagram_holds_three_of_many_and_says_so_only_if_configured() {
     let mut world = fleet(6);
-    let heard = world.ask(WEB, RecordType::A);
-    assert_eq!((heard.answers().len(), heard.is_truncated(), heard.composed.cut), (3, false, Truncation::Some));
+    let response = world.ask(WEB, RecordType::A);
+    assert_eq!((response.answers().len(), response.is_truncated(), response.composed.cut), (3, false, Truncation::Some));
     world.settings.enable_truncate = true;
     assert!(world.ask(WEB, RecordType::A).is_truncated());
     world.settings.udp_answer_limit = 2;
@@ -34,7 +34,7 @@ fn no_more_than_eight_are_ever_sent_plainly_and_at_least_one() {
     world.settings.udp_answer_limit = 0;
     assert_eq!(world.ask(WEB, RecordType::A).answers().len(), 1);
     // A size of no more than 512 is as plain as none.
-    assert_eq!(world.ask_so(WEB, RecordType::A, Manner { edns: Some((512, &[])), ..PLAIN }).answers().len(), 1);
+    assert_eq!(world.ask_so(WEB, RecordType::A, QueryOptions { edns: Some((512, &[])), ..PLAIN }).answers().len(), 1);
 }
 
 #[test]
@@ -49,8 +49,8 @@ fn addresses_can_be_limited_however_they_are_asked_but_places_cannot() {
     let mut world = fleet(6);
     (world.settings.a_record_limit, world.settings.enable_truncate) = (2, true);
     for kind in [RecordType::A, RecordType::Any] {
-        let heard = world.ask_so(WEB, kind, TCP);
-        assert_eq!((heard.answers().len(), heard.is_truncated()), (2, false));
+        let response = world.ask_so(WEB, kind, TCP);
+        assert_eq!((response.answers().len(), response.is_truncated()), (2, false));
     }
     assert_eq!(world.ask_so(WEB, RecordType::Srv, TCP).answers().len(), 6);
 }
@@ -59,13 +59,13 @@ fn addresses_can_be_limited_however_they_are_asked_but_places_cannot() {
 fn an_answer_holds_as_many_as_fit_and_only_what_belongs_to_them() {
     let mut world = fleet(40);
     for size in [513, 600, 1200, 1232, 4096, 65_535] {
-        let heard = world.ask_so(WEB, RecordType::Srv, Manner { edns: Some((size, &[])), ..PLAIN });
-        let (answers, extras) = (heard.message.answers.len(), heard.message.additionals.len());
+        let response = world.ask_so(WEB, RecordType::Srv, QueryOptions { edns: Some((size, &[])), ..PLAIN });
+        let (answers, extras) = (response.message.answers.len(), response.message.additionals.len());
         assert_eq!(answers, extras, "an address for each target");
         // Owner, type, class, TTL, length, three numbers, target; and the target's address behind a pointer.
         let each = (2 + 10 + 6 + 29 + 17) + (2 + 10 + 4);
-        assert!(heard.bytes.len() + each > usize::from(size) || answers == 40, "{size}: another would have fit");
-        assert!(answers > 0 && heard.bytes.len() <= usize::from(size).min(MAX_UDP_BYTES));
+        assert!(response.bytes.len() + each > usize::from(size) || answers == 40, "{size}: another would have fit");
+        assert!(answers > 0 && response.bytes.len() <= usize::from(size).min(MAX_UDP_BYTES));
     }
     assert_eq!(world.ask_so(WEB, RecordType::Srv, TCP).message.answers.len(), 40);
 }
@@ -73,11 +73,11 @@ fn an_answer_holds_as_many_as_fit_and_only_what_belongs_to_them() {
 #[test]
 fn thousands_of_places_fill_a_stream_to_its_brim() {
     let mut world = fleet(2000);
-    let heard = world.ask_so(WEB, RecordType::Srv, TCP);
-    assert_eq!(heard.message.answers.len(), heard.message.additionals.len());
-    assert!(heard.bytes.len() > 65_000 && heard.composed.cut == Truncation::Some, "{}", heard.bytes.len());
-    let targets: BTreeSet<String> = heard.message.additionals.iter().map(|record| record.name.to_string()).collect();
-    assert_eq!(targets.len(), heard.message.answers.len(), "addresses of targets that no pointer reaches are named, too");
+    let response = world.ask_so(WEB, RecordType::Srv, TCP);
+    assert_eq!(response.message.answers.len(), response.message.additionals.len());
+    assert!(response.bytes.len() > 65_000 && response.composed.cut == Truncation::Some, "{}", response.bytes.len());
+    let targets: BTreeSet<String> = response.message.additionals.iter().map(|record| record.name.to_string()).collect();
+    assert_eq!(targets.len(), response.message.answers.len(), "addresses of targets that no pointer reaches are named, too");
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn the_first_place_is_told_even_if_its_company_has_no_room() {
     let long = "x".repeat(500);
     world.node("n1", "10.0.0.1", &[("k", &long)]);
     world.service("n1", super::world::web(80), &[]);
-    let heard = world.ask(WEB, RecordType::Srv);
-    assert_eq!((heard.answers().len(), heard.additionals().len()), (1, 1));
+    let response = world.ask(WEB, RecordType::Srv);
+    assert_eq!((response.answers().len(), response.additionals().len()), (1, 1));
     assert_eq!(world.ask_so(WEB, RecordType::Srv, EDNS).additionals().len(), 2);
 }

@@ -26,7 +26,7 @@ pub struct World {
 
 /// How something is asked.
 #[derive(Clone, Copy)]
-pub struct Manner<'a> {
+pub struct QueryOptions<'a> {
     pub transport: Transport,
     /// The size of an OPT record, and its options.
     pub edns: Option<(u16, &'a [u8])>,
@@ -36,13 +36,14 @@ pub struct Manner<'a> {
     pub followed: &'a [LookedUpRecord],
 }
 
-pub const PLAIN: Manner<'static> = Manner { transport: Transport::Udp, edns: None, known: true, age: Duration::ZERO, followed: &[] };
-pub const TCP: Manner<'static> = Manner { transport: Transport::Tcp, ..PLAIN };
-pub const EDNS: Manner<'static> = Manner { edns: Some((4096, &[])), ..PLAIN };
+pub const PLAIN: QueryOptions<'static> =
+    QueryOptions { transport: Transport::Udp, edns: None, known: true, age: Duration::ZERO, followed: &[] };
+pub const TCP: QueryOptions<'static> = QueryOptions { transport: Transport::Tcp, ..PLAIN };
+pub const EDNS: QueryOptions<'static> = QueryOptions { edns: Some((4096, &[])), ..PLAIN };
 
 /// An answer.
 #[derive(Debug)]
-pub struct Heard {
+pub struct Received {
     pub message: Message,
     pub bytes: Vec<u8>,
     pub composed: ComposedAnswer,
@@ -50,7 +51,7 @@ pub struct Heard {
     pub follow: Vec<OwnedName>,
 }
 
-impl Heard {
+impl Received {
     pub fn rcode(&self) -> &'static str {
         assert_eq!(u16::from(self.message.metadata.response_code), self.composed.rcode.number());
         self.composed.rcode.as_str()
@@ -143,17 +144,17 @@ impl World {
         }
     }
 
-    pub fn ask(&mut self, text: &str, kind: RecordType) -> Heard {
+    pub fn ask(&mut self, text: &str, kind: RecordType) -> Received {
         self.ask_so(text, kind, PLAIN)
     }
 
-    pub fn ask_so(&mut self, text: &str, kind: RecordType, manner: Manner<'_>) -> Heard {
-        self.ask_name(name(text).as_name(), kind, manner)
+    pub fn ask_so(&mut self, text: &str, kind: RecordType, options: QueryOptions<'_>) -> Received {
+        self.ask_name(name(text).as_name(), kind, options)
     }
 
-    pub fn ask_name(&mut self, name: Name<'_>, kind: RecordType, manner: Manner<'_>) -> Heard {
+    pub fn ask_name(&mut self, name: Name<'_>, kind: RecordType, options: QueryOptions<'_>) -> Received {
         let mut message = question(0x1234, name, kind);
-        if let Some((size, options)) = manner.edns {
+        if let Some((size, options)) = options.edns {
             message[11] = 1;
             message.extend_from_slice(&[0, 0, 41]);
             message.extend_from_slice(&size.to_be_bytes());
@@ -161,40 +162,40 @@ impl World {
             message.extend_from_slice(&(options.len() as u16).to_be_bytes());
             message.extend_from_slice(options);
         }
-        let request = DnsRequest::read(&message, manner.transport).expect("a question");
+        let request = DnsRequest::read(&message, options.transport).expect("a question");
         let plan = QuestionPlan::of(request.name, request.kind, &self.settings);
         let answer = match &plan {
             QuestionPlan::Ask(ask) => Some(ask.query.answer(&self.state)),
             QuestionPlan::Settled(_) | QuestionPlan::PreparedQuery { .. } | QuestionPlan::Recurse => None,
         };
         let found = match &answer {
-            _ if !manner.known => LookupResult::Unknown,
-            Some(answer) => LookupResult::Rows { rows: &answer.rows, order: InstanceOrder::Shuffled, age: manner.age },
+            _ if !options.known => LookupResult::Unknown,
+            Some(answer) => LookupResult::Rows { rows: &answer.rows, order: InstanceOrder::Shuffled, age: options.age },
             None if matches!(plan, QuestionPlan::PreparedQuery { .. }) => LookupResult::NoQuery,
             None => LookupResult::Nothing,
         };
-        let mut inquiry = QuestionContext { settings: &self.settings, request: &request, plan: &plan, found };
-        let below = match inquiry.names_below() {
+        let mut query = QuestionContext { settings: &self.settings, request: &request, plan: &plan, found };
+        let below = match query.names_below() {
             Some(NamesBelow::Certain) => true,
-            Some(NamesBelow::Ask(query)) => inquiry.has_below(&query.answer(&self.state).rows),
+            Some(NamesBelow::Ask(below)) => query.has_below(&below.answer(&self.state).rows),
             None => false,
         };
         if below {
-            inquiry.found = LookupResult::Between;
+            query.found = LookupResult::Between;
         }
-        let follow = self.composer.choose(&inquiry, &mut self.draws);
-        let composed = self.composer.compose(&inquiry, manner.followed, Timestamp::from_unix_nanos(1_700_000_000_999_999_999));
-        heard(&request, self.composer.message(), composed, follow)
+        let follow = self.composer.choose(&query, &mut self.draws);
+        let composed = self.composer.compose(&query, options.followed, Timestamp::from_unix_nanos(1_700_000_000_999_999_999));
+        response(&request, self.composer.message(), composed, follow)
     }
 }
 
 /// Reads an answer, which holds what every answer does.
-pub fn heard(request: &DnsRequest<'_>, bytes: &[u8], composed: ComposedAnswer, follow: Vec<OwnedName>) -> Heard {
+pub fn response(request: &DnsRequest<'_>, bytes: &[u8], composed: ComposedAnswer, follow: Vec<OwnedName>) -> Received {
     let message = Message::from_vec(bytes).expect("a message that another parser reads");
     assert!(bytes.len() <= request.limit());
     assert_eq!((message.metadata.id, message.queries.len(), message.edns.is_some()), (request.id, 1, request.edns.is_some()));
     assert_eq!(bytes[12..12 + request.name.as_bytes().len()], *request.name.as_bytes(), "the question comes back as it was written");
-    Heard { message, bytes: bytes.to_vec(), composed, follow }
+    Received { message, bytes: bytes.to_vec(), composed, follow }
 }
 
 fn spec(name: &str, address: &str, meta: &[(&str, &str)]) -> NodeSpec {

@@ -29,37 +29,37 @@ fn the_zone_names_its_servers_and_where_they_are() {
     let mut world = world();
     let servers = SERVERS.map(|name| format!("consul. 0 IN NS {name}.node.dc1.consul."));
     let glue = ["s1.node.dc1.consul. 0 IN A 10.0.0.1", "s2.node.dc1.consul. 0 IN AAAA 2001:db8::2", "s3.node.dc1.consul. 0 IN A 10.0.0.3"];
-    let heard = world.ask("consul", RecordType::Ns);
-    assert_eq!((heard.answers(), heard.additionals()), (servers.to_vec(), glue.map(str::to_owned).to_vec()));
-    let heard = world.ask("consul", RecordType::Soa);
-    assert_eq!((heard.answers(), heard.authorities(), heard.additionals().len()), (vec![SOA.to_owned()], servers.to_vec(), 3));
+    let response = world.ask("consul", RecordType::Ns);
+    assert_eq!((response.answers(), response.additionals()), (servers.to_vec(), glue.map(str::to_owned).to_vec()));
+    let response = world.ask("consul", RecordType::Soa);
+    assert_eq!((response.answers(), response.authorities(), response.additionals().len()), (vec![SOA.to_owned()], servers.to_vec(), 3));
 }
 
 #[test]
 fn the_zone_is_there_without_its_servers() {
     let mut world = world();
-    let unknown = super::world::Manner { known: false, ..EDNS };
+    let unknown = super::world::QueryOptions { known: false, ..EDNS };
     assert_eq!(world.ask_so("consul", RecordType::Soa, unknown).answers(), [SOA]);
     assert_eq!(world.ask_so("consul", RecordType::Ns, unknown).rcode(), "SERVFAIL");
     // It has no address: that is no doubt.
-    let heard = world.ask_so("consul", RecordType::A, unknown);
-    assert_eq!((heard.rcode(), heard.authorities()), ("NOERROR", vec![SOA.to_owned()]));
+    let response = world.ask_so("consul", RecordType::A, unknown);
+    assert_eq!((response.rcode(), response.authorities()), ("NOERROR", vec![SOA.to_owned()]));
 }
 
 #[test]
 fn the_zones_record_is_as_configured() {
     let mut world = world();
     world.settings.soa = Soa { refresh: 1, retry: 2, expire: 3, min_ttl: DnsTtl::of_secs(60) };
-    let heard = world.ask("none.service.consul", RecordType::A);
-    assert_eq!(heard.authorities(), ["consul. 60 IN SOA ns.consul. hostmaster.consul. 1700000000 1 2 3 60"]);
+    let response = world.ask("none.service.consul", RecordType::A);
+    assert_eq!(response.authorities(), ["consul. 60 IN SOA ns.consul. hostmaster.consul. 1700000000 1 2 3 60"]);
 }
 
 #[test]
 fn names_of_no_form_are_no_names() {
     let mut world = world();
     for text in ["x.foo.consul", "ns.consul", "connect.consul", "web.connect.consul", "consul.service.nowhere.consul", "nowhere.consul"] {
-        let heard = world.ask(text, RecordType::A);
-        assert_eq!((heard.rcode(), heard.answers(), heard.authorities()), ("NXDOMAIN", vec![], vec![SOA.to_owned()]), "{text}");
+        let response = world.ask(text, RecordType::A);
+        assert_eq!((response.rcode(), response.answers(), response.authorities()), ("NXDOMAIN", vec![], vec![SOA.to_owned()]), "{text}");
     }
 }
 
@@ -69,8 +69,8 @@ fn an_address_can_be_a_name() {
     assert_eq!(world.ask("0A000005.addr.consul", RecordType::A).answers(), ["0A000005.addr.consul. 0 IN A 10.0.0.5"]);
     let six = "20010db8000000000000000000000007.addr.dc2.consul";
     assert_eq!(world.ask(six, RecordType::Aaaa).answers(), [format!("{six}. 0 IN AAAA 2001:db8::7")]);
-    let heard = world.ask("0a000005.addr.consul", RecordType::Aaaa);
-    assert_eq!((heard.rcode(), heard.answers().len(), heard.additionals().len()), ("NOERROR", 0, 1));
+    let response = world.ask("0a000005.addr.consul", RecordType::Aaaa);
+    assert_eq!((response.rcode(), response.answers().len(), response.additionals().len()), ("NOERROR", 0, 1));
     for text in ["0a0000.addr.consul", "0a00000g.addr.consul", "+a000005.addr.consul", "x.0a000005.addr.consul"] {
         assert_eq!(world.ask(text, RecordType::A).rcode(), "NXDOMAIN", "{text}");
     }
@@ -81,26 +81,26 @@ fn an_address_has_the_name_of_its_node_or_else_of_its_service() {
     let mut world = world();
     world.service("s1", ServiceSpec { address: "10.7.7.7".to_owned(), ..web(80) }, &["critical"]);
     let of = |world: &mut World, text: &str| {
-        let heard = world.ask(text, RecordType::Ptr);
-        (heard.rcode(), heard.answers(), heard.message.metadata.authoritative)
+        let response = world.ask(text, RecordType::Ptr);
+        (response.rcode(), response.answers(), response.message.metadata.authoritative)
     };
     let ptr = |text: &str, name: &str| ("NOERROR", vec![format!("{text}. 0 IN PTR {name}")], true);
     assert_eq!(of(&mut world, "1.0.0.10.in-addr.arpa"), ptr("1.0.0.10.in-addr.arpa", "s1.node.dc1.consul."));
     assert_eq!(of(&mut world, "7.7.7.10.in-addr.arpa"), ptr("7.7.7.10.in-addr.arpa", "web.service.dc1.consul."));
     let six = format!("2.{}8.b.d.0.1.0.0.2.ip6.arpa", "0.".repeat(23));
     assert_eq!(of(&mut world, &six), ptr(&six, "s2.node.dc1.consul."));
-    let heard = world.ask("9.9.9.9.in-addr.arpa", RecordType::Ptr);
-    assert_eq!((heard.rcode(), heard.authorities()), ("NXDOMAIN", vec![SOA.to_owned()]));
+    let response = world.ask("9.9.9.9.in-addr.arpa", RecordType::Ptr);
+    assert_eq!((response.rcode(), response.authorities()), ("NXDOMAIN", vec![SOA.to_owned()]));
 }
 
 #[test]
 fn others_names_are_the_recursors_or_refused() {
     let mut world = world();
-    let heard = world.ask("www.example.test", RecordType::A);
-    assert_eq!((heard.rcode(), heard.answers(), heard.message.metadata.authoritative), ("REFUSED", vec![], false));
+    let response = world.ask("www.example.test", RecordType::A);
+    assert_eq!((response.rcode(), response.answers(), response.message.metadata.authoritative), ("REFUSED", vec![], false));
     world.settings.recursion = Recursion::Offered;
-    let heard = world.ask("www.example.test", RecordType::A);
-    assert_eq!((heard.rcode(), heard.message.metadata.recursion_available), ("SERVFAIL", true));
+    let response = world.ask("www.example.test", RecordType::A);
+    assert_eq!((response.rcode(), response.message.metadata.recursion_available), ("SERVFAIL", true));
     assert!(world.ask("none.node.consul", RecordType::A).message.metadata.recursion_available);
     assert_eq!(world.ask("9.9.9.9.in-addr.arpa", RecordType::Ptr).rcode(), "SERVFAIL", "recursors may know it, and none answered");
 }
@@ -110,14 +110,14 @@ fn both_domains_hold_the_same_and_answers_stay_in_the_one_that_was_asked() {
     let mut world = world();
     (world.settings.domain, world.settings.alt_domain) = (Domain::parse("corp").unwrap(), Some(Domain::parse("alt.test").unwrap()));
     world.service("s1", web(80), &[]);
-    let heard = world.ask("web.service.alt.test", RecordType::Srv);
-    assert_eq!(heard.answers(), ["web.service.alt.test. 0 IN SRV 1 1 80 s1.node.dc1.alt.test."]);
-    assert_eq!(heard.additionals(), ["s1.node.dc1.alt.test. 0 IN A 10.0.0.1"]);
+    let response = world.ask("web.service.alt.test", RecordType::Srv);
+    assert_eq!(response.answers(), ["web.service.alt.test. 0 IN SRV 1 1 80 s1.node.dc1.alt.test."]);
+    assert_eq!(response.additionals(), ["s1.node.dc1.alt.test. 0 IN A 10.0.0.1"]);
     assert!(world.ask("alt.test", RecordType::Ns).answers().contains(&"alt.test. 0 IN NS s1.node.dc1.alt.test.".to_owned()));
     world.service("s1", ServiceSpec { address: "web.service.corp".to_owned(), ..ServiceSpec::new("to", "to") }, &[]);
-    let heard = world.ask("to.service.alt.test", RecordType::A);
+    let response = world.ask("to.service.alt.test", RecordType::A);
     assert_eq!(
-        (heard.answers(), heard.follow),
+        (response.answers(), response.follow),
         (vec!["to.service.alt.test. 0 IN CNAME web.service.alt.test.".to_owned()], vec![name("web.service.alt.test")])
     );
     assert_eq!(world.ask("to.service.alt.test", RecordType::Srv).answers(), ["to.service.alt.test. 0 IN SRV 1 1 0 web.service.alt.test."]);
@@ -148,17 +148,17 @@ fn a_prepared_query_answers_with_what_it_chose_in_its_order() {
         ttl,
         age: Duration::ZERO,
     };
-    let inquiry = QuestionContext { settings: &world.settings, request: &request, plan: &plan, found: executed(Some(DnsTtl::of_secs(7))) };
+    let query = QuestionContext { settings: &world.settings, request: &request, plan: &plan, found: executed(Some(DnsTtl::of_secs(7))) };
     let mut composer = Composer::default();
-    composer.choose(&inquiry, &mut ChaCha8Rng::seed_from_u64(3));
-    let composed = composer.compose(&inquiry, &[], Timestamp::default());
-    let heard = super::world::heard(&request, composer.message(), composed, Vec::new());
-    let told: Vec<String> = heard.message.answers.iter().map(ToString::to_string).collect();
+    composer.choose(&query, &mut ChaCha8Rng::seed_from_u64(3));
+    let composed = composer.compose(&query, &[], Timestamp::default());
+    let response = super::world::response(&request, composer.message(), composed, Vec::new());
+    let told: Vec<String> = response.message.answers.iter().map(ToString::to_string).collect();
     assert_eq!(told, [0, 1, 2].map(|n| format!("q.query.consul. 7 IN SRV 1 1 80 n{n}.node.dc2.consul.")));
 }
 
 #[test]
 fn the_name_of_a_zone_is_written_as_we_write_it() {
-    let heard = world().ask_so("none.service.CONSUL", RecordType::A, PLAIN);
-    assert_eq!(heard.authorities(), [SOA]);
+    let response = world().ask_so("none.service.CONSUL", RecordType::A, PLAIN);
+    assert_eq!(response.authorities(), [SOA]);
 }

@@ -19,10 +19,10 @@ fn orders(hold: &mut LockHold, now: Instant) -> Vec<HolderAction> {
 #[test]
 fn a_session_is_renewed_at_a_third_of_its_ttl_and_the_lock_looked_at_without_a_pause() {
     let mut hold = LockHold::new(TERMS, at(0.0));
-    assert_eq!(orders(&mut hold, at(0.0)), [HolderAction::Look]);
+    assert_eq!(orders(&mut hold, at(0.0)), [HolderAction::Observe]);
     assert_eq!(hold.deadline(), at(5.0));
     hold.handle(HolderEvent::StillOurs, at(1.0));
-    assert_eq!(orders(&mut hold, at(1.0)), [HolderAction::Look]);
+    assert_eq!(orders(&mut hold, at(1.0)), [HolderAction::Observe]);
     assert_eq!(orders(&mut hold, at(5.0)), [HolderAction::Renew]);
     assert_eq!(hold.deadline(), at(10.0));
     hold.handle(HolderEvent::Renewed(at(5.0)), at(9.0));
@@ -48,7 +48,7 @@ fn a_renewal_that_fails_is_tried_again_until_the_session_may_be_over() {
             match order {
                 HolderAction::Renew => hold.handle(HolderEvent::NotRenewed, now),
                 HolderAction::End(signal) => assert_eq!((signal, now), (Signal::TERM, at(10.0))),
-                HolderAction::Look | HolderAction::Kill => panic!("{order:?}"),
+                HolderAction::Observe | HolderAction::Kill => panic!("{order:?}"),
             }
             renewals += 1;
         }
@@ -95,14 +95,14 @@ fn failures_to_look_are_borne_as_often_as_was_said_and_a_success_forgives_them()
     let mut now = at(0.0);
     for failures in [3, 3, 4] {
         for _ in 0..failures {
-            assert_eq!(orders(&mut hold, now).last(), Some(&HolderAction::Look), "{now:?}");
+            assert_eq!(orders(&mut hold, now).last(), Some(&HolderAction::Observe), "{now:?}");
             hold.handle(HolderEvent::NotSeen("500".to_owned()), now);
-            assert_ne!(hold.next(now), Some(HolderAction::Look), "it pauses before it looks again");
+            assert_ne!(hold.next(now), Some(HolderAction::Observe), "it pauses before it looks again");
             now += RETRY;
             hold.handle(HolderEvent::Renewed(now), now);
         }
         if failures == 3 {
-            assert_eq!(orders(&mut hold, now), [HolderAction::Look]);
+            assert_eq!(orders(&mut hold, now), [HolderAction::Observe]);
             assert_eq!(hold.cause(), None);
             hold.handle(HolderEvent::StillOurs, now);
         }
@@ -134,21 +134,21 @@ fn a_loss_sends_sigterm_only_to_a_command_that_has_had_none() {
         all
     };
     for later in losses() {
-        for first in losses().iter().chain(&[HolderEvent::Told(Signal::TERM)]) {
+        for first in losses().iter().chain(&[HolderEvent::Interrupted(Signal::TERM)]) {
             assert_eq!(signals(first, &later), [HolderAction::End(Signal::TERM)], "{first:?}, then {later:?}");
         }
-        assert_eq!(signals(&HolderEvent::Told(Signal::INT), &later), [Signal::INT, Signal::TERM].map(HolderAction::End));
+        assert_eq!(signals(&HolderEvent::Interrupted(Signal::INT), &later), [Signal::INT, Signal::TERM].map(HolderAction::End));
     }
 }
 
 #[test]
 fn a_command_that_the_user_ends_gets_his_signals_and_no_more_time_for_the_second() {
     let mut hold = LockHold::new(TERMS, at(0.0));
-    hold.handle(HolderEvent::Told(Signal::INT), at(1.0));
+    hold.handle(HolderEvent::Interrupted(Signal::INT), at(1.0));
     assert_eq!(orders(&mut hold, at(1.0)), [HolderAction::End(Signal::INT)]);
-    hold.handle(HolderEvent::Told(Signal::TERM), at(4.0));
+    hold.handle(HolderEvent::Interrupted(Signal::TERM), at(4.0));
     assert_eq!(orders(&mut hold, at(4.0)), [HolderAction::End(Signal::TERM)]);
-    assert_eq!(hold.cause(), Some(&EndCause::Told));
+    assert_eq!(hold.cause(), Some(&EndCause::Interrupted));
     assert_eq!(orders(&mut hold, at(6.0)), [HolderAction::Kill, HolderAction::Renew]);
 }
 

@@ -1,13 +1,13 @@
 //! CAs created by other tools, CAs with edited files, and CAs that cannot sign.
 
-use super::{DAY, Folder, NOW, seconds};
+use super::{DAY, NOW, TestDir, seconds};
 use crate::runtime::{Runtime, tokio::Tokio};
 use crate::skip::has_programs;
 
 /// Makes a CA with openssl: `ca.pem` and `ca-key.pem`.
-fn foreign(folder: &Folder, key: &str, options: &str) {
-    folder.openssl(&format!("genpkey -out ca-key.pem -algorithm {key}"));
-    folder.openssl(&format!("req -x509 -new -key ca-key.pem -out ca.pem -days 36500 {options}"));
+fn foreign(dir: &TestDir, key: &str, options: &str) {
+    dir.openssl(&format!("genpkey -out ca-key.pem -algorithm {key}"));
+    dir.openssl(&format!("req -x509 -new -key ca-key.pem -out ca.pem -days 36500 {options}"));
 }
 
 #[test]
@@ -15,7 +15,7 @@ fn authorities_of_openssl_sign_with_keys_of_every_kind_and_form() {
     if !has_programs(&["openssl"]) {
         return;
     }
-    let folder = Folder::new("foreign");
+    let dir = TestDir::new("foreign");
     for (kind, old_form) in [
         ("EC -pkeyopt ec_paramgen_curve:P-256", "ec"),
         ("EC -pkeyopt ec_paramgen_curve:P-256", "ec -no_public"),
@@ -24,14 +24,14 @@ fn authorities_of_openssl_sign_with_keys_of_every_kind_and_form() {
         ("ED25519", "pkey"),
     ] {
         // Two attributes of one type: the issuer name must keep both.
-        foreign(&folder, kind, "-subj /DC=com/DC=example/O=Ex/CN=Root");
-        folder.openssl(&format!("{old_form} -in ca-key.pem -out old-key.pem"));
+        foreign(&dir, kind, "-subj /DC=com/DC=example/O=Ex/CN=Root");
+        dir.openssl(&format!("{old_form} -in ca-key.pem -out old-key.pem"));
         for key in ["ca-key.pem", "old-key.pem"] {
-            let done = folder.at(seconds(Tokio::wall()), &format!("cert -client -ca=ca.pem -key={key}"));
+            let done = dir.at(seconds(Tokio::wall()), &format!("cert -client -ca=ca.pem -key={key}"));
             let printed = String::from_utf8(done.unwrap_or_else(|error| panic!("{kind}, {old_form}: {error}")).out).unwrap();
             let made = printed.lines().nth(1).unwrap().strip_prefix("==> Saved ").unwrap();
-            folder.openssl(&format!("verify -CAfile ca.pem {made}"));
-            let issuer = folder.openssl(&format!("x509 -noout -issuer -nameopt RFC2253 -in {made}"));
+            dir.openssl(&format!("verify -CAfile ca.pem {made}"));
+            let issuer = dir.openssl(&format!("x509 -noout -issuer -nameopt RFC2253 -in {made}"));
             assert_eq!(issuer, "issuer=CN=Root,O=Ex,DC=example,DC=com\n", "{kind}, {old_form}");
         }
     }
@@ -42,10 +42,10 @@ fn keys_that_cannot_sign_are_refused_by_their_kind() {
     if !has_programs(&["openssl"]) {
         return;
     }
-    let folder = Folder::new("kinds");
+    let dir = TestDir::new("kinds");
     for kind in ["EC -pkeyopt ec_paramgen_curve:P-521", "RSA -pkeyopt rsa_keygen_bits:1024"] {
-        foreign(&folder, kind, "-subj /CN=Root");
-        let error = folder.at(seconds(Tokio::wall()), "cert -client -ca=ca.pem -key=ca-key.pem").unwrap_err();
+        foreign(&dir, kind, "-subj /CN=Root");
+        let error = dir.at(seconds(Tokio::wall()), "cert -client -ca=ca.pem -key=ca-key.pem").unwrap_err();
         let rule = "has a key of another kind than P-256, P-384, Ed25519, and RSA of 2048 to 4096 bits";
         assert_eq!(error, format!("Error reading CA key: ca-key.pem {rule}"), "{kind}");
     }
@@ -53,34 +53,34 @@ fn keys_that_cannot_sign_are_refused_by_their_kind() {
 
 #[test]
 fn files_may_have_been_edited_on_windows_and_have_text_around() {
-    let folder = Folder::new("edited");
-    folder.out("ca");
+    let dir = TestDir::new("edited");
+    dir.out("ca");
     // Parameters in a section of their own, as `openssl ecparam -genkey` writes them.
     let parameters = "-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n";
     for (file, before) in [("consul-agent-ca.pem", "Subject: us\n"), ("consul-agent-ca-key.pem", parameters)] {
-        let text = format!("\u{feff}{before}{}", folder.text(file)).replace('\n', "\r\n");
-        folder.write(file, &text);
+        let text = format!("\u{feff}{before}{}", dir.text(file)).replace('\n', "\r\n");
+        dir.write(file, &text);
     }
-    folder.out("cert -cli");
+    dir.out("cert -cli");
     for file in ["consul-agent-ca.pem", "consul-agent-ca-key.pem"] {
-        let text = folder.text(file).replace('\u{feff}', "");
-        folder.write(file, [b"M\xfcnchen\n", text.as_bytes()].concat());
+        let text = dir.text(file).replace('\u{feff}', "");
+        dir.write(file, [b"M\xfcnchen\n", text.as_bytes()].concat());
     }
-    folder.out("cert -cli");
+    dir.out("cert -cli");
 }
 
 #[test]
 fn an_authority_that_cannot_sign_is_refused_with_its_file() {
-    let folder = Folder::new("refused");
+    let dir = TestDir::new("refused");
     let missing = "Error reading CA: open consul-agent-ca.pem: no such file or directory";
-    assert_eq!(folder.refusal("cert -cli"), missing);
-    folder.out("ca -days=2");
-    folder.out("ca -domain=other");
-    folder.out("cert -cli");
-    let key = folder.text("consul-agent-ca-key.pem");
+    assert_eq!(dir.refusal("cert -cli"), missing);
+    dir.out("ca -days=2");
+    dir.out("ca -domain=other");
+    dir.out("cert -cli");
+    let key = dir.text("consul-agent-ca-key.pem");
     let secret = key.lines().nth(1).unwrap();
-    folder.write("half.pem", &key[..key.len() / 2]);
-    folder.write("locked.pem", key.replacen("-\n", "-\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n", 1));
+    dir.write("half.pem", &key[..key.len() / 2]);
+    dir.write("locked.pem", key.replacen("-\n", "-\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n", 1));
     for (files, error) in [
         ("-key=none", "Error reading CA key: open none: no such file or directory"),
         ("-ca=consul-agent-ca-key.pem", "Error reading CA: consul-agent-ca-key.pem has no certificate in PEM form"),
@@ -99,25 +99,25 @@ fn an_authority_that_cannot_sign_is_refused_with_its_file() {
             "Error reading CA: dc1-cli-consul-0.pem is not the certificate of a CA: it may not sign others",
         ),
     ] {
-        let told = folder.refusal(&format!("cert -cli {files}"));
+        let told = dir.refusal(&format!("cert -cli {files}"));
         assert_eq!(told, error);
         assert!(!told.contains(secret), "{files}");
     }
-    let late = folder.at(NOW + 2 * DAY + 1, "cert -cli").unwrap_err();
+    let late = dir.at(NOW + 2 * DAY + 1, "cert -cli").unwrap_err();
     assert_eq!(late, "Error reading CA: consul-agent-ca.pem has expired: it was valid until Dec 23 12:00:00 2026 +00:00");
-    let early = folder.at(NOW - 1, "cert -cli").unwrap_err();
+    let early = dir.at(NOW - 1, "cert -cli").unwrap_err();
     assert!(early.starts_with("Error reading CA: consul-agent-ca.pem is not yet valid: it will be from Dec 21 12:00:00 2026"), "{early}");
 }
 
 #[test]
 fn an_authority_signs_only_for_names_that_it_may_sign_for() {
-    let folder = Folder::new("constrained");
-    folder.out("ca -name-constraint -additional-name-constraint=ex.com");
-    folder.out("cert -server -additional-ipaddress=10.0.0.1 -additional-dnsname=*.EX.com");
+    let dir = TestDir::new("constrained");
+    dir.out("ca -name-constraint -additional-name-constraint=ex.com");
+    dir.out("cert -server -additional-ipaddress=10.0.0.1 -additional-dnsname=*.EX.com");
     let rule = "only for names in ex.com, consul, localhost";
     for name in ["a.b", "notex.com"] {
         let line = format!("cert -server -additional-dnsname={name}");
-        assert_eq!(folder.refusal(&line), format!("the CA may not sign for {name}, {rule}"));
+        assert_eq!(dir.refusal(&line), format!("the CA may not sign for {name}, {rule}"));
     }
 }
 
@@ -126,22 +126,22 @@ fn a_certificate_that_violates_an_excluded_name_constraint_is_not_issued() {
     if !has_programs(&["openssl"]) {
         return;
     }
-    let folder = Folder::new("excluded");
+    let dir = TestDir::new("excluded");
     let limits = "-subj /CN=Root -addext nameConstraints=critical,excluded;DNS:consul";
-    foreign(&folder, "ED25519", limits);
-    let error = folder.at(seconds(Tokio::wall()), "cert -server -ca=ca.pem -key=ca-key.pem").unwrap_err();
+    foreign(&dir, "ED25519", limits);
+    let error = dir.at(seconds(Tokio::wall()), "cert -server -ca=ca.pem -key=ca-key.pem").unwrap_err();
     assert!(error.starts_with("no client would accept the certificate: ") && error.contains("NameConstraintViolation"), "{error}");
 }
 
 #[test]
 fn keys_show_in_no_debug_output() {
-    let folder = Folder::new("debug");
-    folder.out("ca");
-    let read = |file: &str| folder.text(file).into_bytes();
+    let dir = TestDir::new("debug");
+    dir.out("ca");
+    let read = |file: &str| dir.text(file).into_bytes();
     let now = crate::model::Timestamp::from_unix_nanos(NOW * 1_000_000_000);
-    let certificate = super::super::AuthorityCertificate::read(read("consul-agent-ca.pem"), now).unwrap();
-    let authority = certificate.with_key(read("consul-agent-ca-key.pem")).unwrap();
-    let pair = super::super::NewAuthority { days: 1, ..Default::default() }.make(now, 1).unwrap();
-    let shown = format!("{pair:?} {authority:?}");
+    let certificate = super::super::CaCertificate::read(read("consul-agent-ca.pem"), now).unwrap();
+    let ca = certificate.with_key(read("consul-agent-ca-key.pem")).unwrap();
+    let pair = super::super::NewCa { days: 1, ..Default::default() }.make(now, 1).unwrap();
+    let shown = format!("{pair:?} {ca:?}");
     assert!(!shown.contains("PRIVATE KEY") && !shown.contains(pair.key.lines().nth(1).unwrap()), "{shown}");
 }

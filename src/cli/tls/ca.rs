@@ -30,7 +30,7 @@ impl fmt::Debug for KeyedCertificate {
 
 /// The parameters of a new CA certificate.
 #[derive(Debug, Default)]
-pub(crate) struct NewAuthority {
+pub(crate) struct NewCa {
     /// Default: `Consul Agent CA` and the serial number, which Consul's tools recognize.
     pub(crate) common_name: Option<String>,
     /// The URI that identifies the cluster.
@@ -41,7 +41,7 @@ pub(crate) struct NewAuthority {
     pub(crate) days: u32,
 }
 
-impl NewAuthority {
+impl NewCa {
     /// Creates the CA, valid from `now`.
     pub(crate) fn make(&self, now: Timestamp, serial: u128) -> Result<KeyedCertificate, String> {
         let common_name = self.common_name.clone().unwrap_or_else(|| format!("Consul Agent CA {serial}"));
@@ -85,7 +85,7 @@ pub(super) fn seconds(time: Timestamp) -> u64 {
 
 /// A CA certificate that is currently valid for signing.
 #[derive(Debug)]
-pub(crate) struct AuthorityCertificate {
+pub(crate) struct CaCertificate {
     pub(super) certificate: CertificateDer<'static>,
     /// The encoded subject, which issued certificates must repeat as their issuer.
     pub(super) subject: Vec<u8>,
@@ -98,14 +98,14 @@ pub(crate) struct AuthorityCertificate {
 
 /// A CA certificate with its private key.
 #[derive(Debug)]
-pub(crate) struct Authority {
-    pub(super) certificate: AuthorityCertificate,
+pub(crate) struct Ca {
+    pub(super) certificate: CaCertificate,
     pub(super) key: KeyPair,
 }
 
-impl AuthorityCertificate {
+impl CaCertificate {
     /// Reads the first certificate of a PEM file. The error is meant to follow the file name.
-    pub(crate) fn read(file: Vec<u8>, now: Timestamp) -> Result<AuthorityCertificate, String> {
+    pub(crate) fn read(file: Vec<u8>, now: Timestamp) -> Result<CaCertificate, String> {
         let certificate: CertificateDer<'static> = pem::read(file, "certificate")?;
         let (_, parsed) = X509Certificate::from_der(&certificate).map_err(|_| "has a damaged certificate".to_owned())?;
         let may_sign = parsed.key_usage().ok().is_some_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
@@ -129,7 +129,7 @@ impl AuthorityCertificate {
         };
         let permitted = constraints.into_iter().flatten().filter_map(domain).collect();
         let (subject, public_key) = (parsed.subject().as_raw().to_vec(), parsed.public_key().raw.to_vec());
-        Ok(AuthorityCertificate { certificate, subject, key_id, permitted, public_key })
+        Ok(CaCertificate { certificate, subject, key_id, permitted, public_key })
     }
 
     /// Whether it may sign for this name.
@@ -140,8 +140,8 @@ impl AuthorityCertificate {
     }
 
     /// Pairs the CA with its key from a PEM file. The error is meant to follow the file name.
-    pub(crate) fn with_key(self, file: Vec<u8>) -> Result<Authority, String> {
+    pub(crate) fn with_key(self, file: Vec<u8>) -> Result<Ca, String> {
         let key = keys::belonging(file, &self.public_key)?;
-        Ok(Authority { certificate: self, key })
+        Ok(Ca { certificate: self, key })
     }
 }
