@@ -1,4 +1,4 @@
-//! Sources in their order, one on top of the other.
+//! Loads configuration sources and merges them in order.
 
 use super::error::{ConfigError, Problem};
 use super::flags::{self, Flag};
@@ -8,7 +8,7 @@ use super::tree::ConfigTree;
 use super::{Config, hcl};
 use crate::model::ServiceDefinition;
 
-/// How a text is written.
+/// The format of a source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SourceFormat {
     /// JSON (RFC 8259).
@@ -18,7 +18,7 @@ pub enum SourceFormat {
 }
 
 impl SourceFormat {
-    /// The format a file's name tells by its extension.
+    /// Infers the format from a file's extension.
     pub fn of_file(name: &str) -> Option<SourceFormat> {
         match name.rsplit_once('.')?.1 {
             "json" => Some(SourceFormat::Json),
@@ -45,17 +45,17 @@ impl SourceFormat {
 pub struct ConfigSource {
     /// The file's path, for errors.
     pub name: String,
-    /// How it is written.
+    /// JSON or HCL.
     pub format: SourceFormat,
-    /// What it says.
+    /// The content.
     pub text: String,
 }
 
 impl ConfigSource {
-    /// The services that this file alone defines; whatever else is in it must be right, too.
+    /// The services defined in this file. The rest of the file must be valid too.
     ///
     /// # Errors
-    /// All that is wrong in it.
+    /// All problems in the file.
     pub fn services(&self) -> Result<Vec<ServiceDefinition>, ConfigError> {
         let settings = self.settings()?;
         Ok(["service", "services"].into_iter().flat_map(|path| settings.services(path)).map(|placed| placed.definition.clone()).collect())
@@ -71,31 +71,31 @@ impl ConfigSource {
     }
 }
 
-/// Which defaults the rest is put on.
+/// The defaults that the sources override.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum DefaultsProfile {
-    /// An agent of a datacenter.
+    /// A regular agent.
     #[default]
     Production,
-    /// `-dev`: a single throw-away server on loopback.
+    /// `-dev`: a single disposable server on loopback.
     Dev,
-    /// Those of an agent whose command line is not known: files that are checked by themselves. Without `data_dir` they
-    /// are but a part of a configuration, and what else is missing is no mistake.
+    /// Files validated without the agent's command line. Without `data_dir` they count as a partial configuration, and
+    /// missing settings are not errors.
     Files,
 }
 
-/// All that says how the agent is to run.
+/// All sources of an agent's configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sources {
-    /// `-dev` or not.
+    /// The defaults to start from.
     pub profile: DefaultsProfile,
-    /// Files, in the order given; those of a folder in the order of their names.
+    /// Files in the order given; those of a directory in lexical order.
     pub files: Vec<ConfigSource>,
     /// Flags that stand for keys, with their values, in the order given.
     pub flags: Vec<(&'static Flag, String)>,
     /// `-hcl` fragments, in the order given.
     pub fragments: Vec<String>,
-    /// What was passed over in the folders given, and why: a sentence for each folder.
+    /// One message per directory about the entries that were skipped, and why.
     pub skipped: Vec<String>,
 }
 
@@ -108,11 +108,11 @@ const DEV: &str = r#"
     performance { raft_multiplier = 1 }
 "#;
 
-/// Reads and checks all sources: defaults, then `-dev`, flags of lists, files, other flags, fragments; a later one
-/// replaces single values, appends to lists and adds to maps. This is Consul's order.
+/// Merges and validates all sources in Consul's order: defaults, `-dev`, list flags, files, other flags, fragments. A
+/// later source replaces scalars, appends to lists and merges maps.
 ///
 /// # Errors
-/// The first source that cannot be read, with all that is wrong in it; or else all rules the whole breaks.
+/// All problems of the first source that fails to parse, or else all rules that the merged configuration breaks.
 pub fn load(sources: &Sources, host: &Host) -> Result<Config, ConfigError> {
     let mut settings = Settings::default();
     if sources.profile == DefaultsProfile::Dev {

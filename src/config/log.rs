@@ -1,4 +1,4 @@
-//! Where the log goes besides standard error. What is wrong here is a warning: the log still has a place.
+//! Log outputs besides standard error. Invalid settings are only warnings, since standard error still works.
 
 use super::reader::SettingsReader;
 use std::path::PathBuf;
@@ -16,13 +16,13 @@ pub struct LogOutputSettings {
 /// `log_file` and `log_rotate_*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogFileSettings {
-    /// The file's name before its time is put in.
+    /// The file name, before the timestamp is inserted.
     pub path: PathBuf,
-    /// A file that has so many bytes is followed by the next.
+    /// Rotate at this size.
     pub rotate_bytes: Option<u64>,
-    /// And so is one that is so old.
+    /// Rotate at this age.
     pub rotate_after: Duration,
-    /// How many earlier files stay; `None` is all.
+    /// How many rotated files to keep; `None` keeps all.
     pub kept_files: Option<usize>,
 }
 

@@ -1,5 +1,5 @@
-//! Floor 0: what the operator asked for, parsed once. Raw JSON, HCL and flags become a [`Config`]; nothing above sees
-//! the raw shapes.
+//! Layer 0: the configuration. JSON, HCL and flags are parsed once into a [`Config`]; higher layers never see the raw
+//! forms.
 
 mod acl;
 mod addresses;
@@ -72,9 +72,9 @@ use std::time::Duration;
 /// Everything an agent needs to know to start.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Config {
-    /// `node_name`: unique in the datacenter; the host's name unless set.
+    /// `node_name`: unique in the datacenter. Default: the hostname.
     pub node_name: NodeName,
-    /// `node_id`: fixed by the operator; otherwise drawn once and kept in `data_dir/node-id`.
+    /// `node_id`. If `None`, it is generated once and stored in `data_dir/node-id`.
     pub node_id: Option<NodeId>,
     /// `member_tags`: what events, queries and `members` can select this agent by.
     pub member_tags: MemberTags,
@@ -82,9 +82,9 @@ pub struct Config {
     pub node_meta: BTreeMap<String, String>,
     /// `datacenter`.
     pub datacenter: Datacenter,
-    /// `data_dir`: where everything durable lives. `None` only with `-dev`: a temporary folder, removed at exit.
+    /// `data_dir`: the directory for persistent state. `None` only with `-dev`, which uses a temporary directory.
     pub data_dir: Option<PathBuf>,
-    /// `-dev`: a single throw-away server on loopback; answers are pretty-printed JSON.
+    /// `-dev`: a disposable single server on loopback, with pretty-printed JSON responses.
     pub dev: bool,
     /// `server`: take part in Raft.
     pub server: bool,
@@ -95,17 +95,17 @@ pub struct Config {
     pub read_replica: bool,
     /// Where to listen.
     pub listen: Listen,
-    /// `advertise_addr`: what other agents are told to connect to.
+    /// `advertise_addr`: the address advertised to other agents.
     pub advertise_addr: IpAddr,
-    /// `advertise_addr_wan`: what servers of other datacenters are told to connect to.
+    /// `advertise_addr_wan`: the address advertised to other datacenters.
     pub advertise_addr_wan: IpAddr,
-    /// `retry_join`: `host` or `host:port`, tried for ever.
+    /// `retry_join`: `host` or `host:port`, retried until a join succeeds.
     pub retry_join: Vec<String>,
     /// `retry_interval`.
     pub retry_interval: Duration,
-    /// `retry_max`: attempts before giving up; 0 is never.
+    /// `retry_max`: attempts before giving up; 0 means no limit.
     pub retry_max: u32,
-    /// `start_join`: one attempt, whose failure ends the agent.
+    /// `start_join`: a single attempt; the agent exits if it fails.
     pub start_join: Vec<String>,
     /// `rejoin_after_leave`: join the remembered members even after a graceful leave.
     pub rejoin_after_leave: bool,
@@ -113,25 +113,25 @@ pub struct Config {
     pub leave_on_terminate: bool,
     /// `skip_leave_on_interrupt`: SIGINT does not leave; by default on servers only.
     pub skip_leave_on_interrupt: bool,
-    /// `reconnect_timeout`: failed members are forgotten after this long.
+    /// `reconnect_timeout`: failed members are reaped after this long.
     pub reconnect_timeout: Duration,
-    /// `encrypt` and what belongs to it.
+    /// `encrypt` and related keys.
     pub encryption: GossipEncryption,
-    /// `ca_file`, `tls` and what belongs to them.
+    /// The `tls` block and the top-level TLS keys.
     pub tls: TlsSettings,
-    /// `acl`: as it was when this was read. A running agent has those of its last reload.
+    /// `acl`, as loaded. A running agent uses the settings of its last reload instead.
     pub acl: AclSettings,
     /// `gossip_lan`.
     pub gossip_lan: GossipTuning,
     /// `gossip_wan`.
     pub gossip_wan: GossipTuning,
-    /// Other datacenters.
+    /// WAN federation.
     pub federation: FederationSettings,
-    /// Raft's timing and log bounds.
+    /// Raft's timing and log limits.
     pub raft: RaftTuning,
-    /// `autopilot`: the first values; afterwards the replicated ones win.
+    /// `autopilot`: the initial values; afterwards the replicated configuration wins.
     pub autopilot: AutopilotTuning,
-    /// The agent's own copies of what it is asked often.
+    /// The agent's read cache.
     pub cache: CacheTuning,
     /// `limits`.
     pub limits: Limits,
@@ -141,14 +141,13 @@ pub struct Config {
     pub http: HttpTuning,
     /// `dns_config`, `domain`, `alt_domain`, `recursors`.
     pub dns: DnsTuning,
-    /// `discovery_max_stale`: how old an answer about catalog and health may be where a request does not say; zero asks
-    /// the leader.
+    /// `discovery_max_stale`: the default maximum staleness of catalog and health reads; zero reads from the leader.
     pub discovery_max_stale: Duration,
     /// `default_query_time`: how long a blocking query without `wait` waits.
     pub default_query_time: Duration,
-    /// `max_query_time`: longest `wait`; more is cut to this.
+    /// `max_query_time`: the cap on `wait`.
     pub max_query_time: Duration,
-    /// `performance.leave_drain_time`: how long a leaving agent goes on answering.
+    /// `performance.leave_drain_time`: how long a leaving agent keeps serving requests.
     pub leave_drain_time: Duration,
     /// `performance.rpc_hold_timeout`: how long a request waits for a leader.
     pub rpc_hold_timeout: Duration,
@@ -158,21 +157,21 @@ pub struct Config {
     pub log_json: bool,
     /// `log_file` and `enable_syslog`.
     pub log_outputs: LogOutputSettings,
-    /// `service`, `services`: what files define, in the order of the sources.
+    /// `service` and `services`, in source order.
     pub services: Vec<ServiceDefinition>,
-    /// `watches`: what files define, in the order of the sources.
+    /// `watches`, in source order.
     pub watches: Vec<WatchConfig>,
     /// The `proxy` blocks.
     pub proxies: Vec<ProxySettings>,
-    /// `check`, `checks`: the checks that stand outside a service's definition.
+    /// `check` and `checks`: the standalone checks.
     pub checks: Vec<CheckDefinition>,
-    /// Where those definitions stand.
+    /// The source locations of those definitions.
     pub places: SourceLocations,
-    /// How checks are run and told.
+    /// How checks are run and synced.
     pub check_tuning: CheckTuning,
     /// `docker`: containers of this host.
     pub docker: DockerTuning,
-    /// `disable_coordinates`: this agent says to nobody where it lies.
+    /// `disable_coordinates`: do not report this agent's network coordinate.
     pub disable_coordinates: bool,
     /// `disable_remote_exec`: jobs of `exec` are not run here.
     pub disable_remote_exec: bool,
@@ -182,15 +181,15 @@ pub struct Config {
     pub telemetry: TelemetryTuning,
     /// `pid_file`.
     pub pid_file: Option<PathBuf>,
-    /// All that was given, to compare another reading with.
+    /// The merged raw settings, for comparison on reload.
     pub given: MergedSettings,
-    /// Accepted keys that have no effect here yet, each said in the log at start.
+    /// Keys that are set but have no effect. Logged at startup.
     pub ignored_keys: Vec<String>,
-    /// What the operator should hear at start (`bootstrap_expect` even, name not DNS-safe, ...).
+    /// Warnings to log at startup, such as an even `bootstrap_expect`.
     pub warnings: Vec<String>,
 }
 
-/// Socket addresses. `None` is a port of -1: not served.
+/// The bind addresses. A port of -1 disables a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listen {
     /// RPC between agents (`ports.server`, 8300), on `bind_addr`; servers only.
@@ -203,15 +202,15 @@ pub struct Listen {
     pub http: Vec<SocketAddr>,
     /// HTTP on Unix sockets (`addresses.http`), unless its port turns it off.
     pub http_sockets: Vec<PathBuf>,
-    /// Who may connect to those.
+    /// Ownership and permissions of those sockets.
     pub socket_access: SocketAccess,
-    /// HTTP in TLS (`ports.https`, off unless set), one for each client address.
+    /// HTTPS (`ports.https`, off by default), one socket for each client address.
     pub https: Vec<SocketAddr>,
     /// DNS (`ports.dns`, 8600), one for each client address.
     pub dns: Vec<SocketAddr>,
 }
 
-/// `unix_sockets` block. What is not set stays as the process and its umask make it.
+/// The `unix_sockets` block. Unset values follow the process and its umask.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SocketAccess {
     /// The owner's name or number.
@@ -222,16 +221,16 @@ pub struct SocketAccess {
     pub mode: Option<u32>,
 }
 
-/// Raft's knobs.
+/// Raft's timing and snapshot settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftTuning {
-    /// `performance.raft_multiplier`, 1..=10. Up to 5 the timing is one and the same; above, times m/5.
+    /// `performance.raft_multiplier`, 1..=10. Values up to 5 give the same timing; above, timeouts scale by m/5.
     pub multiplier: u32,
     /// `raft_snapshot_threshold`: entries since the last snapshot before the next one is made.
     pub snapshot_threshold: u64,
-    /// `raft_snapshot_interval`: how often the threshold is looked at.
+    /// `raft_snapshot_interval`: how often the threshold is checked.
     pub snapshot_interval: Duration,
-    /// `raft_trailing_logs`: entries kept behind a snapshot, for followers that lag.
+    /// `raft_trailing_logs`: entries retained after a snapshot, for followers that lag.
     pub trailing_logs: u64,
 }
 
@@ -257,7 +256,7 @@ impl RaftTuning {
         time * self.multiplier.max(5) / 5
     }
 
-    /// What to tell an operator about a measured round trip, if it is clearly beyond what this setting supports.
+    /// Advice for the operator if a measured round trip clearly exceeds what this setting supports.
     pub fn advice_for(&self, round_trip: Duration) -> Option<String> {
         let (measured, limit) = (round_trip.as_millis(), self.max_round_trip().as_millis());
         let remedy = match measured.div_ceil(100) {
@@ -293,17 +292,17 @@ pub struct Limits {
     pub rpc_max_conns_per_client: usize,
     /// `rpc_handshake_timeout`.
     pub rpc_handshake_timeout: Duration,
-    /// `rpc_rate`, as the least time between two requests once the burst is over; zero is no limit.
+    /// `rpc_rate`, as the minimum interval between requests after the burst; zero means no limit.
     pub rpc_interval: Duration,
-    /// `rpc_max_burst`: requests passed on without a pause between them.
+    /// `rpc_max_burst`: the burst size of that limit.
     pub rpc_burst: u32,
     /// `https_handshake_timeout`.
     pub https_handshake_timeout: Duration,
-    /// `kv_max_value_size`: longest value in bytes.
+    /// `kv_max_value_size`: maximum value size in bytes.
     pub kv_max_value_size: u64,
-    /// `txn_max_ops`: most operations of a transaction.
+    /// `txn_max_ops`: maximum operations in a transaction.
     pub txn_max_ops: u32,
-    /// `txn_max_req_len`: longest transaction body in bytes.
+    /// `txn_max_req_len`: maximum size of a transaction body in bytes.
     pub txn_max_req_len: u64,
 }
 
@@ -312,23 +311,23 @@ pub struct Limits {
 pub struct SessionTuning {
     /// `session_ttl_min`: the shortest TTL a session can have.
     pub ttl_min: Duration,
-    /// `session_ttl_multiplier` in thousandths, 1000..=2000: a session ends after its TTL times this. Clients of Consul
-    /// reckon with twice.
+    /// `session_ttl_multiplier` in thousandths, 1000..=2000: a session expires after its TTL times this. Consul's
+    /// clients assume a factor of 2.
     pub ttl_permille: u32,
 }
 
-/// The agent's own copies of what it is asked often: `cache` and the switches around it.
+/// The agent's read cache: the `cache` block and related switches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CacheTuning {
     /// `http_config.use_cache`: whether `cached` has an effect.
     pub http: bool,
-    /// `use_streaming_backend`: whether waits for a service that may be stale are answered from a copy, too.
+    /// `use_streaming_backend`: whether stale blocking queries for a service are also served from a materialized view.
     pub streaming: bool,
-    /// `rpc.enable_streaming`: whether a server keeps the copies of others current.
+    /// `rpc.enable_streaming`: whether a server streams changes to client agents.
     pub publish: bool,
-    /// `cache.entry_fetch_rate`, as the least time between two fetches once the burst is over; zero is no bound.
+    /// `cache.entry_fetch_rate`, as the minimum interval between fetches after the burst; zero means no limit.
     pub fetch_interval: Duration,
-    /// `cache.entry_fetch_max_burst`: fetches made without a pause between them.
+    /// `cache.entry_fetch_max_burst`: the burst size of that limit.
     pub fetch_burst: u32,
 }
 
@@ -337,7 +336,7 @@ pub struct CacheTuning {
 pub struct HttpTuning {
     /// `block_endpoints`: path prefixes answered 403.
     pub block_endpoints: Vec<String>,
-    /// `response_headers`: added to every answer.
+    /// `response_headers`: added to every response.
     pub response_headers: BTreeMap<String, String>,
     /// `allow_write_http_from`: networks that may write, as `(address, prefix length)`; empty is everyone.
     pub allow_write_http_from: Vec<(IpAddr, u8)>,
@@ -349,59 +348,59 @@ pub struct HttpTuning {
     pub allow_unprintable: bool,
 }
 
-/// `dns_config` block, and the keys around it.
+/// The `dns_config` block and related top-level keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DnsTuning {
-    /// `domain`: the zone that is answered, in lower case without its final dot.
+    /// `domain`: the served zone, in lower case without its final dot.
     pub domain: String,
     /// `alt_domain`: a second name of the zone.
     pub alt_domain: Option<String>,
-    /// `recursors`: who is asked for names outside of the zone, each once, in this order.
+    /// `recursors`: distinct upstream servers for names outside the zone, in order.
     pub recursors: Vec<SocketAddr>,
     /// `dns_config.recursor_strategy`.
     pub recursor_strategy: RecursorStrategy,
-    /// `dns_config.recursor_timeout`: how long one recursor is waited for.
+    /// `dns_config.recursor_timeout`: the timeout for each recursor.
     pub recursor_timeout: Duration,
     /// `dns_config.allow_stale`: any server may answer; otherwise the leader does.
     pub allow_stale: bool,
-    /// `dns_config.max_stale`: an answer that is older is asked of the leader instead.
+    /// `dns_config.max_stale`: a staler result is retried at the leader.
     pub max_stale: Duration,
     /// `dns_config.use_cache`: answers may be as old as `cache_max_age` allows even without `allow_stale`.
     pub use_cache: bool,
-    /// `dns_config.cache_max_age`: an older copy is asked for anew; zero takes any age.
+    /// `dns_config.cache_max_age`: older cache entries are refetched; zero accepts any age.
     pub cache_max_age: Duration,
     /// `dns_config.node_ttl`.
     pub node_ttl: Duration,
     /// `dns_config.service_ttl`: by the name of the service, or by a prefix before a `*`.
     pub service_ttl: BTreeMap<String, Duration>,
-    /// `dns_config.only_passing`: instances that warn are left out, too.
+    /// `dns_config.only_passing`: also exclude instances with a warning.
     pub only_passing: bool,
-    /// `dns_config.enable_truncate`: an answer of which records were left out says so (TC).
+    /// `dns_config.enable_truncate`: set the TC bit when records are omitted.
     pub enable_truncate: bool,
-    /// `dns_config.udp_answer_limit`: most answers over UDP without EDNS.
+    /// `dns_config.udp_answer_limit`: maximum answer records over UDP without EDNS.
     pub udp_answer_limit: u32,
-    /// `dns_config.a_record_limit`: most addresses of an answer; 0 is no limit.
+    /// `dns_config.a_record_limit`: maximum addresses in a response; 0 is no limit.
     pub a_record_limit: u32,
-    /// `dns_config.disable_compression`: names are written in full.
+    /// `dns_config.disable_compression`: disable name compression.
     pub disable_compression: bool,
-    /// `dns_config.enable_additional_node_meta_txt`: metadata of nodes goes with their addresses.
+    /// `dns_config.enable_additional_node_meta_txt`: add node metadata to the additional section.
     pub additional_node_meta_txt: bool,
     /// `dns_config.soa`.
     pub soa: SoaTuning,
     /// `dns_config.srv_weight_factor` (not in Consul): SRV weights are multiplied by it, up to 65535. HAProxy divides
     /// them by 256.
     pub srv_weight_factor: u16,
-    /// `dns_config.response_rate_limit` (not in Consul): most answers a second to one network (/24 or /56) over UDP; 0
-    /// is no limit.
+    /// `dns_config.response_rate_limit` (not in Consul): maximum responses per second to one network (/24 or /56) over
+    /// UDP; 0 is no limit.
     pub response_rate_limit: u32,
 }
 
-/// Which recursor is asked first.
+/// The order in which recursors are tried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecursorStrategy {
-    /// The first of the list.
+    /// In the configured order.
     Sequential,
-    /// Any, anew for each question.
+    /// In random order for each query.
     Random,
 }
 
@@ -414,7 +413,7 @@ pub struct SoaTuning {
     pub retry: u32,
     /// `expire`.
     pub expire: u32,
-    /// `min_ttl`: how long others may remember that there is no such name (RFC 2308).
+    /// `min_ttl`: the negative caching TTL (RFC 2308).
     pub min_ttl: u32,
 }
 

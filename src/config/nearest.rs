@@ -1,6 +1,7 @@
 //! The known name most like a mistyped one.
 
-/// The candidate within a third of `given`'s length in edits of it, the closest first, then the first listed.
+/// The candidate with the smallest edit distance from `given`, within a third of its length. Ties go to the first
+/// listed.
 pub fn nearest<'a>(given: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let bound = (given.chars().count() / 3).max(1);
     let scored = known.into_iter().map(|name| (distance(given, name), name));

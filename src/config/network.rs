@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-/// A network.
+/// An IP network in CIDR notation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Network {
     pub(super) ip: IpAddr,
@@ -23,7 +23,7 @@ impl Network {
         allowed.is_empty() || allowed.iter().any(|network| network.holds(ip) || network.holds(ip.to_canonical()))
     }
 
-    /// Whether the address lies in it.
+    /// Whether the network contains `ip`.
     pub(super) fn holds(&self, ip: IpAddr) -> bool {
         let differing = match (self.ip, ip) {
             (IpAddr::V4(a), IpAddr::V4(b)) => u128::from(u32::from(a) ^ u32::from(b)) << 96,

@@ -1,4 +1,4 @@
-//! A fixed local port that leads to a service. One reader for `proxy` blocks and for the flags of `muster proxy`.
+//! Proxy settings, parsed from `proxy` blocks and from the flags of `muster proxy`.
 
 use super::definition::{DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape, field};
 use super::reader::SettingsReader;
@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Where a proxy takes connections.
+/// A proxy's listen address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ListenAddress {
     /// A TCP port.
@@ -18,7 +18,7 @@ pub enum ListenAddress {
     Unix(PathBuf),
 }
 
-/// The version of the PROXY protocol in which an instance is told who the client is.
+/// The version of the PROXY protocol, which passes the client's address to an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProxyProtocol {
     /// A line of text.
@@ -30,15 +30,15 @@ pub enum ProxyProtocol {
 /// One proxy. The fields have the names of their keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProxySettings {
-    /// Where it takes connections.
+    /// The listen address.
     pub listen: ListenAddress,
-    /// Where they lead.
+    /// The upstream service.
     pub service: String,
     /// An instance must have all of these.
     pub tags: Vec<String>,
-    /// Of the service, if not the agent's own.
+    /// The service's datacenter; `None` for the agent's own.
     pub datacenter: Option<String>,
-    /// With which the instances are read.
+    /// The ACL token for reading the instances.
     pub token: Option<Secret>,
     /// The node whose nearest instances are preferred; `_agent` is the agent's.
     pub near: Option<String>,
@@ -46,21 +46,21 @@ pub struct ProxySettings {
     pub only_passing: bool,
     /// `on_critical = "cut"`: connections end when their instance turns critical or is no longer listed.
     pub cut_on_critical: bool,
-    /// How long a connection is held while no instance takes it.
+    /// How long a connection is held while no instance accepts it.
     pub wait: Duration,
     /// How many instances a connection tries.
     pub attempts: usize,
-    /// For each of them.
+    /// The timeout of each attempt.
     pub connect_timeout: Duration,
-    /// Whether what a client sent to an instance that never answered goes to the next one.
+    /// Whether to resend a client's data to the next instance if one closes without responding.
     pub resend: bool,
-    /// A connection without a byte for so long ends; zero is never.
+    /// Idle connections are closed after this long; zero disables it.
     pub idle_timeout: Duration,
-    /// A connection of this age ends; zero is never.
+    /// Connections are closed at this age; zero disables it.
     pub max_lifetime: Duration,
     /// Further connections are closed at once.
     pub max_connections: usize,
-    /// What is sent first on each connection to an instance.
+    /// The header to send first on each upstream connection.
     pub proxy_protocol: Option<ProxyProtocol>,
 }
 
@@ -77,7 +77,7 @@ impl ListenAddress {
         port.map(|port| SocketAddr::from(([127, 0, 0, 1], port))).or(text.parse()).ok().map(ListenAddress::Tcp)
     }
 
-    /// Whether what connects to one of the two may reach the other.
+    /// Whether the two addresses conflict.
     pub fn overlaps(&self, other: &ListenAddress) -> bool {
         let (ListenAddress::Tcp(one), ListenAddress::Tcp(two)) = (self, other) else { return self == other };
         one == two || one.port() == two.port() && one.is_ipv4() == two.is_ipv4() && (one.ip().is_unspecified() || two.ip().is_unspecified())
@@ -163,7 +163,7 @@ pub(super) fn proxy_from_file(block: &ConfigTree) -> Result<ProxySettings, Defin
     unreadable.take().map_or(parsed, Err)
 }
 
-/// All `proxy` blocks, of which no two may listen at one place.
+/// All `proxy` blocks. Their listen addresses must not overlap.
 pub(super) fn proxies(reader: &mut SettingsReader<'_>) -> Vec<ProxySettings> {
     let all = reader.settings.proxies("proxy").to_vec();
     for (place, proxy) in all.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Takes values out of the merged settings and collects what is wrong with them, so that all of it is told at once.
+//! Typed access to the merged settings. Collects problems so that all are reported at once.
 
 use super::error::Problem;
 use super::host::Host;
@@ -8,21 +8,21 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// What `sockaddr_un` holds on Linux (unix(7)).
+/// The capacity of `sockaddr_un` on Linux (unix(7)).
 const MAX_SOCKET_PATH_LEN: usize = 107;
 
 /// The settings being read.
 pub(super) struct SettingsReader<'a> {
     pub(super) settings: &'a Settings,
     pub(super) host: &'a Host,
-    /// Whether flags that are not known may say more.
+    /// Whether this is a partial configuration, which unknown flags may complete.
     pub(super) is_part: bool,
     pub(super) problems: Vec<Problem>,
     pub(super) warnings: Vec<String>,
 }
 
 impl SettingsReader<'_> {
-    /// Keeps the problem, if there is one, and goes on with `instead`.
+    /// Records the problem, if any, and continues with `instead`.
     pub(super) fn or<T>(&mut self, result: Result<T, Problem>, instead: T) -> T {
         result.unwrap_or_else(|problem| {
             self.problems.push(problem);
@@ -30,17 +30,17 @@ impl SettingsReader<'_> {
         })
     }
 
-    /// A rule over several keys is broken.
+    /// Records a violated rule that spans several keys.
     pub(super) fn broken(&mut self, rule: impl Into<String>) {
         self.problems.push(Problem::Rule(rule.into()));
     }
 
-    /// A switch, `off` or on unless set.
+    /// A boolean, with its default.
     pub(super) fn switch(&self, path: &str, default: bool) -> bool {
         self.settings.switch(path).unwrap_or(default)
     }
 
-    /// A whole number from `min` to `max`.
+    /// An integer from `min` to `max`.
     pub(super) fn int(&mut self, path: &str, default: i64, min: i64, max: i64) -> i64 {
         match self.settings.int(path) {
             None => default,
@@ -52,13 +52,13 @@ impl SettingsReader<'_> {
         }
     }
 
-    /// A count: [`SettingsReader::int`] with no upper bound but what the machine can count to in a `u32`.
+    /// A count: like [`SettingsReader::int`], limited only by `u32`.
     pub(super) fn count(&mut self, path: &str, default: u32, min: u32) -> u32 {
         let n = self.int(path, i64::from(default), i64::from(min), i64::from(u32::MAX));
         u32::try_from(n).expect("within its bounds")
     }
 
-    /// Like [`SettingsReader::count`], with a greatest value too.
+    /// Like [`SettingsReader::count`], with a maximum.
     pub(super) fn count_within(&mut self, path: &str, default: u32, min: u32, max: u32) -> u32 {
         let n = self.int(path, i64::from(default), i64::from(min), i64::from(max));
         u32::try_from(n).expect("within its bounds")
@@ -96,7 +96,7 @@ impl SettingsReader<'_> {
         default
     }
 
-    /// The addresses under a key, templates replaced; `None` if it is not set.
+    /// The addresses under a key, with templates expanded; `None` if it is not set.
     pub(super) fn addresses(&mut self, path: &str) -> Option<Vec<IpAddr>> {
         let (addresses, sockets) = self.addresses_and_sockets(path)?;
         for socket in sockets {
@@ -106,7 +106,7 @@ impl SettingsReader<'_> {
         Some(addresses)
     }
 
-    /// The same, and the paths of its `unix://` words.
+    /// Like `addresses`, but also returns the paths of `unix://` entries.
     pub(super) fn addresses_and_sockets(&mut self, path: &str) -> Option<(Vec<IpAddr>, Vec<PathBuf>)> {
         let text = self.settings.text(path)?;
         let expanded = template::expand(self.host, path, text);

@@ -1,4 +1,4 @@
-//! What the configuration says of services and checks: definitions, and how the agent looks after what is registered.
+//! Service and check definitions in the configuration, and the settings for running checks.
 
 use super::Config;
 use super::reader::SettingsReader;
@@ -7,15 +7,15 @@ use crate::model::{CheckDefinition, Probe, ProbeTree, ServiceDefinition, Verdict
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How checks are run and told.
+/// How checks are run and synced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckTuning {
     /// `enable_script_checks`, `enable_local_script_checks`.
     pub scripts: ScriptChecks,
-    /// `check_update_interval`: about how long the catalog may not know of an output that changed while the status did
-    /// not; zero tells at once.
+    /// `check_update_interval`: the approximate delay before changed output is synced if the status is unchanged; zero
+    /// syncs at once.
     pub update_interval: Duration,
-    /// `check_output_max_size`: the most output kept of a check, in bytes; a check may ask for less.
+    /// `check_output_max_size`: maximum output stored per check, in bytes; a check may ask for less.
     pub output_max_size: usize,
     /// `discard_check_output`: no output is kept.
     pub discard_output: bool,
@@ -26,9 +26,9 @@ pub struct CheckTuning {
 pub enum ScriptChecks {
     /// No check may run a program.
     Off,
-    /// Those of definition files.
+    /// Only checks defined in files.
     Files,
-    /// Those that came over HTTP too.
+    /// Also checks registered over HTTP.
     All,
 }
 
@@ -63,7 +63,7 @@ pub(super) fn definitions(reader: &mut SettingsReader<'_>) -> Definitions {
     definitions
 }
 
-/// What comes more than once, each told once.
+/// The IDs that occur more than once, each reported once.
 fn repeated<'a>(ids: impl Iterator<Item = &'a str>) -> impl Iterator<Item = &'a str> {
     let (mut seen, mut reported) = (BTreeSet::new(), BTreeSet::new());
     ids.filter(move |id| !seen.insert(*id) && reported.insert(*id))
@@ -76,7 +76,7 @@ pub(super) fn checks(reader: &mut SettingsReader<'_>) -> CheckTuning {
         (false, true) => ScriptChecks::Files,
         (false, false) => ScriptChecks::Off,
     };
-    // Whoever can write over HTTP can run any program as the agent's user.
+    // Anyone who can write over HTTP can then run any program as the agent's user.
     if everywhere && reader.settings.texts("http_config.allow_write_http_from").is_empty() {
         reader.warnings.push(
             "enable_script_checks lets everyone who reaches the HTTP port run programs as this agent's user: use enable_local_script_checks, or \
@@ -94,8 +94,7 @@ pub(super) fn checks(reader: &mut SettingsReader<'_>) -> CheckTuning {
 }
 
 impl Config {
-    /// The checks in definition files that run programs although `policy` does not let them: where they stand, and
-    /// their ids. An agent with any of them does not start, and does not take them at a reload.
+    /// The locations and IDs of script checks in files that `policy` forbids. Any of them fails startup and reload.
     pub fn refused_scripts(&self, policy: ScriptChecks) -> Vec<(SourceLocation, &str)> {
         match policy {
             ScriptChecks::Files | ScriptChecks::All => Vec::new(),
@@ -105,18 +104,18 @@ impl Config {
         }
     }
 
-    /// Where a check stands that belongs to no service of these definitions but to `service`, by the key that says so.
+    /// The location of the key by which a standalone check refers to `service`.
     pub fn place_of_check_for(&self, service: &str) -> Option<SourceLocation> {
         let mut alone = self.places.checks.iter().zip(&self.checks);
         alone.find(|(_, check)| check.service_id == service).map(|(place, _)| place.key("service_id"))
     }
 
-    /// Where the check that is called `id` stands.
+    /// The location of the check `id`.
     pub fn place_of_check(&self, id: &str) -> Option<SourceLocation> {
         self.placed_checks().find(|(_, check)| check.id == id).map(|(place, _)| place)
     }
 
-    /// Where the check stands that asks for the ID of a check of `holder`.
+    /// The location of a check whose ID collides with a check of `holder`.
     pub fn place_of_rival_check(&self, id: &str, holder: &str) -> Option<SourceLocation> {
         self.placed_checks().find(|(_, check)| check.id == id && check.service_id != holder).map(|(place, _)| place)
     }
@@ -128,7 +127,7 @@ impl Config {
     }
 }
 
-/// Whether a probe, or a part of it, runs a program: on this machine or in a container.
+/// Whether a probe, or a part of it, runs a program: on this host or in a container.
 pub fn runs_programs(probe: &Probe) -> bool {
     match probe.source() {
         VerdictSource::Program => true,

@@ -1,4 +1,4 @@
-//! One source's settings, checked against the table of keys; and how sources add up.
+//! The settings of one source, validated against the key table, and how sources merge.
 
 use super::ProxySettings;
 use super::definition::{self, DefinitionError};
@@ -33,7 +33,7 @@ pub(super) enum SettingValue {
 pub(super) struct Settings(BTreeMap<&'static str, SettingValue>);
 
 impl Settings {
-    /// Reads what one file or fragment says; every mistake in it is told.
+    /// Parses one file or fragment, reporting all its problems.
     pub(super) fn read(source: &str, object: &Object) -> Result<Settings, ConfigError> {
         let (mut settings, mut problems) = (Settings::default(), Vec::new());
         settings.walk(source, object, "", &mut problems);
@@ -142,7 +142,7 @@ impl Settings {
         names
     }
 
-    /// Whether something is set beside definitions, which any agent may have.
+    /// Whether anything is set besides service and check definitions.
     pub(super) fn is_for_an_agent(&self) -> bool {
         let is_definition = |setting: &SettingValue| {
             matches!(setting, SettingValue::Services(_) | SettingValue::Checks(_) | SettingValue::Watches(_) | SettingValue::Proxies(_))
@@ -150,7 +150,7 @@ impl Settings {
         !self.0.values().all(is_definition)
     }
 
-    /// Whether both say the same of a key.
+    /// Whether both have the same value for a key.
     pub(super) fn agrees(&self, other: &Settings, path: &str) -> bool {
         self.0.get(path) == other.0.get(path)
     }
@@ -160,7 +160,7 @@ impl Settings {
         self.0.get(path)
     }
 
-    /// The text under a key.
+    /// The string under a key.
     pub(super) fn text(&self, path: &str) -> Option<&str> {
         match self.at(path)? {
             SettingValue::Text(text) => Some(text),
@@ -168,7 +168,7 @@ impl Settings {
         }
     }
 
-    /// The texts under a key; none if it is not set.
+    /// The strings under a key; empty if it is not set.
     pub(super) fn texts(&self, path: &str) -> &[String] {
         match self.at(path) {
             None => &[],
@@ -222,7 +222,7 @@ impl Settings {
         }
     }
 
-    /// The switch under a key.
+    /// The boolean under a key.
     pub(super) fn switch(&self, path: &str) -> Option<bool> {
         match self.at(path)? {
             SettingValue::Bool(on) => Some(*on),
@@ -230,7 +230,7 @@ impl Settings {
         }
     }
 
-    /// The whole number under a key.
+    /// The integer under a key.
     pub(super) fn int(&self, path: &str) -> Option<i64> {
         match self.at(path)? {
             SettingValue::Int(n) => Some(*n),
@@ -268,7 +268,7 @@ fn object_of(tree: &ConfigTree) -> Option<&Object> {
     }
 }
 
-/// `tree` as the key's kind. A list of one stands for its item, as HCL's blocks do.
+/// Converts `tree` to the key's type. A one-element list counts as its element, as with HCL blocks.
 fn setting(key: &'static ConfigKey, tree: &ConfigTree) -> Result<SettingValue, Problem> {
     let wrong = |rule: &str| Err(Problem::value(key.path, tree, format!("must be {rule}, not {}", tree.kind())));
     match (key.kind, tree) {
@@ -307,7 +307,7 @@ fn setting(key: &'static ConfigKey, tree: &ConfigTree) -> Result<SettingValue, P
     }
 }
 
-/// Reads a definition or a list of them; each mistake is kept with its path.
+/// Reads a definition or a list of them; each error is recorded with its path.
 fn definitions<T>(
     source: &str,
     key: &ConfigKey,

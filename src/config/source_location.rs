@@ -1,9 +1,9 @@
-//! Where in the sources a definition stands: what is refused later, when the agent's registrations are known, is told
-//! with its file and field.
+//! Source locations of definitions, so that errors found later, against the agent's registrations, can name the file
+//! and field.
 
 use std::fmt;
 
-/// Where a definition stands.
+/// The location of a definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceLocation {
     /// The file or fragment.
@@ -13,7 +13,7 @@ pub struct SourceLocation {
 }
 
 impl SourceLocation {
-    /// A key of the definition that stands here.
+    /// The location of a key within this definition.
     pub(super) fn key(&self, name: &str) -> SourceLocation {
         SourceLocation { source: self.source.clone(), field: format!("{}.{name}", self.field) }
     }
@@ -25,7 +25,7 @@ impl fmt::Display for SourceLocation {
     }
 }
 
-/// A definition and where it stands. Two are equal if they say the same, wherever.
+/// A definition with its location. Equality ignores the location.
 #[derive(Debug, Clone)]
 pub(super) struct Placed<T> {
     pub(super) place: SourceLocation,
@@ -38,11 +38,11 @@ impl<T: PartialEq> PartialEq for Placed<T> {
     }
 }
 
-/// Where the definitions of a configuration stand, in their order.
+/// The locations of a configuration's definitions, in the same order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SourceLocations {
-    /// Those of the services.
+    /// One for each service.
     pub services: Vec<SourceLocation>,
-    /// Those of the checks that stand outside a service's definition.
+    /// One for each standalone check.
     pub checks: Vec<SourceLocation>,
 }

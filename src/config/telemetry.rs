@@ -1,18 +1,18 @@
-//! The block `telemetry`. What is wrong in it is a warning: an agent without its metrics is better than none.
+//! The `telemetry` block. Invalid settings are only warnings: an agent without metrics is better than none.
 
 use super::reader::SettingsReader;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// How numbers are told.
+/// How metrics are exported.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TelemetryTuning {
     /// `prometheus_retention_time` above zero: the prometheus format is served.
     pub prometheus: bool,
     /// `metrics_prefix`: what every name begins with.
     pub prefix: String,
-    /// What the names of gauges have after the prefix, unless `disable_hostname`: Consul has it as soon as numbers
-    /// leave it in another way than as JSON, but never in the prometheus format.
+    /// The hostname that follows the prefix in gauge names, unless `disable_hostname`. As in Consul, it is used once
+    /// any exporter besides JSON is configured, but never in the Prometheus format.
     pub hostname: Option<String>,
     /// `statsd_address`.
     pub statsd: Option<StatsdAddress>,
@@ -24,7 +24,7 @@ pub struct TelemetryTuning {
     pub filter: MetricFilter,
 }
 
-/// Where datagrams with metrics go.
+/// The address of a statsd server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StatsdAddress {
     /// A host's name or address, and a port.
@@ -33,18 +33,18 @@ pub enum StatsdAddress {
     Unix(PathBuf),
 }
 
-/// Which metrics are told.
+/// Selects the metrics to report.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MetricFilter {
-    /// Beginnings of names, and whether they are let through.
+    /// Name prefixes, and whether they are allowed.
     rules: BTreeMap<String, bool>,
     blocks_others: bool,
 }
 
 impl MetricFilter {
-    /// Whether the metric of this dotted name, with its prefix, is told. The longest rule that fits decides.
+    /// Whether to report the metric with this full dotted name. The longest matching rule wins.
     pub fn allows(&self, name: &str) -> bool {
-        // Of several beginnings of one name, the longest sorts last.
+        // Of several prefixes of a name, the longest sorts last.
         self.rules.iter().rfind(|(start, _)| name.starts_with(start.as_str())).map_or(!self.blocks_others, |(_, allowed)| *allowed)
     }
 }
@@ -69,7 +69,7 @@ fn address(reader: &mut SettingsReader<'_>, key: &str) -> Option<StatsdAddress> 
     let address = match text.strip_prefix("unix://") {
         Some(path) => (!path.is_empty()).then(|| StatsdAddress::Unix(path.into())),
         None => text.rsplit_once(':').and_then(|(host, port)| {
-            // Go takes ":8125" for this machine.
+            // Go reads ":8125" as the local host.
             let host = if host.is_empty() { "127.0.0.1" } else { host.trim_start_matches('[').trim_end_matches(']') };
             Some(StatsdAddress::Udp(host.to_owned(), port.parse().ok().filter(|port| *port > 0)?))
         }),
@@ -84,7 +84,7 @@ fn filter(reader: &mut SettingsReader<'_>) -> MetricFilter {
     let mut rules = BTreeMap::new();
     for rule in reader.settings.texts("telemetry.prefix_filter") {
         match rule.split_at_checked(1) {
-            // Of two rules for the same beginning, the one that blocks counts.
+            // If two rules have the same prefix, the blocking one wins.
             Some(("+", start)) => _ = rules.entry(start.to_owned()).or_insert(true),
             Some(("-", start)) => _ = rules.insert(start.to_owned(), false),
             Some(_) | None => reader.warnings.push(format!("telemetry.prefix_filter {rule:?} must begin with + or -, and is left out")),

@@ -1,4 +1,5 @@
-//! Which certificates an agent shows, and which it asks for: `ca_file` and its kin, or the block `tls` of newer files.
+//! TLS settings: the certificates that an agent presents and requires, from the `tls` block or top-level keys such as
+//! `ca_file`.
 
 use super::error::Problem;
 use super::reader::SettingsReader;
@@ -8,31 +9,31 @@ use std::path::{Path, PathBuf};
 /// TLS of an agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// Between agents, on the port of servers.
+    /// For RPC between agents.
     pub rpc: TlsFiles,
     /// For clients, on `ports.https`.
     pub https: TlsFiles,
-    /// `verify_outgoing`: servers are called in TLS only. `verify_server_hostname` asks for it, too.
+    /// `verify_outgoing`: require TLS for outgoing RPC. Implied by `verify_server_hostname`.
     pub verify_outgoing: bool,
-    /// `verify_server_hostname`: only who has a certificate for `server.<datacenter>.<domain>` is a server.
+    /// `verify_server_hostname`: a server must have a certificate for `server.<datacenter>.<domain>`.
     pub verify_server_hostname: bool,
-    /// The name that certificates of this datacenter's servers have.
+    /// The DNS name in the certificates of this datacenter's servers.
     pub server_name: String,
-    /// `enable_agent_tls_for_checks`: health checks trust the CAs of [`rpc`](TlsSettings::rpc), and show its
+    /// `enable_agent_tls_for_checks`: health checks trust the CAs of [`rpc`](TlsSettings::rpc), and present its
     /// certificate.
     pub for_checks: bool,
 }
 
-/// Certificates and rules of one kind of connections.
+/// The certificates and rules for one kind of connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// `ca_file`: authorities that are trusted.
+    /// `ca_file`: the trusted CAs.
     pub ca_file: Option<PathBuf>,
-    /// `ca_path`: a folder of such files. It counts only without `ca_file`.
+    /// `ca_path`: a directory of trusted CAs. Ignored if `ca_file` is set.
     pub ca_path: Option<PathBuf>,
-    /// `cert_file` and `key_file`: what this agent shows, and the key of it.
+    /// `cert_file` and `key_file`: this agent's certificate and private key.
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// Whoever connects needs a certificate of a trusted authority.
+    /// Require a client certificate from a trusted CA (mTLS).
     pub verify_incoming: bool,
     /// `tls_min_version`.
     pub min_version: TlsVersion,
@@ -41,7 +42,7 @@ pub struct TlsFiles {
 }
 
 impl TlsFiles {
-    /// Whether authorities are named.
+    /// Whether any CA is configured.
     pub fn has_authorities(&self) -> bool {
         self.trusted_path().is_some()
     }
@@ -52,14 +53,14 @@ impl TlsFiles {
     }
 }
 
-/// Where the keys of one kind of connections stand, the strongest first: `tls.internal_rpc.`, `tls.defaults.` and none.
+/// The key prefixes for one kind of connection, by precedence: `tls.internal_rpc.`, `tls.defaults.`, then top-level.
 struct KeyNames<'a, 'r> {
     reader: &'a mut SettingsReader<'r>,
     block: &'static str,
 }
 
 impl KeyNames<'_, '_> {
-    /// The name of the strongest place in which `key` says something.
+    /// The full name of the highest-precedence key that sets `key`.
     fn place(&self, key: &str, old: &str) -> String {
         let blocks = [format!("{}.{key}", self.block), format!("tls.defaults.{key}")];
         let is_set = |path: &String| self.reader.settings.text(path).is_some_and(|text| !text.is_empty());
@@ -69,7 +70,7 @@ impl KeyNames<'_, '_> {
     fn path(&mut self, key: &str) -> Option<PathBuf> {
         let place = self.place(key, key);
         let path = self.reader.settings.text(&place).filter(|path| !path.is_empty())?;
-        // Messages name a path, and this would be the key.
+        // Error messages print the path, which here would leak the private key.
         if path.contains("-----BEGIN") {
             let problem = Problem::Rule(format!("{place} must be the path of a file, not PEM text"));
             self.reader.problems.retain(|known| *known != problem);
@@ -78,7 +79,7 @@ impl KeyNames<'_, '_> {
         Some(PathBuf::from(path))
     }
 
-    /// As in Consul, `old` stands for `key` of this block, so it is stronger than `tls.defaults`.
+    /// As in Consul, `old` is an alias of this block's `key`, so it overrides `tls.defaults`.
     fn switch_or_old(&self, key: &str, old: &str) -> Option<bool> {
         [format!("{}.{key}", self.block), old.to_owned(), format!("tls.defaults.{key}")]
             .iter()
@@ -134,7 +135,7 @@ impl KeyNames<'_, '_> {
         }
     }
 
-    /// Consul starts with half a pair, too, and shows no certificate.
+    /// Consul also starts with only one of the pair, and presents no certificate.
     fn half(&mut self, given: &str, missing: &str) -> Option<(PathBuf, PathBuf)> {
         let warning = format!("{given} has no effect without {missing}: this agent has no certificate");
         if !self.reader.warnings.contains(&warning) {
@@ -144,7 +145,7 @@ impl KeyNames<'_, '_> {
     }
 }
 
-/// Reads all keys that have to do with TLS. `server_name` is what certificates of servers are made for.
+/// Reads all TLS keys. `server_name` is the DNS name in server certificates.
 pub(super) fn tls(reader: &mut SettingsReader<'_>, server: bool, server_name: String) -> TlsSettings {
     let rpc = KeyNames { reader: &mut *reader, block: "tls.internal_rpc" }.files("verify_incoming_rpc");
     let https = KeyNames { reader: &mut *reader, block: "tls.https" }.files("verify_incoming_https");
@@ -185,12 +186,12 @@ fn refuse_what_cannot_be_verified(reader: &mut SettingsReader<'_>, settings: &Tl
     }
     rules.dedup();
     for rule in rules {
-        // The other files, which are not here, may have what is missing.
+        // In a partial configuration, other files may supply what is missing.
         if reader.is_part { reader.warnings.push(rule.to_owned()) } else { reader.broken(rule) }
     }
 }
 
-/// Certificates that servers hand out by themselves need the authority of a service mesh, which there is none of.
+/// Automatic certificates need a service mesh CA, which Muster does not have.
 fn refuse_automatic_certificates(reader: &mut SettingsReader<'_>, server: bool) {
     const INSTEAD: &str =
         "is not built. Make a certificate for this agent with 'muster tls cert create -client' and set ca_file, cert_file and key_file";

@@ -1,9 +1,9 @@
-//! Versions and cipher suites of TLS by the names that configuration files have for them.
+//! The configuration names of TLS versions and cipher suites.
 
 use super::error::Problem;
 use super::reader::SettingsReader;
 
-/// The oldest version of TLS that is spoken.
+/// The minimum TLS version.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum TlsVersion {
     /// TLS 1.2.
@@ -16,7 +16,7 @@ pub enum TlsVersion {
 /// The cipher suites of TLS 1.2 that may be used.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum CipherSuites {
-    /// All there are.
+    /// All built-in suites.
     #[default]
     All,
     /// These, by their numbers in IANA's registry.
@@ -35,7 +35,7 @@ const BUILT_IN: [(&str, u16); 8] = [
     ("TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256", 0xcca9),
 ];
 
-/// Suites that Consul has beside them: CBC, RC4, 3DES and those without forward secrecy.
+/// Suites that Consul supports and Muster does not: CBC, RC4, 3DES and those without forward secrecy.
 const LACKING: [&str; 14] = [
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA",
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256",
@@ -62,14 +62,14 @@ fn warn(reader: &mut SettingsReader<'_>, warning: String) {
     }
 }
 
-/// Keys are read for agents and for clients, and a mistake in one is told once.
+/// Records a problem once, although keys are read for both RPC and HTTPS.
 fn refuse(reader: &mut SettingsReader<'_>, problem: Problem) {
     if !reader.problems.contains(&problem) {
         reader.problems.push(problem);
     }
 }
 
-/// The version under `path`; both old and new names are taken.
+/// The version under `path`; both old and new names are accepted.
 pub(super) fn min_version(reader: &mut SettingsReader<'_>, path: &str) -> TlsVersion {
     let text = reader.settings.text(path).unwrap_or_default().to_owned();
     match text.as_str() {

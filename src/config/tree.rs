@@ -1,4 +1,4 @@
-//! What a file says before anyone asks whether it makes sense: JSON and HCL both become a [`ConfigTree`].
+//! Untyped configuration: JSON and HCL both parse to a [`ConfigTree`].
 
 use crate::model::json_fault;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
@@ -40,7 +40,7 @@ impl ConfigTree {
         }
     }
 
-    /// Adds `value` under `key`. Repeated blocks become a list, as HCL has it; of anything else the last one counts.
+    /// Adds `value` under `key`. Repeated blocks become a list, as in HCL; otherwise the last value wins.
     pub fn put(object: &mut Object, key: String, value: ConfigTree) {
         let value = match (object.remove(&key), value) {
             (Some(first @ ConfigTree::Object(_)), second @ ConfigTree::Object(_)) => ConfigTree::List(vec![first, second]),
@@ -53,7 +53,7 @@ impl ConfigTree {
         object.insert(key, value);
     }
 
-    /// What sort of value it is, for errors.
+    /// The type's name, for errors.
     pub fn kind(&self) -> &'static str {
         match self {
             ConfigTree::Null => "null",
@@ -65,7 +65,7 @@ impl ConfigTree {
         }
     }
 
-    /// Whether it says nothing: null, false, zero, empty.
+    /// Whether it is null, false, zero or empty.
     pub fn is_blank(&self) -> bool {
         match self {
             ConfigTree::Null => true,

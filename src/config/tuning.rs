@@ -1,4 +1,4 @@
-//! Knobs: `gossip_lan`, `gossip_wan`, `performance`, `raft_*`, `autopilot`, `limits`, `http_config`.
+//! Tuning settings: `gossip_lan`, `gossip_wan`, `performance`, `raft_*`, `autopilot`, `limits`, `http_config`.
 
 use super::error::Problem;
 use super::load::DefaultsProfile;
@@ -114,7 +114,7 @@ pub(super) fn autopilot(reader: &mut SettingsReader<'_>) -> AutopilotTuning {
     }
 }
 
-/// `cache` and the switches around it; without a rate, or with 0, fetches are not bounded.
+/// `cache` and related switches. Without a rate, or with 0, fetches are unlimited.
 pub(super) fn cache(reader: &mut SettingsReader<'_>) -> CacheTuning {
     let key = "cache.entry_fetch_rate";
     let fetch_interval = match reader.settings.float(key).unwrap_or(0.0) {

@@ -1,5 +1,4 @@
-//! Watches: what is looked at, and what is done when it has changed. One reader for configuration files and the `watch`
-//! command.
+//! Watch definitions, parsed from configuration files and from the `watch` command.
 
 use super::definition::{DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape, field};
 use super::tree::ConfigTree;
@@ -7,7 +6,7 @@ use crate::model::{CertificateTrust, Datacenter, HttpProbe, Redirects, Secret, T
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long an HTTP handler may take unless it says so.
+/// The default timeout of an HTTP handler.
 const HTTP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What is watched.
@@ -23,33 +22,33 @@ pub enum WatchTarget {
     Nodes,
     /// A service's instances.
     Service {
-        /// Its name.
+        /// The service name.
         name: String,
         /// Tags that instances must have.
         tags: Vec<String>,
-        /// Whether only those count all of whose checks pass.
+        /// Whether to include only instances whose checks all pass.
         passing: bool,
     },
     /// The checks of a service.
     ChecksOf(String),
-    /// The checks that stand so; `any` is all.
+    /// The checks with this status; `any` matches all.
     ChecksIn(String),
     /// User events; of this name, if one is given.
     Event(Option<String>),
-    /// Questions of this name (ours): the handler's output is the answer.
+    /// Gossip queries with this name (a Muster extension). The handler's output is the response.
     Query(String),
-    /// What happens to members (ours); of this kind, if one is given.
+    /// Membership events (a Muster extension), optionally of one kind.
     Member(Option<MemberTransition>),
 }
 
 /// The kinds of member events that handlers are run for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MemberTransition {
-    /// It is new, or back.
+    /// The member joined or rejoined.
     Join,
-    /// It left in order, or was declared to have left.
+    /// The member left gracefully, or was forced to leave.
     Leave,
-    /// It was found dead.
+    /// The member was declared failed.
     Failed,
     /// Its tags or its address changed.
     Update,
@@ -71,7 +70,7 @@ impl WatchTarget {
     /// Reads a type and its parameters; `given` looks one up.
     ///
     /// # Errors
-    /// An unknown type, or a parameter that it needs and has not.
+    /// An unknown type, or a missing required parameter.
     pub fn parse(kind: &str, tags: Vec<String>, passing: bool, given: impl Fn(&str) -> Option<String>) -> Result<WatchTarget, String> {
         let some = |name: &str| given(name).filter(|value| !value.is_empty());
         let needed = |name: &str| some(name).ok_or_else(|| format!("a watch of type {kind} must have a {name}"));
@@ -105,7 +104,7 @@ impl WatchTarget {
         })
     }
 
-    /// What it is called in the log.
+    /// The watch's name in the log.
     pub fn label(&self) -> String {
         match self {
             WatchTarget::Key(key) => format!("key {key}"),
@@ -122,21 +121,21 @@ impl WatchTarget {
     }
 }
 
-/// What is done when something changed.
+/// The action to take on a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WatchHandler {
-    /// A program is run with the news on its standard input.
+    /// Runs a program with the update on its standard input.
     Script {
-        /// The program.
+        /// The program to run.
         program: HandlerProgram,
-        /// What it is told, and how.
+        /// The format of its input.
         contract: HandlerInput,
     },
-    /// The news is sent; the body is filled in then.
+    /// Sends the update as the body of an HTTP request.
     Http {
-        /// Where to and how.
+        /// The request, without its body.
         request: Box<HttpProbe>,
-        /// How long that may take.
+        /// The request timeout.
         timeout: Duration,
     },
 }
@@ -151,7 +150,7 @@ pub enum HandlerProgram {
 }
 
 impl HandlerProgram {
-    /// Program and arguments, where `shell` reads lines.
+    /// The program and its arguments; a command line is run through `shell`.
     pub fn args(&self, shell: &str) -> Vec<String> {
         match self {
             HandlerProgram::Args(args) => args.clone(),
@@ -160,12 +159,12 @@ impl HandlerProgram {
     }
 }
 
-/// What a handler's program is told.
+/// The input convention of a handler program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HandlerInput {
-    /// Consul's: all the news as JSON on standard input, its index in `CONSUL_INDEX`.
+    /// Consul's: the whole result as JSON on standard input, its index in `CONSUL_INDEX`.
     Consul,
-    /// Serf's: one run for each event or question, its payload on standard input, the rest in `SERF_` variables.
+    /// Serf's: one run for each event or query, its payload on standard input, the rest in `SERF_` variables.
     Serf,
 }
 
@@ -174,15 +173,15 @@ pub enum HandlerInput {
 pub struct WatchConfig {
     /// What is watched.
     pub target: WatchTarget,
-    /// What is done.
+    /// The action to take on a change.
     pub handler: WatchHandler,
-    /// Whether any server may answer, with what it has.
+    /// Whether stale reads are allowed.
     pub stale: bool,
-    /// Whether the handler is told what there is when the agent starts (ours: `initial`).
+    /// Whether to run the handler for the current state at startup (`initial`, a Muster extension).
     pub initial: bool,
-    /// The token that it reads with; the agent's default token if it has none.
+    /// The ACL token; `None` uses the agent's default token.
     pub token: Option<Secret>,
-    /// Where it looks, if not in the agent's own datacenter.
+    /// The target datacenter; `None` for the agent's own.
     pub datacenter: Option<Datacenter>,
 }
 

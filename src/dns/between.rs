@@ -1,27 +1,27 @@
-//! Names between the zone and its entries. `com.node.consul` has no records, but if there is a node `db.example.com`,
-//! the name exists (RFC 4592 section 2.2.2). To deny it would deny everything below it (RFC 8020), and resolvers that
-//! ask label by label (RFC 9156) would never get to the node.
+//! Empty non-terminals. `com.node.consul` has no records, but it exists if there is a node `db.example.com` (RFC 4592
+//! section 2.2.2). NXDOMAIN would deny everything below it (RFC 8020), and resolvers that use QNAME minimisation (RFC
+//! 9156) would never reach the node.
 
 use super::context::{LookupResult, QuestionContext};
 use super::grammar::{NameMeaning, is_marked};
 use super::plan::{QuestionPlan, found_nothing};
 use crate::logic::query::{Query, RowFilter, Rows};
 
-/// What tells whether names lie below one without records.
+/// How to determine whether a name without records has descendants.
 #[derive(Debug, Clone, PartialEq)]
 pub enum NamesBelow {
-    /// They do, whatever the catalog holds.
+    /// It always has, regardless of the catalog.
     Certain,
-    /// The answer to this ([`QuestionContext::has_below`]).
+    /// Run this catalog query and pass the result to [`QuestionContext::has_below`].
     Ask(Query),
 }
 
-/// Protocols that RFC 2782's form names in any case.
+/// The protocol labels that always exist in RFC 2782's form.
 const PROTOCOLS: [&str; 2] = ["_tcp", "_udp"];
 
 impl QuestionContext<'_> {
-    /// What tells whether names lie below the one that is asked for. `None` if it has records itself, or if none can
-    /// lie there.
+    /// How to determine whether the queried name has descendants. `None` if it has records itself, or cannot have
+    /// descendants.
     pub fn names_below(&self) -> Option<NamesBelow> {
         if !self.is_missing() {
             return None;
@@ -48,7 +48,7 @@ impl QuestionContext<'_> {
         }
     }
 
-    /// Whether these rows, found for the question of [`NamesBelow::Ask`], have names below the one that is asked for.
+    /// Whether the result of a [`NamesBelow::Ask`] query contains descendants of the queried name.
     pub fn has_below(&self, rows: &Rows) -> bool {
         let subject = match self.plan {
             QuestionPlan::Ask(ask) => Some(&ask.subject),
@@ -72,7 +72,7 @@ impl QuestionContext<'_> {
         }
     }
 
-    /// Whether nothing was found that could be answered.
+    /// Whether the lookup found nothing to answer with.
     fn is_missing(&self) -> bool {
         match self.found {
             LookupResult::Rows { rows: Rows::Instances(instances), .. } => !instances.iter().any(|instance| self.takes(instance)),
@@ -95,7 +95,7 @@ fn below_service(name: &str, tag: Option<&str>) -> Option<NamesBelow> {
     }
 }
 
-/// Whether a name is one more label, or several, before `end`, which is in lower case.
+/// Whether `name` is a proper subdomain of `end`, which is in lower case.
 fn lies_below(name: &str, end: &str) -> bool {
     name.to_lowercase().strip_suffix(end).is_some_and(|front| front.ends_with('.'))
 }

@@ -1,4 +1,4 @@
-//! Which instances are answered, and where they are.
+//! Selects and orders the instances in a response.
 
 use super::context::{InstanceOrder, LookupResult, QuestionContext};
 use super::grammar::NameMeaning;
@@ -9,32 +9,32 @@ use rand::{Rng, RngExt};
 use std::cmp::Ordering;
 use std::net::IpAddr;
 
-/// An instance that is answered.
+/// An instance selected for the response.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct ChosenInstance {
-    /// Which of the rows.
+    /// Its position in the lookup result.
     pub(super) row: RowPosition,
-    /// Where it is.
+    /// Its address.
     pub(super) place: Locality,
-    /// Its place among the picks.
+    /// Its position in the response order.
     pub(super) order: usize,
-    /// Whether it is the first that lies behind its target.
+    /// Whether it is the first instance with its target.
     pub(super) leads_target: bool,
     /// Whether it is the first of its node.
     pub(super) leads_node: bool,
 }
 
-/// Where an instance or a node is.
+/// The location of an instance or node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Locality {
-    /// At an address.
+    /// An IP address.
     At(IpAddr),
-    /// Under a name that is not ours to resolve.
+    /// A host name.
     Named,
 }
 
 impl Locality {
-    /// The place that a registered address means.
+    /// Classifies a registered address.
     pub(super) fn of(address: &str) -> Locality {
         address.parse().map_or(Locality::Named, Locality::At)
     }
@@ -48,8 +48,7 @@ pub(super) fn address_of(instance: &Instance) -> &str {
     }
 }
 
-/// The worst that the checks of an instance say of it. A word that only the catalog knows is not passing, and not
-/// critical, as in Consul.
+/// The worst status among an instance's checks. An unknown status is neither passing nor critical, as in Consul.
 pub(super) fn worst(instance: &Instance) -> CheckStatus {
     crate::logic::proxy::worst_status(instance.checks.iter().map(|check| check.status()))
 }
@@ -66,7 +65,7 @@ impl<'a> QuestionContext<'a> {
         }
     }
 
-    /// Fills `picks` with the instances that may be answered, in the order in which they are.
+    /// Fills `picks` with the eligible instances, in response order.
     pub(super) fn pick<R: Rng>(&self, picks: &mut Vec<ChosenInstance>, rng: &mut R) {
         picks.clear();
         let label = self.label();
@@ -93,7 +92,7 @@ impl<'a> QuestionContext<'a> {
         picks.iter_mut().enumerate().for_each(|(at, pick)| pick.order = at);
     }
 
-    /// What the one instance that is asked for is called.
+    /// The label of the queried instance, if the query names one.
     fn label(&self) -> Option<&'a str> {
         match self.plan {
             QuestionPlan::Ask(ask) => match &ask.subject {
@@ -114,12 +113,12 @@ impl<'a> QuestionContext<'a> {
         }
     }
 
-    /// Whether one instance is asked for, not all of a service.
+    /// Whether the query names one instance rather than a whole service.
     pub(super) fn is_of_instance(&self) -> bool {
         self.label().is_some()
     }
 
-    /// Whether an instance is healthy enough to be answered.
+    /// Whether an instance is healthy enough to be returned.
     pub(super) fn takes(&self, instance: &Instance) -> bool {
         match self.found {
             LookupResult::Executed { .. } => true,
@@ -134,21 +133,21 @@ impl<'a> QuestionContext<'a> {
     }
 }
 
-/// Fisher and Yates: each order is as likely as any other.
+/// Fisher-Yates shuffle.
 fn shuffle<R: Rng>(picks: &mut [ChosenInstance], rng: &mut R) {
     for last in (1..picks.len()).rev() {
         picks.swap(last, rng.random_range(0..=last));
     }
 }
 
-/// Leaves the first of those that are equal, in the order they had.
+/// Removes duplicates, keeping the first of each and the original order.
 pub(super) fn distinct(picks: &mut Vec<ChosenInstance>, compare: impl Fn(&ChosenInstance, &ChosenInstance) -> Ordering) {
     picks.sort_unstable_by(|one, other| compare(one, other).then(one.order.cmp(&other.order)));
     picks.dedup_by(|one, other| compare(one, other).is_eq());
     picks.sort_unstable_by_key(|pick| pick.order);
 }
 
-/// Marks the first of each group of those that are equal, in the order they have.
+/// Marks the first of each group of equal picks, preserving the order.
 pub(super) fn lead(
     picks: &mut [ChosenInstance],
     compare: impl Fn(&ChosenInstance, &ChosenInstance) -> Ordering,

@@ -1,4 +1,4 @@
-//! Writing answers.
+//! Composes DNS responses.
 
 use super::choose::ChosenInstance;
 use super::context::{FollowedTarget as Followed, LookedUpRecord, LookupResult, QuestionContext};
@@ -17,12 +17,12 @@ use crate::logic::query::Rows;
 use crate::model::Timestamp;
 use rand::Rng;
 
-/// Most answers over UDP without EDNS, whatever is configured (Consul's limit, which fits 512 bytes).
+/// Maximum answer records over UDP without EDNS, regardless of configuration (Consul's limit, which fits 512 bytes).
 const MAX_PLAIN: usize = 8;
-/// Most records that following a name adds to an answer without EDNS (Consul's limit).
+/// Maximum records that following a CNAME adds to a response without EDNS (Consul's limit).
 const MAX_FOLLOWED: usize = 5;
 
-/// Writes answers, one after the other, into buffers that it keeps.
+/// Composes responses into reusable buffers.
 #[derive(Debug, Default)]
 pub struct Composer {
     message: Vec<u8>,
@@ -31,39 +31,38 @@ pub struct Composer {
     why: String,
 }
 
-/// What an answer came out as.
+/// A summary of a composed response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ComposedAnswer {
-    /// Its code.
+    /// The response code.
     pub rcode: Rcode,
     /// Records in its answer section.
     pub answers: u16,
-    /// Whether there would have been more of them.
+    /// Whether records were omitted.
     pub cut: Truncation,
 }
 
-/// Whether answers were left out.
+/// Whether answer records were omitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Truncation {
     /// All records are in the message.
     Nothing,
-    /// Some were, for want of room.
+    /// Some did not fit.
     Some,
-    /// All were: the asker must come by TCP.
+    /// None fit: the client must retry over TCP.
     All,
 }
 
 impl Composer {
-    /// Decides by chance which instances are answered and in which order. Returns the names that have to be resolved
-    /// for the answer to be whole: those that are the addresses of instances or nodes. What was found under them goes
-    /// into [`Composer::compose`].
+    /// Randomly selects and orders the instances. Returns the host names, used as addresses of instances or nodes, that
+    /// must be resolved to complete the response. Pass their records to [`Composer::compose`].
     pub fn choose<R: Rng>(&mut self, query: &QuestionContext<'_>, rng: &mut R) -> Vec<OwnedName> {
         query.pick(&mut self.picks, rng);
         query.names_to_follow(&self.picks)
     }
 
-    /// Writes the answer, with the records that were found under the names that [`Composer::choose`] returned for the
-    /// same inquiry just before. `now` numbers the zone.
+    /// Writes the response. `followed` holds the records of the names that [`Composer::choose`] just returned for the
+    /// same query. `now` becomes the SOA serial.
     pub fn compose(&mut self, query: &QuestionContext<'_>, followed: &[LookedUpRecord], now: Timestamp) -> ComposedAnswer {
         let Composer { message, extras, picks, why } = self;
         let request = query.request;
@@ -91,14 +90,14 @@ impl Composer {
         composed
     }
 
-    /// The answer that was written last, without TCP's length.
+    /// The last response written, without TCP's length prefix.
     pub fn message(&self) -> &[u8] {
         &self.message
     }
 }
 
 impl<'a> QuestionContext<'a> {
-    /// How names of ours are written.
+    /// The name writer for this query's zone.
     fn naming(&self) -> NameWriter<'a> {
         let datacenter = match self.found {
             LookupResult::Executed { datacenter, .. } => datacenter,
@@ -116,8 +115,7 @@ impl<'a> QuestionContext<'a> {
         }
     }
 
-    /// For how many bits of the asker's subnet an answer holds (RFC 7871 section 7.2.1): only prepared queries look at
-    /// it.
+    /// The ECS scope prefix length (RFC 7871 section 7.2.1). Only prepared queries depend on the client's subnet.
     fn scope(&self, prefix: u8) -> u8 {
         match self.plan {
             QuestionPlan::PreparedQuery { .. } => prefix,
@@ -126,7 +124,7 @@ impl<'a> QuestionContext<'a> {
     }
 }
 
-/// An answer that is being written.
+/// A response under construction.
 pub(super) struct ResponseBuilder<'s, 'a> {
     pub(super) writer: MessageWriter<'s>,
     pub(super) query: QuestionContext<'a>,
@@ -150,7 +148,7 @@ impl ResponseBuilder<'_, '_> {
             (QuestionPlan::PreparedQuery { .. }, LookupResult::NoQuery) => self.negative(Rcode::NxDomain),
             (QuestionPlan::Ask(ask), LookupResult::Rows { rows, .. }) => self.asked(&ask.subject, rows),
             (QuestionPlan::Ask(ask), _) if ask.subject == NameMeaning::Apex => zone::apex(self),
-            // Whoever could not be asked did not say that there is no such name.
+            // A failed lookup must not be reported as NXDOMAIN.
             (QuestionPlan::Ask(_), _) | (QuestionPlan::PreparedQuery { .. }, _) => self.rcode = Rcode::ServFail,
         }
     }
@@ -185,12 +183,12 @@ impl ResponseBuilder<'_, '_> {
                 Some(instance) => zone::reverse(self, NameTarget::Service(instance.service.name())),
                 None => self.no_reverse_match(),
             },
-            // Another answer than to what was asked says nothing.
+            // The result does not match the plan.
             _ => self.rcode = Rcode::ServFail,
         }
     }
 
-    /// Nobody in the catalog has an address. Where there are recursors, others may.
+    /// No catalog entry has this address. If there are recursors, they may know it.
     fn no_reverse_match(&mut self) {
         match self.query.settings.recursion {
             Recursion::Offered => self.unresolved(),
@@ -198,23 +196,24 @@ impl ResponseBuilder<'_, '_> {
         }
     }
 
-    /// A name is the recursors' to answer, and they did not: none could, or the asker does not want them to be asked.
+    /// The name is outside the zone and was not resolved: no recursor responded, or the client did not request
+    /// recursion.
     fn unresolved(&mut self) {
         self.rcode = if self.query.request.recursion_desired { Rcode::ServFail } else { Rcode::Refused };
     }
 
-    /// What is asked for.
+    /// The query type.
     pub(super) fn kind(&self) -> RecordType {
         self.query.request.kind
     }
 
-    /// Whether the answer goes where no more than 512 bytes can be counted on.
+    /// Whether the response is limited to 512 bytes.
     pub(super) fn is_plain(&self) -> bool {
         let request = self.query.request;
         request.transport == Transport::Udp && request.edns.is_none_or(|edns| usize::from(edns.udp_size) <= 512)
     }
 
-    /// The most answers, of which there could be more.
+    /// The maximum number of answer records.
     pub(super) fn max_answers(&self) -> usize {
         let limit = self.query.settings.udp_answer_limit;
         if self.is_plain() { limit.clamp(1, MAX_PLAIN) } else { usize::MAX }
@@ -229,12 +228,12 @@ impl ResponseBuilder<'_, '_> {
         written
     }
 
-    /// Answers are left out for want of room.
+    /// Notes that answer records were omitted for lack of space.
     pub(super) fn omit(&mut self) {
         self.cut = if self.writer.counts[MessageSection::Answer as usize] == 0 { Truncation::All } else { Truncation::Some };
     }
 
-    /// Appends another name for the one that was asked, and what was found under it.
+    /// Appends a CNAME for the queried name, and the records of its target.
     pub(super) fn alias(&mut self, ttl: DnsTtl, address: &str) {
         let Some(name) = self.query.name_at(address) else { return };
         if self.answer(ttl, RecordContent::Cname(NameTarget::Whole(name.as_name()))).is_err() {
@@ -245,7 +244,7 @@ impl ResponseBuilder<'_, '_> {
             let content = match &record.content {
                 Followed::Address(address) => RecordContent::Address(*address),
                 Followed::Alias(name) => RecordContent::Cname(NameTarget::Whole(name.as_name())),
-                // The alias stays: it says whose fault it is (RFC 2308 section 2.1).
+                // Keep the CNAME: it shows which name does not exist (RFC 2308 section 2.1).
                 Followed::Nonexistent => {
                     self.rcode = Rcode::NxDomain;
                     return;
@@ -263,7 +262,7 @@ impl ResponseBuilder<'_, '_> {
         }
     }
 
-    /// Appends what was found under the name of a target to the additional section.
+    /// Appends a target's resolved addresses to the additional section.
     pub(super) fn target_addresses(&mut self, target: Name<'_>) -> Result<(), RecordTooLong> {
         let mut next = Some(target);
         for _ in 0..=MAX_HOPS {
@@ -283,31 +282,30 @@ impl ResponseBuilder<'_, '_> {
         Ok(())
     }
 
-    /// Says that there is nothing, and for how long that may be remembered (RFC 2308 section 3), unless something is
-    /// there but found no room.
+    /// Writes a negative response with the SOA for caching (RFC 2308 section 3), unless records exist but did not fit.
     pub(super) fn negative(&mut self, rcode: Rcode) {
         self.rcode = rcode;
         if self.cut == Truncation::Nothing {
-            // One that finds no room is missing.
+            // Omit the SOA if it does not fit.
             let _ = self.soa(MessageSection::Authority, NameTarget::Zone);
         }
     }
 
-    /// Appends the zone's record.
+    /// Appends the SOA record.
     pub(super) fn soa(&mut self, section: MessageSection, owner: NameTarget<'_>) -> Result<(), RecordTooLong> {
         let soa = self.query.settings.soa;
         let serial = (self.now.as_unix_nanos() / 1_000_000_000) as u32;
         self.writer.record(section, owner, soa.min_ttl, RecordContent::Soa { serial, soa })
     }
 
-    /// Says that there is such a name without what was asked for, if no answer was written.
+    /// Makes the response NODATA if no answer was written.
     pub(super) fn settle(&mut self) {
         if self.writer.counts[MessageSection::Answer as usize] == 0 {
             self.negative(Rcode::NoError);
         }
     }
 
-    /// Nobody could tell.
+    /// Makes the response SERVFAIL.
     pub(super) fn fail(&mut self) {
         self.rcode = Rcode::ServFail;
     }

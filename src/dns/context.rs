@@ -1,4 +1,4 @@
-//! A question with everything that decides its answer.
+//! The inputs of a response: the query, its plan and the lookup result.
 
 use super::name::OwnedName;
 use super::plan::QuestionPlan;
@@ -8,85 +8,85 @@ use crate::logic::query::{InstanceList, Rows};
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// A question with everything that decides its answer.
+/// A query with everything that determines its response.
 #[derive(Debug, Clone, Copy)]
 pub struct QuestionContext<'a> {
-    /// What the operator decided.
+    /// The DNS configuration.
     pub settings: &'a DnsSettings,
-    /// The question.
+    /// The parsed query.
     pub request: &'a DnsRequest<'a>,
-    /// What had to be asked.
+    /// The lookup that the query required.
     pub plan: &'a QuestionPlan,
-    /// What came of it.
+    /// The result of that lookup.
     pub found: LookupResult<'a>,
 }
 
-/// What came of asking.
+/// The result of a lookup.
 #[derive(Debug, Clone, Copy)]
 pub enum LookupResult<'a> {
-    /// Nothing had to be asked ([`QuestionPlan::Settled`]).
+    /// No lookup was needed ([`QuestionPlan::Settled`]).
     Nothing,
     /// Rows of the catalog ([`QuestionPlan::Ask`]).
     Rows {
-        /// What was found; for the second question if the first found nothing.
+        /// The rows found, from the second lookup if the first found nothing.
         rows: &'a Rows,
-        /// In which order instances are answered.
+        /// The order of instances in the response.
         order: InstanceOrder,
-        /// How long ago it was known to be current.
+        /// The staleness of the result.
         age: Duration,
     },
-    /// What a prepared query chose ([`QuestionPlan::PreparedQuery`]): dead instances are left out already.
+    /// The result of a prepared query ([`QuestionPlan::PreparedQuery`]), already filtered by health.
     Executed {
-        /// The instances.
+        /// The instances that it returned.
         instances: &'a InstanceList,
-        /// In which order they are answered.
+        /// The order of instances in the response.
         order: InstanceOrder,
-        /// The service that it found in the end.
+        /// The service that it resolved to.
         service: &'a str,
-        /// Where they are: another datacenter may have stood in.
+        /// The instances' datacenter, which differs from ours after a failover.
         datacenter: &'a str,
-        /// For how long records may be kept (`DNS.TTL`), if the query says it.
+        /// The query's `DNS.TTL`, if set.
         ttl: Option<DnsTtl>,
-        /// How long ago it was known to be current.
+        /// The staleness of the result.
         age: Duration,
     },
     /// There is no such prepared query.
     NoQuery,
-    /// Nothing under this name, but names lie below it ([`QuestionContext::names_below`]).
+    /// An empty non-terminal ([`QuestionContext::names_below`]).
     Between,
-    /// Nobody could tell: no server answers, or no recursor does.
+    /// The lookup failed: no server or recursor responded.
     Unknown,
 }
 
-/// In which order instances are answered.
+/// The order of instances in a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InstanceOrder {
-    /// By chance, each order as likely as any other: this is how clients are spread over instances.
+    /// Uniformly random, which balances clients across instances.
     Shuffled,
-    /// As they were found, the nearest first.
+    /// As returned by the lookup, nearest first.
     AsFound,
 }
 
-/// A record that another lookup found: of a name that an instance's address is.
+/// A record found by resolving an instance's host name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LookedUpRecord {
-    /// Whose it is.
+    /// The owner name.
     pub owner: OwnedName,
-    /// For how long it may be kept.
+    /// The record's TTL.
     pub ttl: DnsTtl,
-    /// What it says.
+    /// The record's data.
     pub content: FollowedTarget,
 }
 
-/// What a followed record says.
+/// The data of a resolved record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FollowedTarget {
-    /// The address.
+    /// An A or AAAA record.
     Address(IpAddr),
-    /// The name to look for instead.
+    /// A CNAME record.
     Alias(OwnedName),
     /// There is no such name.
     Nonexistent,
-    /// Addresses, but they found no room in a recursor's datagram: whoever asks over TCP gets them.
+    /// The recursor's UDP response was truncated; a client that retries over TCP gets the addresses.
     CutShort,
 }

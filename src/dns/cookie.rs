@@ -1,19 +1,19 @@
-//! DNS cookies (RFC 7873) as all servers make them alike (RFC 9018): who shows one was seen at its address before, so
-//! its address is not forged.
+//! DNS cookies (RFC 7873) in the interoperable format of RFC 9018. A valid cookie proves that the client's address is
+//! not spoofed.
 
 use super::edns::Cookie;
 use siphasher::sip::SipHasher24;
 use std::net::IpAddr;
 
-/// Bytes of an asker's own cookie.
+/// Length of a client cookie, in bytes.
 pub const CLIENT_COOKIE: usize = 8;
-/// Bytes of a server's.
+/// Length of a server cookie, in bytes.
 const SERVER_COOKIE: usize = 16;
-/// How long a cookie holds, in seconds, and how far a clock may be ahead of ours (RFC 9018 section 4.3).
+/// A cookie's lifetime and the tolerated clock skew, in seconds (RFC 9018 section 4.3).
 const HOLDS: u32 = 3600;
 const AHEAD: u32 = 300;
 
-/// An asker's cookie and ours.
+/// A client cookie followed by our server cookie.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FullCookie([u8; CLIENT_COOKIE + SERVER_COOKIE]);
 
@@ -24,7 +24,7 @@ impl FullCookie {
     }
 }
 
-/// What makes cookies unguessable. Servers behind one address share it.
+/// The key for server cookies. Servers behind one address share it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct CookieSecret([u8; 16]);
 
@@ -35,12 +35,12 @@ impl std::fmt::Debug for CookieSecret {
     }
 }
 
-/// What an asker's cookie shows.
+/// The result of verifying a cookie.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CookieStatus {
-    /// Nothing: it has none of ours yet, or an old or wrong one.
+    /// The server cookie is missing, expired or invalid.
     Unknown,
-    /// We gave it to this address within the last hour.
+    /// We issued it to this address within the last hour.
     Known,
 }
 
@@ -50,7 +50,7 @@ impl CookieSecret {
         CookieSecret(bytes)
     }
 
-    /// The cookie for an asker at `from`, made at `now` in seconds since 1970.
+    /// Issues a cookie for a client at `from`. `now` is Unix time in seconds.
     pub fn make(&self, client: [u8; CLIENT_COOKIE], from: IpAddr, now: u32) -> FullCookie {
         let mut full = [0; CLIENT_COOKIE + SERVER_COOKIE];
         full[..8].copy_from_slice(&client);
@@ -61,7 +61,7 @@ impl CookieSecret {
         FullCookie(full)
     }
 
-    /// Whether we gave an asker at `from` the cookie it shows, within the last hour.
+    /// Verifies that we issued this cookie to `from` within the last hour.
     pub fn judge(&self, cookie: &Cookie<'_>, from: IpAddr, now: u32) -> CookieStatus {
         let &[1, _, _, _, t0, t1, t2, t3, ref hash @ ..] = cookie.server else { return CookieStatus::Unknown };
         // Serial arithmetic (RFC 1982): the counter wraps in 2106.

@@ -1,4 +1,4 @@
-//! What a question says beyond DNS's first version: EDNS (RFC 6891), client subnets (RFC 7871), cookies (RFC 7873).
+//! EDNS (RFC 6891), with client subnets (RFC 7871) and cookies (RFC 7873).
 
 use super::cookie::{CLIENT_COOKIE, FullCookie};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -8,46 +8,45 @@ pub(super) const SUBNET: u16 = 8;
 pub(super) const COOKIE: u16 = 10;
 pub(super) const EXTENDED_ERROR: u16 = 15;
 
-/// A question's OPT record.
+/// The OPT record of a query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Edns<'a> {
-    /// Bytes of the longest datagram the asker takes, as it said.
+    /// The client's advertised UDP payload size.
     pub udp_size: u16,
-    /// Whether it wants the records that prove others (DO, RFC 3225).
+    /// The DO bit: the client wants DNSSEC records (RFC 3225).
     pub dnssec_ok: bool,
-    /// Whose question it is.
+    /// The client subnet option, if any.
     pub subnet: Option<Subnet<'a>>,
-    /// Its cookie.
+    /// The cookie option, if any.
     pub cookie: Option<Cookie<'a>>,
 }
 
-/// Where a question comes from, behind the resolver that asks it.
+/// EDNS Client Subnet: the network on whose behalf a resolver queries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Subnet<'a> {
-    /// The address; its bits behind the prefix are zero. `None` if the asker wants none to be used.
+    /// The address, with the bits beyond the prefix zeroed. `None` if the client opts out.
     pub address: Option<IpAddr>,
-    /// How many bits of it are known.
+    /// The source prefix length.
     pub prefix: u8,
     /// The option as it came, to be echoed.
     pub(super) option: &'a [u8],
 }
 
-/// What an asker recognises answers by, and what it was given to be recognised by.
+/// A DNS cookie option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cookie<'a> {
-    /// The asker's own.
+    /// The client cookie.
     pub client: [u8; CLIENT_COOKIE],
-    /// What a server gave it, of 8 to 32 bytes; empty if none has yet.
+    /// The server cookie, 8 to 32 bytes; empty if the client has none yet.
     pub server: &'a [u8],
 }
 
-/// An option that is not as its RFC says.
+/// A malformed option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct BadOption;
 
 impl<'a> Edns<'a> {
-    /// Reads an OPT record's data. Options that we do not know are passed over; of one that is there twice the first
-    /// counts.
+    /// Parses an OPT record's data. Unknown options are skipped; of duplicates, the first wins.
     pub(super) fn read(udp_size: u16, mut options: &'a [u8]) -> Result<Edns<'a>, BadOption> {
         let mut edns = Edns { udp_size, dnssec_ok: false, subnet: None, cookie: None };
         while !options.is_empty() {
@@ -66,7 +65,7 @@ impl<'a> Edns<'a> {
 }
 
 impl<'a> Subnet<'a> {
-    /// RFC 7871 section 6: exactly the bytes of the prefix, the bits behind it zero, no scope in a question.
+    /// RFC 7871 section 6: exactly the bytes of the prefix, the bits beyond it zero, no scope in a query.
     fn read(option: &'a [u8]) -> Result<Subnet<'a>, BadOption> {
         let &[0, family, prefix, 0, ref bytes @ ..] = option else { return Err(BadOption) };
         if bytes.len() != usize::from(prefix).div_ceil(8) {
@@ -86,7 +85,7 @@ impl<'a> Subnet<'a> {
     }
 }
 
-/// Bytes and zeros behind them.
+/// Zero-pads `bytes`.
 fn filled<const N: usize>(bytes: &[u8]) -> Result<[u8; N], BadOption> {
     let mut whole = [0; N];
     whole.get_mut(..bytes.len()).ok_or(BadOption)?.copy_from_slice(bytes);
@@ -104,23 +103,23 @@ impl<'a> Cookie<'a> {
     }
 }
 
-/// Why an answer is as it is (RFC 8914).
+/// Extended DNS errors (RFC 8914).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExtendedError {
-    /// Code 0: only the text says it.
+    /// Code 0: see the text.
     Other,
-    /// Code 3: from before contact with the servers was lost.
+    /// Code 3: data from before contact with the servers was lost.
     StaleAnswer,
-    /// Code 19: the same, and there was no such name.
+    /// Code 19: a stale NXDOMAIN.
     StaleNxDomain,
-    /// Code 20: the name is not in a zone of ours and nobody else is asked.
+    /// Code 20: the name is outside our zones and is not forwarded.
     NotAuthoritative,
-    /// Code 22: no server, or no recursor, could be asked.
+    /// Code 22: no server or recursor was reachable.
     NoReachableAuthority,
 }
 
 impl ExtendedError {
-    /// Its code.
+    /// The INFO-CODE.
     pub const fn code(self) -> u16 {
         match self {
             ExtendedError::Other => 0,
@@ -132,14 +131,14 @@ impl ExtendedError {
     }
 }
 
-/// What an answer's OPT record says.
+/// The OPT record of a response.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Opt<'a> {
     pub(super) udp_size: u16,
     pub(super) rcode: u16,
-    /// As in the question (RFC 3225 section 3).
+    /// Copied from the query (RFC 3225 section 3).
     pub(super) dnssec_ok: bool,
-    /// The question's subnet and for how many bits of it the answer holds.
+    /// The query's subnet and the scope prefix length.
     pub(super) subnet: Option<(Subnet<'a>, u8)>,
     pub(super) cookie: Option<FullCookie>,
     pub(super) explained: Option<(ExtendedError, &'a str)>,

@@ -1,4 +1,4 @@
-//! Why an answer is as it is (RFC 8914), for whoever looks at it with a tool.
+//! Chooses the extended DNS error (RFC 8914) that explains a response to tools such as `dig`.
 
 use super::context::{LookupResult, QuestionContext};
 use super::edns::ExtendedError;
@@ -8,12 +8,12 @@ use super::plan::{KnownAnswer, NoSuchName, QuestionPlan};
 use std::fmt::Write as _;
 use std::time::Duration;
 
-/// An older answer is called stale; Consul counts from the same age on (`dns.stale_queries`).
+/// Older results count as stale, as in Consul's `dns.stale_queries`.
 pub(super) const STALE: Duration = Duration::from_secs(5);
 /// Bytes of the longest text.
 const MAX_TEXT_BYTES: usize = 160;
 
-/// Writes the reason into `why`, if there is one to tell.
+/// Writes the explanation into `why` and returns its code, if there is one.
 pub(super) fn explain(query: &QuestionContext<'_>, rcode: Rcode, why: &mut String) -> Option<ExtendedError> {
     why.clear();
     let explained = match (query.plan, query.found) {
@@ -62,7 +62,7 @@ fn of_settled(settled: &KnownAnswer, why: &mut String) -> Option<ExtendedError> 
     }
 }
 
-/// Why nothing was answered of what was found.
+/// Explains why a lookup produced no answer records.
 fn of_none(query: &QuestionContext<'_>, why: &mut String) -> Option<ExtendedError> {
     let QuestionPlan::Ask(ask) = query.plan else { return None };
     let found = query.instances().len();

@@ -1,4 +1,4 @@
-//! Addresses that are names: which one has to be followed, and what is found under a name of ours.
+//! CNAME chasing for addresses that are host names.
 
 use super::choose::{ChosenInstance, Locality, address_of, distinct};
 use super::context::{FollowedTarget, LookedUpRecord, LookupResult, QuestionContext};
@@ -13,14 +13,14 @@ use crate::logic::query::Rows;
 use rand::Rng;
 use std::net::IpAddr;
 
-/// How many names are followed from one question, as in Consul.
+/// Maximum length of a CNAME chain, as in Consul.
 pub const MAX_HOPS: usize = 3;
 
-/// Most targets of one answer whose addresses are looked for; more are the asker's to resolve.
+/// Maximum number of targets resolved for one response. The client resolves the rest.
 const MAX_TARGETS: usize = 8;
 
 impl<'a> DnsRequest<'a> {
-    /// The same asker's question for another name: for addresses, of both families if it does not ask for one.
+    /// The same client's query for the addresses of `name`: both families, unless it asked for one.
     pub fn about<'b>(&'b self, name: Name<'b>) -> DnsRequest<'b> {
         let kind = if takes_alias(self.kind) { self.kind } else { RecordType::Any };
         DnsRequest { name, kind, ..self.clone() }
@@ -28,8 +28,7 @@ impl<'a> DnsRequest<'a> {
 }
 
 impl<'a> QuestionContext<'a> {
-    /// The names whose addresses belong into the answer: the one that it will be instead of addresses, or the targets
-    /// that are names of ours.
+    /// The names to resolve for the response: the CNAME target, or the SRV targets in our own zone.
     pub(super) fn names_to_follow(&self, picks: &[ChosenInstance]) -> Vec<OwnedName> {
         match self.request.kind {
             RecordType::A | RecordType::Aaaa | RecordType::Any => match self.places(picks) {
@@ -52,8 +51,8 @@ impl<'a> QuestionContext<'a> {
         }
     }
 
-    /// The name that a registered address is. One of ours lies in the domain that was asked, whichever it was
-    /// registered with: who asks in one domain may not be able to resolve the other.
+    /// Parses a registered address as a name. A name in our zones is moved into the queried domain, since the client
+    /// may be unable to resolve the other.
     pub(super) fn name_at(&self, address: &str) -> Option<OwnedName> {
         let name = OwnedName::parse(address)?;
         let moved = match (self.settings.zone_of(name.as_name()), self.settings.zone_of(self.request.name)) {
@@ -86,8 +85,7 @@ impl<'a> QuestionContext<'a> {
         }
     }
 
-    /// What an answer would say of addresses: for a name of ours that was followed from another. Empty if there is
-    /// none.
+    /// The address records of a name in our zone that was reached through a CNAME. Empty if there are none.
     pub fn records<R: Rng>(&self, rng: &mut R) -> Vec<LookedUpRecord> {
         let kind = self.request.kind;
         if !takes_alias(kind) {
@@ -109,7 +107,7 @@ impl<'a> QuestionContext<'a> {
         addresses.map(|address| record(self.ttl(), FollowedTarget::Address(address))).collect()
     }
 
-    /// The address of a node, or the one that a name writes.
+    /// The address of a node, or the one encoded in the name.
     fn sole_address(&self) -> Option<IpAddr> {
         match self.plan {
             QuestionPlan::Settled(KnownAnswer::Address(address)) => Some(*address),
@@ -119,7 +117,7 @@ impl<'a> QuestionContext<'a> {
         }
     }
 
-    /// For how long what is said of the name may be kept.
+    /// The TTL of the name's records.
     pub(super) fn ttl(&self) -> DnsTtl {
         match (self.plan, self.found) {
             (_, LookupResult::Executed { ttl: Some(ttl), .. }) => ttl,
@@ -142,10 +140,10 @@ impl<'a> QuestionContext<'a> {
     }
 }
 
-/// What an answer about addresses comes to.
+/// The result of an address query.
 enum FollowedAddresses<'a> {
     /// Addresses, or nothing.
     Addresses,
-    /// Another name.
+    /// A CNAME.
     Name(&'a str),
 }

@@ -1,4 +1,4 @@
-//! What a name means.
+//! The grammar of names in the zone.
 
 use super::name::Name;
 use super::plan::NoSuchName;
@@ -8,9 +8,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// What a name means.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum NameMeaning {
-    /// The domain itself.
+    /// The zone apex.
     Apex,
-    /// A name that has nothing but others below it, such as `service`.
+    /// An empty non-terminal, such as `service`.
     Between,
     /// `[tag.]name.service`, `_name._tag.service`.
     Service {
@@ -19,7 +19,7 @@ pub(super) enum NameMeaning {
         /// In lower case.
         tag: Option<String>,
     },
-    /// `id@node._name._tcp`: one instance, as browsing names it (RFC 6763 section 4.1).
+    /// `id@node._name._tcp`: one instance, as DNS-SD names it (RFC 6763 section 4.1).
     Instance {
         /// Its service, in lower case.
         name: String,
@@ -40,13 +40,13 @@ pub(super) enum NameMeaning {
     Domains,
     /// The name of an address below `in-addr.arpa` or `ip6.arpa`.
     Reverse(IpAddr),
-    /// A name in our domain that stands for nothing.
+    /// A name in our zone that cannot exist.
     NoName(NoSuchName),
-    /// A name of others.
+    /// A name outside our zones.
     Foreign,
 }
 
-/// The words that say what stands before them. The last of a name counts: `node.service` is a service.
+/// The labels that select the kind of lookup. The rightmost wins: `node.service` is a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum NameKeyword {
     Service,
@@ -69,7 +69,7 @@ fn word(label: &str) -> Option<NameKeyword> {
 
 const FORM: NameMeaning = NameMeaning::NoName(NoSuchName::Form);
 
-/// What `name` means, whose domain begins at `offset` of its bytes.
+/// Parses `name`, whose zone starts at byte `offset`.
 pub(super) fn subject(name: Name<'_>, offset: usize, ours: &Datacenter) -> NameMeaning {
     let mut at = 0;
     let mut labels = Vec::new();
@@ -78,23 +78,23 @@ pub(super) fn subject(name: Name<'_>, offset: usize, ours: &Datacenter) -> NameM
             break;
         }
         at += 1 + bytes.len();
-        // What is no text is the name of nothing.
+        // A label that is not UTF-8 matches nothing.
         let Ok(text) = std::str::from_utf8(bytes) else { return FORM };
         labels.push(text.to_lowercase());
     }
     if labels.is_empty() { NameMeaning::Apex } else { meaning(&labels, ours) }
 }
 
-/// What labels in lower case mean.
+/// Parses lower-case labels.
 fn meaning(labels: &[String], ours: &Datacenter) -> NameMeaning {
     let found = labels.iter().enumerate().rev().find_map(|(at, label)| match word(label) {
         Some(word) => Some((word, &labels[..at], &labels[at + 1..])),
-        // RFC 2782's form needs no word. A datacenter may begin so, too.
+        // RFC 2782's form needs no keyword, but a datacenter's name may start with `_` too.
         None if label.starts_with('_') && label != ours.as_str() => Some((NameKeyword::Service, &labels[..=at], &labels[at + 1..])),
         None => None,
     });
     let Some((word, front, behind)) = found else { return datacenter(labels, ours) };
-    // An address is the same everywhere.
+    // An address is the same in every datacenter.
     if word == NameKeyword::Addr {
         return match front {
             [hex] => address(hex).map_or(FORM, NameMeaning::Address),
@@ -121,7 +121,7 @@ fn meaning(labels: &[String], ours: &Datacenter) -> NameMeaning {
     }
 }
 
-/// What labels mean that name no more than a datacenter: `dc1`, or `dc1.dc`.
+/// Parses labels that name only a datacenter: `dc1`, or `dc1.dc`.
 fn datacenter(labels: &[String], ours: &Datacenter) -> NameMeaning {
     match labels {
         [datacenter] if datacenter == ours.as_str() || datacenter == "dc" => NameMeaning::Between,
@@ -132,7 +132,7 @@ fn datacenter(labels: &[String], ours: &Datacenter) -> NameMeaning {
     }
 }
 
-/// Whether a label is written as RFC 2782 writes those of services and protocols.
+/// Whether a label is an underscore label, as in RFC 2782.
 pub(super) fn is_marked(label: &str) -> bool {
     label.len() > 1 && label.starts_with('_')
 }
@@ -163,12 +163,12 @@ fn service(front: &[String]) -> NameMeaning {
     }
 }
 
-/// The tag that stands in the place of RFC 2782's protocol.
+/// The tag given in the position of RFC 2782's protocol.
 fn tag_of(proto: &str) -> Option<String> {
     Some(proto[1..].to_owned()).filter(|tag| tag != "tcp")
 }
 
-/// The address that 8 or 32 hexadecimal digits write.
+/// Decodes an address from 8 or 32 hexadecimal digits.
 fn address(hex: &str) -> Option<IpAddr> {
     if !hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return None;
@@ -180,7 +180,7 @@ fn address(hex: &str) -> Option<IpAddr> {
     }
 }
 
-/// The address whose name below `in-addr.arpa` (RFC 1035 section 3.5) or `ip6.arpa` (RFC 3596 section 2.5) it is.
+/// Decodes a reverse name below `in-addr.arpa` (RFC 1035 section 3.5) or `ip6.arpa` (RFC 3596 section 2.5).
 pub(super) fn reversed(name: Name<'_>) -> Option<IpAddr> {
     let labels = || name.labels();
     let is = |label: Option<&[u8]>, text: &str| label.is_some_and(|label| label.eq_ignore_ascii_case(text.as_bytes()));

@@ -1,15 +1,15 @@
 //! Types of records and response codes (IANA "Domain Name System (DNS) Parameters").
 
-/// What kind of record is asked for.
+/// A query type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecordType {
     /// An IPv4 address.
     A,
-    /// A server of the zone.
+    /// A name server of the zone.
     Ns,
-    /// Another name for this one.
+    /// An alias.
     Cname,
-    /// The zone.
+    /// The zone's start of authority.
     Soa,
     /// The name of an address, or an entry of a list (RFC 6763).
     Ptr,
@@ -17,15 +17,15 @@ pub enum RecordType {
     Txt,
     /// An IPv6 address.
     Aaaa,
-    /// A place of a service (RFC 2782).
+    /// A service location (RFC 2782).
     Srv,
-    /// A place of a service and how to speak to it (RFC 9460).
+    /// A service binding (RFC 9460).
     Svcb,
-    /// The same for HTTP.
+    /// SVCB for HTTP.
     Https,
-    /// Whatever there is.
+    /// All types.
     Any,
-    /// One that we never have.
+    /// A type that we never serve.
     Other(u16),
 }
 
@@ -44,12 +44,12 @@ const KINDS: [(RecordType, u16); 11] = [
 ];
 
 impl RecordType {
-    /// The kind with this number.
+    /// Converts from the wire value.
     pub fn of(number: u16) -> RecordType {
         KINDS.iter().find(|(_, known)| *known == number).map_or(RecordType::Other(number), |(kind, _)| *kind)
     }
 
-    /// Its number.
+    /// The wire value.
     pub const fn number(self) -> u16 {
         match self {
             RecordType::A => 1,
@@ -67,36 +67,35 @@ impl RecordType {
         }
     }
 
-    /// Whether a question of this kind asks for no records but for something to be done (transfers) or cannot be asked
-    /// (OPT, TSIG, ..).
+    /// Whether this is a meta type, such as a zone transfer, OPT or TSIG, rather than a type of data.
     pub(super) const fn is_operation(self) -> bool {
         matches!(self, RecordType::Other(0 | 41 | 249..=254))
     }
 }
 
-/// How a question came out (RFC 1035 section 4.1.1, RFC 6891 section 9).
+/// A response code (RFC 1035 section 4.1.1, RFC 6891 section 9).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rcode {
-    /// There is such a name.
+    /// The name exists.
     NoError,
-    /// The message is broken.
+    /// The query is malformed.
     FormErr,
-    /// It is not known: the catalog or the recursors could not be asked.
+    /// The catalog or the recursors were unreachable.
     ServFail,
     /// There is no such name.
     NxDomain,
-    /// We never do that.
+    /// The operation is not implemented.
     NotImp,
-    /// Not for this name.
+    /// We do not serve this name.
     Refused,
-    /// Another version of EDNS than 0.
+    /// The EDNS version is not 0.
     BadVers,
-    /// A cookie of ours is missing (RFC 7873 section 5.3).
+    /// A valid server cookie is required (RFC 7873 section 5.3).
     BadCookie,
 }
 
 impl Rcode {
-    /// Its number, of twelve bits.
+    /// The 12-bit wire value.
     pub const fn number(self) -> u16 {
         match self {
             Rcode::NoError => 0,
@@ -110,7 +109,7 @@ impl Rcode {
         }
     }
 
-    /// The word that tools show.
+    /// The mnemonic that tools such as `dig` show.
     pub const fn as_str(self) -> &'static str {
         match self {
             Rcode::NoError => "NOERROR",

@@ -1,9 +1,9 @@
-//! DNS, pure: what a name means, what the catalog must be asked, which instances are answered, and the message. No
-//! socket, no clock, no chance of its own.
+//! Sans-IO DNS: parsing queries, planning catalog lookups, selecting instances and encoding responses. No sockets,
+//! clock or randomness of its own.
 //!
-//! A server reads a datagram ([`DnsRequest::read`]), sees what has to be asked ([`QuestionPlan::of`]), asks it, and has
-//! a [`Composer`] write the answer. What is found decides together with the [`DnsSettings`]; who found nothing out says
-//! so ([`LookupResult::Unknown`]), and the asker hears SERVFAIL, never that there is no such name.
+//! A server parses a datagram ([`DnsRequest::read`]), plans the lookup ([`QuestionPlan::of`]), runs it, and has a
+//! [`Composer`] write the response from the result and the [`DnsSettings`]. A failed lookup ([`LookupResult::Unknown`])
+//! yields SERVFAIL, never NXDOMAIN.
 
 mod between;
 mod choose;

@@ -1,4 +1,4 @@
-//! Domain names as messages write them (RFC 1035 section 3.1): labels behind their lengths, the root's empty one last.
+//! Domain names in wire format (RFC 1035 section 3.1): length-prefixed labels, ending with the empty root label.
 
 use std::fmt;
 
@@ -7,8 +7,8 @@ pub const MAX_NAME_LEN: usize = 255;
 /// Bytes of the longest label.
 const MAX_LABEL_LEN: usize = 63;
 
-/// An uncompressed name in somebody's buffer: labels of 1 to 63 bytes and the root's, 255 bytes at most. Bytes are kept
-/// as they came; names are compared without the case of ASCII letters (RFC 4343).
+/// A borrowed, uncompressed name: labels of 1 to 63 bytes and the root's, 255 bytes at most. Case is preserved, but
+/// ignored for ASCII letters in comparisons (RFC 4343).
 #[derive(Clone, Copy)]
 pub struct Name<'a>(&'a [u8]);
 
@@ -16,8 +16,8 @@ impl<'a> Name<'a> {
     /// The root.
     pub const ROOT: Name<'static> = Name(&[0]);
 
-    /// Reads the name that `bytes` begin with. `None` if there is none: cut off, too long, or compressed, which the
-    /// first name of a message cannot be.
+    /// Parses the name at the start of `bytes`. `None` if it is truncated, too long, or compressed, which a message's
+    /// first name cannot be.
     pub fn read(bytes: &'a [u8]) -> Option<Name<'a>> {
         let mut at = 0;
         loop {
@@ -35,7 +35,7 @@ impl<'a> Name<'a> {
         }
     }
 
-    /// Its bytes.
+    /// The wire format.
     pub const fn as_bytes(self) -> &'a [u8] {
         self.0
     }
@@ -51,13 +51,13 @@ impl<'a> Name<'a> {
         })
     }
 
-    /// Where in it `domain` begins, if it is that domain or lies below it.
+    /// The byte offset at which `domain` starts, if this name equals it or is a subdomain.
     pub fn offset_of(self, domain: Name<'_>) -> Option<usize> {
         let offset = self.0.len().checked_sub(domain.0.len())?;
         if !self.0[offset..].eq_ignore_ascii_case(domain.0) {
             return None;
         }
-        // The bytes of a label may look like the domain.
+        // Walk label by label: a label's bytes may happen to look like the domain.
         let mut at = 0;
         while at < offset {
             at += 1 + usize::from(self.0[at]);
@@ -65,7 +65,7 @@ impl<'a> Name<'a> {
         (at == offset).then_some(offset)
     }
 
-    /// A copy that lives by itself.
+    /// An owned copy.
     pub fn to_owned(self) -> OwnedName {
         OwnedName(self.0.into())
     }
@@ -103,32 +103,31 @@ impl fmt::Debug for Name<'_> {
     }
 }
 
-/// A name that lives by itself.
+/// An owned [`Name`].
 #[derive(Clone, PartialEq, Eq)]
 pub struct OwnedName(Box<[u8]>);
 
 impl OwnedName {
-    /// The name that `text` writes, with or without its final dot. `None` if it is none: an empty label, one of more
-    /// than 63 bytes, or too much in all. Nothing is escaped: `text` is an address or host name from a configuration or
-    /// registration.
+    /// Parses a dotted name, with or without the final dot. `None` for an empty label, a label over 63 bytes, or an
+    /// overlong name. Escapes are not interpreted: `text` is a host name from a configuration or registration.
     pub fn parse(text: &str) -> Option<OwnedName> {
         let mut wire = Vec::with_capacity(text.len() + 2);
         push_text(&mut wire, text)?;
         OwnedName::from_labels(wire)
     }
 
-    /// Ends labels that were pushed one after the other with the root's.
+    /// Terminates pushed labels with the root label.
     pub(super) fn from_labels(mut labels: Vec<u8>) -> Option<OwnedName> {
         labels.push(0);
         (labels.len() <= MAX_NAME_LEN).then(|| OwnedName(labels.into_boxed_slice()))
     }
 
-    /// The name.
+    /// Borrows it as a [`Name`].
     pub fn as_name(&self) -> Name<'_> {
         Name(&self.0)
     }
 
-    /// The same labels up to `offset` of its bytes, below another domain. `None` if that is too long for a name.
+    /// Replaces everything from byte `offset` on with `domain`. `None` if the result is too long.
     pub(super) fn moved(&self, offset: usize, domain: Name<'_>) -> Option<OwnedName> {
         let moved = [&self.0[..offset], domain.as_bytes()].concat();
         (moved.len() <= MAX_NAME_LEN).then(|| OwnedName(moved.into_boxed_slice()))
@@ -152,7 +151,7 @@ impl fmt::Debug for OwnedName {
     }
 }
 
-/// Appends one label. `None`, with nothing appended, if it can be none.
+/// Appends one label. `None`, with nothing appended, if it is invalid.
 pub(super) fn push_label(to: &mut Vec<u8>, label: &[u8]) -> Option<()> {
     if label.is_empty() || label.len() > MAX_LABEL_LEN {
         return None;
@@ -162,8 +161,8 @@ pub(super) fn push_label(to: &mut Vec<u8>, label: &[u8]) -> Option<()> {
     Some(())
 }
 
-/// Appends the labels that dots divide, without the root's. `None` if they are no labels or too many; what was appended
-/// by then is the caller's to take back.
+/// Appends dot-separated labels, without the root. On `None` (invalid or too long), the caller must discard what was
+/// appended.
 pub(super) fn push_text(to: &mut Vec<u8>, text: &str) -> Option<()> {
     let text = text.strip_suffix('.').unwrap_or(text);
     if text.len() + 2 > MAX_NAME_LEN {

@@ -1,4 +1,4 @@
-//! Answers about a node.
+//! Responses to node lookups.
 
 use super::choose::Locality;
 use super::composer::ResponseBuilder;
@@ -13,7 +13,7 @@ pub(super) fn answer(response: &mut ResponseBuilder<'_, '_>, node: &Node) {
     let kind = response.kind();
     match Locality::of(&node.spec.address) {
         Locality::At(address) if is_wanted(address, kind) => {
-            // An address that finds no room is told by TC.
+            // If the address does not fit, TC is set.
             let _ = response.answer(ttl, RecordContent::Address(address));
         }
         Locality::Named if takes_alias(kind) => response.alias(ttl, &node.spec.address),

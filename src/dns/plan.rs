@@ -1,4 +1,4 @@
-//! What has to be asked before a question can be answered.
+//! Plans the lookup that a query requires.
 
 use super::grammar::{self, NameMeaning};
 use super::kind::RecordType;
@@ -8,65 +8,65 @@ use crate::logic::query::{Query, RowFilter, Rows};
 use crate::model::Datacenter;
 use std::net::IpAddr;
 
-/// The service that the servers themselves are.
+/// The service under which the servers are registered.
 const SERVERS: &str = "consul";
 
-/// What has to be asked before a question can be answered.
+/// The lookup that a query requires.
 #[derive(Debug, Clone, PartialEq)]
 pub enum QuestionPlan {
-    /// Nothing: the name says it all.
+    /// None: the name alone determines the response.
     Settled(KnownAnswer),
-    /// The catalog.
+    /// A catalog lookup.
     Ask(CatalogLookup),
     /// A prepared query, by its name or id.
     PreparedQuery {
-        /// As it stands in the name, in lower case.
+        /// The name or ID from the query, in lower case.
         name: String,
     },
-    /// A recursor: the name is not ours.
+    /// Forward to a recursor: the name is outside our zones.
     Recurse,
 }
 
-/// What is known without asking.
+/// A response that needs no lookup.
 #[derive(Debug, Clone, PartialEq)]
 pub enum KnownAnswer {
-    /// The domain itself, asked for what it never has.
+    /// The zone apex, queried for a type that it never has.
     Apex,
-    /// A name that has nothing but others below it.
+    /// An empty non-terminal.
     Between,
-    /// A name that is an address.
+    /// A name that encodes an address.
     Address(IpAddr),
     /// The domains that can be browsed (RFC 6763 section 11).
     Domains,
     /// There is no such name, and why.
     NoName(NoSuchName),
-    /// The name is not ours and nobody else is asked.
+    /// The name is outside our zones and is not forwarded.
     NotOurs,
 }
 
-/// Why there is no such name, whatever the catalog holds.
+/// Why a name cannot exist, regardless of the catalog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NoSuchName {
-    /// It has none of the forms that names of ours have.
+    /// It does not match the zone's grammar.
     Form,
-    /// It is of a datacenter that is not known.
+    /// It names an unknown datacenter.
     Datacenter(String),
-    /// One label before the domain, which means nothing unless it is another datacenter.
+    /// A single label before the domain, which is valid only if it names another datacenter.
     Label(String),
-    /// It is of the service mesh, which is off.
+    /// It is a service mesh name, which is not supported.
     Mesh,
 }
 
-/// What the catalog is asked.
+/// A catalog lookup.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CatalogLookup {
-    /// The question to it. Stale answers will do as far as `dns_config.allow_stale` and `max_stale` say.
+    /// The catalog query. Staleness follows `dns_config.allow_stale` and `max_stale`.
     pub query: Query,
-    /// What is done with what is found.
+    /// The parsed name, which determines how the result is used.
     pub(super) subject: NameMeaning,
 }
 
-/// Whether an answer of the catalog is empty.
+/// Whether a catalog result is empty.
 pub fn found_nothing(rows: &Rows) -> bool {
     match rows {
         Rows::Instances(instances) => instances.is_empty(),
@@ -96,13 +96,13 @@ pub fn found_nothing(rows: &Rows) -> bool {
 }
 
 impl QuestionPlan {
-    /// The other datacenter that the name lies in, should there be one of that name.
+    /// The remote datacenter that the name refers to, if one of that name exists.
     pub fn other_datacenter(&self) -> Option<Datacenter> {
         let QuestionPlan::Settled(KnownAnswer::NoName(NoSuchName::Datacenter(name) | NoSuchName::Label(name))) = self else { return None };
         Datacenter::parse(name).ok()
     }
 
-    /// What has to be asked about `name`.
+    /// Plans the lookup for `name`.
     pub fn of(name: Name<'_>, kind: RecordType, settings: &DnsSettings) -> QuestionPlan {
         let subject = match settings.zone_of(name) {
             Some((_, offset)) => grammar::subject(name, offset, &settings.datacenter),
@@ -134,7 +134,7 @@ impl QuestionPlan {
 }
 
 impl CatalogLookup {
-    /// Whether a recursor is asked after the catalog found nothing: addresses of others have names elsewhere.
+    /// Whether to try a recursor if the catalog has no match, as for reverse lookups of external addresses.
     pub fn falls_to_recursors(&self, settings: &DnsSettings) -> bool {
         matches!(self.subject, NameMeaning::Reverse(_)) && settings.recursion == Recursion::Offered
     }

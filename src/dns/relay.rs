@@ -1,13 +1,12 @@
-//! Making a recursor's answer ours.
+//! Relays a recursor's response to the client.
 
 use super::edns::Opt;
 use super::name::Name;
 use super::request::{DnsRequest, HEADER, OPT, QuestionRecord};
 
-/// Makes a recursor's answer the answer to `request`: it gets the asker's id, says that recursion is offered (RA), and
-/// not that it is authentic (AD), for nobody here has proved that. What the recursor says by EDNS is for us alone (RFC
-/// 6891 section 6.2.6): the asker gets an OPT record of ours, if it sent one. An answer that is longer than the asker
-/// takes is cut short.
+/// Rewrites a recursor's response for `request`: restores the client's ID, sets RA, and clears AD, since we validated
+/// nothing. EDNS is hop-by-hop (RFC 6891 section 6.2.6), so the recursor's OPT is replaced by ours if the client sent
+/// one. A response that exceeds the client's limit is truncated.
 pub fn relay(reply: &mut Vec<u8>, request: &DnsRequest<'_>) {
     reply[..2].copy_from_slice(&request.id.to_be_bytes());
     reply[3] = reply[3] & !0x20 | 0x80;
@@ -29,7 +28,7 @@ pub fn relay(reply: &mut Vec<u8>, request: &DnsRequest<'_>) {
     }
 }
 
-/// Leaves header and question of a message, saying that it is cut short (TC).
+/// Reduces a message to its header and question, and sets TC.
 pub fn cut_short(message: &mut Vec<u8>) {
     let end = question_end(message);
     message.truncate(end.unwrap_or(HEADER));
@@ -44,8 +43,8 @@ fn question_end(message: &[u8]) -> Option<usize> {
     Some(HEADER + name.as_bytes().len() + 4).filter(|end| *end <= message.len())
 }
 
-/// Takes the OPT record out, and what stands behind it: names there may point to places that would move, and additional
-/// records can be missed. A message that cannot be read stays as it is, for the asker to judge.
+/// Removes the OPT record and everything after it: compression pointers there could break, and additional records are
+/// optional. A malformed message is passed on unchanged.
 fn take_opt(message: &mut Vec<u8>) {
     let number = |at: usize| u32::from(u16::from_be_bytes([message[at], message[at + 1]]));
     let (before, additional) = (number(6) + number(8), number(10));
@@ -62,7 +61,7 @@ fn take_opt(message: &mut Vec<u8>) {
     }
 }
 
-/// Changes the count of a section, which stands at `at`.
+/// Adjusts the section count at offset `at`.
 fn count(message: &mut [u8], at: usize, by: i32) {
     let count = i32::from(u16::from_be_bytes([message[at], message[at + 1]])) + by;
     message[at..at + 2].copy_from_slice(&(count as u16).to_be_bytes());
@@ -77,7 +76,7 @@ mod tests {
     const OPT: &[u8] = b"\0\0\x29\x04\xd0\0\0\x80\0\0\0";
     const ADDRESS: &[u8] = b"\xc0\x0c\0\x01\0\x01\0\0\0\x05\0\x04\x0a\0\0\x01";
 
-    /// An answer with so many records in its sections, under another id than the asker's.
+    /// A response with these section counts, and an ID that differs from the client's.
     fn reply(answers: u8, additional: u8, records: &[&[u8]]) -> Vec<u8> {
         let mut reply = [QUERY, &records.concat()].concat();
         (reply[0], reply[1], reply[2], reply[3], reply[7], reply[11]) = (0x12, 0x34, 0x81, 0x20, answers, additional);

@@ -1,4 +1,4 @@
-//! Reading a question. What is broken is answered with a code, or with nothing where an answer could do harm.
+//! Parses DNS queries. A malformed one gets an error code, or no response where responding could do harm.
 
 use super::cookie::FullCookie;
 use super::edns::{Edns, Opt};
@@ -7,74 +7,72 @@ use super::name::Name;
 
 /// Bytes of a message's header.
 pub(super) const HEADER: usize = 12;
-/// Bytes of a datagram that everyone takes (RFC 1035 section 4.2.1).
+/// The UDP payload size that every client accepts (RFC 1035 section 4.2.1).
 pub const PLAIN_UDP: usize = 512;
-/// Bytes of the longest datagram we send, whatever an asker says it takes: what it has to reassemble, and what a forged
-/// question can have us send.
+/// The largest datagram we send, whatever the client advertises. Limits fragmentation and amplification.
 pub const MAX_UDP_BYTES: usize = 4096;
-/// Bytes of the longest message over TCP, whose length has two bytes before it.
+/// The largest TCP message, given its two-byte length prefix.
 pub const MAX_TCP_BYTES: usize = 65_535;
 
-/// How a question came.
+/// The transport that a query arrived on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transport {
     /// A datagram.
     Udp,
-    /// Behind its length in a stream.
+    /// A length-prefixed message in a stream.
     Tcp,
 }
 
-/// A question that can be answered.
+/// A valid query.
 #[derive(Debug, Clone)]
 pub struct DnsRequest<'a> {
-    /// What the asker calls it.
+    /// The message ID.
     pub id: u16,
-    /// The name that is asked for, as it was written.
+    /// The queried name, in its original case.
     pub name: Name<'a>,
-    /// What is asked for.
+    /// The query type.
     pub kind: RecordType,
-    /// What it says by EDNS, if it does.
+    /// The OPT record, if any.
     pub edns: Option<Edns<'a>>,
-    /// How it came.
+    /// UDP or TCP.
     pub transport: Transport,
-    /// Whether the asker wants foreign names to be resolved (RD). Others do that themselves, and are told no more than
-    /// we know.
+    /// The RD bit. Without it, names outside our zones are not forwarded.
     pub recursion_desired: bool,
-    /// Whether the asker proves answers itself and wants them unproved (CD, RFC 4035 section 3.2.2).
+    /// The CD bit: the client validates DNSSEC itself (RFC 4035 section 3.2.2).
     pub checking_disabled: bool,
-    /// The cookie that the answer gives the asker: whoever knows the address and the time sets it.
+    /// The cookie for the response. Set by the caller, which knows the client's address and the time.
     pub cookie: Option<FullCookie>,
     /// The question section.
     pub(super) question: &'a [u8],
 }
 
-/// Why a message is not answered as a question. Each is counted by its name.
+/// Why a message was rejected. Each reason has its own counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RefusalReason {
-    /// Fewer bytes than a header has.
+    /// Shorter than a header.
     Short,
-    /// It is an answer itself: answering could go on for ever.
+    /// It is itself a response; replying could cause a loop.
     Answer,
-    /// An operation other than a query.
+    /// An opcode other than QUERY.
     Operation,
     /// None or several questions (RFC 9619).
     Questions,
-    /// The question is cut off or its name is none.
+    /// The question is truncated or its name is invalid.
     Name,
-    /// A class of records that nobody uses.
+    /// An unsupported class.
     Class,
-    /// A transfer or another type that is no type of records.
+    /// A zone transfer or another meta type.
     Transfer,
-    /// Records behind the question are broken, or there are bytes behind the last.
+    /// The records after the question are malformed, or there are trailing bytes.
     Records,
-    /// Options are broken, or there are two OPT records.
+    /// Malformed options, or two OPT records.
     Edns,
     /// A newer version of EDNS.
     Version,
 }
 
 impl RefusalReason {
-    /// Its name among counters.
+    /// The label value in metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             RefusalReason::Short => "short",
@@ -90,7 +88,7 @@ impl RefusalReason {
         }
     }
 
-    /// What the asker is told; `None`: nothing.
+    /// The response code; `None` means no response is sent.
     const fn rcode(self) -> Option<Rcode> {
         match self {
             RefusalReason::Short | RefusalReason::Answer => None,
@@ -102,7 +100,7 @@ impl RefusalReason {
     }
 }
 
-/// A message that is not answered as a question.
+/// A rejected message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refused {
     /// What is wrong with the message.
@@ -112,10 +110,10 @@ pub struct Refused {
 }
 
 impl<'a> DnsRequest<'a> {
-    /// Reads a message: a header, one question, records that do not matter, an OPT record among them.
+    /// Parses a message: a header, one question, and further records, of which only OPT is used.
     ///
     /// # Errors
-    /// It is no question of ours to answer.
+    /// The message is not a valid query.
     pub fn read(message: &'a [u8], transport: Transport) -> Result<DnsRequest<'a>, Refused> {
         let Some((header, body)) = message.split_first_chunk::<HEADER>() else {
             return Err(Refused { reason: RefusalReason::Short, reply: None });
@@ -134,7 +132,7 @@ impl<'a> DnsRequest<'a> {
         let (name, [t0, t1, c0, c1]) = read_question(body).ok_or_else(|| refused(RefusalReason::Name, &[]))?;
         let (question, rest) = body.split_at(name.as_bytes().len() + 4);
         let kind = RecordType::of(u16::from_be_bytes([t0, t1]));
-        // Consul takes CHAOS and HESIOD for the internet.
+        // Consul treats the classes CHAOS and HESIOD as IN.
         if !matches!(u16::from_be_bytes([c0, c1]), 1 | 3 | 4 | 255) {
             return Err(refused(RefusalReason::Class, question));
         }
@@ -148,7 +146,7 @@ impl<'a> DnsRequest<'a> {
         Ok(DnsRequest { id: count(0), name, kind, edns, transport, recursion_desired, checking_disabled, cookie: None, question })
     }
 
-    /// How many bytes the answer may have.
+    /// The maximum size of the response, in bytes.
     pub fn limit(&self) -> usize {
         match (self.transport, &self.edns) {
             (Transport::Tcp, _) => MAX_TCP_BYTES,
@@ -164,7 +162,7 @@ fn read_question(body: &[u8]) -> Option<(Name<'_>, [u8; 4])> {
     Some((name, *numbers))
 }
 
-/// Passes over `records` records and looks for OPT in `additional` more, which must end the message.
+/// Skips `records` records and looks for OPT in `additional` more, which must end the message.
 fn read_records(mut rest: &[u8], records: u32, additional: u16) -> Result<Option<Edns<'_>>, RefusalReason> {
     let mut edns = None;
     for _ in 0..records {
@@ -188,10 +186,10 @@ fn read_records(mut rest: &[u8], records: u32, additional: u16) -> Result<Option
     if rest.is_empty() { Ok(edns) } else { Err(RefusalReason::Records) }
 }
 
-/// The number of OPT records.
+/// The type number of OPT.
 pub(super) const OPT: u16 = 41;
 
-/// A record that a question came with.
+/// A record that accompanies a query.
 pub(super) struct QuestionRecord<'a> {
     of_root: bool,
     pub(super) kind: u16,
@@ -226,7 +224,7 @@ impl Refused {
     fn of(reason: RefusalReason, header: &[u8; HEADER], question: &[u8]) -> Refused {
         let reply = reason.rcode().map(|rcode| {
             let mut reply = Vec::with_capacity(HEADER + question.len() + 11);
-            // QR, the operation and RD as they came; AA, TC, RA, Z, AD and CD cleared.
+            // QR, the opcode and RD copied; AA, TC, RA, Z, AD and CD cleared.
             reply.extend_from_slice(&[header[0], header[1], 0x80 | header[2] & 0x79, (rcode.number() & 0xF) as u8]);
             let is_versioned = rcode.number() > 0xF;
             reply.extend_from_slice(&[0, u8::from(!question.is_empty()), 0, 0, 0, 0, 0, u8::from(is_versioned)]);

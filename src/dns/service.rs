@@ -1,4 +1,4 @@
-//! Answers about instances of a service.
+//! Responses to service lookups.
 
 use super::choose::{ChosenInstance, Locality, address_of, distinct, lead, worst};
 use super::composer::ResponseBuilder;
@@ -30,17 +30,17 @@ pub(super) fn is_wanted(address: IpAddr, kind: RecordType) -> bool {
     }
 }
 
-/// Whether another name is an answer.
+/// Whether a CNAME answers this query type.
 pub(super) fn takes_alias(kind: RecordType) -> bool {
     matches!(kind, RecordType::A | RecordType::Aaaa | RecordType::Any | RecordType::Cname)
 }
 
-/// What browsing calls an instance: `id@node`, which its node's name makes its own.
+/// The DNS-SD label of an instance: `id@node`, made unique by the node name.
 pub(super) fn label_of(instance: &Instance) -> String {
     format!("{}@{}", instance.service.id(), instance.node.spec.name.as_str())
 }
 
-/// Whether browsing calls it so; the label is in lower case.
+/// Whether the instance has this DNS-SD label, given in lower case.
 pub(super) fn is_called(instance: &Instance, label: &str) -> bool {
     label_of(instance).to_lowercase() == label
 }
@@ -96,14 +96,14 @@ fn addresses(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
     }
 }
 
-/// What an SRV record leads to.
+/// The target of an SRV record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum SrvTarget<'a> {
-    /// To the node, whose address it is.
+    /// The node, whose address the instance uses.
     Node(&'a str),
-    /// To an address of its own.
+    /// The instance's own IP address.
     Address(IpAddr),
-    /// To another's name.
+    /// An external host name.
     Name(&'a str),
 }
 
@@ -117,12 +117,12 @@ impl<'a> SrvTarget<'a> {
     }
 }
 
-/// The port of an instance, if there can be such a port.
+/// The instance's port, if it is in the valid range.
 fn port_of(instance: &Instance) -> Option<u16> {
     u16::try_from(instance.service.port()).ok()
 }
 
-/// SRV, SVCB and HTTPS: where instances are, with the addresses of the targets in the additional section.
+/// Writes SRV, SVCB or HTTPS records, with the targets' addresses in the additional section.
 fn places(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
     let query = response.query;
     let instances = query.instances();
@@ -144,7 +144,7 @@ fn places(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
         }
         let pick = response.picks[at];
         let outcome = match place(response, ttl, &pick, AdditionalRecords::All) {
-            // The first is answered even if only it fits.
+            // Include the first record even if only it fits.
             Err(RecordTooLong::Full) if written == 0 => {
                 place(response, ttl, &pick, AdditionalRecords::Addresses).or_else(|_| place(response, ttl, &pick, AdditionalRecords::None))
             }
@@ -158,7 +158,7 @@ fn places(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
     }
 }
 
-/// What stands in the additional section for an answer.
+/// The additional records that accompany an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum AdditionalRecords {
     All,
@@ -166,7 +166,7 @@ enum AdditionalRecords {
     None,
 }
 
-/// One instance with what belongs to it, or nothing of it.
+/// Writes one instance with its additional records, or nothing if they do not fit.
 fn place(
     response: &mut ResponseBuilder<'_, '_>,
     ttl: DnsTtl,
@@ -186,7 +186,7 @@ fn place(
     };
     let mut outcome = place_behind(response, ttl, pick, target, extras);
     if let (Err(RecordTooLong::NoName), Locality::At(address)) = (outcome, pick.place) {
-        // The node has a name that DNS cannot write.
+        // The node's name cannot be encoded in DNS.
         response.writer.reset(mark);
         outcome = place_behind(response, ttl, pick, NameTarget::Hex(address), extras);
     }
@@ -239,7 +239,7 @@ fn place_behind(
     Ok(())
 }
 
-/// The name that a node's address is, and what was found under it, unless it cannot be written.
+/// Writes a CNAME for a node whose address is a host name, and its target's records, if they can be encoded.
 fn named(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl, owner: NameTarget<'_>, address: &str) -> Result<(), RecordTooLong> {
     let Some(name) = response.query.name_at(address) else { return Ok(()) };
     let alias = RecordContent::Cname(NameTarget::Whole(name.as_name()));
@@ -247,7 +247,7 @@ fn named(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl, owner: NameTarget<
     response.target_addresses(name.as_name())
 }
 
-/// What the record of an instance says, and how many bytes stand before the target in it.
+/// An instance's record data, and the offset of the target within it.
 fn content_of<'a>(
     query: &QuestionContext<'a>,
     instance: &'a Instance,
@@ -266,7 +266,7 @@ fn content_of<'a>(
     Some((RecordContent::Service { kind, target, alpn: svcb::alpn_of(instance)?, port, hint }, 2))
 }
 
-/// An instance's share of the clients while its checks stand as they do.
+/// The instance's weight for its current health status.
 fn weight_of(query: &QuestionContext<'_>, instance: &Instance) -> u16 {
     let weights = instance.service.weights();
     let weight = match worst(instance) {
@@ -278,7 +278,7 @@ fn weight_of(query: &QuestionContext<'_>, instance: &Instance) -> u16 {
     weight.clamp(0, i64::from(u16::MAX)).saturating_mul(factor).min(i64::from(u16::MAX)) as u16
 }
 
-/// The instances as browsing names them (RFC 6763 section 4).
+/// Lists the instances for DNS-SD (RFC 6763 section 4).
 fn instances(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
     let instances = response.query.instances();
     for at in 0..response.picks.len() {
@@ -287,19 +287,19 @@ fn instances(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
         }
         let label = label_of(&instances[response.picks[at].row]);
         match response.answer(ttl, RecordContent::Ptr(NameTarget::BelowQuestion(&label))) {
-            // A longer label than can be written cannot be browsed.
+            // Skip an instance whose label is too long.
             Ok(()) | Err(RecordTooLong::NoName) => {}
             Err(RecordTooLong::Full) => return,
         }
     }
 }
 
-/// What one instance says of itself.
+/// Writes one instance's metadata as TXT.
 fn texts(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
     let instances = response.query.instances();
     if let ([pick], true) = (response.picks.as_slice(), response.query.is_of_instance()) {
         let meta = instances[pick.row].service.meta();
-        // What finds no room is told by TC.
+        // If it does not fit, TC is set.
         let _ = response.answer(ttl, RecordContent::Pairs(meta));
     }
 }

@@ -1,14 +1,14 @@
-//! What an operator decides about DNS.
+//! The settings of the DNS interface.
 
 use super::name::{Name, OwnedName};
 use crate::model::Datacenter;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Everything that answers depend on beside the catalog.
+/// Everything besides the catalog that responses depend on.
 #[derive(Debug, Clone)]
 pub struct DnsSettings {
-    /// The domain that is served (`domain`); names made by us lie in it.
+    /// The served domain (`domain`), in which generated names lie.
     pub domain: Domain,
     /// A second domain under which everything is found as well (`alt_domain`).
     pub alt_domain: Option<Domain>,
@@ -16,58 +16,57 @@ pub struct DnsSettings {
     pub datacenter: Datacenter,
     /// Whether an instance with a warning is left out, too (`only_passing`). A critical one always is.
     pub only_passing: bool,
-    /// For how long a node's records may be kept (`node_ttl`).
+    /// The TTL of node records (`node_ttl`).
     pub node_ttl: DnsTtl,
-    /// The same for a service's (`service_ttl`).
+    /// The TTLs of service records (`service_ttl`).
     pub service_ttl: ServiceTtls,
-    /// Whether answers that were left out are told by TC (`enable_truncate`). An answer of which nothing fits always
-    /// tells it.
+    /// Whether to set TC when records are omitted (`enable_truncate`). It is always set if none fit.
     pub enable_truncate: bool,
-    /// The most answers over UDP without EDNS (`udp_answer_limit`); more than 8 count as 8, as in Consul.
+    /// Maximum answer records over UDP without EDNS (`udp_answer_limit`); more than 8 count as 8, as in Consul.
     pub udp_answer_limit: usize,
-    /// The most answers to A, AAAA and ANY however they are asked (`a_record_limit`); 0 sets no limit.
+    /// Maximum A, AAAA and ANY answers over any transport (`a_record_limit`); 0 means no limit.
     pub a_record_limit: usize,
-    /// Whether names are written whole (`disable_compression`).
+    /// Whether name compression is off (`disable_compression`).
     pub disable_compression: bool,
-    /// Whether nodes' meta stands as TXT in the additional section (`enable_additional_node_meta_txt`).
+    /// Whether to add node metadata as TXT to the additional section (`enable_additional_node_meta_txt`).
     pub node_meta_txt: bool,
-    /// The zone's own record (`soa`).
+    /// The SOA parameters (`soa`).
     pub soa: Soa,
-    /// Whether there are recursors: foreign names are theirs to answer.
+    /// Whether names outside our zones are forwarded.
     pub recursion: Recursion,
-    /// By how much the weights in SRV records are multiplied, at most up to 65535. HAProxy divides them by 256, which
-    /// leaves nothing of Consul's usual weight of 1: 256 gives it what was meant.
+    /// Multiplier for SRV weights, saturating at 65535. HAProxy divides weights by 256, so a factor of 256 preserves
+    /// Consul's default weight of 1.
     pub weight_factor: u16,
 }
 
-/// Whether foreign names are resolved.
+/// Whether names outside our zones are forwarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Recursion {
-    /// There are recursors to ask.
+    /// Recursors are configured.
     Offered,
-    /// There are none: foreign names are refused.
+    /// No recursors: such names get REFUSED.
     Refused,
 }
 
-/// Seconds for which a record may be kept, at most 2^31 - 1 (RFC 2181 section 8).
+/// A record's TTL in seconds, at most 2^31 - 1 (RFC 2181 section 8).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DnsTtl(u32);
 
 impl DnsTtl {
-    /// Not at all.
+    /// No caching.
     pub const ZERO: DnsTtl = DnsTtl(0);
 
-    /// So many whole seconds, or as many as can be written.
+    /// Rounds down to seconds, saturating at the maximum.
     pub fn of(duration: Duration) -> DnsTtl {
         DnsTtl::of_secs(duration.as_secs())
     }
 
-    /// So many seconds, or as many as can be written.
+    /// Saturates at the maximum.
     pub fn of_secs(secs: u64) -> DnsTtl {
         DnsTtl(secs.min(i32::MAX as u64) as u32)
     }
 
-    /// Seconds.
+    /// The TTL in seconds.
     pub const fn as_secs(self) -> u32 {
         self.0
     }
@@ -76,14 +75,13 @@ impl DnsTtl {
 /// The numbers of the zone's SOA record, in seconds (RFC 1035 section 3.3.13).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Soa {
-    /// How often a secondary would look for changes.
+    /// How often a secondary would poll for changes.
     pub refresh: u32,
     /// How long it would wait after a failure.
     pub retry: u32,
-    /// When it would give up.
+    /// When it would stop serving the zone.
     pub expire: u32,
-    /// For how long it may be remembered that there is no such name or record (RFC 2308 section 4); also the record's
-    /// own TTL.
+    /// The negative caching TTL (RFC 2308 section 4), and the SOA record's own TTL.
     pub min_ttl: DnsTtl,
 }
 
@@ -97,21 +95,21 @@ impl Default for Soa {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Domain(OwnedName);
 
-/// What a domain is called when it is none.
+/// An invalid domain.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("domain {value:?} must be a DNS name of labels of 1 to 63 bytes, short enough for names below it (180 bytes)")]
 pub struct DomainError {
     value: String,
 }
 
-/// Bytes of the longest domain: 32 hex digits, `addr` and a datacenter must find room below it.
+/// Maximum length of a domain, in bytes: 32 hex digits, `addr` and a datacenter must fit below it.
 const MAX_DOMAIN_LEN: usize = 180;
 
 impl Domain {
-    /// The domain that `text` names, with or without the dots around it.
+    /// Parses a domain, ignoring leading and trailing dots.
     ///
     /// # Errors
-    /// It is no name, the root, or too long for names to lie below it.
+    /// It is invalid, the root, or too long to have names below it.
     pub fn parse(text: &str) -> Result<Domain, DomainError> {
         let refused = || DomainError { value: text.to_owned() };
         let bare = text.trim_matches('.');
@@ -124,12 +122,11 @@ impl Domain {
     }
 }
 
-/// TTLs by the name of the service: `name`, `beginning*` or `*`. An exact name comes first, then the longest beginning.
-/// Case does not count.
+/// TTLs by service name: `name`, `prefix*` or `*`. An exact name wins, then the longest prefix. Case-insensitive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServiceTtls {
     exact: BTreeMap<String, DnsTtl>,
-    /// By what they begin with.
+    /// The rules that end in `*`, by prefix.
     beginnings: BTreeMap<String, DnsTtl>,
 }
 
@@ -179,8 +176,7 @@ impl DnsSettings {
         }
     }
 
-    /// The served domain that `name` is or lies in, and where in its bytes the domain begins. Of two that fit, the
-    /// longer.
+    /// The served domain that contains `name`, and its byte offset in the name. The longer domain wins.
     pub fn zone_of(&self, name: Name<'_>) -> Option<(&Domain, usize)> {
         let zones = [Some(&self.domain), self.alt_domain.as_ref()];
         zones.into_iter().flatten().filter_map(|zone| Some((zone, name.offset_of(zone.name())?))).min_by_key(|(_, offset)| *offset)

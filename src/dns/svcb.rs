@@ -1,22 +1,20 @@
-//! SVCB and HTTPS records (RFC 9460): where an instance is and which protocols it speaks, for services that say so in
-//! their meta.
+//! SVCB and HTTPS records (RFC 9460), for services that declare their protocols in their metadata.
 
 use crate::logic::query::Instance;
 use std::net::IpAddr;
 
-/// The key of a service's meta that has its protocols (IANA "TLS ALPN Protocol IDs"), with commas between them:
-/// `h2,http/1.1`.
+/// The service meta key with comma-separated protocols (IANA "TLS ALPN Protocol IDs"), such as `h2,http/1.1`.
 const ALPN: &str = "alpn";
-/// Parameters in the order in which they must stand (RFC 9460 section 14.3.2).
+/// Parameter keys, in their required order (RFC 9460 section 14.3.2).
 const KEY_ALPN: u16 = 1;
 const KEY_PORT: u16 = 3;
 const KEY_IPV4_HINT: u16 = 4;
 const KEY_IPV6_HINT: u16 = 6;
-/// Bytes that all protocols together may have.
+/// Maximum total length of the protocols, in bytes.
 const MAX_ALPN_BYTES: usize = 1024;
 
-/// The protocols of an instance. `None` if it says none, or something that cannot be written: an empty one, one of more
-/// than 255 bytes, or very many.
+/// An instance's protocols. `None` if it declares none, or they cannot be encoded: one is empty or over 255 bytes, or
+/// the list is too long.
 pub(super) fn alpn_of(instance: &Instance) -> Option<&str> {
     let alpn = instance.service.meta().get(ALPN)?;
     let sound = alpn.len() <= MAX_ALPN_BYTES && protocols(alpn).all(|protocol| (1..=255).contains(&protocol.len()));

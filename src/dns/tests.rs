@@ -1,4 +1,4 @@
-//! Answers, read by another parser than ours.
+//! Tests of responses, decoded by an independent parser.
 
 mod between;
 mod beyond;
@@ -10,5 +10,5 @@ mod upstream;
 mod world;
 mod zones;
 
-/// The zone's record as it stands with its defaults.
+/// The default SOA record.
 const SOA: &str = "consul. 0 IN SOA ns.consul. hostmaster.consul. 1700000000 3600 600 86400 0";

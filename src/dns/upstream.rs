@@ -1,5 +1,5 @@
-//! Messages to and from recursors. Of an answer to a foreign question nothing is read; only what a name is followed to
-//! is.
+//! Messages to and from recursors. Forwarded responses are relayed as they are; records are parsed only when chasing a
+//! CNAME.
 
 use super::context::{FollowedTarget, LookedUpRecord};
 use super::edns::Opt;
@@ -10,23 +10,23 @@ use super::settings::DnsTtl;
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{Name as ReadName, RData};
 
-/// Most records that are taken from an answer.
+/// Maximum number of records read from a response.
 const MAX_RECORDS: usize = 64;
 
-/// What a recursor's message is to a question.
+/// The classification of a recursor's message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecursorReply {
-    /// It answers another question, or none: whoever sent it, the wait goes on.
+    /// It does not match the query. Keep waiting.
     Foreign,
-    /// It answers, or says that there is no such name.
+    /// An answer or NXDOMAIN.
     Answers,
-    /// It answers, but there was no room for all.
+    /// A truncated answer.
     Truncated,
-    /// It could not or would not: the next recursor is asked.
+    /// A failure or refusal. Try the next recursor.
     Fails,
 }
 
-/// A question for a recursor.
+/// Builds a query for a recursor.
 pub fn question(id: u16, name: Name<'_>, kind: RecordType) -> Vec<u8> {
     let mut message = Vec::with_capacity(HEADER + name.as_bytes().len() + 4);
     message.extend_from_slice(&id.to_be_bytes());
@@ -38,14 +38,13 @@ pub fn question(id: u16, name: Name<'_>, kind: RecordType) -> Vec<u8> {
     message
 }
 
-/// Bytes of the longest datagram that we take from a recursor: one that is not divided on its way (RFC 9715 section 3).
+/// The UDP payload size that we advertise to recursors, which avoids fragmentation (RFC 9715 section 3).
 const TAKEN: u16 = 1232;
 /// Bytes of an OPT record without options.
 const BARE_OPT: usize = 11;
 
-/// What a recursor is asked for `request`, or about a name that stands for what it asks for. We speak EDNS for
-/// ourselves: the asker's sizes, subnet and cookie are between it and us (RFC 6891 section 6.2.1, RFC 7873 section 5).
-/// What it wants of DNSSEC (DO, CD) is asked for.
+/// Builds the upstream query for `request`, or for a name that it leads to. EDNS is hop-by-hop: the client's size,
+/// subnet and cookie are not forwarded (RFC 6891 section 6.2.1, RFC 7873 section 5), but its DO and CD bits are.
 pub fn upstream_question(request: &DnsRequest<'_>, name: Name<'_>, kind: RecordType) -> Vec<u8> {
     let mut message = question(0, name, kind);
     message[3] |= if request.checking_disabled { 0x10 } else { 0 };
@@ -55,7 +54,7 @@ pub fn upstream_question(request: &DnsRequest<'_>, name: Name<'_>, kind: RecordT
     message
 }
 
-/// The same question for a recursor that knows no EDNS (RFC 6891 section 7). `None` if it has no OPT record.
+/// The same query for a recursor without EDNS support (RFC 6891 section 7). `None` if it has no OPT record.
 pub fn without_opt(asked: &[u8]) -> Option<Vec<u8>> {
     let bare = asked.get(..asked.len().checked_sub(BARE_OPT)?).filter(|bare| bare.len() > HEADER && asked[11] == 1)?;
     let mut bare = bare.to_vec();
@@ -63,16 +62,15 @@ pub fn without_opt(asked: &[u8]) -> Option<Vec<u8>> {
     Some(bare)
 }
 
-/// Gives a message another id: each recursor is asked under one that it cannot guess, and each asker hears its own.
-/// What is shorter than an id stays.
+/// Replaces a message's ID: recursors get an unpredictable one, and clients get their own back. Does nothing if the
+/// message is too short.
 pub fn with_id(message: &mut [u8], id: u16) {
     if let Some(at) = message.first_chunk_mut() {
         *at = id.to_be_bytes();
     }
 }
 
-/// What `reply` is to the question that was sent as `asked`: it has the same id and the same question (RFC 5452 section
-/// 9).
+/// Classifies `reply` against the query `asked`. ID and question must match (RFC 5452 section 9).
 pub fn judge(asked: &[u8], reply: &[u8]) -> RecursorReply {
     let (Some(asked_header), Some(header)) = (asked.first_chunk::<HEADER>(), reply.first_chunk::<HEADER>()) else {
         return RecursorReply::Foreign;
@@ -83,7 +81,7 @@ pub fn judge(asked: &[u8], reply: &[u8]) -> RecursorReply {
     let fails = !matches!(header[3] & 0xF, 0 | 3);
     match (section(asked), section(reply)) {
         (Some(asked), Some(replied)) if asked.0 == replied.0 && asked.1 == replied.1 => {}
-        // Whoever could not read the question need not repeat it.
+        // A server that could not parse the query need not echo the question.
         (Some(_), _) if fails && header[4..6] == [0, 0] => {}
         _ => return RecursorReply::Foreign,
     }
@@ -103,8 +101,8 @@ fn section(message: &[u8]) -> Option<(Name<'_>, [u8; 4])> {
     Some((name, *message[HEADER + name.as_bytes().len()..].first_chunk()?))
 }
 
-/// The addresses that a recursor's answer has for `name`, with the names on the way to them. Of what is broken or of
-/// other names, nothing; of an answer that was cut short before the first of them, that it was.
+/// Extracts the addresses of `name`, and the CNAME chain to them, from a recursor's response. Malformed and unrelated
+/// records are ignored. Truncation before the first address is reported.
 pub fn read_records(reply: &[u8], name: Name<'_>) -> Vec<LookedUpRecord> {
     let Ok(message) = Message::from_vec(reply) else { return Vec::new() };
     let mut records: Vec<LookedUpRecord> = Vec::new();

@@ -1,5 +1,4 @@
-//! Writing a message into a buffer that is used again and again: nothing is allocated for a record, and nothing that
-//! does not fit is sent.
+//! Encodes a message into a reusable buffer, without allocating per record and without exceeding the size limit.
 
 mod content;
 mod names;
@@ -12,10 +11,10 @@ use super::request::HEADER;
 use super::settings::DnsTtl;
 use names::WrittenNames;
 
-/// The last place of a message that a pointer can point to.
+/// The highest offset that a compression pointer can reach.
 const MAX_POINTER: usize = 0x3FFF;
 
-/// Where a record stands.
+/// The section of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MessageSection {
     Answer,
@@ -23,16 +22,16 @@ pub(super) enum MessageSection {
     Additional,
 }
 
-/// Why a record was not written. Nothing of it was.
+/// Why a record was not written. The buffer is unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RecordTooLong {
-    /// The message would be longer than it may be.
+    /// The message would exceed its limit.
     Full,
-    /// A name in it cannot be written: a label is empty or has more than 63 bytes, or all have more than 255.
+    /// A name cannot be encoded: a label is empty or over 63 bytes, or the name is over 255.
     NoName,
 }
 
-/// What was written up to some moment.
+/// A position to roll back to.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct WriterMark {
     message: usize,
@@ -49,7 +48,7 @@ pub(super) struct MessageWriter<'w> {
     /// The additional section, which may point to the others.
     extras: &'w mut Vec<u8>,
     pub(super) counts: [u16; 3],
-    /// Bytes that the message may have without OPT.
+    /// The size limit, excluding OPT.
     limit: usize,
     naming: NameWriter<'w>,
     question: Name<'w>,
@@ -57,7 +56,7 @@ pub(super) struct MessageWriter<'w> {
 }
 
 impl<'w> MessageWriter<'w> {
-    /// Begins with room for the header, and the question.
+    /// Starts a message with space for the header, and the question.
     pub(super) fn begin(
         message: &'w mut Vec<u8>,
         extras: &'w mut Vec<u8>,
@@ -69,18 +68,18 @@ impl<'w> MessageWriter<'w> {
         extras.clear();
         message.resize(HEADER, 0);
         message.extend_from_slice(question.1);
-        // The asked domain in the question, if it is written as we write it.
+        // The offset of the zone in the question, if it is spelled as we write it.
         let zone_at = naming.zone_offset.filter(|offset| question.0.as_bytes()[*offset..] == *naming.zone.name().as_bytes());
         let known = WrittenNames::at(zone_at.map(|offset| HEADER + offset));
         MessageWriter { message, extras, counts: [0; 3], limit, naming, question: question.0, known }
     }
 
-    /// What was written up to now.
+    /// The current position.
     pub(super) fn mark(&self) -> WriterMark {
         WriterMark { message: self.message.len(), extras: self.extras.len(), counts: self.counts, known: self.known }
     }
 
-    /// Takes back what was written since.
+    /// Rolls back to `mark`.
     pub(super) fn reset(&mut self, mark: WriterMark) {
         self.message.truncate(mark.message);
         self.extras.truncate(mark.extras);
@@ -112,14 +111,14 @@ impl<'w> MessageWriter<'w> {
         written
     }
 
-    /// Appends the additional section and what `end` writes behind it.
+    /// Appends the additional section and what `end` writes after it.
     pub(super) fn end(self, end: impl FnOnce(&mut Vec<u8>)) {
         self.message.extend_from_slice(self.extras);
         end(self.message);
     }
 
-    /// Where the name stands that the content of the record begins with, `skipped` bytes on, whose owner is the
-    /// question's name and which begins at `record`. `None` if nothing may point there.
+    /// The offset of the name that lies `skipped` bytes into the data of the record at `record`, whose owner is the
+    /// queried name. `None` if a pointer cannot reach it.
     pub(super) fn name_in(&self, record: usize, skipped: usize) -> Option<usize> {
         let owner = if self.message[record] >= 0xC0 { 2 } else { self.question.as_bytes().len() };
         let at = record + owner + 10 + skipped;

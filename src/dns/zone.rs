@@ -1,4 +1,4 @@
-//! Answers about the domain itself, about addresses, and lists for browsing.
+//! Responses for the zone apex, address names and DNS-SD enumeration.
 
 use super::choose::{Locality, distinct};
 use super::composer::ResponseBuilder;
@@ -9,10 +9,10 @@ use super::writer::{MessageSection, NameTarget, RecordContent, RecordTooLong};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Most servers that are named, as in Consul.
+/// Maximum number of NS records, as in Consul.
 const MAX_SERVERS: usize = 3;
 
-/// SOA and NS. Without servers there is still the zone.
+/// Writes SOA and NS. The zone exists even if no server is known.
 pub(super) fn apex(response: &mut ResponseBuilder<'_, '_>) {
     let instances = response.query.instances();
     response.picks.retain(|pick| instances[pick.row].node.spec.name.is_dns_safe());
@@ -21,7 +21,7 @@ pub(super) fn apex(response: &mut ResponseBuilder<'_, '_>) {
     let section = match response.kind() {
         RecordType::Ns => MessageSection::Answer,
         RecordType::Soa | RecordType::Any => {
-            // Nothing is before it: it has room.
+            // The first record always fits.
             let _ = response.soa(MessageSection::Answer, NameTarget::Question);
             MessageSection::Authority
         }
@@ -60,11 +60,12 @@ pub(super) fn apex(response: &mut ResponseBuilder<'_, '_>) {
     }
 }
 
-/// A name that is an address. The other family's is shown beside, as in newer Consul.
+/// Answers a name that encodes an address. An address of the other family goes in the additional section, as in newer
+/// Consul.
 pub(super) fn address(response: &mut ResponseBuilder<'_, '_>, address: IpAddr) {
     let ttl = response.query.settings.node_ttl;
     if is_wanted(address, response.kind()) {
-        // It has room: nothing is before it.
+        // The first record always fits.
         let _ = response.answer(ttl, RecordContent::Address(address));
     } else if matches!(response.kind(), RecordType::A | RecordType::Aaaa) {
         let _ = response.writer.record(MessageSection::Additional, NameTarget::Question, ttl, RecordContent::Address(address));
@@ -72,24 +73,24 @@ pub(super) fn address(response: &mut ResponseBuilder<'_, '_>, address: IpAddr) {
     response.settle();
 }
 
-/// The name of an address.
+/// Answers a reverse lookup.
 pub(super) fn reverse(response: &mut ResponseBuilder<'_, '_>, target: NameTarget<'_>) {
     let ttl = response.query.settings.node_ttl;
-    // A name that DNS cannot write is none.
+    // Skip a name that cannot be encoded.
     let _ = response.answer(ttl, RecordContent::Ptr(target));
     response.settle();
 }
 
-/// The domain can be browsed (RFC 6763 section 11).
+/// Answers DNS-SD domain enumeration (RFC 6763 section 11).
 pub(super) fn domains(response: &mut ResponseBuilder<'_, '_>) {
     if matches!(response.kind(), RecordType::Ptr | RecordType::Any) {
-        // It has room: nothing is before it.
+        // The first record always fits.
         let _ = response.answer(DnsTtl::ZERO, RecordContent::Ptr(NameTarget::Zone));
     }
     response.settle();
 }
 
-/// The services there are (RFC 6763 section 9), as far as they have names that DNS can write.
+/// Lists the services (RFC 6763 section 9) whose names can be encoded.
 pub(super) fn services(response: &mut ResponseBuilder<'_, '_>, names: &[(Arc<str>, Vec<Arc<str>>)]) {
     if matches!(response.kind(), RecordType::Ptr | RecordType::Any) {
         let ttl = response.query.settings.service_ttl.of("");

@@ -1,9 +1,9 @@
-//! Text made into values, as Go's `strconv` does it.
+//! Parses literals as Go's `strconv` does.
 
 use crate::model::quote;
 
-/// A literal without its quotes or backticks and its escapes undone; `None` if an escape is none of Go's. Bytes that
-/// are not UTF-8 become U+FFFD.
+/// Strips a literal's quotes or backticks and resolves its escapes; `None` for an escape that Go does not have. Invalid
+/// UTF-8 becomes U+FFFD.
 pub(super) fn unquote(literal: &str) -> Option<String> {
     let inner = literal.get(1..literal.len().checked_sub(1)?)?;
     if literal.starts_with('`') {
@@ -25,7 +25,7 @@ pub(super) fn unquote(literal: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Undoes the escape whose backslash is passed already; what is behind it.
+/// Resolves one escape, after its backslash, and returns the remaining text.
 fn escape<'t>(text: &'t str, bytes: &mut Vec<u8>) -> Option<&'t str> {
     let kind = text.chars().next()?;
     let behind = &text[kind.len_utf8()..];
@@ -50,7 +50,7 @@ fn escape<'t>(text: &'t str, bytes: &mut Vec<u8>) -> Option<&'t str> {
 
 fn digits(text: &str, length: usize, radix: u32) -> Option<(u32, &str)> {
     let digits = text.get(..length)?;
-    // `from_str_radix` would take a sign.
+    // `from_str_radix` would accept a sign.
     digits.chars().all(|c| c.is_digit(radix)).then_some(())?;
     Some((u32::from_str_radix(digits, radix).ok()?, &text[length..]))
 }
@@ -67,7 +67,7 @@ fn character<'t>(text: &'t str, length: usize, bytes: &mut Vec<u8>) -> Option<&'
     Some(behind)
 }
 
-/// A truth value: Go's `strconv.ParseBool`.
+/// Parses a boolean like Go's `strconv.ParseBool`.
 pub(super) fn boolean(text: &str) -> Result<bool, String> {
     match text {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(true),
@@ -76,7 +76,7 @@ pub(super) fn boolean(text: &str) -> Result<bool, String> {
     }
 }
 
-/// A whole number, decimal or with `0x`, `0o`, `0b` or `0` before it, with underscores between its digits: Go's
+/// An integer, decimal or with `0x`, `0o`, `0b` or `0` before it, with underscores between its digits: Go's
 /// `strconv.ParseInt(text, 0, 64)`.
 pub(super) fn integer(text: &str) -> Result<i64, String> {
     let refused = |why: &str| format!("strconv.ParseInt: parsing {}: {why}", quote(text));

@@ -1,36 +1,36 @@
-//! Why an expression was refused.
+//! Errors in filter expressions.
 
 use super::{MAX_DEPTH, MAX_EXPRESSION_BYTES, MAX_REGEXES};
 use crate::model::quote;
 
-/// Why an expression was refused, in the words clients of Consul know.
+/// An invalid expression, with Consul's error messages.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FilterError {
     /// It does not parse.
     #[error("{0}")]
     Syntax(String),
-    /// It names a field that is not there. The selector is given as far as it is wrong.
+    /// An unknown field. The selector is given up to the invalid part.
     #[error("Selector {} is not valid", quote(.0))]
     Selector(String),
-    /// It asks of a field what its kind cannot tell.
+    /// The operator does not apply to the field's type.
     #[error("Invalid match operator {} for selector {}", quote(.operator), quote(.selector))]
     Operator {
-        /// What was asked, as [`super::Operator`] is shown.
+        /// The name of the [`super::Operator`].
         operator: String,
-        /// Of which field.
+        /// The field.
         selector: String,
     },
-    /// It compares a number or truth value with something else.
+    /// A number or boolean is compared with a value of another type.
     #[error("Failed to coerce value {} for selector {}: {why}", quote(.value), quote(.selector))]
     Value {
-        /// What it is compared with.
+        /// The offending value.
         value: String,
-        /// Which field is.
+        /// The field.
         selector: String,
         /// What is wrong, in the words of Go's `strconv`.
         why: String,
     },
-    /// It matches against what is no regular expression, or too large a one.
+    /// An invalid or oversized regular expression.
     #[error("Failed to compile regular expression {}: error parsing regexp: {why}", quote(.expression))]
     Regex {
         /// The regular expression.
@@ -38,13 +38,13 @@ pub enum FilterError {
         /// What is wrong with it.
         why: String,
     },
-    /// It is too long (ours).
+    /// It exceeds Muster's length limit.
     #[error("filter: expression of {0} bytes is longer than the {MAX_EXPRESSION_BYTES} that are taken")]
     TooLong(usize),
-    /// It is nested too deeply (ours).
+    /// It exceeds Muster's nesting limit.
     #[error("filter: expression is nested more deeply than the {MAX_DEPTH} levels that are taken")]
     TooDeep,
-    /// It holds too many regular expressions (ours).
+    /// It exceeds Muster's limit of regular expressions.
     #[error("filter: expression has {0} regular expressions, more than the {MAX_REGEXES} that are taken")]
     TooManyRegexes(usize),
 }

@@ -1,4 +1,4 @@
-//! Expressions made ready for one kind of record, and applied.
+//! Binds expressions to a record type and evaluates them.
 
 use super::coerce::{boolean, integer};
 use super::fields::{self, Field, FieldType, SelectorStep};
@@ -8,7 +8,7 @@ use regex::{Regex, RegexBuilder};
 /// How deeply groups of a regular expression may be nested.
 const DEEPEST_REGEX: u32 = 100;
 
-/// An expression whose selectors are found and whose values have the type of their fields.
+/// An expression with resolved selectors and values converted to their fields' types.
 #[derive(Debug, Clone)]
 pub(super) enum BoundExpression {
     Any(Vec<BoundExpression>),
@@ -17,29 +17,29 @@ pub(super) enum BoundExpression {
     Test(FieldTest),
 }
 
-/// A statement about a field.
+/// A predicate on a field.
 #[derive(Debug, Clone)]
 pub(super) struct FieldTest {
     steps: Vec<SelectorStep>,
     asked: FieldPredicate,
     sense: Negation,
-    /// What it is if a map has nothing under a key of the selector.
+    /// The result if a map lacks a key of the selector.
     absent: bool,
 }
 
-/// What is asked of a field.
+/// The comparison to apply to a field.
 #[derive(Debug, Clone)]
 enum FieldPredicate {
     Text(String),
     Integer(i64),
     Boolean(bool),
-    /// A text in it, an element or a key.
+    /// Contains this substring, element or key.
     Has(String),
     Empty,
     Regex(Regex),
 }
 
-/// Whether the answer counts as it is.
+/// Whether the result is inverted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Negation {
     Plain,
@@ -77,7 +77,7 @@ impl FieldTest {
             Operator::Equal | Operator::In | Operator::IsEmpty | Operator::Matches => Negation::Plain,
             Operator::NotEqual | Operator::NotIn | Operator::IsNotEmpty | Operator::NotMatches => Negation::Negated,
         };
-        // `matches` too holds of what is not there: the original forgot it among those that do not.
+        // `matches` is also true for a missing value: go-bexpr omits it from the operators that are false there.
         let absent = !matches!(one.operator, Operator::Equal | Operator::In | Operator::IsNotEmpty);
         Ok(FieldTest { steps, asked: FieldPredicate::compile(one, kind)?, sense, absent })
     }
@@ -99,7 +99,7 @@ impl FieldTest {
                 Some(record) => self.holds(FieldValue::Record(record), rest),
                 None => self.absent,
             },
-            // The record is not of the kind the expression was made for.
+            // The record is not of the type that the expression was bound to.
             (_, Some(_)) => false,
         }
     }
@@ -118,7 +118,7 @@ impl FieldTest {
             (FieldPredicate::Empty, FieldValue::Records(records)) => records.is_empty(),
             (FieldPredicate::Empty, FieldValue::RecordMap(map)) => map.is_empty(),
             (FieldPredicate::Regex(regex), FieldValue::Text(text)) => regex.is_match(text),
-            // As above: no statement about it holds, negated or not.
+            // As above: the predicate is false, negated or not.
             _ => return false,
         };
         holds == (self.sense == Negation::Plain)
@@ -136,7 +136,7 @@ impl FieldPredicate {
             Operator::Equal | Operator::NotEqual => match kind {
                 FieldType::Integer => FieldPredicate::Integer(integer(&one.value).map_err(refused)?),
                 FieldType::Boolean => FieldPredicate::Boolean(boolean(&one.value).map_err(refused)?),
-                // No other kind is compared: `fields::check` has seen to that.
+                // `fields::check` rules out comparisons of other types.
                 FieldType::Text
                 | FieldType::Texts
                 | FieldType::TextMap
@@ -154,7 +154,7 @@ fn regex(expression: &str) -> Result<Regex, FilterError> {
     built.map_err(|error| {
         let why = match &error {
             regex::Error::CompiledTooBig(_) => "expression too large".to_owned(),
-            // The last line tells what is wrong; those before it draw where.
+            // The last line has the message; the earlier ones point at the location.
             error => error.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned(),
         };
         FilterError::Regex { expression: expression.to_owned(), why }

@@ -1,34 +1,34 @@
-//! Expressions as they were written.
+//! The syntax tree of filter expressions.
 
 use super::{FilterError, grammar};
 use crate::model::quote;
 use std::fmt::{self, Display, Formatter};
 
-/// An expression that parses. Whether it fits any record is not known yet.
+/// A parsed expression, not yet bound to a record type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Expression {
-    /// One of them holds; two at least.
+    /// A disjunction of at least two operands.
     Or(Vec<Expression>),
-    /// All of them hold; two at least.
+    /// A conjunction of at least two operands.
     And(Vec<Expression>),
-    /// It does not hold.
+    /// A negation.
     Not(Box<Expression>),
-    /// A field is as stated.
+    /// A predicate on a field.
     Match(Match),
 }
 
-/// A statement about a field.
+/// A predicate on a field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Match {
-    /// The way to the field, one name at least.
+    /// The path to the field; never empty.
     pub selector: Vec<String>,
-    /// What is stated.
+    /// The comparison.
     pub operator: Operator,
-    /// With what it is compared; empty for [`Operator::IsEmpty`] and [`Operator::IsNotEmpty`].
+    /// The operand; empty for [`Operator::IsEmpty`] and [`Operator::IsNotEmpty`].
     pub value: String,
 }
 
-/// What can be stated.
+/// A comparison operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operator {
     /// `==`
@@ -50,7 +50,7 @@ pub enum Operator {
 }
 
 impl Operator {
-    /// The operator's name in refusals.
+    /// The operator's name in error messages.
     pub const fn as_str(self) -> &'static str {
         match self {
             Operator::Equal => "Equal",
@@ -154,7 +154,7 @@ impl Display for Literal<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str("\"")?;
         for (at, part) in self.0.split('"').enumerate() {
-            // A literal ends at the first quote, even one behind a backslash.
+            // A literal ends at the first quote, even one after a backslash.
             let between = if at > 0 { "\\x22" } else { "" };
             write!(f, "{between}{}", quote(part).trim_matches('"'))?;
         }

@@ -1,4 +1,4 @@
-//! What an expression can ask of a kind of record.
+//! The schema of filterable records.
 
 use super::{FilterError, Operator};
 
@@ -7,35 +7,35 @@ use super::{FilterError, Operator};
 pub struct Field {
     /// Its name, as selectors write it.
     pub name: &'static str,
-    /// What it holds.
+    /// The field's type.
     pub kind: FieldType,
 }
 
 impl Field {
-    /// A field.
+    /// Declares a field.
     pub const fn new(name: &'static str, kind: FieldType) -> Field {
         Field { name, kind }
     }
 }
 
-/// What a field holds.
+/// The type of a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FieldType {
-    /// Text.
+    /// A string.
     Text,
-    /// A whole number.
+    /// An integer.
     Integer,
-    /// A truth value.
+    /// A boolean.
     Boolean,
-    /// A list of texts.
+    /// A list of strings.
     Texts,
-    /// Texts by key.
+    /// A map of strings.
     TextMap,
-    /// A record of its own.
+    /// A nested record.
     Record(&'static [Field]),
-    /// A list of records: a selector through it holds if it holds for any of them.
+    /// A list of records. A predicate is true if it is true for any of them.
     Records(&'static [Field]),
-    /// Records by key.
+    /// A map of records.
     RecordMap(&'static [Field]),
 }
 
@@ -57,13 +57,13 @@ impl FieldType {
 /// A step of a selector.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum SelectorStep {
-    /// To a field of a record.
+    /// Into a field of a record.
     Field(&'static str),
-    /// To what a map has under a key.
+    /// Into the value under a map key.
     Key(Box<str>),
 }
 
-/// Finds a selector's way through the fields, and what is at its end.
+/// Resolves a selector to its steps and its final type.
 pub(super) fn resolve(selector: &[String], fields: &'static [Field]) -> Result<(Vec<SelectorStep>, FieldType), FilterError> {
     let mut kind = FieldType::Record(fields);
     let mut steps = Vec::with_capacity(selector.len());
@@ -89,7 +89,7 @@ pub(super) fn resolve(selector: &[String], fields: &'static [Field]) -> Result<(
     Ok((steps, kind))
 }
 
-/// Whether a field at the end of a selector can tell what is asked of it.
+/// Checks that the operator applies to the selected field's type.
 pub(super) fn check(selector: &[String], kind: FieldType, operator: Operator) -> Result<(), FilterError> {
     if kind.can(operator) {
         return Ok(());

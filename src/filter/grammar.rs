@@ -1,8 +1,7 @@
-//! The grammar, a parsing expression grammar (Ford 2004) as a recursive descent: the first alternative that fits is
-//! taken.
+//! A recursive descent parser for the PEG (Ford 2004): the first matching alternative wins.
 //!
-//! Where the original parses the same text again in its next alternative, the result of the first time is used: the
-//! language and the refusals are the same, the time is not.
+//! Where go-bexpr parses the same text again in its next alternative, this parser reuses the first result. The language
+//! and errors are the same, without the exponential time.
 
 use super::coerce::unquote;
 use super::expression::{Expression, Match, Operator};
@@ -30,7 +29,7 @@ struct FilterParser<'t> {
 }
 
 impl<'t> FilterParser<'t> {
-    /// Tries an alternative; goes back where it began if it does not fit.
+    /// Tries an alternative, and backtracks if it fails.
     fn attempt<T>(&mut self, alternative: impl FnOnce(&mut Self) -> Option<T>) -> Option<T> {
         let from = self.cursor.at();
         let found = alternative(self);
@@ -40,7 +39,7 @@ impl<'t> FilterParser<'t> {
         found
     }
 
-    /// The same one level deeper.
+    /// Runs `inner` one nesting level deeper.
     fn deeper<T>(&mut self, inner: impl FnOnce(&mut Self) -> Option<T>) -> Option<T> {
         if self.depth == MAX_DEPTH {
             self.too_deep = true;
@@ -182,7 +181,7 @@ impl<'t> FilterParser<'t> {
         self.words(&["in"], Operator::In).or_else(|| self.words(&["not", "in"], Operator::NotIn))
     }
 
-    /// Words with blanks before, between and behind them.
+    /// Keywords with whitespace before, between and after them.
     fn words(&mut self, words: &[&'static str], operator: Operator) -> Option<Operator> {
         self.attempt(|p| {
             p.cursor.many(BLANK).then_some(())?;
@@ -190,7 +189,7 @@ impl<'t> FilterParser<'t> {
         })
     }
 
-    /// A word with blanks before and behind it.
+    /// A keyword with whitespace on both sides.
     fn word(&mut self, word: &'static str) -> bool {
         self.cursor.many(BLANK) && self.cursor.text(word) && self.cursor.many(BLANK)
     }
@@ -269,7 +268,7 @@ impl<'t> FilterParser<'t> {
         if text.is_none() {
             self.cursor.fault(from, "string", "invalid syntax");
         }
-        // A text with a bad escape is a text all the same: the parser goes on and may find more.
+        // A string with a bad escape still parses, so that further errors can be found.
         Some(text.unwrap_or_default())
     }
 }

@@ -1,8 +1,8 @@
-//! Floor 1: `filter=` expressions: parsed once, applied to any record that can name its fields.
+//! Layer 1: `filter=` expressions, parsed once and evaluated against any [`Filterable`] record.
 //!
-//! The language, its quirks and its error texts are those of `go-bexpr` 0.1, which Consul 1.10 uses. Its parser tries
-//! alternatives without remembering, so that nested parentheses cost it exponential time; ours takes linear time and,
-//! at its bounds, refuses.
+//! The language, its quirks and its error messages are those of `go-bexpr` 0.1, which Consul 1.10 uses. That parser
+//! backtracks without memoization, so nested parentheses take exponential time. This one takes linear time and enforces
+//! limits.
 
 mod coerce;
 mod error;
@@ -32,18 +32,17 @@ pub const MAX_REGEX_BYTES: usize = 256 * 1_024;
 /// How many regular expressions there may be in one expression.
 pub const MAX_REGEXES: usize = 16;
 
-/// An expression made ready for records of one kind.
+/// An expression bound to one record type.
 #[derive(Debug, Clone)]
 pub struct Filter {
     root: BoundExpression,
 }
 
 impl Filter {
-    /// Parses an expression about records with these fields.
+    /// Parses an expression for records with these fields.
     ///
     /// # Errors
-    /// It does not parse, names a field that is not there, asks of a field what its kind cannot tell, or exceeds a
-    /// bound.
+    /// A syntax error, an unknown field, an operator that does not apply to its field, or an exceeded limit.
     pub fn parse(text: &str, fields: &'static [Field]) -> Result<Filter, FilterError> {
         let expression = Expression::parse(text)?;
         let regexes = expression.regexes();
@@ -53,7 +52,7 @@ impl Filter {
         Ok(Filter { root: BoundExpression::compile(&expression, fields)? })
     }
 
-    /// Whether a record is wanted. It must have the fields the expression was parsed for.
+    /// Whether a record matches. It must have the fields that the expression was parsed for.
     pub fn takes(&self, record: &dyn Filterable) -> bool {
         self.root.takes(record)
     }

@@ -1,47 +1,46 @@
-//! Records as an evaluation sees them: fields by name, borrowed from wherever they are.
+//! The borrowed view of records that filters evaluate.
 
 use crate::model::Pairs;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Something an expression can be about.
+/// A record that a filter can be evaluated against.
 pub trait Filterable {
-    /// Hands the field of that name to `judge` and returns its verdict. A name the record's kind does not have is
-    /// handed [`FieldValue::Nothing`].
+    /// Passes the named field to `judge` and returns its result. An unknown name yields [`FieldValue::Nothing`].
     ///
-    /// The field is handed on rather than returned so that one that has to be made first needs no memory of its own.
+    /// A callback lets a computed field be lent without allocating.
     fn field(&self, name: &str, judge: &mut dyn FnMut(FieldValue<'_>) -> bool) -> bool;
 }
 
-/// What a field holds.
+/// The value of a field.
 #[derive(Clone, Copy)]
 pub enum FieldValue<'a> {
-    /// Nothing: no statement about it holds.
+    /// No value: every predicate is false.
     Nothing,
-    /// Text.
+    /// A string.
     Text(&'a str),
-    /// A whole number.
+    /// An integer.
     Integer(i64),
-    /// A truth value.
+    /// A boolean.
     Boolean(bool),
-    /// A list of texts.
+    /// A list of strings.
     Texts(TextList<'a>),
-    /// Texts by key.
+    /// A map of strings.
     TextMap(&'a dyn TextMap),
-    /// A record of its own.
+    /// A nested record.
     Record(&'a dyn Filterable),
     /// A list of records.
     Records(&'a dyn Records),
-    /// Records by key.
+    /// A map of records.
     RecordMap(&'a dyn RecordMap),
 }
 
-/// A list of texts.
+/// A borrowed list of strings.
 #[derive(Debug, Clone, Copy)]
 pub enum TextList<'a> {
-    /// Each of its own.
+    /// Owned strings.
     Owned(&'a [String]),
-    /// Texts that are shared with the state.
+    /// Strings shared with the state store.
     Shared(&'a [Arc<str>]),
 }
 
@@ -61,12 +60,12 @@ impl TextList<'_> {
     }
 }
 
-/// Texts by key.
+/// A map of strings.
 pub trait TextMap {
     /// Whether there are none.
     fn is_empty(&self) -> bool;
 
-    /// The text under a key.
+    /// The string under a key.
     fn get(&self, key: &str) -> Option<&str>;
 }
 
@@ -95,7 +94,7 @@ pub trait Records {
     /// Whether there are none.
     fn is_empty(&self) -> bool;
 
-    /// Whether `judge` takes any of them.
+    /// Whether `judge` is true for any of them.
     fn any(&self, judge: &mut dyn FnMut(&dyn Filterable) -> bool) -> bool;
 }
 
@@ -115,7 +114,7 @@ impl<T: Filterable> Filterable for Arc<T> {
     }
 }
 
-/// Records by key.
+/// A map of records.
 pub trait RecordMap {
     /// Whether there are none.
     fn is_empty(&self) -> bool;

@@ -1,4 +1,4 @@
-//! One check of the machine.
+//! The per-check state of the health state machine.
 
 use super::first_run::FirstRun;
 use super::interface::{CheckId, CheckResult, HealthSetup, RunNumber};
@@ -11,7 +11,6 @@ use crate::model::{CheckDefinition, CheckStatus, Instant, VerdictSource};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A check.
 #[derive(Debug)]
 pub(super) struct CheckEntry {
     pub id: CheckId,
@@ -21,12 +20,12 @@ pub(super) struct CheckEntry {
     pub critical: Option<CriticalSince>,
 }
 
-/// What makes a check stand as it does.
+/// What determines a check's status.
 #[derive(Debug)]
 pub(super) enum CheckKind {
     /// Heartbeats from the service, due before each deadline.
     Ttl(TtlDeadline),
-    /// Whoever tells it: an alias, or the agent itself.
+    /// Set externally: an alias, or the agent itself.
     Told,
     /// A check that is run.
     Runs(CheckRuns),
@@ -38,28 +37,28 @@ pub(super) struct TtlDeadline {
     pub ttl: Duration,
     /// When it turns critical; `None` once it has.
     pub expires: Option<Instant>,
-    /// When that is looked at. A heartbeat moves `expires` alone: the look finds out and is put off, so a thousand
-    /// heartbeats cost one.
+    /// When the timer fires. A heartbeat only moves `expires`, and the timer re-arms when it fires, so frequent
+    /// heartbeats are cheap.
     pub look: Option<Instant>,
 }
 
-/// What is run for a check.
+/// The probes of a check.
 #[derive(Debug)]
 pub(super) struct CheckRuns {
     pub shape: TreeShape,
     pub leaves: Vec<Leaf>,
 }
 
-/// A check that is critical and whose service may not be so for ever.
+/// A critical check whose service is deregistered if it stays critical.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct CriticalSince {
     pub since: Instant,
-    /// When that is looked at again; `None` if the service may stay critical.
+    /// When to evaluate that next; `None` if the service is never deregistered.
     pub look: Option<Instant>,
 }
 
 impl CheckEntry {
-    /// All that it has in the timers.
+    /// All of its pending timers.
     pub fn timers(&self) -> impl Iterator<Item = (Instant, TimerKind)> {
         let leaves = match &self.kind {
             CheckKind::Runs(runs) => runs.leaves.as_slice(),
@@ -74,7 +73,7 @@ impl CheckEntry {
         runs.chain(look.map(|at| (at, TimerKind::Expiry))).chain(give_up.map(|at| (at, TimerKind::GiveUp)))
     }
 
-    /// The runs under way.
+    /// The runs in progress.
     pub fn runs(&self) -> impl Iterator<Item = RunNumber> {
         let leaves = match &self.kind {
             CheckKind::Runs(runs) => runs.leaves.as_slice(),
@@ -83,20 +82,20 @@ impl CheckEntry {
         leaves.iter().filter_map(Leaf::run)
     }
 
-    /// How long the service may be critical, if there is an end to it.
+    /// How long the service may stay critical, if that is limited.
     pub fn timeout(&self) -> Option<Duration> {
         let after = self.definition.deregister_after.filter(|after| !after.is_zero() && !self.definition.service_id.is_empty())?;
         Some(after.max(MIN_DEREGISTER_AFTER))
     }
 
-    /// What the check says once its TTL is over.
+    /// The check's result once its TTL has expired.
     pub fn expired_result(&self) -> CheckResult {
         CheckResult { status: CheckStatus::Critical, output: expired(&self.verdict.output) }
     }
 }
 
 impl CheckRuns {
-    /// What is run for a check; `first_run` says when first, for each.
+    /// Builds a check's probes; `first_run` schedules each one's first run.
     pub fn new(
         check: &CheckDefinition,
         setup: &HealthSetup,
@@ -123,7 +122,7 @@ impl CheckRuns {
         CheckRuns { shape, leaves: checks.into_iter().map(leaf).collect() }
     }
 
-    /// Whether the same is run in the same way.
+    /// Whether both run the same probes with the same settings.
     pub fn is_like(&self, other: &CheckRuns) -> bool {
         self.shape == other.shape
             && self.leaves.len() == other.leaves.len()
@@ -135,7 +134,7 @@ impl CheckRuns {
         self.leaves.iter().position(|leaf| leaf.run() == Some(run))
     }
 
-    /// What the leaves make of the check; `None` if there is none.
+    /// The status derived from the leaves; `None` if there are none.
     pub fn verdict(&self) -> Option<CheckResult> {
         let decider = self.shape.decider(&|leaf| self.leaves[leaf].verdict.status)?;
         let leaf = &self.leaves[decider];

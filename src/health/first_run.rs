@@ -1,34 +1,32 @@
-//! When a new check is run for the first time: at once. Only where many come together, as at a start of the agent, do
-//! they queue.
+//! Schedules the first run of a new check: immediately, unless many are registered at once, as at startup.
 
 use crate::model::Instant;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
 
-/// Time between two first runs: 200 checks that come together have all been run after a second.
+/// The gap between first runs: 200 checks registered together have all run within a second.
 pub const FIRST_RUN_GAP: Duration = Duration::from_millis(5);
 
-/// A first run comes within this, and within the check's interval, however many checks come together.
+/// The maximum delay of a first run, also capped by the check's interval.
 pub const FIRST_RUN: Duration = Duration::from_secs(60);
 
-/// Checks that are run together find the processor's caches warm: an agent that has little else to do spends less on
-/// each. An interval has only so many moments at which runs begin,
+/// Runs are batched into this many slots per interval, because warm CPU caches make each run cheaper.
 const MOMENTS: u64 = 20;
 
-/// unless more checks than this would then begin at one,
+/// More slots are used if a batch would exceed this many checks.
 const TOGETHER: u64 = 16;
 
-/// or the moments would lie further apart than this.
+/// The maximum gap between slots.
 const APART: Duration = Duration::from_secs(1);
 
-/// Time between two moments at which checks of this interval are run, if there are so many checks.
+/// The gap between slots for this interval and number of checks.
 fn apart(interval: Duration, checks: usize) -> Duration {
     let moments = MOMENTS.max(checks as u64 / TOGETHER);
     (interval / u32::try_from(moments).unwrap_or(u32::MAX)).clamp(Duration::from_nanos(1), APART)
 }
 
-/// The last such moment up to `at`.
+/// The last slot at or before `at`.
 pub(super) fn shared_moment(at: Instant, interval: Duration, checks: usize) -> Instant {
     let apart = apart(interval, checks).as_nanos() as u64;
     Instant::from_nanos(at.as_nanos() - at.as_nanos() % apart)
@@ -37,7 +35,7 @@ pub(super) fn shared_moment(at: Instant, interval: Duration, checks: usize) -> I
 /// The queue of first runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct FirstRuns {
-    /// From when on there is room for another.
+    /// The earliest time for the next first run.
     free: Instant,
 }
 
@@ -50,7 +48,7 @@ pub(super) struct FirstRun {
 }
 
 impl FirstRun {
-    /// The same with the second run at a moment that checks share.
+    /// Aligns the second run to a shared slot.
     pub fn shared(self, interval: Duration, checks: usize) -> FirstRun {
         let second = self.second.max(apart(interval, checks));
         let second = shared_moment(self.due + second, interval, checks);
@@ -59,8 +57,8 @@ impl FirstRun {
 }
 
 impl FirstRun {
-    /// A moment by chance. A check that was registered with another status than critical need not hurry, and the
-    /// service that it vouches for may still be starting.
+    /// A random time. A check registered with a status other than critical is not urgent, and its service may still be
+    /// starting.
     pub fn within(now: Instant, interval: Duration, rng: &mut ChaCha8Rng) -> FirstRun {
         let longest = interval.min(FIRST_RUN);
         FirstRun { due: now + longest.mul_f64(rng.random_range(0.0..1.0)), second: interval }
@@ -68,7 +66,7 @@ impl FirstRun {
 }
 
 impl FirstRuns {
-    /// The place of a new check in the queue.
+    /// Queues a new check.
     pub fn place(&mut self, now: Instant, interval: Duration, rng: &mut ChaCha8Rng) -> FirstRun {
         let due = self.free.max(now);
         if due.since(now) > interval.min(FIRST_RUN) {
@@ -76,7 +74,7 @@ impl FirstRuns {
             return FirstRun::within(now, interval, rng);
         }
         self.free = due + FIRST_RUN_GAP;
-        // Checks that came together would be run together for ever: the second run takes each to a moment of its own.
+        // Checks registered together would stay in lockstep, so randomize the second run.
         let second = if due == now { interval } else { interval.mul_f64(rng.random_range(0.0..1.0)) };
         FirstRun { due, second }
     }

@@ -1,4 +1,4 @@
-//! What the machine is told and what it decides.
+//! The inputs and outputs of the health state machine.
 
 use crate::model::{CheckDefinition, CheckStatus, Probe};
 use std::sync::Arc;
@@ -7,114 +7,111 @@ use std::time::Duration;
 /// A check's id, unique on the agent.
 pub type CheckId = Arc<str>;
 
-/// One run of one check. Runs grow; none has the number of another.
+/// Identifies one run of one check. Numbers increase and are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RunNumber(pub u64);
 
-/// How a check stands: what a run found, or what was told.
+/// The status and output of a check, from a run or an update.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckResult {
-    /// How it stands.
+    /// Passing, warning or critical.
     pub status: CheckStatus,
-    /// What it said. A run's is within its limit already; a heartbeat's is cut by the machine.
+    /// A run's output is already within its limit; a heartbeat's is truncated by the state machine.
     pub output: String,
 }
 
-/// What the machine is made of.
+/// The configuration of the state machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HealthSetup {
     /// Shorter intervals are raised to this (Consul: 1 s).
     pub shortest_interval: Duration,
-    /// The most output kept of a check, in bytes (`check_output_max_size`); a check may ask for less.
+    /// Maximum output stored per check, in bytes (`check_output_max_size`); a check may ask for less.
     pub output_limit: usize,
-    /// Seed of all the machine's chance.
+    /// The seed of all its randomness.
     pub seed: u64,
 }
 
 impl HealthSetup {
-    /// Consul's figures.
+    /// Consul's defaults.
     pub const fn consul(seed: u64) -> HealthSetup {
         HealthSetup { shortest_interval: Duration::from_secs(1), output_limit: 4096, seed }
     }
 
-    /// The most output kept of a check that asks for `own`: the smaller counts, as with Consul.
+    /// The output limit of a check that requests `own`. The smaller limit wins, as in Consul.
     pub(super) fn output_limit_of(&self, own: Option<usize>) -> usize {
         own.map_or(self.output_limit, |own| own.min(self.output_limit))
     }
 }
 
-/// What can happen to the machine.
+/// An input of the state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HealthInput {
-    /// Looks after a check from now on. One of the same id is replaced, and stands as it is told here; how many results
-    /// in a row it had, and since when it is critical, stays. If what is run, how long and how often is the same, its
-    /// runs go on undisturbed, however often it is registered anew; otherwise the run under way is cancelled and the
-    /// next one is due no later than the old one's would have been.
+    /// Starts tracking a check. One with the same ID is replaced and takes the status given here, but keeps its streak
+    /// and the time since it turned critical. If probe, timeout and interval are unchanged, its schedule is
+    /// undisturbed. Otherwise the current run is cancelled, and the next is due no later than it would have been.
     Watch {
-        /// What it does.
+        /// The check's definition.
         definition: Arc<CheckDefinition>,
-        /// How it stands before its first result: as defined, or as it stood before a restart.
+        /// The status before the first result: from the definition, or restored after a restart.
         verdict: CheckResult,
     },
     /// Forgets a check; its run is cancelled.
     Forget(CheckId),
-    /// A run is over. One that is not under way (any more) has no effect.
+    /// A run has finished. Ignored if that run is no longer in progress.
     Done {
         /// The check that ran.
         check: CheckId,
         /// The run that ended.
         run: RunNumber,
-        /// What it found.
+        /// The run's result.
         verdict: CheckResult,
     },
-    /// A TTL check was told how it stands. Has no effect on others.
+    /// Updates a TTL check. Ignored for other kinds.
     Heartbeat {
         /// The TTL check that its service reports to.
         check: CheckId,
-        /// What it was told.
+        /// The reported status and output.
         verdict: CheckResult,
     },
-    /// At most so much output is kept of any check, in bytes, from its next run or heartbeat on
-    /// (`check_output_max_size` after a reload).
+    /// Sets the output limit of all checks, in bytes, from their next result on (`check_output_max_size` after a
+    /// reload).
     OutputLimit(usize),
-    /// An alias check's target stands so. Has no effect on others.
+    /// Reports the status of an alias check's target. Ignored for other kinds.
     Target {
         /// Which alias check.
         check: CheckId,
-        /// How its target stands.
+        /// The target's status.
         verdict: CheckResult,
     },
 }
 
-/// What the machine decides.
+/// An output of the state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HealthOutput {
-    /// Run a check and report [`HealthInput::Done`]. What takes longer than `timeout` is stopped by the driver and
-    /// reported as its kind of check reports that. A check tree has several runs under way at once, one for each leaf
-    /// at most; any other check has one.
+    /// Run a check and report [`HealthInput::Done`]. The driver stops a run after `timeout` and reports that as its
+    /// kind of check does. A tree has at most one run in progress per leaf; any other check has one.
     Start {
         /// The check to run.
         check: CheckId,
         /// Which run.
         run: RunNumber,
-        /// What is done. Never one that waits to be told (`Ttl`, `Alias`, `Maintenance`), and never a tree.
+        /// The probe to run. Never a passive one (`Ttl`, `Alias`, `Maintenance`) or a tree.
         probe: Arc<Probe>,
-        /// How long it may take.
+        /// The run's timeout.
         timeout: Duration,
-        /// The most output kept, in bytes.
+        /// Maximum output to keep, in bytes.
         output_limit: usize,
     },
     /// Stop a run and report nothing.
     Cancel(RunNumber),
-    /// A check stands otherwise, or says something else. Never the same twice in a row.
+    /// A check's status or output changed. Never repeats the same result.
     Changed {
         /// The check whose status or output changed.
         check: CheckId,
-        /// How it stands now.
+        /// The new status and output.
         verdict: CheckResult,
     },
-    /// A check has been critical for as long as its service may be: deregister the service. Said again every half
-    /// minute while that lasts.
+    /// A check has been critical for too long: deregister its service. Repeated every 30 s while that lasts.
     GiveUp {
         /// The check that was critical for too long.
         check: CheckId,

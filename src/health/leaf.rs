@@ -1,4 +1,4 @@
-//! One thing that is run again and again: the whole of an ordinary check, or one leaf of a check tree.
+//! A periodically run probe: an ordinary check, or one leaf of a check tree.
 
 use super::first_run::FirstRun;
 use super::interface::{CheckResult, HealthSetup, RunNumber};
@@ -8,13 +8,13 @@ use crate::model::{CheckDefinition, CheckStatus, Instant, Probe, Thresholds};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a run of programs may take if nobody says (Consul).
+/// The default timeout of script checks, as in Consul.
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long any other run may take if nobody says (Consul).
+/// The default timeout of other checks, as in Consul.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a leaf of a check tree says before its first result.
+/// The output of a tree's leaf before its first result.
 pub(super) const NOT_RUN: &str = "not run yet";
 
 /// What is run, and how.
@@ -30,7 +30,7 @@ pub(super) struct RunSpec {
 }
 
 impl RunSpec {
-    /// The plan of a check, which may be a leaf of `tree`: what it does not say itself it has from there.
+    /// The run settings of a check. A leaf of `tree` inherits those that it does not set.
     pub fn of(check: &CheckDefinition, tree: Option<&CheckDefinition>, setup: &HealthSetup) -> RunSpec {
         let interval = match tree {
             Some(tree) if check.interval.is_zero() => tree.interval,
@@ -68,7 +68,7 @@ fn default_timeout(probe: &Probe) -> Duration {
     }
 }
 
-/// What it is doing.
+/// Whether a leaf is waiting or running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LeafPhase {
     /// Waits for its next run.
@@ -76,7 +76,7 @@ pub(super) enum LeafPhase {
         /// When that is due.
         due: Instant,
     },
-    /// A run is under way.
+    /// A run is in progress.
     Running {
         run: RunNumber,
         started: Instant,
@@ -85,24 +85,24 @@ pub(super) enum LeafPhase {
     },
 }
 
-/// Whether the last failure was believed.
+/// Whether the last failure counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FailureBelief {
     None,
-    /// It was reported so late that it may have been our own outage.
+    /// It was reported so late that a stall of this agent may have caused it.
     LastFailure,
 }
 
-/// What came of a result.
+/// The effect of a result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ResultEffect {
-    /// The leaf stands as it found.
+    /// The result became the leaf's status.
     Stands,
-    /// The result is not enough, or not believed.
+    /// The result is below the threshold, or was discounted.
     Held,
 }
 
-/// See the module.
+/// The schedule and status of one probe.
 #[derive(Debug, Clone)]
 pub(super) struct Leaf {
     pub plan: RunSpec,
@@ -110,7 +110,7 @@ pub(super) struct Leaf {
     pub verdict: CheckResult,
     pub streak: Streak,
     doubt: FailureBelief,
-    /// How long after the next run the one behind it is due, if that is not the interval.
+    /// The gap after the next run, if it differs from the interval.
     pause: Option<Duration>,
 }
 
@@ -120,7 +120,7 @@ impl Leaf {
         Leaf { plan, phase, verdict, streak: Streak::default(), doubt: FailureBelief::None, pause: Some(first.second) }
     }
 
-    /// The run under way.
+    /// The run in progress.
     pub fn run(&self) -> Option<RunNumber> {
         match self.phase {
             LeafPhase::Running { run, .. } => Some(run),
@@ -128,7 +128,7 @@ impl Leaf {
         }
     }
 
-    /// When the next run is due, unless one is under way.
+    /// When the next run is due, unless one is in progress.
     pub fn due(&self) -> Option<Instant> {
         match self.phase {
             LeafPhase::Waiting { due } => Some(due),
@@ -136,7 +136,7 @@ impl Leaf {
         }
     }
 
-    /// When the next run is due, or would be if the one under way were over.
+    /// When the next run is due, even if one is in progress.
     pub fn next(&self) -> Instant {
         match self.phase {
             LeafPhase::Waiting { due } => due,
@@ -150,8 +150,7 @@ impl Leaf {
         self.phase = LeafPhase::Running { run, started: now, next: due + pause };
     }
 
-    /// Takes the result of the run under way. The next run keeps the rhythm of those before: what a run takes does not
-    /// add up.
+    /// Handles the current run's result. The schedule is fixed-rate, so run durations do not accumulate as drift.
     pub fn finish(&mut self, now: Instant, verdict: CheckResult) -> ResultEffect {
         let LeafPhase::Running { started, next, .. } = self.phase else { return ResultEffect::Held };
         self.phase = LeafPhase::Waiting { due: on_beat(next, self.plan.interval, now) };
@@ -163,13 +162,13 @@ impl Leaf {
         self.doubt = FailureBelief::None;
         let before = self.verdict.status;
         let status = match self.streak.count(verdict.status, &self.plan.thresholds) {
-            // Failures that make a passing check warn do not better a critical one.
+            // Failures that would make a passing check warn must not improve a critical one.
             Some(status) if verdict.status == CheckStatus::Critical => status.max(before),
             Some(status) => status,
-            // Too few of the kind to turn the check, but it need not turn.
+            // The streak is too short to change the status, but the status is the same anyway.
             None if verdict.status == before => before,
             None if self.is_unheard() && !verdict.output.is_empty() => {
-                // Whoever sees how a new check stands sees why.
+                // Explain in the output why a new check still has its initial status.
                 self.verdict.output = format!("{}: {}", awaited(verdict.status), verdict.output);
                 return ResultEffect::Stands;
             }
@@ -184,7 +183,7 @@ impl Leaf {
     }
 }
 
-/// What a result still waits for that does not turn its check.
+/// Describes the threshold that a result has not reached yet.
 fn awaited(found: CheckStatus) -> &'static str {
     match found {
         CheckStatus::Passing | CheckStatus::Warning => "not yet success_before_passing times in a row",
@@ -192,7 +191,7 @@ fn awaited(found: CheckStatus) -> &'static str {
     }
 }
 
-/// `at`, or the first of the beats of `interval` after it that lies ahead of `now`.
+/// `at`, or the first multiple of `interval` after it that is later than `now`.
 fn on_beat(at: Instant, interval: Duration, now: Instant) -> Instant {
     if at > now {
         return at;

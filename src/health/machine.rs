@@ -1,4 +1,4 @@
-//! The machine: what goes in, what comes out, and what falls due.
+//! The health state machine: inputs, outputs and timers.
 
 use super::entry::{CheckEntry, CheckKind, CheckRuns, CriticalSince, TtlDeadline};
 use super::first_run::{FirstRun, FirstRuns, shared_moment};
@@ -13,20 +13,19 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What falls due and is handled later than this was late by an outage of our own.
+/// A timer handled later than this indicates a stall of this agent.
 pub const STALL: Duration = Duration::from_secs(1);
 
-/// What a TTL that ran out during an outage of our own still gets, for heartbeats that waited meanwhile.
+/// Extra time for a TTL that expired during a stall, so that queued heartbeats can arrive.
 pub const GRACE: Duration = Duration::from_secs(1);
 
-/// A service is given up after this long at the earliest (Consul's minimum of `deregister_critical_service_after`).
+/// Consul's minimum for `deregister_critical_service_after`.
 pub const MIN_DEREGISTER_AFTER: Duration = Duration::from_secs(60);
 
-/// Time between looks at a service that is still there after it was given up (Consul's reap interval).
+/// How often deregistration is requested again while the service remains (Consul's reap interval).
 pub const GIVE_UP_LOOK: Duration = Duration::from_secs(30);
 
-/// The checks of one agent. How many there may be is for whoever registers them to say; each step costs the logarithm
-/// of their number.
+/// The checks of one agent. The caller limits their number; each step is O(log n).
 #[derive(Debug)]
 pub struct Checks {
     setup: HealthSetup,
@@ -56,7 +55,7 @@ impl Checks {
         }
     }
 
-    /// How many checks are looked after.
+    /// The number of tracked checks.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
@@ -66,13 +65,12 @@ impl Checks {
         self.entries.is_empty()
     }
 
-    /// How a check stands; `None` if it is not looked after.
+    /// A check's current result; `None` if it is not tracked.
     pub fn verdict(&self, check: &str) -> Option<&CheckResult> {
         Some(&self.entries[self.names.get(check)?].verdict)
     }
 
-    /// How much of a TTL check's TTL is left, to be remembered over a restart; `None` if it has run out or is no such
-    /// check.
+    /// The remaining TTL of a check, for persisting across restarts; `None` if it has expired or is not a TTL check.
     pub fn left(&self, now: Instant, check: &str) -> Option<Duration> {
         match &self.entries[self.names.get(check)?].kind {
             CheckKind::Ttl(ttl) => ttl.expires.map(|expires| expires.since(now)),
@@ -130,7 +128,7 @@ impl Checks {
     }
 
     fn runs(&mut self, now: Instant, check: &CheckDefinition, verdict: &CheckResult, before: Option<CheckRuns>) -> CheckRuns {
-        // A check that is registered anew again and again must still be run.
+        // A check that is re-registered repeatedly must still get to run.
         let latest = before.as_ref().and_then(|before| before.leaves.iter().map(Leaf::next).min());
         let (queue, checks) = (self.first_runs, self.entries.len());
         let is_vouched_for = check.initial.as_ref().is_some_and(|status| *status != CheckStatus::Critical);
@@ -144,7 +142,7 @@ impl Checks {
         let mut runs = CheckRuns::new(check, &self.setup, verdict, first_run);
         match before {
             Some(mut before) if before.is_like(&runs) => {
-                // It is not new and needs no place.
+                // It is not new, so it needs no slot in the queue.
                 self.first_runs = queue;
                 if before.verdict().is_some_and(|made| made.status != verdict.status) {
                     before.leaves.iter_mut().for_each(|leaf| leaf.verdict.status = verdict.status);
@@ -213,7 +211,7 @@ impl Checks {
         }
     }
 
-    /// A check stands so now.
+    /// Sets a check's result.
     fn settle(&mut self, now: Instant, ordinal: CheckNumber, verdict: CheckResult) {
         let entry = self.entries.get_mut(&ordinal).expect("a check that is looked after");
         if entry.verdict == verdict {

@@ -1,12 +1,11 @@
-//! Floor 1: the checks of an agent as a machine. It decides when each is run, how long it may take, what its results
-//! make of its status, when a silent TTL check turns critical and when a service that stays critical is given up. It
-//! runs nothing: a driver does, and reports.
+//! Layer 1: a sans-IO state machine for an agent's health checks. It schedules runs and their timeouts, derives
+//! statuses from results, expires TTLs, and decides when to deregister a service that stays critical. A driver executes
+//! the runs and reports back.
 //!
-//! **After an outage of our own** (the process was frozen, or the driver was busy for more than [`STALL`]) nothing is
-//! held against a service that we could not hear: runs that fell due meanwhile are spread over as long as the outage
-//! lasted, at most over their interval, instead of all starting at once; a TTL that ran out meanwhile gets [`GRACE`]
-//! for the heartbeats that waited in our sockets; the failure of a run that was under way is believed only when the
-//! next run fails too; and the time a service may be critical begins anew.
+//! **After a stall** (the process was paused, or the driver was busy for more than [`STALL`]), services are not blamed
+//! for it. Overdue runs are spread over the length of the stall, at most their interval. A TTL that expired gets
+//! [`GRACE`] for heartbeats queued in our sockets. The failure of a run that was in progress counts only if the next
+//! run fails too. The critical timer restarts.
 
 mod entry;
 mod first_run;

@@ -1,7 +1,6 @@
-//! What a check says, within its limit.
+//! Truncation of check output.
 
-/// The beginning of `output`, at most `limit` bytes of it, with a note of how much there was if some was cut. A
-/// character is not split.
+/// Truncates `output` to `limit` bytes at a character boundary, and notes the original size.
 pub fn capped(output: String, limit: usize) -> String {
     if output.len() <= limit {
         return output;
@@ -12,7 +11,7 @@ pub fn capped(output: String, limit: usize) -> String {
 
 const EXPIRED: &str = "TTL expired (last output before timeout follows): ";
 
-/// What a TTL check says once nobody has spoken for it. It may have said so before, in an earlier life of the agent.
+/// The output of an expired TTL check. `last` may already be such an output, from before a restart.
 pub(super) fn expired(last: &str) -> String {
     if last.starts_with(EXPIRED) { last.to_owned() } else { format!("{EXPIRED}{last}") }
 }

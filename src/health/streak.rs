@@ -1,13 +1,13 @@
-//! How many results in a row it takes.
+//! Thresholds of consecutive results.
 
 use crate::model::{CheckStatus, Thresholds};
 
-/// Results of a kind in a row. A new check has none, so the thresholds hold for its first results too.
+/// Consecutive results of one kind. A new check has none, so the thresholds apply to its first results too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Streak {
-    /// So many successes (passing or warning) in a row.
+    /// This many successes (passing or warning) in a row.
     Good(u32),
-    /// So many failures in a row.
+    /// This many failures in a row.
     Bad(u32),
 }
 
@@ -18,7 +18,7 @@ impl Default for Streak {
 }
 
 impl Streak {
-    /// Counts a result. Gives the status to take on; `None` if the old one stands until there are more of the kind.
+    /// Counts a result and returns the new status; `None` while the threshold is not reached.
     pub fn count(&mut self, found: CheckStatus, thresholds: &Thresholds) -> Option<CheckStatus> {
         match found {
             CheckStatus::Passing | CheckStatus::Warning => {

@@ -1,20 +1,20 @@
-//! What falls due when: ordered, so that nothing is ever searched for.
+//! An ordered queue of check timers.
 
 use crate::model::Instant;
 use std::collections::BTreeSet;
 
-/// The number of a check in the machine. Grows; none is used twice.
+/// A check's number in the state machine. Numbers increase and are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CheckNumber(pub u64);
 
-/// What of a check falls due.
+/// The kind of a timer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TimerKind {
     /// The next run of the leaf with this number.
     Run(usize),
-    /// A look at a TTL that may have run out.
+    /// A TTL may have expired.
     Expiry,
-    /// A look at a service that may have been critical for too long.
+    /// A service may have been critical for too long.
     GiveUp,
 }
 
@@ -28,7 +28,7 @@ impl TimerKind {
     }
 }
 
-/// All that is due some time.
+/// All pending timers.
 #[derive(Debug, Default)]
 pub(super) struct CheckTimers {
     set: BTreeSet<(Instant, CheckNumber, TimerKind)>,
@@ -45,7 +45,7 @@ impl CheckTimers {
         assert!(there, "{part:?} of {of:?} is due at {at:?}");
     }
 
-    /// Takes out the first of what is due by `now`.
+    /// Removes the first timer that is due by `now`.
     pub fn pop(&mut self, now: Instant) -> Option<(CheckNumber, TimerKind)> {
         if self.first()?.0 > now {
             return None;
@@ -53,7 +53,7 @@ impl CheckTimers {
         self.set.pop_first().map(|(_, of, part)| (of, part))
     }
 
-    /// When the first falls due, and what.
+    /// The first timer's deadline and description.
     pub fn first(&self) -> Option<(Instant, &'static str)> {
         self.set.first().map(|(at, _, part)| (*at, part.reason()))
     }

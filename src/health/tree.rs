@@ -1,4 +1,4 @@
-//! Several probes that make one status.
+//! Check trees: several probes combined into one status.
 
 use super::interface::CheckResult;
 use crate::model::{CheckDefinition, CheckStatus, Probe, ProbeTree, VerdictSource};
@@ -12,7 +12,7 @@ pub const MAX_TREE_DEPTH: usize = 8;
 /// What is wrong with a check tree.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TreeFault {
-    /// `all` or `any` of nothing.
+    /// An empty `all` or `any`.
     #[error("check tree: all and any need at least one check")]
     Empty,
     /// Too many leaves.
@@ -21,12 +21,12 @@ pub enum TreeFault {
     /// Too deep.
     #[error("check tree: nested more than {MAX_TREE_DEPTH} deep")]
     TooDeep,
-    /// A leaf that waits to be told, or is a tree itself.
+    /// A leaf that is passive, or is itself a tree.
     #[error("check tree: {0:?} is not a check that can be run")]
     NotRun(String),
 }
 
-/// Whether a tree can be looked after: what the machine expects of every [`Probe::Tree`].
+/// Validates a tree. The state machine requires this of every [`Probe::Tree`].
 pub fn examine(tree: &ProbeTree) -> Result<(), TreeFault> {
     let leaves = leaves_of(tree, 0)?;
     if leaves > MAX_TREE_LEAVES { Err(TreeFault::TooWide) } else { Ok(()) }
@@ -55,9 +55,9 @@ pub(super) fn is_run(probe: &Probe) -> bool {
 /// How leaves, by their numbers, make one status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum TreeShape {
-    /// As bad as the worst.
+    /// The worst status of its children.
     All(Vec<TreeShape>),
-    /// As good as the best.
+    /// The best status of its children.
     Any(Vec<TreeShape>),
     /// One leaf.
     Leaf(usize),
@@ -77,7 +77,7 @@ impl TreeShape {
         }
     }
 
-    /// The leaf whose status is the whole's: the first of the worst, or of the best. `None` if there are none.
+    /// The leaf that determines the status: the first of the worst, or of the best. `None` if there are none.
     pub fn decider(&self, status: &impl Fn(usize) -> CheckStatus) -> Option<usize> {
         let deciders = |parts: &[TreeShape]| parts.iter().filter_map(|part| part.decider(status)).collect::<Vec<_>>();
         match self {
@@ -88,7 +88,7 @@ impl TreeShape {
     }
 }
 
-/// What a tree says: which leaf decided, and what that one said.
+/// A tree's result: the deciding leaf's name and output.
 pub(super) fn spoken(leaf: &str, verdict: &CheckResult) -> CheckResult {
     CheckResult { status: verdict.status, output: format!("{leaf}: {}", verdict.output) }
 }

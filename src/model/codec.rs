@@ -1,16 +1,15 @@
-//! The one encoding of everything that leaves memory: a version byte, then bincode (fixed little-endian integers).
+//! The encoding of all wire and disk formats: a version byte, then bincode (fixed little-endian integers).
 //!
-//! Frames, log records, snapshots and files all pass through here, so there is one place that can refuse or upgrade a
-//! version.
+//! Frames, log records, snapshots and files all pass through here, so versions are rejected or upgraded in one place.
 
 use bincode::Options;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Why bytes were not understood.
+/// A decoding error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// Nothing there at all.
+    /// The input is empty.
     #[error("{what}: empty")]
     Empty {
         /// What was being read.
@@ -26,12 +25,12 @@ pub enum CodecError {
         /// The newest version known here.
         known: u8,
     },
-    /// Longer than the bound, or not what was expected.
+    /// Over the size limit, or not a valid encoding.
     #[error("{what}: {reason}")]
     Malformed {
         /// What was being read.
         what: &'static str,
-        /// bincode's account.
+        /// bincode's error message.
         reason: String,
     },
 }
@@ -56,8 +55,7 @@ pub fn encode<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
     out
 }
 
-/// [`encode_into`] with integers, lengths and tags as short as they allow (bincode's varint): for datagrams, where each
-/// byte counts.
+/// [`encode_into`] with varint integers, lengths and tags: for datagrams, where each byte counts.
 ///
 /// # Panics
 /// If `value` cannot be serialized: our own types always can, so that is a bug.
@@ -73,8 +71,7 @@ pub fn decode_compact<T: DeserializeOwned>(what: &'static str, known: u8, bytes:
 
 /// Reads what [`encode`] wrote: all of `bytes`, of a version up to `known`.
 ///
-/// `what` names the thing in errors. The input bounds the memory used: a length inside that claims more than is there
-/// is refused.
+/// `what` names the value in errors. The input bounds the memory used: a length that exceeds it is rejected.
 pub fn decode<T: DeserializeOwned>(what: &'static str, known: u8, bytes: &[u8]) -> Result<T, CodecError> {
     decode_with(options(), what, known, bytes)
 }

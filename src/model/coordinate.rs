@@ -1,4 +1,4 @@
-//! Network coordinates: where a node lies, so that the distance of two is the round trip between them.
+//! Vivaldi network coordinates: the distance between two nodes estimates their round-trip time.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -6,8 +6,7 @@ use std::time::Duration;
 /// Dimensions of the Euclidean part (Serf's and Consul's).
 pub const DIMENSIONS: usize = 8;
 
-/// The largest number believed in a coordinate, in seconds: over eleven days of light. What is larger is damage or a
-/// lie.
+/// The largest accepted component, in seconds (over eleven days). Anything larger is corrupt or forged.
 pub const MAX_MAGNITUDE: f64 = 1e6;
 
 /// A height-vector coordinate (Dabek et al. 2004, section 5.4) with the adjustment term of Lee et al. 2006. All numbers
@@ -16,38 +15,38 @@ pub const MAX_MAGNITUDE: f64 = 1e6;
 pub struct Coordinate {
     /// The Euclidean part.
     pub vec: [f64; DIMENSIONS],
-    /// How wrong it is: 0 is certain, 1.5 is a guess.
+    /// The error estimate: 0 is certain, 1.5 is a guess.
     pub error: f64,
-    /// What is added to a distance, to make up for what no Euclidean space can express. May be negative.
+    /// An offset added to distances, for what Euclidean space cannot express. May be negative.
     pub adjustment: f64,
-    /// The way from the node to the network, gone by every packet.
+    /// The latency of the node's access link, which every packet incurs.
     pub height: f64,
 }
 
 /// Why a coordinate was refused.
 #[derive(Debug, Clone, Copy, PartialEq, thiserror::Error)]
 pub enum CoordinateError {
-    /// Of another space.
+    /// The wrong number of dimensions.
     #[error("incompatible coordinate: it has {found} dimensions, and those here have {DIMENSIONS}")]
     Dimensions {
         /// How many it has.
         found: usize,
     },
-    /// Not a number, infinite, or beyond `MAX_MAGNITUDE`.
+    /// NaN, infinite or too large.
     #[error("invalid coordinate: {field} is {value}, which must be a number of at most {MAX_MAGNITUDE} in size")]
     Number {
         /// The field that holds the number.
         field: &'static str,
-        /// What it is.
+        /// The invalid value.
         value: f64,
     },
 }
 
 impl Coordinate {
-    /// One that everything is refused of but the numbers of a place.
+    /// Builds a validated coordinate.
     ///
     /// # Errors
-    /// Which rule the numbers break.
+    /// The wrong number of dimensions, or an invalid number.
     pub fn parse(vec: &[f64], error: f64, adjustment: f64, height: f64) -> Result<Coordinate, CoordinateError> {
         let vec = vec.try_into().map_err(|_| CoordinateError::Dimensions { found: vec.len() })?;
         let coordinate = Coordinate { vec, error, adjustment, height };
@@ -55,10 +54,10 @@ impl Coordinate {
         Ok(coordinate)
     }
 
-    /// Whether its numbers are those of a place: what arrives from elsewhere is asked this first.
+    /// Validates the numbers. Call this on coordinates received from the network.
     ///
     /// # Errors
-    /// The first number that is not.
+    /// The first invalid number.
     pub fn check(&self) -> Result<(), CoordinateError> {
         let parts = self.vec.iter().map(|value| ("Vec", *value));
         let rest = [("Error", self.error), ("Adjustment", self.adjustment), ("Height", self.height)];
@@ -66,7 +65,7 @@ impl Coordinate {
         bad.map_or(Ok(()), |(field, value)| Err(CoordinateError::Number { field, value }))
     }
 
-    /// The round trip that is expected between two nodes. Adjustments count only while they leave something of it.
+    /// The estimated round-trip time. Adjustments apply only if the result stays positive.
     pub fn distance(&self, other: &Coordinate) -> Duration {
         Duration::try_from_secs_f64(self.seconds(other)).unwrap_or(Duration::MAX)
     }
@@ -78,7 +77,7 @@ impl Coordinate {
         if adjusted > 0.0 { adjusted } else { raw }
     }
 
-    /// The same without adjustments.
+    /// The distance in seconds, without adjustments.
     pub fn raw_seconds(&self, other: &Coordinate) -> f64 {
         let squares: f64 = self.vec.iter().zip(&other.vec).map(|(a, b)| (a - b) * (a - b)).sum();
         squares.sqrt() + self.height + other.height

@@ -1,4 +1,4 @@
-//! What a client or a definition file asks an agent to look after: services and checks, parsed and judged once.
+//! Service and check definitions from clients and files, parsed and validated once.
 
 use super::{CheckStatus, ServiceSpec};
 use serde::{Deserialize, Serialize};
@@ -8,38 +8,38 @@ use std::time::Duration;
 /// A service and its checks, to be registered on an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceDefinition {
-    /// The instance.
+    /// The service instance.
     pub spec: ServiceSpec,
-    /// Its checks, their ids chosen.
+    /// Its checks, with their IDs assigned.
     pub checks: Vec<CheckDefinition>,
     /// The token its registration in the catalog uses; empty for the agent's.
     pub token: String,
 }
 
-/// A check, to be run by an agent. A valid one: whoever makes it has applied Consul's rules.
+/// A check for an agent to run. Its constructor must have validated it against Consul's rules.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckDefinition {
     /// Unique on the agent.
     pub id: String,
-    /// A name that people read; the id is what counts.
+    /// A display name; `id` identifies the check.
     pub name: String,
-    /// What it is about.
+    /// Free-form notes for operators.
     pub notes: String,
     /// The service instance it belongs to; empty for a check of the node.
     pub service_id: String,
-    /// How it stands before its first result; critical if nobody says.
+    /// The status before the first result. Default: critical.
     pub initial: Option<CheckStatus>,
-    /// What is done.
+    /// How the check gets its results.
     pub probe: Probe,
-    /// Time from one run to the next; zero for what is not run.
+    /// The time between runs; zero for passive checks.
     pub interval: Duration,
-    /// How long a run may take; `None` leaves it to the kind of probe.
+    /// The timeout of a run; `None` uses the probe's default.
     pub timeout: Option<Duration>,
     /// How many results in a row it takes to change the status.
     pub thresholds: Thresholds,
-    /// A service whose check is critical for so long is deregistered.
+    /// A service whose check is critical for this long is deregistered.
     pub deregister_after: Option<Duration>,
-    /// The most output kept, in bytes; `None` is the agent's setting.
+    /// Maximum output to store, in bytes; `None` uses the agent's setting.
     pub output_limit: Option<usize>,
     /// The token its registration in the catalog uses; empty for the service's or the agent's.
     pub token: String,
@@ -48,20 +48,20 @@ pub struct CheckDefinition {
 /// How many results of a kind in a row it takes to change a check's status; 0 and 1 mean at once.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Thresholds {
-    /// Successes (passing or warning) before a critical check is one.
+    /// Consecutive successes (passing or warning) needed to leave the critical status.
     pub success_before_passing: u32,
-    /// Failures before a passing check warns; `None` is as `failures_before_critical`.
+    /// Consecutive failures before a passing check warns; `None` uses `failures_before_critical`.
     pub failures_before_warning: Option<u32>,
-    /// Failures before it is critical.
+    /// Consecutive failures before the check turns critical.
     pub failures_before_critical: u32,
 }
 
 /// What a check does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Probe {
-    /// Waits to be told; critical after this long without news.
+    /// Receives updates, and turns critical without one for `ttl`.
     Ttl {
-        /// The longest silence.
+        /// The maximum time between updates.
         ttl: Duration,
     },
     /// Runs a program; its exit code decides.
@@ -73,7 +73,7 @@ pub enum Probe {
     Docker {
         /// The container's name or id.
         container: String,
-        /// The shell that the definition names. Nothing is run by it: `args` are.
+        /// The shell named in the definition. Unused: `args` is run directly.
         shell: String,
         /// The program and its arguments.
         args: Vec<String>,
@@ -84,63 +84,63 @@ pub enum Probe {
     Tcp {
         /// `host:port`.
         addr: String,
-        /// Whether TLS is spoken, and how.
+        /// The TLS settings; `None` for plaintext.
         tls: Option<TlsProbe>,
     },
-    /// Sends a datagram: any reply, or none, is good; an ICMP error is not.
+    /// Sends a datagram. Any reply, or none, passes; an ICMP error fails.
     Udp {
         /// `host:port`.
         addr: String,
     },
-    /// Asks gRPC's health service.
+    /// Calls the gRPC health service.
     Grpc {
-        /// `host:port`, with `/service` behind it if one is meant.
+        /// `host:port`, optionally followed by `/service`.
         target: String,
-        /// Whether TLS is spoken, and how.
+        /// The TLS settings; `None` for plaintext.
         tls: Option<TlsProbe>,
     },
     /// Sends an HTTP/2 PING.
     H2Ping {
         /// `host:port`.
         addr: String,
-        /// Whether TLS is spoken, and how.
+        /// The TLS settings; `None` for plaintext.
         tls: Option<TlsProbe>,
     },
-    /// Stands as the worst check of another service or node.
+    /// Mirrors the worst check of another service or node.
     Alias {
         /// The node; empty for this agent's.
         node: String,
         /// The service's id; empty for the node's own checks.
         service: String,
     },
-    /// Speaks a protocol far enough to see that work is done (ours).
+    /// Speaks an application protocol far enough to verify that the service works (a Muster extension).
     Native(NativeProbe),
-    /// Joins other probes (ours).
+    /// Combines other probes (a Muster extension).
     Tree(ProbeTree),
-    /// Does nothing: the check stands as the agent itself set it (maintenance). No client and no file defines one.
+    /// Keeps the status that the agent set for maintenance mode. Clients and files cannot define one.
     Maintenance,
 }
 
-/// Where a check has its verdicts from.
+/// Where a check's results come from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VerdictSource<'a> {
-    /// From whoever tells it, at least once in its TTL.
+    /// From updates, at least once per TTL.
     News {
-        /// The longest silence.
+        /// The maximum time between updates.
         ttl: Duration,
     },
-    /// From how something else stands.
+    /// From the status of something else.
     Others,
     /// From programs that it runs, here or in a container.
     Program,
-    /// From what it asks over the network.
+    /// From a network probe.
     Network,
-    /// From its parts.
+    /// From the leaves of a tree.
     Parts(&'a ProbeTree),
 }
 
 impl Probe {
-    /// Where its verdicts come from: the one place that knows all kinds, for all that goes by no more than this.
+    /// Classifies the probe by its source of results, so that callers need not match on every kind.
     pub const fn source(&self) -> VerdictSource<'_> {
         match self {
             Probe::Ttl { ttl } => VerdictSource::News { ttl: *ttl },
@@ -153,7 +153,7 @@ impl Probe {
         }
     }
 
-    /// How long a check that waits to be told bears silence; `None` for every other kind.
+    /// The TTL of a TTL check; `None` for every other kind.
     pub const fn ttl(&self) -> Option<Duration> {
         match self.source() {
             VerdictSource::News { ttl } => Some(ttl),
@@ -162,7 +162,7 @@ impl Probe {
     }
 }
 
-/// An HTTP request and what its answer must be.
+/// An HTTP request and the expected response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HttpProbe {
     /// `http` or `https`.
@@ -173,20 +173,20 @@ pub struct HttpProbe {
     pub headers: BTreeMap<String, Vec<String>>,
     /// The request's body.
     pub body: String,
-    /// How TLS is spoken if the address is `https`.
+    /// The TLS settings for an `https` URL.
     pub tls: TlsProbe,
     /// What happens to a redirect.
     pub redirects: Redirects,
-    /// What else the answer must be (ours).
+    /// Additional constraints on the response (a Muster extension).
     pub expect: Option<HttpExpectation>,
 }
 
-/// What an HTTP answer must be to pass (ours, `http-body`).
+/// The constraints that an HTTP response must meet to pass (a Muster extension, `http-body`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HttpExpectation {
-    /// The status; `None` takes any 2xx.
+    /// The status; `None` accepts any 2xx.
     pub status: Option<u16>,
-    /// A regular expression that must be found in the body; empty asks nothing.
+    /// A regular expression that must be found in the body; empty matches anything.
     pub body: String,
 }
 
@@ -195,38 +195,37 @@ pub struct HttpExpectation {
 pub enum Redirects {
     /// Follows up to ten.
     Follow,
-    /// Takes it for the answer.
+    /// Treats the redirect as the response.
     Refuse,
 }
 
-/// How a check speaks TLS.
+/// The TLS settings of a check.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TlsProbe {
-    /// Which certificates are taken.
+    /// Which certificates are accepted.
     pub trust: CertificateTrust,
-    /// The name the certificate must have; empty is that of the address.
+    /// The name to verify; empty uses the address's host.
     pub server_name: String,
 }
 
-/// Which certificates a check takes.
+/// Which certificates a check accepts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CertificateTrust {
-    /// Those an authority of this machine vouches for.
+    /// Those signed by a CA that this host trusts.
     #[default]
     Verified,
     /// Any (`tls_skip_verify`).
     Any,
 }
 
-/// A protocol spoken far enough to see that work is done.
+/// A probe that speaks an application protocol far enough to verify that the service works.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NativeProbe {
     /// The protocol that the service speaks.
     pub protocol: Protocol,
     /// `host:port`; the protocol's own port if none is given.
     pub addr: String,
-    /// What is asked, by the protocol's own parameters (`user`, `password`, `database`, `query`, `name`, `type`,
-    /// `from`, ..).
+    /// Protocol-specific parameters (`user`, `password`, `database`, `query`, `name`, `type`, `from`, ..).
     pub params: BTreeMap<String, String>,
 }
 
@@ -241,16 +240,16 @@ pub enum Protocol {
     Mysql,
     /// DNS: a name has an answer.
     Dns,
-    /// SMTP: the server greets and takes a sender.
+    /// SMTP: the server greets and accepts a sender.
     Smtp,
 }
 
-/// How several probes make one status (ours). Leaves are run as checks of their own that only the tree sees.
+/// Combines several probes into one status (a Muster extension). Leaves run as separate checks that only the tree sees.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProbeTree {
-    /// As bad as the worst.
+    /// The worst status of its children.
     All(Vec<ProbeTree>),
-    /// As good as the best.
+    /// The best status of its children.
     Any(Vec<ProbeTree>),
     /// One check, with the tree's interval and timeout unless it has its own.
     Leaf(Box<CheckDefinition>),

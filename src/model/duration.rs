@@ -11,7 +11,7 @@ const HOUR: u64 = 60 * MINUTE;
 /// The longest duration Go can hold, about 292 years.
 const MAX_NANOS: u64 = i64::MAX as u64;
 
-/// Why a text is no duration.
+/// An invalid duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
     /// Not of the form number, unit, and so on.
@@ -20,7 +20,7 @@ pub enum DurationError {
     /// A number without its unit.
     #[error("time: missing unit in duration {0}")]
     NoUnit(String),
-    /// A unit that is none.
+    /// An unknown unit.
     #[error("time: unknown unit {unit} in duration {text}")]
     UnknownUnit {
         /// The unit given, quoted.
@@ -33,7 +33,7 @@ pub enum DurationError {
     Negative(String),
 }
 
-/// Reads a duration. A negative one is an error here: nothing on Consul's surface means one.
+/// Parses a duration. Negative ones are rejected: nothing in Consul's API uses them.
 pub fn parse(text: &str) -> Result<Duration, DurationError> {
     let quoted = || super::quote(text);
     let (negative, body) = match text.as_bytes().first() {

@@ -1,38 +1,38 @@
-//! Which formats a server can read, so that servers of two releases can work side by side.
+//! Data format levels, which let servers of different releases run side by side.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// How new a format is: of commands, calls, snapshot sections, and whatever else servers read of each other.
+/// The version of the formats that servers exchange: commands, RPCs, snapshot sections and so on.
 ///
-/// Every server tells the newest level that it reads ([`FormatLevel::TAG`]). What is new is written only once the
-/// replicated state says that its level is in force, and the leader sees to that when every server reads it. Level 0 is
-/// what the release `fbae89b` reads.
+/// Every server advertises the newest level that it can read ([`FormatLevel::TAG`]). A new format is written only once
+/// the replicated state has reached its level, which the leader raises when all servers support it. Level 0 is what the
+/// release `fbae89b` reads.
 ///
 /// | level | since | what is new |
 /// |---|---|---|
-/// | 1 | 0.2.0 | the command that raises the level and its section of a snapshot; questions for names below another |
-/// | 2 | 0.2.0 | ACLs and calls that bring a token; keys of a sequence; the history of checks |
-/// | 3 | 0.2.0 | tombstones of prefixes, and reaping in slices; long answers that travel once; federation |
+/// | 1 | 0.2.0 | the command that raises the level and its snapshot section; queries for names below another |
+/// | 2 | 0.2.0 | ACLs and RPCs that carry a token; sequential keys; the history of checks |
+/// | 3 | 0.2.0 | prefix tombstones and reaping in slices; shared large responses; federation |
 ///
-/// Once a build has announced a level, nothing is added to that level: what is new gets the next one.
+/// A level is frozen once a build has advertised it. New formats get the next level.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct FormatLevel(u8);
 
 impl FormatLevel {
-    /// What every release reads.
+    /// Readable by every release.
     pub const FIRST: FormatLevel = FormatLevel(0);
-    /// What ACLs need.
+    /// Required for ACLs.
     pub const ACL: FormatLevel = FormatLevel(2);
-    /// What deleting and reaping in slices need.
+    /// Required for deleting and reaping in slices.
     pub const SLICED_DELETES: FormatLevel = FormatLevel(3);
-    /// What is needed to fetch a long answer once for many blocking queries.
+    /// Required to fetch a large response once for many blocking queries.
     pub const SHARED_ANSWERS: FormatLevel = FormatLevel(3);
-    /// What a cluster's ID, the replication of ACLs and the calls for other datacenters need.
+    /// Required for cluster IDs, ACL replication and cross-datacenter RPCs.
     pub const FEDERATION: FormatLevel = FormatLevel(3);
     /// The newest level that this release reads.
     pub const NEWEST: FormatLevel = FormatLevel(3);
-    /// The gossip tag in which a server tells the newest level that it reads. Who has none reads the first alone.
+    /// The gossip tag in which a server advertises its newest level. Without it, level 0 is assumed.
     pub const TAG: &str = "format";
 
     /// The level with this number.
@@ -40,13 +40,13 @@ impl FormatLevel {
         FormatLevel(level)
     }
 
-    /// What a member tells by its tag.
+    /// Parses a member's tag.
     pub fn of_tag(tag: Option<&str>) -> FormatLevel {
         FormatLevel(tag.and_then(|level| level.parse().ok()).unwrap_or(0))
     }
 
-    /// The version byte before what needs this level ([`super::codec`]). A release that does not read it refuses it by
-    /// that byte, `fbae89b` too.
+    /// The version byte for data of this level ([`super::codec`]). Older releases, including `fbae89b`, reject the data
+    /// by that byte.
     pub const fn version(self) -> u8 {
         self.0.saturating_add(1)
     }

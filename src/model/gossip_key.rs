@@ -1,21 +1,21 @@
-//! A key that the members of a gossip pool share.
+//! Gossip encryption keys.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use std::fmt;
 use std::sync::Arc;
 
-/// One key, of a length that AES has. It never shows itself in logs.
+/// A key of a valid AES length. Redacted in logs.
 #[derive(Clone, PartialEq, Eq)]
 pub struct GossipKey(Arc<[u8]>);
 
-/// Why a text is no gossip key.
+/// An invalid gossip key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GossipKeyError {
-    /// It is no base64.
+    /// It is not valid base64.
     #[error("illegal base64 data: {0}")]
     Base64(String),
-    /// It has so many bytes.
+    /// It has this invalid length in bytes.
     #[error("key size must be 16, 24 or 32 bytes; this key has {0}")]
     Length(usize),
 }
@@ -35,7 +35,7 @@ impl GossipKey {
         }
     }
 
-    /// Its bytes.
+    /// The raw key.
     pub fn bytes(&self) -> &[u8] {
         &self.0
     }

@@ -4,10 +4,9 @@ use regex::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Stands before their names in gossip, so that no release takes one for a tag of its own: `role=consul` does not make
-/// a server.
+/// Prefixes operator tags in gossip, so that no release mistakes one for its own: `role=consul` must not make a server.
 const PREFIX: &str = "tag.";
-/// The agent's own tags, which must not be hidden from handlers. `role` is left to the operator, as it is in Serf.
+/// The agent's own tags, which operator tags must not shadow. `role` is left to the operator, as it is in Serf.
 const RESERVED: &str = "acls bootstrap build dc expect format ft_fs ft_si id nonvoter port raft_vsn read_replica segment use_tls \
     vsn vsn_max vsn_min wan_addr wan_join_port";
 const MAX_TAGS: usize = 16;
@@ -31,7 +30,7 @@ pub struct TagEdit {
 }
 
 impl MemberTags {
-    /// Takes the pairs, or says which rule they break.
+    /// Validates the pairs. The error names the broken rule.
     pub fn parse(pairs: BTreeMap<String, String>) -> Result<MemberTags, String> {
         for (name, value) in &pairs {
             MemberTags::check_name(name)?;
@@ -51,7 +50,7 @@ impl MemberTags {
         Ok(MemberTags(pairs))
     }
 
-    /// Refuses a name that an operator's tag cannot have.
+    /// Rejects invalid and reserved names.
     pub fn check_name(name: &str) -> Result<(), String> {
         if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
             return Err(format!("tag name {name:?} must consist of letters, digits, '-', '_' and '.'"));
@@ -75,17 +74,17 @@ impl MemberTags {
         MemberTags::parse(pairs)
     }
 
-    /// As gossip carries them.
+    /// The tags with their gossip prefix.
     pub fn gossiped(&self) -> impl Iterator<Item = (String, String)> {
         self.0.iter().map(|(name, value)| (format!("{PREFIX}{name}"), value.clone()))
     }
 
-    /// The operator's among the tags that a member gossips.
+    /// Extracts the operator's tags from a member's gossiped tags.
     pub fn among(gossiped: &BTreeMap<String, String>) -> BTreeMap<&str, &str> {
         gossiped.iter().filter_map(|(name, value)| Some((name.strip_prefix(PREFIX)?, value.as_str()))).collect()
     }
 
-    /// All tags that a member gossips, with the operator's laid over the agent's own.
+    /// All of a member's tags, with the operator's overriding the agent's own.
     pub fn overlaid(gossiped: &BTreeMap<String, String>) -> BTreeMap<&str, &str> {
         let own = gossiped.iter().filter(|(name, _)| !name.starts_with(PREFIX));
         let mut all: BTreeMap<&str, &str> = own.map(|(name, value)| (name.as_str(), value.as_str())).collect();
@@ -119,12 +118,12 @@ impl TagSelector {
         Ok(TagSelector(parsed))
     }
 
-    /// The names that it asks for.
+    /// The tag names that it filters on.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|(name, _)| name.as_str())
     }
 
-    /// Whether each tag that it asks for is there and matches.
+    /// Whether every filtered tag is present and matches.
     pub fn matches(&self, tags: &BTreeMap<&str, &str>) -> bool {
         self.0.iter().all(|(name, expression)| tags.get(name.as_str()).is_some_and(|value| expression.is_match(value)))
     }

@@ -1,4 +1,4 @@
-//! Floor 0: what every other floor speaks of. No IO, no clock, no chance.
+//! Layer 0: the types shared by all other layers. No I/O, clock or randomness.
 
 pub mod codec;
 mod coordinate;

@@ -1,4 +1,4 @@
-//! Free pairs of text (`Meta`), kept small: many rows have them.
+//! Compact storage for metadata (`Meta`), which many rows have.
 
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// Pairs of texts, sorted by key, each key once. Serialized as a map.
+/// String pairs, sorted by key, each key once. Serialized as a map.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Pairs(Box<[(Arc<str>, Arc<str>)]>);
 

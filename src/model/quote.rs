@@ -1,4 +1,4 @@
-//! Text as Go quotes it, in errors that clients of Consul have seen.
+//! Go-style quoting, for error messages that match Consul's.
 
 use std::borrow::Cow;
 
@@ -17,8 +17,7 @@ pub fn quote(text: &str) -> String {
     out
 }
 
-/// `text` with nothing in it that moves a terminal's cursor or changes its colours: what others named would break a
-/// line of a table, or hide one.
+/// Escapes control characters, so that untrusted names cannot break or hide lines in a terminal.
 pub fn visible(text: &str) -> Cow<'_, str> {
     if !text.chars().any(is_unseen) {
         return Cow::Borrowed(text);
@@ -28,8 +27,8 @@ pub fn visible(text: &str) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// Whether a character controls how others are shown: also those that end a line or turn the direction of reading
-/// (Unicode Standard Annex #9).
+/// Whether a character affects how others are displayed, including line separators and bidirectional controls (Unicode
+/// Standard Annex #9).
 fn is_unseen(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

@@ -1,4 +1,4 @@
-//! The secret of an ACL token, and who makes a request.
+//! ACL token secrets, and the identity of a caller.
 
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -11,8 +11,7 @@ pub type SecretDigest = [u8; 32];
 
 static ANONYMOUS: LazyLock<Secret> = LazyLock::new(|| Secret::new("anonymous"));
 
-/// The secret of a token. It never shows itself in logs. Secrets are compared by their digests, so the time that a
-/// comparison takes tells nothing about their text.
+/// The secret of a token. Redacted in logs, and compared by digest so that timing reveals nothing about it.
 #[derive(Clone)]
 pub struct Secret(Arc<(SecretDigest, Box<str>)>);
 
@@ -26,12 +25,12 @@ impl Secret {
         Secret(Arc::new((digest, text.into())))
     }
 
-    /// The same; `None` for an empty text, which means "no token" everywhere.
+    /// Like `new`, but `None` for an empty string, which means "no token" everywhere.
     pub fn given(text: &str) -> Option<Secret> {
         (!text.is_empty()).then(|| Secret::new(text))
     }
 
-    /// The secret of the token that stands for requests without one.
+    /// The secret of the anonymous token.
     pub fn anonymous() -> &'static Secret {
         &ANONYMOUS
     }
@@ -47,8 +46,8 @@ impl Secret {
     }
 }
 
-/// An address as a message may show it: without the password of `user:password@host` or `password=`, and without the
-/// credentials that follow `provider=aws`.
+/// Redacts an address for messages: removes the password of `user:password@host` or `password=`, and the credentials
+/// after `provider=aws`.
 pub fn without_credentials(address: &str) -> String {
     if let Some(provider) = address.split([' ', '"']).find(|word| word.starts_with("provider=")) {
         let quote = if address.starts_with('"') { "\"" } else { "" };
@@ -102,20 +101,20 @@ impl<'de> Deserialize<'de> for Secret {
     }
 }
 
-/// Who makes a request.
+/// The identity behind a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Requester {
-    /// Somebody without a token.
+    /// A caller without a token.
     #[default]
     Anonymous,
     /// The holder of this secret.
     Token(Secret),
-    /// A server, for its own work. It has the whole state, so no rule could keep anything from it.
+    /// A server doing internal work. It holds the whole state, so ACLs do not apply.
     Server,
 }
 
 impl Requester {
-    /// The secret of the token whose rights count; `None` for a server.
+    /// The secret of the token to authorize with; `None` for a server.
     pub fn secret(&self) -> Option<&Secret> {
         match self {
             Requester::Anonymous => Some(Secret::anonymous()),

@@ -6,27 +6,27 @@ use std::collections::BTreeMap;
 /// An instance of a service. Its id is unique on its node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceSpec {
-    /// Unique on the node; the name if nobody chose one.
+    /// Unique on the node. Default: the name.
     pub id: String,
-    /// What it is an instance of.
+    /// The service name.
     pub name: String,
     /// Labels, in the order given, repeats kept.
     pub tags: Vec<String>,
-    /// Where it is; empty means at its node's address.
+    /// Empty means the node's address.
     pub address: String,
-    /// Its port. Consul takes any number, so it may be outside 0..=65535.
+    /// Its port. Consul accepts any number, so it may be outside 0..=65535.
     pub port: i64,
     /// A Unix socket instead of address and port; empty if there is none.
     pub socket_path: String,
-    /// Further addresses by their use (`lan`, `wan`, ..).
+    /// Additional addresses by tag, such as `lan` and `wan`.
     pub tagged_addresses: BTreeMap<String, ServiceAddress>,
-    /// Pairs that mean something to the operator alone.
+    /// Opaque metadata.
     pub meta: BTreeMap<String, String>,
-    /// Its share of DNS answers.
+    /// Its weights in DNS responses.
     pub weights: Weights,
-    /// Who decides about its tags.
+    /// Whether the agent or the catalog owns its tags.
     pub tag_authority: TagAuthority,
-    /// What only a service mesh uses; kept and shown, without effect.
+    /// Service mesh fields, stored and returned but without effect.
     pub mesh: Option<Box<Mesh>>,
 }
 
@@ -49,16 +49,16 @@ impl ServiceSpec {
     }
 }
 
-/// One of an instance's further addresses.
+/// A tagged address of an instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceAddress {
     /// An address or host name.
     pub address: String,
-    /// Its port.
+    /// The port at that address.
     pub port: i64,
 }
 
-/// How often DNS answers with an instance, against the others, while it passes and while it warns.
+/// An instance's relative weights in DNS responses, by health status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Weights {
     /// While all its checks pass.
@@ -74,7 +74,7 @@ impl Default for Weights {
 }
 
 impl Weights {
-    /// The rule that these weights break, in Consul's words; `None` if they may be.
+    /// The validation error in Consul's wording; `None` if the weights are valid.
     pub fn broken_rule(self) -> Option<&'static str> {
         const MAX_WEIGHT: i64 = 65_535;
         match self {
@@ -86,16 +86,16 @@ impl Weights {
     }
 }
 
-/// Who decides about an instance's tags (`EnableTagOverride`).
+/// The owner of an instance's tags (`EnableTagOverride`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum TagAuthority {
-    /// Its agent: other tags in the catalog are put right again.
+    /// The agent: anti-entropy reverts changes made in the catalog.
     Agent,
-    /// Whoever writes to the catalog: the agent takes the tags from there.
+    /// The catalog: the agent adopts the tags written there.
     Catalog,
 }
 
-/// What only a service mesh uses.
+/// The service mesh fields of a registration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Mesh {
     /// `connect-proxy`, `mesh-gateway`, ..; empty for a plain service.

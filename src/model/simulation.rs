@@ -1,23 +1,23 @@
-//! Where the simulator reaches into the product: planted faults, and rare turns that it brings about on purpose.
+//! The simulator's hooks in product code: planted faults (deliberately injected bugs) and buggify points (rare but
+//! legal paths, called rare turns).
 //!
-//! Without the feature `simulation`, which only the simulator asks for, every function here is a constant and leaves no
-//! code behind. With it they ask the switches of their thread: a run has a thread to itself.
+//! Without the `simulation` feature, which only the simulator enables, every function here is a constant and compiles
+//! away. With it they read thread-local switches: each run has its own thread.
 //!
-//! The simulator lists the names in `sim/src/planted/table.rs` and `sim/src/rare.rs`. A test there finds any that are
-//! missing.
+//! The simulator keeps tables of both kinds of names, and a test there finds any that are missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a run has switched on, and what came of it.
+/// The switches of a run, and their counters.
 #[derive(Debug, Default)]
 pub struct RunSwitches {
     /// The planted fault.
     pub planted: Option<&'static str>,
-    /// The rare turns that are made likely.
+    /// The enabled buggify points.
     pub rare: BTreeSet<&'static str>,
-    /// How often each rare place was reached.
+    /// How often each coverage point was reached.
     pub reached: BTreeMap<&'static str, u64>,
-    /// How often each place was passed that acts only every so often.
+    /// Call counts of the hooks that fire only periodically.
     passes: BTreeMap<&'static str, u64>,
 }
 
@@ -32,7 +32,7 @@ impl RunSwitches {
 #[cfg(any(test, feature = "simulation"))]
 static PLANTED_EVERYWHERE: std::sync::OnceLock<&'static str> = std::sync::OnceLock::new();
 
-/// Plants a fault in all threads of an agent that runs for real. Call it once, before the agent starts.
+/// Plants a fault in all threads of a real, non-simulated agent. Call it once, before the agent starts.
 #[cfg(feature = "simulation")]
 pub fn plant_everywhere(name: &'static str) {
     PLANTED_EVERYWHERE.get_or_init(|| name);
@@ -54,7 +54,7 @@ fn switches<T: Default>(_: impl FnOnce(&mut RunSwitches) -> T) -> T {
     T::default()
 }
 
-/// Whether this fault is planted: the code is to be wrong on purpose, so that a run can show that it notices.
+/// Whether this fault is planted. If so, the caller misbehaves on purpose, to prove that the checkers notice.
 #[inline]
 pub fn is_planted(name: &'static str) -> bool {
     switches(|run| run.planted == Some(name))
@@ -76,25 +76,25 @@ pub fn is_planted_every(name: &'static str, every: u64) -> bool {
     switches(|run| run.planted == Some(name) && run.is_turn_of(name, every))
 }
 
-/// A bound: `usual`, or `small` in runs that want to get to it.
+/// A limit: `usual`, or `small` in runs that aim to hit it.
 #[inline]
 pub fn bound<T>(name: &'static str, usual: T, small: T) -> T {
     if switches(|run| run.rare.contains(name)) { small } else { usual }
 }
 
-/// Whether `count` has got to its [`bound`].
+/// Whether `count` has reached its [`bound`].
 #[inline]
 pub fn is_at_bound(name: &'static str, count: usize, usual: usize, small: usize) -> bool {
     reached(name, count >= bound(name, usual, small))
 }
 
-/// True at one call in `every`, in runs that want this rare turn. What the caller does then has to be right, too.
+/// True once in `every` calls, in runs that enable this buggify point. The path taken must still be correct.
 #[inline]
 pub fn takes_rare_turn(name: &'static str, every: u64) -> bool {
     reached(name, switches(|run| run.rare.contains(name) && run.is_turn_of(name, every)))
 }
 
-/// Counts a rare place as reached if `is_so`, and returns that.
+/// Counts a coverage point as reached if `is_so`, and returns that.
 #[inline]
 pub fn reached(name: &'static str, is_so: bool) -> bool {
     if is_so {

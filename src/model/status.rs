@@ -1,22 +1,22 @@
-//! How a check stands.
+//! Check statuses.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 
-/// How a check stands, as an agent judges it. Ordered from best to worst.
+/// A check's status on an agent, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum CheckStatus {
-    /// All is well.
+    /// Healthy.
     Passing,
-    /// Not well, still usable.
+    /// Degraded but usable.
     Warning,
-    /// Too ill to be used.
+    /// Unusable.
     Critical,
 }
 
 impl CheckStatus {
-    /// The word clients see.
+    /// The name used in the API.
     pub const fn as_str(self) -> &'static str {
         match self {
             CheckStatus::Passing => "passing",
@@ -25,7 +25,7 @@ impl CheckStatus {
         }
     }
 
-    /// The status a word names.
+    /// Parses a status name.
     pub fn parse(word: &str) -> Option<CheckStatus> {
         [CheckStatus::Passing, CheckStatus::Warning, CheckStatus::Critical].into_iter().find(|status| status.as_str() == word)
     }
@@ -37,18 +37,17 @@ impl fmt::Display for CheckStatus {
     }
 }
 
-/// How a check stands, as the catalog has it: whoever registers there may write any word, which is then as good as not
-/// passing.
+/// A check's status in the catalog. External registrations may use any string, which counts as not passing.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum CatalogStatus {
-    /// One that agents use.
+    /// A standard status.
     Known(CheckStatus),
-    /// Another word.
+    /// Any other string.
     Word(Arc<str>),
 }
 
 impl CatalogStatus {
-    /// The status of that word; the empty one, as of a check that nobody has run yet, is critical.
+    /// Parses a status. The empty string, as for a check that has never run, is critical.
     pub fn parse(word: &str) -> CatalogStatus {
         match CheckStatus::parse(word) {
             Some(status) => CatalogStatus::Known(status),
@@ -57,7 +56,7 @@ impl CatalogStatus {
         }
     }
 
-    /// The word clients see.
+    /// The name used in the API.
     pub fn as_str(&self) -> &str {
         match self {
             CatalogStatus::Known(status) => status.as_str(),

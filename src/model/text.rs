@@ -1,18 +1,17 @@
-//! Text of files, however people's programs save it.
+//! Decodes text files in the encodings that common editors write.
 
-/// Why bytes are no text.
+/// A text decoding error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TextError {
-    /// A byte that UTF-8 does not have there: most likely the file is in a code page of its country, and nobody can
-    /// tell in which.
+    /// Invalid UTF-8, most likely a legacy code page, which cannot be detected reliably.
     #[error("line {line} has the byte 0x{byte:02x}, which is not UTF-8: save the file as UTF-8")]
     CodePage {
-        /// From 1.
+        /// The line number, from 1.
         line: usize,
-        /// The byte.
+        /// The invalid byte.
         byte: u8,
     },
-    /// It says that it is UTF-16, and breaks off or has half a character.
+    /// Invalid UTF-16: truncated, or with an unpaired surrogate.
     #[error("it is marked as UTF-16 and is none: save the file as UTF-8")]
     Utf16,
     /// UTF-32.
@@ -20,11 +19,11 @@ pub enum TextError {
     Utf32,
 }
 
-/// The text in `bytes`: UTF-8, or UTF-16 as Windows saves it (`Out-File` of PowerShell 5, "Unicode" of Notepad),
-/// without the mark that they begin with.
+/// Decodes UTF-8, or UTF-16 as Windows saves it (`Out-File` of PowerShell 5, "Unicode" in Notepad), and strips the
+/// byte-order mark.
 ///
-/// UTF-16 without a mark is told by its first character: configuration and JSON begin with one of ASCII, so that one of
-/// the first two bytes is zero.
+/// UTF-16 without a mark is detected by a zero in its first two bytes, since configuration and JSON start with an ASCII
+/// character.
 pub fn decode_text(bytes: Vec<u8>) -> Result<String, TextError> {
     match bytes.as_slice() {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(TextError::Utf32),
@@ -36,7 +35,7 @@ pub fn decode_text(bytes: Vec<u8>) -> Result<String, TextError> {
     }
 }
 
-/// What is wrong with a text that should be JSON, with the cause where people's habits tell it.
+/// Describes a JSON syntax error, with a hint for common causes.
 pub fn json_fault(text: &str, error: &serde_json::Error) -> String {
     let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default().trim_start();
     let has_comment = |line: &str| ["#", "//", "/*"].iter().any(|mark| line.starts_with(mark));

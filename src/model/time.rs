@@ -1,13 +1,13 @@
-//! Two kinds of time, never mixed: [`Instant`] measures, [`Timestamp`] tells the date.
+//! Two kinds of time, never mixed: monotonic [`Instant`] and wall-clock [`Timestamp`].
 
 use serde::{Deserialize, Serialize};
 use std::ops::{Add, AddAssign, Sub};
 use std::time::Duration;
 
-/// A point on one node's clock that only runs forward, in nanoseconds from a start of that clock's choosing.
+/// A point on one node's monotonic clock, in nanoseconds from an arbitrary origin.
 ///
 /// There are two such clocks, [`now`](crate::runtime::Runtime::now) and
-/// [`boot_time`](crate::runtime::Runtime::boot_time); points of the one mean nothing on the other.
+/// [`boot_time`](crate::runtime::Runtime::boot_time); their instants are not comparable.
 ///
 /// Not `std::time::Instant`: that one can only be read from the operating system, and a simulated node has a clock of
 /// its own whose rate drifts.
@@ -65,7 +65,7 @@ impl Sub<Duration> for Instant {
 pub struct Timestamp(u64);
 
 impl Timestamp {
-    /// Reads a time as RFC 3339 writes it. Times before 1970 become the epoch, those after 2262 the last there is.
+    /// Parses RFC 3339. Times before 1970 clamp to the epoch, and those after 2262 to the maximum.
     pub fn parse_rfc3339(text: &str) -> Option<Timestamp> {
         let time = chrono::DateTime::parse_from_rfc3339(text).ok()?;
         Some(Timestamp(if time.timestamp() < 0 { 0 } else { time.timestamp_nanos_opt().unwrap_or(i64::MAX).unsigned_abs() }))

@@ -6,21 +6,21 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// What the holder of a lock shows to those it changes something at, so that they can tell whether it holds the lock
-/// still (Chubby's sequencer, section 2.4 of the paper).
+/// A fencing token: a lock holder presents it so that a resource can verify that the lock is still held (Chubby's
+/// sequencer, section 2.4 of the paper).
 ///
-/// It is a function of the locked entry: no lock has the same token as an earlier one, not even one of the same session
-/// on a key that was deleted and made anew meanwhile. Its text is `<Session>.<CreateIndex>.<LockIndex>.<key>`, the key
-/// in base64 without padding (RFC 4648 section 5), so it needs no escaping in an address or a header.
+/// It is derived from the locked entry and never repeats, even if the same session locks a key that was deleted and
+/// recreated. Its text form is `<Session>.<CreateIndex>.<LockIndex>.<key>`, with the key in unpadded base64url (RFC
+/// 4648 section 5), so it needs no escaping in URLs or headers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LockToken {
-    /// Who holds the lock.
+    /// The session that holds the lock.
     pub session: SessionId,
     /// The locked key.
     pub key: Key,
-    /// When the key came to be.
+    /// The key's `CreateIndex`.
     pub create_index: Index,
-    /// How often it had been locked by then, this time included.
+    /// The key's `LockIndex` after this acquisition.
     pub lock_index: u64,
 }
 

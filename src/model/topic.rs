@@ -1,4 +1,4 @@
-//! What a reader can wait for, and what a change touched: the words that `state` and `watch` share.
+//! Topics: what a blocking query waits on and what a write touches. Shared by `state` and `watch`.
 
 use super::{AclId, Key};
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 /// One thing to wait for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Topic {
-    /// This key of the KV store, there or not.
+    /// One KV key, whether or not it exists.
     Key(Key),
     /// Every key with this prefix.
     KeyPrefix(Key),
@@ -14,9 +14,9 @@ pub enum Topic {
     Node(Arc<str>),
     /// The checks of a node and of its instances, by its name in lower case.
     NodeChecks(Arc<str>),
-    /// The instances of a service, by its name in lower case, and their nodes' rows, there or not.
+    /// The instances of a service, by its name in lower case, and their nodes' rows, whether or not they exist.
     Service(Arc<str>),
-    /// The same and the checks of both.
+    /// Like `Service`, plus the checks of those instances and nodes.
     ServiceHealth(Arc<str>),
     /// Anything in a table.
     Table(Table),
@@ -25,7 +25,7 @@ pub enum Topic {
 }
 
 impl Topic {
-    /// What changes when the rights of a token do.
+    /// The topics that signal a change in a token's permissions.
     pub const fn of_rights(accessor: AclId) -> [Topic; 3] {
         [Topic::Token(accessor), Topic::Table(Table::AclPolicies), Topic::Table(Table::AclRoles)]
     }
@@ -46,9 +46,9 @@ pub enum Table {
     Autopilot,
     /// Sessions.
     Sessions,
-    /// What ends by itself when its time is over, which only the leader waits for.
+    /// Pending expirations. Only the leader waits on these.
     Timers,
-    /// Where nodes lie in the network.
+    /// Network coordinates.
     Coordinates,
     /// Prepared queries.
     Queries,
@@ -68,7 +68,7 @@ pub struct Touched {
 }
 
 impl Touched {
-    /// Everything is different now: whoever waits for anything looks again.
+    /// Marks everything as changed, which wakes all waiters.
     pub fn add_everything(&mut self) {
         self.everything = true;
     }

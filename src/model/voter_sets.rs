@@ -1,4 +1,4 @@
-//! Whose votes count, and when they are enough.
+//! Raft voter sets and quorums.
 
 use super::NodeId;
 use std::collections::BTreeSet;
@@ -6,32 +6,32 @@ use std::collections::BTreeSet;
 /// Whether a server's vote counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Suffrage {
-    /// It does.
+    /// Its vote counts.
     Voter,
-    /// It takes part without: it has not proved itself yet, or is a read replica.
+    /// It replicates without voting: not yet stable, or a read replica.
     NonVoter,
 }
 
 /// The voters of a Raft configuration.
 ///
-/// There is one set of them, except while voters are being changed: then the old and the new set stand side by side,
-/// and whoever wants to lead or to commit needs a majority of each (joint consensus; Ongaro's dissertation, section
-/// 4.3). In `{1, 2, 3} {1, 2}` servers 1 and 3 are two of three and still no quorum.
+/// There is one set of them, except while voters are being changed: then elections and commits need a majority of both
+/// the old and the new set (joint consensus; Ongaro's dissertation, section 4.3). In `{1, 2, 3} {1, 2}` servers 1 and 3
+/// are two of three and still no quorum.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VoterSets(Vec<BTreeSet<NodeId>>);
 
 impl VoterSets {
-    /// The sets in the order in which they came into force.
+    /// The sets, oldest first.
     pub fn new(sets: Vec<BTreeSet<NodeId>>) -> VoterSets {
         VoterSets(sets)
     }
 
-    /// One set: no change is under way.
+    /// A single set: no membership change is in progress.
     pub fn uniform(set: BTreeSet<NodeId>) -> VoterSets {
         VoterSets(vec![set])
     }
 
-    /// Whether a change of voters is half made: the old set still counts beside the new one.
+    /// Whether this is a joint configuration.
     pub fn is_joint(&self) -> bool {
         self.0.len() > 1
     }
@@ -41,18 +41,18 @@ impl VoterSets {
         self.0.iter().flatten().copied().collect()
     }
 
-    /// The set that will be the only one once the change under way is made.
+    /// The set that remains once the membership change completes.
     pub fn newest(&self) -> BTreeSet<NodeId> {
         self.0.last().cloned().unwrap_or_default()
     }
 
-    /// Whether those for whom `counts` holds are a majority of every set.
+    /// Whether the servers for which `counts` holds form a quorum: a majority of every set.
     pub fn has_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         self.spare(counts).is_some()
     }
 
-    /// How many of those for whom `counts` holds may be lost, whichever they are, and the others still are a majority
-    /// of every set. `None` if they are none as it is.
+    /// The failure tolerance: how many of the servers for which `counts` holds can fail without losing quorum. `None`
+    /// if they are not a quorum.
     pub fn spare(&self, counts: impl Fn(NodeId) -> bool) -> Option<usize> {
         let spares = self.0.iter().map(|set| set.iter().filter(|id| counts(**id)).count().checked_sub(majority(set.len())));
         // `None` is less than any number.
@@ -60,7 +60,7 @@ impl VoterSets {
     }
 }
 
-/// The fewest of `voters` that are a majority.
+/// The quorum size for this many voters.
 pub const fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }

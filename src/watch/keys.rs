@@ -1,11 +1,11 @@
-//! Which prefixes are waited for, searched by the keys that change.
+//! An index of watched prefixes, searched by changed keys.
 
 use super::{Tickets, WaiterId, remove_from};
 use crate::model::Key;
 use std::collections::BTreeMap;
 
-/// Prefixes with their waiters, and how many prefixes there are of each length: a changed key is looked up once a
-/// length, however many wait.
+/// Prefixes with their waiters, and the number of prefixes of each length. A changed key costs one lookup per length,
+/// regardless of the number of waiters.
 #[derive(Debug, Default)]
 pub(super) struct Prefixes {
     waiting: BTreeMap<Key, Tickets>,
@@ -34,14 +34,14 @@ impl Prefixes {
         }
     }
 
-    /// Adds the tickets on every prefix of `key`.
+    /// Adds the waiters on every prefix of `key`.
     pub(super) fn find(&self, key: &[u8], found: &mut Vec<WaiterId>) {
         for length in self.lengths.range(..=key.len()).map(|(length, _)| *length) {
             found.extend(self.waiting.get(&key[..length]).into_iter().flat_map(|tickets| &tickets.0));
         }
     }
 
-    /// Adds the tickets on every prefix of `prefix` and on every prefix below it.
+    /// Adds the waiters on every prefix of `prefix` and on every prefix below it.
     pub(super) fn find_around(&self, prefix: &Key, found: &mut Vec<WaiterId>) {
         self.find(prefix, found);
         let below = self.waiting.range(prefix.clone()..).take_while(|(waited, _)| waited.starts_with(prefix));

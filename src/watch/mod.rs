@@ -1,8 +1,8 @@
-//! Floor 1: who waits for what. Readers register topics; a change wakes exactly those whose topics it touched.
+//! Layer 1: the registry of blocking queries. Readers register topics, and a change wakes exactly the waiters on the
+//! topics that it touched.
 //!
-//! A waiter that sleeps costs memory only: a write looks up the key it wrote, one prefix for each length of prefix that
-//! somebody waits for, and the names and tables it touched. What a waiter is, the caller decides (a channel's sender,
-//! as a rule).
+//! An idle waiter costs only memory: a write looks up its key, one prefix per watched prefix length, and the names and
+//! tables that it touched. The waiter type is the caller's choice, usually a channel's sender.
 
 mod keys;
 
@@ -11,17 +11,17 @@ use keys::Prefixes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Names one registration. Tickets grow in the order of registration.
+/// Identifies a registration. IDs increase in registration order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WaiterId(u64);
 
-/// No more waiters are taken. The caller answers the request without waiting, or refuses it.
+/// The waiter limit was reached. The caller responds without blocking, or rejects the request.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{limit} requests are waiting, the most this server holds")]
 pub struct TooManyWatchers<W> {
     /// The waiter that was not registered.
     pub waiter: W,
-    /// The bound.
+    /// The limit that was reached.
     pub limit: usize,
 }
 
@@ -41,12 +41,12 @@ struct TopicWaiter<W> {
 }
 
 impl<W> Watches<W> {
-    /// Room for `limit` waiters.
+    /// An empty registry for up to `limit` waiters.
     pub fn new(limit: usize) -> Watches<W> {
         Watches { limit, issued: 0, waiting: BTreeMap::new(), index: TopicIndex::default() }
     }
 
-    /// How many wait.
+    /// The number of waiters.
     pub fn len(&self) -> usize {
         self.waiting.len()
     }
@@ -75,7 +75,7 @@ impl<W> Watches<W> {
         Ok(ticket)
     }
 
-    /// Takes a waiter out again; `None` if it was woken already.
+    /// Removes a waiter; `None` if it was already woken.
     pub fn cancel(&mut self, ticket: WaiterId) -> Option<W> {
         let TopicWaiter { topics, waiter } = self.waiting.remove(&ticket)?;
         for topic in &topics {
@@ -84,12 +84,12 @@ impl<W> Watches<W> {
         Some(waiter)
     }
 
-    /// Takes out everyone whose topics were touched, in the order of registration.
+    /// Removes and returns the waiters whose topics were touched, in registration order.
     pub fn wake(&mut self, touched: &Touched) -> Vec<W> {
         self.tickets_of(touched).into_iter().filter_map(|ticket| self.cancel(ticket)).collect()
     }
 
-    /// Everyone whose topics were touched, in the order of registration. They stay registered.
+    /// The waiters whose topics were touched, in registration order, without removing them.
     pub fn concerned(&self, touched: &Touched) -> impl Iterator<Item = &W> {
         let tickets = if touched.is_everything() { self.waiting.keys().copied().collect() } else { self.tickets_of(touched) };
         tickets.into_iter().filter_map(|ticket| Some(&self.waiting.get(&ticket)?.waiter))
@@ -110,14 +110,14 @@ impl<W> Watches<W> {
         tickets
     }
 
-    /// Takes out everyone, in the order of registration: the state was replaced as a whole.
+    /// Removes and returns all waiters, in registration order. Used when the whole state is replaced.
     pub fn wake_all(&mut self) -> Vec<W> {
         self.index = TopicIndex::default();
         std::mem::take(&mut self.waiting).into_values().map(|waiting| waiting.waiter).collect()
     }
 }
 
-/// From topics to the tickets that wait for them.
+/// Maps topics to their waiters.
 #[derive(Debug, Default)]
 struct TopicIndex {
     keys: BTreeMap<crate::model::Key, Tickets>,
@@ -157,7 +157,7 @@ impl TopicIndex {
         }
     }
 
-    /// Adds the tickets of all who wait for what `touched` names, some perhaps twice.
+    /// Adds the waiters affected by `touched`, possibly with duplicates.
     fn find(&self, touched: &Topic, found: &mut Vec<WaiterId>) {
         match touched {
             Topic::Key(key) => {
@@ -179,7 +179,7 @@ impl TopicIndex {
     }
 }
 
-/// The tickets on one topic, ascending.
+/// The waiters on one topic, in ascending order.
 #[derive(Debug, Default)]
 struct Tickets(BTreeSet<WaiterId>);
 

@@ -115,7 +115,7 @@ fn concerns(waited: &Topic, changed: &Topic) -> bool {
 }
 
 proptest! {
-    /// Against a list that is searched from end to end.
+    /// Compares with a linear search.
     #[test]
     fn exactly_the_waiters_a_change_concerns_are_woken(steps in proptest::collection::vec(a_step(), 0..60)) {
         let mut watches = Watches::new(20);

@@ -1,5 +1,5 @@
-//! Keys of what lies outside: telemetry sinks, the service mesh, Enterprise, keys removed since 1.10, and those only
-//! Consul's own tests set.
+//! Keys for telemetry sinks, the service mesh and Enterprise, keys removed since Consul 1.10, and keys that only
+//! Consul's tests set.
 
 use super::ValueType::{Bool, Float, Int, Open, Span, Text, Texts};
 use super::{ConfigKey, later, live, used};

@@ -1,7 +1,7 @@
-//! Every key a Consul configuration may hold (1.10 to 1.21), what type it is of and what becomes of it here.
+//! The table of all configuration keys of Consul 1.10 to 1.21, with their types and their effect in Muster.
 //!
-//! A key missing here is a mistake in the file. A key listed as [`KeyEffect::NotYet`] is accepted, so that existing
-//! files load, and said in the log at start.
+//! A key that is not listed is an error. A key marked [`KeyEffect::NotYet`] is accepted, so that existing files load,
+//! and is logged at startup.
 
 mod agent;
 mod blocks;
@@ -37,16 +37,16 @@ pub(super) enum ValueType {
     Watches,
     /// A proxy, or a list of them.
     Proxies,
-    /// A block, or list of blocks, that is not looked into.
+    /// A block, or list of blocks, whose content is not validated.
     Open,
 }
 
-/// What becomes of a key.
+/// The effect of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeyEffect {
     /// It reaches [`Config`](super::Config) and takes effect when the agent starts.
     Used,
-    /// It takes effect when the agent reads its configuration again, too.
+    /// It also takes effect on reload.
     Live,
     /// Accepted without effect in this version.
     NotYet,
@@ -59,9 +59,9 @@ pub(super) struct ConfigKey {
     pub(super) path: &'static str,
     pub(super) kind: ValueType,
     pub(super) effect: KeyEffect,
-    /// What holds unless it is set, as a flag would say it; empty if that is nothing, or no single value.
+    /// The default, written as a flag value; empty if there is no single fixed default.
     pub(super) default: &'static str,
-    /// What it means, for `docs/configuration.md`.
+    /// The description for `docs/configuration.md`.
     about: &'static str,
 }
 
@@ -77,13 +77,13 @@ const fn later(path: &'static str, kind: ValueType) -> ConfigKey {
     ConfigKey { path, kind, effect: KeyEffect::NotYet, default: "", about: "" }
 }
 
-/// What a look-up of a dotted name found.
+/// The result of looking up a dotted name.
 pub(super) enum KeyLookup {
     /// A key with a value.
     Key(&'static ConfigKey),
     /// A block of keys.
     Block,
-    /// Nothing of the name.
+    /// No such key or block.
     Nothing,
 }
 
@@ -102,7 +102,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static ConfigKey> {
     agent::KEYS.iter().chain(blocks::KEYS).chain(ignored::KEYS)
 }
 
-/// Keys that Consul had once, with those that do the job now.
+/// Keys that Consul has removed, with their replacements.
 const RENAMED: [(&str, &str); 6] = [
     ("dogstatsd_addr", "telemetry.dogstatsd_addr"),
     ("http_api_response_headers", "http_config.response_headers"),
@@ -112,8 +112,8 @@ const RENAMED: [(&str, &str); 6] = [
     ("statsite_prefix", "telemetry.metrics_prefix"),
 ];
 
-/// The known key or block that an unknown one most likely stands for: it was called so once, a flag is called so, few
-/// edits are between them, or it stands in another block.
+/// Suggests a known key or block for an unknown one: by former name, flag name, edit distance, or the same name in
+/// another block.
 pub(super) fn nearest(path: &str) -> Option<&'static str> {
     let renamed = RENAMED.iter().find(|(old, _)| *old == path).map(|(_, new)| *new);
     if let Some(meant) = renamed.or_else(|| Flag::find(&path.replace('_', "-")).map(|flag| flag.key().path)) {

@@ -4,7 +4,7 @@ use super::{ConfigKey, KeyEffect, ValueType, all};
 use crate::config::Flag;
 use std::fmt::Write;
 
-/// Lines of the documents end here.
+/// The line width of the documentation.
 const WIDTH: usize = 120;
 
 /// All keys in Markdown: a table of those with an effect, and a list of the others.
@@ -58,7 +58,7 @@ mod tests {
     use crate::config::tests::parse;
     use crate::config::{Config, MergedSettings};
 
-    /// Turns on what some keys need to count at all.
+    /// Enables the features that some keys depend on.
     const BASE: &str = r#"server = true log_file = "/l" enable_syslog = true"#;
 
     #[test]

@@ -1,4 +1,4 @@
-//! Addresses as numbers: what `math` changes, and what attributes show.
+//! Address arithmetic for `math`, and address attributes.
 
 use crate::config::host::HostAddress;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -43,7 +43,7 @@ impl AddressBits {
         AddressBits { value, width, host_mask: ones(width - prefix.min(width)) }
     }
 
-    /// The address with this number; what is too much for the width wraps.
+    /// The address with this numeric value, wrapping at the width.
     fn ip(&self, value: u128) -> IpAddr {
         if self.width == 32 { IpAddr::V4(Ipv4Addr::from(value as u32)) } else { IpAddr::V6(Ipv6Addr::from(value)) }
     }
@@ -56,7 +56,7 @@ impl AddressBits {
         self.value | self.host_mask
     }
 
-    /// IPv4 networks keep their first and last address for themselves, unless they have no more than these (RFC 3021).
+    /// IPv4 networks reserve their first and last address, unless they have no more than these (RFC 3021).
     fn kept(&self) -> u128 {
         u128::from(self.width == 32 && self.host_mask > 1)
     }
@@ -67,7 +67,7 @@ fn ones(count: u8) -> u128 {
     u128::MAX.checked_shr(128 - u32::from(count)).unwrap_or(0)
 }
 
-/// The attribute's name as this module has it.
+/// The canonical name of an attribute.
 pub(super) fn attribute_name(name: &str) -> Result<&'static str, String> {
     let known = ATTRIBUTES.iter().find(|known| known.eq_ignore_ascii_case(name));
     known.copied().ok_or_else(|| format!("names the attribute {name:?}, which is not known; known are {}", ATTRIBUTES.join(", ")))
@@ -120,9 +120,9 @@ fn octets(ip: IpAddr) -> String {
 
 /// What `math` does to an address.
 pub(super) enum AddressMath {
-    /// Counts on from the address.
+    /// An offset from the address.
     Address(u128),
-    /// Counts on from the start of its network, or back from its end.
+    /// An offset from the start of its network, or from the end if negative.
     Network(u128),
     /// Takes the first address of the network with a prefix of this length.
     Mask(u8),
@@ -147,8 +147,8 @@ impl AddressMath {
         let bits = AddressBits::of(address.ip, address.prefix);
         address.ip = match self {
             AddressMath::Address(step) => bits.ip(bits.value.wrapping_add(*step)),
-            // A network's size is a power of two: the mask keeps what is left after going round. -1 is all ones, the
-            // network's last address.
+            // A network's size is a power of two, so masking wraps the offset. -1 is all ones: the network's last
+            // address.
             AddressMath::Network(step) => bits.ip(bits.first() | (step & bits.host_mask)),
             AddressMath::Mask(length) => {
                 address.prefix = address.prefix.min(*length);

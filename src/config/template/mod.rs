@@ -32,7 +32,7 @@ pub(super) fn expand(host: &Host, key: &str, text: &str) -> Result<String, Probl
         let Some((template, after)) = after.split_once("}}") else {
             return Err(Problem::value(key, format!("{text:?}"), "must close its template with }}"));
         };
-        // A hyphen with a blank behind it, or before it at the end, takes the blanks outside the template away.
+        // A hyphen next to a space inside the braces trims the whitespace outside them.
         let left = template.strip_prefix('-').filter(|inner| inner.starts_with(char::is_whitespace));
         let inner = left.unwrap_or(template);
         let right = inner.strip_suffix('-').filter(|inner| inner.ends_with(char::is_whitespace));
@@ -87,7 +87,7 @@ fn evaluate(host: &Host, stages: &[Vec<String>]) -> Result<String, String> {
     let stages: Vec<Vec<&str>> = stages.iter().map(|words| words.iter().map(String::as_str).collect()).collect();
     let [source, filters @ ..] = stages.as_slice() else { return Err(UNKNOWN.to_owned()) };
     let all = || host.addresses.iter().cloned();
-    // Beyond this machine an address is of use only if its interface works and routers pass it on.
+    // An address is usable from other hosts only if its interface is up and it is forwardable.
     let useful = |address: &HostAddress| address.is_up && is_forwardable(address.ip);
     let private = || by_preference(all().filter(useful).filter(|address| is_private(address.ip)));
     let public = || by_preference(all().filter(useful).filter(|address| !is_private(address.ip)));
@@ -162,9 +162,9 @@ fn filtered(mut found: Vec<HostAddress>, filter: &[&str]) -> Result<Vec<HostAddr
     Ok(found)
 }
 
-/// Sorts by keys with a comma between them, the first one counting most; `-` in front of one turns it round.
+/// Sorts by comma-separated keys, most significant first. A leading `-` reverses a key.
 fn sort(found: &mut [HostAddress], keys: &str) -> Result<(), String> {
-    // Sorted by the last key first: each further sort keeps the order of what it finds equal.
+    // Sort by the last key first; the sorts are stable.
     for key in keys.rsplit(',').map(str::trim) {
         let (name, falls) = key.strip_prefix('-').map_or((key.strip_prefix('+').unwrap_or(key), false), |name| (name, true));
         let order: fn(&HostAddress, &HostAddress) -> Ordering = match name.to_ascii_lowercase().as_str() {
@@ -191,7 +191,7 @@ fn printed(found: &[HostAddress], print: &[&str]) -> Result<String, String> {
     let (name, between, count) = match print {
         ["attr", name] => (attribute_name(name)?, "", 1),
         ["join", name, between] => (attribute_name(name)?, *between, found.len()),
-        // Go's own words, such as `end`, come before the hint at what is missing.
+        // Report Go's template keywords, such as `end`, before hinting at a missing argument.
         [] | ["include" | "exclude" | "math" | "sort" | "unique" | "limit" | "offset" | "attr" | "join", ..] => {
             return Err("must say at its end what to print: attr \"address\", or join \"address\" \" \"".to_owned());
         }

@@ -6,7 +6,7 @@ use crate::config::network::Network;
 use regex::Regex;
 use std::net::IpAddr;
 
-/// What `include` and `exclude` ask of an address.
+/// A predicate of `include` and `exclude`.
 enum AddressTest {
     /// Lies in one of these.
     Networks(Vec<Network>),
@@ -24,11 +24,11 @@ enum AddressTest {
 /// A flag of an address, or of its interface.
 enum AddressFlag {
     Known(fn(&HostAddress) -> bool),
-    /// One that the system has to tell: its name, and its bit in the interface's flags (netdevice(7)).
+    /// An interface flag from the system: its name and bit (netdevice(7)).
     Interface(&'static str, u32),
 }
 
-/// The addresses for which it is `wanted` that they have what `by` and `value` say.
+/// The addresses for which the predicate given by `by` and `value` equals `wanted`.
 pub(super) fn select(found: Vec<HostAddress>, by: &str, value: &str, wanted: bool) -> Result<Vec<HostAddress>, String> {
     let test = AddressTest::parse(by, value)?;
     let mut kept = Vec::new();

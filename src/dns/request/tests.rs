@@ -9,7 +9,7 @@ fn read(message: &[u8]) -> Result<DnsRequest<'_>, Refused> {
     DnsRequest::read(message, Transport::Udp)
 }
 
-/// The question with some bytes changed and others behind it.
+/// The query with some bytes changed and others appended.
 fn changed(changes: &[(usize, u8)], behind: &[&[u8]]) -> Vec<u8> {
     let mut message = ASKED.to_vec();
     changes.iter().for_each(|(at, byte)| message[*at] = *byte);
@@ -89,7 +89,7 @@ fn what_is_broken_hears_the_code_for_it_and_little_more() {
 fn a_newer_version_of_edns_hears_which_one_we_have() {
     let (reason, reply) = refused(&changed(&[(11, 1)], &[b"\0\0\x29\x10\0\0\x01\0\0\0\x01\xff"]));
     assert_eq!(reason, RefusalReason::Version);
-    // The code is 16: its lower bits are zero, its upper ones stand in OPT.
+    // The code is 16: its lower bits are zero, its upper ones are in OPT.
     let reply = reply.unwrap();
     assert_eq!((reply[3], &reply[reply.len() - 11..]), (0, &[0, 0, 41, 0x10, 0, 1, 0, 0, 0, 0, 0][..]));
 }

@@ -1,4 +1,4 @@
-//! Names between the zone and its entries.
+//! Empty non-terminals.
 
 use super::SOA;
 use super::world::{EDNS, QueryOptions, World, web};

@@ -1,4 +1,4 @@
-//! What Consul has not: SVCB and HTTPS, reasons, browsing; and subnets and cookies.
+//! Extensions beyond Consul: SVCB and HTTPS, extended errors, DNS-SD, client subnets and cookies.
 
 use super::world::{EDNS, PLAIN, QueryOptions, Received, World, pairs, web};
 use crate::dns::{CookieSecret, DnsRequest, Name, RecordType, Transport};

@@ -32,7 +32,7 @@ fn services_nodes_and_queries_have_their_forms() {
         ("_web._tcp.dc1.consul", service("web", None)),
         ("_my.web._tcp.service.consul", service("my.web", None)),
         ("_web.service.consul", service("_web", None)),
-        // The last word counts, so that even words can be names.
+        // The rightmost keyword wins, so keywords can be names too.
         ("node.service.consul", service("node", None)),
         ("service.service.consul", service("service", None)),
         ("n1.node.consul", NameMeaning::Node("n1".to_owned())),
@@ -72,7 +72,7 @@ fn an_instance_is_named_below_its_service() {
 fn a_label_that_is_no_text_is_the_name_of_nothing() {
     let odd = Name::read(b"\x02\xff\xfe\x07service\x06consul\x00").unwrap().to_owned();
     assert_eq!(of(&odd), FORM);
-    // A dot within a label divides nothing.
+    // A dot inside a label is not a separator.
     let dotted = Name::read(b"\x0bweb.service\x06consul\x00").unwrap().to_owned();
     assert_eq!(of(&dotted), FORM);
 }

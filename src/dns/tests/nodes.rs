@@ -78,6 +78,6 @@ fn a_text_that_is_longer_than_a_string_is_divided() {
     let text = response.message.answers[0].data.to_string();
     assert_eq!(text.matches('x').count(), 600);
     assert_eq!(response.bytes[response.bytes.len() - (602 + 3)], 255, "the first of three strings");
-    // It has no room in a datagram, which is told.
+    // It does not fit a datagram, so TC is set.
     assert!(world.ask_so("n1.node.consul", RecordType::Txt, PLAIN).is_truncated());
 }

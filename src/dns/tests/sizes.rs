@@ -1,4 +1,4 @@
-//! How much is answered.
+//! Response sizes and truncation.
 
 use super::world::{EDNS, PLAIN, QueryOptions, TCP, World};
 use crate::dns::{MAX_UDP_BYTES, RecordType, Truncation};
@@ -33,7 +33,7 @@ fn no_more_than_eight_are_ever_sent_plainly_and_at_least_one() {
     assert_eq!(world.ask(WEB, RecordType::A).answers().len(), 8);
     world.settings.udp_answer_limit = 0;
     assert_eq!(world.ask(WEB, RecordType::A).answers().len(), 1);
-    // A size of no more than 512 is as plain as none.
+    // An EDNS size up to 512 behaves like no EDNS.
     assert_eq!(world.ask_so(WEB, RecordType::A, QueryOptions { edns: Some((512, &[])), ..PLAIN }).answers().len(), 1);
 }
 

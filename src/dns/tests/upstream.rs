@@ -101,7 +101,7 @@ fn an_answer_cut_short_before_its_first_address_says_so() {
     assert_eq!(records([0x81, 0x83])[0].content, FollowedTarget::Nonexistent);
 }
 
-/// What an inner look at `text` gives.
+/// The result of an internal lookup of `text`.
 fn inner(world: &World, text: &str, kind: RecordType) -> Vec<FollowedTarget> {
     let asked = name(text);
     let message = question(1, name("outer.service.consul").as_name(), kind);

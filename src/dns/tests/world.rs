@@ -1,4 +1,4 @@
-//! A catalog to ask, and an asker who reads answers with hickory-proto.
+//! A test catalog, and a client that decodes responses with hickory-proto.
 
 use crate::dns::{
     ComposedAnswer, Composer, DnsRequest, DnsSettings, Domain, InstanceOrder, LookedUpRecord, LookupResult, Name, NamesBelow, OwnedName,
@@ -24,13 +24,13 @@ pub struct World {
     draws: ChaCha8Rng,
 }
 
-/// How something is asked.
+/// The options of a test query.
 #[derive(Clone, Copy)]
 pub struct QueryOptions<'a> {
     pub transport: Transport,
     /// The size of an OPT record, and its options.
     pub edns: Option<(u16, &'a [u8])>,
-    /// Whether the servers tell.
+    /// Whether the lookup succeeds.
     pub known: bool,
     pub age: Duration,
     pub followed: &'a [LookedUpRecord],
@@ -41,13 +41,13 @@ pub const PLAIN: QueryOptions<'static> =
 pub const TCP: QueryOptions<'static> = QueryOptions { transport: Transport::Tcp, ..PLAIN };
 pub const EDNS: QueryOptions<'static> = QueryOptions { edns: Some((4096, &[])), ..PLAIN };
 
-/// An answer.
+/// A decoded response.
 #[derive(Debug)]
 pub struct Received {
     pub message: Message,
     pub bytes: Vec<u8>,
     pub composed: ComposedAnswer,
-    /// What had to be followed for it.
+    /// The names that had to be resolved for it.
     pub follow: Vec<OwnedName>,
 }
 
@@ -119,13 +119,13 @@ impl World {
         self.register(spec(name, address, meta), None, Vec::new());
     }
 
-    /// A check of a node that is there.
+    /// Adds a check to an existing node.
     pub fn check_node(&mut self, name: &str, status: CheckStatus) {
         let node = self.state.nodes().get(name).expect("a node").spec.clone();
         self.register(node, None, vec![CheckSpec::of_node("of-node", "of node", status, "")]);
     }
 
-    /// An instance on a node that is there, with checks that stand so.
+    /// Adds an instance to an existing node, with checks in these statuses.
     pub fn service(&mut self, node: &str, service: ServiceSpec, statuses: &[&str]) {
         let node = self.state.nodes().get(node).expect("a node").spec.clone();
         let checks = statuses.iter().enumerate().map(|(at, status)| {
@@ -136,7 +136,7 @@ impl World {
         self.register(node, Some(service), checks);
     }
 
-    /// So many nodes with an instance each, at 10.0.x.y.
+    /// Adds `count` nodes with one instance each, at 10.0.x.y.
     pub fn fleet(&mut self, count: usize, named: impl Fn(usize) -> String) {
         for n in 0..count {
             self.node(&named(n), &format!("10.0.{}.{}", n / 256, n % 256), &[]);
@@ -189,7 +189,7 @@ impl World {
     }
 }
 
-/// Reads an answer, which holds what every answer does.
+/// Decodes a response and asserts the invariants of all responses.
 pub fn response(request: &DnsRequest<'_>, bytes: &[u8], composed: ComposedAnswer, follow: Vec<OwnedName>) -> Received {
     let message = Message::from_vec(bytes).expect("a message that another parser reads");
     assert!(bytes.len() <= request.limit());

@@ -1,4 +1,4 @@
-//! The domain itself, addresses, prepared queries, others' names.
+//! The apex, addresses, prepared queries and names outside the zone.
 
 use super::SOA;
 use super::world::{EDNS, PLAIN, World, name, web};
@@ -41,7 +41,7 @@ fn the_zone_is_there_without_its_servers() {
     let unknown = super::world::QueryOptions { known: false, ..EDNS };
     assert_eq!(world.ask_so("consul", RecordType::Soa, unknown).answers(), [SOA]);
     assert_eq!(world.ask_so("consul", RecordType::Ns, unknown).rcode(), "SERVFAIL");
-    // It has no address: that is no doubt.
+    // The apex never has an address, so this needs no lookup.
     let response = world.ask_so("consul", RecordType::A, unknown);
     assert_eq!((response.rcode(), response.authorities()), ("NOERROR", vec![SOA.to_owned()]));
 }
@@ -123,7 +123,7 @@ fn both_domains_hold_the_same_and_answers_stay_in_the_one_that_was_asked() {
     assert_eq!(world.ask("to.service.alt.test", RecordType::Srv).answers(), ["to.service.alt.test. 0 IN SRV 1 1 0 web.service.alt.test."]);
     assert_eq!(world.ask("to.service.corp", RecordType::Cname).answers(), ["to.service.corp. 0 IN CNAME web.service.corp."]);
     assert_eq!(world.ask("1.0.0.10.in-addr.arpa", RecordType::Ptr).answers(), ["1.0.0.10.in-addr.arpa. 0 IN PTR s1.node.dc1.corp."]);
-    // Nobody believes a negative answer with the record of another zone.
+    // Resolvers reject a negative response that carries another zone's SOA.
     let soa = "alt.test. 0 IN SOA ns.alt.test. hostmaster.alt.test. 1700000000 3600 600 86400 0";
     assert_eq!(world.ask("none.service.alt.test", RecordType::A).authorities(), [soa]);
     assert_eq!(world.ask("web.service.consul", RecordType::A).rcode(), "REFUSED");

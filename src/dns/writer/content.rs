@@ -1,4 +1,4 @@
-//! What records say.
+//! Encodes record data (RDATA).
 
 use super::{Compression, MessageSection, MessageWriter, NameTarget};
 use crate::dns::kind::RecordType;
@@ -10,7 +10,7 @@ use std::net::IpAddr;
 /// Bytes of the longest string of a TXT record.
 const MAX_STRING_LEN: usize = 255;
 
-/// What a record says.
+/// The data of a record.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::dns) enum RecordContent<'a> {
     Address(IpAddr),
@@ -58,7 +58,7 @@ impl RecordContent<'_> {
 }
 
 impl MessageWriter<'_> {
-    /// Appends what a record says. `None` if a name in it is none.
+    /// Appends a record's data. `None` if it contains an invalid name.
     pub(super) fn content(&mut self, section: MessageSection, content: RecordContent<'_>) -> Option<()> {
         match content {
             RecordContent::Address(IpAddr::V4(address)) => self.buffer(section).extend_from_slice(&address.octets()),
@@ -95,10 +95,10 @@ impl MessageWriter<'_> {
     }
 }
 
-/// Keys that begin so, in any case, are of records that have values alone.
+/// Keys with this prefix, in any case, produce records that contain only the value.
 const BARE: &str = "rfc1035-";
 
-/// `key=value` with `=` and backquotes of the key, blanks before it, and backquotes of the value quoted (RFC 1464
+/// `key=value` with `=` and backquotes of the key, its leading spaces, and backquotes of the value quoted (RFC 1464
 /// section 2); or the value alone.
 fn push_pair(to: &mut Vec<u8>, key: &str, value: &str) {
     let at = to.len();
@@ -129,7 +129,7 @@ fn push_quoted(to: &mut Vec<u8>, key: &str, value: &str) {
     }
 }
 
-/// Makes strings of at most 255 bytes of what stands behind the length at `at`.
+/// Splits the data after the length byte at `at` into strings of at most 255 bytes.
 fn divide(to: &mut Vec<u8>, mut at: usize) {
     while to.len() - at - 1 > MAX_STRING_LEN {
         to[at] = MAX_STRING_LEN as u8;
@@ -139,8 +139,8 @@ fn divide(to: &mut Vec<u8>, mut at: usize) {
     to[at] = (to.len() - at - 1) as u8;
 }
 
-/// Each pair as one string; one that is longer than a string can be, or whose key cannot be told from its value, is
-/// left out. At least an empty one.
+/// Writes each pair as one string, skipping those that are too long or whose key is ambiguous. Writes at least an empty
+/// string.
 fn push_pairs(to: &mut Vec<u8>, pairs: &Pairs) {
     let begun = to.len();
     for (key, value) in pairs.iter().filter(|(key, _)| !key.is_empty() && !key.contains('=')) {

@@ -1,4 +1,4 @@
-//! Names: those we make lie in our own domain, and what they end with is written once.
+//! Encodes names, compressing the suffixes of those in our own zone.
 
 use super::{MAX_POINTER, MessageSection, MessageWriter};
 use crate::dns::name::{MAX_NAME_LEN, Name, push_label, push_text};
@@ -9,47 +9,47 @@ use std::net::IpAddr;
 /// A name to be written.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::dns) enum NameTarget<'a> {
-    /// The one that was asked for, as it was written.
+    /// The queried name, in its original case.
     Question,
-    /// The domain that was asked.
+    /// The queried zone.
     Zone,
-    /// One label below it.
+    /// One label below the zone.
     BelowZone(&'static str),
-    /// One label below the name that was asked for.
+    /// One label below the queried name.
     BelowQuestion(&'a str),
-    /// `_name._tcp` below the domain that was asked.
+    /// `_name._tcp` below the zone.
     Browsed(&'a str),
-    /// `name.node.<dc>` below it.
+    /// `name.node.<dc>` below the zone.
     Node(&'a str),
-    /// `name.service.<dc>` below it.
+    /// `name.service.<dc>` below the zone.
     Service(&'a str),
-    /// `hex.addr.<dc>` below it.
+    /// `hex.addr.<dc>` below the zone.
     Hex(IpAddr),
     /// A name outside our domain, written as it is.
     Whole(Name<'a>),
-    /// One that stands at this place of the message.
+    /// A name already at this offset of the message.
     Written(usize),
 }
 
-/// Where names lie and how they are written.
+/// The zone and options for encoding names.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::dns) struct NameWriter<'a> {
-    /// The domain that was asked, or the first of ours: names that we make lie in it.
+    /// The queried domain, or else the primary one. Generated names lie in it.
     pub(in crate::dns) zone: &'a Domain,
-    /// Where it begins in the name that was asked for.
+    /// Its offset in the queried name.
     pub(in crate::dns) zone_offset: Option<usize>,
     pub(in crate::dns) datacenter: &'a str,
     pub(in crate::dns) compression: Compression,
 }
 
-/// Whether a name that stands in the message already may be pointed to (RFC 1035 section 4.1.4).
+/// Whether name compression is used (RFC 1035 section 4.1.4).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::dns) enum Compression {
     On,
     Off,
 }
 
-/// Where names stand that others end with.
+/// The offsets of suffixes that are already in the message.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct WrittenNames {
     domain: Option<usize>,
@@ -58,7 +58,7 @@ pub(super) struct WrittenNames {
     service: Option<usize>,
 }
 
-/// The word between what a name is of and its datacenter.
+/// The label between a name and its datacenter.
 #[derive(Debug, Clone, Copy)]
 enum ZoneWord {
     Node,
@@ -91,7 +91,7 @@ impl WrittenNames {
 }
 
 impl MessageWriter<'_> {
-    /// Appends a name. `None` if it is none, with some of it appended perhaps.
+    /// Appends a name. `None` if it is invalid; part of it may have been appended.
     pub(super) fn name(&mut self, section: MessageSection, target: NameTarget<'_>, compression: Compression) -> Option<()> {
         let squeeze = match (compression, self.naming.compression) {
             (Compression::On, Compression::On) => PointerUse::Yes,
@@ -138,7 +138,7 @@ impl MessageWriter<'_> {
         }
     }
 
-    /// Whether what was written since `begun` and `rest` more bytes are no longer than a name may be.
+    /// Whether the bytes written since `begun`, plus `rest`, fit the maximum name length.
     fn fits(&mut self, section: MessageSection, begun: usize, rest: usize) -> Option<()> {
         (self.buffer(section).len() - begun + rest <= MAX_NAME_LEN).then_some(())
     }
@@ -158,7 +158,7 @@ impl MessageWriter<'_> {
         Some(())
     }
 
-    /// The asked domain.
+    /// Appends the zone.
     fn zone(&mut self, section: MessageSection, begun: usize, squeeze: PointerUse) -> Option<()> {
         let zone = self.naming.zone.name();
         self.fits(section, begun, zone.as_bytes().len())?;
@@ -169,7 +169,7 @@ impl MessageWriter<'_> {
         Some(())
     }
 
-    /// `word.<dc>` below the asked domain.
+    /// Appends `word.<dc>` and the zone.
     fn ours(&mut self, section: MessageSection, begun: usize, word: ZoneWord, squeeze: PointerUse) -> Option<()> {
         let squeezed = squeeze == PointerUse::Yes;
         let (datacenter, domain) = (self.naming.datacenter, self.naming.zone.name());
@@ -187,7 +187,7 @@ impl MessageWriter<'_> {
             None => self.buffer(section).extend_from_slice(domain.as_bytes()),
         }
         match section {
-            // The additional section is moved in the end: nothing points into it.
+            // The additional section is moved at the end, so nothing may point into it.
             MessageSection::Additional => {}
             MessageSection::Answer | MessageSection::Authority => {
                 let within = |at: usize| (at <= MAX_POINTER).then_some(at);

@@ -1,4 +1,4 @@
-//! What parses, to what, and what is said of the rest.
+//! Parse results and syntax errors.
 
 use crate::filter::{Expression, FilterError, MAX_DEPTH, Match, Operator};
 use proptest::prelude::{Just, Strategy, any, prop_oneof, proptest};
@@ -89,7 +89,7 @@ fn what_is_wrong_in_two_places_is_said_of_both() {
 
 #[test]
 fn nesting_to_the_bound_takes_no_time_worth_mentioning() {
-    // The alternatives of every level tried anew would be 2^64 steps.
+    // Without reuse, retrying the alternatives at every level would take 2^64 steps.
     let broken = format!("{}a == 1 and b", "(".repeat(MAX_DEPTH));
     assert!(Expression::parse(&broken).is_err());
 }

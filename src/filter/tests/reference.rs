@@ -1,4 +1,4 @@
-//! Evaluation against a plain reading of the rules, over JSON.
+//! Compares evaluation with a naive reference implementation over JSON.
 
 use super::grammar::expressions;
 use super::sample::{Address, Check, FIELDS, Sample};

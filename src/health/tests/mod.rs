@@ -1,4 +1,4 @@
-//! The machine, stepped.
+//! Step-by-step tests of the state machine.
 
 mod critical;
 mod outage;

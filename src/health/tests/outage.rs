@@ -1,4 +1,4 @@
-//! The process does not run for a while, and holds it against nobody.
+//! Stalls of the agent must not be blamed on services.
 
 use super::world::{World, millis, says, secs, tcp, ttl};
 use crate::health::{GRACE, STALL};

@@ -1,4 +1,4 @@
-//! Random lives against a naive reference.
+//! Random histories, compared with a naive reference.
 
 use super::world::{World, millis, says, secs, tcp, ttl};
 use crate::health::{CheckResult, HealthInput, HealthOutput, RunNumber};
@@ -29,7 +29,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What a TTL check is, said as simply as possible: its last news, and when that was.
+/// A reference model of a TTL check: its last update, and when that arrived.
 #[derive(Debug, Clone)]
 struct Heard {
     ttl: Duration,

@@ -1,4 +1,4 @@
-//! When checks are run, and what results make of them.
+//! Scheduling of runs, and the effect of their results.
 
 use super::world::{World, millis, says, secs, tcp, unheard};
 use crate::health::{FIRST_RUN_GAP, HealthInput, HealthOutput, RunNumber};

@@ -1,5 +1,4 @@
-//! One small story in full: a check that is run, one that waits to be told, an outage of our own, and a service that is
-//! given up.
+//! One complete scenario: a probe, a TTL check, a stall, and the deregistration of a critical service.
 
 use super::world::{World, says, secs, tcp, ttl};
 use crate::health::{HealthInput, HealthOutput};

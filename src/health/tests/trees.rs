@@ -1,4 +1,4 @@
-//! Checks made of several.
+//! Check trees.
 
 use super::world::{World, says, secs, tcp};
 use crate::health::{CheckResult, HealthInput, HealthOutput, RunNumber};

@@ -1,4 +1,4 @@
-//! Checks that wait to be told.
+//! TTL checks.
 
 use super::world::{World, millis, says, secs, ttl, unheard};
 use crate::health::HealthInput;

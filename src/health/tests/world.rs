@@ -1,4 +1,4 @@
-//! A machine with a driver that is always on time and a clock that is moved by hand.
+//! A test harness with a punctual driver and a manual clock.
 
 use crate::health::{CheckResult, Checks, HealthInput, HealthOutput, HealthSetup, RunNumber};
 use crate::model::{CheckDefinition, CheckStatus, Instant, Machine, Probe, Thresholds};
@@ -31,7 +31,7 @@ pub fn tcp(id: &str) -> CheckDefinition {
     }
 }
 
-/// A check of the service `web` that waits to be told.
+/// A TTL check of the service `web`.
 pub fn ttl(id: &str, ttl: Duration) -> CheckDefinition {
     CheckDefinition { probe: Probe::Ttl { ttl }, interval: Duration::ZERO, ..tcp(id) }
 }
@@ -40,7 +40,7 @@ pub fn says(status: CheckStatus, output: &str) -> CheckResult {
     CheckResult { status, output: output.to_owned() }
 }
 
-/// Critical, and says nothing.
+/// Critical, with empty output.
 pub fn unheard() -> CheckResult {
     says(CheckStatus::Critical, "")
 }
@@ -48,7 +48,7 @@ pub fn unheard() -> CheckResult {
 pub struct World {
     pub machine: Checks,
     pub now: Instant,
-    /// Everything decided, and when.
+    /// Every output, with its time.
     pub heard: Vec<(Instant, HealthOutput)>,
 }
 
@@ -89,7 +89,7 @@ impl World {
         self.input(HealthInput::Done { check: check.into(), run, verdict });
     }
 
-    /// Handles what falls due on the way, on time.
+    /// Advances the clock, handling each timer on time.
     pub fn run_for(&mut self, time: Duration) {
         let end = self.now + time;
         while let Some(deadline) = self.machine.poll_timeout().filter(|deadline| deadline.at <= end) {
@@ -100,7 +100,7 @@ impl World {
         self.now = end;
     }
 
-    /// Time passes, and nobody is called: the process did not run.
+    /// Advances the clock without handling timers, as in a process pause.
     pub fn freeze(&mut self, time: Duration) {
         self.now += time;
         self.machine.handle_timeout(self.now);
@@ -142,7 +142,7 @@ impl World {
             .collect()
     }
 
-    /// How the check stood, each time that changed.
+    /// The check's result after each change.
     pub fn changes(&self, id: &str) -> Vec<(Instant, CheckResult)> {
         let change = |(at, output): &(Instant, HealthOutput)| match output {
             HealthOutput::Changed { check, verdict } if **check == *id => Some((*at, verdict.clone())),
@@ -151,7 +151,7 @@ impl World {
         self.heard.iter().filter_map(change).collect()
     }
 
-    /// When the check's service was given up.
+    /// When deregistration of the check's service was requested.
     pub fn given_up(&self, id: &str) -> Vec<Instant> {
         self.heard
             .iter()

@@ -1,10 +1,9 @@
-//! Tests of everything that leaves memory: values made up from a type's own description, so that no field and no
-//! variant can be forgotten.
+//! Round-trip tests of all serialized types, with samples generated from each type's `Deserialize` impl so that no
+//! field or variant is missed.
 //!
-//! [`every_value_comes_back`] asks the type to read itself from a [`Maker`], which answers each question with a value:
-//! every variant of every enum in turn, with all optional parts empty, with all of them full, and mixed. What a type
-//! writes it must read: `skip_serializing_if`, `flatten` and `untagged` break that in bincode, which has no names of
-//! fields.
+//! [`every_value_comes_back`] deserializes the type from a [`Maker`], which supplies every variant of every enum in
+//! turn, with optional parts empty, full and mixed. This catches `skip_serializing_if`, `flatten` and `untagged`, which
+//! break in bincode because it has no field names.
 
 use super::{decode, encode};
 use serde::de::value::U32Deserializer;
@@ -16,11 +15,11 @@ use std::collections::BTreeMap;
 
 /// What the release `fbae89b` wrote of each type: a line is the type's name and a sample in hexadecimal digits.
 const RELEASED: &str = include_str!("../../../tests/released/fbae89b.samples");
-/// Nesting from which on optional parts are left empty: some types hold themselves.
+/// The depth from which optional parts stay empty, since some types are recursive.
 const DEEP: usize = 24;
 /// Far more values than any type needs for all of its variants.
 const MAX_VALUES: usize = 200_000;
-/// Texts for fields that take any, and for those that are parsed.
+/// Candidate strings, for free-form fields and for parsed ones.
 const TEXTS: [&str; 4] = ["", "a", "00000000-0000-0000-0000-000000000007", "10.0.0.1:8300"];
 
 /// Checks that each value of `T` reads back as it was written, and that what `fbae89b` wrote is still read as the same.
@@ -67,7 +66,7 @@ fn samples<T: DeserializeOwned>(name: &str) -> Vec<T> {
     found
 }
 
-/// What optional and repeated parts are.
+/// How optional and repeated parts are filled.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Filling {
     /// None at all.
@@ -79,13 +78,13 @@ enum Filling {
     Mixed,
 }
 
-/// Answers a type's questions for its parts.
+/// A deserializer that generates sample values.
 #[derive(Debug, Default)]
 struct Maker {
     filling: Filling,
     /// How often each variant of an enum was chosen.
     visits: BTreeMap<(&'static str, &'static [&'static str]), Vec<u32>>,
-    /// The variants chosen for this value, in order: it is begun anew when a text was refused.
+    /// The variants chosen for this value, replayed when a string is rejected and the value restarts.
     chosen: Vec<usize>,
     /// Which of the possible values each leaf has.
     tries: Vec<usize>,
@@ -95,7 +94,7 @@ struct Maker {
     depth: usize,
     values: usize,
     news: bool,
-    /// Whether an enum without variants was asked for: whatever holds one does not exist.
+    /// Whether an empty enum was requested, which makes the enclosing value uninhabited.
     impossible: bool,
 }
 
@@ -117,7 +116,7 @@ impl Maker {
                 self.chosen.pop();
                 continue;
             }
-            // Whoever refuses does so right after it has read the leaf that it does not take.
+            // A type rejects a leaf right after reading it.
             let last = self.leaves.checked_sub(1).unwrap_or_else(|| panic!("{name}: {error}"));
             self.tries[last] += 1;
             assert!(self.tries[last] < TEXTS.len(), "{name}: a field takes none of the values at hand: {error}");
@@ -133,7 +132,7 @@ impl Maker {
     }
 
     fn is_filled(&mut self) -> bool {
-        // A type may refuse an empty part as it may a text: then it is filled after all.
+        // A type may also reject an empty part; then fill it after all.
         let refused = self.leaf() > usize::from(self.filling != Filling::Empty);
         self.options += 1;
         let wanted = match self.filling {
@@ -250,7 +249,7 @@ impl<'de> Deserializer<'de> for &mut Maker {
     }
 }
 
-/// The parts of a struct, list or map, of which so many are left.
+/// The remaining parts of a struct, list or map.
 struct SampleParts<'a> {
     maker: &'a mut Maker,
     left: usize,
