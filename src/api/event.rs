@@ -117,7 +117,7 @@ pub fn question(name: &str, params: &Params<'_>, body: Vec<u8>) -> Result<Questi
     let ask = QuestionSpec { name: name.to_owned(), payload: body.into(), scope: scope(params)?, patience: timeout, relays, until };
     let length = ask.name.len() + ask.payload.len() + ask.scope.node.len() + ask.scope.service.len() + ask.scope.tag.len();
     if length > MAX_SAID {
-        return Err(ApiError::internal(format!("a question takes {length} bytes; the limit is {MAX_SAID}")));
+        return Err(ApiError::internal(format!("the query is {length} bytes; the limit is {MAX_SAID}")));
     }
     Ok(ask)
 }

@@ -185,7 +185,9 @@ pub(super) fn unanswered(agent: &dyn std::fmt::Display, error: &io::Error) -> St
             "Is the agent's host up, and no firewall in between? -http-addr or CONSUL_HTTP_ADDR names another"
         }
         (io::ErrorKind::PermissionDenied, true) => "This user must be allowed to write to the socket: see the agent's unix_sockets",
-        (io::ErrorKind::PermissionDenied, false) => "If the agent asks for a certificate, show one with -client-cert and -client-key",
+        (io::ErrorKind::PermissionDenied, false) => {
+            "If the agent requires a client certificate, pass one with -client-cert and -client-key"
+        }
         _ => "Check -http-addr or CONSUL_HTTP_ADDR",
     };
     format!("no answer from {agent}: {error}. {advice}")

@@ -84,7 +84,7 @@ pub(super) fn query(call: &Invocation<'_>) -> CommandResult {
     let (name, payload) = match call.args.words.as_slice() {
         [name] => (name, Vec::new()),
         [name, payload] => (name, payload.clone().into_bytes()),
-        other => return Err(format!("query takes a name and perhaps a payload, not {} arguments", other.len())),
+        other => return Err(format!("query takes a name and an optional payload, not {} arguments", other.len())),
     };
     let format = OutputFormat::of(&call.args)?;
     let own = ["relay-factor", "timeout", "until"];

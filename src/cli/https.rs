@@ -70,8 +70,7 @@ impl Https {
         let config = Tokio::block_on(https_client::<Tokio>(&files, trust, &read_certificates));
         let config = config.map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
         let name = given("tls-server-name", "CONSUL_TLS_SERVER_NAME").unwrap_or_else(|| host.to_owned());
-        let name =
-            ServerName::try_from(name.clone()).map_err(|_| format!("-tls-server-name {name:?} is no name that a certificate can have"))?;
+        let name = ServerName::try_from(name.clone()).map_err(|_| format!("-tls-server-name {name:?} is not a valid server name"))?;
         Ok(Https { name, config })
     }
 

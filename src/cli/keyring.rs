@@ -60,7 +60,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
         (Some(_), Some(_)) => return Err("Only a single action is allowed".to_owned()),
         (None, _) => {
             return Err(
-                "Usage: muster keyring -list | -list-primary | -install=KEY | -use=KEY | -remove=KEY\nOne of them is needed; muster keygen makes a key".to_owned()
+                "Usage: muster keyring -list | -list-primary | -install=KEY | -use=KEY | -remove=KEY\nOne of them is needed; muster keygen generates a key".to_owned()
             );
         }
     };

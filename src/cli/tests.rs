@@ -438,7 +438,7 @@ fn validate_tells_what_this_machine_lacks() {
     std::fs::write(&file, text).unwrap();
     let report = fake.run(&["validate", file.to_str().unwrap()]);
     assert_eq!(report.code, 0, "{}", report.err);
-    for part in ["a.hcl is no folder", "/none/here, which this machine does not have", "192.0.2.1 is no address of this machine"] {
+    for part in ["a.hcl is not a directory", "/none/here, which does not exist on this host", "192.0.2.1 is not an address of this host"] {
         assert!(report.err.contains(part), "{}", report.err);
     }
     assert!(!report.err.contains("127.0.0.1"), "{}", report.err);

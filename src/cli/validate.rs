@@ -52,11 +52,11 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
 fn missing_here(config: &Config) -> Vec<String> {
     let mut missing = Vec::new();
     if let Some(path) = config.data_dir.as_deref().filter(|path| path.exists() && !path.is_dir()) {
-        missing.push(format!("data_dir {} is no folder: an agent does not start on this machine", path.display()));
+        missing.push(format!("data_dir {} is not a directory: an agent would not start on this host", path.display()));
     }
     let dir = config.pid_file.as_deref().and_then(Path::parent).filter(|dir| !dir.as_os_str().is_empty());
     if let Some(dir) = dir.filter(|dir| !dir.is_dir()) {
-        missing.push(format!("pid_file needs the folder {}, which this machine does not have", dir.display()));
+        missing.push(format!("pid_file needs the directory {}, which does not exist on this host", dir.display()));
     }
     let listen = &config.listen;
     let addresses: BTreeSet<IpAddr> = listen.http.iter().chain(&listen.dns).chain([&listen.serf_lan]).map(|address| address.ip()).collect();
@@ -64,7 +64,7 @@ fn missing_here(config: &Config) -> Vec<String> {
         Tokio::block_on(Tokio::udp_bind(SocketAddr::new(*ip, 0))).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
     };
     missing.extend(
-        addresses.into_iter().filter(is_foreign).map(|ip| format!("{ip} is no address of this machine, so an agent cannot listen there")),
+        addresses.into_iter().filter(is_foreign).map(|ip| format!("{ip} is not an address of this host, so an agent cannot listen there")),
     );
     missing
 }

@@ -143,7 +143,7 @@ fn request(target: &WatchTarget) -> Result<(String, QueryParams), String> {
         WatchTarget::ChecksOf(service) => (format!("/v1/health/checks/{}", path(service)), plain()),
         WatchTarget::ChecksIn(state) => (format!("/v1/health/state/{}", path(state)), plain()),
         WatchTarget::Event(name) => ("/v1/event/list".to_owned(), plain().with_some("name", name.as_ref())),
-        WatchTarget::Member(_) => return Err("a watch of member events stands in a configuration file".to_owned()),
-        WatchTarget::Query(_) => return Err("a watch of type query stands in a configuration file".to_owned()),
+        WatchTarget::Member(_) => return Err("a watch of member events must be defined in a configuration file".to_owned()),
+        WatchTarget::Query(_) => return Err("a watch of type query must be defined in a configuration file".to_owned()),
     })
 }

@@ -123,7 +123,8 @@ fn server_name(reader: &SettingsReader<'_>, datacenter: Option<&Datacenter>) -> 
 
 fn warn_of_open_exec(reader: &mut SettingsReader<'_>, config: &Config) {
     if !config.disable_remote_exec && (!config.acl.enabled || config.acl.default_policy == DefaultPolicy::Allow) {
-        let warning = "disable_remote_exec is false and ACLs do not deny by default: whoever can reach any agent can run programs here";
+        let warning =
+            "disable_remote_exec is false and ACLs do not deny by default: anyone who can reach an agent can run programs on this host";
         reader.warnings.push(warning.to_owned());
     }
 }

@@ -113,7 +113,7 @@ fn socket_path(reader: &mut SettingsReader<'_>, text: &str) -> Option<PathBuf> {
     if path.starts_with('/') {
         return Some(path.into());
     }
-    let rule = "must be the path of a Unix socket, such as /var/run/docker.sock: engines elsewhere are not asked";
+    let rule = "must be the path of a Unix socket, such as /var/run/docker.sock: remote engines are not supported";
     reader.problems.push(Problem::value("docker.socket", format!("{text:?}"), rule));
     None
 }

@@ -165,7 +165,7 @@ pub(super) fn tls(reader: &mut SettingsReader<'_>, server: bool, server_name: St
     refuse_automatic_certificates(reader, server);
     if (settings.verify_outgoing || settings.rpc.verify_incoming) && !settings.verify_server_hostname {
         reader.warnings.push(
-            "verify_server_hostname is off: any certificate of the authority, also that of a client agent, is enough to act as a server"
+            "verify_server_hostname is off: any certificate signed by the CA, even a client agent's, is enough to act as a server"
                 .to_owned(),
         );
     }

@@ -88,7 +88,7 @@ impl WatchTarget {
             "event" => WatchTarget::Event(some("name")),
             "query" => WatchTarget::Query(needed("name")?),
             _ if kind.starts_with("member") && (!tags.is_empty() || some("name").is_some()) => {
-                return Err(format!("a watch of type {kind} has no tag or name: its handler is told of all members"));
+                return Err(format!("a watch of type {kind} has no tag or name: its handler receives the events of all members"));
             }
             "member" => WatchTarget::Member(None),
             "member-join" => WatchTarget::Member(Some(MemberTransition::Join)),

@@ -19,7 +19,7 @@ pub(super) fn explain(query: &QuestionContext<'_>, rcode: Rcode, why: &mut Strin
     let explained = match (query.plan, query.found) {
         (QuestionPlan::Settled(settled), _) => of_settled(settled, why),
         (QuestionPlan::Recurse, _) if !query.request.recursion_desired => {
-            reason(why, ExtendedError::NotAuthoritative, format_args!("not a name of ours, and the question does not want recursion"))
+            reason(why, ExtendedError::NotAuthoritative, format_args!("name is outside the zone, and recursion was not requested"))
         }
         (QuestionPlan::Recurse, _) => reason(why, ExtendedError::NoReachableAuthority, format_args!("no recursor answers")),
         (_, LookupResult::Between) => None,
@@ -49,10 +49,10 @@ fn reason(why: &mut String, code: ExtendedError, text: std::fmt::Arguments<'_>) 
 fn of_settled(settled: &KnownAnswer, why: &mut String) -> Option<ExtendedError> {
     match settled {
         KnownAnswer::NotOurs => {
-            reason(why, ExtendedError::NotAuthoritative, format_args!("not a name of ours, and there are no recursors"))
+            reason(why, ExtendedError::NotAuthoritative, format_args!("name is outside the zone, and there are no recursors"))
         }
         KnownAnswer::NoName(NoSuchName::Form | NoSuchName::Label(_)) => {
-            reason(why, ExtendedError::Other, format_args!("no name of ours has this form"))
+            reason(why, ExtendedError::Other, format_args!("no name in the zone has this form"))
         }
         KnownAnswer::NoName(NoSuchName::Datacenter(name)) => {
             reason(why, ExtendedError::Other, format_args!("no datacenter {name} is known"))

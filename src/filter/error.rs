@@ -39,12 +39,12 @@ pub enum FilterError {
         why: String,
     },
     /// It exceeds Muster's length limit.
-    #[error("filter: expression of {0} bytes is longer than the {MAX_EXPRESSION_BYTES} that are taken")]
+    #[error("filter: expression of {0} bytes is longer than the {MAX_EXPRESSION_BYTES} allowed")]
     TooLong(usize),
     /// It exceeds Muster's nesting limit.
-    #[error("filter: expression is nested more deeply than the {MAX_DEPTH} levels that are taken")]
+    #[error("filter: expression is nested more deeply than the {MAX_DEPTH} levels allowed")]
     TooDeep,
     /// It exceeds Muster's limit of regular expressions.
-    #[error("filter: expression has {0} regular expressions, more than the {MAX_REGEXES} that are taken")]
+    #[error("filter: expression has {0} regular expressions, more than the {MAX_REGEXES} allowed")]
     TooManyRegexes(usize),
 }

@@ -98,7 +98,7 @@ fn a_container_made_again_is_the_same_node_at_another_address() {
     assert!(text(&host.type_in(&script).stdout).contains("Success"), "other commands have their input");
     let refused = host.type_in("docker run --rm --user 1000 muster -server");
     let why = text(&refused.stderr);
-    assert!(why.contains("the user 1000 cannot write to /data: mount a folder that belongs to it"), "{why}");
+    assert!(why.contains("the user 1000 cannot write to /data: mount a directory that it owns"), "{why}");
     assert_eq!(refused.status.code(), Some(1), "{why}");
 }
 

@@ -14,7 +14,7 @@ fn connect<'a>(call: &'a Invocation<'_>) -> Result<AclApi<'a>, String> {
 pub(super) fn create(call: &Invocation<'_>, kind: AclKind) -> CommandResult {
     let api = connect(call)?;
     if kind != AclKind::Token && api.flag("name").is_none() {
-        return Err(format!("Missing require '-name' flag\n'muster acl {kind} create -help' tells its flags"));
+        return Err(format!("Missing require '-name' flag\n'muster acl {kind} create -help' lists its flags"));
     }
     let row = with_flags(call, &api, kind, json!({}))?;
     if kind != AclKind::Policy && grants::is_empty(&row) {

@@ -66,7 +66,7 @@ fn read_path(path: &Path, format: Option<SourceFormat>, sources: &mut Sources) -
     let failed = |e: std::io::Error| format!("failed to read {}: {e}", path.display());
     if !fs::metadata(path).map_err(failed)?.is_dir() {
         let named = format.or_else(|| SourceFormat::of_file(&path.to_string_lossy().to_ascii_lowercase()));
-        let rule = || format!("failed to read {}: its name must end in .json or .hcl, or -config-format say which it is", path.display());
+        let rule = || format!("failed to read {}: its name must end in .json or .hcl, or -config-format must be set", path.display());
         sources.files.push(read_file(path, named.ok_or_else(rule)?)?);
         return Ok(());
     }
@@ -87,7 +87,7 @@ fn read_path(path: &Path, format: Option<SourceFormat>, sources: &mut Sources) -
             None => files.push(name),
         }
     }
-    for (names, why) in [(files, "names must end in .json or .hcl"), (dirs, "folders in a folder are not looked into")] {
+    for (names, why) in [(files, "names must end in .json or .hcl"), (dirs, "subdirectories are not searched")] {
         if !names.is_empty() {
             sources.skipped.push(format!("not read in {}: {}: {why}", path.display(), names.join(", ")));
         }
@@ -163,7 +163,7 @@ mod tests {
     fn a_file_of_unknown_kind_or_missing_is_refused_by_name() {
         let dir = TestDir::new("kinds", &[("a.conf", ""), ("b.hcl", "x"), ("c.json", "")]);
         let error = read_path(&dir.0.join("a.conf"), None).unwrap_err();
-        assert!(error.ends_with("a.conf: its name must end in .json or .hcl, or -config-format say which it is"), "{error}");
+        assert!(error.ends_with("a.conf: its name must end in .json or .hcl, or -config-format must be set"), "{error}");
         assert_eq!(read_path(&dir.0.join("a.conf"), Some(SourceFormat::Json)).unwrap().len(), 1);
         let marked = format!("@{}", dir.0.join("c.json").display());
         assert_eq!(read_path(Path::new(&marked), None).unwrap().len(), 1);

@@ -38,7 +38,7 @@ pub(super) fn settle(paths: &ContainerPaths) -> Vec<String> {
         if let Some(dir) = &paths.dir
             && let Err(error) = fs::create_dir_all(dir).and_then(|()| chown_dir(dir))
         {
-            warnings.push(format!("{} is not handed over to the user {OWN}: {error}", dir.display()));
+            warnings.push(format!("{} cannot be chowned to the user {OWN}: {error}", dir.display()));
         }
         let group = paths.socket.as_deref().and_then(|socket| fs::metadata(socket).ok()).map(|socket| socket.gid());
         if let Err(error) = drop_privileges(group) {
@@ -104,7 +104,7 @@ fn missing(paths: &ContainerPaths) -> Vec<String> {
     let mut warnings = Vec::new();
     let who = geteuid().as_raw();
     if let Some(dir) = paths.dir.as_deref().filter(|dir| access(*dir, Access::WRITE_OK | Access::EXEC_OK).is_err()) {
-        warnings.push(format!("the user {who} cannot write to {}: mount a folder that belongs to it", dir.display()));
+        warnings.push(format!("the user {who} cannot write to {}: mount a directory that it owns", dir.display()));
     }
     if let Some(socket) = paths.socket.as_deref()
         && let Ok(metadata) = fs::metadata(socket)

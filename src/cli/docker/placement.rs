@@ -21,21 +21,18 @@ impl Placement {
         let parts = parts(text);
         let part = |place: usize| parts.get(place).map(String::as_str).unwrap_or_default();
         if parts.len() > 3 {
-            return Err(format!("{text:?} has more parts than ADVERTISE::JOIN::client. An IPv6 address stands in brackets"));
+            return Err(format!("{text:?} has more parts than ADVERTISE::JOIN::client. Put an IPv6 address in brackets"));
         }
         let (join, is_client) = (part(1), !part(2).is_empty());
         let advertise = address(part(0)).filter(|ip| !ip.is_unspecified() && !ip.is_multicast());
         let advertise = advertise.ok_or_else(|| {
-            format!(
-                "ADVERTISE {:?} must be the ip address by which other hosts reach this one. An IPv6 address stands in brackets",
-                part(0)
-            )
+            format!("ADVERTISE {:?} must be the ip address by which other hosts reach this one. Put an IPv6 address in brackets", part(0))
         })?;
         if !join.is_empty() && address(join).is_none_or(|ip| ip.is_unspecified()) && !is_host_name(join) {
-            return Err(format!("JOIN {join:?} must be an ip address or a host name. An IPv6 address stands in brackets"));
+            return Err(format!("JOIN {join:?} must be an ip address or a host name. Put an IPv6 address in brackets"));
         }
         if join.is_empty() && is_client {
-            return Err(format!("{text:?} asks for a client agent, which needs somebody to join: ADVERTISE::JOIN::client"));
+            return Err(format!("{text:?} asks for a client agent, which needs an agent to join: ADVERTISE::JOIN::client"));
         }
         Ok(Placement { advertise, join: Some(join.to_owned()).filter(|join| !join.is_empty()), is_client })
     }
@@ -112,7 +109,7 @@ mod tests {
             ("host", "ADVERTISE \"host\" must be"),
             ("10.0.1", "ADVERTISE \"10.0.1\" must be"),
             ("0.0.0.0", "ADVERTISE \"0.0.0.0\" must be"),
-            ("fd00::1", "An IPv6 address stands in brackets"),
+            ("fd00::1", "Put an IPv6 address in brackets"),
             ("[10.0.1.1]", "ADVERTISE"),
             ("10.0.1.2::10.0.1.256", "JOIN \"10.0.1.256\" must be an ip address or a host name"),
             ("10.0.1.2::0.0.0.0", "JOIN \"0.0.0.0\" must be"),

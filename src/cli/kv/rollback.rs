@@ -25,7 +25,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     };
     match decoded(&answer)? {
         true => Ok(Report::line(format_args!("Success! {key} is what it was at index {index}"))),
-        false => Err(format!("Error! {key} was changed meanwhile: nothing was done, look at it and try again")),
+        false => Err(format!("Error! {key} was modified concurrently: nothing was written; check it and try again")),
     }
 }
 

@@ -49,9 +49,7 @@ impl<T: AgentTransport> LockClaim<T> {
                 Err(RemoteError::Lasting(why)) => return SessionWaitEnd::Failed(why),
                 _ if is_over => return SessionWaitEnd::TimedOut,
                 Ok(AcquireResult::Full(seen)) => index = (seen > 0).then_some(seen),
-                Ok(AcquireResult::Delayed) => {
-                    tell("The lock's last holder was lost: nobody gets it before its lock-delay is over".to_owned())
-                }
+                Ok(AcquireResult::Delayed) => tell("The lock's last holder was lost: waiting for the lock-delay to expire".to_owned()),
                 Err(RemoteError::Passing(why)) => tell(format!("Trouble while waiting: {why}")),
             }
             if is_answered && !is_listed {

@@ -155,7 +155,7 @@ impl LockHold {
                 self.failures += 1;
                 self.observe_at = Some(now + RETRY);
                 if self.failures > self.terms.monitor_retry {
-                    self.lose(format!("nobody can tell whether it is still ours: {why}"));
+                    self.lose(format!("cannot verify that it is still held: {why}"));
                 }
             }
             HolderEvent::Unguarded => self.lose("the process that guards it has ended".to_owned()),

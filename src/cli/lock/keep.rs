@@ -182,7 +182,8 @@ async fn see(place: &LockPlace, index: Option<u64>) -> (HolderEvent, Option<u64>
     match place.observe(index, WAIT).await {
         Ok(seen) if seen.ours => (HolderEvent::StillOurs, Some(seen.index)),
         Ok(seen) => {
-            let whose = seen.holder.map_or_else(|| "it was taken from us".to_owned(), |other| format!("session {other} holds it"));
+            let whose =
+                seen.holder.map_or_else(|| "this session no longer holds it".to_owned(), |other| format!("session {other} holds it"));
             (HolderEvent::NotOurs(whose), None)
         }
         Err(cause) => (HolderEvent::NotSeen(cause.to_string()), None),

@@ -161,7 +161,7 @@ async fn agent_address(registry: &HttpRegistry, attempts: Option<u32>, interval:
         match registry.node_address().await {
             Ok(address) => return Ok(address),
             Err(why) if attempts.is_some_and(|attempts| failed >= attempts) => return Err(why),
-            Err(why) if failed == 0 => say(format_args!("{why}. It is asked again")),
+            Err(why) if failed == 0 => say(format_args!("{why}. Retrying")),
             Err(_) => {}
         }
         failed += 1;

@@ -16,7 +16,7 @@ pub(super) fn wanted(args: &Args) -> Result<BTreeMap<String, ProxySettings>, Str
         let settings = ProxySettings::parse(Vec::new(), given).map_err(|(_, rule)| wrong(rule))?;
         if let Some(other) = wanted.values().find(|other| other.listen.overlaps(&settings.listen) && listen.rsplit(':').next() != Some("0"))
         {
-            return Err(wrong(format!("{} leads to {} already", other.listen, other.service)));
+            return Err(wrong(format!("{} already forwards to {}", other.listen, other.service)));
         }
         let variable = service.to_ascii_uppercase().replace(|letter: char| !letter.is_ascii_alphanumeric(), "_") + "_ADDR";
         if wanted.insert(variable.clone(), settings).is_some() {

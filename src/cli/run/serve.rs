@@ -161,7 +161,7 @@ impl Heartbeats<'_> {
         match (beat, std::mem::replace(&mut self.known, known)) {
             (Ok(()), RegistrationState::No) => say(format_args!("The service {:?} is registered", self.registration.id)),
             (Err(cause), RegistrationState::Yes) => {
-                say(format_args!("The service {:?} is lost to the agent: {cause}", self.registration.id))
+                say(format_args!("The service {:?} is no longer registered with the agent: {cause}", self.registration.id))
             }
             (Ok(()), RegistrationState::Yes) | (Err(_), RegistrationState::No) => {}
         }

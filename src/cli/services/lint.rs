@@ -55,7 +55,7 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let findings = if call.args.words.is_empty() { of_agent(call)? } else { of_files(&call.args.words)? };
     match OutputFormat::of(&call.args)? {
         OutputFormat::Json => Ok(Report::json(&findings)),
-        OutputFormat::Pretty if findings.is_empty() => Ok(Report::line("Every service has a check that asks for an answer")),
+        OutputFormat::Pretty if findings.is_empty() => Ok(Report::line("Every service has a check that requires a response")),
         OutputFormat::Pretty => {
             let row = |found: &Finding| [found.service.clone(), found.finding.clone()];
             Ok(Report::text(table(&[header(["Service", "Finding"])].into_iter().chain(findings.iter().map(row)).collect::<Vec<_>>())))
@@ -79,7 +79,7 @@ fn of_agent(call: &Invocation<'_>) -> Result<Vec<Finding>, String> {
     let found = services.into_iter().flat_map(|(service, LintedService { meta })| {
         let kinds = checks.values().filter(|check| check.service == service).map(LintedCheck::kind);
         let problem =
-            meta.and_then(|mut meta| meta.remove(PROBLEM_KEY)).map(|problem| format!("its container says what cannot be used: {problem}"));
+            meta.and_then(|mut meta| meta.remove(PROBLEM_KEY)).map(|problem| format!("its container has an invalid setting: {problem}"));
         let findings = problem.into_iter().chain(lint_kinds(kinds).map(|finding| finding.to_string()));
         findings.map(|finding| Finding { service: service.clone(), finding }).collect::<Vec<_>>()
     });

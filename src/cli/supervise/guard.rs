@@ -71,7 +71,7 @@ async fn guard(grace: Duration) -> io::Result<Option<LockHandoff>> {
                 Some(word) => supervised.obey(word, &mut line)?,
                 None => {
                     abandoned = supervised.lock.take();
-                    break Some("its holder has gone");
+                    break Some("its holder has exited");
                 }
             },
             _ = children.recv() => if supervised.reap(&mut line)? == RemainingChildren::Nothing {

@@ -115,7 +115,7 @@ pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
         return Ok(Report { code: 1, ..Report::default() });
     }
     if !stands {
-        return Err(format!("{program} is not started: the process {parent} that wanted it has gone"));
+        return Err(format!("{program} is not started: its parent process {parent} has exited"));
     }
     let mut command = Command::new(program);
     command.args(args);

@@ -21,7 +21,7 @@ fn a_rollback_writes_what_was_there_unless_it_changed_meanwhile() {
     assert_eq!(out(&fake.line("kv rollback -index 3 a")), "Success! a is what it was at index 3\n");
     assert_eq!(fake.asked.borrow().last().unwrap().1.body, b"old");
     let raced = Fake::answering(&answers("false"));
-    assert!(refusal(&raced.line("kv rollback -index=3 a")).contains("changed meanwhile"));
+    assert!(refusal(&raced.line("kv rollback -index=3 a")).contains("modified concurrently"));
     assert_eq!(refusal(&fake.line("kv rollback a")), "Error! Missing flag -index");
 }
 

@@ -117,7 +117,7 @@ impl CaCertificate {
             return Err(format!("has expired: it was valid until {}", validity.not_after));
         }
         if validity.not_before.timestamp() > now {
-            return Err(format!("is not yet valid: it will be from {}. Is this machine's clock right?", validity.not_before));
+            return Err(format!("is not yet valid: it will be from {}. Is this host's clock correct?", validity.not_before));
         }
         let key_id = parsed.iter_extensions().find_map(|extension| match extension.parsed_extension() {
             ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),

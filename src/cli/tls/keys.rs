@@ -17,7 +17,7 @@ const MODULUS: std::ops::RangeInclusive<usize> = 256..=512;
 
 /// A new key on the curve P-256, and its file: an `EC PRIVATE KEY` that names its curve.
 pub(super) fn generate() -> Result<(KeyPair, String), String> {
-    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| format!("cannot make a key: {error}"))?;
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(|error| format!("cannot generate a key: {error}"))?;
     let file = sec1_file(key.serialized_der()).map_err(|error| format!("cannot write a key: {error}"))?;
     Ok((key, file))
 }

@@ -171,7 +171,7 @@ fn expectation(fields: &Fields<'_>, url: &str) -> Result<Option<HttpExpectation>
     }
     let expected = if body.is_empty() { "HTTPStatus" } else { "HTTPBody" };
     if url.is_empty() {
-        return Err(fields.broken(expected, format!("{expected} says what the answer to HTTP must be: give HTTP too")));
+        return Err(fields.broken(expected, format!("{expected} constrains an HTTP response: set HTTP too")));
     }
     if let Err(error) = regex::RegexBuilder::new(&body).size_limit(MAX_PATTERN_BYTES).build() {
         return Err(fields.broken("HTTPBody", format!("HTTPBody must be a regular expression: {error}")));

@@ -339,7 +339,7 @@ fn a_protocol_is_one_word_or_a_block() {
         (r#""MySQL":"mysql://x","Interval":"1s""#, "MySQL must be an address, host or host:port, not \"mysql://x\""),
         (r#""DNS":"x""#, "Interval must be > 0 for Script, HTTP, H2PING, or TCP checks"),
         (r#""SMTP":"x","TCP":"x:1","Interval":"1s""#, "SMTP and TCP are two checks: give each its own, or join them with All or Any"),
-        (r#""TCP":"x:1","HTTPBody":"y","Interval":"1s""#, "HTTPBody says what the answer to HTTP must be: give HTTP too"),
+        (r#""TCP":"x:1","HTTPBody":"y","Interval":"1s""#, "HTTPBody constrains an HTTP response: set HTTP too"),
         (r#""HTTP":"x","HTTPStatus":7,"Interval":"1s""#, "HTTPStatus must be a status: 100 to 999"),
         (r#""OSService":"x","Interval":"1s""#, "OSService checks ask Windows for a service, and this agent does not run there"),
     ] {

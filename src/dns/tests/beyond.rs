@@ -67,9 +67,9 @@ fn an_empty_answer_says_why() {
         ("none.service.consul", 0, "no instance of none is registered"),
         ("v1.web.service.consul", 0, "no instance of web has the tag v1"),
         ("n9.node.consul", 0, "no node n9 is registered"),
-        ("x.consul", 0, "no name of ours has this form"),
+        ("x.consul", 0, "no name in the zone has this form"),
         ("web.service.dc9.consul", 0, "no datacenter dc9 is known"),
-        ("www.example.test", 20, "not a name of ours, and there are no recursors"),
+        ("www.example.test", 20, "name is outside the zone, and there are no recursors"),
     ] {
         let response = world.ask_so(text, RecordType::A, EDNS);
         assert_eq!(reason(&response), Some((code, why.to_owned())), "{text}");

@@ -42,7 +42,7 @@ impl Job<'_> {
 fn lines_arguments_and_scripts_are_run_and_reported() {
     let site = Site::new("exec");
     let agent = serving(&site, ALLOWED);
-    assert!(agent.said().contains("whoever can reach any agent can run programs here"));
+    assert!(agent.said().contains("anyone who can reach an agent can run programs on this host"));
     for (job, code, output) in [
         (json!({"Command": "echo out; echo err >&2; exit 3", "Args": null, "Script": null, "Wait": 2_000_000_000}), "3", "out\nerr\n"),
         (json!({"Args": ["echo", "$HOME", "a  b"]}), "0", "$HOME a  b\n"),

@@ -107,7 +107,7 @@ fn failures_to_look_are_borne_as_often_as_was_said_and_a_success_forgives_them()
             hold.handle(HolderEvent::StillOurs, now);
         }
     }
-    assert_eq!(hold.cause(), Some(&EndCause::Lost("nobody can tell whether it is still ours: 500".to_owned())));
+    assert_eq!(hold.cause(), Some(&EndCause::Lost("cannot verify that it is still held: 500".to_owned())));
 }
 
 #[test]
