@@ -3,7 +3,7 @@
 use crate::model::quote;
 use serde::{Deserialize, Serialize};
 
-/// Stands for the variable in a template's text.
+/// The placeholder for the variable in a template's text.
 const VARIABLE: &str = "{{.Name}}";
 const MAX_NAME_LEN: usize = 256;
 

@@ -6,7 +6,7 @@ use crate::model::{Timestamp, quote};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The longest CPU profile, in seconds.
+/// Maximum duration of a CPU profile, in seconds.
 const MAX_PROFILE_DURATION: u64 = 3_600;
 
 /// Parses the duration of a CPU profile.

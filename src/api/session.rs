@@ -1,7 +1,7 @@
 //! `/v1/session/`: bodies and shapes.
 
 use super::ApiError;
-/// The longest TTL of a session, and of a key.
+/// Maximum TTL of a session or key.
 pub use crate::config::MAX_SESSION_TTL as MAX_TTL;
 use crate::config::definition::{self as bodies, DefinitionError, DefinitionValue, Dialect, Fields, ObjectShape, field};
 use crate::model::{NodeName, SessionId, duration};

@@ -27,7 +27,7 @@ pub(super) const CLIENT_FLAGS: &[FlagSpec] = &[
     value("tls-server-name", "name", "Name to verify in the certificate. Env: CONSUL_TLS_SERVER_NAME.").or("the address's host"),
 ];
 
-/// Longest file with a token, in bytes.
+/// Maximum size of a token file, in bytes.
 const MAX_TOKEN_FILE_BYTES: u64 = 64 << 10;
 
 const ASKED_DATACENTER: FlagSpec = value("datacenter", "name", "Datacenter to query.").or("the agent's");

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-/// Longest value, script or export that is read, in bytes.
+/// Maximum size of a value, script or export, in bytes.
 pub(super) const MAX_INPUT_BYTES: u64 = 1 << 30;
 
 /// Reads `source` to the end; fails if it exceeds `max` bytes.

@@ -64,7 +64,7 @@ pub struct GossipTuning {
     pub tcp_timeout: Duration,
     /// Highest local health score (Lifeguard).
     pub awareness_max: u32,
-    /// Longest datagram in bytes.
+    /// Maximum datagram size, in bytes.
     pub udp_buffer: usize,
     /// After this long a failed member's name may be taken by a new address.
     pub dead_node_reclaim: Duration,

@@ -1,7 +1,7 @@
 //! HCL 1, the language of Consul's `.hcl` files (github.com/hashicorp/hcl, branch hcl1).
 //!
-//! Not HCL 2, which Terraform made common and the crates parse: that refuses quoted keys (`"server" = true`), several
-//! items on a line (`ports { http = 8500 dns = 8600 }`) and commas between items, all of which stand in files that load
+//! Not HCL 2, which Terraform made common and the crates parse: it rejects quoted keys (`"server" = true`), several
+//! items on a line (`ports { http = 8500 dns = 8600 }`) and commas between items, all of which occur in files that load
 //! in Consul.
 
 use super::hcl_lexer::{Lexer, Token};

@@ -1,4 +1,4 @@
-//! Sources in, a [`Config`] or the exact text of the refusal out.
+//! Loads sources and checks the [`Config`] or the exact error message.
 
 use super::{Config, ConfigSource, DefaultsProfile, Flag, Host, HostAddress, SourceFormat, Sources, TelemetryTuning, load};
 use proptest::prelude::*;

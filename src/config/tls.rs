@@ -47,7 +47,7 @@ impl TlsFiles {
         self.trusted_path().is_some()
     }
 
-    /// The file or folder of the trusted CAs.
+    /// The file or directory of the trusted CAs.
     pub fn trusted_path(&self) -> Option<&Path> {
         self.ca_file.as_deref().or(self.ca_path.as_deref())
     }

@@ -28,7 +28,7 @@ pub enum ConfigTree {
 }
 
 impl ConfigTree {
-    /// Parses JSON. Blank text is an empty object, as Consul takes it.
+    /// Parses JSON. Empty input is an empty object, as in Consul.
     pub fn from_json(text: &str) -> Result<Object, String> {
         let text = text.trim_start_matches('\u{feff}');
         if text.trim().is_empty() {

@@ -7,7 +7,7 @@ use super::reader::SettingsReader;
 use super::{AutopilotTuning, CacheTuning, GossipTuning, HttpTuning, Limits, RaftTuning, SessionTuning};
 use std::time::Duration;
 
-/// The longest TTL a session can have.
+/// Maximum session TTL.
 pub const MAX_SESSION_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// `gossip_lan` on top of the LAN profile, or the local one with `-dev`.
@@ -168,8 +168,7 @@ pub(super) fn sessions(reader: &mut SettingsReader<'_>) -> SessionTuning {
     }
 }
 
-/// Longest value an operator can allow: a write travels between servers in one frame of at most 8 MiB, with its key and
-/// the frame's own fields.
+/// The largest configurable value size: a write must fit one 8 MiB RPC frame, with its key and the frame's own fields.
 pub const MAX_VALUE_BYTES: u32 = 7 << 20;
 
 fn connections(reader: &mut SettingsReader<'_>, path: &str, unless_set: u32) -> usize {

@@ -14,7 +14,7 @@ use std::net::IpAddr;
 pub(super) struct ChosenInstance {
     /// Its position in the lookup result.
     pub(super) row: RowPosition,
-    /// Its address.
+    /// Its IP address or host name.
     pub(super) place: Locality,
     /// Its position in the response order.
     pub(super) order: usize,

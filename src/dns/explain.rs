@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// Older results count as stale, as in Consul's `dns.stale_queries`.
 pub(super) const STALE: Duration = Duration::from_secs(5);
-/// Bytes of the longest text.
+/// Maximum length of the text, in bytes.
 const MAX_TEXT_BYTES: usize = 160;
 
 /// Writes the explanation into `why` and returns its code, if there is one.

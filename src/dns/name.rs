@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-/// Bytes of the longest name.
+/// Maximum length of a name, in bytes.
 pub const MAX_NAME_LEN: usize = 255;
-/// Bytes of the longest label.
+/// Maximum length of a label, in bytes.
 const MAX_LABEL_LEN: usize = 63;
 
 /// A borrowed, uncompressed name: labels of 1 to 63 bytes and the root's, 255 bytes at most. Case is preserved, but

@@ -20,13 +20,13 @@ pub use record::{FieldValue, Filterable, RecordMap, Records, TextList, TextMap};
 
 use evaluate::BoundExpression;
 
-/// The longest expression, in bytes.
+/// Maximum length of an expression, in bytes.
 pub const MAX_EXPRESSION_BYTES: usize = 8 * 1_024;
 
 /// How deeply parentheses and `not`s may be nested.
 pub const MAX_DEPTH: usize = 64;
 
-/// The most memory a compiled regular expression may take, in bytes.
+/// Maximum size of a compiled regular expression, in bytes.
 pub const MAX_REGEX_BYTES: usize = 256 * 1_024;
 
 /// How many regular expressions there may be in one expression.

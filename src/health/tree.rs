@@ -3,7 +3,7 @@
 use super::interface::CheckResult;
 use crate::model::{CheckDefinition, CheckStatus, Probe, ProbeTree, VerdictSource};
 
-/// The most leaves of one check tree.
+/// Maximum number of leaves in a check tree.
 pub const MAX_TREE_LEAVES: usize = 64;
 
 /// How deep a check tree may be; a tree of leaves alone has depth 1.

@@ -23,7 +23,7 @@ pub struct Coordinate {
     pub height: f64,
 }
 
-/// Why a coordinate was refused.
+/// An invalid coordinate.
 #[derive(Debug, Clone, Copy, PartialEq, thiserror::Error)]
 pub enum CoordinateError {
     /// The wrong number of dimensions.

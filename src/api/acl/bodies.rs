@@ -50,7 +50,7 @@ static QUESTION: ObjectShape = ObjectShape {
     fields: &[&[field("Resource", ""), field("Segment", ""), field("Access", "")], TENANCY],
 };
 
-/// Why a body is refused.
+/// Why a body is rejected.
 enum BodyFault {
     /// Malformed: 400.
     Unreadable(DefinitionError),

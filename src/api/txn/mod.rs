@@ -54,7 +54,7 @@ static SESSION: ObjectShape = ObjectShape { name: "Session", fields: &[&[field("
 
 /// Why an operation is invalid.
 enum OperationError {
-    /// The whole body is refused.
+    /// The whole body is rejected.
     Body(ApiError),
     /// The transaction is rejected without being executed.
     Op(String),

@@ -1,4 +1,4 @@
-//! `acl`: tokens, policies and roles, and why a request is refused.
+//! `acl`: tokens, policies and roles, and why a request is denied.
 
 mod api;
 mod flags;

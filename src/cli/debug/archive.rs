@@ -39,7 +39,7 @@ fn add(out: &mut impl Write, source: &Path, name: &Path) -> io::Result<()> {
     out.write_all(&[0; BLOCK][..ustar::padding(size)])
 }
 
-/// The header of a file of `size` bytes, or of a folder.
+/// The header of a file of `size` bytes, or of a directory.
 fn header(path: &Path, size: Option<u64>) -> io::Result<[u8; BLOCK]> {
     let (prefix, name) = (path.parent().unwrap_or(Path::new("")).as_os_str(), path.file_name().unwrap_or_default());
     if name.len() > MAX_NAME_LEN || prefix.len() > MAX_PREFIX_LEN {

@@ -55,7 +55,7 @@ const DEFAULT_DURATION: Duration = Duration::from_secs(15);
 /// The default of `-monitor-retry`.
 const MONITOR_RETRY: u64 = 3;
 
-/// Longest `-value` in bytes: each waiter stores it, and all contenders read it.
+/// Maximum size of `-value` in bytes: each waiter stores it, and all contenders read it.
 const MAX_VALUE_BYTES: usize = 4096;
 
 /// The parsed command line.

@@ -46,7 +46,7 @@ pub(super) const FLAGS: &[FlagSpec] = &[
 /// The default check interval and timeout.
 const DEFAULT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The longest `-drain`.
+/// The maximum of `-drain`.
 const MAX_DRAIN: Duration = Duration::from_secs(3600);
 
 /// The parsed command line.

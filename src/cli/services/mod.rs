@@ -48,7 +48,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     },
 ];
 
-/// The services that files or folders define, in their order.
+/// The services that files or directories define, in their order.
 fn defined_in(paths: &[String]) -> Result<Vec<ServiceDefinition>, String> {
     let mut sources = Sources::default();
     for path in paths {

@@ -53,7 +53,7 @@ const SERVER_WARNING: &str = "==> WARNING: Server Certificates grants authority 
     that are not server nodes. Store them as securely as CA keys.
 ";
 
-/// The longest time from today to a date that certificates can hold (RFC 5280 section 4.1.2.5), rounded down.
+/// The maximum validity that a certificate's dates can express (RFC 5280 section 4.1.2.5), rounded down.
 const MAX_DAYS: u64 = 1_000_000;
 
 /// `tls ca create`.

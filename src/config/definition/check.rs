@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// Maximum nesting depth of a check tree.
 const DEEPEST_TREE: usize = 8;
-/// Most checks in a tree.
+/// Maximum number of checks in a tree.
 const MAX_LEAVES: usize = 64;
 
 /// The defaults for a check's identity and service.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// Most pairs.
+/// Maximum number of pairs.
 const MAX_PAIRS: usize = 64;
 /// Keys with Consul's reserved prefix that may still be set.
 const RESERVED_BUT_ALLOWED: [&str; 2] = ["consul-network-segment", "consul-version"];

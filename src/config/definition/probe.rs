@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Largest compiled regular expression of `HTTPBody`, in bytes.
 const MAX_PATTERN_BYTES: usize = 1 << 20;
 
-/// Fields that stand for a kind of check which Consul does not have.
+/// The fields that select one of Muster's own check kinds.
 pub(super) const OURS: [&str; 7] = ["Postgres", "Redis", "MySQL", "DNS", "SMTP", "All", "Any"];
 
 /// When a check runs.
@@ -27,7 +27,7 @@ pub(super) enum CheckPosition {
     Leaf,
 }
 
-/// The fields that stand for a kind of check, as given.
+/// The fields that select a check kind, as given.
 #[derive(Debug)]
 pub(super) struct ProbeFields {
     script: Vec<String>,

@@ -22,10 +22,10 @@ const UNKNOWN: &str = "is a template this version does not know. It knows a sour
      {{ GetAllInterfaces | include \"network\" \"10.0.0.0/8\" | attr \"address\" }}, but not the rest of Go's templates: with, range, if, \
      variables";
 
-/// Most stages of one template.
+/// Maximum number of pipeline stages in a template.
 const STAGES: usize = 16;
 
-/// `text` with its templates replaced by what they stand for on `host`.
+/// Expands the templates in `text` for `host`.
 pub(super) fn expand(host: &Host, key: &str, text: &str) -> Result<String, Problem> {
     let (mut out, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once("{{") {

@@ -1,4 +1,4 @@
-//! Templates in, addresses or refusals out.
+//! Expansion of templates, and its errors.
 
 use super::expand;
 use crate::config::host::tests::host;

@@ -11,7 +11,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 use std::time::Duration;
 
-/// A reply with these flags, records behind the question, and so many of them.
+/// A reply with these flags, and `count` records after the question.
 fn reply(asked: &[u8], flags: [u8; 2], count: u8, records: &[u8]) -> Vec<u8> {
     let mut reply = [asked, records].concat();
     reply[2..4].copy_from_slice(&flags);

@@ -7,7 +7,7 @@ use crate::dns::svcb;
 use crate::model::Pairs;
 use std::net::IpAddr;
 
-/// Bytes of the longest string of a TXT record.
+/// Maximum length of a TXT string, in bytes.
 const MAX_STRING_LEN: usize = 255;
 
 /// The data of a record.
