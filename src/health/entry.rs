@@ -83,7 +83,7 @@ impl CheckEntry {
     }
 
     /// How long the service may stay critical, if that is limited.
-    pub fn timeout(&self) -> Option<Duration> {
+    pub fn deregister_after(&self) -> Option<Duration> {
         let after = self.definition.deregister_after.filter(|after| !after.is_zero() && !self.definition.service_id.is_empty())?;
         Some(after.max(MIN_DEREGISTER_AFTER))
     }
