@@ -1,15 +1,12 @@
 //! What may not be named where: clocks, chance, sockets, locks and unordered maps.
 
 use super::Breach;
-use super::floors::place;
+use super::layers::is_sans_io;
 use super::paths::mentions;
 use super::source::Source;
 use proc_macro2::TokenTree;
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
-
-/// The floor from which on code may wait, hold sockets and lock.
-const FIRST_WAITING_FLOOR: u8 = 4;
 
 /// The production side of the Runtime: the one place that touches the world.
 const DOOR: &str = "src/runtime/tokio";
@@ -67,7 +64,7 @@ pub fn breaches(source: &Source) -> Vec<Breach> {
     if source.path.starts_with(DOOR) {
         return Vec::new();
     }
-    let waits = place(source.room()).is_none_or(|place| place.floor >= FIRST_WAITING_FLOOR);
+    let waits = !is_sans_io(source.top_module());
     let mut found = Vec::new();
     for mention in mentions(source) {
         let on_tokio = waits && mention.in_tests;

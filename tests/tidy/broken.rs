@@ -1,7 +1,7 @@
 //! The checker must fail when the house is broken: small bad sources, each with what must be said of it.
 
 use super::source::Source;
-use super::{Breach, bans, comments, floors, names, sizes, skips, unique};
+use super::{Breach, bans, comments, layers, names, sizes, skips, unique};
 
 type Rule = fn(&Source) -> Vec<Breach>;
 
@@ -39,42 +39,53 @@ fn an_import_of_a_higher_floor_is_caught_however_it_is_written() {
         "#[derive(Serialize)] struct A { #[serde(with = \"crate::agent::shape\")] a: u8 }",
         "pub use crate::r#agent::Agent;",
     ] {
-        assert_caught(floors::breaches, "src/gossip/probe.rs", text, "`gossip` must not import `agent`");
+        assert_caught(layers::breaches, "src/gossip/probe.rs", text, "`gossip` must not import `agent`");
     }
 }
 
 #[test]
-fn rooms_of_one_floor_do_not_know_each_other_but_steps_go_down() {
-    assert_caught(floors::breaches, "src/gossip/mod.rs", "use crate::state::State;", "`gossip` must not import `state`");
-    assert_caught(floors::breaches, "src/watch/mod.rs", "use super::state::State;", "`watch` must not import `state`");
-    assert_caught(floors::breaches, "src/runtime/mod.rs", "use crate::raft::Raft;", "`runtime` must not import `raft`");
-    assert_caught(floors::breaches, "src/rpc/mod.rs", "use crate::raft::Raft;", "`rpc` must not import `raft`");
-    assert_clean(floors::breaches, "src/raft/mod.rs", "use crate::{rpc::Pool, runtime::Runtime, state::State, model};");
-    assert_clean(floors::breaches, "src/config/mod.rs", "use crate::model::NodeName;");
-    assert_caught(floors::breaches, "src/model/mod.rs", "use crate::config::Config;", "`model` must not import `config`");
+fn modules_of_one_layer_do_not_import_each_other() {
+    assert_caught(layers::breaches, "src/gossip/mod.rs", "use crate::state::State;", "`gossip` must not import `state`");
+    assert_caught(layers::breaches, "src/watch/mod.rs", "use super::state::State;", "`watch` must not import `state`");
+    assert_caught(layers::breaches, "src/runtime/mod.rs", "use crate::raft::Raft;", "`runtime` must not import `raft`");
+    assert_caught(layers::breaches, "src/rpc/mod.rs", "use crate::raft::Raft;", "`rpc` must not import `raft`");
+    assert_clean(layers::breaches, "src/raft/mod.rs", "use crate::{rpc::Pool, runtime::Runtime, state::State, model};");
+    assert_clean(layers::breaches, "src/config/mod.rs", "use crate::model::NodeName;");
+    assert_caught(layers::breaches, "src/model/mod.rs", "use crate::config::Config;", "`model` must not import `config`");
 }
 
 #[test]
-fn a_rooms_own_modules_may_bear_the_name_of_another_room() {
-    assert_clean(floors::breaches, "src/gossip/mod.rs", "mod state; use state::Table; use self::state::Row; fn f() { state::x() }");
-    assert_clean(floors::breaches, "src/gossip/probe.rs", "use super::state::Table;");
+fn a_submodule_may_have_the_name_of_a_top_module() {
+    assert_clean(layers::breaches, "src/gossip/mod.rs", "mod state; use state::Table; use self::state::Row; fn f() { state::x() }");
+    assert_clean(layers::breaches, "src/gossip/probe.rs", "use super::state::Table;");
+}
+
+#[test]
+fn the_layers_inside_the_agent_and_the_simulator_are_enforced() {
+    let (low, high) = ("src/agent/cluster/requests/mod.rs", "src/agent/assembly/start.rs");
+    assert_caught(layers::breaches, low, "use crate::agent::http::Backend;", "`cluster` must not import `http`");
+    assert_caught(layers::breaches, low, "use crate::agent::Agent;", "`cluster` must not import `Agent`");
+    assert_clean(layers::breaches, high, "use crate::agent::{cluster::requests::Router, http::Backend}; use super::handle::Agent;");
+    assert_caught(layers::breaches, "sim/src/world/mod.rs", "use crate::plan::Plan;", "`world` must not import `plan`");
+    assert_clean(layers::breaches, "sim/src/plan/mod.rs", "use crate::world::World; use muster::cli::run;");
+    assert_eq!(layers::unknown_modules(&Source::parse("src/agent/mod.rs", "mod wire; mod attic;")).len(), 1);
 }
 
 #[test]
 fn a_glob_of_the_root_is_caught() {
-    assert_caught(floors::breaches, "src/gossip/mod.rs", "use crate::*;", "hides which rooms");
-    assert_caught(floors::breaches, "src/gossip/mod.rs", "use super::*;", "hides which rooms");
-    assert_clean(floors::breaches, "src/gossip/mod.rs", "mod tests { use super::*; }");
+    assert_caught(layers::breaches, "src/gossip/mod.rs", "use crate::*;", "hides which modules");
+    assert_caught(layers::breaches, "src/gossip/mod.rs", "use super::*;", "hides which modules");
+    assert_clean(layers::breaches, "src/gossip/mod.rs", "mod tests { use super::*; }");
 }
 
 #[test]
-fn a_room_without_a_place_is_caught() {
+fn a_module_without_a_layer_is_caught() {
     let root = Source::parse("src/lib.rs", "pub mod model; pub mod attic;");
-    assert_eq!(floors::unknown_rooms(&root).len(), 1);
+    assert_eq!(layers::unknown_modules(&root).len(), 1);
 }
 
 #[test]
-fn the_ambient_world_is_caught_on_every_floor() {
+fn the_ambient_world_is_caught_in_every_layer() {
     for (text, expected) in [
         ("use std::time::Instant;", "std::time::Instant"),
         ("use std::time::{Duration, SystemTime as Clock};", "std::time::SystemTime"),

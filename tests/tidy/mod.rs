@@ -3,7 +3,7 @@
 mod bans;
 mod codecs;
 mod comments;
-mod floors;
+mod layers;
 mod names;
 mod paths;
 mod sizes;
@@ -49,8 +49,8 @@ fn assert_none(mut breaches: Vec<Breach>) {
 }
 
 #[test]
-fn a_floor_imports_only_lower_ones() {
-    assert_none(source::below("src").iter().flat_map(floors::breaches).collect());
+fn a_layer_imports_only_lower_ones() {
+    assert_none(["src", "sim/src"].iter().flat_map(|f| source::below(f)).flat_map(|s| layers::breaches(&s)).collect());
 }
 
 #[test]
@@ -60,9 +60,8 @@ fn whatever_is_read_from_disk_or_wire_is_tried_with_all_its_values() {
 }
 
 #[test]
-fn every_room_stands_on_a_floor() {
-    let root = source::below("src").into_iter().find(|s| s.path == "src/lib.rs").expect("a library");
-    assert_none(floors::unknown_rooms(&root));
+fn every_module_belongs_to_a_layer() {
+    assert_none(["src", "sim/src"].iter().flat_map(|f| source::below(f)).flat_map(|s| layers::unknown_modules(&s)).collect());
 }
 
 #[test]
@@ -97,7 +96,7 @@ fn names_say_what_a_thing_is() {
 
 #[test]
 fn one_name_means_one_thing() {
-    assert_none(unique::breaches(&source::below("src")));
+    assert_none(["src", "sim/src"].iter().flat_map(|f| unique::breaches(&source::below(f))).collect());
 }
 
 /// `.cargo/config.toml` sets the seed, so that one commit always gets one verdict.

@@ -21,7 +21,8 @@ pub struct Mention {
 
 /// All paths a source names: imports however grouped or renamed, paths in code, in macros and in attributes.
 pub fn mentions(source: &Source) -> Vec<Mention> {
-    let mut survey = Survey { scopes: vec![Scope::of(&source.module, &source.tree.items)], found: Vec::new() };
+    let crate_name = if source.path.starts_with("sim/") { "sim" } else { "muster" };
+    let mut survey = Survey { crate_name, scopes: vec![Scope::of(&source.module, &source.tree.items)], found: Vec::new() };
     survey.visit_file(&source.tree);
     survey.found
 }
@@ -96,6 +97,8 @@ fn plain(ident: &syn::Ident) -> String {
 }
 
 struct Survey {
+    /// How the crate's binaries name its library.
+    crate_name: &'static str,
     scopes: Vec<Scope>,
     found: Vec<Mention>,
 }
@@ -115,7 +118,8 @@ impl Survey {
         let module = &self.scopes[scopes - 1].module;
         match first.as_str() {
             "::" => rest.to_vec(),
-            "crate" | "muster" => below(&[]),
+            "crate" => below(&[]),
+            first if first == self.crate_name => below(&[]),
             "self" => below(module),
             "super" => {
                 let supers = path.iter().take_while(|s| *s == "super").count();

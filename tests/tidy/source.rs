@@ -24,8 +24,8 @@ impl Source {
         Source { path: path.to_owned(), module: module_of(path), lines: text.lines().count(), text: text.to_owned(), tree }
     }
 
-    /// The room the file belongs to: the first module below the root, or the root file itself.
-    pub fn room(&self) -> &str {
+    /// The first module below the root, or the root file itself.
+    pub fn top_module(&self) -> &str {
         self.module.first().map_or("lib", String::as_str)
     }
 }

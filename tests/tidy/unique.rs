@@ -1,14 +1,10 @@
-//! One name means one thing: no two files of the library declare a type of the same name.
+//! One name means one thing: no two files of a crate declare a type of the same name.
 
 use super::Breach;
 use super::source::Source;
 use std::collections::BTreeMap;
 
-/// Names that still stand in two or more files. The list can only shrink: take a name off once it is unique.
-const STILL_TWICE: [&str; 0] = [];
-
-/// Types of the same name in different files, and listed names that no longer need it. Tests and what only they use may
-/// call things as they like.
+/// Types of the same name in different files. Test code is exempt.
 pub fn breaches(sources: &[Source]) -> Vec<Breach> {
     let mut places: BTreeMap<String, BTreeMap<&str, Breach>> = BTreeMap::new();
     for source in sources.iter().filter(|source| !is_of_tests(source)) {
@@ -17,13 +13,7 @@ pub fn breaches(sources: &[Source]) -> Vec<Breach> {
             places.entry(name).or_default().entry(&source.path).or_insert(breach);
         }
     }
-    let repeated = |name: &str| places.get(name).is_some_and(|files| files.len() > 1);
-    let settled = STILL_TWICE.into_iter().filter(|name| !repeated(name));
-    let settled =
-        settled.map(|name| Breach { place: "tests/tidy/unique.rs".to_owned(), what: format!("`{name}` is unique: take it off the list") });
-    let settled: Vec<Breach> = settled.collect();
-    let unlisted = places.into_iter().filter(|(name, files)| files.len() > 1 && !STILL_TWICE.contains(&name.as_str()));
-    unlisted.flat_map(|(_, files)| files.into_values()).chain(settled).collect()
+    places.into_values().filter(|files| files.len() > 1).flat_map(BTreeMap::into_values).collect()
 }
 
 fn is_of_tests(source: &Source) -> bool {

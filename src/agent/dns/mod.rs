@@ -45,7 +45,7 @@ const MAX_CONNECTIONS_PER_CLIENT: usize = 512;
 const IDLE_LIMIT: Duration = Duration::from_secs(10);
 
 /// What all tasks that answer share. It lives as long as the agent.
-pub(super) struct SharedDns {
+pub(crate) struct SharedDns {
     current: ArcSwap<ConfiguredDns>,
     secret: CookieSecret,
     counters: Box<[DnsCounters]>,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 /// A body.
-pub(super) enum AnswerBody {
+pub(crate) enum AnswerBody {
     /// Sent with its length, together with its head.
     Whole(Full<Bytes>),
     /// Sent in chunks.

@@ -19,7 +19,7 @@ const REPORT_LIFE: Duration = Duration::from_secs(5);
 const MAX_REPORTS: usize = 256;
 
 #[derive(Default)]
-pub(in crate::agent) struct ConfiguredProxies {
+pub(crate) struct ConfiguredProxies {
     running: Mutex<Vec<(Arc<ServiceProxy>, ProxyListener)>>,
     reported: Mutex<BTreeMap<(String, String), (Instant, ProxyStatus)>>,
 }
