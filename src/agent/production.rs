@@ -10,7 +10,7 @@ use crate::agent::assembly::certificates::read_certificates;
 use crate::agent::assembly::handle::{Agent, ShutdownMode};
 use crate::agent::assembly::start::start;
 use crate::agent::support::hooks::{AgentHooks, AgentNotice};
-use crate::agent::support::host_stats::{look_at_machine, look_at_process};
+use crate::agent::support::host_stats::{host_stats, resource_usage};
 use crate::agent::support::logging;
 use crate::agent::support::start_error::StartError;
 use crate::config::Config;
@@ -37,17 +37,17 @@ pub fn run_production(
     started: impl FnOnce(&Agent<Tokio>),
 ) -> ExitCode {
     let log = logging::install(&config, LogOutputs::of(&config));
-    let scratch = DevFolder::for_dev(&config);
+    let temp_file = DevDirectory::for_dev(&config);
     let mut config = config;
-    if let Some(scratch) = &scratch {
-        config.data_dir = Some(scratch.0.clone());
+    if let Some(temp_file) = &temp_file {
+        config.data_dir = Some(temp_file.0.clone());
     }
     let data_dir = config.data_dir.clone().unwrap_or_default();
     let systemd = SystemdSocket::named(std::env::var("NOTIFY_SOCKET").ok().as_deref());
     let hooks = AgentHooks {
         on_fatal: Arc::new(disk_failed),
-        host: Arc::new(move || look_at_machine(&data_dir)),
-        process: look_at_process,
+        host: Arc::new(move || host_stats(&data_dir)),
+        process: resource_usage,
         reread: Arc::new(reread),
         certificates: Arc::new(read_certificates),
         notify: Arc::new(move |notice| systemd.tell(notice)),
@@ -76,7 +76,7 @@ fn say(text: &str) {
 }
 
 /// Reloads at every SIGHUP; several that come during a reload are one.
-async fn reload_when_told(agent: &Agent<Tokio>, hang_up: &mut Signal) {
+async fn reload_on_signal(agent: &Agent<Tokio>, hang_up: &mut Signal) {
     while hang_up.recv().await.is_some() {
         if let Err(why) = agent.reload().await {
             tracing::error!(%why, "SIGHUP: the configuration is not taken over, nothing is changed");
@@ -130,7 +130,7 @@ async fn live(config: Config, hooks: AgentHooks, started: impl FnOnce(&Agent<Tok
         }
         _ = terminate.recv() => farewell_of(leave_on_terminate, "SIGTERM"),
         _ = interrupt.recv() => farewell_of(leave_on_interrupt, "SIGINT"),
-        () = reload_when_told(&agent, &mut hang_up) => return agent.failure(),
+        () = reload_on_signal(&agent, &mut hang_up) => return agent.failure(),
     };
     let stopped = tokio::select! {
         biased;
@@ -172,16 +172,16 @@ impl Signals {
 }
 
 /// The folder of a `-dev` agent without `data_dir`, removed with it.
-struct DevFolder(PathBuf);
+struct DevDirectory(PathBuf);
 
-impl DevFolder {
-    fn for_dev(config: &Config) -> Option<DevFolder> {
+impl DevDirectory {
+    fn for_dev(config: &Config) -> Option<DevDirectory> {
         let wanted = config.dev && config.data_dir.is_none();
-        wanted.then(|| DevFolder(std::env::temp_dir().join(format!("muster-dev-{}-{:08x}", std::process::id(), Tokio::random() as u32))))
+        wanted.then(|| DevDirectory(std::env::temp_dir().join(format!("muster-dev-{}-{:08x}", std::process::id(), Tokio::random() as u32))))
     }
 }
 
-impl Drop for DevFolder {
+impl Drop for DevDirectory {
     fn drop(&mut self) {
         if let Err(e) = std::fs::remove_dir_all(&self.0) {
             tracing::warn!(path = %self.0.display(), error = %e, "the -dev agent's folder is left behind");

@@ -2,11 +2,11 @@
 
 use super::config;
 use super::contacts::Contacts;
-use super::currency::LogCurrency;
 use super::election::ElectionTimer;
 use super::errors::{LeaderHint, ReadError};
 use super::feed::{TopicFeed, TouchedNumbers};
 use super::fence::VoteFence;
+use super::freshness::LogCurrency;
 use super::leadership::{Leadership, RaftRole};
 use super::log_disk::{DiskSpace, LogDisk};
 use super::meters::RaftMeters;
@@ -81,7 +81,7 @@ pub(super) struct RaftInner<R: Runtime> {
     pub(super) contacts: Arc<Contacts>,
     /// See [`Raft::watch_cut_off`].
     pub(super) cut_off: watch::Sender<bool>,
-    pub(super) currency: LogCurrency,
+    pub(super) freshness: LogCurrency,
     /// When a message of the leader last arrived, in nanoseconds of [`Runtime::boot_time`]; 0 is never.
     pub(super) leader_seen: AtomicU64,
     /// Until when this leader need not look again whether it hears a quorum.

@@ -71,7 +71,7 @@ impl<R: Runtime> Raft<R> {
         self.step_down_if_removed(&mut counts.while_removed).await?;
         let now = R::boot_time();
         // What counts for stale reads when this server no longer leads.
-        self.quorum_contact(leadership.term, now).inspect(|at| _ = self.0.currency.as_of.fetch_max(at.as_nanos(), Ordering::Relaxed));
+        self.quorum_contact(leadership.term, now).inspect(|at| _ = self.0.freshness.as_of.fetch_max(at.as_nanos(), Ordering::Relaxed));
         // A follower syncs a new leader's vote and first entry before it answers.
         let is_starting = {
             let contacts = self.0.contacts.of(leadership.term, now);

@@ -78,7 +78,7 @@ impl<R: Runtime> Raft<R> {
     /// How long ago this server was known to hold all that its leader had committed, `None` if never. Zero if it leads
     /// and hears a quorum; if it does not, how long ago it did: others may lead by now.
     pub fn last_contact(&self) -> Option<Duration> {
-        self.silence(&self.0.currency.as_of)
+        self.silence(&self.0.freshness.as_of)
     }
 
     /// The same, but a message counts when it arrives, even if this server lags or its disk is slow.

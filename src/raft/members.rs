@@ -37,7 +37,7 @@ impl<R: Runtime> Raft<R> {
 
     /// Whether this server belongs to a cluster: it has voted, or holds entries.
     pub async fn is_bootstrapped(&self) -> Result<bool, BootstrapError> {
-        self.look_at_core(|state| state.log_ids.last().is_some() || state.vote_ref().leader_id.term > 0)
+        self.inspect_core(|state| state.log_ids.last().is_some() || state.vote_ref().leader_id.term > 0)
             .await
             .map_err(|fatal| BootstrapError::Stopped(fatal.to_string()))
     }

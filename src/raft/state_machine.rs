@@ -20,7 +20,7 @@ use std::time::Duration;
 /// for its reply.
 const BATCH: usize = 1024;
 /// How long a snapshot that found no room on the disk waits before it is tried again.
-const NO_ROOM_PAUSE: Duration = Duration::from_secs(1);
+const NO_SPACE_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The state, its views and its snapshots. openraft owns it and feeds it.
 pub struct StateMachine<R: Runtime> {
@@ -182,15 +182,15 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
             if !is_no_room(&e) {
                 return Err(e);
             }
-            tracing::warn!(error = %e, "no space to take a snapshot over, trying again in {NO_ROOM_PAUSE:?}");
-            sleep::<R>(NO_ROOM_PAUSE).await;
+            tracing::warn!(error = %e, "no space to take a snapshot over, trying again in {NO_SPACE_BACKOFF:?}");
+            sleep::<R>(NO_SPACE_BACKOFF).await;
         }
         reached("snapshot-installed", true);
         self.state = state;
         self.last = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.observe_installed();
-        self.published.publish_anew(self.view());
+        self.published.republish(self.view());
         Ok(())
     }
 
@@ -226,8 +226,8 @@ impl<R: Runtime> RaftSnapshotBuilder<Types<R>> for SnapshotBuilder<R> {
                     return Ok(Snapshot { meta: self.meta.clone(), snapshot });
                 }
                 Err(e) if is_no_room(&e) => {
-                    tracing::warn!(error = %e, "no space for a snapshot of the state, trying again in {NO_ROOM_PAUSE:?}");
-                    sleep::<R>(NO_ROOM_PAUSE).await;
+                    tracing::warn!(error = %e, "no space for a snapshot of the state, trying again in {NO_SPACE_BACKOFF:?}");
+                    sleep::<R>(NO_SPACE_BACKOFF).await;
                 }
                 Err(e) => return Err(e),
             }

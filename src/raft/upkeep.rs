@@ -38,7 +38,7 @@ pub(super) async fn start<R: Runtime, P: PeerCalls>(
 impl<R: Runtime> Raft<R> {
     /// What `look` finds in openraft's state. Its own `with_raft_state` logs an error when the caller has stopped
     /// waiting, as the handler of a request does whose sender has given up.
-    pub(super) async fn look_at_core<T: Send + 'static>(
+    pub(super) async fn inspect_core<T: Send + 'static>(
         &self,
         look: impl FnOnce(&openraft::RaftState<Types<R>>) -> T + Send + 'static,
     ) -> Result<T, Fatal<Types<R>>> {
@@ -51,7 +51,7 @@ impl<R: Runtime> Raft<R> {
     pub(super) async fn free_if_alone(&self) -> Result<bool, Fatal<Types<R>>> {
         let id = self.0.id;
         let alone = move |state: &openraft::RaftState<Types<R>>| state.membership_state.effective().voter_ids().eq([id]);
-        let is_alone = self.look_at_core(alone).await?;
+        let is_alone = self.inspect_core(alone).await?;
         if is_alone {
             self.0.fence.lift();
         }

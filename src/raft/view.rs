@@ -79,7 +79,7 @@ impl PublishedViews {
     }
 
     /// Puts a view in place that has little to do with the last: wakes everyone.
-    pub(super) fn publish_anew(&self, view: View) {
+    pub(super) fn republish(&self, view: View) {
         let mut touched = Touched::default();
         touched.add_everything();
         self.publish(view, &touched);
@@ -180,7 +180,7 @@ mod tests {
         let published = PublishedViews::new(view(1), 8);
         let mut wait = pin!(published.changed(vec![Topic::Table(Table::Nodes)], 1));
         assert!(poll(wait.as_mut()).is_pending());
-        published.publish_anew(view(9));
+        published.republish(view(9));
         assert_eq!(poll(wait.as_mut()), Poll::Ready(Ok(())));
     }
 

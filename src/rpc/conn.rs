@@ -235,7 +235,7 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
         }
         loop {
             match self.wire.next() {
-                Ok(Some(frame)) => self.hear_frame(frame)?,
+                Ok(Some(frame)) => self.receive_frame(frame)?,
                 Ok(None) => break,
                 Err(e) => return Err(self.malformed(e.to_string())),
             }
@@ -246,7 +246,7 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
         self.wire.check_rate(self.used).map_err(Cause::Lost)
     }
 
-    fn hear_frame(&mut self, frame: Frame) -> Result<(), Cause> {
+    fn receive_frame(&mut self, frame: Frame) -> Result<(), Cause> {
         match frame.kind {
             FrameKind::Reply => self.queue.answer(frame.id, Ok(frame.body)),
             FrameKind::Refusal => self.queue.answer(frame.id, Err(CallError::Refused(text(&frame.body)))),

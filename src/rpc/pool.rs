@@ -88,18 +88,18 @@ impl<R: Runtime> RpcPool<R> {
     /// # Errors
     /// [`CallError::NotSent`] is safe to repeat elsewhere, [`CallError::Unknown`] is not, [`CallError::Refused`] is the
     /// handler's text.
-    pub async fn call(&self, to: SocketAddr, method: Method, body: Bytes, patience: Duration) -> Result<Bytes, CallError> {
-        self.call_with(to, method, body, CallTimeout::Fixed(patience)).await
+    pub async fn call(&self, to: SocketAddr, method: Method, body: Bytes, time_limit: Duration) -> Result<Bytes, CallError> {
+        self.call_with(to, method, body, CallTimeout::Fixed(time_limit)).await
     }
 
     /// [`call`](RpcPool::call) with any kind of timeout.
     pub async fn call_with(&self, to: SocketAddr, method: Method, body: Bytes, limit: CallTimeout) -> Result<Bytes, CallError> {
-        let (CallTimeout::Fixed(patience) | CallTimeout::WhileAlive(patience) | CallTimeout::WhileResponsive(patience)) = limit;
+        let (CallTimeout::Fixed(time_limit) | CallTimeout::WhileAlive(time_limit) | CallTimeout::WhileResponsive(time_limit)) = limit;
         let limits = &self.shared.side.limits;
         if body.len() > limits.frame {
             return Err(CallError::NotSent(Cause::TooLong { length: body.len(), limit: limits.frame }));
         }
-        let until = R::now() + patience;
+        let until = R::now() + time_limit;
         let mut call = loop {
             let (queue, is_new) = self.connection(to);
             let begun = queue.begin(limits, method, body.clone(), (limit, until));
@@ -113,12 +113,12 @@ impl<R: Runtime> RpcPool<R> {
             }
         };
         drop(body);
-        let (mut wait, mut overtime) = (Some(patience), Some(limits.overtime));
+        let (mut wait, mut overtime) = (Some(time_limit), Some(limits.overtime));
         while let Some(time) = wait {
             if let Ok(reply) = timeout::<R, _>(time, call.reply()).await {
                 return reply;
             }
-            wait = self.extension(&call, &mut overtime).filter(|_| limit != CallTimeout::Fixed(patience));
+            wait = self.extension(&call, &mut overtime).filter(|_| limit != CallTimeout::Fixed(time_limit));
         }
         count(&self.shared.side.counters.abandoned);
         Err(call.expire())

@@ -124,7 +124,7 @@ fn admit<R: Runtime, H: Handler>(side: &Arc<ListenerSide<H>>, stream: R::TcpStre
 }
 
 /// What an agent hears that does not speak TLS.
-const IN_THE_CLEAR: &str = "Non-TLS connection attempted with VerifyIncoming set: this server takes agents with certificates only";
+const PLAINTEXT: &str = "Non-TLS connection attempted with VerifyIncoming set: this server takes agents with certificates only";
 
 /// What an agent hears that claims to be a server.
 const NOT_A_SERVERS_CERTIFICATE: &str = "its certificate is not that of a server, which verify_server_hostname asks for";
@@ -237,7 +237,7 @@ async fn greet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
         e.to_string()
     })?;
     let met = match first.kind {
-        FrameKind::Hello if admission == PeerAdmission::Nobody => Err(IN_THE_CLEAR.to_owned()),
+        FrameKind::Hello if admission == PeerAdmission::Nobody => Err(PLAINTEXT.to_owned()),
         FrameKind::Hello if kept.is_some() => side.hello.meet(&first.body).and_then(|them| match them.role {
             PeerRole::Server => Ok((them, None)),
             PeerRole::Client => match side.kept.client_agents.clone().try_acquire_owned() {

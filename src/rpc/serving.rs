@@ -259,7 +259,7 @@ where
     fn begin_requests(&mut self) -> Result<(), String> {
         while self.has_room() {
             match self.wire.next() {
-                Ok(Some(frame)) => self.hear_frame(frame)?,
+                Ok(Some(frame)) => self.receive_frame(frame)?,
                 Ok(None) => return self.wire.check_rate(self.heard),
                 Err(e) => return Err(self.malformed(e.to_string())),
             }
@@ -267,9 +267,9 @@ where
         Ok(())
     }
 
-    fn hear_frame(&mut self, frame: Frame) -> Result<(), String> {
+    fn receive_frame(&mut self, frame: Frame) -> Result<(), String> {
         match frame.kind {
-            FrameKind::Request => self.hear_request(frame),
+            FrameKind::Request => self.receive_request(frame),
             FrameKind::Cancel => {
                 self.owes_sign = true;
                 self.wire.withdraw(frame.id);
@@ -282,14 +282,14 @@ where
         }
     }
 
-    fn hear_request(&mut self, frame: Frame) -> Result<(), String> {
-        let Frame { id, method, patience, body, .. } = frame;
+    fn receive_request(&mut self, frame: Frame) -> Result<(), String> {
+        let Frame { id, method, patience: timeout, body, .. } = frame;
         if self.in_flight.contains_key(&id) {
             return Err(self.malformed(format!("request id {id} is in use")));
         }
         count(&self.counters.requests);
-        let patience = Duration::from_millis(patience.into());
-        let weight = if patience > self.limits.long_wait { RequestWeight::Wait } else { RequestWeight::Short };
+        let timeout = Duration::from_millis(timeout.into());
+        let weight = if timeout > self.limits.long_wait { RequestWeight::Wait } else { RequestWeight::Short };
         if weight == RequestWeight::Wait && self.waits >= self.limits.waiting {
             self.push(&Frame::plain(FrameKind::Busy, id, Bytes::new()));
             return Ok(());
@@ -299,7 +299,7 @@ where
         let overtime = if self.wire.is_upgraded() { self.limits.overtime } else { Duration::ZERO };
         self.waits += usize::from(weight == RequestWeight::Wait);
         self.bytes += bytes;
-        self.in_flight.insert(id, RequestInProgress { until: self.heard + patience + overtime, bytes, weight, abort });
+        self.in_flight.insert(id, RequestInProgress { until: self.heard + timeout + overtime, bytes, weight, abort });
         self.running.push(Abortable::new((self.begin)(id, method, body), registration));
         Ok(())
     }

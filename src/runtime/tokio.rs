@@ -244,7 +244,7 @@ impl TcpListener for tokio::net::TcpListener {
 #[derive(Debug, Clone)]
 pub struct TokioDisk {
     root: PathBuf,
-    lock: Arc<Mutex<Option<FolderLock>>>,
+    lock: Arc<Mutex<Option<DirectoryLock>>>,
 }
 
 /// Name of the file whose lock marks the folder as taken.
@@ -306,7 +306,7 @@ impl Disk for TokioDisk {
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(self.root.join(LOCK_FILE))?;
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {
-                *self.lock.lock().expect("no panic while held") = Some(FolderLock(file));
+                *self.lock.lock().expect("no panic while held") = Some(DirectoryLock(file));
                 Ok(())
             }
             Err(rustix::io::Errno::WOULDBLOCK) => Err(io::Error::from(io::ErrorKind::AddrInUse)),
@@ -369,9 +369,9 @@ impl DiskFile for Arc<File> {
 
 /// The locked file of a folder.
 #[derive(Debug)]
-struct FolderLock(File);
+struct DirectoryLock(File);
 
-impl Drop for FolderLock {
+impl Drop for DirectoryLock {
     fn drop(&mut self) {
         // Closing is not enough: a child that is being started has a copy of the descriptor until it runs its program.
         let _closed_next = rustix::fs::flock(&self.0, FlockOperation::Unlock);

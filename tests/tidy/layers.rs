@@ -4,8 +4,8 @@ use super::Breach;
 use super::paths::mentions;
 use super::source::Source;
 
-/// The modules below one root, lowest layer first. A module imports only from earlier layers; modules that share a layer
-/// do not import each other.
+/// The modules below one root, lowest layer first. A module imports only from earlier layers; modules that share a
+/// layer do not import each other.
 struct Layering {
     /// The directory of the root's sources.
     directory: &'static str,

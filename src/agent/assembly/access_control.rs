@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl<R: Runtime> Agent<R> {
-    /// Starts the tasks of access control when ACLs are on for the first time.
+    /// Starts the ACL tasks the first time that ACLs are enabled.
     pub(crate) fn start_access_control(&self) {
         let access = self.router().access();
         if !access.is_enabled() {
@@ -19,12 +19,12 @@ impl<R: Runtime> Agent<R> {
             self.keep(async move { confirming.authorizer().keep_confirmed().await });
             self.keep(async move {
                 let (authorizer, federation) = (leading.authorizer(), leading.federation());
-                tokio::join!(authorizer.look_after_tokens(), federation.replicate_acls());
+                tokio::join!(authorizer.manage_tokens(), federation.replicate_acls());
             });
         }
     }
 
-    /// Takes over the ACL settings of a configuration that was read again.
+    /// Applies the ACL settings of a reloaded configuration.
     pub(crate) async fn reload_access_control(&self, new: &AclSettings) {
         let access = self.router().access();
         let old = Arc::clone(&access.settings());

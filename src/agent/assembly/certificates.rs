@@ -1,4 +1,4 @@
-//! The agent's certificates: read when it starts, and again when its configuration is.
+//! Loads the agent's TLS certificates at startup and on reload.
 
 use crate::agent::assembly::handle::Agent;
 use crate::agent::assembly::start::{hello_of, rpc_limits};
@@ -18,16 +18,16 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Longest file of certificates that is read. A system's bundle of all authorities has a quarter of a mebibyte.
+/// A system's whole CA bundle is about 256 KiB.
 const MAX_FILE_BYTES: u64 = 16 << 20;
 
-/// Files below `ca_path`.
+/// Applies to the files below `ca_path`.
 const MAX_FILES: usize = 10_000;
 
-/// Tells whether two readings of certificates and keys found the same.
+/// Shows whether a reload found the same certificates and keys.
 pub(crate) type CertificatesDigest = Vec<u8>;
 
-/// Reads what `config` names, away from the runtime's threads.
+/// Reads the files that `config` names, on a blocking thread.
 pub(crate) async fn load_certificates<R: Runtime>(
     config: &Config,
     hooks: &AgentHooks,
@@ -49,13 +49,12 @@ pub(crate) async fn load_certificates<R: Runtime>(
     loaded.await.unwrap_or_else(|error| Err(TlsFileError::Authority { path, why: error.to_string() }))
 }
 
-/// From when on the log says once a day that a certificate will expire.
+/// How long before a certificate expires the daily warning begins.
 const EXPIRY_NOTICE: Duration = Duration::from_secs(28 * 24 * 3600);
-/// How often that is looked at.
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 impl<R: Runtime> Agent<R> {
-    /// Says in time that the certificates in use expire: now, once a day, and when it happens.
+    /// Warns that the certificates in use expire: now, once a day, and at expiry.
     pub(crate) fn watch_expiry(&self) {
         warn_of_expiry::<R>(&self.0.tls);
         if self.0.tls.expires().is_none() || self.0.watches_expiry.swap(true, Ordering::SeqCst) {
@@ -65,17 +64,17 @@ impl<R: Runtime> Agent<R> {
         self.keep(async move {
             loop {
                 let left = time_left::<R>(&tls).filter(|left| !left.is_zero());
-                // Its last second still counts.
+                // A certificate is valid during its last second.
                 sleep::<R>(left.map_or(DAY, |left| DAY.min(left + Duration::from_secs(2)))).await;
                 warn_of_expiry::<R>(&tls);
             }
         });
     }
 
-    /// Refuses `setup` if no other server takes it, while one takes the setup in use. Open connections would hide that
-    /// until the next restart.
+    /// Refuses `setup` if no other server accepts it while one accepts the current setup. Open connections would hide
+    /// the problem until the next restart.
     pub(crate) async fn try_certificates(&self, setup: &TlsSetup) -> Result<(), String> {
-        // A server cannot dial itself as others do.
+        // A server cannot dial itself the way others do.
         self.0.tls.refusal_of::<R>(setup).filter(|_| self.is_called_by_others()).map_or(Ok(()), Err)?;
         let Err(Some(refusal)) = self.call_servers(Arc::new(AgentTls::new(setup.clone()))).await else { return Ok(()) };
         self.call_servers(self.0.tls.clone()).await.map_or(Ok(()), |()| Err(refusal))
@@ -85,7 +84,7 @@ impl<R: Runtime> Agent<R> {
         self.config().server && self.lan().members().iter().filter(|member| member.status == MemberStatus::Alive).count() > 1
     }
 
-    /// Dials the other living servers with `tls` until one answers. The error has a refusal, if there was one.
+    /// Dials the other live servers with `tls` until one answers. The error holds the reason for a rejection, if any.
     async fn call_servers(&self, tls: Arc<AgentTls>) -> Result<(), Option<String>> {
         let (pool, servers) = (RpcPool::<R>::new(hello_of(self.config()), rpc_limits(self.config()), tls), self.router().directory().all());
         let others = servers.iter().filter(|server| server.is_alive() && server.id != self.node_id());
@@ -117,8 +116,7 @@ fn warn_of_expiry<R: Runtime>(tls: &AgentTls) {
     }
 }
 
-/// Reads the file at `path`, or all files below the folder there in the order of their names. Links to folders are not
-/// followed.
+/// Reads the file at `path`, or all files below that directory in name order. Symlinks to directories are not followed.
 pub fn read_certificates(path: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
     let (mut folders, mut files): (Vec<_>, Vec<_>) = [path.to_owned()].into_iter().partition(|path| path.is_dir());
     while let Some(folder) = folders.pop() {

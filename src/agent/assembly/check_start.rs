@@ -1,4 +1,4 @@
-//! What a start refuses that can be told without starting.
+//! Startup checks that need no running agent.
 
 use crate::agent::assembly::start::wan_name;
 use crate::agent::dns;
@@ -9,11 +9,10 @@ use crate::logic::local::{Local, LocalSettings};
 use crate::model::Timestamp;
 use crate::runtime::Runtime;
 
-/// Refuses a configuration with which an agent would not start, whatever the state of its machine and its data
-/// directory is.
+/// Rejects a configuration that could not start an agent, whatever the state of the host and the data directory.
 ///
 /// # Errors
-/// What the start would say.
+/// The error that starting would return.
 pub fn check_start<R: Runtime>(config: &Config) -> Result<(), StartError> {
     HttpSettings::from_config(config)?;
     check_scripts(config, config.check_tuning.scripts)?;

@@ -1,4 +1,4 @@
-//! The running agent: its parts, and how it ends.
+//! The running agent: its parts and its shutdown.
 
 use crate::agent::assembly::certificates::CertificatesDigest;
 use crate::agent::assembly::member_tags::MemberTagState;
@@ -36,20 +36,19 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-/// How long a stopping server works on what other agents asked it to change. They may wait for an election.
-const LAST_CHANGES: Duration = Duration::from_secs(10);
+/// How long a stopping server keeps working on writes forwarded by other agents. They may be waiting for an election.
+const WRITE_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How an agent goes.
+/// How an agent shuts down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ShutdownMode {
-    /// It leaves the cluster for good: hands leadership over, asks to be taken out of the configuration, and tells
-    /// everyone.
+    /// Graceful leave: transfers leadership, leaves the Raft configuration and announces the leave by gossip.
     Leave,
-    /// It stops to come back: it hands leadership over, and then others see it fail.
+    /// For a restart: transfers leadership, then stops without a leave, so that others see it as failed.
     Vanish,
 }
 
-/// A running agent. Clones are the same agent.
+/// A handle to a running agent. Clones refer to the same agent.
 pub struct Agent<R: Runtime>(pub(crate) Arc<AgentInner<R>>);
 
 pub(crate) struct AgentInner<R: Runtime> {
@@ -60,9 +59,9 @@ pub(crate) struct AgentInner<R: Runtime> {
     pub wan: Option<GossipPool<R>>,
     pub wan_memory: WanMemory<R>,
     pub proxies: ConfiguredProxies,
-    /// Carries requests out, here or through another server.
+    /// Serves requests here or forwards them to another server.
     pub router: Arc<Router<R>>,
-    /// Answers reads from what this agent holds, and keeps that current.
+    /// Serves reads from the agent's cache, and keeps the cache current.
     pub subscriptions: Arc<Subscriptions<R>>,
     /// Registrations and their checks.
     pub local: LocalAgent<R>,
@@ -70,35 +69,34 @@ pub(crate) struct AgentInner<R: Runtime> {
     pub watches: Arc<ConfiguredWatches<R>>,
     pub archives: SnapshotArchives<R>,
     pub bootstrap: Arc<Bootstrap<R>>,
-    /// What DNS answers by, and what it counted.
+    /// DNS settings and counters.
     pub dns: Arc<dns::SharedDns>,
-    /// Held while the configuration is read again; has the certificates in use.
+    /// Held during a reload. Identifies the certificates in use.
     pub reloads: tokio::sync::Mutex<CertificatesDigest>,
-    /// The configuration as it was last taken over. Only the keys that can be reloaded are in force as they stand here.
+    /// The configuration of the last reload. Only its reloadable keys are in effect.
     pub reloaded: ArcSwap<Config>,
     pub http_settings: Arc<ArcSwap<LiveHttpSettings>>,
-    /// Gives the HTTP server for as long as it runs.
+    /// Returns the HTTP server while it runs.
     pub http: OnceLock<Box<dyn Fn() -> Option<Http<R, Agent<R>>> + Send + Sync>>,
     pub rpc_limits: rpc::ListenerLimits,
     pub hooks: AgentHooks,
     pub rpc_served: Arc<rpc::Counters>,
-    /// What other agents asked this one to change.
+    /// In-flight writes forwarded by other agents.
     pub changes: ChangesUnderWay,
-    /// What callers are told about this server.
+    /// The status that this server announces to RPC clients.
     pub status: watch::Sender<ServerStatus>,
     /// Ends when the status is [`ServerStatus::Closing`].
     pub rpc_server: Mutex<Option<R::JoinHandle<()>>>,
-    /// Held while the tags change, so that gossip gets the changes in their order.
+    /// Held while the tags change, so that gossip gets the changes in order.
     pub member_tags: tokio::sync::Mutex<MemberTagState>,
-    /// How connections of this agent are secured.
     pub tls: Arc<AgentTls>,
-    /// Whether a task says when certificates expire.
+    /// Whether the task that warns of certificate expiry is running.
     pub watches_expiry: AtomicBool,
-    /// Attempts to join after which the agent gave up; unset while it has not.
+    /// Set once `retry_join` has given up: the number of attempts, and the suffix of the configuration key.
     pub gave_up: OnceLock<(u32, &'static str)>,
-    /// The HTTP and DNS servers, which end when they have drained.
+    /// The HTTP and DNS server tasks, which end once they have drained.
     pub servers: Mutex<Vec<R::JoinHandle<()>>>,
-    /// Everything that ends with the agent.
+    /// Tasks that are aborted at shutdown.
     pub tasks: Mutex<Vec<R::JoinHandle<()>>>,
 }
 
@@ -109,32 +107,32 @@ impl<R: Runtime> Clone for Agent<R> {
 }
 
 impl<R: Runtime> Agent<R> {
-    /// What it was started with.
+    /// The configuration at startup. A reload does not change it.
     pub fn config(&self) -> &Config {
         &self.0.config
     }
 
-    /// Its node's id.
+    /// The node ID, which is stable across restarts.
     pub fn node_id(&self) -> NodeId {
         self.0.node_id
     }
 
-    /// Its Raft, if it is a server.
+    /// The Raft node; `None` on a client agent.
     pub fn raft(&self) -> Option<&Raft<R>> {
         self.0.router.raft()
     }
 
-    /// Its LAN gossip pool.
+    /// The gossip pool of this datacenter's agents.
     pub fn lan(&self) -> &GossipPool<R> {
         &self.0.lan
     }
 
-    /// Its WAN gossip pool, if it is a server that has one.
+    /// The gossip pool of all datacenters' servers; `None` on a client agent or with the WAN port disabled.
     pub fn wan(&self) -> Option<&GossipPool<R>> {
         self.0.wan.as_ref()
     }
 
-    /// Its HTTP server, until that has drained. The server also has the agent's metrics.
+    /// The HTTP server, until it has drained. It also collects the agent's metrics.
     pub(crate) fn http(&self) -> Option<Http<R, Agent<R>>> {
         self.0.http.get()?()
     }
@@ -151,13 +149,13 @@ impl<R: Runtime> Agent<R> {
         &self.0.subscriptions
     }
 
-    /// Starts a task that ends with the agent.
+    /// Spawns a task that is aborted at shutdown.
     pub(crate) fn keep(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut tasks = self.0.tasks.lock().expect("no panic while held");
         tasks.push(R::spawn(task));
     }
 
-    /// Completes when the agent begins to stop: waits should end with what they have.
+    /// Completes when shutdown begins. Blocking queries should then return their current result.
     pub(crate) async fn stopping(&self) {
         self.0.lifecycle.stopping().await;
     }
@@ -167,7 +165,7 @@ impl<R: Runtime> Agent<R> {
         self.0.lifecycle.reached(AgentPhase::Stopped).await;
     }
 
-    /// Why it stopped by itself, if it did.
+    /// The error that made the agent stop by itself, if any.
     pub fn failure(&self) -> Result<(), StartError> {
         match self.0.gave_up.get() {
             Some(&(attempts, suffix)) => Err(StartError::GaveUp { attempts, suffix }),
@@ -175,13 +173,13 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    /// Completes when the cluster has been left, or will not be.
+    /// Completes when the leave has finished or was skipped.
     pub(crate) async fn left(&self) {
         self.0.lifecycle.reached(AgentPhase::Left).await;
     }
 
-    /// Stops the agent. Requests under way are finished, blocking queries end with what they have; with
-    /// [`ShutdownMode::Leave`] the cluster is left first. Calling it again waits for the first call's end.
+    /// Shuts down gracefully: in-flight requests finish and blocking queries return their current result. With
+    /// [`ShutdownMode::Leave`] the agent leaves the cluster first. A second call waits for the first.
     pub async fn shutdown(&self, mode: ShutdownMode) {
         if !self.0.lifecycle.enter(AgentPhase::Leaving) {
             return self.stopped().await;
@@ -196,10 +194,10 @@ impl<R: Runtime> Agent<R> {
         self.0.lifecycle.enter(AgentPhase::Draining);
         let servers = std::mem::take(&mut *self.0.servers.lock().expect("no panic while held"));
         for server in servers {
-            // Each bounds how long it drains.
+            // Each has its own drain timeout.
             let _ = server.await;
         }
-        self.0.changes.finished::<R>(LAST_CHANGES).await;
+        self.0.changes.finished::<R>(WRITE_DRAIN_TIMEOUT).await;
         self.0.status.send(ServerStatus::Closing);
         let rpc_server = self.0.rpc_server.lock().expect("no panic while held").take();
         tokio::join!(biased; self.local().rest(), OptionFuture::from(rpc_server));

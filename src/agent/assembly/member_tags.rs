@@ -1,15 +1,15 @@
-//! Changing this agent's tags while it runs.
+//! Changes this agent's member tags at run time.
 
 use crate::agent::assembly::handle::Agent;
 use crate::config::{AclSettings, Config};
 use crate::model::{MemberTags, TagEdit};
 use crate::runtime::Runtime;
 
-/// The operator's tags of this agent.
+/// The member tags set by the operator.
 pub(crate) struct MemberTagState {
-    /// As the configuration had them when it was last read.
+    /// From the last configuration load.
     configured: MemberTags,
-    /// With the edits since.
+    /// With the edits made since.
     pub current: MemberTags,
 }
 
@@ -20,10 +20,10 @@ impl MemberTagState {
 }
 
 impl<R: Runtime> Agent<R> {
-    /// Makes the whole edit or nothing of it, and answers with the tags as they are then.
+    /// Applies the edit atomically and returns the resulting tags.
     pub(crate) async fn apply_tag_edit(&self, edit: TagEdit) -> Result<MemberTags, String> {
         let agent = self.clone();
-        // In a task of its own: the agent and its pools must agree, also if the client goes away.
+        // Spawned, so that the agent and its pools agree even if the client disconnects.
         let edited = R::spawn(async move {
             let mut state = agent.0.member_tags.lock().await;
             state.current = state.current.edited(edit)?;
@@ -33,8 +33,8 @@ impl<R: Runtime> Agent<R> {
         edited.await.unwrap_or_else(|error| Err(error.to_string()))
     }
 
-    /// Edits outlive a reload that is about something else. The tags are announced in any case, because one of them
-    /// says whether ACLs are on.
+    /// Edits survive a reload that does not change the configured tags. The tags are always announced, because one of
+    /// them says whether ACLs are enabled.
     pub(crate) async fn reload_tags(&self, configured: &MemberTags) {
         let mut state = self.0.member_tags.lock().await;
         if state.configured != *configured {

@@ -1,4 +1,4 @@
-//! Joining, leaving, and telling others to go.
+//! Join, leave and force-leave.
 
 use crate::agent::assembly::handle::Agent;
 use crate::agent::gossip::GossipPool;
@@ -12,43 +12,43 @@ use futures_util::future::OptionFuture;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// How long a leaving server tries to hand its duties over.
-const HAND_OVER: Duration = Duration::from_secs(5);
+/// How long a leaving server tries to transfer leadership and leave the Raft configuration.
+const LEAVE_TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The same for one that only stops. On a LAN a hand-over that comes to nothing is given up within a second.
-const STOPPING: Duration = Duration::from_secs(8);
+/// The same for a server that only stops. On a LAN a failed transfer is abandoned within a second.
+const STOP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Pause after the first attempt to join; it doubles up to `retry_interval`.
+/// Backoff after the first failed join. It doubles up to `retry_interval`.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 
-/// For so long after the start, it is no reason for a warning that the agents to be joined do not listen yet.
+/// Grace period after startup in which a join target that is not listening yet causes no warning.
 const OTHERS_START: Duration = Duration::from_secs(30);
 
-/// Patience at the start with a name that a dead node still has, and the pause between attempts.
+/// How long a starting agent waits for a dead node to release its name.
 const NAME_TIMEOUT: Duration = Duration::from_secs(20);
 const NAME_AGAIN: Duration = Duration::from_secs(1);
 
-/// Why nobody was joined.
+/// Why a join reached no agent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct JoinRefused(pub String);
 
 impl JoinRefused {
-    /// Whether a host was found on which no agent listens.
+    /// Whether a host refused the connection.
     fn met_closed_port(&self) -> bool {
         self.0.to_ascii_lowercase().contains("connection refused")
     }
 }
 
 impl<R: Runtime> Agent<R> {
-    /// Joins the LAN pool through any of `hosts` (`host` or `host:port`); says how many answered.
+    /// Joins the LAN pool through any of `hosts` (`host` or `host:port`). Returns how many answered.
     pub async fn join_lan(&self, hosts: &[String]) -> Result<usize, JoinRefused> {
         let port = self.config().listen.serf_lan.port();
         join::<R>(self.lan(), hosts, port).await.map(|(reached, _)| reached)
     }
 
-    /// Joins `start_join`: one attempt, unless our name is taken. If that is by the dead node whose place we take, the
-    /// pool finds out within seconds.
+    /// Joins `start_join`. It retries only on a name conflict: if the name belongs to the dead node that this one
+    /// replaces, the pool notices within seconds.
     pub(crate) async fn join_at_start(&self) -> Result<usize, JoinRefused> {
         let end = R::now() + NAME_TIMEOUT;
         loop {
@@ -60,12 +60,11 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    /// Joins `retry_join` until it works; `retry_max` attempts if that is not 0. For the WAN pool the keys end in
-    /// `_wan`.
+    /// Joins `retry_join`, at most `retry_max` times unless that is 0. For the WAN pool the keys end in `_wan`.
     ///
-    /// The first attempts follow soon upon each other: agents that are started together should not wait
-    /// `retry_interval` for the one that was a moment late. Up to the first whole interval they count as one.
-    pub(crate) async fn join_until_it_works(&self, pool: PoolKind) {
+    /// The first retries are quick, so that agents started together do not wait `retry_interval` for one that is a
+    /// moment late. All attempts within the first interval count as one.
+    pub(crate) async fn retry_join(&self, pool: PoolKind) {
         let (lan, wan) = (self.config(), &self.config().federation);
         let (hosts, interval, most, suffix) = match pool {
             PoolKind::Lan => (&lan.retry_join, lan.retry_interval, lan.retry_max, ""),
@@ -102,8 +101,8 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    /// Has a client agent try `retry_join` again whenever all its servers have left. Gossip dials failed members only,
-    /// and a server that has left remembers nobody, so the two would never meet again.
+    /// Makes a client agent run `retry_join` again whenever all its servers have left. Gossip redials only failed
+    /// members, and a server that left remembers no members, so they would never reconnect.
     async fn join_when_stranded(&self) {
         let config = self.config();
         let serves = |member: &Member| member.status != MemberStatus::Left && ServerEntry::of(member, &config.datacenter).is_some();
@@ -117,21 +116,21 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    /// Hands leadership and the seat in the configuration over, then tells the pool.
+    /// Transfers leadership, leaves the Raft configuration, then announces the leave by gossip.
     pub(crate) async fn leave_cluster(&self) {
-        if self.raft().is_some() && timeout::<R, _>(HAND_OVER, self.give_up_seat()).await.is_err() {
+        if self.raft().is_some() && timeout::<R, _>(LEAVE_TRANSFER_TIMEOUT, self.give_up_seat()).await.is_err() {
             tracing::warn!("left without being taken out of the configuration: the leader will do it (autopilot)");
         }
         if self.raft().is_some() {
             let lan = async {
                 self.lan().leave().await;
-                // Client agents that have not heard of it yet still ask this server.
+                // Client agents that have not seen the leave yet still send requests here.
                 sleep::<R>(self.config().leave_drain_time).await;
             };
             tokio::join!(lan, OptionFuture::from(self.wan().map(GossipPool::leave)));
             return;
         }
-        // Nobody asks a client agent. The news of it travels on without it: everybody knows already that it is leaving.
+        // A client agent serves no other agents, and the pool spreads its leave without it.
         tokio::select! {
             biased;
             () = self.lan().leave() => {}
@@ -139,7 +138,7 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    /// Completes so long after this agent has begun to tell the LAN pool that it has left.
+    /// Completes `time` after this agent began to announce its leave to the LAN pool.
     async fn left_for(&self, time: Duration) {
         let mut events = self.lan().events();
         while self.lan().local().status != MemberStatus::Left {
@@ -150,11 +149,11 @@ impl<R: Runtime> Agent<R> {
         sleep::<R>(time).await;
     }
 
-    /// A leader that stops lets another one lead first: writes under way get their answers, and the next ones need not
-    /// wait for an election.
+    /// Transfers leadership before stopping, so that in-flight writes complete and new ones need not wait for an
+    /// election.
     pub(crate) async fn hand_over(&self) {
         let Some(raft) = self.raft().filter(|raft| raft.leadership().is_us() && raft.configuration().voters() > 1) else { return };
-        match timeout::<R, _>(STOPPING, raft.transfer_leadership(None)).await {
+        match timeout::<R, _>(STOP_TRANSFER_TIMEOUT, raft.transfer_leadership(None)).await {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => tracing::warn!(%error, "leadership was not handed over"),
             Err(_) => tracing::warn!("leadership was not handed over in time"),
@@ -182,7 +181,7 @@ impl<R: Runtime> Agent<R> {
     }
 }
 
-/// Says how many of `hosts` answered, and why the others did not, if there are any.
+/// Returns how many of `hosts` answered, and the errors of the others.
 pub(crate) async fn join<R: Runtime>(
     pool: &GossipPool<R>,
     hosts: &[String],
@@ -206,7 +205,7 @@ pub(crate) async fn join<R: Runtime>(
     if reached > 0 { Ok((reached, (!failures.is_empty()).then_some(refused))) } else { Err(refused) }
 }
 
-/// The addresses of `host`, `host:port`, `[v6]` or `[v6]:port`.
+/// Resolves `host`, `host:port`, `[v6]` or `[v6]:port`.
 pub(crate) async fn addresses_of<R: Runtime>(text: &str, port: u16) -> std::io::Result<Vec<SocketAddr>> {
     if let Ok(addr) = text.parse::<SocketAddr>() {
         return Ok(vec![addr]);

@@ -1,4 +1,4 @@
-//! Answers what other agents ask of this one.
+//! Handles RPCs from other agents.
 
 use crate::agent::assembly::handle::Agent;
 use crate::agent::support::meters::AgentCount;
@@ -10,7 +10,7 @@ use crate::rpc::{Caller, Handler, Method, PeerRole, ServerStatus};
 use crate::runtime::{Runtime, watch};
 use bytes::Bytes;
 
-/// What a client agent hears that asks for a part in Raft.
+/// The error for a client agent that sends a Raft RPC.
 const SERVERS_ONLY: &str = "only servers take part in Raft";
 
 impl<R: Runtime> Handler for Agent<R> {
@@ -30,7 +30,7 @@ impl<R: Runtime> Handler for Agent<R> {
                     return Err(SERVERS_ONLY.to_owned());
                 }
                 let changes = matches!(request, AgentRequest::Write { .. } | AgentRequest::Renew { .. } | AgentRequest::Operate { .. });
-                // Counted before it is looked whether the agent stops: then it is either waited for or refused.
+                // Counted before shutdown is checked, so that the write is either awaited or refused.
                 let _under_way = changes.then(|| self.0.changes.begin());
                 if changes && self.0.lifecycle.is_draining() {
                     return Ok(wire::encode_response(&AgentResponse::Refused(Refusal::NotLeader(None))));

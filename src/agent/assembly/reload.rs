@@ -1,4 +1,4 @@
-//! Reading the configuration again while the agent runs: what of it takes effect, and what waits for a restart.
+//! Configuration reload: what takes effect at once, and what needs a restart.
 
 use crate::agent::assembly::certificates::load_certificates;
 use crate::agent::assembly::handle::Agent;
@@ -17,16 +17,16 @@ use crate::runtime::Runtime;
 use crate::tls::TlsFileError;
 use std::sync::Arc;
 
-/// Why a configuration was not taken over. Nothing is changed then.
+/// Why a reload failed. The previous configuration stays in effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReloadError {
-    /// It cannot be read, or would not start an agent.
+    /// The configuration cannot be read or is invalid.
     #[error("{0}")]
     Unreadable(String),
-    /// Its checks run programs, which this agent does not.
+    /// It has script checks, which are disabled on this agent.
     #[error(transparent)]
     Scripts(#[from] ScriptsRefused),
-    /// Its definitions were refused.
+    /// A service or check definition is invalid.
     #[error(transparent)]
     Definitions(#[from] DefinitionRefused),
     /// A certificate or key cannot be used.
@@ -37,12 +37,12 @@ pub enum ReloadError {
         "Failed reloading tls configuration: it would cut this agent off: {0}. A new CA has to be in ca_file everywhere first, beside the old one"
     )]
     CutOff(String),
-    /// A header that answers should carry cannot be sent.
+    /// A configured response header is invalid.
     #[error(transparent)]
     Header(#[from] HeaderRefused),
 }
 
-/// Says that a reload has begun, and that it is over however it ends.
+/// Signals the start of a reload, and its end when dropped.
 struct ReloadNotice<'a>(&'a (dyn Fn(AgentNotice) + Send + Sync));
 
 impl ReloadNotice<'_> {
@@ -59,11 +59,10 @@ impl Drop for ReloadNotice<'_> {
 }
 
 impl<R: Runtime> Agent<R> {
-    /// Reads the configuration again and takes over all that a running agent can, or nothing if anything in it is
-    /// refused. The answer and the log say what changed since the last reading, and what differs from the start and
-    /// waits for the next.
+    /// Reloads the configuration and applies every reloadable key, or none if anything is invalid. The result and the
+    /// log list the keys that changed and the keys that need a restart.
     ///
-    /// Reloads take turns. One that was asked for is carried out, also if its caller goes away.
+    /// Reloads are serialized, and one completes even if its caller is dropped.
     pub async fn reload(&self) -> Result<ChangedKeys, ReloadError> {
         let agent = self.clone();
         let reloading = R::run_to_end(async move {
@@ -122,12 +121,12 @@ impl<R: Runtime> Agent<R> {
         self.0.proxies.apply(proxies, &self.0.subscriptions);
         self.0.dns.reload(self.config(), &config);
         self.take_over_tuning(&before, &config);
-        // A level that was set over HTTP ends here, too.
+        // A reload also resets a level that was set over HTTP.
         if self.current_log_level() != configured_level(&config) && !changes.live.contains(&"log_level") {
             changes.live.push("log_level");
         }
         changes.live.sort_unstable();
-        self.change_log_level(configured_level(&config), || say_what_changed(&config, &changes));
+        self.change_log_level(configured_level(&config), || log_reload(&config, &changes));
         Ok(changes)
     }
 
@@ -135,7 +134,7 @@ impl<R: Runtime> Agent<R> {
         self.0.hooks.log.level().unwrap_or_else(|| configured_level(self.config()))
     }
 
-    /// `say` logs at the louder of the old level and the new one, or the change itself would leave no trace.
+    /// `say` runs at the more verbose of the two levels, or the change itself would not be logged.
     pub(crate) fn change_log_level(&self, level: Level, say: impl FnOnce()) {
         self.0.hooks.log.set_level(level.max(self.current_log_level()));
         say();
@@ -157,8 +156,8 @@ impl<R: Runtime> Agent<R> {
     }
 }
 
-/// Logs what works in a configuration, but may not be what the operator wants.
-pub(crate) fn say_warnings(config: &Config) {
+/// Logs settings that are valid but probably unintended.
+pub(crate) fn log_warnings(config: &Config) {
     for warning in config.warnings.iter().chain(&advice(&config.services, &config.checks)) {
         match config.is_remark(warning) {
             true => tracing::info!("{warning}"),
@@ -167,7 +166,7 @@ pub(crate) fn say_warnings(config: &Config) {
     }
 }
 
-fn say_what_changed(config: &Config, changes: &ChangedKeys) {
+fn log_reload(config: &Config, changes: &ChangedKeys) {
     tracing::info!(
         changed = if changes.live.is_empty() { "nothing".to_owned() } else { changes.live.join(", ") },
         log_level = config.log_level,
@@ -175,7 +174,7 @@ fn say_what_changed(config: &Config, changes: &ChangedKeys) {
         checks = config.checks.len(),
         "the configuration was read again"
     );
-    say_warnings(config);
+    log_warnings(config);
     if !changes.at_restart.is_empty() {
         tracing::warn!(keys = changes.at_restart.join(", "), "these keys were changed and take effect when the agent is started again");
     }

@@ -1,9 +1,9 @@
-//! Starting an agent: identity, sockets, log, then the tasks that keep it in the cluster.
+//! Agent startup: identity, sockets and the Raft log, then the background tasks.
 
 use crate::agent::assembly::certificates::{CertificatesDigest, load_certificates};
 use crate::agent::assembly::handle::{Agent, AgentInner, ShutdownMode};
 use crate::agent::assembly::member_tags::MemberTagState;
-use crate::agent::assembly::reload::say_warnings;
+use crate::agent::assembly::reload::log_warnings;
 use crate::agent::assembly::wan_pool::WanMemory;
 use crate::agent::checks::ProbeSetting;
 use crate::agent::cluster::access::AccessControl;
@@ -48,13 +48,13 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// How long requests under way may take once the agent stops.
+/// How long in-flight requests may take during shutdown.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// Events and questions of the WAN pool that wait.
+/// Queue length for events and queries of the WAN pool.
 const WAN_EVENTS: usize = 16;
 
-/// Starts an agent and returns once it serves.
+/// Starts an agent and returns once it serves requests.
 pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agent<R>, StartError> {
     let path = config.data_dir.clone().ok_or(StartError::NoDataDir)?;
     let settings = HttpSettings::from_config(&config)?;
@@ -62,14 +62,14 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
     check_claim(&disk)?;
     crate::agent::cluster::federation::check_primary(&config, &disk).await?;
     check_scripts(&config, config.check_tuning.scripts)?;
-    let scratches = TemporaryFiles::open(disk.clone()).map_err(|source| DataDirError::Io { path: path.clone(), source })?;
+    let temp_files = TemporaryFiles::open(disk.clone()).map_err(|source| DataDirError::Io { path: path.clone(), source })?;
     let (tls, certificates, local) = open_local::<R>(&config, node_id, &disk, &hooks).await?;
     let listeners = Listeners::<R>::open(&config).await?;
     let dns = Arc::new(dns::SharedDns::new::<R>(&config)?);
     let hello = hello_of(&config);
     let calls = rpc::RpcPool::<R>::new(hello.clone(), rpc_limits(&config), tls.clone());
     let directory = Arc::new(Directory::new(R::random()));
-    // The log comes before gossip: who is announced as a server must be able to serve.
+    // Raft starts before gossip: an agent announced as a server must be able to serve.
     let raft = match config.server {
         true => Some(open_raft::<R>(&config, node_id, &path, &calls, &directory, &hooks).await?),
         false => None,
@@ -102,7 +102,7 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
         local,
         events,
         watches: Arc::new(watches),
-        archives: SnapshotArchives::new(router.clone(), scratches),
+        archives: SnapshotArchives::new(router.clone(), temp_files),
         bootstrap: Arc::new(Bootstrap::new(router.clone(), node_id, disk.clone())),
         router,
         dns,
@@ -125,7 +125,7 @@ pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agen
 }
 
 impl<R: Runtime> Agent<R> {
-    /// Enters the cluster and the WAN pool, or stops the agent again.
+    /// Joins the cluster and the WAN pool, and stops the agent if that fails.
     async fn enter_pools(
         self,
         leader: Arc<LeaderState>,
@@ -139,7 +139,7 @@ impl<R: Runtime> Agent<R> {
         Ok(self)
     }
 
-    /// Serves other agents until this one ends, HTTP and DNS until it drains.
+    /// Starts the RPC server, which runs until the agent stops, and HTTP and DNS, which run until it drains.
     fn open_to_clients(&self, settings: HttpSettings, listeners: Listeners<R>, hello: rpc::Hello) {
         if let Some(listener) = listeners.rpc {
             let served = self.0.rpc_served.clone();
@@ -172,7 +172,7 @@ impl<R: Runtime> Agent<R> {
         servers.push(dns);
     }
 
-    /// Starts what finds the others and what is done for them.
+    /// Starts joining, bootstrap and the leader's duties.
     async fn enter_cluster(&self, leader: Arc<LeaderState>, disk: &R::Disk) -> Result<(), StartError> {
         let agent = self.clone();
         self.keep(async move { agent.follow_members().await });
@@ -184,7 +184,7 @@ impl<R: Runtime> Agent<R> {
             watches: self.0.watches.clone(),
             jobs: RemoteJobs::if_allowed(&self.0.router, disk, &self.0.hooks.shell),
         };
-        self.keep(async move { receiver.hear_public().await });
+        self.keep(async move { receiver.receive_public().await });
         if !self.config().disable_coordinates {
             self.keep(send_coordinates(self.lan().clone(), self.0.router.clone()));
         }
@@ -197,7 +197,7 @@ impl<R: Runtime> Agent<R> {
             lifecycle: self.0.lifecycle.clone(),
             tokens: Mutex::default(),
         };
-        self.keep(async move { registrations.look_after_registrations().await });
+        self.keep(async move { registrations.sync_registrations().await });
         if self.config().docker.enabled {
             self.keep(self.container_registrar().run::<R>());
         }
@@ -236,15 +236,14 @@ impl<R: Runtime> Agent<R> {
         }
         if !self.config().retry_join.is_empty() {
             let agent = self.clone();
-            self.keep(async move { agent.join_until_it_works(PoolKind::Lan).await });
+            self.keep(async move { agent.retry_join(PoolKind::Lan).await });
         }
         Ok(())
     }
 
-    /// Registers the containers of this host.
     fn container_registrar(&self) -> ContainerRegistrar<LocalRegistry<R>> {
         let config = self.config();
-        // A node may be renamed, and finds what it registered all the same.
+        // Keyed by node ID, so that a renamed node still finds its registrations.
         let registrar = self.node_id().to_string();
         let scripts = match config.check_tuning.scripts {
             ScriptChecks::All => HostScripts::Allowed,
@@ -263,7 +262,7 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    /// Keeps the directory of servers as gossip has it.
+    /// Keeps the server directory in sync with gossip.
     async fn follow_members(&self) {
         let mut events = self.lan().events();
         loop {
@@ -275,12 +274,12 @@ impl<R: Runtime> Agent<R> {
     }
 }
 
-/// Where Docker's engine listens, if that is said.
+/// The Docker socket, if one is configured.
 pub(crate) fn docker_socket(config: &Config, hooks: &AgentHooks) -> Option<PathBuf> {
     config.docker.socket.clone().or_else(|| hooks.docker.clone())
 }
 
-/// Reads the certificates, and then the registrations, whose checks may use them.
+/// Loads the certificates, then the registrations, whose checks may use them.
 async fn open_local<R: Runtime>(
     config: &Config,
     node_id: NodeId,
@@ -291,13 +290,13 @@ async fn open_local<R: Runtime>(
     let (warnings, tls) = (setup.warnings.clone(), Arc::new(AgentTls::new(setup)));
     let probes = ProbeSetting::at(docker_socket(config, hooks)).with_agent_tls(tls.clone());
     let local = LocalAgent::open(config, node_id, disk.clone(), probes).await?;
-    say_what_to_know(config, node_id, &warnings);
+    log_startup_notes(config, node_id, &warnings);
     Ok((tls, certificates, local))
 }
 
-fn say_what_to_know(config: &Config, node_id: NodeId, of_certificates: &[String]) {
+fn log_startup_notes(config: &Config, node_id: NodeId, of_certificates: &[String]) {
     tracing::info!(node = %config.node_name, id = %node_id, datacenter = %config.datacenter, server = config.server, "starting");
-    say_warnings(config);
+    log_warnings(config);
     for warning in of_certificates {
         tracing::warn!("{warning}");
     }
@@ -306,7 +305,7 @@ fn say_what_to_know(config: &Config, node_id: NodeId, of_certificates: &[String]
     }
 }
 
-/// A start that failed ends what it has begun.
+/// Stops what a failed startup has already started.
 async fn give_up<R: Runtime>(raft: Option<Raft<R>>, why: StartError) -> StartError {
     if let Some(raft) = raft {
         raft.shutdown().await;
@@ -314,9 +313,8 @@ async fn give_up<R: Runtime>(raft: Option<Raft<R>>, why: StartError) -> StartErr
     why
 }
 
-/// What an agent listens on.
 struct Listeners<R: Runtime> {
-    /// For other agents; servers only.
+    /// Servers only.
     rpc: Option<R::TcpListener>,
     http: Vec<R::TcpListener>,
     http_sockets: Vec<UnixConnections<R::UnixStream>>,
@@ -326,7 +324,7 @@ struct Listeners<R: Runtime> {
 }
 
 impl<R: Runtime> Listeners<R> {
-    /// Takes every port that is configured, or none.
+    /// Binds all configured ports, or none.
     async fn open(config: &Config) -> Result<Listeners<R>, StartError> {
         let rpc = match config.listen.rpc {
             Some(addr) if config.server => Some(listen::<R>(addr, "RPC between servers", "-server-port or ports.server").await?),
@@ -410,7 +408,7 @@ async fn start_gossip<R: Runtime>(
     }
 }
 
-/// The pool of all datacenters' servers, if this agent is in it.
+/// Starts the WAN pool, if this agent takes part in it.
 async fn start_wan<R: Runtime>(
     config: &Config,
     disk: &R::Disk,
@@ -428,12 +426,12 @@ async fn start_wan<R: Runtime>(
     gossip::start(wan).await.map(Some).map_err(refused)
 }
 
-/// The keys of one pool, which are kept in `file`.
+/// The keyring of one pool, stored in `file`.
 async fn keyring<R: Runtime>(config: &Config, disk: &R::Disk, file: &str) -> Result<PoolEncryption<R>, StartError> {
     PoolEncryption::open(&config.encryption, Some((disk.clone(), file.to_owned()))).await.map_err(StartError::Keyring)
 }
 
-/// What this node is called among the servers of all datacenters.
+/// The name in the WAN pool: `node.datacenter`.
 pub(crate) fn wan_name(config: &Config) -> Result<NodeName, StartError> {
     NodeName::parse(&format!("{}.{}", config.node_name, config.datacenter)).map_err(StartError::WanName)
 }
@@ -445,7 +443,7 @@ pub(crate) fn hello_of(config: &Config) -> rpc::Hello {
 
 pub(crate) fn rpc_limits(config: &Config) -> rpc::RpcLimits {
     let usual = rpc::RpcLimits::default();
-    // A client agent that waited longer for one server would be late in trying the next.
+    // A client agent that waited longer for one server would be slow to fail over to the next.
     let scaled = |time| if config.server { config.raft.scaled(time) } else { time };
     rpc::RpcLimits {
         dial: scaled(usual.dial),
@@ -456,8 +454,8 @@ pub(crate) fn rpc_limits(config: &Config) -> rpc::RpcLimits {
     }
 }
 
-/// Where gossip says that the servers are: it knows of a new address before the configuration does.
-fn whereabouts(directory: &Arc<Directory>) -> raft::AddressBook {
+/// Server addresses from gossip, which learns of a new address before the Raft configuration does.
+fn address_book(directory: &Arc<Directory>) -> raft::AddressBook {
     let directory = directory.clone();
     Arc::new(move |id| directory.find(id).map(|server| server.addr))
 }
@@ -482,16 +480,16 @@ async fn open_raft<R: Runtime>(
         tuning: config.raft.clone(),
         disk,
         log,
-        peers: RpcPeers::new(calls.clone(), whereabouts(directory)),
+        peers: RpcPeers::new(calls.clone(), address_book(directory)),
         space,
         on_fatal: hooks.on_fatal.clone(),
     };
-    Ok(Raft::open_observed(setup, hooks.observer.as_ref().map(|seat| seat(id))).await?)
+    Ok(Raft::open_observed(setup, hooks.observer.as_ref().map(|observer| observer(id))).await?)
 }
 
-/// Refuses a folder whose log is gone while what was made with it is still there: without its votes and entries this
-/// server could vote twice in a term, or lead without what it acknowledged. A log's first segment is durable before
-/// there can be a claim or a snapshot.
+/// Refuses a data directory that has a claim or snapshot but no Raft log. Without its votes and entries this server
+/// could vote twice in a term, or lead without writes that it acknowledged. The log's first segment is durable before
+/// any claim or snapshot is written.
 fn log_is_there<D: Disk>(disk: &D) -> Result<(), StartError> {
     let missing = |source| StartError::RaftFolder { path: "raft".into(), source };
     let (log, snapshots) = (disk.list("wal").map_err(missing)?, disk.list("snapshots").map_err(missing)?);

@@ -9,24 +9,24 @@ use crate::runtime::Runtime;
 use crate::state::coordinates::Located;
 use std::time::Duration;
 
-/// Patience with a server asked for what it knows itself.
-const ASK: Duration = Duration::from_secs(2);
+const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl<R: Runtime> Agent<R> {
-    /// Where the servers of all datacenters lie, as the nearest server knows it: datacenter, and the server by its name
-    /// there.
+    /// The coordinates of all servers in the WAN pool, with their datacenters, as a local server knows them.
     pub(crate) async fn servers_in_wan(&self) -> Result<Vec<(String, Located)>, Refusal> {
         match self.router().route_to_any()? {
             RouteTarget::Here(_) => Ok(self.servers_in_wan_here().await),
-            RouteTarget::There { addr, .. } => match self.router().ask(addr, &AgentRequest::WanCoordinates, Repeat::Always, ASK).await {
-                AttemptEnd::Done(Ok(AgentResponse::WanCoordinates(servers))) => Ok(servers),
-                AttemptEnd::Done(Ok(other)) => {
-                    tracing::error!(?other, "a server answered with a response of another kind");
-                    Err(Refusal::Unknown("response of another kind".to_owned()))
+            RouteTarget::There { addr, .. } => {
+                match self.router().ask(addr, &AgentRequest::WanCoordinates, Repeat::Always, RPC_TIMEOUT).await {
+                    AttemptEnd::Done(Ok(AgentResponse::WanCoordinates(servers))) => Ok(servers),
+                    AttemptEnd::Done(Ok(other)) => {
+                        tracing::error!(?other, "a server answered with a response of another kind");
+                        Err(Refusal::Unknown("response of another kind".to_owned()))
+                    }
+                    AttemptEnd::Done(Err(refusal)) => Err(refusal),
+                    AttemptEnd::Again => Err(Refusal::NoServers),
                 }
-                AttemptEnd::Done(Err(refusal)) => Err(refusal),
-                AttemptEnd::Again => Err(Refusal::NoServers),
-            },
+            }
             RouteTarget::Nobody => Err(Refusal::NoServers),
         }
     }

@@ -1,5 +1,4 @@
-//! A server in the WAN pool: it pulls in the servers of its own datacenter, looks for those that are missing, and tells
-//! the routes who is there.
+//! A server's tasks in the WAN pool: flood join, reconnecting to missing servers, and updating the routes.
 
 use crate::agent::assembly::handle::Agent;
 use crate::agent::assembly::membership::{JoinRefused, addresses_of};
@@ -25,20 +24,20 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 const FILE: &str = "serf/remote.servers";
-/// The event by which all servers forget a member that gossip no longer has.
+/// The user event that makes all servers forget a member which gossip has already reaped.
 const FORGET: &str = "_forget";
-/// Between searches for missing servers.
+/// Interval between attempts to reconnect to missing servers.
 const SEARCH_EVERY: Duration = Duration::from_secs(60);
-/// Between attempts to pull in a server of this datacenter. The pause doubles up to [`SEARCH_EVERY`].
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-/// How long a join waits for a new cluster's ID, without which nobody can tell it from another of its name.
+/// Backoff between flood joins. It doubles up to [`SEARCH_EVERY`].
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+/// How long a join waits for a new cluster's ID, which distinguishes it from another cluster of the same name.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The servers of other datacenters that this one has met.
+/// The known servers of other datacenters, persisted across restarts.
 pub(crate) struct WanMemory<R: Runtime> {
     disk: R::Disk,
     known: Mutex<KnownServers>,
-    /// What the file holds. Locked while it is written.
+    /// The file's contents. Locked during a write.
     written: tokio::sync::Mutex<KnownServers>,
 }
 
@@ -69,7 +68,7 @@ impl<R: Runtime> WanMemory<R> {
 }
 
 impl<R: Runtime> Agent<R> {
-    /// Starts all that a server does for the WAN pool. `heard` are that pool's events and questions.
+    /// Starts the WAN tasks. `heard` receives the pool's events and queries.
     pub(crate) async fn enter_wan(&self, heard: mpsc::Receiver<PublicPool>) -> Result<(), StartError> {
         let settings = &self.config().federation;
         let Some(wan) = self.wan().cloned() else {
@@ -83,8 +82,8 @@ impl<R: Runtime> Agent<R> {
             tokio::join!(
                 agent.name_cluster(&wan),
                 agent.follow_wan(&wan),
-                agent.hear_wan(&wan, heard),
-                agent.pull_in_own_servers(&wan),
+                agent.receive_wan_events(&wan, heard),
+                agent.flood_join(&wan),
                 agent.search_for_missing(&wan),
                 agent.router().federation().links().keep_pinging(),
             );
@@ -98,7 +97,7 @@ impl<R: Runtime> Agent<R> {
                 // Without its cluster's ID, a second cluster of a datacenter's name could not be refused.
                 agent.name_cluster(&wan).await;
                 agent.log_own_entries(&wan).await;
-                agent.join_until_it_works(PoolKind::Wan).await;
+                agent.retry_join(PoolKind::Wan).await;
             });
         }
         Ok(())
@@ -113,7 +112,7 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    /// Says so if `retry_join_wan` was answered, but by nobody of another datacenter.
+    /// Warns if `retry_join_wan` reached no server of another datacenter.
     pub(crate) fn warn_if_still_alone(&self) {
         if self.0.wan_memory.known().datacenters().is_empty() {
             tracing::warn!("retry_join_wan reached only this server itself or its own datacenter: it should name servers of another one");
@@ -124,22 +123,22 @@ impl<R: Runtime> Agent<R> {
         if self.config().server { "WAN Federation is disabled" } else { "Must be a server to join WAN cluster" }
     }
 
-    /// Joins the WAN pool through any of `hosts`; says how many answered.
+    /// Joins the WAN pool through any of `hosts`. Returns how many answered.
     pub async fn join_wan(&self, hosts: &[String]) -> Result<usize, JoinRefused> {
         let wan = self.wan().ok_or_else(|| JoinRefused(self.why_no_wan().to_owned()))?;
         let _ = timeout::<R, _>(CLUSTER_TIMEOUT, self.name_cluster(wan)).await;
         let (reached, others) =
             crate::agent::assembly::membership::join::<R>(wan, hosts, wan.local_addr().port()).await.map_err(with_hint)?;
-        // One address may be all that leads to a datacenter.
+        // One address may be the only route to a datacenter.
         if let Some(why) = others.map(with_hint) {
             tracing::warn!(%why, "(WAN) couldn't join all addresses");
         }
-        // Whoever joined may ask the other datacenter with its next request.
+        // The caller's next request may already be for the other datacenter.
         self.learn_wan(wan).await;
         Ok(reached)
     }
 
-    /// Tells the pool this server's cluster, as soon as it is known.
+    /// Announces this server's cluster ID as soon as it is known.
     async fn name_cluster(&self, wan: &GossipPool<R>) {
         let Some(raft) = self.raft() else { return };
         if raft.view_when(|view| view.state.cluster().is_some()).await.is_ok() && wan.local().tag(CLUSTER_TAG).is_none() {
@@ -152,7 +151,7 @@ impl<R: Runtime> Agent<R> {
         let cluster = self.raft().and_then(|raft| raft.view().state.cluster()).map(|id| (CLUSTER_TAG.to_owned(), format!("{id:016x}")));
         let secondary = self.config().federation.primary.as_ref().map(|_| (SECONDARY_TAG.to_owned(), "1".to_owned()));
         let with = |tags: &Tags| Tags::parse(tags.as_map().clone().into_iter().chain(cluster.clone()).chain(secondary.clone()).collect());
-        // The operator's tags give way if there is no room for both.
+        // The operator's tags are dropped if both do not fit.
         let bare = || Self::tags(&Config { member_tags: Default::default(), ..self.config().clone() }, self.node_id());
         with(lan).or_else(|_| with(&bare())).expect("an agent's own tags are short")
     }
@@ -163,7 +162,7 @@ impl<R: Runtime> Agent<R> {
             self.learn_wan(wan).await;
             match timeout::<R, _>(SEARCH_EVERY, events.next()).await {
                 Ok(None) => return,
-                // One that is pruned is gone from the members before anybody sees that it has left.
+                // A pruned member disappears from the list before its leave can be seen there.
                 Ok(Some(PoolNotice::Event(event))) if event.member.status == MemberStatus::Left => {
                     self.0.wan_memory.known().forget(event.member.name().as_str());
                 }
@@ -187,7 +186,7 @@ impl<R: Runtime> Agent<R> {
         self.0.wan_memory.save(own.status == MemberStatus::Alive || self.config().rejoin_after_leave).await;
     }
 
-    async fn hear_wan(&self, wan: &GossipPool<R>, mut heard: mpsc::Receiver<PublicPool>) {
+    async fn receive_wan_events(&self, wan: &GossipPool<R>, mut heard: mpsc::Receiver<PublicPool>) {
         while let Some(next) = heard.recv().await {
             match next {
                 PublicPool::Question(question) if question.name == keyring::QUESTION => keyring::answer(wan, question).await,
@@ -214,8 +213,8 @@ impl<R: Runtime> Agent<R> {
         in_pool.or_else(|unknown| if was_known { Ok(()) } else { Err(unknown.to_string()) })
     }
 
-    async fn pull_in_own_servers(&self, wan: &GossipPool<R>) {
-        let (mut events, mut pause) = (self.lan().events(), FIRST_PAUSE);
+    async fn flood_join(&self, wan: &GossipPool<R>) {
+        let (mut events, mut pause) = (self.lan().events(), INITIAL_BACKOFF);
         loop {
             let (neighbours, members) = (self.lan().members(), wan.members());
             let is_in =
@@ -223,11 +222,11 @@ impl<R: Runtime> Agent<R> {
             let living = neighbours.iter().filter(|member| member.status == MemberStatus::Alive);
             let outside: Vec<SocketAddr> = living.filter_map(|server| wan_address(server).filter(|_| !is_in(server))).collect();
             let joined = if outside.is_empty() { Ok(0) } else { wan.join(&outside).await };
-            if let Some(why) = joined.err().filter(|_| pause == FIRST_PAUSE * 16) {
+            if let Some(why) = joined.err().filter(|_| pause == INITIAL_BACKOFF * 16) {
                 tracing::warn!(%why, "servers of this datacenter cannot be reached on their WAN port, which federation needs");
             }
             let wait = if outside.is_empty() { SEARCH_EVERY } else { pause };
-            pause = if outside.is_empty() { FIRST_PAUSE } else { (pause * 2).min(SEARCH_EVERY) };
+            pause = if outside.is_empty() { INITIAL_BACKOFF } else { (pause * 2).min(SEARCH_EVERY) };
             let news_of_server = async {
                 while let Some(notice) = events.next().await {
                     if !matches!(notice, PoolNotice::Event(event) if wan_address(&event.member).is_none()) {
@@ -245,7 +244,7 @@ impl<R: Runtime> Agent<R> {
     /// Dials the missing servers at the start, once a minute, and when a ping shows that a link is back.
     async fn search_for_missing(&self, wan: &GossipPool<R>) {
         self.learn_wan(wan).await;
-        // A dial into a cut link takes half a minute, which the next search does not wait for.
+        // A dial into a partition takes 30 s to time out, and the next search does not wait for it.
         let mut searches = FuturesUnordered::new();
         loop {
             searches.push(self.search(wan));
@@ -265,13 +264,13 @@ impl<R: Runtime> Agent<R> {
         let stay_away = !missing.is_empty() && wan.join(&missing).await.is_err();
         let is_alone = wan.local().tag(CLUSTER_TAG).is_some() && self.0.wan_memory.known().datacenters().is_empty();
         if (stay_away || is_alone) && !self.config().federation.retry_join.is_empty() {
-            // The names may lead to new addresses by now, or have led only to this datacenter so far.
+            // The names may resolve to new addresses by now, or have resolved only to this datacenter so far.
             let _ = self.join_wan(&self.config().federation.retry_join).await;
         }
     }
 }
 
-/// Where a member of the LAN pool gossips in the WAN pool, if it does.
+/// The WAN gossip address of a LAN member, if it has one.
 fn wan_address(member: &Member) -> Option<SocketAddr> {
     let ip = member.tag(WAN_ADDR_TAG).and_then(|ip| ip.parse().ok()).unwrap_or(member.addr().ip());
     Some(SocketAddr::new(ip, member.tag("wan_join_port")?.parse().ok()?))

@@ -1,4 +1,4 @@
-//! The calls that exist only because there are several datacenters, and a server's answers to them.
+//! Handles the RPCs that exist only for federation.
 
 use crate::acl::Resource;
 use crate::agent::assembly::handle::Agent;
@@ -52,7 +52,8 @@ impl<R: Runtime> Agent<R> {
         Ok(keys.seal_secret(&serde_json::to_vec(&report).unwrap_or_default()).ok_or_else(no_key)?.to_vec())
     }
 
-    /// Asks the WAN pool and the LAN pool of every datacenter. One that cannot be asked is reported as failed.
+    /// Runs a keyring operation on the WAN pool and on every datacenter's LAN pool. An unreachable one is reported as
+    /// failed.
     pub(crate) async fn ask_all_rings(&self, requester: &Requester, call: &KeyringCall) -> Vec<RingReport> {
         let datacenter = self.config().datacenter.to_string();
         let lan = async { RingReport { datacenter: datacenter.clone(), ..ask_ring(self.lan(), call).await } };
@@ -68,7 +69,7 @@ impl<R: Runtime> Agent<R> {
             RingReport { datacenter: name, ..report }
         });
         let (lan, others) = join(lan, join_all(others)).await;
-        // Last, so that its key does not change under the calls that are sealed with it.
+        // Last, because the RPCs above are encrypted with the WAN key.
         let wan = RingReport { wan: true, datacenter, ..ask_ring(wan, call).await };
         [wan, lan].into_iter().chain(others).collect()
     }
@@ -99,7 +100,7 @@ fn no_key() -> Refusal {
     Refusal::Refused("the two datacenters share no key of the WAN pool".to_owned())
 }
 
-/// The caller's HTTP server has checked this, but gossip must not depend on a caller.
+/// The caller's HTTP server has checked this, but gossip must not trust a remote caller.
 fn check_size(name: &str, payload: &[u8], scope: &Scope) -> Result<(), Refusal> {
     let bytes = name.len() + payload.len() + scope.node.len() + scope.service.len() + scope.tag.len();
     if bytes <= MAX_SAID { Ok(()) } else { Err(Refusal::Refused(format!("an event takes {bytes} bytes; the limit is {MAX_SAID}"))) }

@@ -8,10 +8,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::pin;
 use std::time::Duration;
 
-/// How long one family of addresses is tried alone before the other joins (RFC 8305, section 5, with Go's delay).
+/// Happy Eyeballs delay before the second address family is tried (RFC 8305, section 5, with Go's value).
 const HEAD_START: Duration = Duration::from_millis(300);
 
-/// Why there is no connection.
 #[derive(Debug)]
 pub struct DialError {
     network: &'static str,
@@ -40,8 +39,7 @@ impl fmt::Display for DialError {
 
 impl std::error::Error for DialError {}
 
-/// Host and port of `addr`. The host may stand in brackets; an IPv6 address without them has its port behind the last
-/// colon.
+/// Splits `addr` into host and port. The host may be in brackets; otherwise the port follows the last colon.
 pub fn split(addr: &str) -> Option<(&str, &str)> {
     let (host, port) = addr.rsplit_once(':')?;
     match host.strip_prefix('[') {
@@ -51,7 +49,7 @@ pub fn split(addr: &str) -> Option<(&str, &str)> {
     }
 }
 
-/// A TCP connection to `addr`. It has no timeout of its own.
+/// Connects to `addr`. The caller sets the timeout.
 pub async fn tcp<R: Runtime>(addr: &str) -> Result<R::TcpStream, DialError> {
     let mut addrs = addresses::<R>("tcp", addr).await?;
     let Some(last) = addrs.pop() else {
@@ -64,7 +62,7 @@ pub async fn tcp<R: Runtime>(addr: &str) -> Result<R::TcpStream, DialError> {
     race::<R>(addrs).await
 }
 
-/// The addresses that `addr` means, never none.
+/// Resolves `addr` to at least one address.
 pub async fn addresses<R: Runtime>(network: &'static str, addr: &str) -> Result<Vec<SocketAddr>, DialError> {
     if let Ok(addr) = addr.parse::<SocketAddr>() {
         return Ok(vec![addr]);
@@ -86,7 +84,7 @@ async fn one<R: Runtime>(to: SocketAddr) -> Result<R::TcpStream, DialError> {
     R::tcp_connect(to).await.map_err(|cause| DialError { network: "tcp", cause: DialFailure::NotConnected { to, cause } })
 }
 
-/// The addresses in turn. The error is the first.
+/// Tries the addresses in order. Returns the first error if all fail.
 async fn in_turn<R: Runtime>(addrs: Vec<SocketAddr>) -> Result<R::TcpStream, DialError> {
     let mut first = None;
     for to in addrs {
@@ -98,7 +96,7 @@ async fn in_turn<R: Runtime>(addrs: Vec<SocketAddr>) -> Result<R::TcpStream, Dia
     Err(first.expect("there is an address"))
 }
 
-/// The family of the first address, and the other family from [`HEAD_START`] on or when the first has failed.
+/// Tries the family of the first address, and the other one after [`HEAD_START`] or once the first has failed.
 async fn race<R: Runtime>(addrs: Vec<SocketAddr>) -> Result<R::TcpStream, DialError> {
     let is_first_family = addrs[0].is_ipv6();
     let (first, second): (Vec<SocketAddr>, Vec<SocketAddr>) = addrs.into_iter().partition(|addr| addr.is_ipv6() == is_first_family);

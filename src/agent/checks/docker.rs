@@ -1,4 +1,4 @@
-//! A program run in a container, which the Docker engine is asked for.
+//! Docker checks: a command run in a container through the Docker API.
 
 use super::script::{captured, status_of};
 use super::{ProbeSetting, RunLimits, critical};
@@ -7,7 +7,7 @@ use crate::health::CheckResult;
 use crate::model::duration;
 use crate::runtime::{OutputTail, Runtime, timeout};
 
-/// Runs a program in a container. One that outlives the timeout is left to the container: an exec cannot be stopped.
+/// Runs a command in a container. After a timeout it keeps running there, because an exec cannot be stopped.
 pub async fn run<R: Runtime>(exec: Exec<'_>, bounds: RunLimits, setting: &ProbeSetting) -> CheckResult {
     let mut output = OutputTail::new(bounds.output);
     match timeout::<R, _>(bounds.timeout, execute::<R>(&setting.docker, exec, &mut output)).await {
@@ -28,7 +28,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::UnixListener;
 
-    /// What an engine answers to the connections it gets, in turn, and what it was asked.
+    /// Runs a check against an engine that sends `answers`, one per connection. Also returns the requests.
     fn against(test: &str, answers: &[&str]) -> (CheckResult, Vec<String>) {
         let path: PathBuf = std::env::temp_dir().join(format!("muster-docker-{test}-{}", std::process::id()));
         let _ = std::fs::remove_file(&path);

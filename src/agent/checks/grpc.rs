@@ -1,5 +1,5 @@
-//! gRPC's health service (grpc.health.v1, `Health/Check`): one unary call, whose messages are short enough to be
-//! written by hand.
+//! gRPC health checks (grpc.health.v1, `Health/Check`): one unary call, whose messages are small enough to encode by
+//! hand.
 
 use super::h2::{Http2Connection, Http2Error};
 use super::tls::{self, ApplicationProtocol, TlsError};
@@ -15,22 +15,22 @@ use percent_encoding::percent_decode;
 use std::fmt;
 use std::time::Duration;
 
-/// Longest answer that is read, in bytes. A status is two.
+/// A valid response has two bytes.
 const MAX_ANSWER_BYTES: usize = 4096;
 
 /// `SERVING` of `HealthCheckResponse.ServingStatus`.
 const SERVING: u64 = 1;
 
-/// Why the service is not known to be served.
+/// Why the service is not known to be serving.
 #[derive(Debug)]
 enum GrpcError {
     Connect(TlsError),
     Broken(h2::Error),
     Ended,
     Target(String),
-    /// Not gRPC's status of HTTP, which is 200.
+    /// An HTTP status other than 200.
     Http(u16),
-    /// The call ended so: code and what is said of it.
+    /// A gRPC status code with its message.
     Status(u32, String),
     TooLong,
     NotServing,
@@ -54,7 +54,7 @@ impl fmt::Display for GrpcError {
 
 impl std::error::Error for GrpcError {}
 
-/// Asks whether the target's service is served: the one behind `/`, or the server as a whole.
+/// Checks the service named after `/` in `target`, or else the whole server.
 pub async fn run<R: Runtime>(target: &str, tls: Option<&TlsProbe>, bounds: RunLimits, setting: &ProbeSetting) -> CheckResult {
     match timeout::<R, _>(bounds.timeout, check::<R>(target, tls, bounds.timeout, setting)).await {
         Ok(Ok(())) => passing(format!("gRPC check {target}: success")),
@@ -63,29 +63,29 @@ pub async fn run<R: Runtime>(target: &str, tls: Option<&TlsProbe>, bounds: RunLi
     }
 }
 
-async fn check<R: Runtime>(target: &str, tls: Option<&TlsProbe>, patience: Duration, setting: &ProbeSetting) -> Result<(), GrpcError> {
+async fn check<R: Runtime>(target: &str, tls: Option<&TlsProbe>, time_limit: Duration, setting: &ProbeSetting) -> Result<(), GrpcError> {
     let (addr, service) = target.split_once('/').unwrap_or((target, ""));
-    let request = request(addr, tls, patience).map_err(|_| GrpcError::Target(addr.to_owned()))?;
+    let request = request(addr, tls, time_limit).map_err(|_| GrpcError::Target(addr.to_owned()))?;
     let wire = tls::connect::<R>(addr, tls, ApplicationProtocol::Http2, &setting.tls).await.map_err(GrpcError::Connect)?;
     let spoken = Http2Connection::begin(wire).await.map_err(GrpcError::Broken)?;
     let requests = spoken.requests.clone();
     spoken.during(call(requests, request, message(service))).await.ok_or(GrpcError::Ended)?
 }
 
-fn request(addr: &str, tls: Option<&TlsProbe>, patience: Duration) -> Result<Request<()>, http::Error> {
+fn request(addr: &str, tls: Option<&TlsProbe>, time_limit: Duration) -> Result<Request<()>, http::Error> {
     let scheme = if tls.is_some() { "https" } else { "http" };
     // At most eight digits (gRPC over HTTP/2, "Timeout").
-    let patience = patience.as_millis().clamp(1, 99_999_999);
+    let time_limit = time_limit.as_millis().clamp(1, 99_999_999);
     Request::post(format!("{scheme}://{addr}/grpc.health.v1.Health/Check"))
         .version(Version::HTTP_2)
         .header("content-type", "application/grpc")
         .header("user-agent", "Consul Health Check")
         .header("te", "trailers")
-        .header("grpc-timeout", format!("{patience}m"))
+        .header("grpc-timeout", format!("{time_limit}m"))
         .body(())
 }
 
-/// A `HealthCheckRequest` behind its prefix: not compressed, its length.
+/// A `HealthCheckRequest` with its gRPC frame prefix.
 fn message(service: &str) -> Bytes {
     let mut fields = Vec::new();
     if !service.is_empty() {
@@ -112,7 +112,7 @@ async fn call(mut requests: SendRequest<Bytes>, request: Request<()>, message: B
     if head.status != 200 {
         return Err(GrpcError::Http(head.status.as_u16()));
     }
-    // An answer without a message has its status in its only headers.
+    // A trailers-only response has its status in the headers.
     ended_well(&head.headers)?;
     let message = read(&mut answer).await?;
     if let Some(trailers) = answer.trailers().await.map_err(GrpcError::Broken)? {
@@ -134,7 +134,7 @@ async fn read(answer: &mut RecvStream) -> Result<Vec<u8>, GrpcError> {
     Ok(message)
 }
 
-/// Whether headers say that the call failed.
+/// Fails if the headers carry a gRPC error status.
 fn ended_well(headers: &HeaderMap) -> Result<(), GrpcError> {
     let Some(code) = headers.get("grpc-status") else { return Ok(()) };
     let code = code.to_str().ok().and_then(|code| code.parse().ok()).unwrap_or(2);
@@ -142,8 +142,7 @@ fn ended_well(headers: &HeaderMap) -> Result<(), GrpcError> {
     if code == 0 { Ok(()) } else { Err(GrpcError::Status(code, said.unwrap_or_default())) }
 }
 
-/// The `status` of a `HealthCheckResponse`. What else is in it is skipped; nothing at all is `UNKNOWN`, which has no
-/// bytes.
+/// The `status` of a `HealthCheckResponse`. Other fields are skipped, and an empty message is `UNKNOWN`.
 fn status_in(message: &[u8]) -> Option<u64> {
     let (prefix, mut fields) = message.split_at_checked(5)?;
     if prefix[0] != 0 || u32::from_be_bytes(prefix[1..].try_into().ok()?) as usize != fields.len() {
@@ -167,7 +166,7 @@ fn status_in(message: &[u8]) -> Option<u64> {
     Some(status)
 }
 
-/// A number of Protocol Buffers: seven bits a byte, the lowest first.
+/// A Protocol Buffers varint.
 fn varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
@@ -215,7 +214,7 @@ mod tests {
     use http::{HeaderMap, HeaderValue, Response};
     use tokio::io::{AsyncRead, AsyncWrite};
 
-    /// A health service with one service, `web`, that stands so.
+    /// A health service that reports `status` for the service `web`.
     async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, status: u8) {
         let mut connection = h2::server::handshake(stream).await.expect("speaks HTTP/2");
         while let Some(Ok((request, mut reply))) = connection.accept().await {

@@ -1,4 +1,4 @@
-//! HTTP/2 as far as a check speaks it: a PING (RFC 9113, section 6.7), or one gRPC call.
+//! The part of HTTP/2 that checks need: a PING (RFC 9113, section 6.7), or one gRPC call.
 
 use super::tls::{self, ApplicationProtocol, MaybeTls, TlsError};
 use super::{ProbeSetting, RunLimits, critical, passing};
@@ -12,21 +12,19 @@ use std::fmt;
 use std::future::Future;
 use std::pin::pin;
 
-/// Most bytes of headers that are taken in an answer.
 const MAX_HEADERS_BYTES: u32 = 16 * 1024;
 
-/// What a peer may send before we have read it, in bytes.
+/// The flow control window, in bytes.
 const WINDOW: u32 = 64 * 1024;
 
-/// A connection that speaks HTTP/2. It lives only while somebody waits in [`Http2Connection::during`].
+/// An HTTP/2 connection. It makes progress only inside [`Http2Connection::during`].
 pub struct Http2Connection<S> {
-    /// Where requests are sent.
     pub requests: SendRequest<Bytes>,
     connection: Connection<MaybeTls<S>, Bytes>,
 }
 
 impl<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin> Http2Connection<S> {
-    /// Begins HTTP/2 on a connection.
+    /// Performs the HTTP/2 handshake.
     pub async fn begin(wire: MaybeTls<S>) -> Result<Http2Connection<S>, h2::Error> {
         let mut builder = Builder::new();
         builder
@@ -42,25 +40,24 @@ impl<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin> Http2Connection<S>
         self.connection.ping_pong().expect("asked for once")
     }
 
-    /// Drives the connection while `talk` goes on. `None` when the connection ends before `talk` does.
-    pub async fn during<T>(self, talk: impl Future<Output = T>) -> Option<T> {
-        let mut talk = pin!(talk);
+    /// Drives the connection until `exchange` completes. `None` if the connection ends first.
+    pub async fn during<T>(self, exchange: impl Future<Output = T>) -> Option<T> {
+        let mut exchange = pin!(exchange);
         let ended = tokio::select! {
             biased;
-            done = &mut talk => return Some(done),
+            done = &mut exchange => return Some(done),
             ended = self.connection => ended,
         };
-        // What the connection's end means, `talk` knows best.
+        // `exchange` reports the end of the connection with a better error.
         drop(ended);
         tokio::select! {
             biased;
-            done = &mut talk => Some(done),
+            done = &mut exchange => Some(done),
             () = std::future::ready(()) => None,
         }
     }
 }
 
-/// Why a PING was not answered.
 #[derive(Debug)]
 enum PingError {
     Connect(TlsError),
@@ -92,7 +89,7 @@ async fn ping<R: Runtime>(addr: &str, tls: Option<&TlsProbe>, setting: &ProbeSet
     }
 }
 
-/// An error of HTTP/2 as an output shows it.
+/// Formats an HTTP/2 error for a check's output.
 pub struct Http2Error<'a>(pub &'a h2::Error);
 
 impl fmt::Display for Http2Error<'_> {
@@ -117,7 +114,7 @@ mod tests {
         move |at| Probe::H2Ping { addr: at.to_string(), tls }
     }
 
-    /// Answers whatever HTTP/2 asks for.
+    /// A minimal HTTP/2 server.
     async fn answer(stream: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin) {
         let mut connection = h2::server::handshake(stream).await.expect("speaks HTTP/2");
         while connection.accept().await.is_some() {}

@@ -1,9 +1,8 @@
-//! Runs probes: what a check does, once, and what it found.
+//! Executes one run of a health check.
 //!
-//! A run never fails. Whatever goes wrong (a program that is not there, a host that is silent, an answer that makes no
-//! sense) is a [`CheckResult`] whose output says so, in Consul's words where Consul has such a check. Nothing that a
-//! program or a server says is kept beyond the output limit; what is read at all is bounded by the module that reads
-//! it.
+//! A run never returns an error. Every failure (a missing program, a silent host, a malformed response) becomes a
+//! [`CheckResult`] whose output explains it, in Consul's words where Consul has such a check. Output is truncated to
+//! the output limit, and each protocol limits how much it reads.
 
 mod dial;
 mod docker;
@@ -25,19 +24,19 @@ use crate::model::{CheckStatus, Probe};
 use crate::runtime::Runtime;
 use std::time::Duration;
 
-/// What a run may spend.
+/// The limits of one run.
 #[derive(Debug, Clone, Copy)]
 pub struct RunLimits {
-    /// How long it may take.
+    /// The run is critical if it takes longer.
     pub timeout: Duration,
-    /// The most output kept of what is probed, in bytes.
+    /// How many bytes of output are kept.
     pub output: usize,
 }
 
-/// Runs `probe` once. It ends by itself soon after `timeout`; dropping it stops everything, child processes included.
+/// Runs `probe` once. It returns soon after `timeout` at the latest. Dropping it stops everything, including child
+/// processes.
 ///
-/// What is not run but told (TTL, alias, maintenance) or made of several runs (a tree) is the health machine's: here it
-/// is critical.
+/// TTL, alias, maintenance and composite checks belong to the health state machine, and are critical here.
 pub async fn run<R: Runtime>(probe: &Probe, timeout: Duration, output_limit: usize, setting: &ProbeSetting) -> CheckResult {
     let bounds = RunLimits { timeout, output: output_limit };
     let verdict = match probe {
@@ -54,7 +53,7 @@ pub async fn run<R: Runtime>(probe: &Probe, timeout: Duration, output_limit: usi
         }
     };
     match probe {
-        // These keep the end of what they are told, and say themselves what was cut.
+        // These keep the tail of their output, and report the truncation themselves.
         Probe::Script { .. } | Probe::Http(_) | Probe::Docker { .. } => verdict,
         Probe::Tcp { .. }
         | Probe::Udp { .. }

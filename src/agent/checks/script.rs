@@ -1,5 +1,5 @@
-//! A program whose exit code decides: 0 passes, 1 warns, anything else is critical. Nagios' and Monitoring Plugins'
-//! convention; their 3 (unknown) is critical here as it is in Consul.
+//! Script checks: exit code 0 is passing, 1 is warning, anything else is critical. This is the Nagios plugin
+//! convention; its 3 (unknown) is critical, as in Consul.
 
 use super::{RunLimits, critical};
 use crate::health::CheckResult;
@@ -23,7 +23,6 @@ pub async fn run<R: Runtime>(args: &[String], bounds: RunLimits) -> CheckResult 
     }
 }
 
-/// How a check stands whose program exited with `code`.
 pub fn status_of(code: i64) -> CheckStatus {
     match code {
         0 => CheckStatus::Passing,
@@ -32,7 +31,7 @@ pub fn status_of(code: i64) -> CheckStatus {
     }
 }
 
-/// What was kept of an output, and a line before it if that is not all.
+/// The captured output, with a leading note if it was truncated.
 pub fn captured(output: &OutputTail) -> String {
     if output.is_cut() {
         return format!("Captured {} of {} bytes\n...\n{}", output.bytes().len(), output.written(), output.text());
@@ -40,7 +39,7 @@ pub fn captured(output: &OutputTail) -> String {
     output.text().into_owned()
 }
 
-/// Go's words for a program that cannot be started.
+/// Go's error text for a program that cannot be started.
 fn not_started(args: &[String], cause: &io::Error) -> String {
     let program = args.first().map_or("", String::as_str);
     match cause.kind() {

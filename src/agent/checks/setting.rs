@@ -1,4 +1,4 @@
-//! What the runs of all checks have in common.
+//! State shared by all check runs.
 
 use super::http::Patterns;
 use super::tls::TlsClients;
@@ -7,23 +7,23 @@ use crate::tls::AgentTls;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// What runs have in common on one agent. Made once; runs share it.
+/// State shared by all check runs of one agent.
 #[derive(Debug)]
 pub struct ProbeSetting {
-    /// Where Docker's engine listens.
+    /// The Docker socket.
     pub docker: PathBuf,
     pub(super) tls: TlsClients,
     pub(super) patterns: Patterns,
 }
 
 impl ProbeSetting {
-    /// With Docker's engine at `docker`, or where its packages put it.
+    /// Uses the Docker socket at `docker`, or the default one.
     pub fn at(docker: Option<PathBuf>) -> ProbeSetting {
         let usual = ProbeSetting::default();
         ProbeSetting { docker: docker.unwrap_or(usual.docker), ..usual }
     }
 
-    /// With what `enable_agent_tls_for_checks` gives to checks.
+    /// Adds the agent's TLS settings, for `enable_agent_tls_for_checks`.
     #[must_use]
     pub fn with_agent_tls(self, agent: Arc<AgentTls>) -> ProbeSetting {
         ProbeSetting { tls: TlsClients::of(agent), ..self }
@@ -31,7 +31,6 @@ impl ProbeSetting {
 }
 
 impl Default for ProbeSetting {
-    /// Docker where its packages put it.
     fn default() -> ProbeSetting {
         ProbeSetting { docker: USUAL_SOCKET.into(), tls: TlsClients::default(), patterns: Patterns::default() }
     }

@@ -1,4 +1,4 @@
-//! A TCP connection that is accepted, and on which TLS is agreed if asked for.
+//! TCP checks: the connection is accepted and, if configured, the TLS handshake succeeds.
 
 use super::tls::{self, ApplicationProtocol};
 use super::{ProbeSetting, RunLimits, critical, passing};
@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn silence_is_given_up_at_the_timeout() {
-        // A listener that accepts nothing, with a full queue: the next connection gets no answer.
+        // A listener whose accept queue is full, so that the next connection times out.
         let socket = rustix::net::socket(rustix::net::AddressFamily::INET, rustix::net::SocketType::STREAM, None).expect("a socket");
         rustix::net::bind(&socket, &std::net::SocketAddr::from(([127, 0, 0, 1], 0))).expect("binds");
         rustix::net::listen(&socket, 0).expect("listens");

@@ -1,4 +1,4 @@
-//! TLS 1.2 and 1.3 as a check speaks them: rustls over ring, on the Runtime's streams, clock and list of authorities.
+//! TLS 1.2 and 1.3 for checks: rustls with ring, on the runtime's streams, clock and root CAs.
 
 use super::dial::{self, DialError};
 use crate::model::{CertificateTrust, TlsProbe};
@@ -15,35 +15,31 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
-/// What is spoken inside (RFC 7301).
+/// The ALPN protocol (RFC 7301).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ApplicationProtocol {
-    /// Nothing that has a name here.
+    /// No ALPN.
     Unnamed,
-    /// HTTP/1.1.
     Http1,
-    /// HTTP/2.
     Http2,
 }
 
-/// The settings of clients, made when they are first used: reading the machine's authorities takes milliseconds.
+/// Client configurations, built on first use because loading the system's root CAs takes milliseconds.
 #[derive(Debug, Default)]
 pub struct TlsClients {
     agent: Arc<AgentTls>,
-    /// With the generation of `agent` that they are of.
+    /// With the generation of the agent's TLS settings that they were built from.
     made: tokio::sync::Mutex<(u64, Vec<MadeClient>)>,
 }
 
 type MadeClient = (CertificateTrust, ApplicationProtocol, Arc<ClientConfig>);
 
-/// Why there is no connection in TLS.
 #[derive(Debug)]
 pub enum TlsError {
-    /// There is no connection at all.
+    /// The TCP connection failed.
     Dial(DialError),
-    /// The server's name can be in no certificate.
+    /// The server name is not valid for TLS.
     Name(String),
-    /// The handshake failed.
     Handshake(io::Error),
 }
 
@@ -65,7 +61,7 @@ impl From<DialError> for TlsError {
     }
 }
 
-/// Connects to `addr` and, if `tls` says so, agrees on TLS there.
+/// Connects to `addr`, with TLS if `tls` is set.
 pub async fn connect<R: Runtime>(
     addr: &str,
     tls: Option<&TlsProbe>,
@@ -79,7 +75,7 @@ pub async fn connect<R: Runtime>(
     }
 }
 
-/// Agrees on TLS on a connection to `addr`.
+/// Performs the TLS handshake on a connection to `addr`.
 pub async fn secure<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     addr: &str,
@@ -116,7 +112,7 @@ impl TlsClients {
         config
     }
 
-    /// Trusts these authorities instead of the machine's.
+    /// Trusts these CAs instead of the system's.
     #[cfg(test)]
     pub async fn trust<R: Runtime>(&self, authorities: Vec<Vec<u8>>) {
         let mut made = self.made.lock().await;
@@ -144,7 +140,7 @@ fn new_config<R: Runtime>(
         (CertificateTrust::Verified, Some(trusted)) => {
             builder.dangerous().with_custom_certificate_verifier(trusted.for_servers(CertificateNames::Called))
         }
-        // There is no authority, and so nothing to be trusted.
+        // Without a CA no certificate is trusted.
         (CertificateTrust::Verified, None) => builder.with_root_certificates(RootCertStore::empty()),
         (CertificateTrust::Any, _) => builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAny)),
     };
@@ -152,7 +148,7 @@ fn new_config<R: Runtime>(
         Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
         None => builder.with_no_client_auth(),
     };
-    // A resumed session shows no certificate: a check would not see that it has expired.
+    // A resumed session presents no certificate, so the check would miss its expiry.
     config.resumption = Resumption::disabled();
     config.alpn_protocols = match inside {
         ApplicationProtocol::Unnamed => vec![],

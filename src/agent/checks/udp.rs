@@ -1,5 +1,5 @@
-//! A datagram: any reply passes, and so does silence, for most services do not answer what they do not understand. Only
-//! a host that says that nobody listens there is critical.
+//! UDP checks. Any reply passes, and so does silence, because most services ignore what they do not understand. Only
+//! "port unreachable" is critical.
 
 use super::{RunLimits, critical, dial, passing};
 use crate::health::CheckResult;
@@ -19,7 +19,7 @@ pub async fn run<R: Runtime>(addr: &str, bounds: RunLimits) -> CheckResult {
     }
 }
 
-/// Sends an empty datagram and waits for any.
+/// Sends an empty datagram and waits for a reply.
 async fn ask<R: Runtime>(to: SocketAddr) -> io::Result<()> {
     let any = match to.ip() {
         IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
@@ -45,7 +45,7 @@ mod tests {
         let probe = Probe::Udp { addr: addr.clone() };
         let verdict = on_tokio(&probe, Duration::from_millis(100), limit());
         assert_eq!((verdict.status, verdict.output), (CheckStatus::Passing, format!("UDP connect {addr}: Success")));
-        // It hears one peer from here on, so to all others the port is closed, and nobody else gets it.
+        // A connected socket keeps the port reserved, and looks closed to every other peer.
         socket.connect("127.0.0.1:1").expect("connects");
         let verdict = on_tokio(&probe, seconds(20), limit());
         assert_eq!((verdict.status, verdict.output), (CheckStatus::Critical, format!("read udp {addr}: connection refused")));

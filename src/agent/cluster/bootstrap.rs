@@ -1,12 +1,12 @@
-//! Forming the first cluster, once: servers with `bootstrap_expect` wait for so many, then one of them proposes the set
-//! and all must agree to it.
+//! Cluster bootstrap: servers with `bootstrap_expect` wait until that many are known, then one proposes the initial set
+//! and all of them must agree.
 //!
-//! Servers without `bootstrap_expect` only join: they count towards the number and grant their claims, but propose
-//! nothing. So one server with `-bootstrap-expect=3` and two with `-join` are a cluster, as with Consul.
+//! Servers without `bootstrap_expect` count towards the number and grant claims, but never propose. So one server with
+//! `-bootstrap-expect=3` and two with `-join` form a cluster, as in Consul.
 //!
-//! Gossip alone cannot decide it: with more servers than expected, two of them may see different sets. So a set needs
-//! the claim of each of its servers (`claim`). Two sets that could both win share no server, so they could not both
-//! have been seen as one cluster.
+//! Gossip alone cannot decide: with more servers than expected, two of them may see different sets. So a set needs a
+//! claim from each of its servers (`claim`). Two sets that both win are disjoint, and so were never seen as one
+//! cluster.
 
 mod claim;
 
@@ -24,29 +24,26 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pause between looks at the pool while the servers gather.
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
-/// Patience with each server asked.
-const ASK: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// This server's part in forming the first cluster.
+/// This server's part in cluster bootstrap.
 pub(crate) struct Bootstrap<R: Runtime> {
     router: Arc<Router<R>>,
     node_id: NodeId,
-    /// Keeps the claim.
+    /// Persists the claim.
     disk: R::Disk,
-    /// Held while a claim is judged.
+    /// Held while a claim request is decided.
     claims: tokio::sync::Mutex<ClaimWrites>,
 }
 
 impl<R: Runtime> Bootstrap<R> {
-    /// Of the server `node_id`, whose data directory is `disk`.
     pub fn new(router: Arc<Router<R>>, node_id: NodeId, disk: R::Disk) -> Bootstrap<R> {
         Bootstrap { router, node_id, disk, claims: tokio::sync::Mutex::default() }
     }
 
-    /// Waits for the expected servers and forms the cluster with them, unless this server belongs to one or is added to
-    /// one meanwhile.
+    /// Waits for the expected servers and bootstraps the cluster, unless this server already belongs to one or is added
+    /// to one meanwhile.
     pub(crate) async fn form_cluster(&self) {
         let Some(raft) = self.router.raft() else { return };
         let expect = self.router.config().bootstrap_expect;
@@ -58,7 +55,7 @@ impl<R: Runtime> Bootstrap<R> {
             match raft.is_bootstrapped().await {
                 Ok(false) => {}
                 Ok(true) => return,
-                // A log that stops unasked says so itself.
+                // Raft logs an unexpected stop itself.
                 Err(BootstrapError::Stopped(_)) => return,
                 Err(e) => return tracing::error!(error = %e, "cannot form a cluster"),
             }
@@ -74,11 +71,11 @@ impl<R: Runtime> Bootstrap<R> {
                     obstacle = Some(found);
                 }
             }
-            sleep::<R>(LOOK_AGAIN).await;
+            sleep::<R>(POLL_INTERVAL).await;
         }
     }
 
-    /// The servers that form the first cluster: all of them agree to it.
+    /// The initial servers, once all of them have agreed.
     async fn gather(&self, expect: u32) -> Result<BTreeMap<NodeId, Server>, BootstrapObstacle> {
         let known = self.router.directory().all();
         let founders = match founders(&known, self.node_id, expect) {
@@ -92,10 +89,10 @@ impl<R: Runtime> Bootstrap<R> {
         Ok(founders.into_iter().map(|s| (s.id, Server { name: s.name.clone(), addr: s.addr })).collect())
     }
 
-    /// None of the others belongs to a cluster.
+    /// Checks that none of the others already belongs to a cluster.
     async fn check_free(&self, founders: &[&ServerEntry]) -> Result<(), BootstrapObstacle> {
         for server in founders.iter().filter(|server| server.id != self.node_id) {
-            match self.router.ask(server.addr, &AgentRequest::Peers, Repeat::Always, ASK).await {
+            match self.router.ask(server.addr, &AgentRequest::Peers, Repeat::Always, RPC_TIMEOUT).await {
                 AttemptEnd::Done(Ok(AgentResponse::Peers(peers))) if peers.voters.is_empty() => {}
                 AttemptEnd::Done(Ok(AgentResponse::Peers(_))) => {
                     return Err(BootstrapObstacle::ClusterExists { server: server.name.clone() });
@@ -106,7 +103,7 @@ impl<R: Runtime> Bootstrap<R> {
         Ok(())
     }
 
-    /// Has every server of the set, this one first, grant its claim.
+    /// Obtains the claim of every server in the set, this one first.
     async fn claim_all(&self, founders: &[&ServerEntry]) -> Result<(), BootstrapObstacle> {
         let set: Vec<NodeId> = founders.iter().map(|server| server.id).collect();
         for server in founders {
@@ -115,7 +112,7 @@ impl<R: Runtime> Bootstrap<R> {
             } else {
                 let claim = AgentRequest::Claim { by: self.node_id, servers: set.clone() };
                 matches!(
-                    self.router.ask(server.addr, &claim, Repeat::Always, ASK).await,
+                    self.router.ask(server.addr, &claim, Repeat::Always, RPC_TIMEOUT).await,
                     AttemptEnd::Done(Ok(AgentResponse::Claimed(true)))
                 )
             };
@@ -127,9 +124,9 @@ impl<R: Runtime> Bootstrap<R> {
     }
 }
 
-/// The servers that the first cluster would have, its proposer first, if enough are here and it is for `us` to propose
-/// them: the first by id of those that expect a number. Those that expect none count as well, as in Consul; but a
-/// server that expects only itself begins alone.
+/// The initial servers, proposer first, if enough are known and `us` is the proposer: the server with the lowest ID
+/// among those with `bootstrap_expect`. Servers without it count too, as in Consul, but a server that expects only
+/// itself starts alone.
 fn founders(known: &[ServerEntry], us: NodeId, expect: u32) -> Result<Vec<&ServerEntry>, BootstrapObstacle> {
     let here = || known.iter().filter(|server| server.is_alive() && !server.read_replica);
     if let Some(other) = here().find(|server| server.expect != 0 && server.expect != expect) {
@@ -146,14 +143,14 @@ fn founders(known: &[ServerEntry], us: NodeId, expect: u32) -> Result<Vec<&Serve
     Ok(founders)
 }
 
-/// Why no cluster was formed at one look.
+/// Why an attempt to bootstrap failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum BootstrapObstacle {
     TooFew {
         here: usize,
         expect: u32,
     },
-    /// Another server is the one to propose.
+    /// Another server is the proposer.
     NotOurs,
     Disagreement {
         server: NodeName,
@@ -172,7 +169,7 @@ enum BootstrapObstacle {
 }
 
 impl BootstrapObstacle {
-    /// Says so, once for as long as it stays the same.
+    /// Logs the obstacle unless it equals `last`.
     fn log_unless(&self, last: Option<&BootstrapObstacle>) {
         if last == Some(self) {
             return;

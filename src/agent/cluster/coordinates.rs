@@ -1,5 +1,4 @@
-//! Coordinates on their way: each agent says now and then where it lies, the leader gathers that and writes it down in
-//! batches.
+//! Network coordinate updates: each agent sends its coordinate periodically, and the leader commits them in batches.
 
 use crate::agent::cluster::requests::Router;
 use crate::agent::gossip::GossipPool;
@@ -13,24 +12,23 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Updates a second that the servers are meant to see of all agents together.
+/// Target updates per second, for all agents together.
 const RATE: f64 = 64.0;
-/// An agent says where it lies at most so often.
 const INTERVAL_MIN: Duration = Duration::from_secs(15);
-/// How long the leader gathers.
+/// How long the leader collects updates before it commits them.
 pub(crate) const GATHER: Duration = Duration::from_secs(5);
-/// Updates in one entry of the log.
+/// Updates per log entry.
 const BATCH: usize = 128;
-/// Entries at once. What comes beyond that waits for its sender's next turn.
+/// Log entries per period. Further updates are dropped until their agent sends again.
 const BATCHES: usize = 5;
-/// What the leader has gathered, the newest of each node.
+/// The pending updates on the leader: the newest for each node.
 #[derive(Debug, Default)]
 pub(crate) struct GatheredCoordinates {
     said: Mutex<BTreeMap<NodeName, Located>>,
 }
 
 impl GatheredCoordinates {
-    /// Takes one, unless there are too many already.
+    /// Queues an update, unless the queue is full.
     pub fn take(&self, located: Located) {
         let mut said = self.said.lock().expect("no panic while held");
         if said.len() < BATCH * BATCHES || said.contains_key(&located.node) {
@@ -40,7 +38,7 @@ impl GatheredCoordinates {
         }
     }
 
-    /// The entries to be written, oldest name first; nothing is left behind.
+    /// Drains the queue into commands, sorted by node name.
     pub fn batches(&self) -> Vec<Command> {
         let said: Vec<Located> = std::mem::take(&mut *self.said.lock().expect("no panic while held")).into_values().collect();
         said.chunks(BATCH).map(|batch| Command::Locate(batch.to_vec())).collect()
@@ -48,14 +46,14 @@ impl GatheredCoordinates {
 }
 
 impl<R: Runtime> Router<R> {
-    /// Has the leader note where a node lies, with its next batch.
+    /// Sends a coordinate update to the leader.
     pub(crate) async fn locate(&self, requester: &Requester, located: Located) -> Result<(), Refusal> {
         self.operate(requester, Operation::Locate(located), None).await.map(drop)
     }
 }
 
-/// Says where this agent lies, for as long as it lives; seldom enough that the servers are not flooded, however many
-/// agents there are.
+/// Sends this agent's coordinate periodically. The interval grows with the cluster, so that the servers see a constant
+/// rate.
 pub(crate) async fn send_coordinates<R: Runtime>(lan: GossipPool<R>, router: Arc<Router<R>>) {
     loop {
         let alive = lan.members().iter().filter(|member| member.status == MemberStatus::Alive).count();

@@ -1,4 +1,4 @@
-//! Which formats the servers read, as this agent knows it: what is newer is not sent.
+//! Keeps this agent from sending servers a format that they cannot read.
 
 use crate::agent::cluster::requests::Router;
 use crate::agent::wire::{self, AgentRequest, Refusal};
@@ -9,13 +9,13 @@ use bytes::Bytes;
 use std::net::SocketAddr;
 
 impl<R: Runtime> Router<R> {
-    /// The format level that every server of this datacenter reads: by the replicated state, which a client agent does
-    /// not have, so that it goes by the servers' gossip tags.
+    /// The format level that every server of this datacenter reads. A server takes it from the replicated state, a
+    /// client agent from the servers' gossip tags.
     pub(crate) fn format_in_force(&self) -> FormatLevel {
         self.raft().map_or_else(|| self.directory().format(), |raft| raft.view().state.format())
     }
 
-    /// The call that takes `request` to the server at `to`. A release without ACLs gets no token: it would ignore one.
+    /// Encodes `request` for the server at `to`. A release without ACLs gets no token, which it would ignore.
     pub(crate) fn call_for(&self, to: SocketAddr, requester: &Requester, request: &AgentRequest) -> Result<(Method, Bytes), Refusal> {
         self.is_read_by_servers(request)?;
         let reads_tokens = || self.directory().format_at(to).unwrap_or_else(|| self.format_in_force()) >= FormatLevel::ACL;

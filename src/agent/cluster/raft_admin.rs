@@ -1,6 +1,6 @@
-//! What only the leader can do for an operator.
+//! Operator requests that only the leader can serve.
 
-use crate::agent::cluster::requests::{AttemptEnd, Repeat, RouteTarget, Router, strange};
+use crate::agent::cluster::requests::{AttemptEnd, Repeat, RouteTarget, Router, unexpected_response};
 use crate::agent::support::leader_wait::LeaderWait;
 use crate::agent::wire::{AgentRequest, AgentResponse, FederationResponse, Operation, RaftPeers, Refusal, Relay};
 use crate::api::operator::{PeerSelector, RaftConfiguration, RaftServer};
@@ -9,15 +9,13 @@ use crate::raft::{ChangeError, Raft, TransferError};
 use crate::runtime::{Runtime, sleep, timeout};
 use std::time::Duration;
 
-/// How long a removal waits for the other voters to answer the leader.
+/// How long a removal waits for the other voters to respond to the leader.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
-/// Patience with a server asked for what it knows itself.
-const ASK: Duration = Duration::from_secs(2);
-/// Time between looks whether they do.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const RPC_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl<R: Runtime> Router<R> {
-    /// Has the leader carry `operation` out. Each agent on its way has authorized it when it came in.
+    /// Executes `operation` on the leader. Every agent on the way has authorized it on arrival.
     pub(crate) async fn operate(
         &self,
         requester: &Requester,
@@ -44,7 +42,7 @@ impl<R: Runtime> Router<R> {
                     | AgentResponse::Snapshot(_)
                     | AgentResponse::SnapshotPart(_)),
                 )) => {
-                    return match strange(&other) {
+                    return match unexpected_response(&other) {
                         AttemptEnd::Done(done) => done,
                         AttemptEnd::Again => Err(Refusal::NoLeader),
                     };
@@ -73,13 +71,13 @@ impl<R: Runtime> Router<R> {
             Operation::Health => AttemptEnd::Done(Ok(AgentResponse::Health(self.leader().servers_health::<R>()))),
             Operation::State => match self.leader().autopilot_state::<R>() {
                 Some(state) => AttemptEnd::Done(Ok(AgentResponse::State(state))),
-                // It has not looked yet.
+                // Autopilot has not run yet.
                 None => AttemptEnd::Again,
             },
         }
     }
 
-    /// Raft's configuration as this server knows it, in the order of ids.
+    /// The Raft configuration as this server knows it, sorted by ID.
     pub(crate) fn raft_configuration_here(&self, raft: &Raft<R>) -> RaftConfiguration {
         let (configuration, leader, peers) = (raft.configuration(), self.known_leader(raft), raft.peers());
         let last_own = raft.stats().last_log_index;
@@ -109,13 +107,13 @@ impl<R: Runtime> Router<R> {
         peers
     }
 
-    /// The same as any server tells a client agent.
+    /// The Raft configuration from any server.
     pub(crate) async fn peers_anywhere(&self) -> Result<RaftPeers, Refusal> {
         match self.route_to_any()? {
             RouteTarget::Here(_) => Ok(self.peers_here()),
-            RouteTarget::There { addr, .. } => match self.ask(addr, &AgentRequest::Peers, Repeat::Always, ASK).await {
+            RouteTarget::There { addr, .. } => match self.ask(addr, &AgentRequest::Peers, Repeat::Always, RPC_TIMEOUT).await {
                 AttemptEnd::Done(Ok(AgentResponse::Peers(peers))) => Ok(peers),
-                AttemptEnd::Done(Ok(other)) => match strange::<RaftPeers>(&other) {
+                AttemptEnd::Done(Ok(other)) => match unexpected_response::<RaftPeers>(&other) {
                     AttemptEnd::Done(done) => done,
                     AttemptEnd::Again => Err(Refusal::NoServers),
                 },
@@ -127,7 +125,7 @@ impl<R: Runtime> Router<R> {
     }
 }
 
-/// The server an operator means.
+/// Resolves an operator's ID or address to a server.
 fn find<R: Runtime>(raft: &Raft<R>, peer: &PeerSelector) -> Option<NodeId> {
     let configuration = raft.configuration();
     let mut servers = configuration.servers.iter();
@@ -137,12 +135,12 @@ fn find<R: Runtime>(raft: &Raft<R>, peer: &PeerSelector) -> Option<NodeId> {
     }
 }
 
-/// Removes a server unless that would stop all writes: of three servers one of which is dead, no living one can go.
+/// Removes a server unless that would lose the quorum. With one of three servers dead, no live one can be removed.
 async fn remove<R: Runtime>(raft: &Raft<R>, id: NodeId) -> AttemptEnd<AgentResponse> {
     let spared = async {
-        // A leader that is new has not heard everybody yet.
+        // A new leader has not heard from every voter yet.
         while !raft.can_lose(id) {
-            sleep::<R>(LOOK_AGAIN).await;
+            sleep::<R>(POLL_INTERVAL).await;
         }
     };
     if timeout::<R, _>(ANSWERS_WITHIN, spared).await.is_err() {

@@ -1,4 +1,4 @@
-//! The connection to Docker's engine: made again and again, and followed.
+//! The connection to the Docker engine: its event stream, and reconnects.
 
 use crate::agent::docker::{DockerClient, DockerError, DockerEvents};
 use crate::logic::registrar::RegistrarInput;
@@ -8,7 +8,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Before the second attempt; it doubles up to the longest. An engine that is restarted is back within seconds.
+/// The first reconnect delay, which doubles. A restarted engine is back within seconds.
 const PAUSE: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
@@ -16,19 +16,18 @@ type Connected<R> = (DockerClient<R>, DockerEvents<R>);
 
 enum LinkState<R: Runtime> {
     Connecting(BoxFuture<'static, Result<Connected<R>, DockerError>>),
-    /// Since when.
+    /// With the time of connecting.
     Open(Box<Connected<R>>, Instant),
 }
 
-/// The connection to an engine.
 pub(super) struct DockerLink<R: Runtime> {
     socket: PathBuf,
     state: LinkState<R>,
     pause: Duration,
-    /// Before the next attempt once this connection ends. It doubles while connections do not last: an engine that ends
-    /// each of them at once, as a proxy before it may, is not asked for everything many times a second.
+    /// The reconnect delay. It also doubles while connections are short-lived, so that a proxy which closes each at
+    /// once does not cause a full resync many times a second.
     pause_after_end: Duration,
-    /// What was said last of why there is none.
+    /// The last connection error that was logged.
     said: Option<String>,
 }
 
@@ -46,7 +45,7 @@ impl<R: Runtime> DockerLink<R> {
         }
     }
 
-    /// What happens next there. Nothing is lost if this is dropped while it waits.
+    /// The next event. Cancel safe.
     pub async fn next(&mut self) -> RegistrarInput {
         loop {
             match &mut self.state {
@@ -87,7 +86,7 @@ impl<R: Runtime> DockerLink<R> {
     }
 }
 
-/// Subscribes before anything is listed: what happens in between is told.
+/// Subscribes to events before containers are listed, so that none is missed in between.
 fn connect<R: Runtime>(socket: PathBuf, pause: Duration) -> BoxFuture<'static, Result<Connected<R>, DockerError>> {
     async move {
         if !pause.is_zero() {

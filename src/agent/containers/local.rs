@@ -1,4 +1,4 @@
-//! This agent as the one with which containers are registered.
+//! Registers containers with this agent.
 
 use super::ServiceRegistry;
 use crate::agent::node::local::LocalAgent;
@@ -6,7 +6,6 @@ use crate::health::CheckResult;
 use crate::logic::registrar::{RegisteredServices, RegistrationChange};
 use crate::runtime::Runtime;
 
-/// This agent's own registrations.
 pub(in crate::agent) struct LocalRegistry<R: Runtime> {
     pub local: LocalAgent<R>,
     /// See [`crate::logic::registrar::RegistrarOptions::registrar`].

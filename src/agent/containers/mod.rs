@@ -1,5 +1,4 @@
-//! Containers that register themselves, at work: tells the registrar what happens at Docker's engine, and has done what
-//! it decides.
+//! Drives the container registrar: feeds it Docker's events, and executes its decisions.
 
 mod link;
 mod local;
@@ -22,29 +21,29 @@ use std::path::PathBuf;
 
 pub(super) use local::LocalRegistry;
 
-/// Most containers that are looked at together.
+/// Containers inspected concurrently.
 const MAX_INSPECTIONS: usize = 16;
 
-/// An agent with which services of containers are registered. Clones are the same.
+/// An agent with which the services of containers are registered. Clones refer to the same agent.
 pub trait ServiceRegistry: Clone + Send + Sync + 'static {
-    /// What is registered.
+    /// The agent's current services.
     fn registered(&self) -> impl Future<Output = Result<RegisteredServices, String>> + Send;
 
-    /// Makes these changes. What it refuses, by service, with the reason; an error if it cannot be reached.
+    /// Applies the changes. Returns the rejected services with the reasons, or an error if the agent is unreachable.
     fn apply(&self, changes: Vec<RegistrationChange>) -> impl Future<Output = Result<Vec<(String, String)>, String>> + Send;
 }
 
 /// Registers the services of the containers that run on this host.
 pub struct ContainerRegistrar<S> {
-    /// Where Docker's engine listens.
+    /// The Docker socket.
     pub socket: PathBuf,
     /// How containers become services.
     pub options: RegistrarOptions,
-    /// Where they are registered.
+    /// The agent that receives the registrations.
     pub registry: S,
 }
 
-/// What was found out, and what to say about it.
+/// The result of a finished task, and what to log about it.
 struct WorkOutcome {
     input: RegistrarInput,
     trouble: Option<String>,
@@ -56,18 +55,18 @@ impl From<RegistrarInput> for WorkOutcome {
     }
 }
 
-/// What is being found out or done.
+/// The tasks in progress.
 struct UnderWay<'a, R: Runtime, S> {
     registry: &'a S,
     work: FuturesUnordered<BoxFuture<'static, WorkOutcome>>,
-    /// Containers that wait to be looked at.
+    /// Containers that wait to be inspected.
     waiting: VecDeque<(DockerClient<R>, String, u64)>,
-    /// How many are.
+    /// Inspections in progress.
     looks: usize,
 }
 
 impl<S: ServiceRegistry> ContainerRegistrar<S> {
-    /// Goes on for as long as it is polled, whatever becomes of the engine.
+    /// Runs until it is dropped, and survives restarts of the engine.
     pub async fn run<R: Runtime>(self) {
         let mut registrar = Registrar::new(self.options);
         let mut link = DockerLink::<R>::new(self.socket);
@@ -76,7 +75,7 @@ impl<S: ServiceRegistry> ContainerRegistrar<S> {
         loop {
             let input = tokio::select! {
                 biased;
-                // All that was found out first: the registrar then decides about it at once.
+                // Results first, so that the registrar decides on all of them together.
                 Some(found) = under_way.work.next(), if !under_way.work.is_empty() => {
                     if found.trouble.is_some() && found.trouble != trouble {
                         tracing::warn!(trouble = found.trouble, "containers and registrations could not be compared: tried again");
@@ -112,11 +111,11 @@ impl<R: Runtime, S: ServiceRegistry> UnderWay<'_, R, S> {
             }
             RegistrarOutput::Inspect { container, look } => match docker {
                 Some(docker) => self.waiting.push_back((docker.clone(), container, look)),
-                // Connections end before the next look is asked for.
+                // The connection ended before the inspection started.
                 None => tracing::debug!(container, "not looked at: there is no engine"),
             },
             RegistrarOutput::Apply(changes) => {
-                changes.iter().for_each(say_what_changes);
+                changes.iter().for_each(log_changes);
                 self.work.push(async move { RegistrarInput::Applied(registry.apply(changes).await).into() }.boxed());
             }
             RegistrarOutput::Warn(text) => tracing::warn!("{text}"),
@@ -150,7 +149,7 @@ async fn inspect<R: Runtime>(docker: DockerClient<R>, container: String, look: u
     RegistrarInput::Inspected { container, look, found }
 }
 
-fn say_what_changes(change: &RegistrationChange) {
+fn log_changes(change: &RegistrationChange) {
     match change {
         RegistrationChange::Register(definition) => {
             let spec = &definition.spec;
@@ -172,9 +171,9 @@ fn say_what_changes(change: &RegistrationChange) {
     }
 }
 
-async fn until<R: Runtime>(alarm: Option<Instant>) {
-    match alarm {
-        Some(alarm) => R::sleep_until(alarm).await,
+async fn until<R: Runtime>(wake_at: Option<Instant>) {
+    match wake_at {
+        Some(wake_at) => R::sleep_until(wake_at).await,
         None => std::future::pending().await,
     }
 }

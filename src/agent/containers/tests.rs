@@ -1,4 +1,4 @@
-//! The driver between an engine on a real socket and an agent that is played here.
+//! The driver between a mock engine on a real socket and a mock agent.
 
 use super::{ContainerRegistrar, ServiceRegistry};
 use crate::config::ContainerRules;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 
-/// An agent that keeps what it is told.
+/// A mock agent that records its registrations.
 #[derive(Clone, Default)]
 struct Registry(Arc<Mutex<BTreeMap<String, ServiceDefinition>>>);
 
@@ -54,7 +54,7 @@ impl ServiceRegistry for Registry {
     }
 }
 
-/// An engine with containers of these names, and the streams of events that it has open.
+/// A mock engine with named containers and open event streams.
 #[derive(Clone)]
 struct Engine {
     path: PathBuf,
@@ -110,7 +110,7 @@ impl Engine {
         }
     }
 
-    /// Changes what runs, and tells of it whoever listens.
+    /// Sets the running containers, and sends an event to all listeners.
     async fn run(&self, names: &[&'static str], told: &str) {
         *self.names.lock().expect("no panic while held") = names.to_vec();
         let mut streams = std::mem::take(&mut *self.streams.lock().expect("no panic while held"));
@@ -160,7 +160,7 @@ fn containers_come_and_go_and_so_may_the_engine() {
     Tokio::block_on(async {
         let (engine, registry) = (Engine::new("follow", &["a"]), Registry::default());
         let registrar = registrar(&engine, &registry);
-        // The engine comes later than the agent.
+        // The engine starts after the agent.
         let registering = Tokio::spawn(registrar.run::<Tokio>());
         sleep::<Tokio>(Duration::from_millis(50)).await;
         let serving = engine.serve();

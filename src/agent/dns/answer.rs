@@ -1,4 +1,4 @@
-//! One question, from message to message.
+//! Handles one DNS query, from request to response.
 
 use super::Dns;
 use super::counters::{CountedEvent, DnsCounters};
@@ -15,34 +15,34 @@ use crate::runtime::{Runtime, RuntimeRng};
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// An answer that is older counts as stale, as in Consul.
+/// An older answer counts as stale, as in Consul.
 const STALE: Duration = Duration::from_secs(5);
 
-/// What becomes of a message.
+/// The result of handling a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MessageAction {
-    /// It is answered: the reply is on the desk. Says what is known of the asker's address.
+    /// The response is in the buffer. Has the status of the client's DNS cookie.
     Answered(CookieStatus),
-    /// It is not answered.
+    /// The message is dropped.
     Silence,
-    /// Something has to be waited for.
+    /// The response needs a lookup that may block.
     Wait(AwaitedSource),
 }
 
-/// Whom an answer waits for.
+/// What a response waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AwaitedSource {
     /// The cluster's servers.
     Servers,
-    /// Recursors, which are other people's and may all be silent.
+    /// Upstream resolvers, which may all be unresponsive.
     Recursors,
 }
 
-/// What a task writes its answers with.
+/// A task's reusable buffers for responses.
 #[derive(Debug, Default)]
 pub(super) struct ResponseBuffer {
     composer: Composer,
-    /// The reply that was written last.
+    /// The last response.
     pub(super) reply: Vec<u8>,
 }
 
@@ -53,7 +53,7 @@ impl ResponseBuffer {
     }
 }
 
-/// Where and for whom a message is answered.
+/// The client and transport of a message.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ResponseContext<'a> {
     pub(super) address: IpAddr,
@@ -62,19 +62,19 @@ pub(super) struct ResponseContext<'a> {
 }
 
 impl<R: Runtime> Dns<R> {
-    /// Answers `message` from what is at hand.
-    pub(super) fn answer_now(&self, message: &[u8], asker: ResponseContext<'_>, desk: &mut ResponseBuffer) -> MessageAction {
-        let mut request = match DnsRequest::read(message, asker.transport) {
+    /// Answers `message` from local data, without waiting.
+    pub(super) fn answer_now(&self, message: &[u8], client: ResponseContext<'_>, buffer: &mut ResponseBuffer) -> MessageAction {
+        let mut request = match DnsRequest::read(message, client.transport) {
             Ok(request) => request,
             Err(refused) => {
-                asker.counters.refuse(refused.reason);
+                client.counters.refuse(refused.reason);
                 let Some(reply) = &refused.reply else { return MessageAction::Silence };
-                desk.put(reply);
+                buffer.put(reply);
                 return MessageAction::Answered(CookieStatus::Unknown);
             }
         };
         let current = self.shared.current.load();
-        let standing = self.give_cookie(&mut request, asker.address);
+        let standing = self.give_cookie(&mut request, client.address);
         let plan = QuestionPlan::of(request.name, request.kind, &current.answers);
         let looked;
         let found = match &plan {
@@ -90,60 +90,60 @@ impl<R: Runtime> Dns<R> {
             }
             QuestionPlan::Recurse => LookupResult::Unknown,
         };
-        let mut inquiry = QuestionContext { settings: &current.answers, request: &request, plan: &plan, found };
-        if is_passed_on(&inquiry) {
+        let mut lookup = QuestionContext { settings: &current.answers, request: &request, plan: &plan, found };
+        if is_passed_on(&lookup) {
             return MessageAction::Wait(AwaitedSource::Recursors);
         }
-        match inquiry.names_below() {
-            Some(NamesBelow::Certain) => inquiry.found = LookupResult::Between,
+        match lookup.names_below() {
+            Some(NamesBelow::Certain) => lookup.found = LookupResult::Between,
             Some(NamesBelow::Ask(query)) => match self.look_now(&query, &current.freshness) {
-                Some(below) if inquiry.has_below(&below.answer.rows) => inquiry.found = LookupResult::Between,
+                Some(below) if lookup.has_below(&below.answer.rows) => lookup.found = LookupResult::Between,
                 Some(_) => {}
                 None => return MessageAction::Wait(AwaitedSource::Servers),
             },
             None => {}
         }
-        let names = desk.composer.choose(&inquiry, &mut RuntimeRng::<R>::new());
+        let names = buffer.composer.choose(&lookup, &mut RuntimeRng::<R>::new());
         if names.iter().any(|name| can_follow(&current, &request, name)) {
             return MessageAction::Wait(AwaitedSource::Recursors);
         }
-        self.finish(&inquiry, &[], asker, desk);
+        self.finish(&lookup, &[], client, buffer);
         MessageAction::Answered(standing)
     }
 
-    /// Answers `message`, asking servers and recursors where that is needed.
-    pub(super) async fn answer_in_time(&self, message: &[u8], asker: ResponseContext<'_>, desk: &mut ResponseBuffer) -> MessageAction {
-        // It was read before, or it would not have to wait.
-        let Ok(mut request) = DnsRequest::read(message, asker.transport) else { return MessageAction::Silence };
+    /// Answers `message`, querying servers and recursors if needed.
+    pub(super) async fn answer_in_time(&self, message: &[u8], client: ResponseContext<'_>, buffer: &mut ResponseBuffer) -> MessageAction {
+        // It parsed before, or it would not be waiting.
+        let Ok(mut request) = DnsRequest::read(message, client.transport) else { return MessageAction::Silence };
         let current = self.shared.current.load_full();
-        let standing = self.give_cookie(&mut request, asker.address);
+        let standing = self.give_cookie(&mut request, client.address);
         let (dns, settings, plan) = self.plan_anywhere(&request, &current.answers).await;
-        let learned = dns.learn_for(&plan, &current, asker.address).await;
+        let learned = dns.learn_for(&plan, &current, client.address).await;
         let found = learned.found();
-        let mut inquiry = QuestionContext { settings: &settings, request: &request, plan: &plan, found };
-        if is_passed_on(&inquiry) {
-            // Who takes no more than everyone does comes back over TCP.
+        let mut lookup = QuestionContext { settings: &settings, request: &request, plan: &plan, found };
+        if is_passed_on(&lookup) {
+            // A client limited to 512 bytes retries over TCP itself.
             let long = if request.limit() > PLAIN_UDP { LongAnswer::Fetch } else { LongAnswer::Leave };
-            if let Some(mut reply) = self.ask_recursors(&current, &request, (request.name, request.kind), long, asker).await {
+            if let Some(mut reply) = self.ask_recursors(&current, &request, (request.name, request.kind), long, client).await {
                 relay(&mut reply, &request);
-                desk.put(&reply);
+                buffer.put(&reply);
                 return MessageAction::Answered(standing);
             }
         }
-        let below = match inquiry.names_below() {
+        let below = match lookup.names_below() {
             Some(NamesBelow::Certain) => true,
-            // Servers that are away would be waited for.
+            // Skipped in an outage, where it would wait for unreachable servers.
             Some(NamesBelow::Ask(query)) if learned.is_of_now() => {
-                dns.look(&query, &current.freshness).await.is_some_and(|below| inquiry.has_below(&below.answer.rows))
+                dns.look(&query, &current.freshness).await.is_some_and(|below| lookup.has_below(&below.answer.rows))
             }
             Some(NamesBelow::Ask(_)) | None => false,
         };
         if below {
-            inquiry.found = LookupResult::Between;
+            lookup.found = LookupResult::Between;
         }
         let (mut followed, mut is_told) = (Vec::new(), true);
-        for name in desk.composer.choose(&inquiry, &mut RuntimeRng::<R>::new()) {
-            let found = self.follow(&current, &request, name, asker).await;
+        for name in buffer.composer.choose(&lookup, &mut RuntimeRng::<R>::new()) {
+            let found = self.follow(&current, &request, name, client).await;
             is_told &= found.is_some();
             for record in found.unwrap_or_default() {
                 if !followed.contains(&record) {
@@ -153,51 +153,50 @@ impl<R: Runtime> Dns<R> {
         }
         let asks_address = matches!(request.kind, RecordType::A | RecordType::Aaaa | RecordType::Any);
         if asks_address && !is_told && followed.is_empty() {
-            // The name alone would say that it has no address.
-            inquiry.found = LookupResult::Unknown;
-            drop(desk.composer.choose(&inquiry, &mut RuntimeRng::<R>::new()));
+            // The CNAME alone would claim that the name has no address.
+            lookup.found = LookupResult::Unknown;
+            drop(buffer.composer.choose(&lookup, &mut RuntimeRng::<R>::new()));
         }
-        self.finish(&inquiry, &followed, asker, desk);
+        self.finish(&lookup, &followed, client, buffer);
         MessageAction::Answered(standing)
     }
 
-    fn finish(&self, inquiry: &QuestionContext<'_>, followed: &[LookedUpRecord], asker: ResponseContext<'_>, desk: &mut ResponseBuffer) {
-        let composed = desk.composer.compose(inquiry, followed, R::wall());
-        match (inquiry.settings.zone_of(inquiry.request.name), inquiry.plan) {
-            (Some(_), _) => asker.counters.count(CountedEvent::DomainQuery),
-            (None, QuestionPlan::Ask(_)) => asker.counters.count(CountedEvent::PtrQuery),
+    fn finish(&self, lookup: &QuestionContext<'_>, followed: &[LookedUpRecord], client: ResponseContext<'_>, buffer: &mut ResponseBuffer) {
+        let composed = buffer.composer.compose(lookup, followed, R::wall());
+        match (lookup.settings.zone_of(lookup.request.name), lookup.plan) {
+            (Some(_), _) => client.counters.count(CountedEvent::DomainQuery),
+            (None, QuestionPlan::Ask(_)) => client.counters.count(CountedEvent::PtrQuery),
             (None, QuestionPlan::Settled(_) | QuestionPlan::PreparedQuery { .. } | QuestionPlan::Recurse) => {}
         }
-        if matches!(inquiry.found, LookupResult::Rows { age, .. } if age > STALE) {
-            asker.counters.count(CountedEvent::StaleQuery);
+        if matches!(lookup.found, LookupResult::Rows { age, .. } if age > STALE) {
+            client.counters.count(CountedEvent::StaleQuery);
         }
         if composed.rcode == Rcode::ServFail {
-            asker.counters.count(CountedEvent::ServerFailure);
+            client.counters.count(CountedEvent::ServerFailure);
         }
-        let ResponseBuffer { composer, reply } = desk;
+        let ResponseBuffer { composer, reply } = buffer;
         reply.clear();
         reply.extend_from_slice(composer.message());
     }
 
-    /// What is found under a name that stands for an address, one name after the other. `None` if recursors should know
-    /// and cannot tell.
+    /// Follows the CNAME chain of a name that is used as an address. `None` if the recursors are needed and fail.
     async fn follow(
         &self,
         current: &ConfiguredDns,
         request: &DnsRequest<'_>,
         first: OwnedName,
-        asker: ResponseContext<'_>,
+        client: ResponseContext<'_>,
     ) -> Option<Vec<LookedUpRecord>> {
         let mut records: Vec<LookedUpRecord> = Vec::new();
         let mut next = Some(first);
         for _ in 0..MAX_HOPS {
             let Some(name) = next.take().filter(|name| can_follow(current, request, name)) else { break };
             let more = match current.answers.zone_of(name.as_name()) {
-                Some(_) => self.own_records(current, &request.about(name.as_name()), asker.address).await,
+                Some(_) => self.own_records(current, &request.about(name.as_name()), client.address).await,
                 None => {
-                    // ANY is answered as it pleases recursors (RFC 8482).
+                    // Recursors answer ANY as they please (RFC 8482).
                     let kind = if request.kind == RecordType::Any { RecordType::A } else { request.kind };
-                    let reply = self.ask_recursors(current, request, (name.as_name(), kind), LongAnswer::Fetch, asker).await;
+                    let reply = self.ask_recursors(current, request, (name.as_name(), kind), LongAnswer::Fetch, client).await;
                     read_records(&reply?, name.as_name())
                 }
             };
@@ -210,25 +209,25 @@ impl<R: Runtime> Dns<R> {
         Some(records)
     }
 
-    /// Asks recursors about a name for who sent `request`.
+    /// Queries the recursors for a name on behalf of `request`.
     async fn ask_recursors(
         &self,
         current: &ConfiguredDns,
         request: &DnsRequest<'_>,
         (name, kind): (Name<'_>, RecordType),
         long: LongAnswer,
-        asker: ResponseContext<'_>,
+        client: ResponseContext<'_>,
     ) -> Option<Vec<u8>> {
         let query = upstream_question(request, name, kind);
-        current.recursors.ask::<R>(&query, asker.transport, long, asker.counters).await
+        current.recursors.ask::<R>(&query, client.transport, long, client.counters).await
     }
 
-    /// Asks what a plan asks, for who is at that address.
-    async fn learn_for(&self, plan: &QuestionPlan, current: &ConfiguredDns, asker: IpAddr) -> LookupOutcome {
+    /// Executes the lookup of `plan` for the client at this address.
+    async fn learn_for(&self, plan: &QuestionPlan, current: &ConfiguredDns, client: IpAddr) -> LookupOutcome {
         match plan {
             QuestionPlan::Ask(ask) => self.look(&ask.query, &current.freshness).await.map_or(LookupOutcome::Unknown, LookupOutcome::Looked),
             QuestionPlan::PreparedQuery { name } => {
-                let carried = Box::pin(self.carry_out(name, &current.freshness, asker)).await;
+                let carried = Box::pin(self.carry_out(name, &current.freshness, client)).await;
                 carried.map_or(LookupOutcome::Unknown, LookupOutcome::Carried)
             }
             QuestionPlan::Settled(_) => LookupOutcome::Nothing,
@@ -236,15 +235,15 @@ impl<R: Runtime> Dns<R> {
         }
     }
 
-    /// What the catalog has under a name of ours.
-    async fn own_records(&self, current: &ConfiguredDns, request: &DnsRequest<'_>, asker: IpAddr) -> Vec<LookedUpRecord> {
+    /// The catalog's records for a name in our domain.
+    async fn own_records(&self, current: &ConfiguredDns, request: &DnsRequest<'_>, client: IpAddr) -> Vec<LookedUpRecord> {
         let (dns, settings, plan) = self.plan_anywhere(request, &current.answers).await;
-        let learned = dns.learn_for(&plan, current, asker).await;
+        let learned = dns.learn_for(&plan, current, client).await;
         let found = learned.found();
         QuestionContext { settings: &settings, request, plan: &plan, found }.records(&mut RuntimeRng::<R>::new())
     }
 
-    /// Gives an asker that brought its cookie one of ours, and says whether it had one.
+    /// Adds a server cookie for a client that sent a client cookie. Returns whether it already had a valid one.
     fn give_cookie(&self, request: &mut DnsRequest<'_>, address: IpAddr) -> CookieStatus {
         let Some(cookie) = request.edns.as_ref().and_then(|edns| edns.cookie) else { return CookieStatus::Unknown };
         let now = (R::wall().as_unix_nanos() / 1_000_000_000) as u32;
@@ -253,18 +252,17 @@ impl<R: Runtime> Dns<R> {
     }
 }
 
-/// What came of asking what a plan asks.
 enum LookupOutcome {
-    /// Nothing had to be asked.
+    /// The plan needs no lookup.
     Nothing,
-    /// Nobody could tell, or recursors have to.
+    /// The lookup failed, or is for the recursors.
     Unknown,
     Looked(CatalogAnswer),
     Carried(PreparedOutcome),
 }
 
 impl LookupOutcome {
-    /// Whether servers answered just now, so that they can be asked for more.
+    /// Whether the servers just answered, so that further lookups are worth trying.
     fn is_of_now(&self) -> bool {
         match self {
             LookupOutcome::Looked(looked) => looked.origin == AnswerOrigin::Learned,
@@ -287,22 +285,20 @@ fn found_of(looked: &CatalogAnswer) -> LookupResult<'_> {
     LookupResult::Rows { rows: &looked.answer.rows, order: InstanceOrder::Shuffled, age: looked.age }
 }
 
-/// Whether a question is for the recursors: the name is not ours, or it is that of an address that nobody here has.
-/// They are asked only for who wants it (RFC 1034 section 4.3.1): a resolver that asks without RD looks for others
-/// itself.
-fn is_passed_on(inquiry: &QuestionContext<'_>) -> bool {
-    let is_of_others = match inquiry.found {
-        _ if *inquiry.plan == QuestionPlan::Recurse => true,
-        LookupResult::Rows { rows, .. } => found_nothing(rows) && inquiry.settings.zone_of(inquiry.request.name).is_none(),
+/// Whether a query goes to the recursors: the name is outside our domain, or is the reverse name of an unknown address.
+/// It must have RD set (RFC 1034, section 4.3.1).
+fn is_passed_on(lookup: &QuestionContext<'_>) -> bool {
+    let is_of_others = match lookup.found {
+        _ if *lookup.plan == QuestionPlan::Recurse => true,
+        LookupResult::Rows { rows, .. } => found_nothing(rows) && lookup.settings.zone_of(lookup.request.name).is_none(),
         LookupResult::Nothing | LookupResult::Executed { .. } | LookupResult::NoQuery | LookupResult::Between | LookupResult::Unknown => {
             false
         }
     };
-    is_of_others && inquiry.settings.recursion == Recursion::Offered && inquiry.request.recursion_desired
+    is_of_others && lookup.settings.recursion == Recursion::Offered && lookup.request.recursion_desired
 }
 
-/// Whether a name that stands for an address is looked up: it is ours, or the recursors are asked, for who asks for
-/// addresses and wants that.
+/// Whether a name that is used as an address gets resolved: it is ours, or the client wants addresses and recursion.
 fn can_follow(current: &ConfiguredDns, request: &DnsRequest<'_>, name: &OwnedName) -> bool {
     let takes_others = matches!(request.kind, RecordType::A | RecordType::Aaaa | RecordType::Any) && request.recursion_desired;
     current.answers.zone_of(name.as_name()).is_some() || (takes_others && current.answers.recursion == Recursion::Offered)

@@ -1,4 +1,4 @@
-//! DNS for containers: the agent answers at the addresses by which they reach this host.
+//! DNS for containers: the agent also listens on the gateway addresses of Docker's bridge networks.
 
 use super::{Dns, DnsSockets};
 use crate::agent::docker::{ContainerNetwork, DockerClient, DockerError};
@@ -8,22 +8,22 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Networks of containers come and go. So often they are looked at.
+/// How often the networks are listed, because they come and go.
 const LOOK: Duration = Duration::from_secs(10);
 
-/// Containers ask at no other port: resolv.conf(5) has no place for one.
+/// resolv.conf(5) cannot name another port.
 const PORT: u16 = 53;
 
-/// Where containers are to be answered.
+/// Where to listen for containers.
 #[derive(Debug, Clone)]
 pub(in crate::agent) struct ContainerDns {
-    /// Where their engine listens.
+    /// The Docker socket.
     pub(in crate::agent) engine: PathBuf,
-    /// Where DNS is answered anyway.
+    /// Addresses on which DNS already listens.
     pub(in crate::agent) elsewhere: Vec<SocketAddr>,
 }
 
-/// The tasks that answer at one address. They end with this.
+/// The tasks that serve one address. They are aborted on drop.
 struct BridgeListener<R: Runtime>(Vec<R::JoinHandle<()>>);
 
 impl<R: Runtime> Drop for BridgeListener<R> {
@@ -32,11 +32,11 @@ impl<R: Runtime> Drop for BridgeListener<R> {
     }
 }
 
-/// What became of each address: somebody answers there, or this is why not.
+/// The listener of each address, or why binding failed.
 type Bridges<R> = BTreeMap<IpAddr, Result<BridgeListener<R>, String>>;
 
 impl<R: Runtime> Dns<R> {
-    /// Answers in all of the engine's bridges, for as long as this is polled.
+    /// Serves DNS on all of the engine's bridges until it is dropped.
     pub(super) async fn serve_containers(self, containers: ContainerDns) {
         let (mut bridges, mut said) = (Bridges::<R>::new(), None);
         loop {
@@ -45,7 +45,7 @@ impl<R: Runtime> Dns<R> {
                     said = None;
                     self.listen_at(&mut bridges, wanted(found, &containers.elsewhere)).await;
                 }
-                // The networks outlive their engine: who is answered now goes on to be.
+                // The networks outlive the engine, so the current listeners stay.
                 Err(error) => {
                     let why = error.to_string();
                     if said.as_ref() != Some(&why) {
@@ -59,7 +59,7 @@ impl<R: Runtime> Dns<R> {
         }
     }
 
-    /// Listens at the addresses that are new, and no longer at those that are gone.
+    /// Binds new addresses and closes those that are gone.
     async fn listen_at(&self, bridges: &mut Bridges<R>, wanted: Vec<IpAddr>) {
         bridges.retain(|ip, _| wanted.contains(ip));
         for ip in wanted {
@@ -90,7 +90,8 @@ async fn gateways<R: Runtime>(engine: &Path) -> Result<Vec<IpAddr>, DockerError>
     Ok(networks.iter().flat_map(gateways_of).collect())
 }
 
-/// The host's addresses in a network. An engine does not tell those that it chose itself: the first of each subnet.
+/// The host's addresses in a network. The engine omits a gateway that it chose itself, which is the subnet's first
+/// address.
 fn gateways_of(network: &ContainerNetwork) -> Vec<IpAddr> {
     let told = network.gateways();
     if !told.is_empty() || network.driver != "bridge" {
@@ -115,7 +116,7 @@ fn first_address(subnet: &str) -> Option<IpAddr> {
     }
 }
 
-/// Those of `found` where nobody listens yet.
+/// The addresses in `found` on which DNS does not listen yet.
 fn wanted(mut found: Vec<IpAddr>, elsewhere: &[SocketAddr]) -> Vec<IpAddr> {
     let covers = |listen: &SocketAddr, ip: IpAddr| {
         let is_everywhere = listen.ip().is_unspecified() && listen.is_ipv4() == ip.is_ipv4();

@@ -1,37 +1,36 @@
-//! Counts DNS questions and their outcomes, for metrics.
+//! Counts DNS queries and their outcomes, for metrics.
 
 use crate::api::metrics::Metric;
 use crate::dns::RefusalReason;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::agent) enum CountedEvent {
-    /// A question about the zone was answered.
+    /// A query in our domain was answered.
     DomainQuery,
-    /// A reverse look-up was answered.
+    /// A reverse lookup was answered.
     PtrQuery,
     /// An answer was older than 5 s.
     StaleQuery,
-    /// A question was passed to recursors.
+    /// A query was forwarded to recursors.
     RecursiveQuery,
-    /// No recursor gave an answer.
+    /// No recursor answered.
     RecursionFailed,
-    /// What came back from a recursor was no answer to what it was asked.
+    /// A recursor's response did not match the query.
     RecursorMismatch,
-    /// Nothing was known to answer from.
+    /// There was no data to answer from.
     ServerFailure,
-    /// Questions that had to wait were too many: this one was dropped or told so.
+    /// Too many queries were waiting, so this one was dropped or refused.
     Overloaded,
-    /// An answer was held back, its network having had enough of them.
+    /// Response rate limiting dropped a response.
     RateLimited,
-    /// Such an answer was sent cut short instead, so that an honest asker comes back over TCP.
+    /// Response rate limiting sent a truncated response, so that a real client retries over TCP.
     RateSlipped,
-    /// A TCP connection was refused, there being too many.
+    /// A TCP connection was refused at the connection limit.
     ConnectionRefused,
-    /// A TCP connection was given up: a length that lies, or an asker too slow.
+    /// A TCP connection was closed for a wrong length prefix or a slow client.
     ConnectionCut,
-    /// An answer could not be sent.
+    /// A response could not be sent.
     SendFailed,
 }
 
@@ -51,7 +50,7 @@ const EVENTS: [(CountedEvent, &str); 13] = [
     (CountedEvent::SendFailed, "dns.send_failed"),
 ];
 
-/// Reasons for which messages are refused, by their place below.
+/// The reasons for refusing a message, in the order of their counters.
 const REASONS: [RefusalReason; 10] = [
     RefusalReason::Short,
     RefusalReason::Answer,
@@ -65,8 +64,7 @@ const REASONS: [RefusalReason; 10] = [
     RefusalReason::Version,
 ];
 
-/// One task's counts, on cache lines of their own: tasks on several processors count without getting in each other's
-/// way.
+/// One task's counters, on their own cache lines to avoid false sharing.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(in crate::agent) struct DnsCounters {
@@ -90,7 +88,7 @@ impl DnsCounters {
     }
 }
 
-/// All counts together; reasons for which nothing was ever refused are left out.
+/// The sums over all tasks. Refusal reasons that never occurred are omitted.
 pub(super) fn metrics<'a>(counters: impl Iterator<Item = &'a DnsCounters> + Clone) -> Vec<Metric> {
     let total = |of: &dyn Fn(&DnsCounters) -> &AtomicU64| counters.clone().map(|one| of(one).load(Ordering::Relaxed)).sum::<u64>();
     let mut metrics = Vec::new();

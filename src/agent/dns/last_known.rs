@@ -1,5 +1,5 @@
-//! The last known answers of a client agent to questions of which it has no subscribed copy (nodes, addresses, prepared
-//! queries): given when no server can be asked.
+//! A client agent's serve-stale cache for queries without a subscription (nodes, addresses, prepared queries). It is
+//! used when no server is reachable.
 
 use crate::acl::Rights;
 use crate::agent::wire::Refusal;
@@ -9,60 +9,60 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Answers kept; of more, the one that was learned longest ago goes.
+/// Beyond this the oldest answer is evicted.
 const MAX_ENTRIES: usize = 1_024;
 
-/// Servers that did not answer are asked again after this long; what is held is given at once meanwhile (RFC 8767
-/// section 5, which has longer timers for those who ask strangers).
+/// How long after a failure the servers are tried again. Cached answers are served at once meanwhile (RFC 8767, section
+/// 5, with a shorter timer).
 const RECHECK: Duration = Duration::from_secs(2);
 
-/// What to do with a question whose last answer is held.
+/// How to serve a query that has a cached answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HeldAction {
-    /// Ask a server first: they answered last time.
+    /// Ask a server first: the last attempt succeeded.
     Ask,
-    /// Give what is held: none answered last time.
+    /// Serve the cached answer: the last attempt failed.
     Give,
-    /// Give what is held, and ask meanwhile whether one answers again.
+    /// Serve the cached answer, and retry the servers in the background.
     Recheck,
 }
 
-/// What was learned and when.
+/// The cached answers with their times.
 #[derive(Debug, Default)]
 pub(super) struct LastAnswer {
-    /// When servers did not answer last, if they have not since.
+    /// When the last attempt failed, unless one has succeeded since.
     missed: Option<Instant>,
     answers: BTreeMap<Query, (Instant, Arc<Answer>)>,
     by_age: BTreeSet<(Instant, Query)>,
-    /// The rights that the answers were filtered by.
+    /// The permissions that the answers were filtered by.
     rights: Option<Rights>,
-    /// Whether the log says that the token is refused.
+    /// Whether the token's rejection has been logged.
     told_of_token: bool,
 }
 
 impl LastAnswer {
-    /// Questions have these rights. What was learned with others is forgotten.
+    /// Sets the permissions of queries, and clears answers that were filtered by others.
     pub(super) fn serve(&mut self, rights: &Rights) {
         self.told_of_token = false;
-        // Rights without a token are those of the down policy: the answers are needed most then.
+        // Permissions without a grant come from the down policy, and an outage is when the cache is needed most.
         if rights.grant().is_some() && self.rights.as_ref().is_none_or(|before| !before.is_same_as(rights)) {
             *self = LastAnswer { rights: Some(rights.clone()), missed: self.missed, ..LastAnswer::default() };
         }
     }
 
-    /// Logs once that the token is refused: those who ask only see SERVFAIL.
+    /// Logs once that the token is rejected, because clients only see SERVFAIL.
     pub(super) fn token_refused(&mut self, refusal: &Refusal) {
         if refusal.is_denial() && !std::mem::replace(&mut self.told_of_token, true) {
             tracing::warn!(%refusal, "dns: questions fail because of the agent's dns or default token");
         }
     }
 
-    /// No server answered.
+    /// Records that no server answered.
     pub(super) fn miss(&mut self, now: Instant) {
         self.missed = Some(now);
     }
 
-    /// What to do with a question now. Of those told to recheck, one is enough for a while.
+    /// Decides how to serve a query now. Only one query per interval triggers a retry.
     pub(super) fn turn(&mut self, now: Instant) -> HeldAction {
         match self.missed {
             None => HeldAction::Ask,
@@ -74,7 +74,7 @@ impl LastAnswer {
         }
     }
 
-    /// A server answered.
+    /// Stores a server's answer.
     pub(super) fn learn(&mut self, now: Instant, query: &Query, answer: &Arc<Answer>) {
         self.missed = None;
         if let Some((learned, _)) = self.answers.insert(query.clone(), (now, answer.clone())) {
@@ -88,7 +88,7 @@ impl LastAnswer {
         }
     }
 
-    /// What was learned last, and when.
+    /// The cached answer and its time.
     pub(super) fn recall(&self, query: &Query) -> Option<(Instant, Arc<Answer>)> {
         self.answers.get(query).cloned()
     }

@@ -1,48 +1,42 @@
-//! Response rate limiting: a forged sender has us send to somebody else, so the answers over UDP to one network are
-//! bounded.
+//! Response rate limiting (RRL), which keeps spoofed UDP queries from flooding a victim's network.
 //!
-//! After Vixie and Schryver, "DNS Response Rate Limiting" (2012): of the answers beyond the bound every second is sent
-//! cut short (TC), which an honest asker takes as a reason to come over TCP, where senders cannot be forged; the rest
-//! are not sent.
+//! After Vixie and Schryver, "DNS Response Rate Limiting" (2012): every second response over the limit is truncated
+//! (TC), so that a real client retries over TCP, where addresses cannot be spoofed. The others are dropped.
 
 use crate::model::Instant;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// Networks told apart within a second; those beyond share one bound.
+/// Networks tracked per window. Further ones share one limit.
 const MAX_NETWORKS: usize = 65_536;
-/// The span over which answers are counted.
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// What becomes of an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RateDecision {
-    /// It is sent.
     Send,
-    /// It is sent cut short.
+    /// Send it truncated.
     Slip,
-    /// It is not sent.
     Drop,
 }
 
-/// The answers of the current second, by network.
+/// The responses in the current window, by network.
 #[derive(Debug, Default)]
 pub(super) struct Limiter {
     began: Instant,
     sent: BTreeMap<u128, u32>,
-    /// Of networks there was no room for.
+    /// For networks beyond [`MAX_NETWORKS`].
     others: u32,
 }
 
 impl Limiter {
-    /// An answer to `asker` is ready; `limit` are sent within a second.
-    pub(super) fn pass(&mut self, now: Instant, asker: IpAddr, limit: u32) -> RateDecision {
+    /// Counts a response to `client`, whose network may get `limit` per second.
+    pub(super) fn pass(&mut self, now: Instant, client: IpAddr, limit: u32) -> RateDecision {
         if now.since(self.began) >= WINDOW {
             *self = Limiter { began: now, ..Limiter::default() };
         }
         let full = self.sent.len() >= MAX_NETWORKS;
-        let network = network_of(asker);
+        let network = network_of(client);
         let sent = match full && !self.sent.contains_key(&network) {
             true => &mut self.others,
             false => self.sent.entry(network).or_default(),
@@ -60,7 +54,7 @@ impl Limiter {
 fn network_of(address: IpAddr) -> u128 {
     match address.to_canonical() {
         IpAddr::V4(address) => u128::from(address.to_bits() >> 8),
-        // A 1 in front keeps it apart from IPv4's.
+        // The leading 1 keeps it distinct from IPv4 networks.
         IpAddr::V6(address) => address.to_bits() >> 72 | 1 << 100,
     }
 }
@@ -78,7 +72,7 @@ mod tests {
     #[test]
     fn beyond_the_bound_every_second_answer_is_cut_short_and_the_rest_are_dropped() {
         let mut limiter = Limiter::default();
-        let mut ask = |at: Instant, asker: &str| limiter.pass(at, ip(asker), 2);
+        let mut ask = |at: Instant, client: &str| limiter.pass(at, ip(client), 2);
         let passages = [1, 2, 3, 4, 5].map(|_| ask(Instant::ZERO, "10.0.0.1"));
         assert_eq!(passages, [RateDecision::Send, RateDecision::Send, RateDecision::Slip, RateDecision::Drop, RateDecision::Slip]);
         assert_eq!(ask(Instant::ZERO, "10.0.0.9"), RateDecision::Drop, "of the same network");
@@ -89,7 +83,7 @@ mod tests {
     #[test]
     fn a_network_of_ipv6_is_a_56th_and_no_network_of_ipv4() {
         let mut limiter = Limiter::default();
-        let mut ask = |asker: &str| limiter.pass(Instant::ZERO, ip(asker), 1);
+        let mut ask = |client: &str| limiter.pass(Instant::ZERO, ip(client), 1);
         assert_eq!(ask("2001:db8:0:100::1"), RateDecision::Send);
         assert_eq!(ask("2001:db8:0:1ff::2"), RateDecision::Slip);
         assert_eq!(ask("2001:db8:0:200::1"), RateDecision::Send);

@@ -1,4 +1,4 @@
-//! Asking the catalog: what is at hand, else a server, else what was known last.
+//! Catalog lookups for DNS: local data first, then a server, then the last known answer.
 
 use super::Dns;
 use super::last_known::HeldAction;
@@ -12,32 +12,31 @@ use crate::runtime::{Runtime, timeout};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long servers are waited for by a question whose last answer is known: askers give up after some seconds.
+/// How long a query that has a last known answer waits for the servers. Clients time out after a few seconds.
 const FRESH_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long servers are waited for by a question that nothing is known about. An election is over before, and askers
-/// that are told to try again are better off than those who hear nothing: most give up after five seconds.
+/// How long a query without one waits. It outlasts an election, and SERVFAIL still arrives before the usual client
+/// timeout of 5 s.
 pub(super) const MAX_LOOKUP_TIME: Duration = Duration::from_secs(4);
 
-/// What the catalog said.
 #[derive(Debug, Clone)]
 pub(super) struct CatalogAnswer {
     pub(super) answer: Arc<Answer>,
     pub(super) origin: AnswerOrigin,
-    /// How long ago it was known to be current.
+    /// How long ago it was last known to be current.
     pub(super) age: Duration,
 }
 
-/// Whether an answer was made for this question.
+/// Whether an answer is fresh or cached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AnswerOrigin {
-    /// It was made for this question.
+    /// Computed for this query.
     Learned,
-    /// It was made for an earlier one, maybe of another asker.
+    /// Computed for an earlier query, possibly of another client.
     Recalled,
 }
 
-/// The question as it is remembered. A prepared query's last answer serves all askers.
+/// The cache key of a query. A prepared query's last answer serves all clients.
 fn whoever_asks(query: &Query) -> Query {
     match query {
         Query::ExecutePrepared { name, .. } => Query::ExecutePrepared { name: name.clone(), execution: Execution::default() },
@@ -46,13 +45,13 @@ fn whoever_asks(query: &Query) -> Query {
 }
 
 impl<R: Runtime> Dns<R> {
-    /// Whose rights all questions have. They are asked as queries, and need what those need over HTTP.
+    /// The identity of all DNS queries. They need the same permissions as the same reads over HTTP.
     pub(super) fn requester(&self) -> Requester {
         let access = self.subscriptions.router().access();
         access.or_default(access.token(AgentTokenKind::Dns))
     }
 
-    /// What is at hand and fresh enough.
+    /// The answer from local data, if that is fresh enough.
     pub(super) fn look_now(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
         let Some(verdicts) = self.subscriptions.own_verdicts(query) else { return self.catalog_now(query, freshness) };
         let wide = self.catalog_now(&OwnVerdicts::widen(query), freshness)?;
@@ -64,7 +63,7 @@ impl<R: Runtime> Dns<R> {
         freshness.allows(behind, age).then_some(CatalogAnswer { answer, age, origin: AnswerOrigin::Learned })
     }
 
-    /// What can be learned. `None` if nobody can tell.
+    /// The best available answer. `None` if there is none.
     pub(super) async fn look(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
         if self.elsewhere.is_some() {
             return Box::pin(self.look_elsewhere(query, freshness)).await;
@@ -105,7 +104,7 @@ impl<R: Runtime> Dns<R> {
         }
     }
 
-    /// Asks the servers, for as long as requests are held.
+    /// Asks the servers, for up to the hold timeout.
     async fn ask(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
         match self.subscriptions.read_for_client(query, &ReadOptions { requester: self.requester(), ..freshness.options() }).await {
             Ok(answered) => {
@@ -123,14 +122,14 @@ impl<R: Runtime> Dns<R> {
         }
     }
 
-    /// What is known from earlier, where an answer may be as old as that.
+    /// The last known answer, if `freshness` allows its age.
     fn recall(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
         let (learned, answer) = self.shared.held().recall(&whoever_asks(query)).filter(|_| self.is_kept(query))?;
         let age = R::boot_time().since(learned);
         freshness.allows(age, age).then_some(CatalogAnswer { answer, age, origin: AnswerOrigin::Recalled })
     }
 
-    /// Whether a client agent keeps the last answer itself, there being no copy of it.
+    /// Whether a client agent caches the last answer here, because the query has no subscription.
     fn is_kept(&self, query: &Query) -> bool {
         self.subscriptions.router().raft().is_none() && query.view().is_none()
     }

@@ -1,5 +1,5 @@
-//! DNS: sockets in, answers out. What an answer says is made by [`crate::dns`], from what this agent has at hand: the
-//! published view on a server, the subscribed copy on a client agent.
+//! The DNS server's sockets and tasks. [`crate::dns`] builds the responses from local data: the replicated state on a
+//! server, the subscribed views on a client agent.
 
 mod answer;
 mod bridges;
@@ -33,18 +33,18 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Tasks that answer datagrams for each address. More than processors that can answer are of no use.
+/// UDP tasks per address. More tasks than CPUs would not help.
 const MAX_WORKERS: usize = 4;
-/// Questions that wait for a server, of all askers together, and as many that wait for a recursor.
+/// Limit on queries that wait for a server, and separately on those that wait for a recursor.
 const MAX_WAIT_LIST: usize = 1_024;
-/// TCP connections of all askers together, and of one address: resolvers on this host share one.
+/// TCP connections in total, and per client address. Resolvers on this host share one address.
 const MAX_CONNECTIONS: usize = 4_096;
 const MAX_CONNECTIONS_PER_CLIENT: usize = 512;
-/// A TCP connection on which nothing is asked, whose answers are not taken, or whose question is not whole, is closed
-/// after this long (RFC 7766 section 6.2.3 asks for seconds).
+/// Timeout for a TCP connection that is idle, does not read its responses, or has sent half a query (RFC 7766, section
+/// 6.2.3).
 const IDLE_LIMIT: Duration = Duration::from_secs(10);
 
-/// What all tasks that answer share. It lives as long as the agent.
+/// State shared by all DNS tasks.
 pub(crate) struct SharedDns {
     current: ArcSwap<ConfiguredDns>,
     secret: CookieSecret,
@@ -57,10 +57,8 @@ pub(crate) struct SharedDns {
 }
 
 impl SharedDns {
-    /// As the configuration has it.
-    ///
     /// # Errors
-    /// A domain that is none.
+    /// A configured domain is invalid.
     pub(super) fn new<R: Runtime>(config: &Config) -> Result<SharedDns, DomainError> {
         let [high, low] = [R::random().to_le_bytes(), R::random().to_le_bytes()];
         let secret = std::array::from_fn(|at| if at < 8 { high[at] } else { low[at - 8] });
@@ -82,8 +80,7 @@ impl SharedDns {
         })
     }
 
-    /// Takes over `dns_config` and `recursors` of another reading of the configuration; the domains stay those of
-    /// `started`.
+    /// Applies `dns_config` and `recursors` of a reloaded configuration. The domains stay those of `started`.
     pub(super) fn reload(&self, started: &Config, reread: &Config) {
         match ConfiguredDns::of(started, reread) {
             Ok(setting) => self.current.store(Arc::new(setting)),
@@ -91,12 +88,11 @@ impl SharedDns {
         }
     }
 
-    /// What happened so far.
     pub(super) fn metrics(&self) -> Vec<Metric> {
         counters::metrics(self.counters.iter())
     }
 
-    /// The places of questions that wait. Recursors that are silent take none from names of ours.
+    /// The slots for waiting queries. Unresponsive recursors cannot use up those of our own domain.
     fn places(&self, source: AwaitedSource) -> &Arc<Semaphore> {
         match source {
             AwaitedSource::Servers => &self.waiting_for_servers,
@@ -104,8 +100,8 @@ impl SharedDns {
         }
     }
 
-    fn counters(&self, seat: usize) -> &DnsCounters {
-        &self.counters[seat % self.counters.len()]
+    fn counters(&self, worker_index: usize) -> &DnsCounters {
+        &self.counters[worker_index % self.counters.len()]
     }
 
     fn limiter(&self) -> MutexGuard<'_, Limiter> {
@@ -117,11 +113,11 @@ impl SharedDns {
     }
 }
 
-/// The DNS server of an agent. Clones are the same server.
+/// An agent's DNS server. Clones refer to the same server.
 pub(super) struct Dns<R: Runtime> {
     subscriptions: Arc<Subscriptions<R>>,
     shared: Arc<SharedDns>,
-    /// Set in the handle that answers one question about another datacenter.
+    /// Set in the clone that answers one query about another datacenter.
     elsewhere: Option<Datacenter>,
 }
 
@@ -138,7 +134,7 @@ pub(super) struct DnsSockets<R: Runtime> {
 }
 
 impl<R: Runtime> DnsSockets<R> {
-    /// Listens at `addr`. TCP comes first: its port is never shared, so whoever has it has the other, too.
+    /// Binds `addr`. TCP comes first: it never uses `SO_REUSEPORT`, so it detects another agent on the port.
     pub(super) async fn bind(addr: SocketAddr) -> std::io::Result<DnsSockets<R>> {
         let tcp = R::tcp_listen(addr).await?;
         Ok(DnsSockets { tcp, udp: R::udp_bind_shared(addr, MAX_WORKERS).await? })
@@ -146,7 +142,7 @@ impl<R: Runtime> DnsSockets<R> {
 }
 
 impl<R: Runtime> Dns<R> {
-    /// Serves `sockets`, and containers if they are to be, until the agent drains.
+    /// Serves `sockets`, and container networks if configured, until the agent drains.
     pub(super) fn start(
         subscriptions: Arc<Subscriptions<R>>,
         shared: Arc<SharedDns>,
@@ -155,12 +151,12 @@ impl<R: Runtime> Dns<R> {
     ) -> R::JoinHandle<()> {
         let dns = Dns { subscriptions, shared, elsewhere: None };
         let mut workers: Vec<R::JoinHandle<()>> =
-            sockets.into_iter().enumerate().flat_map(|(seat, sockets)| dns.serve(sockets, seat)).collect();
+            sockets.into_iter().enumerate().flat_map(|(worker_index, sockets)| dns.serve(sockets, worker_index)).collect();
         workers.extend(containers.map(|containers| R::spawn(dns.clone().serve_containers(containers))));
         R::spawn(async move {
             dns.subscriptions.router().stopping().await;
             dns.shared.connections.order_all(ConnectionSignal::Finish);
-            // A datagram that is not answered is asked again, of another agent.
+            // Clients retry an unanswered datagram, possibly at another agent.
             workers.iter().for_each(R::abort);
             for worker in workers {
                 drop(worker.await);
@@ -168,10 +164,10 @@ impl<R: Runtime> Dns<R> {
         })
     }
 
-    /// Starts the tasks that answer at one address.
-    fn serve(&self, sockets: DnsSockets<R>, seat: usize) -> Vec<R::JoinHandle<()>> {
-        let tcp = R::spawn(self.clone().serve_tcp(sockets.tcp, seat));
-        let udp = sockets.udp.into_iter().enumerate().map(|(seat, socket)| R::spawn(self.clone().serve_udp(socket, seat)));
+    /// Spawns the tasks that serve one address.
+    fn serve(&self, sockets: DnsSockets<R>, worker_index: usize) -> Vec<R::JoinHandle<()>> {
+        let tcp = R::spawn(self.clone().serve_tcp(sockets.tcp, worker_index));
+        let udp = sockets.udp.into_iter().enumerate().map(|(worker_index, socket)| R::spawn(self.clone().serve_udp(socket, worker_index)));
         [tcp].into_iter().chain(udp).collect()
     }
 }

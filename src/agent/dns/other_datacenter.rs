@@ -1,4 +1,4 @@
-//! Names such as `web.service.dc2.consul`: they are read and answered as dc2 would, with rows from there.
+//! Names such as `web.service.dc2.consul`. They are answered as dc2 would answer them, with rows from there.
 
 use super::Dns;
 use super::lookup::{AnswerOrigin, CatalogAnswer, MAX_LOOKUP_TIME};
@@ -18,7 +18,7 @@ use std::time::Duration;
 const LIST_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl<R: Runtime> Dns<R> {
-    /// Whether the name may lie in a known datacenter. Only a server can rule that out at once.
+    /// Whether the name may be in a known datacenter. Only a server can rule that out without an RPC.
     pub(super) fn may_lie_elsewhere(&self, plan: &QuestionPlan) -> bool {
         let router = self.subscriptions.router();
         let is_known =
@@ -26,7 +26,7 @@ impl<R: Runtime> Dns<R> {
         plan.other_datacenter().is_some_and(|name| router.raft().is_none() || is_known(name))
     }
 
-    /// The plan for a question, with the handle and the settings of the datacenter that it is about.
+    /// The plan for a query, with the handle and settings of its datacenter.
     pub(super) async fn plan_anywhere<'a>(
         &self,
         request: &DnsRequest<'_>,
@@ -35,7 +35,7 @@ impl<R: Runtime> Dns<R> {
         let plan = QuestionPlan::of(request.name, request.kind, own);
         if let Some(datacenter) = plan.other_datacenter() {
             let known = timeout::<R, _>(LIST_TIMEOUT, self.subscriptions.router().federation().other_datacenters()).await;
-            // Without the list, nothing says that the name does not exist.
+            // Without the list there is no evidence for NXDOMAIN.
             if !matches!(known, Ok(Ok(known)) if known.iter().all(|other| other.name != datacenter.as_str())) {
                 let mut settings = own.clone();
                 settings.datacenter = datacenter.clone();
@@ -56,8 +56,8 @@ impl<R: Runtime> Dns<R> {
         Some(CatalogAnswer { age, ..self.as_seen_from_here(answered.answer, options.dc.as_deref()) })
     }
 
-    /// The instances that other datacenters have for a prepared query, and which one had them. `None` if there are none
-    /// but a datacenter did not answer: a resolver would remember "no such name".
+    /// A prepared query's instances in other datacenters, and the datacenter that had them. `None` if there are none
+    /// but a datacenter did not answer, because a resolver would cache NXDOMAIN.
     pub(super) async fn fail_over(
         &self,
         name: &str,

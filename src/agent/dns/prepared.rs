@@ -1,4 +1,4 @@
-//! Answers DNS questions about prepared queries.
+//! Answers DNS queries for prepared queries.
 
 use super::Dns;
 use super::lookup::{AnswerOrigin, CatalogAnswer};
@@ -9,7 +9,6 @@ use crate::model::duration;
 use crate::runtime::Runtime;
 use std::net::IpAddr;
 
-/// What came of a prepared query.
 #[derive(Debug)]
 pub(super) struct PreparedOutcome {
     looked: CatalogAnswer,
@@ -17,12 +16,12 @@ pub(super) struct PreparedOutcome {
 }
 
 impl PreparedOutcome {
-    /// Whether servers answered just now.
+    /// Whether the servers just answered.
     pub(super) fn is_of_now(&self) -> bool {
         self.looked.origin == AnswerOrigin::Learned
     }
 
-    /// The same, as an answer is made of it.
+    /// The outcome as input for the response.
     pub(super) fn found(&self) -> LookupResult<'_> {
         match &*self.looked.answer.rows {
             Rows::Executed(Ok(executed)) => LookupResult::Executed {
@@ -31,7 +30,7 @@ impl PreparedOutcome {
                 datacenter: &self.datacenter,
                 ttl: duration::parse(&executed.dns_ttl).ok().map(DnsTtl::of),
                 order: match self.looked.origin {
-                    // One draw is not given again and again, but for the nearest first.
+                    // A cached order is shuffled again, unless it is sorted by distance.
                     AnswerOrigin::Recalled if executed.query.near.is_empty() => InstanceOrder::Shuffled,
                     AnswerOrigin::Recalled | AnswerOrigin::Learned => InstanceOrder::AsFound,
                 },
@@ -44,7 +43,7 @@ impl PreparedOutcome {
 }
 
 impl<R: Runtime> Dns<R> {
-    /// Has a prepared query carried out for `client`. `None` if nobody can.
+    /// Executes a prepared query for `client`. `None` if no server can.
     pub(super) async fn carry_out(&self, name: &str, freshness: &Freshness, client: IpAddr) -> Option<PreparedOutcome> {
         let config = self.subscriptions.router().config();
         let execution = Execution {

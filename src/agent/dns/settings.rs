@@ -1,4 +1,4 @@
-//! What of the configuration answers go by. All but the domains can be changed while the agent runs.
+//! The DNS settings. All but the domains are reloadable.
 
 use super::recursor::Recursors;
 use crate::config::Config;
@@ -8,13 +8,13 @@ use crate::model::simulation::if_planted;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// One reading of the configuration.
+/// The settings from one load of the configuration.
 #[derive(Debug, Clone)]
 pub(super) struct ConfiguredDns {
     pub(super) answers: DnsSettings,
     pub(super) recursors: Recursors,
     pub(super) freshness: Freshness,
-    /// Answers a second to one network; 0 is no limit.
+    /// Responses per second to one network; 0 is unlimited.
     pub(super) rate_limit: u32,
 }
 
@@ -23,7 +23,7 @@ pub(super) struct ConfiguredDns {
 pub(super) struct Freshness {
     /// `allow_stale` and `max_stale`: at most this much behind the leader; `None` asks the leader.
     pub(super) stale: Option<Duration>,
-    /// `use_cache` and `cache_max_age`: a copy is looked at anew when it is older; `None` is no cache.
+    /// `use_cache` and `cache_max_age`: an older cache entry is refreshed; `None` disables the cache.
     pub(super) cache: Option<CacheControl>,
 }
 
@@ -38,14 +38,14 @@ impl Freshness {
         }
     }
 
-    /// Whether what is at hand will do, being `behind` the leader by so much and not vouched for since `age`.
+    /// Whether local data may be served that is `behind` the leader and was last confirmed `age` ago.
     pub(super) fn allows(&self, behind: Duration, age: Duration) -> bool {
         let fresh = self.cache.is_none_or(|control| control.max_age.is_none_or(|max| age <= max));
         fresh && (self.stale.is_some_and(|max| behind <= max) || (self.stale.is_none() && self.cache.is_some()))
     }
 
-    /// How to ask for what is not at hand. Where stale answers will do, a copy will as well: it is how a client agent
-    /// has its answers at hand the next time.
+    /// The read options for a query without local data. If stale answers are allowed, so is the cache, which lets a
+    /// client agent answer locally next time.
     pub(super) fn options(&self) -> ReadOptions {
         let mode = match self.stale {
             Some(max) => ReadMode::Stale { max_age: Some(max) },
@@ -59,7 +59,7 @@ impl ConfiguredDns {
     /// The domains of `started`, everything else of `reread`.
     ///
     /// # Errors
-    /// A domain that is none.
+    /// A configured domain is invalid.
     pub(super) fn of(started: &Config, reread: &Config) -> Result<ConfiguredDns, DomainError> {
         let dns = &reread.dns;
         let alt_domain = started.dns.alt_domain.as_deref().map(Domain::parse).transpose()?;
@@ -95,7 +95,7 @@ impl ConfiguredDns {
     }
 }
 
-/// Whether this agent's own DNS answers at `addr`: a question passed there would come back for ever.
+/// Whether `addr` is this agent's own DNS listener, where a forwarded query would loop.
 fn is_ours(config: &Config, addr: SocketAddr) -> bool {
     let reaches = |listen: IpAddr| match listen.is_unspecified() {
         true => addr.ip().is_loopback() || addr.ip() == config.advertise_addr,

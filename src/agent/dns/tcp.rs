@@ -1,6 +1,5 @@
-//! Questions over TCP (RFC 7766): behind their lengths, several of them before the first is answered. What can be
-//! answered at once is, in the order of asking; what has to wait is answered when it is ready, and whoever asks tells
-//! answers by their ids.
+//! DNS over TCP with pipelining (RFC 7766). Queries that can be answered at once are answered in order. The others are
+//! answered when ready, and the client matches responses by ID.
 
 use super::Dns;
 use super::answer::{AwaitedSource, MessageAction, ResponseBuffer, ResponseContext};
@@ -15,26 +14,26 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 
-/// Bytes read ahead on a connection.
+/// The read buffer of a connection.
 const READ_AHEAD: usize = 4_096;
-/// Answers are collected up to so many bytes before they are written.
+/// Responses are batched up to this size before they are written.
 const WRITE_BEHIND: usize = 65_536;
-/// Questions of one connection that wait for something; until one is answered no more is read.
+/// Waiting queries per connection. At the limit, reading pauses.
 const MAX_WAITING: usize = 32;
-/// How often idle connections are looked for.
+/// How often idle connections are closed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// After a failed accept (as a rule: no more file handles) the next is tried this much later.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Bytes of the shortest message that can be answered: a header.
+/// Delay after a failed accept, which usually means that file descriptors ran out.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// The size of a DNS header.
 const MIN_MESSAGE_BYTES: usize = 12;
 
 impl<R: Runtime> Dns<R> {
-    /// Serves one socket until the agent drains; connections end with it.
-    pub(super) async fn serve_tcp(self, listener: R::TcpListener, seat: usize) {
+    /// Serves one listener until the agent drains, which also ends its connections.
+    pub(super) async fn serve_tcp(self, listener: R::TcpListener, worker: usize) {
         let connections = &self.shared.connections;
         let mut draining = pin!(connections.draining());
         let mut sweep = Box::pin(sleep::<R>(SWEEP_INTERVAL));
-        // Kept from one round to the next: dropping it could lose a connection that is just coming in.
+        // Kept across iterations: dropping it could lose an incoming connection.
         let mut accept = pin!(listener.accept());
         loop {
             tokio::select! {
@@ -47,10 +46,10 @@ impl<R: Runtime> Dns<R> {
                 accepted = &mut accept => {
                     accept.set(listener.accept());
                     match accepted {
-                        Ok((stream, asker)) => self.welcome(stream, asker, seat),
+                        Ok((stream, client)) => self.welcome(stream, client, worker),
                         Err(error) => {
                             tracing::warn!(%error, "dns: cannot accept a connection");
-                            sleep::<R>(ACCEPT_PAUSE).await;
+                            sleep::<R>(ACCEPT_BACKOFF).await;
                         }
                     }
                 }
@@ -58,45 +57,44 @@ impl<R: Runtime> Dns<R> {
         }
     }
 
-    fn welcome(&self, stream: R::TcpStream, asker: SocketAddr, seat: usize) {
+    fn welcome(&self, stream: R::TcpStream, client: SocketAddr, worker: usize) {
         let has_room = R::open_files().has_room_for_client(stream.descriptor());
-        match self.shared.connections.admit(asker.ip().to_canonical(), R::now()) {
-            Admission::Admitted(guest) if has_room => drop(R::spawn(self.clone().converse(stream, asker, guest, seat))),
+        match self.shared.connections.admit(client.ip().to_canonical(), R::now()) {
+            Admission::Admitted(admitted) if has_room => drop(R::spawn(self.clone().converse(stream, client, admitted, worker))),
             Admission::Admitted(_) | Admission::TooMany | Admission::Full => {
-                self.shared.counters(seat).count(CountedEvent::ConnectionRefused)
+                self.shared.counters(worker).count(CountedEvent::ConnectionRefused)
             }
         }
     }
 
-    async fn converse(self, stream: R::TcpStream, asker: SocketAddr, guest: AdmittedConnection, seat: usize) {
-        let counters = self.shared.counters(seat);
-        let conversation = TcpConversation { dns: self.clone(), stream, asker: asker.ip(), guest: &guest, seat };
+    async fn converse(self, stream: R::TcpStream, client: SocketAddr, admitted: AdmittedConnection, worker: usize) {
+        let counters = self.shared.counters(worker);
+        let conversation = TcpConversation { dns: self.clone(), stream, client: client.ip(), admitted: &admitted, worker };
         let ended = tokio::select! {
             biased;
             ended = conversation.hold() => ended,
-            () = guest.activity.ordered(ConnectionSignal::Finish) => match guest.activity.phase() {
+            () = admitted.activity.ordered(ConnectionSignal::Finish) => match admitted.activity.phase() {
                 ConnectionPhase::Arriving => Err(io::ErrorKind::TimedOut.into()),
                 ConnectionPhase::Idle | ConnectionPhase::Answering | ConnectionPhase::Parked => Ok(()),
             },
         };
         if let Err(error) = ended {
             counters.count(CountedEvent::ConnectionCut);
-            tracing::debug!(%asker, %error, "dns: connection ended");
+            tracing::debug!(%client, %error, "dns: connection ended");
         }
     }
 }
 
-/// One connection.
 struct TcpConversation<'a, R: Runtime> {
     dns: Dns<R>,
     stream: R::TcpStream,
-    asker: IpAddr,
-    guest: &'a AdmittedConnection,
-    seat: usize,
+    client: IpAddr,
+    admitted: &'a AdmittedConnection,
+    worker: usize,
 }
 
 impl<R: Runtime> TcpConversation<'_, R> {
-    /// Talks until the asker has no more questions and all are answered.
+    /// Serves until the client has closed its side and all queries are answered.
     async fn hold(mut self) -> io::Result<()> {
         let (mut read, mut replies) = (Vec::with_capacity(READ_AHEAD), Vec::new());
         let (done, mut answered) = mpsc::channel::<Vec<u8>>(MAX_WAITING);
@@ -125,9 +123,9 @@ impl<R: Runtime> TcpConversation<'_, R> {
         }
     }
 
-    /// What the connection is doing now. Bytes of an unfinished question are no progress: it has to be whole in time.
+    /// Records the connection's phase. Part of a query is not progress: the whole query must arrive in time.
     fn note(&self, progress: bool, unfinished: bool, waiting: usize) {
-        let activity = &self.guest.activity;
+        let activity = &self.admitted.activity;
         let phase = match (unfinished, waiting) {
             (true, _) => ConnectionPhase::Arriving,
             (false, 0) => ConnectionPhase::Idle,
@@ -138,7 +136,7 @@ impl<R: Runtime> TcpConversation<'_, R> {
         }
     }
 
-    /// Answers the questions that are there whole; of those that wait, how many more.
+    /// Answers the complete queries in the buffer. Returns how many more are now waiting.
     async fn answer_what_came(
         &mut self,
         read: &mut Vec<u8>,
@@ -146,7 +144,7 @@ impl<R: Runtime> TcpConversation<'_, R> {
         done: &mpsc::Sender<Vec<u8>>,
         waiting: usize,
     ) -> io::Result<usize> {
-        let (mut at, mut more, mut desk) = (0, 0, ResponseBuffer::default());
+        let (mut at, mut more, mut buffer) = (0, 0, ResponseBuffer::default());
         while waiting + more < MAX_WAITING {
             let Some((length, rest)) = read[at..].split_first_chunk::<2>() else { break };
             let length = usize::from(u16::from_be_bytes(*length));
@@ -155,8 +153,8 @@ impl<R: Runtime> TcpConversation<'_, R> {
             }
             let Some(message) = rest.get(..length) else { break };
             at += 2 + length;
-            match self.dns.answer_now(message, over_tcp(self.asker, self.dns.shared.counters(self.seat)), &mut desk) {
-                MessageAction::Answered(_) => push(replies, &desk.reply),
+            match self.dns.answer_now(message, over_tcp(self.client, self.dns.shared.counters(self.worker)), &mut buffer) {
+                MessageAction::Answered(_) => push(replies, &buffer.reply),
                 MessageAction::Silence => return Err(io::Error::new(io::ErrorKind::InvalidData, "a message that is no question")),
                 MessageAction::Wait(source) => {
                     self.wait_aside(message.to_vec(), source, done.clone());
@@ -172,16 +170,16 @@ impl<R: Runtime> TcpConversation<'_, R> {
     }
 
     fn wait_aside(&self, message: Vec<u8>, source: AwaitedSource, done: mpsc::Sender<Vec<u8>>) {
-        let (dns, asker, seat) = (self.dns.clone(), self.asker, self.seat);
+        let (dns, client, worker) = (self.dns.clone(), self.client, self.worker);
         drop(R::spawn(async move {
-            let counters = dns.shared.counters(seat);
-            let mut desk = ResponseBuffer::default();
-            // Those who ask over TCP wait for a place: each connection has few questions under way.
+            let counters = dns.shared.counters(worker);
+            let mut buffer = ResponseBuffer::default();
+            // TCP clients wait for a slot, because each connection has few queries in flight.
             let place = dns.shared.places(source).clone().acquire_owned().await;
-            let verdict = dns.answer_in_time(&message, over_tcp(asker, counters), &mut desk).await;
+            let verdict = dns.answer_in_time(&message, over_tcp(client, counters), &mut buffer).await;
             drop(place);
             let reply = match verdict {
-                MessageAction::Answered(_) => desk.reply,
+                MessageAction::Answered(_) => buffer.reply,
                 MessageAction::Silence | MessageAction::Wait(_) => Vec::new(),
             };
             // The connection may be gone.
@@ -193,14 +191,14 @@ impl<R: Runtime> TcpConversation<'_, R> {
         if replies.is_empty() {
             return Ok(());
         }
-        self.guest.activity.enter(ConnectionPhase::Idle, R::now());
+        self.admitted.activity.enter(ConnectionPhase::Idle, R::now());
         self.stream.write_all(replies).await?;
         replies.clear();
         Ok(())
     }
 }
 
-/// Appends a reply behind its length.
+/// Appends a response with its length prefix.
 fn push(replies: &mut Vec<u8>, reply: &[u8]) {
     let Some(length) = u16::try_from(reply.len()).ok().filter(|length| *length > 0) else { return };
     replies.extend_from_slice(&length.to_be_bytes());

@@ -1,6 +1,5 @@
-//! Questions in datagrams: as many tasks as there are processors, each with a socket of its own at the one address.
-//! What can be answered at once is answered by the task that received it; what has to wait gets a task of its own, and
-//! of those there is a bounded number.
+//! DNS over UDP: one task per CPU, each with its own socket on the same address. A task answers at once where it can. A
+//! query that has to wait gets its own task, up to a limit.
 
 use super::answer::{AwaitedSource, MessageAction, ResponseBuffer, ResponseContext};
 use super::counters::{CountedEvent, DnsCounters};
@@ -12,19 +11,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Bytes of the longest datagram.
 const MAX_DATAGRAM_BYTES: usize = 65_535;
-/// After a failed receive the next is tried this much later. The kernel tells such things as that an earlier answer
-/// could not be delivered.
+/// Delay after a failed receive. The kernel also reports ICMP errors for earlier responses this way.
 const PAUSE: Duration = Duration::from_millis(1);
 
 impl<R: Runtime> Dns<R> {
-    /// Answers what comes to one socket, for ever. `seat` is the place of this task's counts.
-    pub(super) async fn serve_udp(self, socket: R::UdpSocket, seat: usize) {
+    /// Serves one socket forever. `worker` is the index of this task's counters.
+    pub(super) async fn serve_udp(self, socket: R::UdpSocket, worker: usize) {
         let socket = Arc::new(socket);
-        let (mut message, mut desk) = (vec![0; MAX_DATAGRAM_BYTES], ResponseBuffer::default());
+        let (mut message, mut buffer) = (vec![0; MAX_DATAGRAM_BYTES], ResponseBuffer::default());
         loop {
-            let (length, asker) = match socket.recv_from(&mut message).await {
+            let (length, client) = match socket.recv_from(&mut message).await {
                 Ok(received) => received,
                 Err(error) => {
                     tracing::debug!(%error, "dns: cannot receive");
@@ -32,53 +29,52 @@ impl<R: Runtime> Dns<R> {
                     continue;
                 }
             };
-            let counters = self.shared.counters(seat);
-            match self.answer_now(&message[..length], at(asker, counters), &mut desk) {
-                MessageAction::Answered(standing) => self.send(&socket, asker, standing, counters, &mut desk.reply).await,
+            let counters = self.shared.counters(worker);
+            match self.answer_now(&message[..length], at(client, counters), &mut buffer) {
+                MessageAction::Answered(standing) => self.send(&socket, client, standing, counters, &mut buffer.reply).await,
                 MessageAction::Silence => {}
-                MessageAction::Wait(source) => self.wait_aside(&socket, message[..length].to_vec(), asker, (source, seat)),
+                MessageAction::Wait(source) => self.wait_aside(&socket, message[..length].to_vec(), client, (source, worker)),
             }
         }
     }
 
-    /// Has a question answered by a task of its own; if there are too many of those, not at all: the asker will ask
-    /// again.
-    fn wait_aside(&self, socket: &Arc<R::UdpSocket>, message: Vec<u8>, asker: SocketAddr, (source, seat): (AwaitedSource, usize)) {
+    /// Spawns a task for a query that has to wait. At the limit the query is dropped, and the client retries.
+    fn wait_aside(&self, socket: &Arc<R::UdpSocket>, message: Vec<u8>, client: SocketAddr, (source, worker): (AwaitedSource, usize)) {
         let Ok(place) = self.shared.places(source).clone().try_acquire_owned() else {
-            self.shared.counters(seat).count(CountedEvent::Overloaded);
+            self.shared.counters(worker).count(CountedEvent::Overloaded);
             tracing::debug!(most = MAX_WAIT_LIST, "dns: too many questions wait, one more is dropped");
             return;
         };
         let (dns, socket) = (self.clone(), socket.clone());
         drop(R::spawn(async move {
-            let counters = dns.shared.counters(seat);
-            let mut desk = ResponseBuffer::default();
-            match dns.answer_in_time(&message, at(asker, counters), &mut desk).await {
-                MessageAction::Answered(standing) => dns.send(&socket, asker, standing, counters, &mut desk.reply).await,
+            let counters = dns.shared.counters(worker);
+            let mut buffer = ResponseBuffer::default();
+            match dns.answer_in_time(&message, at(client, counters), &mut buffer).await {
+                MessageAction::Answered(standing) => dns.send(&socket, client, standing, counters, &mut buffer.reply).await,
                 MessageAction::Silence | MessageAction::Wait(_) => {}
             }
             drop(place);
         }));
     }
 
-    async fn send(&self, socket: &R::UdpSocket, asker: SocketAddr, standing: CookieStatus, counters: &DnsCounters, reply: &mut Vec<u8>) {
-        if !self.passes(asker, standing, counters, reply) {
+    async fn send(&self, socket: &R::UdpSocket, client: SocketAddr, standing: CookieStatus, counters: &DnsCounters, reply: &mut Vec<u8>) {
+        if !self.passes(client, standing, counters, reply) {
             return;
         }
-        if let Err(error) = socket.send_to(reply, asker).await {
+        if let Err(error) = socket.send_to(reply, client).await {
             counters.count(CountedEvent::SendFailed);
-            tracing::debug!(%asker, %error, "dns: an answer cannot be sent");
+            tracing::debug!(%client, %error, "dns: an answer cannot be sent");
         }
     }
 
-    /// Whether an answer may be sent to a network that may be forged; it may have been cut short for that.
-    fn passes(&self, asker: SocketAddr, standing: CookieStatus, counters: &DnsCounters, reply: &mut Vec<u8>) -> bool {
+    /// Applies response rate limiting. Returns whether to send `reply`, which it may have truncated.
+    fn passes(&self, client: SocketAddr, standing: CookieStatus, counters: &DnsCounters, reply: &mut Vec<u8>) -> bool {
         let limit = self.shared.current.load().rate_limit;
-        // Nobody from outside can forge an asker on this host, nor one that shows our cookie.
-        if limit == 0 || standing == CookieStatus::Known || asker.ip().to_canonical().is_loopback() {
+        // A loopback address cannot be spoofed from outside, nor can a client with a valid cookie.
+        if limit == 0 || standing == CookieStatus::Known || client.ip().to_canonical().is_loopback() {
             return true;
         }
-        match self.shared.limiter().pass(R::now(), asker.ip(), limit) {
+        match self.shared.limiter().pass(R::now(), client.ip(), limit) {
             RateDecision::Send => true,
             RateDecision::Slip => {
                 counters.count(CountedEvent::RateSlipped);
@@ -93,6 +89,6 @@ impl<R: Runtime> Dns<R> {
     }
 }
 
-fn at(asker: SocketAddr, counters: &DnsCounters) -> ResponseContext<'_> {
-    ResponseContext { address: asker.ip(), transport: Transport::Udp, counters }
+fn at(client: SocketAddr, counters: &DnsCounters) -> ResponseContext<'_> {
+    ResponseContext { address: client.ip(), transport: Transport::Udp, counters }
 }

@@ -229,8 +229,8 @@ impl<R: Runtime> Driver<R> {
             GossipOutput::Event(event) => self.events.push(event),
             GossipOutput::Conflict(conflict) => tracing::warn!(%conflict, "gossip: a member is not let in"),
             GossipOutput::Joined { ticket, contacted, failures } => self.joined(ticket, contacted, failures),
-            GossipOutput::Fired(event) => self.tell_public(PublicPool::Event(event)),
-            GossipOutput::Asked(question) => self.tell_public(PublicPool::Question(question)),
+            GossipOutput::Fired(event) => self.notify_public(PublicPool::Event(event)),
+            GossipOutput::Asked(question) => self.notify_public(PublicPool::Question(question)),
             GossipOutput::Said { ticket, by, word } => {
                 if let Some(asker) = self.askers.get_mut(&ticket) {
                     asker.hear(by, word, &self.published.words_lost);
@@ -250,7 +250,7 @@ impl<R: Runtime> Driver<R> {
     }
 
     /// Gossip does not wait for the agent: what it has no room for is lost to it, and counted.
-    fn tell_public(&self, what: PublicPool) {
+    fn notify_public(&self, what: PublicPool) {
         if let Some(public) = &self.public
             && public.try_send(what).is_err()
         {

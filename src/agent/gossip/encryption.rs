@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 
 /// Time between two lines of the log about messages that do not open: a member with a wrong key sends some each second.
-const COMPLAINT_PAUSE: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What somebody without a key says of sealed messages, in Consul's words.
 const NOT_CONFIGURED: &str = "Remote state is encrypted and encryption is not configured";
@@ -127,7 +127,7 @@ impl<R: Runtime> PoolEncryption<R> {
     pub(super) fn complain(&self, from: SocketAddr, why: &str) {
         let messages = self.unopened.fetch_add(1, Ordering::Relaxed) + 1;
         let (now, last) = (R::now(), self.complained.load(Ordering::Relaxed));
-        if last != 0 && now.since(Instant::from_nanos(last)) < COMPLAINT_PAUSE {
+        if last != 0 && now.since(Instant::from_nanos(last)) < WARNING_INTERVAL {
             return;
         }
         // Of two tasks that come together, one tells.

@@ -88,7 +88,7 @@ fn read(place: Option<&[u8]>) -> Option<Clocks> {
 #[cfg(test)]
 mod tests {
     use super::{ClockFile, PLACE};
-    use crate::agent::gossip::tests::Folder;
+    use crate::agent::gossip::tests::TempDirectory;
     use crate::gossip::Clocks;
     use crate::runtime::{Disk, DiskFile, Runtime, tokio::Tokio};
 
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn what_was_noted_is_found_and_time_does_not_run_back() {
-        let folder = Folder::new("clocks");
+        let folder = TempDirectory::new("clocks");
         let disk = Tokio::disk(&folder.0).unwrap();
         let mut file = ClockFile::open(&disk, NAME).unwrap();
         assert_eq!(file.clocks(), Clocks::default());
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_place_that_is_torn_leaves_the_one_before_and_is_the_next_to_be_written() {
-        let folder = Folder::new("clocks-torn");
+        let folder = TempDirectory::new("clocks-torn");
         let disk = Tokio::disk(&folder.0).unwrap();
         let mut file = ClockFile::open(&disk, NAME).unwrap();
         (1..=4).for_each(|at| file.note(clocks(at, 0)).unwrap());

@@ -50,7 +50,7 @@ fn time_of(what: &PublicPool) -> Clocks {
 mod tests {
     use super::{ClockFile, relay_events};
     use crate::agent::gossip::PublicPool;
-    use crate::agent::gossip::tests::Folder;
+    use crate::agent::gossip::tests::TempDirectory;
     use crate::gossip::{Clocks, Scope, UserEvent};
     use crate::runtime::{Runtime, tokio::Tokio};
     use tokio::sync::mpsc;
@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn what_is_told_was_noted_before() {
-        let folder = Folder::new("relay_events");
+        let folder = TempDirectory::new("relay_events");
         let disk = Tokio::disk(&folder.0).unwrap();
         Tokio::block_on(async {
             let noted = || ClockFile::open(&disk, "clocks").unwrap();

@@ -35,7 +35,7 @@ const ARRIVAL_QUEUE: usize = 256;
 const PORT_ATTEMPTS: usize = 16;
 
 /// A pause after a receive that failed, so that a broken socket does not spin.
-const RECEIVE_PAUSE: Duration = Duration::from_millis(10);
+const RECEIVE_BACKOFF: Duration = Duration::from_millis(10);
 
 /// How long a left member's tombstone is kept (Serf's tombstone timeout).
 const TOMBSTONE: Duration = Duration::from_secs(24 * 3600);
@@ -93,7 +93,7 @@ pub async fn start<R: Runtime>(setup: PoolSetup<R>) -> io::Result<GossipPool<R>>
         }
     };
     let memory = sought(memory, setup.rejoin_after_leave);
-    let (public, clocks) = tell_agent(&setup)?;
+    let (public, clocks) = notify_agent(&setup)?;
     let mut machine = Gossip::new(R::now(), machine_setup(&setup, addr, &memory, clocks));
     machine.handle(R::now(), GossipInput::Remember { addrs: memory.members.values().copied().collect() });
     assert!(machine.poll_output().is_none(), "remembering says nothing");
@@ -114,13 +114,13 @@ pub async fn start<R: Runtime>(setup: PoolSetup<R>) -> io::Result<GossipPool<R>>
         requests
     });
     let sources = AllowedSources::new(setup.tuning.allowed_cidrs.clone());
-    let sockets = PoolSockets::<R> { listener, udp, sources, patience: setup.tuning.tcp_timeout, encryption: setup.encryption.clone() };
+    let sockets = PoolSockets::<R> { listener, udp, sources, tcp_timeout: setup.tuning.tcp_timeout, encryption: setup.encryption.clone() };
     let commands = run(machine, sockets, published.clone(), member_file, public);
     Ok(GossipPool { commands, published, addr, encryption: setup.encryption })
 }
 
 /// Starts the task that tells the agent of events and questions, and finds up to when it was told of them.
-fn tell_agent<R: Runtime>(setup: &PoolSetup<R>) -> io::Result<(Option<mpsc::Sender<PublicPool>>, Clocks)> {
+fn notify_agent<R: Runtime>(setup: &PoolSetup<R>) -> io::Result<(Option<mpsc::Sender<PublicPool>>, Clocks)> {
     let Some(agent) = setup.public.clone() else { return Ok((None, Clocks::default())) };
     let file = match &setup.memory {
         None => None,
@@ -140,7 +140,7 @@ struct PoolSockets<R: Runtime> {
     listener: R::TcpListener,
     udp: R::UdpSocket,
     sources: AllowedSources,
-    patience: Duration,
+    tcp_timeout: Duration,
     encryption: Arc<PoolEncryption<R>>,
 }
 
@@ -151,11 +151,11 @@ fn run<R: Runtime>(
     member_file: Option<mpsc::Sender<MemberFileRequest>>,
     public: Option<mpsc::Sender<PublicPool>>,
 ) -> mpsc::Sender<super::pool::PoolCommand> {
-    let PoolSockets { listener, udp, sources, patience, encryption } = sockets;
+    let PoolSockets { listener, udp, sources, tcp_timeout, encryption } = sockets;
     let (sender, commands) = mpsc::channel(COMMAND_QUEUE);
     let (datagram_sender, datagrams) = mpsc::channel(DATAGRAM_QUEUE);
     let (arrival_sender, arrivals) = mpsc::channel(ARRIVAL_QUEUE);
-    let (udp, line) = (Arc::new(udp), StreamContext { arrivals: arrival_sender, patience, encryption: encryption.clone() });
+    let (udp, line) = (Arc::new(udp), StreamContext { arrivals: arrival_sender, tcp_timeout, encryption: encryption.clone() });
     let socket_tasks = vec![
         R::spawn(listen::<R>(udp.clone(), sources, datagram_sender, published.clone(), encryption)),
         R::spawn(accept::<R>(line.clone(), listener)),
@@ -240,7 +240,7 @@ async fn listen<R: Runtime>(
             },
             Err(error) => {
                 tracing::debug!(%error, "gossip datagram not received");
-                sleep::<R>(RECEIVE_PAUSE).await;
+                sleep::<R>(RECEIVE_BACKOFF).await;
             }
         }
     }

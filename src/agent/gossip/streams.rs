@@ -23,7 +23,7 @@ const _: () = assert!(MAX_CONNECTIONS > MAX_ACCEPTED, "the machine closes those 
 pub(super) const OUTGOING: usize = 2 * MAX_FRAMES_AT_ONCE;
 
 /// A pause after an accept that failed, so that a process without file descriptors does not spin.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// What a stream's task tells the driver.
 #[derive(Debug)]
@@ -63,13 +63,13 @@ impl StreamWriter {
 pub(super) struct StreamContext<R: Runtime> {
     pub arrivals: mpsc::Sender<StreamNotice>,
     /// How long a connection may take, and how long it may be silent.
-    pub patience: Duration,
+    pub tcp_timeout: Duration,
     pub encryption: Arc<PoolEncryption<R>>,
 }
 
 impl<R: Runtime> Clone for StreamContext<R> {
     fn clone(&self) -> StreamContext<R> {
-        StreamContext { arrivals: self.arrivals.clone(), patience: self.patience, encryption: self.encryption.clone() }
+        StreamContext { arrivals: self.arrivals.clone(), tcp_timeout: self.tcp_timeout, encryption: self.encryption.clone() }
     }
 }
 
@@ -81,13 +81,13 @@ impl<R: Runtime> StreamContext<R> {
 
 /// Connects and then converses.
 pub(super) async fn dial<R: Runtime>(line: StreamContext<R>, id: StreamId, to: SocketAddr, outgoing: mpsc::Receiver<Bytes>) {
-    let ended = match timeout::<R, _>(line.patience, R::tcp_connect(to)).await {
+    let ended = match timeout::<R, _>(line.tcp_timeout, R::tcp_connect(to)).await {
         Ok(Ok(stream)) => {
             line.tell(id, StreamEvent::Opened).await;
             return converse::<R>(line, (id, to), stream, outgoing).await;
         }
         Ok(Err(error)) => {
-            let reason = format!("dial tcp {to}: {}", in_consuls_words(&error));
+            let reason = format!("dial tcp {to}: {}", consul_text(&error));
             match error.kind() {
                 io::ErrorKind::ConnectionRefused => StreamEvent::Refused { reason },
                 _no_word_of_its_machine => StreamEvent::Closed { reason },
@@ -99,7 +99,7 @@ pub(super) async fn dial<R: Runtime>(line: StreamContext<R>, id: StreamId, to: S
 }
 
 /// What operators of Consul know a failed connection by.
-fn in_consuls_words(error: &io::Error) -> String {
+fn consul_text(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connect: connection refused".to_owned(),
         io::ErrorKind::HostUnreachable => "connect: no route to host".to_owned(),
@@ -120,7 +120,7 @@ pub(super) async fn accept<R: Runtime>(line: StreamContext<R>, listener: R::TcpL
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::debug!(%error, "gossip connection not accepted");
-                sleep::<R>(ACCEPT_PAUSE).await;
+                sleep::<R>(ACCEPT_BACKOFF).await;
                 continue;
             }
         };
@@ -168,17 +168,17 @@ async fn converse<R: Runtime>(
         tokio::select! {
             biased;
             frame = outgoing.recv() => match frame {
-                Some(frame) => match timeout::<R, _>(line.patience, write_frame(&mut stream, &line.encryption.outgoing(&frame))).await {
+                Some(frame) => match timeout::<R, _>(line.tcp_timeout, write_frame(&mut stream, &line.encryption.outgoing(&frame))).await {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => break error.to_string(),
                     Err(_) => break "i/o timeout".to_owned(),
                 },
                 None => {
-                    let _lost_either_way = timeout::<R, _>(line.patience, stream.shutdown()).await;
+                    let _lost_either_way = timeout::<R, _>(line.tcp_timeout, stream.shutdown()).await;
                     return;
                 }
             },
-            read = timeout::<R, _>(line.patience, stream.read_buf(&mut arrived)) => match read {
+            read = timeout::<R, _>(line.tcp_timeout, stream.read_buf(&mut arrived)) => match read {
                 Ok(Ok(0)) => break "connection closed by the other side".to_owned(),
                 Ok(Ok(_)) => {}
                 Ok(Err(error)) => break error.to_string(),
@@ -197,5 +197,5 @@ async fn turn_away<R: Runtime>(line: &StreamContext<R>, stream: &mut R::TcpStrea
         write_frame(stream, &line.encryption.outgoing(&refusal)).await?;
         stream.shutdown().await
     };
-    let _it_may_be_gone = timeout::<R, _>(line.patience, answer).await;
+    let _it_may_be_gone = timeout::<R, _>(line.tcp_timeout, answer).await;
 }

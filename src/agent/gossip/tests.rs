@@ -89,17 +89,17 @@ fn status(pool: &GossipPool<Tokio>, who: &str) -> MemberStatus {
 }
 
 /// A folder of its own, removed at the end.
-pub(super) struct Folder(pub PathBuf);
+pub(super) struct TempDirectory(pub PathBuf);
 
-impl Folder {
-    pub fn new(text: &str) -> Folder {
+impl TempDirectory {
+    pub fn new(text: &str) -> TempDirectory {
         let path = std::env::temp_dir().join(format!("gossip-{text}-{}", std::process::id()));
         let _left_by_a_crash = std::fs::remove_dir_all(&path);
-        Folder(path)
+        TempDirectory(path)
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDirectory {
     fn drop(&mut self) {
         let _best_effort = std::fs::remove_dir_all(&self.0);
     }
@@ -200,7 +200,7 @@ fn a_leaving_member_is_left_not_failed_and_new_tags_reach_everybody() {
 
 #[test]
 fn a_restarted_agent_finds_its_pool_by_what_it_remembers() {
-    let folder = Folder::new("rejoin");
+    let folder = TempDirectory::new("rejoin");
     Tokio::block_on(async {
         let remembering = || PoolSetup { memory: Some((Tokio::disk(&folder.0).unwrap(), "serf/local.snapshot".to_owned())), ..setup("b") };
         let a = pool("a").await;
@@ -266,7 +266,7 @@ async fn told(public: &mut mpsc::Receiver<PublicPool>) -> (u64, u128) {
 
 #[test]
 fn a_restarted_agent_is_told_what_it_missed_and_nothing_again() {
-    let folder = Folder::new("homecoming");
+    let folder = TempDirectory::new("homecoming");
     Tokio::block_on(async {
         let listening = || {
             let (agent, public) = mpsc::channel(1);
@@ -302,7 +302,7 @@ fn what_comes_back_to_a_question_ends_with_the_tally() {
             name: "load".to_owned(),
             payload: Default::default(),
             scope: Scope::default(),
-            patience: Some(Duration::from_secs(3)),
+            tcp_timeout: Some(Duration::from_secs(3)),
             relays: 0,
             until: 100,
         };
@@ -327,7 +327,7 @@ fn a_stream_whose_peer_does_not_read_is_given_up_and_counted() {
         let udp = Tokio::udp_bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let machine =
             Gossip::new(Tokio::now(), machine_setup(&setup("b"), udp.local_addr().unwrap(), &MemberFile::default(), Clocks::default()));
-        let line = StreamContext { arrivals, patience: TIMEOUT, encryption: PoolEncryption::off().into() };
+        let line = StreamContext { arrivals, tcp_timeout: TIMEOUT, encryption: PoolEncryption::off().into() };
         let mut driver = Driver::<Tokio>::new(machine, udp.into(), line, a.published.clone());
         driver.feed(GossipInput::Fire { event: event(1) }).await;
         let id = StreamId::Accepted(1);

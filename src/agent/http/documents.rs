@@ -47,7 +47,7 @@ impl Documents {
             let written = self.threads.run::<R, _>(is_long(rows.count()), move || {
                 document(&rows).map(|plain| (plain.len(), if is_compressed { gzip(&plain) } else { plain.into() }))
             });
-            let (encoded, body) = written.await.map_err(ApiError::internal)?.ok_or_else(super::endpoints::strange)?;
+            let (encoded, body) = written.await.map_err(ApiError::internal)?.ok_or_else(super::endpoints::unexpected_response)?;
             self.bytes_encoded.fetch_add(encoded as u64, Ordering::Relaxed);
             Ok((body, encoded))
         };

@@ -53,7 +53,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use stream::{ClientStream, WatchedStream};
 use telemetry::Telemetry;
-use turn_away::{TurnAway, TurnAwayReason};
+use turn_away::{RejectReason, Rejector};
 
 /// Connections of all clients together.
 const MAX_CONNECTIONS: usize = 20_000;
@@ -65,7 +65,7 @@ const ARRIVAL_LIMIT: Duration = Duration::from_secs(30);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// After a failed accept (as a rule: no more file handles) the next is tried this much later.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The server. Clones are the same server; it may serve several sockets.
 pub struct Http<R: Runtime, B: Backend> {
@@ -77,7 +77,7 @@ pub(crate) struct SharedHttp<B> {
     backend: B,
     settings: HttpSettings,
     connections: Connections,
-    turn_away: TurnAway,
+    turn_away: Rejector,
     telemetry: Telemetry,
     date: DateHeader,
     documents: Arc<documents::Documents>,
@@ -108,7 +108,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
                 idle: IDLE_LIMIT,
                 arrival: ARRIVAL_LIMIT,
             }),
-            turn_away: TurnAway::new(R::open_files()),
+            turn_away: Rejector::new(R::open_files()),
             telemetry: Telemetry::new(),
             date: DateHeader::new(),
             documents: Arc::new(documents::Documents::new::<R>()),
@@ -150,7 +150,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
                         Ok(connection) => welcome(connection),
                         Err(error) => {
                             tracing::warn!(%error, "http: cannot accept a connection");
-                            sleep::<R>(ACCEPT_PAUSE).await;
+                            sleep::<R>(ACCEPT_BACKOFF).await;
                         }
                     }
                 }
@@ -172,9 +172,9 @@ impl<R: Runtime, B: Backend> Http<R, B> {
 
     /// Stops accepting, lets requests under way finish, ends blocking queries with what there is, and closes what is
     /// still open after `patience`.
-    pub async fn drain(&self, patience: Duration) {
+    pub async fn drain(&self, time_limit: Duration) {
         self.shared.connections.order_all(ConnectionSignal::Finish);
-        if timeout::<R, _>(patience, self.shared.connections.emptied()).await.is_err() {
+        if timeout::<R, _>(time_limit, self.shared.connections.emptied()).await.is_err() {
             tracing::warn!(open = self.shared.connections.count(), "http: closing connections that did not finish in time");
             self.shared.connections.order_all(ConnectionSignal::Cut);
             self.shared.connections.emptied().await;
@@ -185,19 +185,19 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         let has_room = R::open_files().has_room_for_client(stream.descriptor());
         let per_client = self.shared.settings.live.load().max_connections_per_client;
         let reason = match self.shared.connections.admit_up_to(per_client, client.ip().to_canonical(), R::now()) {
-            Admission::Admitted(guest) if has_room => {
+            Admission::Admitted(admitted) if has_room => {
                 match tls {
-                    None => drop(R::spawn(self.clone().converse(in_the_clear::<R>(stream), client, guest))),
-                    Some(tls) => drop(R::spawn(self.clone().secure(tls.clone(), stream, client, guest))),
+                    None => drop(R::spawn(self.clone().converse(plaintext::<R>(stream), client, admitted))),
+                    Some(tls) => drop(R::spawn(self.clone().secure(tls.clone(), stream, client, admitted))),
                 }
                 return;
             }
-            Admission::Admitted(_) | Admission::Full => TurnAwayReason::AgentIsFull,
-            Admission::TooMany => TurnAwayReason::TooManyOfClient,
+            Admission::Admitted(_) | Admission::Full => RejectReason::AgentIsFull,
+            Admission::TooMany => RejectReason::TooManyOfClient,
         };
         // In TLS, telling would take a handshake, which costs more than an answer.
         if tls.is_none() {
-            self.shared.turn_away.answer::<R>(in_the_clear::<R>(stream), reason);
+            self.shared.turn_away.answer::<R>(plaintext::<R>(stream), reason);
         }
     }
 
@@ -206,41 +206,39 @@ impl<R: Runtime, B: Backend> Http<R, B> {
     fn welcome_unix(&self, stream: R::UnixStream, descriptor: usize) {
         let stream = ClientStream::<R>::Unix(stream);
         match self.shared.connections.admit(Ipv4Addr::UNSPECIFIED.into(), R::now()) {
-            Admission::Admitted(guest) if R::open_files().has_room_for_client(descriptor) => {
-                drop(R::spawn(self.clone().converse(stream, (Ipv4Addr::LOCALHOST, 0).into(), guest)));
+            Admission::Admitted(admitted) if R::open_files().has_room_for_client(descriptor) => {
+                drop(R::spawn(self.clone().converse(stream, (Ipv4Addr::LOCALHOST, 0).into(), admitted)));
             }
             Admission::Admitted(_) | Admission::Full | Admission::TooMany => {
-                self.shared.turn_away.answer::<R>(stream, TurnAwayReason::AgentIsFull)
+                self.shared.turn_away.answer::<R>(stream, RejectReason::AgentIsFull)
             }
         }
     }
 
     /// Agrees on TLS before anything else.
-    async fn secure(self, tls: Arc<AgentTls>, stream: R::TcpStream, client: SocketAddr, guest: AdmittedConnection) {
-        let patience = self.shared.settings.live.load().tls_handshake;
-        match Box::pin(timeout::<R, _>(patience, tls.accept_client(stream))).await {
+    async fn secure(self, tls: Arc<AgentTls>, stream: R::TcpStream, client: SocketAddr, admitted: AdmittedConnection) {
+        let time_limit = self.shared.settings.live.load().tls_handshake;
+        match Box::pin(timeout::<R, _>(time_limit, tls.accept_client(stream))).await {
             Ok(Ok(stream @ MaybeTls::Tls(_))) => {
-                guest.activity.mark_tls();
-                self.converse(ClientStream::Tcp(stream), client, guest).await
+                admitted.activity.mark_tls();
+                self.converse(ClientStream::Tcp(stream), client, admitted).await
             }
-            Ok(Ok(stream @ MaybeTls::Plain(_))) => {
-                self.shared.turn_away.answer::<R>(ClientStream::Tcp(stream), TurnAwayReason::PlainToHttps)
-            }
+            Ok(Ok(stream @ MaybeTls::Plain(_))) => self.shared.turn_away.answer::<R>(ClientStream::Tcp(stream), RejectReason::PlainToHttps),
             Ok(Err(why)) => tracing::debug!(%client, %why, "https: no handshake"),
             Err(_) => tracing::debug!(%client, "https: no handshake in time"),
         }
     }
 
-    fn converse(self, stream: ClientStream<R>, client: SocketAddr, guest: AdmittedConnection) -> impl Future<Output = ()> {
+    fn converse(self, stream: ClientStream<R>, client: SocketAddr, admitted: AdmittedConnection) -> impl Future<Output = ()> {
         // A long answer yields between its parts on purpose.
-        let activity = guest.activity.clone();
-        absorb_own_wakes(move || activity.is_sending(), self.answer_requests(stream, client, guest))
+        let activity = admitted.activity.clone();
+        absorb_own_wakes(move || activity.is_sending(), self.answer_requests(stream, client, admitted))
     }
 
-    async fn answer_requests(self, stream: ClientStream<R>, client: SocketAddr, guest: AdmittedConnection) {
-        let (shared, activity) = (&*self.shared, &guest.activity);
+    async fn answer_requests(self, stream: ClientStream<R>, client: SocketAddr, admitted: AdmittedConnection) {
+        let (shared, activity) = (&*self.shared, &admitted.activity);
         let place = ParkingSlot::new();
-        let mut stream = WatchedStream::<R>::new(stream, guest.activity.clone(), shared.long_writes.clone());
+        let mut stream = WatchedStream::<R>::new(stream, admitted.activity.clone(), shared.long_writes.clone());
         loop {
             let service = service_fn(|request| answer_at::<R, B>(&place, shared, activity, client.ip(), request));
             // In a box, for while it is parked there is none.
@@ -271,7 +269,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
     }
 }
 
-fn in_the_clear<R: Runtime>(stream: R::TcpStream) -> ClientStream<R> {
+fn plaintext<R: Runtime>(stream: R::TcpStream) -> ClientStream<R> {
     ClientStream::Tcp(MaybeTls::Plain(PeekedStream::new(stream)))
 }
 

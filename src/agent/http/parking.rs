@@ -168,7 +168,7 @@ impl ParkedRequest<'_> {
 mod tests {
     use super::{Driven, ParkedRequest, ParkingSlot};
     use crate::agent::http::stream::WatchedStream;
-    use crate::agent::http::{in_the_clear, reply};
+    use crate::agent::http::{plaintext, reply};
     use crate::agent::support::connections::{
         Admission, ConnectionActivity, ConnectionLimits, ConnectionPhase, ConnectionSignal, Connections, WriteProgress,
     };
@@ -231,14 +231,14 @@ mod tests {
                 idle: Duration::from_secs(120),
                 arrival: Duration::from_secs(10),
             });
-            let Admission::Admitted(guest) = connections.admit(here, Tokio::now()) else { panic!("there is room") };
+            let Admission::Admitted(admitted) = connections.admit(here, Tokio::now()) else { panic!("there is room") };
             let mut stream =
-                WatchedStream::<Tokio>::new(in_the_clear::<Tokio>(stream), guest.activity.clone(), tokio::sync::Semaphore::new(1).into());
+                WatchedStream::<Tokio>::new(plaintext::<Tokio>(stream), admitted.activity.clone(), tokio::sync::Semaphore::new(1).into());
             let waiting = ParkedRequest { head: Bytes::new(), answer: Box::pin(pending()) };
-            let mut answer = pin!(waiting.answer(&mut stream, &guest.activity));
+            let mut answer = pin!(waiting.answer(&mut stream, &admitted.activity));
             connections.order_all(ConnectionSignal::Finish);
             let polled = std::future::poll_fn(|cx| Poll::Ready(answer.as_mut().poll(cx).is_pending())).await;
-            assert!(polled && guest.activity.phase() == ConnectionPhase::Parked);
+            assert!(polled && admitted.activity.phase() == ConnectionPhase::Parked);
             connections.order_all(ConnectionSignal::Cut);
             assert!(answer.await.is_none());
         });

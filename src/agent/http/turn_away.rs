@@ -14,7 +14,7 @@ const MAX_CONNECTIONS: usize = 64;
 /// How long a client has to take the answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two lines in the log that say that the agent is full.
-const LOG_PAUSE: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 const TOO_MANY_OF_CLIENT: &[u8] =
     b"HTTP/1.1 429 Too Many Requests\r\nContent-Type: text/plain\r\nContent-Length: 65\r\nConnection: close\r\n\r\n\
@@ -31,7 +31,7 @@ const PLAIN_TO_HTTPS: &[u8] =
 
 /// Why a connection is not served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum TurnAwayReason {
+pub(super) enum RejectReason {
     /// Its client has as many as it may.
     TooManyOfClient,
     /// All clients together have as many as they may, or as the process may have open files.
@@ -41,25 +41,25 @@ pub(super) enum TurnAwayReason {
 }
 
 #[derive(Debug)]
-pub(super) struct TurnAway {
+pub(super) struct Rejector {
     places: Arc<Semaphore>,
     /// When the log last said that the agent is full, in nanoseconds of its clock; 0 if never.
     logged: AtomicU64,
 }
 
-impl TurnAway {
+impl Rejector {
     /// For a process that may have so many `files` open: clients that are told hold one each.
-    pub(super) fn new(files: OpenFiles) -> TurnAway {
-        TurnAway { places: Arc::new(Semaphore::new(files.at_most(MAX_CONNECTIONS, 16))), logged: AtomicU64::new(0) }
+    pub(super) fn new(files: OpenFiles) -> Rejector {
+        Rejector { places: Arc::new(Semaphore::new(files.at_most(MAX_CONNECTIONS, 16))), logged: AtomicU64::new(0) }
     }
 
     /// Answers and closes. What the client sends meanwhile is read, since closing on unread bytes would reset the
     /// answer away.
-    pub(super) fn answer<R: Runtime>(&self, mut stream: ClientStream<R>, reason: TurnAwayReason) {
+    pub(super) fn answer<R: Runtime>(&self, mut stream: ClientStream<R>, reason: RejectReason) {
         let answer = match reason {
-            TurnAwayReason::TooManyOfClient => TOO_MANY_OF_CLIENT,
-            TurnAwayReason::PlainToHttps => PLAIN_TO_HTTPS,
-            TurnAwayReason::AgentIsFull => {
+            RejectReason::TooManyOfClient => TOO_MANY_OF_CLIENT,
+            RejectReason::PlainToHttps => PLAIN_TO_HTTPS,
+            RejectReason::AgentIsFull => {
                 self.log(R::now());
                 AGENT_IS_FULL
             }
@@ -81,7 +81,7 @@ impl TurnAway {
 
     fn log(&self, now: Instant) {
         let last = self.logged.load(Ordering::Relaxed);
-        if last == 0 || now.since(Instant::from_nanos(last)) > LOG_PAUSE {
+        if last == 0 || now.since(Instant::from_nanos(last)) > LOG_INTERVAL {
             self.logged.store(now.as_nanos().max(1), Ordering::Relaxed);
             tracing::warn!(
                 "http: clients have as many connections as the limit of open files allows; more are answered 503: raise LimitNOFILE or ulimit -n"

@@ -35,13 +35,13 @@ impl ChangesUnderWay {
 
     /// Waits until there is none, but not longer than `patience`, and then for [`NOTICE`] if there ever was one.
     /// Those that begin meanwhile are refused.
-    pub(crate) async fn finished<R: Runtime>(&self, patience: Duration) {
+    pub(crate) async fn finished<R: Runtime>(&self, time_limit: Duration) {
         let none_left = async {
             while self.0.count.load(Ordering::SeqCst) > 0 {
                 self.0.none_left.notified().await;
             }
         };
-        if timeout::<R, _>(patience, none_left).await.is_err() {
+        if timeout::<R, _>(time_limit, none_left).await.is_err() {
             let left = self.0.count.load(Ordering::SeqCst);
             tracing::warn!(left, "stopping although changes for other agents are under way: their outcome is unknown");
         }

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Looks at the machine and at the disk that holds `data_dir`. What cannot be read is left out or zero.
-pub(crate) fn look_at_machine(data_dir: &Path) -> HostShape {
+pub(crate) fn host_stats(data_dir: &Path) -> HostShape {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let now = Tokio::wall().as_unix_nanos();
     HostShape {
@@ -22,7 +22,7 @@ pub(crate) fn look_at_machine(data_dir: &Path) -> HostShape {
 }
 
 /// Looks at this process. What cannot be read is zero.
-pub(crate) fn look_at_process() -> ResourceUsage {
+pub(crate) fn resource_usage() -> ResourceUsage {
     ResourceUsage { cpu: cpu_time(), ..footprint(&std::fs::read_to_string("/proc/self/status").unwrap_or_default()) }
 }
 
@@ -100,7 +100,7 @@ fn percent(part: u64, whole: u64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{cores, footprint, look_at_machine, look_at_process, memory};
+    use super::{cores, footprint, host_stats, memory, resource_usage};
     use crate::agent::support::hooks::ResourceUsage;
 
     #[test]
@@ -122,12 +122,12 @@ mod tests {
     fn what_the_process_takes_is_told_in_bytes() {
         let table = "Name:\tmuster\nVmSize:\t   200 kB\nVmRSS:\t    10 kB\nThreads:\t5\n";
         assert_eq!(footprint(table), ResourceUsage { resident: 10_240, mapped: 204_800, threads: 5, ..ResourceUsage::default() });
-        assert!(look_at_process().resident > 0);
+        assert!(resource_usage().resident > 0);
     }
 
     #[test]
     fn this_machine_has_memory_a_core_and_a_disk() {
-        let host = look_at_machine(&std::env::temp_dir());
+        let host = host_stats(&std::env::temp_dir());
         assert!(host.memory.total > 0 && !host.cpu.is_empty() && host.disk.is_some_and(|disk| disk.total > 0));
     }
 }

@@ -8,7 +8,7 @@ use std::future::Future;
 use std::time::Duration;
 
 /// Pause after the first refusal; it doubles with each further one.
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 /// Longest pause: what a fail-over costs a held request beyond the election itself.
 const MAX_BACKOFF: Duration = Duration::from_millis(160);
 
@@ -23,8 +23,8 @@ pub(crate) struct LeaderWait {
 }
 
 impl LeaderWait {
-    pub fn new<R: Runtime>(patience: Duration) -> LeaderWait {
-        LeaderWait { until: R::now() + patience, pause: FIRST_PAUSE }
+    pub fn new<R: Runtime>(time_limit: Duration) -> LeaderWait {
+        LeaderWait { until: R::now() + time_limit, pause: INITIAL_BACKOFF }
     }
 
     /// What is left of the patience.
@@ -61,7 +61,7 @@ impl LeaderWait {
 
 #[cfg(test)]
 mod tests {
-    use super::{FIRST_PAUSE, LeaderWait, MAX_BACKOFF};
+    use super::{INITIAL_BACKOFF, LeaderWait, MAX_BACKOFF};
     use crate::runtime::Runtime;
     use crate::runtime::tokio::Tokio;
     use std::future::{pending, ready};
@@ -82,7 +82,7 @@ mod tests {
     fn pauses_double_up_to_the_longest() {
         Tokio::block_on(async {
             let mut hold = LeaderWait::new::<Tokio>(Duration::from_secs(3600));
-            let mut expected = FIRST_PAUSE;
+            let mut expected = INITIAL_BACKOFF;
             for _ in 0..10 {
                 assert_eq!(hold.pause, expected);
                 assert!(hold.pause::<Tokio>(ready(())).await);
@@ -95,11 +95,11 @@ mod tests {
     #[test]
     fn patience_ends_and_no_pause_outlasts_it() {
         Tokio::block_on(async {
-            let patience = Duration::from_millis(30);
-            let (mut hold, before) = (LeaderWait::new::<Tokio>(patience), Tokio::now());
+            let time_limit = Duration::from_millis(30);
+            let (mut hold, before) = (LeaderWait::new::<Tokio>(time_limit), Tokio::now());
             hold.pause = Duration::from_secs(3000);
             while hold.pause::<Tokio>(pending()).await {}
-            assert!(Tokio::now().since(before) >= patience, "not before the patience is over");
+            assert!(Tokio::now().since(before) >= time_limit, "not before the time_limit is over");
             assert!(Tokio::now().since(before) < Duration::from_secs(60), "the pause is cut to what is left");
             assert!(!hold.pause::<Tokio>(ready(())).await, "not even for news");
         });

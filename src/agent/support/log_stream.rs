@@ -93,7 +93,7 @@ impl LogStream {
             readers.open.push(LogSubscriber { number, wants, queue, left_out: 0 });
             number
         };
-        self.0.tell_the_writer();
+        self.0.notify_writer();
         Ok(LogLines { lines, number, journal: self.clone() })
     }
 
@@ -113,7 +113,7 @@ impl SharedLogStream {
         self.readers.lock().expect("nothing panics while it holds the readers")
     }
 
-    fn tell_the_writer(&self) {
+    fn notify_writer(&self) {
         let Some(writer) = self.writer.get() else { return };
         let _turn = self.telling.lock().expect("nothing panics while it holds the turn");
         let level = self.lock().open.iter().map(|reader| reader.wants.level).max();
@@ -160,7 +160,7 @@ impl LogLines {
 impl Drop for LogLines {
     fn drop(&mut self) {
         self.journal.0.lock().open.retain(|reader| reader.number != self.number);
-        self.journal.0.tell_the_writer();
+        self.journal.0.notify_writer();
     }
 }
 

@@ -90,7 +90,7 @@ impl<R: Runtime> Raft<R> {
         self.0.contacts.campaigns(own.vote.leader_id.term + 1, began);
         self.0.core.trigger().elect(false).await?;
         // openraft answers when it has synced its own vote.
-        self.look_at_core(|_| ()).await?;
+        self.inspect_core(|_| ()).await?;
         timer.voted(began, R::boot_time(), R::random());
         Ok(())
     }

@@ -73,7 +73,7 @@ impl<R: Runtime> Raft<R> {
         }?;
         if let (AppendEntriesResponse::Success, Some(epoch)) = (&reply, epoch) {
             let held = self.0.election.lock().await.confirm(epoch, last);
-            self.0.currency.note(R::boot_time(), held.map_or(0, |id| id.index()), committed);
+            self.0.freshness.note(R::boot_time(), held.map_or(0, |id| id.index()), committed);
         }
         Ok(reply)
     }
@@ -112,7 +112,7 @@ impl<R: Runtime> Raft<R> {
     /// Asks openraft itself and not its metrics, which lag while it syncs a vote.
     async fn candidacy(&self) -> Result<Candidacy<R>, Fatal<Types<R>>> {
         let id = self.0.id;
-        self.look_at_core(move |state| {
+        self.inspect_core(move |state| {
             let (effective, committed) = (state.membership_state.effective(), state.membership_state.committed());
             Candidacy {
                 vote: *state.vote_ref(),

@@ -64,7 +64,7 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
         known: SocketAddr,
         method: Method,
         body: Bytes,
-        patience: Duration,
+        time_limit: Duration,
     ) -> impl Future<Output = Result<Bytes, PeerError>> + Send;
 
     /// The way for heartbeats and votes, on which nothing waits behind entries or snapshots. By default the same.

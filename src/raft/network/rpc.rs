@@ -18,26 +18,26 @@ pub type AddressBook = Arc<dyn Fn(NodeId) -> Option<SocketAddr> + Send + Sync>;
 /// has the old ones, and to correct it they must first elect.
 pub struct RpcPeers<R: Runtime> {
     pool: RpcPool<R>,
-    whereabouts: AddressBook,
+    address_book: AddressBook,
 }
 
 impl<R: Runtime> RpcPeers<R> {
-    /// Calls through a sibling of `pool`, each server where `whereabouts` finds it, else where the configuration says.
-    pub fn new(pool: RpcPool<R>, whereabouts: AddressBook) -> RpcPeers<R> {
-        RpcPeers { pool: pool.sibling(), whereabouts }
+    /// Calls through a sibling of `pool`, each server where `address_book` finds it, else where the configuration says.
+    pub fn new(pool: RpcPool<R>, address_book: AddressBook) -> RpcPeers<R> {
+        RpcPeers { pool: pool.sibling(), address_book }
     }
 }
 
 impl<R: Runtime> Clone for RpcPeers<R> {
     fn clone(&self) -> RpcPeers<R> {
-        RpcPeers { pool: self.pool.clone(), whereabouts: self.whereabouts.clone() }
+        RpcPeers { pool: self.pool.clone(), address_book: self.address_book.clone() }
     }
 }
 
 impl<R: Runtime> PeerCalls for RpcPeers<R> {
-    async fn call(&self, to: NodeId, known: SocketAddr, method: Method, body: Bytes, patience: Duration) -> Result<Bytes, PeerError> {
-        let addr = (self.whereabouts)(to).unwrap_or(known);
-        self.pool.call(addr, method, body, patience).await.map_err(|error| match error {
+    async fn call(&self, to: NodeId, known: SocketAddr, method: Method, body: Bytes, timeout: Duration) -> Result<Bytes, PeerError> {
+        let addr = (self.address_book)(to).unwrap_or(known);
+        self.pool.call(addr, method, body, timeout).await.map_err(|error| match error {
             CallError::NotSent(_) => PeerError::Unreachable(error.to_string()),
             CallError::Unknown(_) => PeerError::Silent(error.to_string()),
             CallError::Refused(text) => PeerError::Refused(text),
@@ -45,10 +45,10 @@ impl<R: Runtime> PeerCalls for RpcPeers<R> {
     }
 
     fn connect(&self, id: NodeId, known: SocketAddr) {
-        self.pool.connect((self.whereabouts)(id).unwrap_or(known));
+        self.pool.connect((self.address_book)(id).unwrap_or(known));
     }
 
     fn urgent(&self) -> RpcPeers<R> {
-        RpcPeers::new(self.pool.clone(), self.whereabouts.clone())
+        RpcPeers::new(self.pool.clone(), self.address_book.clone())
     }
 }

@@ -104,7 +104,7 @@ pub(super) fn parse<R: Runtime>(bytes: &[u8]) -> Result<ParsedSnapshot<R>, Snaps
 mod tests {
     use super::{SnapshotDamage, parse, write};
     use crate::model::{Index, Key, NodeId, Timestamp};
-    use crate::raft::tests::folder::TestFolder;
+    use crate::raft::tests::folder::TestDirectory;
     use crate::raft::types::{LogId, Membership, Server, SnapshotMeta, StoredMembership};
     use crate::runtime::tokio::Tokio;
     use crate::runtime::{Disk, DiskFile};
@@ -131,7 +131,7 @@ mod tests {
     }
 
     fn bytes_of(index: Index, state: &State) -> Vec<u8> {
-        let folder = TestFolder::new();
+        let folder = TestDirectory::new();
         let disk = folder.disk();
         let file = disk.create("snapshot").unwrap();
         let (length, sum) = write::<Tokio>(&file, &meta(index), state).unwrap();

@@ -2,7 +2,7 @@
 //! it stopped.
 
 use super::file::SnapshotDamage;
-use super::store::{self, FOLDER, SnapshotFile, name_of};
+use super::store::{self, DIRECTORY, SnapshotFile, name_of};
 use crate::raft::types::{LogId, SnapshotMeta};
 use crate::runtime::{Disk, DiskFile, Runtime};
 use serde::{Deserialize, Serialize};
@@ -42,7 +42,7 @@ pub(in crate::raft) enum PartOutcome {
 impl<R: Runtime> IncomingSnapshot<R> {
     /// Begins to gather, dropping whatever was gathered before. `StorageFull` if the disk has no room for all of it.
     pub(in crate::raft) fn begin(disk: &R::Disk, offer: SnapshotOffer<R>) -> io::Result<IncomingSnapshot<R>> {
-        let file = disk.create(&format!("{FOLDER}/{NAME}"))?;
+        let file = disk.create(&format!("{DIRECTORY}/{NAME}"))?;
         if disk.free_bytes()? < offer.bytes {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -68,7 +68,7 @@ impl<R: Runtime> IncomingSnapshot<R> {
         // Some file systems notice only now that they are full. Later it would be the end of this server instead of
         // this attempt.
         self.file.sync().await?;
-        let name = format!("{FOLDER}/{NAME}");
+        let name = format!("{DIRECTORY}/{NAME}");
         let parsed = match store::check::<R>(disk, &name).await? {
             Ok(parsed) => parsed,
             Err(damage) => return Ok(Err(damage)),

@@ -10,7 +10,7 @@ use std::io;
 use std::sync::Mutex;
 
 /// The folder, below the log's.
-pub(in crate::raft) const FOLDER: &str = "snapshots";
+pub(in crate::raft) const DIRECTORY: &str = "snapshots";
 const SUFFIX: &str = ".snapshot";
 const BESIDE: &str = ".tmp";
 /// Put behind the name of a file that cannot be used, so that it is looked at once.
@@ -50,12 +50,12 @@ impl<R: Runtime> SnapshotStore<R> {
     /// Opens the folder and reads the newest snapshot that is whole. What was left half-written is removed; what cannot
     /// be read is set aside under another name and reported.
     pub(in crate::raft) async fn open(disk: R::Disk) -> io::Result<(SnapshotStore<R>, SnapshotRecovery<R>)> {
-        disk.create_dir(FOLDER)?;
+        disk.create_dir(DIRECTORY)?;
         disk.sync_dir("").await?;
         let mut recovery = SnapshotRecovery { newest: None, broken: Vec::new() };
         let mut current = None;
-        for name in disk.list(FOLDER)?.into_iter().rev() {
-            let path = format!("{FOLDER}/{name}");
+        for name in disk.list(DIRECTORY)?.into_iter().rev() {
+            let path = format!("{DIRECTORY}/{name}");
             if name.ends_with(BESIDE) {
                 disk.remove(&path)?;
             } else if name.ends_with(SUFFIX) && recovery.newest.is_none() {
@@ -76,7 +76,7 @@ impl<R: Runtime> SnapshotStore<R> {
         // The process before this one may have died between its rename and the sync. The log is cut behind this
         // snapshot, so a power loss must not take it away.
         if current.is_some() && !is_planted("unsynced-snapshot-name") {
-            disk.sync_dir(FOLDER).await?;
+            disk.sync_dir(DIRECTORY).await?;
         }
         Ok((SnapshotStore { disk, current: Mutex::new(current) }, recovery))
     }
@@ -118,7 +118,7 @@ impl<R: Runtime> SnapshotStore<R> {
     ) -> io::Result<SnapshotFile> {
         file.sync().await?;
         self.disk.rename(beside, &snapshot.name)?;
-        self.disk.sync_dir(FOLDER).await?;
+        self.disk.sync_dir(DIRECTORY).await?;
         {
             let mut current = self.current.lock().expect("no panic while held");
             // One built here may be overtaken by one that arrived meanwhile.
@@ -153,10 +153,10 @@ impl<R: Runtime> SnapshotStore<R> {
     }
 
     fn keep_newest(&self, count: usize) -> io::Result<()> {
-        let names = self.disk.list(FOLDER)?;
+        let names = self.disk.list(DIRECTORY)?;
         let snapshots: Vec<&String> = names.iter().filter(|name| name.ends_with(SUFFIX)).collect();
         for name in &snapshots[..snapshots.len().saturating_sub(count)] {
-            self.disk.remove(&format!("{FOLDER}/{name}"))?;
+            self.disk.remove(&format!("{DIRECTORY}/{name}"))?;
         }
         Ok(())
     }
@@ -184,5 +184,5 @@ pub(super) async fn check<R: Runtime>(disk: &R::Disk, path: &str) -> io::Result<
 /// Sorts as the snapshots do.
 pub(super) fn name_of<R: Runtime>(meta: &SnapshotMeta<R>) -> String {
     let (index, term) = meta.last_log_id.as_ref().map_or((0, 0), |id: &LogId<R>| (id.index(), id.committed_leader_id().term));
-    format!("{FOLDER}/{index:020}-{term:020}{SUFFIX}")
+    format!("{DIRECTORY}/{index:020}-{term:020}{SUFFIX}")
 }

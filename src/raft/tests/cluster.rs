@@ -1,6 +1,6 @@
 //! Servers, the network between them, and the waits a test needs.
 
-use super::folder::TestFolder;
+use super::folder::TestDirectory;
 use super::memory_log::MemoryLog;
 use crate::config::RaftTuning;
 use crate::model::{Index, Key, NodeId, NodeName};
@@ -98,7 +98,7 @@ pub(super) struct Wire {
 }
 
 impl PeerCalls for Wire {
-    async fn call(&self, _: NodeId, to: SocketAddr, method: Method, body: Bytes, patience: Duration) -> Result<Bytes, PeerError> {
+    async fn call(&self, _: NodeId, to: SocketAddr, method: Method, body: Bytes, time_limit: Duration) -> Result<Bytes, PeerError> {
         let target = {
             let mut wires = self.network.wires();
             if wires.cut.contains(&(self.from, to)) {
@@ -118,7 +118,7 @@ impl PeerCalls for Wire {
         };
         let target = target.ok_or_else(|| PeerError::Unreachable("nobody there".to_owned()))?;
         // In a task, as behind a socket: a caller that does not poll its call must not hold the callee's locks.
-        let handling = Tokio::spawn(async move { timeout::<Tokio, _>(patience, target.handle_rpc(method, body)).await });
+        let handling = Tokio::spawn(async move { timeout::<Tokio, _>(time_limit, target.handle_rpc(method, body)).await });
         match handling.await.expect("no handler panics") {
             Ok(Ok(reply)) if !self.network.wires().cut.contains(&(to, self.from)) => Ok(reply),
             Ok(Ok(_)) => Err(PeerError::Silent("the reply was lost".to_owned())),
@@ -131,7 +131,7 @@ impl PeerCalls for Wire {
 /// A server with its disk.
 pub(super) struct Node {
     pub(super) n: u64,
-    pub(super) folder: TestFolder,
+    pub(super) folder: TestDirectory,
     pub(super) log: MemoryLog,
     pub(super) raft: Raft<Tokio>,
     pub(super) space: Arc<Mutex<DiskSpace>>,
@@ -174,10 +174,10 @@ impl Cluster {
 
     /// Starts a server with an empty disk.
     pub(super) async fn start(&mut self, n: u64) {
-        self.start_on(n, TestFolder::new(), MemoryLog::default()).await;
+        self.start_on(n, TestDirectory::new(), MemoryLog::default()).await;
     }
 
-    async fn start_on(&mut self, n: u64, folder: TestFolder, log: MemoryLog) {
+    async fn start_on(&mut self, n: u64, folder: TestDirectory, log: MemoryLog) {
         let (space, fatal) = (Arc::new(Mutex::new(DiskSpace::Enough)), Arc::new(Mutex::new(Vec::new())));
         let (gauge, heard) = (space.clone(), fatal.clone());
         let setup = LogSetup {
@@ -195,7 +195,7 @@ impl Cluster {
     }
 
     /// Stops a server; its disk stays.
-    pub(super) async fn stop(&mut self, n: u64) -> (TestFolder, MemoryLog) {
+    pub(super) async fn stop(&mut self, n: u64) -> (TestDirectory, MemoryLog) {
         let node = self.nodes.remove(&n).unwrap();
         self.network.wires().servers.remove(&addr(n));
         node.raft.shutdown().await;
@@ -209,7 +209,7 @@ impl Cluster {
     }
 
     /// Starts a stopped server again.
-    pub(super) async fn resume(&mut self, n: u64, (folder, log): (TestFolder, MemoryLog)) {
+    pub(super) async fn resume(&mut self, n: u64, (folder, log): (TestDirectory, MemoryLog)) {
         self.start_on(n, folder, log).await;
     }
 

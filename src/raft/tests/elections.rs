@@ -103,11 +103,11 @@ fn a_cluster_whose_servers_all_restart_elects_again() {
 fn leadership_goes_to_the_server_it_is_offered_to() {
     Tokio::block_on(async {
         let cluster = Cluster::of(3).await;
-        let (leader, heir) = (cluster.leader().await, cluster.follower().await);
+        let (leader, successor) = (cluster.leader().await, cluster.follower().await);
         cluster.settle().await;
-        let to = cluster.raft(leader).transfer_leadership(Some(NodeId::from(heir))).await.unwrap();
-        assert_eq!(to, NodeId::from(heir));
-        assert_eq!(cluster.leader().await, heir);
+        let to = cluster.raft(leader).transfer_leadership(Some(NodeId::from(successor))).await.unwrap();
+        assert_eq!(to, NodeId::from(successor));
+        assert_eq!(cluster.leader().await, successor);
         assert_eq!(cluster.raft(leader).leadership().role, RaftRole::Follower);
     });
 }
@@ -126,15 +126,15 @@ fn a_leader_is_not_offered_to_itself_nor_to_a_stranger() {
 fn an_offer_that_comes_to_nothing_ends_and_the_cluster_goes_on() {
     Tokio::block_on(async {
         let cluster = Cluster::of(3).await;
-        let (leader, heir) = (cluster.leader().await, cluster.follower().await);
+        let (leader, successor) = (cluster.leader().await, cluster.follower().await);
         cluster.settle().await;
         // The offer is lost and so is everything else to and from the heir; the third server hears nothing of it
         // either.
         cluster.network.allow(method::TRANSFER, 0);
-        cluster.network.isolate(heir);
-        let result = cluster.raft(leader).transfer_leadership(Some(NodeId::from(heir))).await;
-        assert!(!matches!(result, Ok(to) if to == NodeId::from(heir)), "{result:?}");
-        let others = cluster.nodes.keys().copied().filter(|n| *n != heir).collect();
+        cluster.network.isolate(successor);
+        let result = cluster.raft(leader).transfer_leadership(Some(NodeId::from(successor))).await;
+        assert!(!matches!(result, Ok(to) if to == NodeId::from(successor)), "{result:?}");
+        let others = cluster.nodes.keys().copied().filter(|n| *n != successor).collect();
         let now = cluster.leader_among(others).await;
         write(cluster.raft(now), "a", "1").await.unwrap();
     });
@@ -144,18 +144,18 @@ fn an_offer_that_comes_to_nothing_ends_and_the_cluster_goes_on() {
 fn an_offer_ends_although_its_caller_has_given_up() {
     Tokio::block_on(async {
         let cluster = Cluster::of(3).await;
-        let (leader, heir) = (cluster.leader().await, cluster.follower().await);
+        let (leader, successor) = (cluster.leader().await, cluster.follower().await);
         cluster.settle().await;
         cluster.network.allow(method::TRANSFER, 0);
-        cluster.network.isolate(heir);
+        cluster.network.isolate(successor);
         {
-            let mut offer = pin!(cluster.raft(leader).transfer_leadership(Some(NodeId::from(heir))));
+            let mut offer = pin!(cluster.raft(leader).transfer_leadership(Some(NodeId::from(successor))));
             assert!(poll!(&mut offer).is_pending());
         }
         let term = cluster.raft(leader).leadership().term;
         let mut leadership = cluster.raft(leader).watch_leadership();
         timeout::<Tokio, _>(SOON, leadership.wait_for(|now| now.term > term)).await.expect("it gives its leadership up").unwrap();
-        let now = cluster.leader_among(cluster.nodes.keys().copied().filter(|n| *n != heir).collect()).await;
+        let now = cluster.leader_among(cluster.nodes.keys().copied().filter(|n| *n != successor).collect()).await;
         write(cluster.raft(now), "a", "1").await.unwrap();
     });
 }
@@ -164,11 +164,11 @@ fn an_offer_ends_although_its_caller_has_given_up() {
 fn a_leader_that_gives_up_without_anyone_to_follow_can_be_elected_again() {
     Tokio::block_on(async {
         let cluster = Cluster::of(2).await;
-        let (leader, heir) = (cluster.leader().await, cluster.follower().await);
+        let (leader, successor) = (cluster.leader().await, cluster.follower().await);
         cluster.settle().await;
-        cluster.network.isolate(heir);
-        let result = cluster.raft(leader).transfer_leadership(Some(NodeId::from(heir))).await;
-        assert_eq!(result, Err(TransferError::TimedOut { target: NodeId::from(heir) }));
+        cluster.network.isolate(successor);
+        let result = cluster.raft(leader).transfer_leadership(Some(NodeId::from(successor))).await;
+        assert_eq!(result, Err(TransferError::TimedOut { target: NodeId::from(successor) }));
         let mut leadership = cluster.raft(leader).watch_leadership();
         timeout::<Tokio, _>(SOON, leadership.wait_for(|now| !now.is_us())).await.unwrap().unwrap();
         cluster.network.heal();

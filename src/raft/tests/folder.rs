@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// An empty folder.
-pub(in crate::raft) struct TestFolder(PathBuf);
+pub(in crate::raft) struct TestDirectory(PathBuf);
 
-impl TestFolder {
+impl TestDirectory {
     /// A new one below the system's temporary folder.
-    pub(in crate::raft) fn new() -> TestFolder {
+    pub(in crate::raft) fn new() -> TestDirectory {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let name = format!("muster-raft-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-        TestFolder(std::env::temp_dir().join(name))
+        TestDirectory(std::env::temp_dir().join(name))
     }
 
     /// The folder as a disk.
@@ -27,7 +27,7 @@ impl TestFolder {
     }
 }
 
-impl Drop for TestFolder {
+impl Drop for TestDirectory {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.0);
     }

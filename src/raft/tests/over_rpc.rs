@@ -1,7 +1,7 @@
 //! Three servers on real sockets and the real log.
 
 use super::cluster::{SOON, server, tuning, value, write};
-use super::folder::TestFolder;
+use super::folder::TestDirectory;
 use crate::model::{Datacenter, NodeId, NodeName};
 use crate::raft::wal::{Options, Wal, WalStorage};
 use crate::raft::{BootstrapError, Consistency, LogSetup, Raft, RpcPeers, Server};
@@ -23,7 +23,12 @@ impl Handler for Serving {
 }
 
 /// A server that finds another where `moved` says, else where the configuration does.
-async fn start(n: u64, listener: <Tokio as Runtime>::TcpListener, folder: &TestFolder, moved: BTreeMap<NodeId, SocketAddr>) -> Raft<Tokio> {
+async fn start(
+    n: u64,
+    listener: <Tokio as Runtime>::TcpListener,
+    folder: &TestDirectory,
+    moved: BTreeMap<NodeId, SocketAddr>,
+) -> Raft<Tokio> {
     let hello = Hello {
         role: rpc::PeerRole::Server,
         datacenter: Datacenter::parse("dc1").unwrap(),
@@ -60,7 +65,7 @@ fn servers_on_sockets_elect_agree_and_remember() {
         for n in 1..=3 {
             let listener = Tokio::tcp_listen(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
             servers.insert(NodeId::from(n), Server { addr: listener.local_addr().unwrap(), ..server(n) });
-            let folder = TestFolder::new();
+            let folder = TestDirectory::new();
             rafts.push(start(n, listener, &folder, BTreeMap::new()).await);
             folders.push(folder);
         }
@@ -95,7 +100,7 @@ fn servers_on_sockets_elect_agree_and_remember() {
 #[test]
 fn servers_that_all_come_back_with_new_addresses_elect() {
     Tokio::block_on(async {
-        let folders = [TestFolder::new(), TestFolder::new(), TestFolder::new()];
+        let folders = [TestDirectory::new(), TestDirectory::new(), TestDirectory::new()];
         let bind = || Tokio::tcp_listen(SocketAddr::from(([127, 0, 0, 1], 0)));
         let mut servers = BTreeMap::new();
         for life in 0..2 {

@@ -1,7 +1,7 @@
 //! A server that restarts with a long log.
 
 use super::cluster::{Network, server, tuning};
-use super::folder::TestFolder;
+use super::folder::TestDirectory;
 use crate::model::{Key, NodeId, Timestamp};
 use crate::raft::types::{LogEntry, LogId, Membership, Payload, Vote};
 use crate::raft::wal::{Options, Wal, WalStorage};
@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 const PUTS: u64 = 100_000;
 
-async fn storage(folder: &TestFolder) -> WalStorage<Tokio> {
+async fn storage(folder: &TestDirectory) -> WalStorage<Tokio> {
     WalStorage::new(Wal::open(folder.disk(), Options::default()).await.unwrap())
 }
 
@@ -36,7 +36,7 @@ fn payload(index: u64) -> Payload<Tokio> {
 }
 
 /// Writes a log of that many puts, committed but for the last batch.
-async fn write_log(folder: &TestFolder) {
+async fn write_log(folder: &TestDirectory) {
     let mut storage = storage(folder).await;
     storage.save_vote(&Vote::<Tokio>::new_committed(1, NodeId::from(1))).await.unwrap();
     for first in (0..=PUTS).step_by(1000) {
@@ -49,7 +49,7 @@ async fn write_log(folder: &TestFolder) {
     }
 }
 
-async fn open(folder: &TestFolder) -> Raft<Tokio> {
+async fn open(folder: &TestDirectory) -> Raft<Tokio> {
     let log = storage(folder).await;
     let setup = LogSetup {
         id: NodeId::from(1),
@@ -66,7 +66,7 @@ async fn open(folder: &TestFolder) -> Raft<Tokio> {
 #[test]
 fn a_long_log_is_replayed_whole() {
     Tokio::block_on(async {
-        let folder = TestFolder::new();
+        let folder = TestDirectory::new();
         write_log(&folder).await;
         let raft = open(&folder).await;
         raft.applied(PUTS).await.unwrap();

@@ -1,7 +1,7 @@
 //! What happens when the disk gives back something else, or nothing.
 
 use super::cluster::{Cluster, SOON, tuning, value, write};
-use super::folder::TestFolder;
+use super::folder::TestDirectory;
 use super::memory_log::MemoryLog;
 use crate::config::RaftTuning;
 use crate::model::{FormatLevel, NodeId};
@@ -13,7 +13,7 @@ use crate::state::Command;
 use std::sync::Arc;
 
 /// Flips one bit in the middle of a file.
-fn corrupt(folder: &TestFolder, name: &str) {
+fn corrupt(folder: &TestDirectory, name: &str) {
     let file = folder.disk().open(name).unwrap();
     let middle = file.size().unwrap() / 2;
     let mut byte = [0];
@@ -22,7 +22,7 @@ fn corrupt(folder: &TestFolder, name: &str) {
 }
 
 /// The snapshot files of server 1, oldest first.
-fn snapshots(folder: &TestFolder) -> Vec<String> {
+fn snapshots(folder: &TestDirectory) -> Vec<String> {
     folder.disk().list("snapshots").unwrap().into_iter().map(|name| format!("snapshots/{name}")).collect()
 }
 
@@ -129,7 +129,7 @@ fn a_log_that_the_snapshot_replaced_is_dropped_when_a_power_loss_brought_it_back
     });
 }
 
-async fn open(folder: &TestFolder, log: MemoryLog) -> Result<Raft<Tokio>, OpenError> {
+async fn open(folder: &TestDirectory, log: MemoryLog) -> Result<Raft<Tokio>, OpenError> {
     let setup = LogSetup {
         id: NodeId::from(1),
         tuning: tuning(),
@@ -145,7 +145,7 @@ async fn open(folder: &TestFolder, log: MemoryLog) -> Result<Raft<Tokio>, OpenEr
 #[test]
 fn what_was_left_half_written_is_cleared_away() {
     Tokio::block_on(async {
-        let folder = TestFolder::new();
+        let folder = TestDirectory::new();
         folder.disk().create_dir("snapshots").unwrap();
         folder.disk().create("snapshots/incoming.tmp").unwrap();
         folder.disk().create("snapshots/00000000000000000007-00000000000000000001.snapshot.tmp").unwrap();

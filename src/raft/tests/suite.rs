@@ -1,6 +1,6 @@
 //! openraft's own suite for storage, on our state machine and any log.
 
-use super::folder::TestFolder;
+use super::folder::TestDirectory;
 use super::memory_log::MemoryLog;
 use crate::model::{NodeId, NodeName};
 use crate::raft::snapshot::SnapshotStore;
@@ -33,19 +33,19 @@ impl Default for Server {
 /// file to the other.
 pub(in crate::raft) struct Stores<F> {
     log: F,
-    folder: Mutex<Weak<TestFolder>>,
+    folder: Mutex<Weak<TestDirectory>>,
 }
 
-impl<L, F, Fut> StoreBuilder<Types<Tokio>, L, StateMachine<Tokio>, Arc<TestFolder>> for Stores<F>
+impl<L, F, Fut> StoreBuilder<Types<Tokio>, L, StateMachine<Tokio>, Arc<TestDirectory>> for Stores<F>
 where
     L: RaftLogStorage<Types<Tokio>>,
-    F: Fn(Arc<TestFolder>) -> Fut + Send + Sync,
+    F: Fn(Arc<TestDirectory>) -> Fut + Send + Sync,
     Fut: Future<Output = L> + Send,
 {
-    async fn build(&self) -> Result<(Arc<TestFolder>, L, StateMachine<Tokio>), StorageError<Types<Tokio>>> {
+    async fn build(&self) -> Result<(Arc<TestDirectory>, L, StateMachine<Tokio>), StorageError<Types<Tokio>>> {
         let folder = {
             let mut shared = self.folder.lock().unwrap();
-            let folder = shared.upgrade().unwrap_or_else(|| Arc::new(TestFolder::new()));
+            let folder = shared.upgrade().unwrap_or_else(|| Arc::new(TestDirectory::new()));
             *shared = Arc::downgrade(&folder);
             folder
         };
@@ -59,11 +59,11 @@ where
 pub(in crate::raft) async fn run<L, F, Fut>(log: F)
 where
     L: RaftLogStorage<Types<Tokio>>,
-    F: Fn(Arc<TestFolder>) -> Fut + Send + Sync,
+    F: Fn(Arc<TestDirectory>) -> Fut + Send + Sync,
     Fut: Future<Output = L> + Send,
 {
     let stores = Stores { log, folder: Mutex::default() };
-    Suite::<Types<Tokio>, L, StateMachine<Tokio>, Stores<F>, Arc<TestFolder>>::test_all(stores).await.unwrap();
+    Suite::<Types<Tokio>, L, StateMachine<Tokio>, Stores<F>, Arc<TestDirectory>>::test_all(stores).await.unwrap();
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn openrafts_storage_suite_passes_on_the_state_machine() {
 fn openrafts_storage_suite_passes_on_the_write_ahead_log() {
     // Two logs that live at the same time do not share a folder, as snapshots do.
     let opened = std::sync::atomic::AtomicU64::new(0);
-    let log = |folder: Arc<TestFolder>| {
+    let log = |folder: Arc<TestDirectory>| {
         let n = opened.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let disk = Tokio::disk(&folder.path().join(format!("log-{n}"))).unwrap();
         async { WalStorage::<Tokio>::new(Wal::open(disk, Options { segment_bytes: 4096 }).await.unwrap()) }

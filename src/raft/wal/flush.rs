@@ -3,7 +3,7 @@
 use super::errors::WalError;
 use super::format::file_name;
 use super::shared::{DurabilityNotice, Segment, SharedLog, Unsynced};
-use super::spare::FULL_DISK_PAUSE;
+use super::spare::FULL_DISK_BACKOFF;
 use crate::model::simulation::{if_planted, takes_rare_turn};
 use crate::runtime::{Disk, DiskFile, FileSyncer, Runtime, is_no_room, sleep};
 use std::io;
@@ -71,7 +71,7 @@ async fn flush_once<R: Runtime, D: Disk>(shared: &SharedLog<D>, syncer: &mut imp
         // The kernel may have dropped all that was not on the disk, and says so only once: everything written until now
         // is written again.
         shared.refused_syncs.fetch_add(1, Ordering::AcqRel);
-        sleep::<R>(FULL_DISK_PAUSE).await;
+        sleep::<R>(FULL_DISK_BACKOFF).await;
         batch.take_all_written(shared);
     }
     if shared.is_sync_refused.swap(false, Ordering::AcqRel) {

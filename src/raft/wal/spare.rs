@@ -24,7 +24,7 @@ pub(super) const IN_THE_MAKING: &str = "spare.tmp";
 pub(super) const SPARES: usize = 2;
 
 /// How long to wait before asking a full disk again.
-pub(super) const FULL_DISK_PAUSE: Duration = Duration::from_millis(500);
+pub(super) const FULL_DISK_BACKOFF: Duration = Duration::from_millis(500);
 
 /// Makes spares and gives segments back, for as long as the log is open and well.
 pub(super) async fn tidy_until_closed<R: Runtime, D: Disk>(shared: Arc<SharedLog<D>>, segment_bytes: u64) {
@@ -47,7 +47,7 @@ pub(super) async fn tidy_until_closed<R: Runtime, D: Disk>(shared: Arc<SharedLog
                 tokio::select! {
                     biased;
                     () = shared.to_tidy.notified() => {}
-                    () = sleep::<R>(FULL_DISK_PAUSE) => {}
+                    () = sleep::<R>(FULL_DISK_BACKOFF) => {}
                 }
             }
             Err(e) => return drop(shared.fail("making a segment".to_owned(), &e)),

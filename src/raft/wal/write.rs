@@ -5,7 +5,7 @@ use super::format::{HEADER, NEXT_NOTE, RECORDS, RecordHeader, RecordKind, file_n
 use super::live::{EntryId, RecordLocation};
 use super::read::LogReader;
 use super::shared::{DurabilityNotice, Segment, SharedLog, Unsynced, path};
-use super::spare::FULL_DISK_PAUSE;
+use super::spare::FULL_DISK_BACKOFF;
 use crate::model::simulation::{if_planted, reached};
 use crate::runtime::{Disk, DiskFile, Runtime, is_no_room, sleep};
 use bytes::Bytes;
@@ -221,7 +221,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
                 }
                 Err(e) if is_no_room(&e) => {
                     self.shared.is_blocked.store(true, Ordering::Release);
-                    sleep::<R>(FULL_DISK_PAUSE).await;
+                    sleep::<R>(FULL_DISK_BACKOFF).await;
                 }
                 Err(e) => return Err(self.shared.fail(format!("{what} {}", file_name(segment.seal.number)), &e)),
             }

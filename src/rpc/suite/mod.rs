@@ -211,10 +211,10 @@ fn spawn_call<R: Runtime>(
     to: SocketAddr,
     method: Method,
     body: &'static [u8],
-    patience: Duration,
+    time_limit: Duration,
 ) -> R::JoinHandle<Result<Bytes, CallError>> {
     let pool = pool.clone();
-    R::spawn(async move { pool.call(to, method, Bytes::from_static(body), patience).await })
+    R::spawn(async move { pool.call(to, method, Bytes::from_static(body), time_limit).await })
 }
 
 /// A raw connection that has said its hello and heard the other's.

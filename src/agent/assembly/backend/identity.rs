@@ -108,7 +108,7 @@ impl<R: Runtime> Agent<R> {
         stats
     }
 
-    /// What is known of the process. Consul's `goroutines` has no counterpart.
+    /// Process statistics. Consul's `goroutines` has no counterpart.
     fn runtime_stats(&self) -> StatNumbers {
         let cores = (self.0.hooks.host)().cpu.len();
         let named = text([("arch", std::env::consts::ARCH), ("os", std::env::consts::OS), ("version", "rust")]);
@@ -155,7 +155,7 @@ fn text<const N: usize>(pairs: [(&str, &str); N]) -> StatNumbers {
     numbers(pairs)
 }
 
-/// The pool in numbers. Questions are what Consul calls queries; intents have no queue of their own.
+/// Gossip statistics under Serf's names. Intents have no queue of their own.
 fn serf_stats<R: Runtime>(pool: &GossipPool<R>) -> StatNumbers {
     let members = pool.members();
     let count = |status| members.iter().filter(|member| member.status == status).count();

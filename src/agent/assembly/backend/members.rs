@@ -1,4 +1,4 @@
-//! The gossip pools as HTTP shows them.
+//! Gossip members, as the HTTP API shows them.
 
 use crate::agent::assembly::handle::{Agent, ShutdownMode};
 use crate::agent::http::LeaveTrace;
@@ -9,8 +9,7 @@ use crate::logic::reconcile::SERF_PROTOCOL;
 use crate::model::NodeName;
 use crate::runtime::Runtime;
 
-/// The protocol numbers of the layer above Consul's gossip library, which clients read: ours is not it, so they are
-/// constants.
+/// Serf's delegate protocol versions. Clients read them; our gossip has no such layer, so they are constants.
 const DELEGATE: (u8, u8, u8) = (2, 5, 4);
 
 impl<R: Runtime> Agent<R> {
@@ -22,10 +21,11 @@ impl<R: Runtime> Agent<R> {
         Some(members.iter().filter_map(shown).collect())
     }
 
-    /// Starts to leave; done when the pool knows. The agent stops some time after, so that the answer still gets out.
+    /// Begins a graceful leave, and returns once the pool knows. The agent stops later, so that the response still gets
+    /// out.
     pub(super) async fn begin_leave(&self) {
         let agent = self.clone();
-        // Not kept with the agent's other tasks: it is what ends them.
+        // Not one of the agent's own tasks, because it aborts those.
         drop(R::spawn(async move { agent.shutdown(ShutdownMode::Leave).await }));
         self.left().await;
     }
@@ -40,14 +40,14 @@ impl<R: Runtime> Agent<R> {
             return self.force_leave_wan(&name, prune).await.map_err(|e| format!("agent: {e}"));
         }
         let in_lan = self.lan().force_leave(&name, prune).await;
-        // A server of this datacenter is in both pools, and a name that the LAN pool lacks may be one of the other.
+        // A server of this datacenter is in both pools, and a name missing from the LAN pool may be a WAN name.
         let long_name = NodeName::parse(&format!("{name}.{}", self.config().datacenter)).ok().filter(|_| in_lan.is_ok());
         let done = self.force_leave_wan(&long_name.unwrap_or(name), prune).await.or(in_lan);
         done.map_err(|e| format!("agent: {e}"))
     }
 }
 
-/// One member; `None` for one of which nothing but the name is known.
+/// `None` for a member of which only the name is known.
 pub(super) fn shown(member: &gossip::Member) -> Option<MemberShape> {
     let status = match member.status {
         gossip::MemberStatus::None => return None,

@@ -1,4 +1,4 @@
-//! The numbers of all parts of an agent but its HTTP server.
+//! Metrics of all parts of the agent except the HTTP server.
 
 use crate::agent::assembly::handle::Agent;
 use crate::api::metrics::{Metric, Reading};
@@ -23,7 +23,7 @@ impl<R: Runtime> Agent<R> {
         metrics
     }
 
-    /// What the process is and takes, by the names that Consul has for the same of Go's runtime.
+    /// Process metrics, under the names that Consul uses for the Go runtime.
     fn own_metrics(&self) -> Vec<Metric> {
         let process = (self.0.hooks.process)();
         let version = Metric::gauge("version", 1.0).labelled("version", crate::CONSUL_VERSION).labelled("pre_release", "");
@@ -59,7 +59,7 @@ impl<R: Runtime> Agent<R> {
         metrics
     }
 
-    /// Of the LAN pool.
+    /// Metrics of the LAN pool.
     fn gossip_metrics(&self) -> Vec<Metric> {
         let pool = self.lan().stats();
         let mut metrics = vec![
@@ -90,7 +90,7 @@ impl<R: Runtime> Agent<R> {
         metrics
     }
 
-    /// What is registered here, how its checks keep up, and how the catalog follows.
+    /// Metrics of local registrations, check scheduling and anti-entropy.
     fn registration_metrics(&self) -> [Metric; 9] {
         let view = self.local().view();
         let (running, waiting) = self.local().run_counts();
@@ -108,7 +108,7 @@ impl<R: Runtime> Agent<R> {
         ]
     }
 
-    /// How much the replicated state holds and how many agents live, as this server has it.
+    /// The size of the replicated state and the number of live agents, as this server sees them.
     fn datacenter_metrics(&self, state: &State) -> [Metric; 8] {
         let alive = self.lan().members().iter().filter(|member| member.status == MemberStatus::Alive).count();
         let servers = self.router().directory().all().iter().filter(|server| server.status == MemberStatus::Alive).count();

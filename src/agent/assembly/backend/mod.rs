@@ -1,4 +1,4 @@
-//! The agent behind the HTTP server.
+//! Implements the HTTP server's [`Backend`] for the agent.
 
 mod identity;
 mod members;
@@ -40,8 +40,7 @@ use futures_util::Stream;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// Builds repeat byte for byte, so they do not know their date. Clients parse one: this is what a Consul says that does
-/// not know it.
+/// Builds are reproducible and have no date. Clients parse one, so this is the value that Consul reports in that case.
 const BUILD_DATE: &str = "1970-01-01T00:00:01Z";
 
 impl<R: Runtime> Backend for Agent<R> {
@@ -55,7 +54,7 @@ impl<R: Runtime> Backend for Agent<R> {
 
     async fn set_agent_token(&self, kind: AgentTokenKind, secret: Option<Secret>) -> Result<(), RequestError> {
         let agent = self.clone();
-        // In a task of its own: the file and the agent must agree, also if the client goes away.
+        // Spawned, so that the file and the agent agree even if the client disconnects.
         let set = R::spawn(async move { agent.router().access().set_token(kind, secret).await.map(|()| Agent::local(&agent).sync_soon()) });
         set.await
             .unwrap_or_else(|error| Err(std::io::Error::other(error.to_string())))
@@ -207,7 +206,7 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn acl_replication(&self, dc: Option<String>) -> Result<ReplicationShape, RequestError> {
-        // A client agent need not be told the primary, so it asks, unless its servers are too old to have one.
+        // A client agent may not know the primary, so it asks its servers, unless they are too old for federation.
         let may_copy = if self.config().server {
             self.config().federation.primary.is_some()
         } else {
@@ -244,7 +243,7 @@ impl<R: Runtime> Backend for Agent<R> {
 
     async fn reload(&self) -> Result<ChangedKeys, RequestError> {
         Agent::reload(self).await.map_err(|why| {
-            // No error, as after SIGHUP: here whoever asked is told.
+            // A warning, unlike after SIGHUP: here the caller gets the error.
             tracing::warn!(%why, "the configuration is not taken over, nothing is changed");
             RequestError::Refused(why.to_string())
         })
@@ -363,7 +362,7 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 }
 
-/// The configuration as a server that need not lead knows it: how far the others are, only the leader can tell.
+/// The Raft configuration as any server knows it. Only the leader knows the followers' progress.
 fn shown_configuration(peers: RaftPeers) -> RaftConfiguration {
     let leader = peers.leader.map(|leader| leader.id);
     let voters = peers.voters.into_iter().map(|server| (server, true));

@@ -2,28 +2,28 @@
 
 use super::response::ResponseError;
 
-/// Longest line that gives a chunk's size, and longest trailer section, in bytes.
+/// Limit for a chunk-size line, and for the trailer section.
 const MAX_CHUNK_LINE_BYTES: usize = 4096;
 
 /// Reads a chunked body.
 #[derive(Debug, Default)]
 pub struct Chunks {
     state: ChunkState,
-    /// Bytes of the present size line or trailer section.
+    /// Length so far of the current size line or trailer section.
     line: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ChunkState {
-    /// In the digits of a size, with what they make so far.
+    /// Reading the digits of a chunk size.
     Size { size: u64, digits: u8 },
-    /// Behind the digits: extensions mean nothing to us.
+    /// Skipping a chunk extension.
     Extension { size: u64 },
-    /// In a chunk.
+    /// Reading chunk data.
     Content { left: u64 },
-    /// Behind a chunk.
+    /// Expecting the line end after chunk data.
     ContentEnd,
-    /// In the trailers, at the beginning of a line or not.
+    /// Reading trailers. `is_fresh` is true at the start of a line.
     Trailer { is_fresh: bool },
 }
 
@@ -34,7 +34,7 @@ impl Default for ChunkState {
 }
 
 impl Chunks {
-    /// Takes the next bytes, gives the content among them to `sink`, and says whether the body has ended.
+    /// Feeds `bytes`, passes chunk data to `sink`, and returns whether the body has ended.
     pub fn take(&mut self, mut bytes: &[u8], sink: &mut impl FnMut(&[u8])) -> Result<bool, ResponseError> {
         while let Some((&byte, rest)) = bytes.split_first() {
             if let ChunkState::Content { left } = self.state {
@@ -57,7 +57,7 @@ impl Chunks {
         Ok(false)
     }
 
-    /// One byte between contents.
+    /// Consumes one byte of framing.
     fn step(&mut self, byte: u8) -> Result<bool, ResponseError> {
         self.state = match (self.state, byte) {
             (ChunkState::Size { digits: 0, .. }, b'\n' | b'\r' | b';' | b' ' | b'\t') => return Err(ResponseError::Chunk),

@@ -1,21 +1,20 @@
-//! What an answer must be beyond its status (ours, `http-body`).
+//! Assertions on a response beyond its status (`http-body`, a Muster extension).
 
 use crate::model::HttpExpectation;
 use regex::bytes::Regex;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-/// Most expressions kept. Beyond, all are forgotten and made again as they are used.
+/// When the cache is full it is cleared, and refills on use.
 const MAX_PATTERNS: usize = 4096;
 
-/// Expressions that were used before: making one costs more than a whole check.
+/// A cache of compiled regular expressions: compiling one costs more than a whole check.
 #[derive(Debug, Default)]
 pub struct Patterns {
     made: Mutex<BTreeMap<String, Regex>>,
 }
 
 impl Patterns {
-    /// The expression of this text, or what is wrong with it.
     fn pattern(&self, text: &str) -> Result<Regex, regex::Error> {
         let mut made = self.made.lock().expect("no panic while held");
         if let Some(pattern) = made.get(text) {
@@ -30,7 +29,7 @@ impl Patterns {
     }
 }
 
-/// Why an answer is not as expected; `None` if it is.
+/// Why a response does not match `expect`; `None` if it does.
 pub fn fault(expect: &HttpExpectation, status: u16, body: &[u8], patterns: &Patterns) -> Option<String> {
     if let Some(wanted) = expect.status
         && wanted != status

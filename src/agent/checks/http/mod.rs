@@ -1,4 +1,4 @@
-//! An HTTP request whose answer decides: 2xx passes, 429 warns, anything else is critical.
+//! HTTP checks: 2xx is passing, 429 is warning, anything else is critical.
 
 mod chunks;
 mod expectation;
@@ -22,16 +22,16 @@ use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use url::{Scheme, Url, UrlError, redacted};
 
-/// Redirects followed, as Go's client.
+/// The same limit as in Go's client.
 const MAX_REDIRECTS: usize = 10;
 
-/// Most of a body that is read, in bytes. Beyond it the answer counts as it is, and the output says so.
+/// A longer body is truncated, and the output says so.
 const MAX_BODY_BYTES: u64 = 1 << 20;
 
-/// Bytes read at a time: an answer to a check is seldom longer.
+/// Read buffer size. Responses to checks are seldom longer.
 const PIECE: usize = 2048;
 
-/// Makes the request, follows where it leads, and judges the answer.
+/// Sends the request, follows redirects and evaluates the response.
 pub async fn run<R: Runtime>(probe: &HttpProbe, bounds: RunLimits, setting: &ProbeSetting) -> CheckResult {
     let method = if probe.method.is_empty() { "GET" } else { &probe.method };
     let mut answer = ResponseProgress { head: None, body: OutputTail::new(bounds.output), whole: None, broken: None, is_endless: false };
@@ -46,23 +46,22 @@ pub async fn run<R: Runtime>(probe: &HttpProbe, bounds: RunLimits, setting: &Pro
         }
         Err(_) => Some("context deadline exceeded (Client.Timeout exceeded while awaiting headers)".into()),
     };
-    // Once the status has come, it decides, unless the body does not end: a service that hangs while it answers does
-    // not work.
+    // The status decides, unless the body never ends: a service that hangs mid-response is not healthy.
     match (&answer.head, failed) {
-        (Some(head), failed) => judged(probe, method, head, &answer, failed, &setting.patterns),
+        (Some(head), failed) => evaluate(probe, method, head, &answer, failed, &setting.patterns),
         (None, failed) => critical(format!("{} {}: {}", titled(method), quote(&redacted(&probe.url)), failed.unwrap_or_default())),
     }
 }
 
-/// What has come of the answer.
+/// The part of the response received so far.
 struct ResponseProgress {
     head: Option<ResponseHead>,
     body: OutputTail,
-    /// All of the body, up to [`MAX_BODY_BYTES`], if something is looked for in it.
+    /// The whole body, up to [`MAX_BODY_BYTES`], if an assertion needs it.
     whole: Option<Vec<u8>>,
-    /// Why the body is not all there.
+    /// Why the body is incomplete.
     broken: Option<String>,
-    /// Whether the body was still coming when the time was over.
+    /// Whether the body was still arriving at the timeout.
     is_endless: bool,
 }
 
@@ -82,7 +81,7 @@ impl ResponseProgress {
     }
 }
 
-/// Why there is no answer.
+/// Why there is no response.
 #[derive(Debug)]
 enum HttpError {
     Url(UrlError),
@@ -108,7 +107,7 @@ impl fmt::Display for HttpError {
 
 impl std::error::Error for HttpError {}
 
-/// Makes requests until an answer leads nowhere else. The answer is left in `answer`, as far as it has come.
+/// Follows redirects. The final response, possibly partial, is left in `answer`.
 async fn follow<R: Runtime>(
     probe: &HttpProbe,
     method: &str,
@@ -131,7 +130,6 @@ async fn follow<R: Runtime>(
     Err(HttpError::TooManyRedirects)
 }
 
-/// Where an answer leads.
 struct Redirect {
     status: u16,
     to: String,
@@ -145,7 +143,7 @@ async fn connect<R: Runtime>(url: &Url, probe: &HttpProbe, setting: &ProbeSettin
     tls::connect::<R>(&url.dial_address(), tls, ApplicationProtocol::Http1, &setting.tls).await.map_err(HttpError::Connect)
 }
 
-/// One request and its answer: where it leads, or nothing when `answer` holds it.
+/// Sends one request. Returns the redirect, or `None` if `answer` holds the final response.
 async fn exchange(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     request: &[u8],
@@ -193,7 +191,7 @@ async fn exchange(
     }
 }
 
-/// Where an answer leads, if that is followed. Without `Location` it is an answer like any other.
+/// The redirect to follow, if any. A 3xx without `Location` is a final response.
 fn redirect_of(head: &ResponseHead, redirects: Redirects) -> Option<Redirect> {
     match redirects {
         Redirects::Follow if matches!(head.status, 301 | 302 | 303 | 307 | 308) => {
@@ -203,8 +201,8 @@ fn redirect_of(head: &ResponseHead, redirects: Redirects) -> Option<Redirect> {
     }
 }
 
-/// What an answer means. `failed` says why its body is not all there, unless the answer says it itself.
-fn judged(
+/// Turns a response into a check result. `failed` is the reason for an incomplete body.
+fn evaluate(
     probe: &HttpProbe,
     method: &str,
     head: &ResponseHead,

@@ -1,16 +1,16 @@
-//! What an HTTP check sends: HTTP/1.1 (RFC 9112), one request a connection.
+//! The request of an HTTP check: HTTP/1.1 (RFC 9112), one request per connection.
 
 use super::url::Url;
 use crate::model::HttpProbe;
 use std::fmt;
 
-/// Headers that the request's other parts decide: what a definition says of them is not sent twice.
+/// Headers that the encoder sets itself, so that a definition cannot duplicate them.
 const DECIDED: [&str; 4] = ["Host", "Content-Length", "Transfer-Encoding", "Trailer"];
 
-/// Headers that are for the asked host alone and do not follow a redirect to another (as Go's client).
+/// Sensitive headers, which a redirect to another host drops (as in Go's client).
 const PRIVATE: [&str; 4] = ["Authorization", "Www-Authenticate", "Cookie", "Cookie2"];
 
-/// Why a definition makes no request.
+/// Why a definition yields no valid request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CheckRequestError {
     /// Not a token (RFC 9110, section 9.1).
@@ -33,23 +33,20 @@ impl fmt::Display for CheckRequestError {
 
 impl std::error::Error for CheckRequestError {}
 
-/// A request of a check, or of a redirect that it follows.
+/// A check's first request, or one that follows a redirect.
 #[derive(Debug)]
 pub struct CheckRequest<'a> {
-    /// What is asked for.
     pub method: &'a str,
-    /// Where this request goes: the definition's address, or that of a redirect.
+    /// The definition's URL, or a redirect's target.
     pub url: &'a Url,
-    /// Where the definition's own address pointed.
+    /// The definition's own URL.
     pub origin: &'a Url,
-    /// Whose headers are sent.
+    /// Supplies the headers.
     pub probe: &'a HttpProbe,
-    /// What is sent with it.
     pub body: &'a str,
 }
 
 impl CheckRequest<'_> {
-    /// Its bytes.
     pub fn encode(&self) -> Result<Vec<u8>, CheckRequestError> {
         if !is_token(self.method) {
             return Err(CheckRequestError::Method(self.method.to_owned()));
@@ -73,13 +70,13 @@ impl CheckRequest<'_> {
             check_header(name, value)?;
             out.extend([name, ": ", value, "\r\n"]);
         }
-        // One request a connection, as Consul: a check sees whether new clients are served.
+        // One request per connection, as in Consul: a check tests whether new clients are served.
         out.push_str("Connection: close\r\n\r\n");
         out.push_str(self.body);
         Ok(out.into_bytes())
     }
 
-    /// The definition's headers that go to this host.
+    /// The definition's headers that may go to this host.
     fn headers(&self) -> impl Iterator<Item = (&str, &str)> {
         let is_elsewhere = self.url.host() != self.origin.host();
         let pairs = self.probe.headers.iter().flat_map(|(name, values)| values.iter().map(move |value| (name.as_str(), value.as_str())));
@@ -93,7 +90,7 @@ impl CheckRequest<'_> {
         self.headers().any(|(name, _)| name.eq_ignore_ascii_case(header))
     }
 
-    /// The definition's `Host` as long as the request goes where the definition points.
+    /// The definition's `Host` header, unless a redirect has changed the host.
     fn host(&self) -> Result<&str, CheckRequestError> {
         let named = self.headers().find(|(name, value)| name.eq_ignore_ascii_case("Host") && !value.is_empty());
         match named.filter(|_| self.url.authority == self.origin.authority) {

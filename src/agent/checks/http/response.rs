@@ -1,49 +1,49 @@
-//! Reads the answer to an HTTP check (RFC 9112) from whatever bytes come, without keeping its body.
+//! A streaming parser for the response to an HTTP check (RFC 9112). It does not buffer the body.
 //!
-//! Pure: bytes go in, pieces of the body come out. However the bytes were cut, the same comes out. A head is read once,
-//! when its end has come, so a server that sends it byte by byte costs no more than one that does not.
+//! It is sans-IO, and its output does not depend on how the input is split. The head is parsed once, when it is
+//! complete, so a server that sends it byte by byte costs no more than any other.
 
 use super::chunks::Chunks;
 pub use crate::agent::support::response_error::{MAX_HEAD_BYTES, ResponseError};
 
-/// Longest part of a wrong answer that is shown, in bytes.
+/// How much of a malformed response an error quotes.
 const MAX_QUOTE_BYTES: usize = 64;
 
-/// What an answer says before its body.
+/// The status line and the headers that a check uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResponseHead {
-    /// Its code: three digits.
+    /// The three-digit status code.
     pub status: u16,
-    /// Code and reason as the server gives them.
+    /// Status code and reason phrase, as the server sent them.
     pub status_line: String,
-    /// Where a redirect leads.
+    /// The `Location` header.
     pub location: Option<String>,
-    /// Whether the body is a stream of events, which is not meant to end.
+    /// Whether the body is an event stream, which is not meant to end.
     pub is_event_stream: bool,
     length: BodyLength,
 }
 
-/// How long a body is.
+/// How the end of a body is determined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum BodyLength {
-    /// So many bytes.
+    /// By `Content-Length`.
     Bytes(u64),
-    /// As its chunks say.
+    /// By the chunked transfer coding.
     Chunked,
-    /// Until the connection ends.
+    /// By the end of the connection.
     UntilEnd,
 }
 
-/// Whether the request's method allows the answer a body.
+/// Whether the response to this request can have a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Body {
-    /// It may have one.
+    /// Any method but `HEAD`.
     Allowed,
-    /// It was a `HEAD`.
+    /// The request was a `HEAD`.
     None,
 }
 
-/// Reads one answer.
+/// Incrementally parses one HTTP/1.1 response.
 #[derive(Debug)]
 pub struct ResponseReader {
     body: Body,
@@ -61,22 +61,22 @@ enum BodyState {
 }
 
 impl ResponseReader {
-    /// A reader of the answer to a request.
+    /// Creates a parser that expects a status line.
     pub fn new(body: Body) -> ResponseReader {
         ResponseReader { body, state: BodyState::Head { text: Vec::new(), searched: 0 }, head: None }
     }
 
-    /// What came before the body, once it has come.
+    /// The head, once it is complete.
     pub fn head(&self) -> Option<&ResponseHead> {
         self.head.as_ref()
     }
 
-    /// Whether all of the answer has come.
+    /// Whether the response is complete.
     pub fn is_done(&self) -> bool {
         matches!(self.state, BodyState::Done)
     }
 
-    /// Takes the next bytes and gives the pieces of the body among them to `sink`. What follows the answer is ignored.
+    /// Feeds `bytes` and passes body data to `sink`. Bytes after the response are ignored.
     pub fn take(&mut self, mut bytes: &[u8], sink: &mut impl FnMut(&[u8])) -> Result<(), ResponseError> {
         while !bytes.is_empty() {
             match &mut self.state {
@@ -119,7 +119,7 @@ impl ResponseReader {
         Ok(())
     }
 
-    /// The connection has ended.
+    /// Signals the end of the connection. Fails if that truncates the response.
     pub fn end(&mut self) -> Result<(), ResponseError> {
         match &self.state {
             BodyState::Head { text, .. } => Err(ResponseError::Ended { empty: text.is_empty() }),
@@ -132,7 +132,7 @@ impl ResponseReader {
     }
 
     fn begin_body(&mut self, head: ResponseHead) {
-        // Interim answers (RFC 9110, section 15.2) are followed by the answer.
+        // Interim responses (RFC 9110, section 15.2) precede the final one.
         if matches!(head.status, 100..=199) && head.status != 101 {
             self.state = BodyState::Head { text: Vec::new(), searched: 0 };
             return;
@@ -148,8 +148,8 @@ impl ResponseReader {
     }
 }
 
-/// Where the head ends: after its first empty line. `searched` remembers how far there is none. What does not begin as
-/// HTTP is refused before the end has come: it may never come.
+/// The offset after the head's first empty line. `searched` tracks how far earlier calls have scanned. Input that does
+/// not start like HTTP is rejected at once, because its end may never come.
 fn head_end(text: &[u8], searched: &mut usize) -> Result<Option<usize>, ResponseError> {
     const BEGINNING: &[u8] = b"HTTP/";
     if !text.iter().zip(BEGINNING).all(|(is, should)| is == should) {
@@ -171,8 +171,7 @@ fn quote(line: &[u8]) -> String {
     String::from_utf8_lossy(&line[..line.len().min(MAX_QUOTE_BYTES)]).trim_end().to_owned()
 }
 
-/// What stands before headers when they are parsed: the server's own line was read before, so that errors are told in
-/// Go's words.
+/// A placeholder status line for `httparse`. The real one is parsed separately, so that errors match Go's.
 const ANY_STATUS: &[u8] = b"HTTP/1.1 200\r\n";
 
 fn parse_head(text: &[u8]) -> Result<ResponseHead, ResponseError> {
@@ -188,8 +187,8 @@ fn parse_head(text: &[u8]) -> Result<ResponseHead, ResponseError> {
     Ok(head)
 }
 
-/// How many headers there are; `None` if one is none. What older servers write is taken, as Go takes it: blanks before
-/// a colon, headers over several lines.
+/// Returns the number of headers, or `None` if one is malformed. Like Go, it accepts spaces before the colon and folded
+/// lines.
 fn parse_headers<'a>(text: &'a [u8], headers: &mut [httparse::Header<'a>]) -> Option<usize> {
     let mut parser = httparse::ParserConfig::default();
     parser.allow_spaces_after_header_name_in_responses(true);
@@ -200,7 +199,7 @@ fn parse_headers<'a>(text: &'a [u8], headers: &mut [httparse::Header<'a>]) -> Op
     parsed.is_complete().then_some(response.headers.len())
 }
 
-/// The first line that is no header.
+/// The first malformed header line.
 fn broken_line(lines: &[u8]) -> String {
     let is_broken = |line: &&[u8]| {
         let text = [ANY_STATUS, line, b"\n\n"].concat();
@@ -209,7 +208,7 @@ fn broken_line(lines: &[u8]) -> String {
     quote(lines.split(|byte| *byte == b'\n').find(is_broken).unwrap_or_default())
 }
 
-/// `HTTP/1.1 200 OK`: code, and code with reason.
+/// Splits `HTTP/1.1 200 OK` into `200` and `200 OK`.
 fn parse_status_line(line: &[u8]) -> Result<(u16, String), ResponseError> {
     let refused = || ResponseError::NotHttp(quote(line));
     let space = line.iter().position(|byte| *byte == b' ').ok_or_else(refused)?;
@@ -222,7 +221,7 @@ fn parse_status_line(line: &[u8]) -> Result<(u16, String), ResponseError> {
     Ok((status, String::from_utf8_lossy(rest).into_owned()))
 }
 
-/// Keeps what a header says about where the answer leads and where it ends (RFC 9112, section 6.3).
+/// Records the headers that set the redirect target and the body length (RFC 9112, section 6.3).
 fn take_header(head: &mut ResponseHead, name: &[u8], value: &[u8]) -> Result<(), ResponseError> {
     if name.eq_ignore_ascii_case(b"location") {
         head.location = head.location.take().or_else(|| Some(String::from_utf8_lossy(value).into_owned()));

@@ -1,7 +1,7 @@
 use super::{Body, MAX_HEAD_BYTES, ResponseError, ResponseReader};
 use proptest::prelude::*;
 
-/// Status, body and how it ended, of an answer that came in pieces.
+/// Parses a response that arrives in `pieces`: status, body and outcome.
 fn read(pieces: &[&[u8]], body: Body) -> (Option<u16>, Vec<u8>, Result<(), ResponseError>) {
     let (mut reader, mut content) = (ResponseReader::new(body), Vec::new());
     let mut end = Ok(());

@@ -1,4 +1,4 @@
-//! HTTP checks against servers that say what a test has written down.
+//! HTTP checks against scripted servers.
 
 use super::MAX_BODY_BYTES;
 use crate::agent::checks::{ProbeSetting, run};
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// A check of `url` and nothing else.
+/// A check of `url` with default settings.
 pub fn probe(url: &str) -> HttpProbe {
     HttpProbe {
         url: url.to_owned(),
@@ -22,7 +22,7 @@ pub fn probe(url: &str) -> HttpProbe {
     }
 }
 
-/// Runs a check of `path` on a server that gives these answers to connections in turn and then closes them.
+/// Checks `path` on a server that sends `answers`, one per connection, and then closes.
 fn against(answers: &[&[u8]], change: impl FnOnce(HttpProbe) -> HttpProbe, path: &str) -> CheckResult {
     let answers: Vec<Vec<u8>> = answers.iter().map(|answer| answer.to_vec()).collect();
     Tokio::block_on(async {
@@ -109,7 +109,7 @@ fn the_end_of_a_long_body_is_kept_and_an_endless_one_is_cut() {
     assert!(output.ends_with(&format!("xxx\n... (the body is longer than {MAX_BODY_BYTES} bytes and was not read further)")));
 }
 
-/// A check of a server that answers so and then neither says more nor hangs up.
+/// Checks a server that sends `answer` and then hangs without closing.
 fn never_ending(answer: &'static [u8], expect: Option<HttpExpectation>) -> CheckResult {
     use crate::agent::checks::tests::servers::found;
     let serve = move |mut stream: tokio::net::TcpStream| async move {

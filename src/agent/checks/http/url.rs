@@ -1,4 +1,4 @@
-//! The addresses of HTTP checks and of the redirects they follow (RFC 3986), read as Go's `net/url` reads them.
+//! URLs of HTTP checks and their redirects (RFC 3986), parsed like Go's `net/url`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -6,16 +6,13 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_enco
 use std::fmt;
 use std::net::Ipv6Addr;
 
-/// What is not sent as it is in a request line; what is encoded already stays so.
+/// Characters to percent-encode in a request line. Existing escapes are kept.
 const UNSENDABLE: &AsciiSet =
     &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'\\').add(b'^').add(b'`').add(b'{').add(b'|').add(b'}');
 
-/// How the other side is spoken to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scheme {
-    /// In the clear.
     Http,
-    /// Over TLS.
     Https,
 }
 
@@ -28,25 +25,22 @@ impl Scheme {
     }
 }
 
-/// An absolute address.
+/// An absolute URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Url {
-    /// How it is spoken to.
     pub scheme: Scheme,
-    /// `user:password`, encoded.
+    /// `user:password`, percent-encoded.
     user: Option<String>,
-    /// Host, with the port if one was given, as `Host` says it.
+    /// Host and optional port, as in the `Host` header.
     pub authority: String,
     /// Path and query, encoded; it begins with `/`.
     pub target: String,
 }
 
-/// Why an address is none.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UrlError {
     /// Neither `http` nor `https`.
     Scheme(String),
-    /// Nobody to connect to.
     NoHost,
 }
 
@@ -62,7 +56,6 @@ impl fmt::Display for UrlError {
 impl std::error::Error for UrlError {}
 
 impl Url {
-    /// The address that `text` is.
     pub fn parse(text: &str) -> Result<Url, UrlError> {
         let (scheme, rest) = text.split_once("://").ok_or_else(|| UrlError::Scheme(scheme_of(text).to_owned()))?;
         let scheme = match scheme.to_ascii_lowercase().as_str() {
@@ -82,7 +75,7 @@ impl Url {
         Ok(Url { scheme, user, authority, target: target_of(rest) })
     }
 
-    /// What a redirect from here to `location` leads to (RFC 3986, section 5.2).
+    /// Resolves a redirect's `location` against this URL (RFC 3986, section 5.2).
     pub fn join(&self, location: &str) -> Result<Url, UrlError> {
         if let Some(rest) = location.strip_prefix("//") {
             return Url::parse(&format!("{}://{rest}", self.scheme.as_str()));
@@ -123,7 +116,7 @@ impl Url {
         host.trim_start_matches('[').trim_end_matches(']')
     }
 
-    /// The value of `Authorization` that its user and password make.
+    /// The Basic `Authorization` value for the URL's user and password.
     pub fn authorization(&self) -> Option<String> {
         let user = self.user.as_ref()?;
         let (name, password) = user.split_once(':').unwrap_or((user, ""));
@@ -134,7 +127,7 @@ impl Url {
     }
 }
 
-/// The text of an address as outputs show it: its password as Go shows it.
+/// The URL with its password masked as Go does, for check output.
 pub fn redacted(text: &str) -> String {
     let shown = || {
         let (scheme, rest) = text.split_once("://")?;
@@ -150,8 +143,8 @@ fn scheme_of(text: &str) -> &str {
     text.split_once(':').map_or("", |(scheme, _)| scheme)
 }
 
-/// An authority whose IPv6 address stands in brackets: clients that put host and port together leave them out, and Go
-/// takes `http://fd00::1:8080/` for port 8080.
+/// Adds missing brackets around an IPv6 address. Clients that concatenate host and port omit them, and Go reads
+/// `http://fd00::1:8080/` as port 8080.
 fn with_brackets(authority: &str) -> String {
     let is_v6 = |host: &str| host.parse::<Ipv6Addr>().is_ok();
     match authority.rsplit_once(':') {
@@ -165,7 +158,7 @@ fn has_port(authority: &str) -> bool {
     authority.rsplit_once(':').is_some_and(|(host, port)| !port.contains(']') && (!host.contains(':') || host.ends_with(']')))
 }
 
-/// Path and query of what follows the host.
+/// The path and query in `rest`, which follows the authority.
 fn target_of(rest: &str) -> String {
     let rest = rest.split('#').next().unwrap_or("");
     let sendable = utf8_percent_encode(rest, UNSENDABLE).to_string();

@@ -1,25 +1,22 @@
-//! DNS (RFC 1035): a name has an answer of a type. Asked over UDP, and over TCP if the answer does not fit.
+//! DNS checks (RFC 1035): a name has a record of a given type. Uses UDP, and TCP if the response is truncated.
 
-use super::talk::ServerConnection;
+use super::connection::ServerConnection;
 use super::{NativeError, NativeRequest};
 use crate::agent::checks::dial;
 use crate::runtime::{Runtime, UdpSocket, timeout};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-/// How often a question is sent: datagrams get lost.
+/// Attempts per query, because datagrams get lost.
 const TRIES: u32 = 3;
 
-/// Longest datagram that we offer to take, in bytes: one that no network cuts up. What does not fit is asked for again
-/// over TCP.
+/// The advertised EDNS payload size, which avoids IP fragmentation. Larger responses are fetched over TCP.
 const UDP_SIZE: u16 = 1232;
 
-/// Longest datagram taken, in bytes: some servers send more than they are offered.
+/// The receive buffer: some servers send more than the advertised size.
 const MAX_MESSAGE_BYTES: usize = 4096;
 
-/// The question cannot be read.
 const FORMERR: u8 = 1;
-/// It is not known what is wanted.
 const NOTIMP: u8 = 4;
 
 /// Types by name (IANA's registry of resource record types).
@@ -40,29 +37,29 @@ const TYPES: [(&str, u16); 14] = [
     ("CAA", 257),
 ];
 
-/// Asks for `name` and `type`; without them, for the root's name servers, which every resolver knows.
-pub async fn ask<R: Runtime>(asked: &NativeRequest<'_>, patience: Duration) -> Result<String, NativeError> {
+/// Queries `name` and `type`. The default is the root's NS records, which every resolver knows.
+pub async fn ask<R: Runtime>(asked: &NativeRequest<'_>, time_limit: Duration) -> Result<String, NativeError> {
     let (name, kind) = match asked.param("name", "") {
         "" => (".", asked.param("type", "NS")),
         name => (name, asked.param("type", "A")),
     };
     let question = question(name, kind)?;
     let to = dial::addresses::<R>("udp", &asked.addr).await?[0];
-    let answer = over_udp::<R>(to, &question, patience).await?;
+    let answer = over_udp::<R>(to, &question, time_limit).await?;
     if !answer.is_truncated {
-        return judged(name, kind, &answer);
+        return evaluate(name, kind, &answer);
     }
     match (over_tcp::<R>(to, &question).await, answer.records) {
-        (Ok(whole), _) => judged(name, kind, &whole),
+        (Ok(whole), _) => evaluate(name, kind, &whole),
         (Err(cause), 0) => {
             Err(NativeError::NotAsAsked(format!("the answer for {name} does not fit into a datagram, and over TCP: {cause}")))
         }
-        // A part of the answer shows as well that there is one.
-        (Err(_), 1..) => judged(name, kind, &answer),
+        // A truncated response with records already proves that the name resolves.
+        (Err(_), 1..) => evaluate(name, kind, &answer),
     }
 }
 
-async fn over_udp<R: Runtime>(to: SocketAddr, question: &[u8], patience: Duration) -> Result<DnsSummary, NativeError> {
+async fn over_udp<R: Runtime>(to: SocketAddr, question: &[u8], time_limit: Duration) -> Result<DnsSummary, NativeError> {
     let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = R::udp_bind(SocketAddr::new(any, 0)).await?;
     socket.connect(to).await?;
@@ -73,10 +70,10 @@ async fn over_udp<R: Runtime>(to: SocketAddr, question: &[u8], patience: Duratio
         let id = R::random() as u16;
         socket.send_to(&query(id, question, edns), to).await?;
         let hearing = hear(&socket, id, question, &mut buf);
-        // The last try ends with the check.
-        let heard = if tries < TRIES { timeout::<R, _>(patience / TRIES, hearing).await } else { Ok(hearing.await) };
+        // The last attempt runs until the check's timeout.
+        let heard = if tries < TRIES { timeout::<R, _>(time_limit / TRIES, hearing).await } else { Ok(hearing.await) };
         match heard {
-            // A server from before EDNS does not understand the question (RFC 6891, section 7).
+            // A server without EDNS rejects the query (RFC 6891, section 7).
             Ok(Ok(DnsSummary { code: FORMERR | NOTIMP, .. })) if edns == EdnsUse::Offered => {
                 (edns, tries) = (EdnsUse::Unused, 0);
             }
@@ -87,34 +84,34 @@ async fn over_udp<R: Runtime>(to: SocketAddr, question: &[u8], patience: Duratio
 }
 
 async fn over_tcp<R: Runtime>(to: SocketAddr, question: &[u8]) -> Result<DnsSummary, NativeError> {
-    let mut talk = ServerConnection::new(dial::tcp::<R>(&to.to_string()).await?);
+    let mut connection = ServerConnection::new(dial::tcp::<R>(&to.to_string()).await?);
     let id = R::random() as u16;
     let query = query(id, question, EdnsUse::Unused);
-    // In one write: some servers take a length that comes alone for a whole message (RFC 7766, section 8).
-    talk.say(&[&(query.len() as u16).to_be_bytes()[..], &query].concat()).await?;
-    let length = talk.bytes(2).await?;
-    let answer = talk.bytes(usize::from(u16::from_be_bytes([length[0], length[1]]))).await?;
+    // One write: some servers mistake a lone length prefix for a whole message (RFC 7766, section 8).
+    connection.say(&[&(query.len() as u16).to_be_bytes()[..], &query].concat()).await?;
+    let length = connection.bytes(2).await?;
+    let answer = connection.bytes(usize::from(u16::from_be_bytes([length[0], length[1]]))).await?;
     read(&answer, id, question).ok_or_else(|| NativeError::Unexpected("an answer to the question", "another message".to_owned()))
 }
 
-/// Whether a query says that we take long datagrams.
+/// Whether a query has an EDNS OPT record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum EdnsUse {
     Offered,
     Unused,
 }
 
-/// What an answer says.
+/// The parts of a response that the check evaluates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct DnsSummary {
     code: u8,
-    /// How many records it has of the type that was asked for. An alias (`CNAME`) that leads to none is no answer.
+    /// Records of the requested type. A `CNAME` that leads to none does not count.
     records: usize,
-    /// Whether more records did not fit.
+    /// The TC flag.
     is_truncated: bool,
 }
 
-/// Name, type and class of what is asked.
+/// Encodes the question section.
 fn question(name: &str, kind: &str) -> Result<Vec<u8>, NativeError> {
     let known = TYPES.iter().find(|(known, _)| known.eq_ignore_ascii_case(kind)).map(|(_, number)| *number);
     let number = known.ok_or_else(|| NativeError::Parameter("type", kind.to_owned(), "a type of record, as A or AAAA"))?;
@@ -142,7 +139,7 @@ fn query(id: u16, question: &[u8], edns: EdnsUse) -> Vec<u8> {
     out.extend([1, 0, 0, 1, 0, 0, 0, 0, 0, u8::from(edns == EdnsUse::Offered)]);
     out.extend_from_slice(question);
     if edns == EdnsUse::Offered {
-        // An OPT record of the root with our longest datagram and no options (RFC 6891, section 6.1).
+        // An OPT record with our payload size and no options (RFC 6891, section 6.1).
         out.extend([0, 0, 41]);
         out.extend(UDP_SIZE.to_be_bytes());
         out.extend([0; 6]);
@@ -150,7 +147,7 @@ fn query(id: u16, question: &[u8], edns: EdnsUse) -> Vec<u8> {
     out
 }
 
-/// The answer to this query. Anything else that comes is not for us.
+/// Receives the response to this query, and ignores other datagrams.
 async fn hear(socket: &impl UdpSocket, id: u16, question: &[u8], buf: &mut [u8]) -> Result<DnsSummary, NativeError> {
     loop {
         let (n, _) = socket.recv_from(buf).await?;
@@ -163,7 +160,7 @@ async fn hear(socket: &impl UdpSocket, id: u16, question: &[u8], buf: &mut [u8])
 fn read(message: &[u8], id: u16, question: &[u8]) -> Option<DnsSummary> {
     let (head, rest) = message.split_at_checked(12)?;
     let is_ours = head[..2] == id.to_be_bytes() && head[2] & 0x80 != 0;
-    // A server that could not read the question repeats none.
+    // A server that could not parse the question does not echo it.
     let repeats = rest.get(..question.len()).is_some_and(|asked| asked.eq_ignore_ascii_case(question));
     let code = head[3] & 0x0F;
     if !is_ours || !(repeats || code != 0 && head[4..6] == [0, 0]) {
@@ -175,11 +172,11 @@ fn read(message: &[u8], id: u16, question: &[u8]) -> Option<DnsSummary> {
     Some(DnsSummary { code, records, is_truncated: head[2] & 2 != 0 })
 }
 
-/// The types of the records that stand one after the other in `records`, up to one that is broken.
+/// The types of the consecutive records in `records`, up to the first malformed one.
 fn types(mut records: &[u8]) -> impl Iterator<Item = [u8; 2]> {
     std::iter::from_fn(move || {
         let mut at = 0;
-        // A name ends with an empty label, or with the place of its rest (RFC 1035, section 4.1.4).
+        // A name ends with an empty label or a compression pointer (RFC 1035, section 4.1.4).
         at += loop {
             match *records.get(at)? {
                 0 => break 1,
@@ -193,7 +190,7 @@ fn types(mut records: &[u8]) -> impl Iterator<Item = [u8; 2]> {
     })
 }
 
-fn judged(name: &str, kind: &str, answer: &DnsSummary) -> Result<String, NativeError> {
+fn evaluate(name: &str, kind: &str, answer: &DnsSummary) -> Result<String, NativeError> {
     const CODES: [&str; 6] = ["NOERROR", "FORMERR", "SERVFAIL", "NXDOMAIN", "NOTIMP", "REFUSED"];
     match *answer {
         DnsSummary { code: 0, records: 0, .. } => Err(NativeError::NotAsAsked(format!("{name} has no {kind} record"))),

@@ -1,14 +1,14 @@
-//! Protocols spoken far enough to see that work is done, where Consul sees an open port: a query is answered, a name is
-//! resolved, a sender is accepted (ours). The few messages this takes are written here by hand: a client library would
-//! bring its own sockets, pools and timers.
+//! Protocol-level checks, a Muster extension. They prove more than an open port: a query is answered, a name resolves,
+//! a sender is accepted. The few messages are encoded by hand, because a client library would bring its own sockets,
+//! pools and timers.
 
+mod connection;
 mod dns;
 mod mysql;
 mod postgres;
 mod redis;
 mod scram;
 mod smtp;
-mod talk;
 #[cfg(test)]
 mod tests;
 
@@ -23,27 +23,27 @@ use std::fmt;
 use std::io;
 use std::net::Ipv6Addr;
 
-/// Why a server is not known to do its work.
+/// Why a protocol-level check failed.
 #[derive(Debug)]
 enum NativeError {
     Dial(DialError),
     Tls(TlsError),
     Stream(io::Error),
-    /// The connection ended in the middle of the talk.
+    /// The connection closed in the middle of the exchange.
     Ended,
-    /// The answer is longer than the most that is read, in bytes.
+    /// The response exceeds this many bytes.
     TooLong(usize),
-    /// What came is not what the protocol has there.
+    /// The response violates the protocol.
     Unexpected(&'static str, String),
-    /// The server says no, in these words.
+    /// The server returned this error.
     Refused(String),
-    /// A parameter is not one: name, value, what it must be.
+    /// An invalid parameter: name, value and rule.
     Parameter(&'static str, String, &'static str),
-    /// The server asks for something that the definition does not have.
+    /// The server requires something that the definition lacks.
     Lacking(&'static str),
-    /// The server wants to be convinced in a way that is not spoken here.
+    /// The server requires an unsupported authentication method.
     Unspoken(String),
-    /// The answer is one, and not the one that was asked for.
+    /// The response is valid, but not the expected one.
     NotAsAsked(String),
 }
 
@@ -88,7 +88,7 @@ impl From<io::Error> for NativeError {
     }
 }
 
-/// What a definition asks of a server.
+/// The address and parameters of one check.
 struct NativeRequest<'a> {
     /// `host:port`.
     addr: String,
@@ -96,12 +96,12 @@ struct NativeRequest<'a> {
 }
 
 impl<'a> NativeRequest<'a> {
-    /// A parameter, or what stands for it if it is not given.
+    /// The value of a parameter, or `otherwise`.
     fn param(&self, name: &str, otherwise: &'a str) -> &'a str {
         self.params.get(name).map(String::as_str).filter(|value| !value.is_empty()).unwrap_or(otherwise)
     }
 
-    /// Whether the talk goes on in TLS: `tls` is `verified`, `any` or not given.
+    /// The TLS settings from the parameter `tls`: `verified`, `any` or absent.
     fn tls(&self) -> Result<Option<TlsProbe>, NativeError> {
         let trust = match self.param("tls", "") {
             "" => return Ok(None),
@@ -113,7 +113,7 @@ impl<'a> NativeRequest<'a> {
     }
 }
 
-/// Talks to the server. The output says what it answered, or why it did not.
+/// Runs the check. The output has the server's response or the error.
 pub async fn run<R: Runtime>(probe: &NativeProbe, bounds: RunLimits, setting: &ProbeSetting) -> CheckResult {
     let (name, port) = match probe.protocol {
         Protocol::Postgres => ("postgres", 5432),
@@ -123,7 +123,7 @@ pub async fn run<R: Runtime>(probe: &NativeProbe, bounds: RunLimits, setting: &P
         Protocol::Smtp => ("smtp", 25),
     };
     let asked = NativeRequest { addr: with_port(&probe.addr, port), params: &probe.params };
-    let talk = async {
+    let connection = async {
         match probe.protocol {
             Protocol::Postgres => postgres::ask::<R>(&asked, setting).await,
             Protocol::Redis => redis::ask::<R>(&asked).await,
@@ -133,14 +133,14 @@ pub async fn run<R: Runtime>(probe: &NativeProbe, bounds: RunLimits, setting: &P
         }
     };
     let said = |what: &str| format!("{name} {}: {what}", asked.addr);
-    match timeout::<R, _>(bounds.timeout, talk).await {
+    match timeout::<R, _>(bounds.timeout, connection).await {
         Ok(Ok(answer)) => passing(said(&answer)),
         Ok(Err(cause)) => critical(said(&cause.to_string())),
         Err(_) => critical(said("context deadline exceeded")),
     }
 }
 
-/// `addr` with a port.
+/// Appends `port` if `addr` has none.
 fn with_port(addr: &str, port: u16) -> String {
     if addr.parse::<Ipv6Addr>().is_ok() {
         return format!("[{addr}]:{port}");

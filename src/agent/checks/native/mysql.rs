@@ -1,6 +1,6 @@
-//! MySQL and MariaDB (MySQL's "Client/Server Protocol", handshake version 10): log in, ask a query, see it answered.
+//! MySQL and MariaDB checks (MySQL's "Client/Server Protocol", handshake version 10): log in and run a query.
 
-use super::talk::{ServerConnection, quoted};
+use super::connection::{ServerConnection, quoted};
 use super::{NativeError, NativeRequest};
 use crate::agent::checks::tls::{self, ApplicationProtocol, MaybeTls};
 use crate::agent::checks::{ProbeSetting, dial};
@@ -20,33 +20,33 @@ const TLS: u32 = 0x800;
 const SECURE_CONNECTION: u32 = 0x8000;
 const PLUGIN_AUTH: u32 = 0x8_0000;
 
-/// What we can in any case: long passwords, the protocol since 4.1, challenges, methods by name.
+/// Capabilities that we always announce: long passwords, protocol 4.1, secure connection and auth plugins.
 const OURS: u32 = 1 | PROTOCOL_41 | SECURE_CONNECTION | PLUGIN_AUTH;
 
 const NATIVE: &str = "mysql_native_password";
 const CACHING: &str = "caching_sha2_password";
 const CLEAR: &str = "mysql_clear_password";
 
-/// Asks for the server's public key, in the log-in by `caching_sha2_password`.
+/// Requests the server's public key during `caching_sha2_password` authentication.
 const WANTS_KEY: u8 = 2;
 
-/// Most packets of one answer: columns and rows.
+/// Limit for one result set, columns and rows together.
 const MAX_PACKETS: usize = 100_000;
 
-/// What a server says first.
+/// The server's initial handshake packet.
 struct Greeting {
     capabilities: u32,
     method: String,
     challenge: Vec<u8>,
 }
 
-/// A conversation in numbered packets.
+/// A connection with MySQL's packet framing and sequence numbers.
 struct PacketStream<S> {
-    talk: ServerConnection<S>,
+    connection: ServerConnection<S>,
     number: u8,
 }
 
-/// Who logs in, and whether somebody else could listen.
+/// The credentials, and whether the connection is encrypted.
 struct Login<'a> {
     user: &'a str,
     password: &'a str,
@@ -54,7 +54,7 @@ struct Login<'a> {
 }
 
 pub async fn ask<R: Runtime>(asked: &NativeRequest<'_>, setting: &ProbeSetting) -> Result<String, NativeError> {
-    let mut packets = PacketStream { talk: ServerConnection::new(dial::tcp::<R>(&asked.addr).await?), number: 0 };
+    let mut packets = PacketStream { connection: ServerConnection::new(dial::tcp::<R>(&asked.addr).await?), number: 0 };
     let greeting = greeting(&packets.next().await?)?;
     let login = Login { user: asked.param("user", "root"), password: asked.param("password", ""), is_secret: asked.tls()?.is_some() };
     let database = asked.param("database", "");
@@ -75,7 +75,7 @@ pub async fn ask<R: Runtime>(asked: &NativeRequest<'_>, setting: &ProbeSetting) 
     Ok(answer)
 }
 
-/// Goes on in TLS if that is asked for.
+/// Upgrades the connection to TLS if the definition asks for it.
 async fn secured<R: Runtime, S: TcpStream>(
     mut packets: PacketStream<S>,
     asked: &NativeRequest<'_>,
@@ -84,14 +84,18 @@ async fn secured<R: Runtime, S: TcpStream>(
     setting: &ProbeSetting,
 ) -> Result<PacketStream<MaybeTls<S>>, NativeError> {
     let Some(tls) = asked.tls()? else {
-        return Ok(PacketStream { talk: ServerConnection::new(MaybeTls::Plain(packets.talk.into_stream()?)), number: packets.number });
+        return Ok(PacketStream {
+            connection: ServerConnection::new(MaybeTls::Plain(packets.connection.into_stream()?)),
+            number: packets.number,
+        });
     };
     if greeting.capabilities & TLS == 0 {
         return Err(NativeError::Refused("the server does not speak TLS".to_owned()));
     }
     packets.say(&beginning(capabilities)).await?;
-    let wire = tls::secure::<R, _>(packets.talk.into_stream()?, &asked.addr, &tls, ApplicationProtocol::Unnamed, &setting.tls).await?;
-    Ok(PacketStream { talk: ServerConnection::new(wire), number: packets.number })
+    let wire =
+        tls::secure::<R, _>(packets.connection.into_stream()?, &asked.addr, &tls, ApplicationProtocol::Unnamed, &setting.tls).await?;
+    Ok(PacketStream { connection: ServerConnection::new(wire), number: packets.number })
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
@@ -99,14 +103,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
         let mut out = (body.len() as u32).to_le_bytes();
         out[3] = self.number;
         self.number = self.number.wrapping_add(1);
-        self.talk.say(&[&out, body].concat()).await
+        self.connection.say(&[&out, body].concat()).await
     }
 
-    /// The next packet's body, never empty. An error is one to us.
+    /// The next packet's body, which is never empty. An error packet becomes an `Err`.
     async fn next(&mut self) -> Result<Vec<u8>, NativeError> {
-        let head = self.talk.bytes(4).await?;
+        let head = self.connection.bytes(4).await?;
         self.number = head[3].wrapping_add(1);
-        let body = self.talk.bytes(u32::from_le_bytes([head[0], head[1], head[2], 0]) as usize).await?;
+        let body = self.connection.bytes(u32::from_le_bytes([head[0], head[1], head[2], 0]) as usize).await?;
         match body.first() {
             None => Err(NativeError::Unexpected("a packet", "an empty one".to_owned())),
             Some(0xFF) => Err(NativeError::Refused(complaint(&body))),
@@ -114,7 +118,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
         }
     }
 
-    /// What the query answered, once all of it has come.
+    /// Reads the whole result set and summarizes it.
     async fn answered(&mut self) -> Result<String, NativeError> {
         let first = self.next().await?;
         let columns = match first[0] {
@@ -130,7 +134,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
             let body = self.next().await?;
             if body[0] == 0xFE && body.len() < 9 {
                 ends += 1;
-                // One end follows the columns, one the rows.
+                // One EOF packet follows the columns, another the rows.
                 if ends == 2 {
                     let rows = packet - 1;
                     return Ok(match value {
@@ -159,8 +163,8 @@ fn greeting(body: &[u8]) -> Result<Greeting, NativeError> {
     let refused = || NativeError::Unexpected("a greeting of MySQL", quoted(body));
     let rest = body.strip_prefix(&[10]).ok_or_else(refused)?;
     let version = rest.iter().position(|byte| *byte == 0).ok_or_else(refused)?;
-    // Behind the version: thread id 4, challenge 8, filler 1, capabilities 2, character set 1, status 2, capabilities
-    // 2, length 1, reserved 10.
+    // After the version: thread id 4, challenge 8, filler 1, capabilities 2, character set 1, status 2, capabilities 2,
+    // length 1, reserved 10.
     let (fixed, rest) = rest[version + 1..].split_at_checked(31).ok_or_else(refused)?;
     let capabilities = u32::from_le_bytes([fixed[13], fixed[14], fixed[18], fixed[19]]);
     if capabilities & SECURE_CONNECTION == 0 {
@@ -172,7 +176,7 @@ fn greeting(body: &[u8]) -> Result<Greeting, NativeError> {
     Ok(Greeting { capabilities, method: String::from_utf8_lossy(method).into_owned(), challenge })
 }
 
-/// What both our request for TLS and our response begin with: capabilities, longest packet, utf8mb4, zeros.
+/// The common prefix of the SSL request and the handshake response: capabilities, maximum packet size, utf8mb4, filler.
 fn beginning(capabilities: u32) -> Vec<u8> {
     let mut out = capabilities.to_le_bytes().to_vec();
     out.extend((1u32 << 24).to_le_bytes());
@@ -187,7 +191,7 @@ fn response(login: &Login<'_>, database: &str, capabilities: u32, greeting: &Gre
             return Err(NativeError::Parameter(name, value.to_owned(), "without zero bytes"));
         }
     }
-    // A method that is not ours: the server will name another, or be told then.
+    // For an unsupported auth plugin, the server will switch to another or the login fails later.
     let method = if greeting.method == CACHING { CACHING } else { NATIVE };
     let proof = proof(method, login, &greeting.challenge)?;
     let mut out = beginning(capabilities);
@@ -199,7 +203,7 @@ fn response(login: &Login<'_>, database: &str, capabilities: u32, greeting: &Gre
     Ok(out)
 }
 
-/// What shows that we know the password. An empty one shows nothing.
+/// The auth response for `method`. It is empty for an empty password.
 fn proof(method: &str, login: &Login<'_>, challenge: &[u8]) -> Result<Vec<u8>, NativeError> {
     let password = login.password.as_bytes();
     match method {
@@ -226,20 +230,20 @@ fn masked(secret: &[u8], mask: &[u8]) -> Vec<u8> {
     secret.iter().zip(mask).map(|(secret, mask)| secret ^ mask).collect()
 }
 
-/// Answers what the server asks for until it has let us in.
+/// Runs the authentication exchange.
 async fn log_in<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     packets: &mut PacketStream<S>,
     login: &Login<'_>,
     greeting: Greeting,
 ) -> Result<(), NativeError> {
-    /// Steps of the server's before it must have decided.
+    /// Limit on the rounds of authentication.
     const MAX_STEPS: usize = 8;
     let mut challenge = greeting.challenge;
     for _ in 0..MAX_STEPS {
         let body = packets.next().await?;
         match (body[0], &body[1..]) {
             (0, _) => return Ok(()),
-            // The password is remembered by the server: it will say that we are in.
+            // Fast auth succeeded from the server's cache, and an OK packet follows.
             (1, [3, ..]) => {}
             (1, [4, ..]) if login.is_secret => packets.say(&[login.password.as_bytes(), &[0]].concat()).await?,
             (1, [4, ..]) => {
@@ -262,8 +266,8 @@ async fn log_in<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     Err(NativeError::Unexpected("a decision about the log-in", format!("{MAX_STEPS} questions")))
 }
 
-/// The password for a server that has to see it and that is not spoken to in TLS: masked with the server's challenge
-/// and encrypted with its key (MySQL's "Caching_sha2_password information", RSA-OAEP with SHA-1).
+/// Encrypts the password for full authentication without TLS: XOR with the challenge, then RSA-OAEP with SHA-1 under
+/// the server's key (MySQL's "Caching_sha2_password information").
 fn encrypted<R: Runtime>(password: &str, challenge: &[u8], key: &[u8]) -> Result<Vec<u8>, NativeError> {
     let refused = |cause: &dyn fmt::Display| NativeError::Unexpected("a public key that encrypts the password", cause.to_string());
     let key = std::str::from_utf8(key).map_err(|cause| refused(&cause))?;

@@ -1,8 +1,7 @@
-//! PostgreSQL (its documentation's chapter "Frontend/Backend Protocol", version 3.0): log in, ask a query, see it
-//! answered.
+//! PostgreSQL checks ("Frontend/Backend Protocol", version 3.0): log in and run a query.
 
+use super::connection::{ServerConnection, quoted};
 use super::scram::Scram;
-use super::talk::{ServerConnection, quoted};
 use super::{NativeError, NativeRequest};
 use crate::agent::checks::tls::{self, ApplicationProtocol, MaybeTls};
 use crate::agent::checks::{ProbeSetting, dial};
@@ -12,10 +11,9 @@ use base64::engine::general_purpose::STANDARD;
 use md5::{Digest, Md5};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Longest message taken, in bytes.
 const MAX_MESSAGE_BYTES: usize = 256 * 1024;
 
-/// Asks for TLS (the code of `SSLRequest`).
+/// The code of `SSLRequest`.
 const TLS_WANTED: u32 = 80_877_103;
 
 /// Version 3.0.
@@ -23,7 +21,7 @@ const VERSION: u32 = 3 << 16;
 
 pub async fn ask<R: Runtime>(asked: &NativeRequest<'_>, setting: &ProbeSetting) -> Result<String, NativeError> {
     let stream = dial::tcp::<R>(&asked.addr).await?;
-    let mut talk = ServerConnection::new(secured::<R, _>(stream, asked, setting).await?);
+    let mut connection = ServerConnection::new(secured::<R, _>(stream, asked, setting).await?);
     let user = asked.param("user", "postgres");
     let mut startup = VERSION.to_be_bytes().to_vec();
     for (name, value) in [("user", user), ("database", asked.param("database", user)), ("application_name", "muster check")] {
@@ -31,14 +29,14 @@ pub async fn ask<R: Runtime>(asked: &NativeRequest<'_>, setting: &ProbeSetting) 
         text(&mut startup, value)?;
     }
     startup.push(0);
-    talk.say(&with_length(&startup)).await?;
-    log_in::<R, _>(&mut talk, user, asked.param("password", "")).await?;
+    connection.say(&with_length(&startup)).await?;
+    log_in::<R, _>(&mut connection, user, asked.param("password", "")).await?;
     let mut query = Vec::new();
     text(&mut query, asked.param("query", "SELECT 1"))?;
-    talk.say(&message(b'Q', &query)).await?;
-    let answer = answered(&mut talk).await?;
-    // Without it the server logs a lost connection; the verdict stands whether it arrives or not.
-    let _ = talk.say(&message(b'X', &[])).await;
+    connection.say(&message(b'Q', &query)).await?;
+    let answer = answered(&mut connection).await?;
+    // Without Terminate the server logs a lost connection. The result does not depend on it.
+    let _ = connection.say(&message(b'X', &[])).await;
     Ok(answer)
 }
 
@@ -48,16 +46,16 @@ async fn secured<R: Runtime, S: TcpStream>(
     setting: &ProbeSetting,
 ) -> Result<MaybeTls<S>, NativeError> {
     let Some(tls) = asked.tls()? else { return Ok(MaybeTls::Plain(stream)) };
-    let mut talk = ServerConnection::new(stream);
-    talk.say(&with_length(&TLS_WANTED.to_be_bytes())).await?;
-    match talk.bytes(1).await?[0] {
-        b'S' => Ok(tls::secure::<R, _>(talk.into_stream()?, &asked.addr, &tls, ApplicationProtocol::Unnamed, &setting.tls).await?),
+    let mut connection = ServerConnection::new(stream);
+    connection.say(&with_length(&TLS_WANTED.to_be_bytes())).await?;
+    match connection.bytes(1).await?[0] {
+        b'S' => Ok(tls::secure::<R, _>(connection.into_stream()?, &asked.addr, &tls, ApplicationProtocol::Unnamed, &setting.tls).await?),
         b'N' => Err(NativeError::Refused("the server does not speak TLS".to_owned())),
         other => Err(NativeError::Unexpected("an answer to the wish for TLS", quoted(&[other]))),
     }
 }
 
-/// A text and its end. What holds the end itself would be read as two.
+/// Appends a NUL-terminated string. One that contains NUL is rejected, because it would be read as two.
 fn text(out: &mut Vec<u8>, text: &str) -> Result<(), NativeError> {
     if text.contains('\0') {
         return Err(NativeError::Parameter("a parameter", text.to_owned(), "without zero bytes"));
@@ -79,9 +77,9 @@ fn message(kind: u8, body: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The next message: its kind and its body. An error is one to us.
-async fn next<S: AsyncRead + AsyncWrite + Unpin>(talk: &mut ServerConnection<S>) -> Result<(u8, Vec<u8>), NativeError> {
-    let head = talk.bytes(5).await?;
+/// The next message's type and body. An `ErrorResponse` becomes an `Err`.
+async fn next<S: AsyncRead + AsyncWrite + Unpin>(connection: &mut ServerConnection<S>) -> Result<(u8, Vec<u8>), NativeError> {
+    let head = connection.bytes(5).await?;
     let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
     if length < 4 || !head[0].is_ascii_alphanumeric() {
         return Err(NativeError::Unexpected("a message of PostgreSQL", quoted(&head)));
@@ -89,51 +87,51 @@ async fn next<S: AsyncRead + AsyncWrite + Unpin>(talk: &mut ServerConnection<S>)
     if length > MAX_MESSAGE_BYTES {
         return Err(NativeError::TooLong(MAX_MESSAGE_BYTES));
     }
-    let body = talk.bytes(length - 4).await?;
+    let body = connection.bytes(length - 4).await?;
     if head[0] == b'E' { Err(NativeError::Refused(complaint(&body))) } else { Ok((head[0], body)) }
 }
 
-/// `FATAL: password authentication failed (28P01)` of an `ErrorResponse`.
+/// Formats an `ErrorResponse`: `FATAL: password authentication failed (28P01)`.
 fn complaint(body: &[u8]) -> String {
     let fields: Vec<&[u8]> = body.split(|byte| *byte == 0).collect();
     let field = |code: u8| fields.iter().find_map(|field| field.strip_prefix(&[code])).map(String::from_utf8_lossy).unwrap_or_default();
     format!("{}: {} ({})", field(b'S'), field(b'M'), field(b'C'))
 }
 
-/// Answers what the server asks for until it is ready for a query.
+/// Authenticates and waits for `ReadyForQuery`.
 async fn log_in<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
-    talk: &mut ServerConnection<S>,
+    connection: &mut ServerConnection<S>,
     user: &str,
     password: &str,
 ) -> Result<(), NativeError> {
     loop {
-        let (kind, body) = next(talk).await?;
+        let (kind, body) = next(connection).await?;
         match (kind, code_of(&body)) {
             (b'R', Some((0, _))) | (b'S' | b'K' | b'N', _) => {}
             (b'Z', _) => return Ok(()),
             (b'R', Some((3 | 5 | 10, _))) if password.is_empty() => return Err(NativeError::Lacking("a password")),
-            (b'R', Some((3, _))) => say_password(talk, password).await?,
-            (b'R', Some((5, salt))) => say_password(talk, &hashed(user, password, salt)).await?,
-            (b'R', Some((10, mechanisms))) => scram::<R, _>(talk, password, mechanisms).await?,
+            (b'R', Some((3, _))) => say_password(connection, password).await?,
+            (b'R', Some((5, salt))) => say_password(connection, &hashed(user, password, salt)).await?,
+            (b'R', Some((10, mechanisms))) => scram::<R, _>(connection, password, mechanisms).await?,
             (b'R', Some((code, _))) => return Err(NativeError::Unspoken(format!("method {code}"))),
             (kind, _) => return Err(NativeError::Unexpected("an answer to the log-in", quoted(&[kind]))),
         }
     }
 }
 
-/// The number that a message begins with, and what follows it.
+/// Splits a message into its leading 32-bit code and the rest.
 fn code_of(body: &[u8]) -> Option<(u32, &[u8])> {
     let (code, rest) = body.split_first_chunk::<4>()?;
     Some((u32::from_be_bytes(*code), rest))
 }
 
-async fn say_password<S: AsyncRead + AsyncWrite + Unpin>(talk: &mut ServerConnection<S>, password: &str) -> Result<(), NativeError> {
+async fn say_password<S: AsyncRead + AsyncWrite + Unpin>(connection: &mut ServerConnection<S>, password: &str) -> Result<(), NativeError> {
     let mut body = Vec::new();
     text(&mut body, password)?;
-    talk.say(&message(b'p', &body)).await
+    connection.say(&message(b'p', &body)).await
 }
 
-/// The answer to `AuthenticationMD5Password`.
+/// The response to `AuthenticationMD5Password`.
 fn hashed(user: &str, password: &str, salt: &[u8]) -> String {
     let hex = |digest: &[u8]| digest.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let inner = hex(&Md5::new().chain_update(password).chain_update(user).finalize());
@@ -141,7 +139,7 @@ fn hashed(user: &str, password: &str, salt: &[u8]) -> String {
 }
 
 async fn scram<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
-    talk: &mut ServerConnection<S>,
+    connection: &mut ServerConnection<S>,
     password: &str,
     mechanisms: &[u8],
 ) -> Result<(), NativeError> {
@@ -155,29 +153,29 @@ async fn scram<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     text(&mut first, OURS)?;
     first.extend((ours.first().len() as u32).to_be_bytes());
     first.extend(ours.first().bytes());
-    talk.say(&message(b'p', &first)).await?;
-    let (challenged, password) = (challenge(talk, 11).await?, password.to_owned());
+    connection.say(&message(b'p', &first)).await?;
+    let (challenged, password) = (challenge(connection, 11).await?, password.to_owned());
     let proof = R::spawn_blocking(move || ours.prove(&challenged, &password)).await??;
-    talk.say(&message(b'p', proof.message.as_bytes())).await?;
-    if !proof.is_answered_by(&challenge(talk, 12).await?) {
+    connection.say(&message(b'p', proof.message.as_bytes())).await?;
+    if !proof.is_answered_by(&challenge(connection, 12).await?) {
         return Err(NativeError::Unexpected("a server that knows the password", "a wrong signature".to_owned()));
     }
     Ok(())
 }
 
-/// The next step of the server's in SCRAM.
-async fn challenge<S: AsyncRead + AsyncWrite + Unpin>(talk: &mut ServerConnection<S>, wanted: u32) -> Result<String, NativeError> {
-    match next(talk).await? {
+/// The server's next SCRAM message.
+async fn challenge<S: AsyncRead + AsyncWrite + Unpin>(connection: &mut ServerConnection<S>, wanted: u32) -> Result<String, NativeError> {
+    match next(connection).await? {
         (b'R', body) if code_of(&body).is_some_and(|(code, _)| code == wanted) => Ok(String::from_utf8_lossy(&body[4..]).into_owned()),
         (kind, _) => Err(NativeError::Unexpected("a challenge", quoted(&[kind]))),
     }
 }
 
-/// The first value of the first row that a query makes, once all of the answer has come.
-async fn answered<S: AsyncRead + AsyncWrite + Unpin>(talk: &mut ServerConnection<S>) -> Result<String, NativeError> {
+/// Reads the whole result and returns the first value of its first row.
+async fn answered<S: AsyncRead + AsyncWrite + Unpin>(connection: &mut ServerConnection<S>) -> Result<String, NativeError> {
     let (mut first, mut rows) = (None, 0u64);
     loop {
-        match next(talk).await? {
+        match next(connection).await? {
             (b'D', body) => {
                 rows += 1;
                 first = first.or_else(|| Some(first_value(&body)));
@@ -214,7 +212,7 @@ mod tests {
 
     #[test]
     fn the_old_hash_is_that_of_other_clients() {
-        // psql's answer for this user, password and salt.
+        // psql's response for this user, password and salt.
         assert_eq!(hashed("md5_user", "password", &[0x2a, 0x3d, 0x8f, 0xe0]), "md562af4dd09bbb41884907a838a3233294");
     }
 

@@ -1,4 +1,4 @@
-//! SCRAM-SHA-256 (RFC 5802, RFC 7677) without channel binding, the client's side.
+//! A SCRAM-SHA-256 client (RFC 5802, RFC 7677) without channel binding.
 
 use super::NativeError;
 use base64::Engine;
@@ -7,36 +7,36 @@ use ring::{digest, hmac, pbkdf2};
 use std::borrow::Cow;
 use std::num::NonZeroU32;
 
-/// Most rounds that are computed: some seconds. PostgreSQL's own number is 4096.
+/// Limits the iteration count to a few seconds of CPU time. PostgreSQL's default is 4096.
 const MAX_ROUNDS: u32 = 10_000_000;
 
-/// Our side of one exchange.
+/// The client state of one exchange.
 pub struct Scram {
     bare: String,
     nonce: String,
 }
 
-/// What convinces the server, and what must convince us.
+/// The client proof, and the server signature to expect.
 pub struct ScramProof {
-    /// Our last message.
+    /// The client-final message.
     pub message: String,
     server_key: hmac::Key,
     exchange: String,
 }
 
 impl Scram {
-    /// An exchange for whom the server knows already; `nonce` is printable and has no comma.
+    /// The user name is left empty, because the server knows it already. `nonce` is printable and has no comma.
     pub fn new(nonce: String) -> Scram {
         Scram { bare: format!("n=,r={nonce}"), nonce }
     }
 
-    /// Our first message.
+    /// The client-first message.
     pub fn first(&self) -> String {
         format!("n,,{}", self.bare)
     }
 
-    /// The answer to the server's first message. It takes as long as the server's number of rounds: up to seconds, on a
-    /// thread that may block. What is refused is told without its text, which holds the nonce.
+    /// Computes the response to the server-first message. That can take seconds, so call it on a blocking thread.
+    /// Errors omit the message, which contains the nonce.
     pub fn prove(&self, server_first: &str, password: &str) -> Result<ScramProof, NativeError> {
         let refused = || NativeError::Unexpected("a challenge of SCRAM", "another message".to_owned());
         let field = |name: char| server_first.split(',').find_map(|field| field.strip_prefix(name)?.strip_prefix('='));
@@ -49,7 +49,7 @@ impl Scram {
         if rounds.get() > MAX_ROUNDS {
             return Err(NativeError::Refused(format!("the server asks for {rounds} rounds of SCRAM, more than {MAX_ROUNDS}")));
         }
-        // As PostgreSQL: what SASLprep (RFC 4013) does not allow is taken as it is.
+        // As in PostgreSQL, a password that SASLprep (RFC 4013) rejects is used unchanged.
         let password = stringprep::saslprep(password).unwrap_or(Cow::Borrowed(password));
         let mut salted = [0; digest::SHA256_OUTPUT_LEN];
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, rounds, &salt, password.as_bytes(), &mut salted);
@@ -65,7 +65,7 @@ impl Scram {
 }
 
 impl ScramProof {
-    /// Whether the server's last message shows that it knows the password too.
+    /// Verifies the signature in the server-final message.
     pub fn is_answered_by(&self, server_final: &str) -> bool {
         let signature = server_final.strip_prefix("v=").and_then(|signature| STANDARD.decode(signature).ok());
         signature.is_some_and(|signature| hmac::verify(&self.server_key, self.exchange.as_bytes(), &signature).is_ok())

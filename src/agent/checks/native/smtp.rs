@@ -1,30 +1,30 @@
-//! SMTP (RFC 5321): the server greets, and takes a sender. Nothing is sent to anybody.
+//! SMTP checks (RFC 5321): the server greets and accepts a sender. No mail is sent.
 
-use super::talk::ServerConnection;
+use super::connection::ServerConnection;
 use super::{NativeError, NativeRequest};
 use crate::agent::checks::dial;
 use crate::runtime::Runtime;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Most lines of one reply.
+/// Applies to one multiline reply.
 const MAX_LINES: usize = 128;
 
 pub async fn ask<R: Runtime>(asked: &NativeRequest<'_>) -> Result<String, NativeError> {
     let (helo, from) = (one_word(asked, "helo", "localhost")?, one_word(asked, "from", "")?);
-    let mut talk = ServerConnection::new(dial::tcp::<R>(&asked.addr).await?);
-    let greeting = expect(&mut talk, "220").await?;
-    talk.say(format!("EHLO {helo}\r\n").as_bytes()).await?;
-    expect(&mut talk, "250").await?;
-    talk.say(format!("MAIL FROM:<{from}>\r\n").as_bytes()).await?;
-    expect(&mut talk, "250").await?;
-    talk.say(b"RSET\r\n").await?;
-    expect(&mut talk, "250").await?;
-    // The verdict stands: whether and when the server says goodbye is its own affair.
-    let _ = talk.say(b"QUIT\r\n").await;
+    let mut connection = ServerConnection::new(dial::tcp::<R>(&asked.addr).await?);
+    let greeting = expect(&mut connection, "220").await?;
+    connection.say(format!("EHLO {helo}\r\n").as_bytes()).await?;
+    expect(&mut connection, "250").await?;
+    connection.say(format!("MAIL FROM:<{from}>\r\n").as_bytes()).await?;
+    expect(&mut connection, "250").await?;
+    connection.say(b"RSET\r\n").await?;
+    expect(&mut connection, "250").await?;
+    // The result does not depend on the reply to `QUIT`.
+    let _ = connection.say(b"QUIT\r\n").await;
     Ok(greeting)
 }
 
-/// A parameter that makes no second command of its line.
+/// A parameter, validated so that it cannot inject a second command.
 fn one_word<'a>(asked: &NativeRequest<'a>, name: &'static str, otherwise: &'a str) -> Result<&'a str, NativeError> {
     let word = asked.param(name, otherwise);
     if word.contains(|c: char| c.is_whitespace() || c.is_control() || "<>".contains(c)) {
@@ -33,10 +33,13 @@ fn one_word<'a>(asked: &NativeRequest<'a>, name: &'static str, otherwise: &'a st
     Ok(word)
 }
 
-/// The last line of a reply, whose code must be the one that is wanted.
-async fn expect<S: AsyncRead + AsyncWrite + Unpin>(talk: &mut ServerConnection<S>, wanted: &'static str) -> Result<String, NativeError> {
+/// Reads a reply, checks that its code is `wanted`, and returns its last line.
+async fn expect<S: AsyncRead + AsyncWrite + Unpin>(
+    connection: &mut ServerConnection<S>,
+    wanted: &'static str,
+) -> Result<String, NativeError> {
     for _ in 0..MAX_LINES {
-        let line = talk.line().await?;
+        let line = connection.line().await?;
         let is_reply = line.len() >= 3 && line.as_bytes()[..3].iter().all(u8::is_ascii_digit);
         if !is_reply {
             return Err(NativeError::Unexpected("a reply of SMTP", line.chars().take(64).collect()));

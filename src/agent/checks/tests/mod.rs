@@ -1,4 +1,4 @@
-//! What the tests of checks have in common.
+//! Fixtures for the tests of checks.
 
 mod plugins;
 pub mod servers;
@@ -21,8 +21,8 @@ pub fn limit() -> usize {
     4096
 }
 
-/// An address that is taken, so that nobody else gets it, and that refuses. A listener that is dropped would not do: a
-/// program that another test starts at that moment holds a copy of it until it is executed.
+/// A reserved address that refuses connections. Dropping a listener is not enough: a process that another test forks at
+/// that moment holds a copy until its `exec`.
 pub fn refusing(kind: SocketType) -> (OwnedFd, SocketAddr) {
     let socket = rustix::net::socket(AddressFamily::INET, kind, None).expect("a socket");
     rustix::net::bind(&socket, &SocketAddr::from(([127, 0, 0, 1], 0))).expect("binds");
@@ -30,7 +30,7 @@ pub fn refusing(kind: SocketType) -> (OwnedFd, SocketAddr) {
     (socket, addr)
 }
 
-/// What one run finds.
+/// Runs `probe` once.
 pub fn on_tokio(probe: &Probe, timeout: Duration, output_limit: usize) -> CheckResult {
     Tokio::block_on(run::<Tokio>(probe, timeout, output_limit, &ProbeSetting::default()))
 }

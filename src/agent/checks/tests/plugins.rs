@@ -4,11 +4,11 @@ use super::{limit, on_tokio, seconds};
 use crate::model::{CheckStatus, Probe};
 use crate::skip::program;
 
-/// Where Debian's package `monitoring-plugins-basic` puts them.
-const FOLDER: &str = "/usr/lib/nagios/plugins";
+/// Where Debian's `monitoring-plugins-basic` installs them.
+const DIRECTORY: &str = "/usr/lib/nagios/plugins";
 
 fn plugin(name: &str, args: &[&str]) -> Option<(CheckStatus, String)> {
-    let program = program(&[&format!("{FOLDER}/{name}")])?.display().to_string();
+    let program = program(&[&format!("{DIRECTORY}/{name}")])?.display().to_string();
     let args = std::iter::once(program).chain(args.iter().map(|arg| (*arg).to_owned())).collect();
     let verdict = on_tokio(&Probe::Script { args }, seconds(30), limit());
     Some((verdict.status, verdict.output))

@@ -1,4 +1,4 @@
-//! Servers for tests: TLS with a certificate of the test authority, and connections that are told what to say.
+//! Test servers: TLS with a certificate from the test CA, and scripted connections.
 
 use super::limit;
 use crate::agent::checks::{ProbeSetting, run};
@@ -13,18 +13,18 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
-/// Vouches for `localhost`, `web.test` and 127.0.0.1.
+/// Valid for `localhost`, `web.test` and 127.0.0.1.
 pub const SERVER: &[u8] = include_bytes!("../../../../tests/tls/server.der");
-/// As [`SERVER`], until 2021.
+/// Like [`SERVER`], but expired in 2021.
 pub const EXPIRED: &[u8] = include_bytes!("../../../../tests/tls/expired.der");
-/// Vouches for the two above.
+/// The CA of the two above.
 pub const AUTHORITY: &[u8] = include_bytes!("../../../../tests/tls/authority.der");
-/// An authority that signed itself: for `localhost` and 127.0.0.1.
+/// A self-signed CA certificate for `localhost` and 127.0.0.1.
 pub const SELF_SIGNED: &[u8] = include_bytes!("../../../../tests/tls/self_signed.der");
-/// The key of all but the authority.
+/// The key of all certificates but the CA's.
 pub const SERVER_KEY: &[u8] = include_bytes!("../../../../tests/tls/server.key.der");
 
-/// Takes TLS connections with `certificate`.
+/// Accepts TLS connections with `certificate`.
 pub fn acceptor(certificate: &'static [u8], inside: &[&[u8]]) -> TlsAcceptor {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().expect("versions");
@@ -34,7 +34,7 @@ pub fn acceptor(certificate: &'static [u8], inside: &[&[u8]]) -> TlsAcceptor {
     Arc::new(config).into()
 }
 
-/// Takes TLS connections and shows these bytes as its certificate.
+/// Accepts TLS connections and presents arbitrary bytes as its certificate.
 pub fn acceptor_with_any(certificate: &'static [u8]) -> TlsAcceptor {
     let provider = rustls::crypto::ring::default_provider();
     let key = provider.key_provider.load_private_key(PrivatePkcs8KeyDer::from(SERVER_KEY).into()).expect("a key");
@@ -44,24 +44,24 @@ pub fn acceptor_with_any(certificate: &'static [u8]) -> TlsAcceptor {
     Arc::new(config).into()
 }
 
-/// A check that takes what an authority of `setting` vouches for under `server_name`.
+/// TLS settings that verify the certificate for `server_name`.
 pub fn verified(server_name: &str) -> TlsProbe {
     TlsProbe { trust: CertificateTrust::Verified, server_name: server_name.to_owned() }
 }
 
-/// A check that takes any certificate.
+/// TLS settings that accept any certificate.
 pub fn unverified() -> TlsProbe {
     TlsProbe { trust: CertificateTrust::Any, server_name: String::new() }
 }
 
-/// A setting whose machine trusts the test authority alone.
+/// Trusts only the test CA.
 pub async fn trusting() -> ProbeSetting {
     let setting = ProbeSetting::default();
     setting.tls.trust::<Tokio>(vec![AUTHORITY.to_vec()]).await;
     setting
 }
 
-/// Serves every connection with `serve`, as long as `client` goes on with the address.
+/// Serves every connection with `serve` until `client` returns.
 pub fn served<S, C, T>(serve: impl Fn(TcpStream) -> S + Send + 'static, client: impl FnOnce(SocketAddr) -> C) -> T
 where
     S: Future<Output = ()> + Send + 'static,
@@ -81,7 +81,7 @@ where
     })
 }
 
-/// What a check finds at a server, its address written as `SERVER`.
+/// Runs a check against a server. Its address is replaced by `SERVER` in the output.
 pub fn found<S>(serve: impl Fn(TcpStream) -> S + Send + 'static, probe: impl FnOnce(SocketAddr) -> Probe, timeout: Duration) -> CheckResult
 where
     S: Future<Output = ()> + Send + 'static,

@@ -1,8 +1,8 @@
-//! How lately the leader confirmed what this agent knows of tokens.
+//! Tracks how recently the leader confirmed this agent's view of ACL tokens.
 //!
-//! Heartbeats are not enough for that: a server that was down hears them long before it has applied the revocations
-//! that it missed. So each server asks the leader for its index three times a second, and waits until it has applied
-//! as much. Client agents learn from their subscription whether their server succeeds.
+//! Heartbeats are not enough: a server that was down receives them long before it has applied the revocations that it
+//! missed. So each server asks the leader for its index three times a second, and waits until it has applied that
+//! index. Client agents learn from their subscription whether their server is confirmed.
 
 use super::Authorizer;
 use crate::agent::wire::Refusal;
@@ -14,13 +14,13 @@ use futures_util::future::BoxFuture;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How long the leader's word about a token counts. This is what ends a revoked token within a second.
+/// How long a confirmation is valid. This makes a revocation take effect within a second.
 pub(crate) const CONFIRMED_FOR: Duration = Duration::from_millis(900);
-/// A leader that takes longer than this to answer counts as away.
+/// A leader that takes longer to answer counts as unreachable.
 pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(300);
-/// How long a client agent that was frozen does not rely on its subscription: by then it has read what came meanwhile,
-/// or found the connection dead.
+/// How long a client agent distrusts its subscription after a process stall. By then it has read the backlog or found
+/// the connection dead.
 const AFTER_STALL: Duration = Duration::from_secs(3);
 
 const _: () = assert!(PAUSE.as_nanos() + LEADER_TIMEOUT.as_nanos() < CONFIRMED_FOR.as_nanos(), "no request waits to find the leader away");
@@ -28,15 +28,15 @@ const _: () = assert!(PAUSE.as_nanos() + LEADER_TIMEOUT.as_nanos() < CONFIRMED_F
 /// Times are those of [`Runtime::boot_time`] in nanoseconds; 0 is never.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderConfirmation {
-    /// This server's state has all that was acknowledged before this.
+    /// This server has applied every write acknowledged before this time.
     confirmed: AtomicU64,
-    /// When ACLs were last changed through this agent. Its clients expect that to hold at once.
+    /// The last ACL write through this agent, which its clients expect to take effect at once.
     written: AtomicU64,
-    /// When this client agent was last seen to run.
+    /// When this client agent was last known to be running.
     awake: AtomicU64,
-    /// Until when news may be on its way through the subscription.
+    /// Until when updates may still be in flight on the subscription.
     lags_until: AtomicU64,
-    /// Whether the last attempt to ask the leader failed. Requests with known tokens do not wait for it then.
+    /// Whether the last confirmation failed. Requests with known tokens then do not wait for the leader.
     away: AtomicBool,
 }
 
@@ -46,13 +46,12 @@ impl LeaderConfirmation {
         Some(self.confirmed.load(Ordering::Acquire)).filter(|at| *at > 0).map(Instant::from_nanos)
     }
 
-    /// Whether what the leader said when it was asked at `asked` still counts.
+    /// Whether a confirmation requested at `asked` is still valid.
     pub fn counts(&self, asked: Instant, now: Instant) -> bool {
         now.since(asked) < CONFIRMED_FOR && asked.as_nanos() >= self.written.load(Ordering::Relaxed)
     }
 
-    /// Whether a subscription that looks sound may lack something: a change that was just made through this agent, or
-    /// what came while this process was frozen.
+    /// Whether a healthy-looking subscription may be behind: after an ACL write through this agent, or a process stall.
     pub fn subscription_may_lag(&self, now: Instant) -> bool {
         self.has_stalled(now) || now.as_nanos() < self.lags_until.load(Ordering::Relaxed)
     }
@@ -79,14 +78,13 @@ impl LeaderConfirmation {
 }
 
 impl<R: Runtime> Authorizer<'_, R> {
-    /// Notes whether the leader answers.
     pub fn set_leader_away(&self, away: bool) {
         if self.router.access().confirmation.away.swap(away, Ordering::Relaxed) != away {
             self.router.access().news.send(());
         }
     }
 
-    /// Asks the leader how far it is. A server then waits until it is as far.
+    /// Fetches the leader's index. A server then waits until it has applied that index.
     pub fn confirm(&self) -> BoxFuture<'_, Result<(), Refusal>> {
         async move {
             let asked = R::boot_time();
@@ -104,7 +102,7 @@ impl<R: Runtime> Authorizer<'_, R> {
         .boxed()
     }
 
-    /// Asks again and again: a server always, a client agent until a leader that was away is back.
+    /// Confirms in a loop: always on a server, and on a client agent while the leader is unreachable.
     pub async fn keep_confirmed(&self) {
         let (access, mut news) = (self.router.access(), self.router.access().news());
         while news.wait_for(|()| access.is_enabled()).await.is_ok() {
@@ -116,14 +114,14 @@ impl<R: Runtime> Authorizer<'_, R> {
             let mut attempt = self.confirm();
             let in_time = timeout::<R, _>(LEADER_TIMEOUT, &mut attempt).await;
             self.set_leader_away(!matches!(in_time, Ok(Ok(()))));
-            // A late answer is too old to count for long, so the next attempt follows at once.
+            // A late confirmation expires soon, so the next attempt follows at once.
             if in_time.is_ok() || attempt.await.is_err() {
                 sleep::<R>(PAUSE).await;
             }
         }
     }
 
-    /// For how long this server's state has not been confirmed, if that is too long to vouch for a token.
+    /// The age of the last confirmation, if it is too old to trust a token.
     pub fn unconfirmed_for(&self) -> Option<Duration> {
         let confirmation = self.router.access().is_enabled().then_some(&self.router.access().confirmation)?;
         let age = R::boot_time().since(confirmation.confirmed().unwrap_or_default());

@@ -1,4 +1,4 @@
-//! The leader's duties for ACLs: it makes the built-in rows, and deletes tokens when they expire.
+//! The leader's ACL duties: creating the built-in rows and deleting expired tokens.
 
 use super::Authorizer;
 use crate::agent::cluster::leader::{LeaderTerm, LeaderTerms};
@@ -12,15 +12,15 @@ use rand::RngExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pause after a command that could not be proposed. It doubles: a new cluster raises its format level within
-/// milliseconds, one with an old server never.
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-/// The longest pause, also while a token waits for its end: the wall clock may jump.
+/// Backoff after a failed proposal. It doubles: a new cluster raises its format level within milliseconds, one with an
+/// old server never does.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
+/// Also limits the sleep until the next token expires, because the wall clock may jump.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 impl<R: Runtime> Authorizer<'_, R> {
-    /// Runs as long as this server does.
-    pub async fn look_after_tokens(&self) {
+    /// Runs until the server stops.
+    pub async fn manage_tokens(&self) {
         let Some(raft) = self.router.raft() else { return };
         let mut terms = LeaderTerms::of(raft);
         while let Some(mut term) = terms.next().await {
@@ -31,10 +31,10 @@ impl<R: Runtime> Authorizer<'_, R> {
     }
 
     async fn serve_term(&self, raft: &Raft<R>, term: &mut LeaderTerm<'_, R>) {
-        let (mut news, mut initialized_for, mut pause) = (self.router.access().news(), None, FIRST_PAUSE);
+        let (mut news, mut initialized_for, mut pause) = (self.router.access().news(), None, INITIAL_BACKOFF);
         while !term.is_over() {
             let (view, settings) = (raft.view(), Arc::clone(&self.router.access().settings()));
-            // Once for each term, restore and configured token: in between, an operator may delete that token.
+            // Once per term, restore and configured token. In between, an operator may delete that token.
             let occasion = Some((view.state.restored_at(), settings.initial_management.clone()));
             let next_expiry = view.state.acl().next_expiry().map(|at| at.since(R::wall()));
             let done = if settings.enabled && initialized_for != occasion {
@@ -45,7 +45,7 @@ impl<R: Runtime> Authorizer<'_, R> {
                 raft.propose(Command::Acl(AclCommand::DeleteExpired)).await.is_ok()
             } else {
                 let changed = raft.changed(vec![Topic::Table(Table::AclTokens)], view.index);
-                // A view that is kept holds on to every row that is replaced meanwhile.
+                // Holding a view would keep every replaced row in memory.
                 drop(view);
                 tokio::select! {
                     biased;
@@ -56,13 +56,13 @@ impl<R: Runtime> Authorizer<'_, R> {
                 }
             };
             // Also after a success: under a stream of writes every wait above ends at once.
-            pause = if done { FIRST_PAUSE } else { (pause * 2).min(MAX_BACKOFF) };
+            pause = if done { INITIAL_BACKOFF } else { (pause * 2).min(MAX_BACKOFF) };
             sleep::<R>(pause).await;
         }
     }
 }
 
-/// Makes what is missing; whether all is there now.
+/// Creates the missing built-in rows. Returns whether all exist now.
 async fn initialize<R: Runtime>(raft: &Raft<R>, state: &State, settings: &AclSettings, is_primary: bool) -> bool {
     let missing = settings.initial_management.clone().filter(|secret| state.acl().token_of(secret).is_none());
     if missing.is_some() || !state.acl().is_initialized() {

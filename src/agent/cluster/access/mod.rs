@@ -1,8 +1,8 @@
-//! Access control in a running agent: the settings in force, the agent's own tokens, and how current its knowledge of
-//! tokens is. What a request needs is decided in [`crate::logic::access`].
+//! ACLs in a running agent: the current settings, the agent's own tokens, and the freshness of its token data.
+//! [`crate::logic::access`] decides which permissions a request needs.
 //!
-//! Servers do not trust client agents: each call brings its token, and the server that carries it out authorizes it.
-//! An agent resolves a token itself only for what it answers alone: `/v1/agent/`, events, DNS and its copies.
+//! Servers do not trust client agents: each RPC carries its token, and the server that executes it authorizes it. An
+//! agent resolves a token itself only for what it serves locally: `/v1/agent/`, events, DNS and its cache.
 
 mod confirmation;
 mod leader;
@@ -27,25 +27,25 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// What an agent knows about access.
+/// An agent's local ACL state.
 pub(crate) struct AccessControl<R: Runtime> {
     config: Arc<Config>,
     disk: R::Disk,
-    /// Those of the last reload, with the tokens that were set over HTTP.
+    /// From the last reload, merged with the tokens set over HTTP.
     settings: ArcSwap<AclSettings>,
-    /// What `settings` are made of. Held while they change.
+    /// The inputs of `settings`. Held while they change.
     sources: tokio::sync::Mutex<TokenSources>,
-    /// On a server.
+    /// Used on servers only.
     cache: Mutex<RightsCache>,
     recovery: Rights,
     pub confirmation: LeaderConfirmation,
-    /// The settings changed, or the leader went away or came back.
+    /// Signals that the settings or the leader's reachability changed.
     news: watch::Sender<()>,
     pub has_tasks: AtomicBool,
 }
 
 impl<R: Runtime> AccessControl<R> {
-    /// With the settings of `config`, and the tokens that are stored on `disk`.
+    /// Combines the settings of `config` with the tokens persisted on `disk`.
     pub fn open(config: Arc<Config>, disk: R::Disk) -> AccessControl<R> {
         let sources = TokenSources::load(&config.acl, &disk);
         AccessControl {
@@ -61,7 +61,6 @@ impl<R: Runtime> AccessControl<R> {
         }
     }
 
-    /// The settings in force.
     pub fn settings(&self) -> Guard<Arc<AclSettings>> {
         self.settings.load()
     }
@@ -70,12 +69,12 @@ impl<R: Runtime> AccessControl<R> {
         self.settings().enabled
     }
 
-    /// Tells from now on when the settings change, and when the leader goes away or comes back.
+    /// Subscribes to changes of the settings and of the leader's reachability.
     pub fn news(&self) -> watch::Receiver<()> {
         self.news.subscribe()
     }
 
-    /// The rights of `requester` if they do not depend on the state; else the secret to resolve.
+    /// The permissions of `requester` if they do not depend on the replicated state; otherwise the secret to resolve.
     pub fn fixed_rights<'a>(&self, requester: &'a Requester) -> Result<Rights, &'a Secret> {
         requester.secret().map_or(Ok(Rights::UNRESTRICTED), |secret| self.fixed_rights_of(secret).ok_or(secret))
     }
@@ -88,12 +87,12 @@ impl<R: Runtime> AccessControl<R> {
         (settings.tokens.get(&AgentTokenKind::Recovery) == Some(secret)).then(|| self.recovery.clone())
     }
 
-    /// What `requester` may do by `state`, however old that is.
+    /// The permissions of `requester` according to `state`, which may be stale.
     pub fn rights_in(&self, state: &State, requester: &Requester) -> Result<Rights, Denial> {
         requester.secret().map_or(Ok(Rights::UNRESTRICTED), |secret| self.rights_of(state, secret))
     }
 
-    /// What the down policy says; `None` if the token is not known well enough for it.
+    /// Applies the down policy. `None` if too little is known about the token.
     pub fn in_outage(&self, secret: &Secret, known: Option<(Rights, Duration)>) -> Option<Result<Rights, Refusal>> {
         let role = if self.config.server { ReaderRole::Server } else { ReaderRole::Client };
         if let Some(Err(expired)) = known.as_ref().map(|(rights, _)| rights.clone().unexpired(R::wall)) {
@@ -126,10 +125,10 @@ impl<R: Runtime> AccessContext for AccessControl<R> {
     }
 }
 
-/// The refusal of a token that could not be resolved, because of `why`.
+/// The error for a token that could not be resolved.
 pub(crate) fn unresolved(why: &Refusal) -> Refusal {
     const START: &str = "cannot check the ACL token: ";
-    // A server may have said the same to this client agent.
+    // A server may already have added the same prefix.
     Refusal::Refused(format!("{START}{}", why.to_string().trim_start_matches(START)))
 }
 

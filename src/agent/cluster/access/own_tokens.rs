@@ -1,4 +1,4 @@
-//! The agent's own tokens: from the configuration, from `/v1/agent/token/`, and from the file that keeps the latter.
+//! The agent's own tokens: from the configuration, from `/v1/agent/token/`, and from the file that persists the latter.
 
 use super::AccessControl;
 use crate::config::{AclSettings, AgentTokenKind};
@@ -12,7 +12,7 @@ const FILE: &str = "acl-tokens.json";
 #[derive(Clone)]
 pub(super) struct TokenSources {
     configured: AclSettings,
-    /// These count first. `None` is a token that was cleared.
+    /// These take precedence. `None` is a cleared token.
     set_over_http: BTreeMap<AgentTokenKind, Option<Secret>>,
 }
 
@@ -55,7 +55,7 @@ fn read<D: Disk>(disk: &D) -> Result<BTreeMap<AgentTokenKind, Option<Secret>>, S
 }
 
 impl<R: Runtime> AccessControl<R> {
-    /// Sets or clears one of the agent's tokens. Nothing changes if it cannot be stored.
+    /// Sets or clears one of the agent's tokens. Nothing changes if it cannot be persisted.
     pub async fn set_token(&self, kind: AgentTokenKind, secret: Option<Secret>) -> io::Result<()> {
         let mut sources = self.sources.lock().await;
         let mut changed = sources.clone();
@@ -78,7 +78,7 @@ impl<R: Runtime> AccessControl<R> {
     pub async fn configure(&self, new: &AclSettings) {
         let mut sources = self.sources.lock().await;
         let old = std::mem::replace(&mut sources.configured, new.clone());
-        // A token that was just edited in a file is the newer one, unless the other would win again at the next start.
+        // A token just edited in a configuration file wins, unless the persisted one would win again at the next start.
         let is_stored = |secret: &Option<Secret>| new.persist_tokens && secret.is_some();
         sources.set_over_http.retain(|kind, secret| is_stored(secret) || old.tokens.get(kind) == new.tokens.get(kind));
         self.replace(sources.merged());
@@ -89,12 +89,12 @@ impl<R: Runtime> AccessControl<R> {
         self.settings().tokens.get(&kind).cloned()
     }
 
-    /// The holder of `secret`, or else of the default token.
+    /// The requester for `secret`, or for the default token.
     pub fn or_default(&self, secret: Option<Secret>) -> Requester {
         secret.or_else(|| self.token(AgentTokenKind::Default)).into()
     }
 
-    /// Who this agent is when it looks after its node. A server needs no token for that.
+    /// The identity with which this agent syncs its own node. A server needs no token for that.
     pub fn itself(&self) -> Requester {
         if self.config.server && self.is_enabled() { Requester::Server } else { self.or_default(self.token(AgentTokenKind::Agent)) }
     }

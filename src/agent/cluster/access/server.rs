@@ -1,4 +1,4 @@
-//! A server authorizes: by the leader's proven view where it has one, else by its own state while that is confirmed.
+//! Authorization on a server: by its own state while the leader has confirmed it, otherwise by the down policy.
 
 use super::{Authorizer, LEADER_TIMEOUT, unresolved};
 use crate::acl::{Denial, Rights, UnknownWords, parse_rules};
@@ -13,23 +13,23 @@ use crate::state::acl::AclCommand;
 use std::io;
 use std::time::Duration;
 
-/// In the leader's data directory: allows one more bootstrap.
+/// A file in the leader's data directory that allows one more ACL bootstrap.
 const RESET_FILE: &str = "acl-bootstrap-reset";
 
 impl<R: Runtime> Authorizer<'_, R> {
-    /// What `requester` may do, if this server can tell without asking the leader.
-    pub fn rights_at_hand(&self, raft: &Raft<R>, requester: &Requester) -> Option<Result<Rights, Refusal>> {
+    /// The permissions of `requester`, if they can be resolved without contacting the leader.
+    pub fn cached_rights(&self, raft: &Raft<R>, requester: &Requester) -> Option<Result<Rights, Refusal>> {
         let access = self.router.access();
         let secret = match access.fixed_rights(requester) {
             Ok(rights) => return Some(Ok(rights)),
             Err(secret) => secret,
         };
-        // Before the view is taken, which is then at least as new.
+        // Read before the view, so that the view is at least as new as the confirmation.
         let confirmed = access.confirmation.confirmed();
         let mut is_current = confirmed.is_some_and(|at| access.confirmation.counts(at, R::boot_time()));
         if_planted!("unconfirmed-tokens" => is_current = true);
         match access.rights_of(&raft.view().state, secret) {
-            // It may have been made a moment ago.
+            // The token may have been created a moment ago.
             Err(Denial::NotFound) => None,
             known if is_current => Some(known.map_err(Refusal::from)),
             _ if access.confirmation.is_away() => self.by_own_state(raft, secret),
@@ -37,9 +37,9 @@ impl<R: Runtime> Authorizer<'_, R> {
         }
     }
 
-    /// What `requester` may do, by a state that is at most a second old or else by the down policy.
+    /// The permissions of `requester`, from a state at most one second old, or else from the down policy.
     pub async fn rights(&self, raft: &Raft<R>, requester: &Requester) -> Result<Rights, Refusal> {
-        if let Some(rights) = self.rights_at_hand(raft, requester) {
+        if let Some(rights) = self.cached_rights(raft, requester) {
             return rights;
         }
         let Some(secret) = requester.secret() else { return Ok(Rights::UNRESTRICTED) };
@@ -78,7 +78,7 @@ impl<R: Runtime> Authorizer<'_, R> {
         settings.enabled && settings.initial_management.as_ref() == Some(secret) && !raft.view().state.acl().is_bootstrapped()
     }
 
-    /// Waits until the built-in rows and the configured management token are there.
+    /// Waits until the built-in rows and the configured management token exist.
     pub async fn acls_ready(&self, raft: &Raft<R>) -> Result<(), Refusal> {
         let has_management = self.router.access().settings().initial_management.is_some();
         let ready = async {
@@ -95,7 +95,7 @@ impl<R: Runtime> Authorizer<'_, R> {
         timeout::<R, _>(self.router.config().rpc_hold_timeout, ready).await.unwrap_or_else(|_| Err(late()))
     }
 
-    /// The leader's part in a change of ACLs: what depends on its configuration, its disk, or who asks.
+    /// The leader's validation of an ACL write: the rules that depend on its configuration, its disk or the caller.
     pub fn prepare_acl_command(&self, command: &mut AclCommand, rights: &Rights) -> Result<(), String> {
         let settings = self.router.access().settings();
         let is_own = |accessor| rights.grant().is_some_and(|grant| grant.accessor == accessor);
@@ -129,7 +129,6 @@ impl<R: Runtime> Authorizer<'_, R> {
         index.inspect_err(|error| tracing::error!(file = RESET_FILE, error, "the ACL bootstrap is not reset")).ok()
     }
 
-    /// Removes the reset file after its use.
     pub fn remove_reset_file(&self) {
         if let Err(error) = self.router.access().disk.remove(RESET_FILE) {
             tracing::warn!(file = RESET_FILE, %error, "the file was used and allows no further bootstrap, but it cannot be removed");

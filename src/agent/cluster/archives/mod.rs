@@ -1,7 +1,7 @@
-//! Snapshots that people keep: saved from a view, without holding anything up; restored through the log.
+//! Snapshot archives. They are saved from an immutable view, so they block nothing, and restored through the Raft log.
 //!
-//! An archive is written to a file first. So its length is known when it is sent, a slow reader holds no state in
-//! memory, and a client agent passes it on in parts.
+//! An archive is written to a file first. That way its length is known when it is sent, a slow reader pins no state in
+//! memory, and a client agent can relay it in parts.
 
 mod restore;
 mod save;
@@ -20,45 +20,43 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use temporary_files::TemporaryFile;
 
-/// Bytes of an archive that travel at once.
+/// Bytes per RPC.
 const PART: usize = 256 * 1024;
-/// An archive that nobody fetched a part of for so long is dropped.
+/// An archive is deleted if no part of it is fetched for this long.
 const IDLE: Duration = Duration::from_secs(60);
 
 /// Saves and restores the replicated state.
 pub(crate) struct SnapshotArchives<R: Runtime> {
     router: Arc<Router<R>>,
-    /// Archives while they are made or taken in.
-    scratches: TemporaryFiles<R::Disk>,
-    /// Those that client agents fetch.
+    /// Holds archives during a save or restore.
+    temp_files: TemporaryFiles<R::Disk>,
     offers: Offers<R::Disk>,
 }
 
 impl<R: Runtime> SnapshotArchives<R> {
-    /// Keeps its files in `scratches`.
-    pub fn new(router: Arc<Router<R>>, scratches: TemporaryFiles<R::Disk>) -> SnapshotArchives<R> {
-        SnapshotArchives { router, scratches, offers: Offers::default() }
+    pub fn new(router: Arc<Router<R>>, temp_files: TemporaryFiles<R::Disk>) -> SnapshotArchives<R> {
+        SnapshotArchives { router, temp_files, offers: Offers::default() }
     }
 }
 
-/// An archive on its way to a client.
+/// An archive that is being streamed to a client.
 pub struct SavedSnapshot {
-    /// Its length in bytes.
+    /// The archive's total length.
     pub bytes: u64,
-    /// The last change in it.
+    /// The index of the last change that it contains.
     pub index: Index,
-    /// Whether the server that made it knows a leader.
+    /// For `X-Consul-KnownLeader`.
     pub known_leader: bool,
-    /// How long ago that server last heard from the leader.
+    /// For `X-Consul-LastContact`.
     pub last_contact: Duration,
-    /// Its bytes. They end early if it cannot be had whole.
+    /// The contents. The stream ends early on an error.
     pub parts: Parts,
 }
 
-/// Bytes that come while they are sent.
+/// A stream of an archive's bytes.
 pub type Parts = Pin<Box<dyn Stream<Item = Bytes> + Send>>;
 
-/// The archives that this server has ready for client agents.
+/// The archives that this server holds for client agents to fetch.
 struct Offers<D: Disk>(Mutex<BTreeMap<u64, (Arc<TemporaryFile<D>>, Instant)>>);
 
 impl<D: Disk> Default for Offers<D> {
@@ -68,22 +66,22 @@ impl<D: Disk> Default for Offers<D> {
 }
 
 impl<D: Disk> Offers<D> {
-    fn put(&self, id: u64, scratch: Arc<TemporaryFile<D>>, now: Instant) {
-        self.0.lock().expect("no panic while held").insert(id, (scratch, now));
+    fn put(&self, id: u64, temp_file: Arc<TemporaryFile<D>>, now: Instant) {
+        self.0.lock().expect("no panic while held").insert(id, (temp_file, now));
     }
 
     fn find(&self, id: u64, now: Instant) -> Option<Arc<TemporaryFile<D>>> {
         let mut offers = self.0.lock().expect("no panic while held");
-        let (scratch, used) = offers.get_mut(&id)?;
+        let (temp_file, used) = offers.get_mut(&id)?;
         *used = now;
-        Some(scratch.clone())
+        Some(temp_file.clone())
     }
 
     fn remove(&self, id: u64) {
         self.0.lock().expect("no panic while held").remove(&id);
     }
 
-    /// Drops what was left lying.
+    /// Deletes idle archives.
     fn tidy(&self, now: Instant) {
         self.0.lock().expect("no panic while held").retain(|_, (_, used)| now.since(*used) <= IDLE);
     }

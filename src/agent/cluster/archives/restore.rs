@@ -1,4 +1,4 @@
-//! Restoring: the archive is read whole and checked where it arrives, then goes through the log in pieces.
+//! Restore: the receiving agent reads and verifies the whole archive, then writes it through the Raft log in pieces.
 
 use super::SnapshotArchives;
 use super::temporary_files::{FileCursor, TemporaryFile};
@@ -13,28 +13,26 @@ use futures_util::{Stream, StreamExt};
 use std::io::{self, BufReader};
 use std::sync::Arc;
 
-/// Bytes of the state that one command carries.
+/// Bytes of state per command.
 const PIECE: usize = 512 * 1024;
-/// How often a command is sent whose fate is unknown: repeating one is harmless.
+/// Attempts for a command whose outcome is unknown. The commands are idempotent.
 const ATTEMPTS: usize = 5;
-/// The longest archive that is taken, in bytes.
 const MAX_ARCHIVE_BYTES: u64 = 16 << 30;
-/// Bytes read from the file at once.
 const BUFFER: usize = 256 * 1024;
 
 type RestoreReader<R> = ArchiveReader<BufReader<FileCursor<<R as Runtime>::Disk>>>;
 
 impl<R: Runtime> SnapshotArchives<R> {
-    /// Puts the state of an archive in the place of the cluster's, at once on all servers, or changes nothing.
+    /// Replaces the cluster's state with the archive's, atomically on all servers.
     pub(crate) async fn restore_snapshot(
         &self,
         dc: Option<&str>,
         requester: &Requester,
         body: impl Stream<Item = Result<Bytes, String>> + Send,
     ) -> Result<(), Refusal> {
-        let scratch = self.scratches.create::<R>().map_err(|e| Refusal::Full(format!("cannot restore a snapshot: {e}")))?;
-        take_in(&scratch, body).await?;
-        let meta = check::<R>(scratch.clone()).await?;
+        let temp_file = self.temp_files.create::<R>().map_err(|e| Refusal::Full(format!("cannot restore a snapshot: {e}")))?;
+        take_in(&temp_file, body).await?;
+        let meta = check::<R>(temp_file.clone()).await?;
         let there = self
             .router
             .federation()
@@ -49,13 +47,13 @@ impl<R: Runtime> SnapshotArchives<R> {
         }
         let restore = u128::from(R::random()) << 64 | u128::from(R::random() | 1);
         tracing::info!(id = meta.id, bytes = meta.size, "restoring a snapshot");
-        match self.send_state(dc, requester, scratch, restore, meta.size).await {
+        match self.send_state(dc, requester, temp_file, restore, meta.size).await {
             Ok(index) => {
                 tracing::info!(id = meta.id, index, "the snapshot is restored");
                 Ok(())
             }
             Err(refusal) => {
-                // Should this not come through either, the leader forgets it after a while.
+                // If the abort is lost too, the leader discards the restore after a timeout.
                 let _ = self.router.federation().write_in(dc, requester, Command::Restore(RestoreCommand::Forget { restore })).await;
                 Err(refusal)
             }
@@ -66,12 +64,12 @@ impl<R: Runtime> SnapshotArchives<R> {
         &self,
         dc: Option<&str>,
         requester: &Requester,
-        scratch: Arc<TemporaryFile<R::Disk>>,
+        temp_file: Arc<TemporaryFile<R::Disk>>,
         restore: u128,
         bytes: u64,
     ) -> Result<Index, Refusal> {
         self.restore_step(dc, requester, RestoreCommand::Begin { restore, bytes }).await?;
-        let mut reader = begin::<R>(scratch).await?;
+        let mut reader = begin::<R>(temp_file).await?;
         let mut offset = 0;
         loop {
             let (next, piece) = turn::<R>(reader).await?;
@@ -99,9 +97,9 @@ impl<R: Runtime> SnapshotArchives<R> {
     }
 }
 
-/// Writes what arrives to the file.
+/// Writes the request body to the file.
 async fn take_in<D: crate::runtime::Disk>(
-    scratch: &TemporaryFile<D>,
+    temp_file: &TemporaryFile<D>,
     body: impl Stream<Item = Result<Bytes, String>> + Send,
 ) -> Result<(), Refusal> {
     let mut body = std::pin::pin!(body);
@@ -111,15 +109,15 @@ async fn take_in<D: crate::runtime::Disk>(
         if length + bytes.len() as u64 > MAX_ARCHIVE_BYTES {
             return Err(Refusal::Refused(format!("the snapshot is longer than {MAX_ARCHIVE_BYTES} bytes, the most that is taken")));
         }
-        scratch.write_at(length, &bytes).map_err(|e| Refusal::Full(format!("cannot keep the snapshot: {e}")))?;
+        temp_file.write_at(length, &bytes).map_err(|e| Refusal::Full(format!("cannot keep the snapshot: {e}")))?;
         length += bytes.len() as u64;
     }
     Ok(())
 }
 
-/// Reads all of it, so that nothing is begun with one that is damaged.
-async fn check<R: Runtime>(scratch: Arc<TemporaryFile<R::Disk>>) -> Result<Meta, Refusal> {
-    let mut reader = begin::<R>(scratch).await?;
+/// Verifies the whole archive, so that a corrupt one never starts a restore.
+async fn check<R: Runtime>(temp_file: Arc<TemporaryFile<R::Disk>>) -> Result<Meta, Refusal> {
+    let mut reader = begin::<R>(temp_file).await?;
     loop {
         let (next, piece) = turn::<R>(reader).await?;
         reader = next;
@@ -129,12 +127,12 @@ async fn check<R: Runtime>(scratch: Arc<TemporaryFile<R::Disk>>) -> Result<Meta,
     }
 }
 
-async fn begin<R: Runtime>(scratch: Arc<TemporaryFile<R::Disk>>) -> Result<RestoreReader<R>, Refusal> {
-    let opened = R::spawn_blocking(move || ArchiveReader::open(BufReader::with_capacity(BUFFER, FileCursor::start(scratch)))).await;
+async fn begin<R: Runtime>(temp_file: Arc<TemporaryFile<R::Disk>>) -> Result<RestoreReader<R>, Refusal> {
+    let opened = R::spawn_blocking(move || ArchiveReader::open(BufReader::with_capacity(BUFFER, FileCursor::start(temp_file)))).await;
     opened.map_err(|e| lost(&e))?.map_err(refused)
 }
 
-/// The next piece, unpacked where it keeps nobody waiting.
+/// Decompresses the next piece on a blocking thread.
 async fn turn<R: Runtime>(mut reader: RestoreReader<R>) -> Result<(RestoreReader<R>, Option<Vec<u8>>), Refusal> {
     let most = bound("restore-piece", PIECE, 1_024);
     let turned = R::spawn_blocking(move || {

@@ -1,8 +1,8 @@
-//! Saving: a view's archive, made beside everything else and sent in parts.
+//! Save: the archive of a view is written in the background and sent in parts.
 
 use super::temporary_files::{FileCursor, TemporaryFile};
 use super::{PART, Parts, SavedSnapshot, SnapshotArchives};
-use crate::agent::cluster::requests::{AttemptEnd, Repeat, RouteTarget, Router, strange};
+use crate::agent::cluster::requests::{AttemptEnd, Repeat, RouteTarget, Router, unexpected_response};
 use crate::agent::wire::{AgentRequest, AgentResponse, ArchiveOffer, Refusal};
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::logic::query::Query;
@@ -16,18 +16,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a server may take to make an archive. A million keys take a second or two.
-const MAKING: Duration = Duration::from_secs(300);
-/// How long a part of one may take.
+/// A million keys take a second or two.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(300);
 const PART_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An archive in its file.
 struct SavedArchive<R: Runtime> {
-    scratch: Arc<TemporaryFile<R::Disk>>,
+    temp_file: Arc<TemporaryFile<R::Disk>>,
     offer: ArchiveOffer,
 }
 
-/// Who offered an archive.
+/// The server or datacenter that holds an offered archive.
 #[derive(Debug)]
 enum ArchiveHolder {
     Server(SocketAddr),
@@ -35,7 +33,7 @@ enum ArchiveHolder {
 }
 
 impl<R: Runtime> SnapshotArchives<R> {
-    /// The archive of everything acknowledged before, or with [`ReadMode::Stale`] of what a server happens to have.
+    /// An archive with every write acknowledged so far, or with [`ReadMode::Stale`] of any server's state.
     pub(crate) async fn save_snapshot(&self, requester: Requester, mode: ReadMode, dc: Option<&str>) -> Result<SavedSnapshot, Refusal> {
         if let Some(datacenter) = self.router.federation().other_datacenter(dc) {
             return match self.router.federation().ask_datacenter(datacenter, &requester, AgentRequest::SaveSnapshot { mode }).await? {
@@ -48,33 +46,34 @@ impl<R: Runtime> SnapshotArchives<R> {
         }
         match self.router.route_to_any()? {
             RouteTarget::Here(_) => {
-                let SavedArchive { scratch, offer } = self.make_archive(mode).await?;
-                Ok(saved(offer, Box::pin(from_file(scratch))))
+                let SavedArchive { temp_file, offer } = self.make_archive(mode).await?;
+                Ok(saved(offer, Box::pin(from_file(temp_file))))
             }
             RouteTarget::There { addr, .. } => {
-                let offer = match self.router.ask_as(&requester, addr, &AgentRequest::SaveSnapshot { mode }, Repeat::Always, MAKING).await {
-                    AttemptEnd::Done(Ok(AgentResponse::Snapshot(offer))) => offer,
-                    other => return unexpected(other),
-                };
+                let offer =
+                    match self.router.ask_as(&requester, addr, &AgentRequest::SaveSnapshot { mode }, Repeat::Always, SAVE_TIMEOUT).await {
+                        AttemptEnd::Done(Ok(AgentResponse::Snapshot(offer))) => offer,
+                        other => return unexpected(other),
+                    };
                 Ok(saved(offer, Box::pin(parts_from(self.router.clone(), requester, ArchiveHolder::Server(addr), offer))))
             }
             RouteTarget::Nobody => Err(Refusal::NoServers),
         }
     }
 
-    /// Makes one for a client agent.
+    /// Writes an archive for a client agent to fetch.
     pub(crate) async fn offer_snapshot(&self, mode: ReadMode) -> Result<AgentResponse, Refusal> {
         self.offers.tidy(R::now());
-        let SavedArchive { scratch, offer } = self.make_archive(mode).await?;
-        self.offers.put(offer.id, scratch, R::now());
+        let SavedArchive { temp_file, offer } = self.make_archive(mode).await?;
+        self.offers.put(offer.id, temp_file, R::now());
         Ok(AgentResponse::Snapshot(offer))
     }
 
-    /// A part of one that was made; the empty one behind the end ends it.
+    /// One part of an offered archive. Fetching the empty part after its end deletes it.
     pub(crate) fn snapshot_part(&self, id: u64, offset: u64) -> Result<AgentResponse, Refusal> {
         let gone = || Refusal::Refused("the snapshot is not there any more: it was not fetched in time".to_owned());
-        let scratch = self.offers.find(id, R::now()).ok_or_else(gone)?;
-        let part = scratch.part(offset, PART).map_err(|e| Refusal::Refused(format!("cannot read the snapshot: {e}")))?;
+        let temp_file = self.offers.find(id, R::now()).ok_or_else(gone)?;
+        let part = temp_file.part(offset, PART).map_err(|e| Refusal::Refused(format!("cannot read the snapshot: {e}")))?;
         if part.is_empty() {
             self.offers.remove(id);
         }
@@ -83,17 +82,17 @@ impl<R: Runtime> SnapshotArchives<R> {
 
     async fn make_archive(&self, mode: ReadMode) -> Result<SavedArchive<R>, Refusal> {
         let no_file = |e: std::io::Error| Refusal::Full(format!("cannot save a snapshot: {e}"));
-        let scratch = self.scratches.create::<R>().map_err(no_file)?;
+        let temp_file = self.temp_files.create::<R>().map_err(no_file)?;
         let (view, known_leader, last_contact) = self.view_to_save(mode).await?;
-        let (index, at) = (view.state.last_change(), FileCursor::start(scratch.clone()));
+        let (index, at) = (view.state.last_change(), FileCursor::start(temp_file.clone()));
         let term = self.router.raft().map_or(0, |raft| raft.leadership().term);
         let meta = Meta::new(index, term, R::wall().as_unix_nanos() / 1_000_000);
         let written = R::spawn_blocking(move || archive::write(at, &view.state, meta)).await;
         let (_, bytes) = written.and_then(|written| written).map_err(no_file)?;
-        Ok(SavedArchive { scratch, offer: ArchiveOffer { id: R::random(), bytes, index, known_leader, last_contact } })
+        Ok(SavedArchive { temp_file, offer: ArchiveOffer { id: R::random(), bytes, index, known_leader, last_contact } })
     }
 
-    /// This server's own view, once it holds what the leader says it must.
+    /// This server's view, once it has caught up with the leader's index.
     async fn view_to_save(&self, mode: ReadMode) -> Result<(Arc<View>, bool, Duration), Refusal> {
         let raft = self.router.raft().ok_or(Refusal::NoServers)?;
         let options = ReadOptions { mode, ..ReadOptions::default() };
@@ -112,7 +111,7 @@ impl<R: Runtime> SnapshotArchives<R> {
     }
 }
 
-/// The parts of an archive that a server has ready.
+/// Streams the parts of an archive that a server holds.
 fn parts_from<R: Runtime>(
     router: Arc<Router<R>>,
     requester: Requester,
@@ -144,13 +143,13 @@ fn saved(offer: ArchiveOffer, parts: Parts) -> SavedSnapshot {
     SavedSnapshot { bytes, index, known_leader, last_contact, parts }
 }
 
-fn from_file<D: crate::runtime::Disk>(scratch: Arc<TemporaryFile<D>>) -> impl futures_util::Stream<Item = Bytes> + Send {
-    stream::unfold((scratch, 0), |(scratch, offset)| async move {
-        match scratch.part(offset, PART) {
+fn from_file<D: crate::runtime::Disk>(temp_file: Arc<TemporaryFile<D>>) -> impl futures_util::Stream<Item = Bytes> + Send {
+    stream::unfold((temp_file, 0), |(temp_file, offset)| async move {
+        match temp_file.part(offset, PART) {
             Ok(part) if part.is_empty() => None,
             Ok(part) => {
                 let next = offset + part.len() as u64;
-                Some((part.into(), (scratch, next)))
+                Some((part.into(), (temp_file, next)))
             }
             Err(e) => {
                 tracing::warn!(error = %e, "cannot read a snapshot that was just written");
@@ -162,7 +161,7 @@ fn from_file<D: crate::runtime::Disk>(scratch: Arc<TemporaryFile<D>>) -> impl fu
 
 fn unexpected<T>(step: AttemptEnd<AgentResponse>) -> Result<T, Refusal> {
     match step {
-        AttemptEnd::Done(Ok(other)) => match strange(&other) {
+        AttemptEnd::Done(Ok(other)) => match unexpected_response(&other) {
             AttemptEnd::Done(done) => done,
             AttemptEnd::Again => Err(Refusal::NoServers),
         },

@@ -1,22 +1,20 @@
-//! Temporary files of an agent: each is removed with its last holder, and at the next start.
+//! An agent's temporary files. Each is deleted when its last handle is dropped, and leftovers at the next start.
 
 use crate::runtime::{Disk, DiskFile, Runtime};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The folder, in the data directory.
-const FOLDER: &str = "archives";
-/// Files at once: each may be as large as the state.
+/// Relative to the data directory.
+const DIRECTORY: &str = "archives";
+/// Each file may be as large as the state.
 pub(super) const MAX_FILES: usize = 4;
 
-/// Where scratch files lie.
 pub(crate) struct TemporaryFiles<D: Disk> {
     disk: D,
     places: Arc<Semaphore>,
 }
 
-/// One of them.
 pub(super) struct TemporaryFile<D: Disk> {
     disk: D,
     name: String,
@@ -25,22 +23,22 @@ pub(super) struct TemporaryFile<D: Disk> {
 }
 
 impl<D: Disk> TemporaryFiles<D> {
-    /// On `disk`, where what an earlier life left is removed.
+    /// Deletes files left by an earlier run.
     pub(crate) fn open(disk: D) -> io::Result<TemporaryFiles<D>> {
-        disk.create_dir(FOLDER)?;
-        for name in disk.list(FOLDER)? {
-            disk.remove(&format!("{FOLDER}/{name}"))?;
+        disk.create_dir(DIRECTORY)?;
+        for name in disk.list(DIRECTORY)? {
+            disk.remove(&format!("{DIRECTORY}/{name}"))?;
         }
         Ok(TemporaryFiles { disk, places: Arc::new(Semaphore::new(MAX_FILES)) })
     }
 
-    /// A new file; `ResourceBusy` if there are as many as there may be.
+    /// Creates a file. Fails with `ResourceBusy` at [`MAX_FILES`].
     pub(super) fn create<R: Runtime<Disk = D>>(&self) -> io::Result<Arc<TemporaryFile<D>>> {
         let place = self.places.clone().try_acquire_owned().map_err(|_| {
             let full = format!("{MAX_FILES} snapshots are being saved or restored, the most this agent does at once");
             io::Error::new(io::ErrorKind::ResourceBusy, full)
         })?;
-        let name = format!("{FOLDER}/{:016x}.tmp", R::random());
+        let name = format!("{DIRECTORY}/{:016x}.tmp", R::random());
         let file = self.disk.create(&name)?;
         Ok(Arc::new(TemporaryFile { disk: self.disk.clone(), name, file, _place: place }))
     }
@@ -68,24 +66,23 @@ impl<D: Disk> Drop for TemporaryFile<D> {
     }
 }
 
-/// A place in a scratch file, for code that reads and writes from front to back.
+/// Sequential `Read` and `Write` on a temporary file.
 pub(super) struct FileCursor<D: Disk> {
-    scratch: Arc<TemporaryFile<D>>,
+    temp_file: Arc<TemporaryFile<D>>,
     offset: u64,
 }
 
 impl<D: Disk> FileCursor<D> {
-    /// At its start.
-    pub(super) fn start(scratch: Arc<TemporaryFile<D>>) -> FileCursor<D> {
-        FileCursor { scratch, offset: 0 }
+    pub(super) fn start(temp_file: Arc<TemporaryFile<D>>) -> FileCursor<D> {
+        FileCursor { temp_file, offset: 0 }
     }
 }
 
 impl<D: Disk> Read for FileCursor<D> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let left = self.scratch.file.size()?.saturating_sub(self.offset);
+        let left = self.temp_file.file.size()?.saturating_sub(self.offset);
         let length = usize::try_from(left).unwrap_or(into.len()).min(into.len());
-        self.scratch.file.read_at(self.offset, &mut into[..length])?;
+        self.temp_file.file.read_at(self.offset, &mut into[..length])?;
         self.offset += length as u64;
         Ok(length)
     }
@@ -93,7 +90,7 @@ impl<D: Disk> Read for FileCursor<D> {
 
 impl<D: Disk> Write for FileCursor<D> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.scratch.write_at(self.offset, bytes)?;
+        self.temp_file.write_at(self.offset, bytes)?;
         self.offset += bytes.len() as u64;
         Ok(bytes.len())
     }
@@ -109,7 +106,7 @@ impl<D: Disk> Seek for FileCursor<D> {
         self.offset = match to {
             SeekFrom::Start(offset) => offset,
             SeekFrom::Current(by) => self.offset.checked_add_signed(by).ok_or_else(beyond)?,
-            SeekFrom::End(by) => self.scratch.file.size()?.checked_add_signed(by).ok_or_else(beyond)?,
+            SeekFrom::End(by) => self.temp_file.file.size()?.checked_add_signed(by).ok_or_else(beyond)?,
         };
         Ok(self.offset)
     }
@@ -128,9 +125,9 @@ mod tests {
         let disk = Tokio::disk(&folder).unwrap();
         disk.create_dir("archives").unwrap();
         disk.create("archives/left").unwrap();
-        let scratches = TemporaryFiles::open(disk.clone()).unwrap();
-        let held: Vec<_> = (0..MAX_FILES).map(|_| scratches.create::<Tokio>().unwrap()).collect();
-        assert!(scratches.create::<Tokio>().err().unwrap().to_string().contains("the most this agent does at once"));
+        let temp_files = TemporaryFiles::open(disk.clone()).unwrap();
+        let held: Vec<_> = (0..MAX_FILES).map(|_| temp_files.create::<Tokio>().unwrap()).collect();
+        assert!(temp_files.create::<Tokio>().err().unwrap().to_string().contains("the most this agent does at once"));
         let mut at = FileCursor::start(held[0].clone());
         at.write_all(b"hello").unwrap();
         at.seek(SeekFrom::Start(1)).unwrap();

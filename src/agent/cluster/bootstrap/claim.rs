@@ -1,9 +1,9 @@
-//! Which set of servers may form the first cluster: each server grants its claim to one set at a time, durably, and a
-//! set needs the claims of all.
+//! Decides which set of servers may bootstrap the cluster. Each server durably grants its claim to one set at a time,
+//! and a set needs the claims of all its servers.
 //!
-//! A set is proposed by the first of its servers, and by nobody else. It may take a set back, as long as it has not
-//! formed the cluster; so whoever holds a claim for a set that is not being formed asks its proposer, and is free when
-//! that has given it up. Without this, two sets proposed at the same time could block each other for ever.
+//! Only the first server of a set proposes it, and it may withdraw the proposal until the cluster is formed. A server
+//! whose claim is held by another set asks that set's proposer, and is released if the proposal was withdrawn. Without
+//! this, two concurrent proposals could deadlock.
 
 use super::Bootstrap;
 use crate::agent::cluster::requests::{AttemptEnd, Repeat};
@@ -14,30 +14,26 @@ use crate::runtime::{Disk, Runtime, is_no_room, replace_file};
 use std::io;
 use std::time::Duration;
 
-/// Where a server keeps the claim it granted.
+/// Persists the granted claim.
 const CLAIM_FILE: &str = "raft/claim";
-/// The same within the folder of the log.
+/// The same file, relative to the Raft directory.
 pub(crate) const CLAIM_NAME: &str = "claim";
-/// Version of that file.
 const CLAIM_VERSION: u8 = 1;
-/// Patience with each server asked.
-const ASK: Duration = Duration::from_secs(2);
+const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a server does that is asked for its claim.
+/// A server's response to a request for its claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ClaimDecision {
-    /// It grants it, and writes that down first.
+    /// Persist the claim, then grant it.
     Grant,
-    /// It has granted it already.
+    /// Already granted to this set.
     Granted,
-    /// It holds a claim for another set: its proposer must say that it has given it up.
+    /// Held by another set, whose proposer must first confirm that it has withdrawn.
     AskFirst(NodeId),
-    /// The claim is refused.
     Refuse,
 }
 
-/// Judges the wish of `by` to form the cluster of `wanted`, asked of `us` who holds a claim for `held`; nothing if that
-/// is empty.
+/// Decides on the request of `by` for the set `wanted`. `held` is the set that has the claim of `us`, or empty.
 fn rule(us: NodeId, held: &[NodeId], by: NodeId, wanted: &[NodeId]) -> ClaimDecision {
     if wanted.first() != Some(&by) || !wanted.contains(&us) {
         return ClaimDecision::Refuse;
@@ -45,31 +41,31 @@ fn rule(us: NodeId, held: &[NodeId], by: NodeId, wanted: &[NodeId]) -> ClaimDeci
     match held.first() {
         None => ClaimDecision::Grant,
         Some(_) if held == wanted => ClaimDecision::Granted,
-        // It proposes one set at a time, so it has given the other one up.
+        // A server proposes one set at a time, so it has withdrawn the other.
         Some(proposer) if *proposer == by => ClaimDecision::Grant,
-        // We are proposing it.
+        // We are the proposer of the held set.
         Some(proposer) if *proposer == us => ClaimDecision::Refuse,
         Some(proposer) => ClaimDecision::AskFirst(*proposer),
     }
 }
 
-/// How writing the claim went last.
+/// The outcome of the last write of the claim file.
 #[derive(Debug, Default)]
 pub(super) struct ClaimWrites {
-    /// Why it failed, if it did.
     failure: Option<io::ErrorKind>,
-    /// Whether it was begun and has not succeeded.
+    /// Whether a write started and has not succeeded.
     is_unfinished: bool,
 }
 
 impl ClaimWrites {
-    /// What to do for a `decision` that went by the file. A write may fail after its rename, or be dropped there with
-    /// its request. Then the file shows a claim that a power loss takes back, so it is written again.
+    /// Corrects a `decision` that was based on the file. A write can fail or be cancelled after its rename. The file
+    /// then shows a claim that a power loss would undo, so it is written again.
     fn checked(&self, decision: ClaimDecision) -> ClaimDecision {
         if decision == ClaimDecision::Granted && self.is_unfinished { ClaimDecision::Grant } else { decision }
     }
 
-    /// Takes the outcome of a write. The proposer asks four times a second, so a failure is logged once while it lasts.
+    /// Records the outcome of a write. The proposer retries four times a second, so a lasting failure is logged only
+    /// once.
     fn note(&mut self, written: &io::Result<()>) {
         self.is_unfinished = written.is_err();
         let before = std::mem::replace(&mut self.failure, written.as_ref().err().map(io::Error::kind));
@@ -85,9 +81,9 @@ impl ClaimWrites {
 }
 
 impl<R: Runtime> Bootstrap<R> {
-    /// Grants this server's claim to the set of `servers` that `by` wants to form, durably, or refuses it.
+    /// Durably grants this server's claim to the set `servers` proposed by `by`, or refuses it.
     pub(crate) async fn grant_claim(&self, by: NodeId, servers: &[NodeId]) -> bool {
-        // One at a time: two wishes must not both find the claim free.
+        // Serialized: two requests must not both find the claim free.
         let mut writes = self.claims.lock().await;
         let Some(raft) = self.router.raft() else { return false };
         if !matches!(raft.is_bootstrapped().await, Ok(false)) {
@@ -102,7 +98,7 @@ impl<R: Runtime> Bootstrap<R> {
         }
     }
 
-    /// Takes back what this server has proposed.
+    /// Withdraws this server's proposal.
     pub(super) async fn give_claim_up(&self) {
         let mut writes = self.claims.lock().await;
         if self.held_claim().is_some_and(|held| held.first() == Some(&self.node_id)) {
@@ -118,11 +114,11 @@ impl<R: Runtime> Bootstrap<R> {
 
     async fn is_given_up(&self, proposer: NodeId, servers: Vec<NodeId>) -> bool {
         let Some(addr) = self.router.directory().find(proposer).map(|server| server.addr) else { return false };
-        let asked = self.router.ask(addr, &AgentRequest::ClaimStands { servers }, Repeat::Always, ASK).await;
+        let asked = self.router.ask(addr, &AgentRequest::ClaimStands { servers }, Repeat::Always, RPC_TIMEOUT).await;
         matches!(asked, AttemptEnd::Done(Ok(AgentResponse::Claimed(false))))
     }
 
-    /// The set this server has granted its claim to, empty if none; `None` if that cannot be told.
+    /// The set that holds this server's claim, empty if none does. `None` if the file cannot be read.
     fn held_claim(&self) -> Option<Vec<NodeId>> {
         match read_claim(&self.disk) {
             Ok(held) => Some(held),
@@ -141,8 +137,8 @@ impl<R: Runtime> Bootstrap<R> {
     }
 }
 
-/// Refuses a data directory whose claim cannot be read: what this server promised is unknown, and it must not promise
-/// anything else.
+/// Refuses a data directory whose claim is unreadable: the server's earlier promise is unknown, so it must make no
+/// other.
 pub(crate) fn check_claim<D: Disk>(disk: &D) -> Result<(), StartError> {
     read_claim(disk).map(drop).map_err(|source| StartError::Claim { source })
 }

@@ -21,7 +21,7 @@ fn proposed(known: &[ServerEntry], us: u64, expect: u32) -> Result<Vec<u64>, Boo
 
 #[test]
 fn servers_that_only_join_count_towards_the_number() {
-    // The one that expects three has the last id, as happens by chance.
+    // The server that expects three happens to have the highest ID.
     let known = [server(1, 0), server(2, 0), server(3, 3)];
     assert_eq!(proposed(&known, 3, 3), Ok(vec![3, 1, 2]));
     assert_eq!(proposed(&known[1..], 3, 3), Err(BootstrapObstacle::TooFew { here: 2, expect: 3 }));

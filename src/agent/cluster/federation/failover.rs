@@ -1,5 +1,5 @@
-//! A prepared query that found no instance asks other datacenters. A server of the query's own datacenter does that: it
-//! knows which are nearest from there, and the token that the query has stored.
+//! Prepared query failover to other datacenters. A server of the query's own datacenter runs it, because it knows the
+//! nearest datacenters and the token stored with the query.
 
 use super::Federation;
 use crate::agent::wire::{AgentResponse, FailoverResult, FederationRequest, FederationResponse, Refusal};
@@ -11,7 +11,7 @@ use crate::runtime::Runtime;
 use crate::state::queries::ServiceQuery;
 
 impl<R: Runtime> Federation<'_, R> {
-    /// Fails over for the query that `name` leads to in the datacenter of `options`.
+    /// Runs the failover of the prepared query `name` in the datacenter of `options`.
     pub async fn fail_over(&self, name: String, execution: Execution, options: &ReadOptions) -> Result<FailoverResult, Refusal> {
         let home = options.dc.as_deref().unwrap_or(self.router.config().datacenter.as_str());
         if self.router.raft().is_some() && self.other_datacenter(Some(home)).is_none() {
@@ -23,7 +23,7 @@ impl<R: Runtime> Federation<'_, R> {
         {
             Ok(AgentResponse::Federation(FederationResponse::FailedOver(found))) => Ok(found),
             Ok(other) => Err(other.unexpected()),
-            // An older server knows no other datacenter.
+            // An older server has no federation.
             Err(Refusal::NoPath) => Ok(FailoverResult::default()),
             Err(refusal) => Err(refusal),
         }
@@ -42,7 +42,7 @@ impl<R: Runtime> Federation<'_, R> {
         let Rows::Explained(Ok(resolved)) = &*explained.answer.rows else { return Ok(found) };
         let options =
             ReadOptions { requester: Secret::given(&resolved.spec.token).map_or_else(|| requester.clone(), Requester::Token), ..own };
-        // Distances within one datacenter mean nothing in another. The limit counts after the token has hidden rows.
+        // `near` has no meaning in another datacenter. The limit applies after ACL filtering.
         let mut service = ServiceQuery { near: String::new(), ..resolved.spec.service.clone() };
         if_planted!("failover-ignores-checks" => service.ignore_check_ids.push("alive".to_owned()));
         let query =

@@ -1,4 +1,4 @@
-//! A request that names another datacenter. A client agent gives it to one of its servers, and that one sends it on.
+//! Cross-datacenter requests. A client agent sends them to a local server, which forwards them.
 
 use super::Federation;
 use super::links::{Delivery, RemoteCall};
@@ -17,10 +17,10 @@ use crate::state::{Command, Reply};
 use futures_util::future::BoxFuture;
 use std::time::Duration;
 
-/// What a server of another datacenter gets on top of the time for which it holds a request. A client agent waits a
-/// little longer, so that it hears why its server gave up.
+/// Added to a remote server's hold timeout. A client agent adds it once more, so that it receives its server's error.
 const SLACK: Duration = Duration::from_millis(1_500);
-/// For what takes minutes in a large datacenter. A server that dies meanwhile is noticed by its silence.
+/// The timeout for work that takes minutes in a large datacenter. A server that dies meanwhile is detected by its
+/// silence.
 const LONG_WORK: Duration = Duration::from_secs(600);
 
 impl<R: Runtime> Federation<'_, R> {
@@ -29,7 +29,7 @@ impl<R: Runtime> Federation<'_, R> {
         dc.filter(|dc| *dc != self.router.config().datacenter.as_str())
     }
 
-    /// Has a server of `datacenter` answer `request`. Only a client agent may name its own.
+    /// Sends `request` to a server of `datacenter`. Only a client agent may name its own datacenter.
     pub fn ask_datacenter<'a>(
         &'a self,
         datacenter: &'a str,
@@ -38,13 +38,13 @@ impl<R: Runtime> Federation<'_, R> {
     ) -> BoxFuture<'a, Result<AgentResponse, Refusal>> {
         Box::pin(async move {
             self.router.meters().count(AgentCount::CallToDatacenter);
-            let (delivery, patience) = self.delivery_of(&request);
+            let (delivery, timeout) = self.delivery_of(&request);
             if self.router.raft().is_none() {
-                return self.ask_through_server(datacenter, requester, &request, delivery, patience + SLACK).await;
+                return self.ask_through_server(datacenter, requester, &request, delivery, timeout + SLACK).await;
             }
             let (requester, request) = (self.abroad(requester), &|_| request.clone());
             let (server, response) =
-                self.links().call(&RemoteCall { datacenter, requester, request, delivery, until: R::now() + patience }).await?;
+                self.links().call(&RemoteCall { datacenter, requester, request, delivery, until: R::now() + timeout }).await?;
             if let AgentResponse::Snapshot(offer) = &response {
                 self.links().note_archive(offer.id, server);
             }
@@ -58,7 +58,7 @@ impl<R: Runtime> Federation<'_, R> {
         requester: &Requester,
         request: &AgentRequest,
         delivery: Delivery,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<AgentResponse, Refusal> {
         let repeat = if delivery == Delivery::Once { Repeat::OnlyIfNotSent } else { Repeat::Always };
         let mut hold = LeaderWait::new::<R>(self.router.config().rpc_hold_timeout);
@@ -68,7 +68,7 @@ impl<R: Runtime> Federation<'_, R> {
                 return Err(Refusal::NoPath);
             }
             let call = (wire::AGENT_FOR_DATACENTER, wire::encode_for_datacenter(datacenter, requester, request));
-            match self.router.ask_encoded(server.addr, call, repeat, patience).await {
+            match self.router.ask_encoded(server.addr, call, repeat, timeout).await {
                 AttemptEnd::Done(done) => return done,
                 AttemptEnd::Again => self.router.hold(&mut hold, None).await?,
             }
@@ -93,7 +93,7 @@ impl<R: Runtime> Federation<'_, R> {
         }
     }
 
-    /// Who `requester` is in another datacenter: secrets that count only here do not leave.
+    /// The identity to send to another datacenter. Local and recovery tokens never leave this one.
     fn abroad<'a>(&self, requester: &'a Requester) -> &'a Requester {
         let (Requester::Token(secret), Some(raft)) = (requester, self.router.raft()) else { return &Requester::Anonymous };
         let is_local = raft.view().state.acl().token_of(secret).is_some_and(|token| token.spec.local);
@@ -101,14 +101,14 @@ impl<R: Runtime> Federation<'_, R> {
         if is_local || is_recovery { &Requester::Anonymous } else { requester }
     }
 
-    /// A server's read in another datacenter.
+    /// Forwards a read from this server to another datacenter.
     pub async fn read_elsewhere(&self, datacenter: &str, query: &Query, options: &ReadOptions) -> Result<Answered, Refusal> {
         self.router.meters().count(AgentCount::CallToDatacenter);
         let (config, requester) = (self.router.config(), self.abroad(&options.requester));
         let (wait_ends, mut min_index) = (R::now() + self.router.plain_wait(options), options.min_index);
         loop {
             let request = &move |format| {
-                // A wait that moves to another server does not begin anew.
+                // A blocking query that moves to another server keeps its deadline.
                 let wait = Some(wait_ends.since(R::now()).max(Duration::from_millis(1)));
                 let (query, options) = (query.clone(), ReadOptions { mode: options.mode, min_index, wait, ..ReadOptions::default() });
                 match min_index > 0 && format >= FormatLevel::SHARED_ANSWERS {
@@ -132,7 +132,7 @@ impl<R: Runtime> Federation<'_, R> {
         }
     }
 
-    /// A write in the datacenter that `dc` names.
+    /// Writes in the datacenter `dc`.
     pub async fn write_in(&self, dc: Option<&str>, requester: &Requester, command: Command) -> Result<(Index, Reply), Refusal> {
         match self.other_datacenter(dc) {
             Some(datacenter) => self.write_elsewhere(datacenter, requester, command).await,
@@ -152,7 +152,7 @@ impl<R: Runtime> Federation<'_, R> {
         }
     }
 
-    /// An operator's request to the leader of the datacenter that `dc` names.
+    /// Sends an operator request to the leader of the datacenter `dc`.
     pub async fn operate_in(&self, dc: Option<&str>, requester: &Requester, operation: Operation) -> Result<AgentResponse, Refusal> {
         match self.other_datacenter(dc) {
             Some(datacenter) => self.ask_datacenter(datacenter, requester, AgentRequest::Operate { operation, relay: Relay::Client }).await,
@@ -160,7 +160,7 @@ impl<R: Runtime> Federation<'_, R> {
         }
     }
 
-    /// The servers of the datacenter that `dc` names, as any of them knows them.
+    /// The Raft peers of the datacenter `dc`, from any of its servers.
     pub async fn peers_in(&self, dc: Option<&str>) -> Result<RaftPeers, Refusal> {
         let Some(datacenter) = self.other_datacenter(dc) else { return self.router.peers_anywhere().await };
         match self.ask_datacenter(datacenter, &Requester::Anonymous, AgentRequest::Peers).await? {
@@ -169,7 +169,7 @@ impl<R: Runtime> Federation<'_, R> {
         }
     }
 
-    /// The other datacenters, the nearest first.
+    /// The other datacenters, nearest first.
     pub async fn other_datacenters(&self) -> Result<Vec<KnownDatacenter>, Refusal> {
         if self.router.raft().is_some() {
             return Ok(self.links().routes().nearest_first());
@@ -180,7 +180,7 @@ impl<R: Runtime> Federation<'_, R> {
         {
             Ok(AgentResponse::Federation(FederationResponse::Datacenters(known))) => Ok(known),
             Ok(other) => Err(other.unexpected()),
-            // An older server knows of none.
+            // An older server has no federation.
             Err(Refusal::NoPath) => Ok(Vec::new()),
             Err(refusal) => Err(refusal),
         }

@@ -1,4 +1,4 @@
-//! A server's calls to the servers of other datacenters.
+//! RPCs from a server to the servers of other datacenters.
 
 use crate::agent::cluster::requests::busy;
 use crate::agent::support::leader_wait::LeaderWait;
@@ -18,59 +18,58 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// How long a ping outlasts the silence after which its connection is dropped, so that it learns of that.
+/// How much longer a ping waits than the connection's idle timeout, so that it sees the connection drop.
 const PING_MARGIN: Duration = Duration::from_millis(30);
-/// A slow call has all servers pinged after this at the latest. With their silence, a cut link is known within 3 s.
+/// A slow RPC triggers pings to all servers after at most this long, so that a partition is detected within 3 s.
 const MAX_PING_DELAY: Duration = Duration::from_millis(300);
-/// How often a query that waits at a server without a leader looks for one that has.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
-/// Archives that are being fetched from other datacenters.
+/// How often a blocking query parked at a leaderless server looks for a server with a leader.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Archives that are being fetched from other datacenters at the same time.
 const MAX_ARCHIVES: usize = 64;
 
-/// How a request may be sent.
+/// The retry policy of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Delivery {
-    /// It changes nothing and is answered at once: a second server is asked if the first is slow.
+    /// A quick read: it is also sent to a second server if the first is slow.
     Hedged,
-    /// It changes nothing, but may take long: another server is asked only if the first fails.
+    /// A read that may take long: it goes to another server only if the first fails.
     InTurn,
-    /// It changes something, so it is never sent twice.
+    /// A write: it is never sent twice.
     Once,
     /// Only this server can answer it.
     Pinned(SocketAddr),
 }
 
-/// A request on its way to another datacenter.
 pub(super) struct RemoteCall<'a> {
     pub datacenter: &'a str,
     pub requester: &'a Requester,
-    /// Makes the request for each attempt, for a server that reads this level.
+    /// Builds the request for each attempt, given the server's format level.
     pub request: &'a (dyn Fn(FormatLevel) -> AgentRequest + Sync),
     pub delivery: Delivery,
     pub until: Instant,
 }
 
-/// Why a server gave no answer.
+/// Why an attempt got no response.
 enum CallMiss {
     /// The request had no effect.
     NotTaken(Refusal),
-    /// It may have had one.
+    /// The outcome is unknown.
     Lost(String),
 }
 
-/// The routes to other datacenters, and a pool of connections for each.
+/// The routes to other datacenters, with a connection pool for each.
 pub(crate) struct DatacenterLinks<R: Runtime> {
     routes: Mutex<DatacenterRoutes>,
     own_pool: RpcPool<R>,
     /// `rpc_hold_timeout`.
     hold_timeout: Duration,
     pools: ArcSwap<BTreeMap<String, RpcPool<R>>>,
-    /// A server has failed.
+    /// Signals that a server has failed.
     failures: watch::Sender<()>,
     pings_due: Notify,
-    /// A datacenter answers again.
+    /// Signals that a datacenter is reachable again.
     pub healed: Notify,
-    /// The servers that offered archives, by the offers' IDs.
+    /// The server of each offered archive, by offer ID.
     archives: Mutex<VecDeque<(u64, SocketAddr)>>,
 }
 
@@ -85,7 +84,7 @@ impl<R: Runtime> DatacenterLinks<R> {
     }
 
     pub fn learn(&self, members: &[WanServer], known: &BTreeMap<Datacenter, Option<Timestamp>>) {
-        // Writes have a ping of their own before them, and a probe would cost a read a round trip.
+        // A write is preceded by its own ping, and a probe would cost a read one more round trip.
         let (before, limits) = (self.pools.load(), RpcLimits { unprobed: Duration::MAX, ..RpcLimits::default() });
         let pool = |name: &Datacenter| {
             before.get(name.as_str()).cloned().unwrap_or_else(|| self.own_pool.to_datacenter(name.clone(), limits.clone()))
@@ -95,8 +94,8 @@ impl<R: Runtime> DatacenterLinks<R> {
         self.pings_due.notify_one();
     }
 
-    /// Carries a call out; says which server answered. It is held here while the servers there have no leader, since
-    /// they hand it back.
+    /// Executes `call` and returns the server that answered. While the remote servers have no leader they reject it, so
+    /// it is held and retried here.
     pub(super) async fn call(&self, call: &RemoteCall<'_>) -> Result<(SocketAddr, AgentResponse), Refusal> {
         let mut hold = LeaderWait::new::<R>(self.hold_timeout);
         loop {
@@ -181,14 +180,14 @@ impl<R: Runtime> DatacenterLinks<R> {
         self.routes().choose(R::now(), call.datacenter, fits)
     }
 
-    /// Sends a call to one server, and waits until that answers or has failed.
+    /// Sends `call` to one server, and waits until it answers or has failed.
     async fn attempt(&self, call: &RemoteCall<'_>, server: RouteChoice) -> Result<(SocketAddr, AgentResponse), CallMiss> {
         let (datacenter, addr, sent) = (call.datacenter, server.addr, R::now());
         let (method, body) = encode(call, server.format).map_err(CallMiss::NotTaken)?;
         let found_failed = async {
             let mut failures = self.failures.subscribe();
-            // The servers behind a cut fail at the same moment: a call that has just moved on to the next one must
-            // hear of that before it counts as slow.
+            // The servers behind a partition fail together. An RPC that has just moved to the next one must learn of
+            // that before it counts as slow.
             let has_failed = || self.routes().has_failed(datacenter, addr) && !is_planted("late-failure-news");
             let fails = async { while failures.changed().await.is_ok() && !has_failed() {} };
             if timeout::<R, _>(server.slow_after.min(MAX_PING_DELAY), fails).await.is_ok() && call.delivery != Delivery::Once {
@@ -199,10 +198,10 @@ impl<R: Runtime> DatacenterLinks<R> {
             R::sleep_until(sent + server.slow_after).await;
             self.routes().slow(sent, datacenter, addr);
             if call.delivery == Delivery::Once {
-                // Its own connection knows better whether it was begun.
+                // Only its own connection can tell whether the write was sent.
                 std::future::pending::<()>().await;
             }
-            // One that has left the pool is still heard out.
+            // A server that has left the pool may still answer.
             while !self.routes().has_failed(datacenter, addr) && failures.changed().await.is_ok() {}
         };
         let reply = tokio::select! {
@@ -218,7 +217,7 @@ impl<R: Runtime> DatacenterLinks<R> {
             Ok(Err(why)) => Err(CallMiss::Lost(text(&why))),
             Err(CallError::Refused(why)) => Ok((addr, AgentResponse::Refused(Refusal::Refused(text(&why))))),
             Err(CallError::NotSent(Cause::Busy)) => Err(CallMiss::NotTaken(busy(&self.own_pool, addr))),
-            // Held like a call for a datacenter without a leader: the silence ends, or the connection does.
+            // Held like an RPC to a leaderless datacenter, until the server answers or the connection drops.
             Err(CallError::NotSent(Cause::Silent)) if !self.routes().has_failed(datacenter, addr) => {
                 Err(CallMiss::NotTaken(Refusal::NotLeader(None)))
             }
@@ -227,8 +226,8 @@ impl<R: Runtime> DatacenterLinks<R> {
         }
     }
 
-    /// Tells the routes while the server at `addr` is cut off. Completes if a call `may_move`, and another server has a
-    /// leader.
+    /// Marks the server at `addr` in the routes while it has no leader. Completes if `may_move` is set and another
+    /// server has one.
     async fn left_behind(&self, datacenter: &str, addr: SocketAddr, may_move: bool) {
         let Some(pool) = self.pools.load().get(datacenter).cloned() else { return std::future::pending().await };
         let mut statuses = pool.watch_statuses();
@@ -241,11 +240,11 @@ impl<R: Runtime> DatacenterLinks<R> {
             if has_alternative && may_move {
                 return;
             }
-            sleep::<R>(LOOK_AGAIN).await;
+            sleep::<R>(POLL_INTERVAL).await;
         }
     }
 
-    /// Calls, and tells the routes what that showed of the server.
+    /// Sends one RPC and records the server's health in the routes.
     async fn send(&self, datacenter: &str, addr: SocketAddr, method: Method, body: Bytes, limit: CallTimeout) -> Result<Bytes, CallError> {
         let pool = self.pools.load().get(datacenter).cloned().ok_or(CallError::NotSent(Cause::Closed))?;
         let reply = pool.call_with(addr, method, body, limit).await;
@@ -256,7 +255,7 @@ impl<R: Runtime> DatacenterLinks<R> {
                     self.healed.notify_one();
                 }
             }
-            // The connection lives. A ping, for one, may be waiting behind a long answer.
+            // The connection is alive. A ping, for example, may be queued behind a large response.
             Err(CallError::Unknown(Cause::Patience) | CallError::NotSent(Cause::TooLong { .. } | Cause::QueueFull | Cause::Busy)) => {}
             Err(CallError::NotSent(Cause::Silent)) if pool.is_unresponsive(addr) => {}
             Err(CallError::NotSent(why) | CallError::Unknown(why)) => {
@@ -270,7 +269,7 @@ impl<R: Runtime> DatacenterLinks<R> {
         reply
     }
 
-    /// Sends the pings that the routes ask for, as long as the agent runs.
+    /// Sends the pings that the routes schedule, until the agent stops.
     pub async fn keep_pinging(&self) {
         let mut pings = FuturesUnordered::new();
         loop {
@@ -320,12 +319,12 @@ fn encode(call: &RemoteCall<'_>, format: FormatLevel) -> Result<(Method, Bytes),
     })
 }
 
-/// A server that lacks a leader may soon have one, so the call is held whatever the others did.
+/// Prefers "no leader" over other errors: an election may end soon, so the request is worth holding.
 fn more_hopeful(earlier: Refusal, later: Refusal) -> Refusal {
     if matches!(earlier, Refusal::NotLeader(_)) { earlier } else { later }
 }
 
-/// `last` is what the last server that was tried led to.
+/// `last` is the error from the last server tried.
 fn no_route(datacenter: &str, why: NoRoute, last: Refusal) -> Refusal {
     Refusal::Refused(match why {
         NoRoute::Unknown => return Refusal::NoPath,

@@ -1,8 +1,8 @@
-//! Several datacenters. Each is a cluster of its own; their servers meet in the WAN pool and pass requests to each
+//! Federation. Each datacenter is its own Raft cluster; their servers meet in the WAN pool and forward requests to each
 //! other.
 //!
-//! To another datacenter a server is a client agent: it makes the same calls, brings the token of whoever asked, and
-//! has no part in that datacenter's Raft. [`crate::logic::federation`] decides which server it calls.
+//! To another datacenter a server acts like a client agent: it sends the same RPCs with the caller's token, and takes
+//! no part in that datacenter's Raft. [`crate::logic::federation`] picks the server.
 
 mod failover;
 mod forward;

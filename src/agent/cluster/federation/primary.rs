@@ -1,4 +1,4 @@
-//! Which datacenter is the primary, and what a secondary leaves to it.
+//! The primary datacenter, and the ACL requests that a secondary forwards to it.
 
 use super::Federation;
 use crate::acl::{Grant, Rights};
@@ -16,12 +16,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// In the data directory of a server: the primary that it was started with.
+/// A file in a server's data directory that records the primary it was started with.
 const FILE: &str = "primary-datacenter";
-/// How long a write through a secondary waits to be readable there.
+/// How long an ACL write through a secondary waits to be replicated back.
 const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The refusal of another primary. Taking it over would replace every policy, role and global token.
+/// The error for a changed primary. Accepting the change would replace every policy, role and global token.
 pub(crate) fn primary_changed(old: &str, new: &Config) -> String {
     format!(
         "primary_datacenter is \"{}\", but this datacenter's ACLs belong to {old}. Set it back, or change it on purpose: 1. `muster \
@@ -31,7 +31,7 @@ pub(crate) fn primary_changed(old: &str, new: &Config) -> String {
     )
 }
 
-/// Refuses to start a server with another primary than before.
+/// Refuses to start a server whose primary has changed.
 pub(crate) async fn check_primary<D: Disk>(config: &Config, disk: &D) -> Result<(), StartError> {
     let (primary, unusable) = (config.primary_datacenter().as_str(), |error| StartError::Primary(format!("{FILE}: {error}")));
     match disk.read(FILE).map(|bytes| decode_text(bytes).unwrap_or_default()) {
@@ -50,7 +50,8 @@ pub(crate) async fn check_primary<D: Disk>(config: &Config, disk: &D) -> Result<
 }
 
 impl<R: Runtime> Federation<'_, R> {
-    /// Carries out a leader's ACL write if it is not this datacenter's to make. `view` is proven.
+    /// On the leader: forwards an ACL write to the primary. `None` if this datacenter executes it. `view` must be
+    /// linearizable.
     pub async fn write_in_primary(
         &self,
         raft: &Raft<R>,
@@ -87,7 +88,7 @@ impl<R: Runtime> Federation<'_, R> {
         if matches!(command, AclCommand::Bootstrap { .. }) {
             return refused(format!("ACL support disabled for bootstrap in a secondary datacenter: run it in {primary}"));
         }
-        // Two datacenters that name each other would pass the write back and forth.
+        // Two datacenters that name each other as primary would forward the write forever.
         if self.links().routes().is_secondary(primary.as_str()) {
             return refused(not_primary(primary));
         }
@@ -100,12 +101,12 @@ impl<R: Runtime> Federation<'_, R> {
             };
             let _ = timeout::<R, _>(COPY_TIMEOUT, raft.view_when(is_here)).await;
         }
-        // The primary's index means nothing to the agents here.
+        // The primary's index is meaningless in this datacenter.
         Some(written.map(|(_, reply)| (raft.view().state.last_change(), reply)))
     }
 
-    /// What the primary says of a token while this secondary has copied none. So an operator can set the replication
-    /// token with a management token.
+    /// Resolves a token in the primary while this secondary has not replicated yet, so that an operator can set the
+    /// replication token with a management token.
     pub async fn rights_from_primary(&self, raft: &Raft<R>, secret: &Secret) -> Option<Rights> {
         let primary = self.router.config().federation.primary.as_ref().filter(|_| raft.view().state.acl().replicated().is_none())?;
         let options = ReadOptions { requester: Requester::Token(secret.clone()), ..ReadOptions::default() };

@@ -1,5 +1,5 @@
-//! The stream of ACL changes: the leader of a secondary asks for what follows its position, and the primary answers as
-//! soon as there is anything. The state's side is in `src/state/acl/replication.rs`.
+//! ACL replication: the leader of a secondary long-polls the primary for the changes after its position. The state
+//! machine's side is in `src/state/acl/replication.rs`.
 
 use super::Federation;
 use super::primary::not_primary;
@@ -15,14 +15,14 @@ use crate::state::acl::{AclChanges, ReplicationPosition};
 use crate::state::{Command, State};
 use std::time::Duration;
 
-/// After so long the primary says that nothing has changed.
+/// How long the primary holds a poll before it reports no change.
 const CONFIRM_EVERY: Duration = Duration::from_secs(2);
-/// The pause after a failure. It does not grow: a primary that is down is not even called.
+/// Retry delay. It needs no backoff: a primary that is known to be down is not called.
 const AGAIN: Duration = Duration::from_millis(500);
-/// A failure that lasts is logged this often.
+/// How often a lasting failure is logged.
 const LOG_EVERY: Duration = Duration::from_secs(60);
 
-/// How replication has fared on this server.
+/// The outcome of this server's last replication attempts.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationProgress {
     success: Option<Timestamp>,
@@ -32,7 +32,7 @@ pub(crate) struct ReplicationProgress {
 }
 
 impl<R: Runtime> Federation<'_, R> {
-    /// In the primary: what a secondary at `from` lacks.
+    /// In the primary: the changes that a secondary at `from` lacks.
     pub async fn await_acl_changes(&self, requester: &Requester, from: Option<ReplicationPosition>) -> Result<AclChanges, Refusal> {
         let raft = self
             .router
@@ -48,14 +48,14 @@ impl<R: Runtime> Federation<'_, R> {
         if from.is_some_and(|from| from.index == newest(&raft.view().state)) {
             let _ = timeout::<R, _>(CONFIRM_EVERY, change).await;
         }
-        // A server that lags, or is cut off from its leader, must not say that nothing has changed.
+        // A server that lags or has lost its leader must not report "no change".
         self.router.authorizer().confirm().await?;
         let view = raft.view();
         self.router.access().rights_in(&view.state, requester)?.require(Resource::Acl.write(), "")?;
         view.state.acl_changes(from).map_err(Refusal::Refused)
     }
 
-    /// In a secondary: copies whenever this server leads.
+    /// In a secondary: replicates ACLs whenever this server is the leader.
     pub async fn replicate_acls(&self) {
         let (Some(raft), Some(primary)) = (self.router.raft(), &self.router.config().federation.primary) else { return };
         let mut terms = LeaderTerms::of(raft);

@@ -1,5 +1,4 @@
-//! What a server owes the others while it leads: the catalog's view of the members, the servers of Raft's
-//! configuration, the sweeping of tombstones.
+//! The leader loop: reconciles members with the catalog, runs autopilot, and reaps tombstones.
 
 use super::formats::FormatDuty;
 use super::term::{LeaderTerm, LeaderTerms};
@@ -24,33 +23,32 @@ use std::collections::BTreeMap;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
-/// Steps of one look at the servers. More wait for the next look.
+/// Configuration changes per autopilot run. Further ones wait for the next run.
 const STEPS: usize = 64;
-/// Slices of deleted keys that are cleared after one look, one by one so that the clients' writes come in between.
+/// Slices of deleted keys freed per run, one at a time so that client writes can interleave.
 const SLICES: usize = 64;
-/// Proposals of the leader's own under way at once: they share fsyncs and rounds, and leave the clients their room.
-/// Also the members whose news is acted on together. More wait their turn.
+/// The leader's own proposals in flight, and the members reconciled per batch. They share fsyncs and round trips, but
+/// leave room for client writes.
 const TOGETHER: usize = 64;
-/// Pause before what failed is tried again.
+/// Retry delay.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// What the leader keeps of its looks at the servers, for operators who ask.
+/// The results of the last autopilot run, for the operator endpoints.
 #[derive(Debug, Default)]
 pub(super) struct AutopilotMonitor {
     autopilot: Autopilot,
-    /// What the last look saw, and when.
     seen: Option<(Instant, ClusterSnapshot)>,
     pub(super) formats: FormatDuty,
 }
 
-/// What a leader does in one term to keep the catalog and the servers in order.
+/// The leader loop's state during one term.
 pub(super) struct TermDuties<'a, R: Runtime> {
     pub(super) leader: &'a LeaderDuties<R>,
     reconciler: Reconciler,
 }
 
 impl<R: Runtime> LeaderDuties<R> {
-    /// Keeps the catalog and the servers in order whenever this server leads.
+    /// Runs the leader loop whenever this server is the leader.
     pub async fn keep_cluster_in_order(&self) {
         let mut terms = LeaderTerms::of(&self.raft);
         while let Some(mut term) = terms.next().await {
@@ -82,14 +80,14 @@ impl<R: Runtime> LeaderDuties<R> {
 }
 
 impl LeaderState {
-    /// Autopilot's judgement as of the last look.
+    /// The report of the last autopilot run.
     fn autopilot_report(&self) -> Option<AutopilotReport> {
         let monitor = self.autopilot.lock().expect("no panic while held");
         let (at, snapshot) = monitor.seen.as_ref()?;
         Some(monitor.autopilot.report(*at, snapshot))
     }
 
-    /// How long the duties took, and autopilot's judgement while this server leads.
+    /// Timings of the leader's duties, and autopilot's health gauges while this server is the leader.
     pub fn metrics(&self, now: Instant) -> Vec<Metric> {
         let mut metrics = vec![
             self.meters.barrier.metric("leader.barrier", now),
@@ -104,20 +102,20 @@ impl LeaderState {
         metrics
     }
 
-    /// `/v1/operator/autopilot/health`; nothing is healthy before the first look.
+    /// `/v1/operator/autopilot/health`. Unhealthy until the first run.
     pub fn servers_health<R: Runtime>(&self) -> ServersHealth {
         let unknown = ServersHealth { healthy: false, failure_tolerance: 0, servers: Vec::new() };
         self.autopilot_report().map_or(unknown, |report| report.to_health(R::wall()))
     }
 
-    /// `/v1/operator/autopilot/state`, likewise.
+    /// `/v1/operator/autopilot/state`. `None` until the first run.
     pub fn autopilot_state<R: Runtime>(&self) -> Option<AutopilotState> {
         self.autopilot_report().map(|report| report.to_state(R::wall()))
     }
 }
 
 impl<R: Runtime> TermDuties<'_, R> {
-    /// Serves until the term is over.
+    /// Runs until the term ends.
     async fn serve(&mut self, term: &mut LeaderTerm<'_, R>) {
         let mut events = self.leader.lan.events();
         let autopilot = self.leader.autopilot();
@@ -142,7 +140,7 @@ impl<R: Runtime> TermDuties<'_, R> {
                 next_look = R::now() + LOOK_INTERVAL;
             }
             if R::now() >= next_gathering {
-                // What was not written is said again.
+                // Agents resend the coordinates that are lost here.
                 let _ = self.propose_all(self.leader.state.coordinates.batches()).await;
                 next_gathering = R::now() + GATHER;
             }
@@ -176,16 +174,16 @@ impl<R: Runtime> TermDuties<'_, R> {
         }
     }
 
-    /// Writes the configured autopilot settings down, once in the cluster's life: afterwards the replicated ones win.
+    /// Commits the configured autopilot settings, once per cluster. After that the replicated ones apply.
     async fn keep_settings(&self) {
         if self.leader.raft.view().state.autopilot().row().is_none() {
             let settings = self.configured();
-            // Should it fail, the configured settings go on counting, and the next leader tries.
+            // On failure the configured settings stay in effect, and the next leader retries.
             let _ = self.propose_all([Command::Autopilot { settings, condition: Condition::Absent }]).await;
         }
     }
 
-    /// Gives the cluster the ID by which the WAN pool tells it from others.
+    /// Commits the cluster ID, which distinguishes this cluster from others in the WAN pool.
     async fn name_cluster(&self) {
         let lacks_id = |state: &State| state.cluster().is_none() && state.format() >= FormatLevel::FEDERATION;
         if lacks_id(&self.leader.raft.view().state) {
@@ -205,7 +203,7 @@ impl<R: Runtime> TermDuties<'_, R> {
         }
     }
 
-    /// Compares all members with all nodes.
+    /// A full reconcile of all members against the catalog.
     async fn pass(&mut self) -> ProposalProgress {
         let (members, began) = (self.leader.lan.members(), R::now());
         let pool_view = self.pool_view(&members);
@@ -215,7 +213,7 @@ impl<R: Runtime> TermDuties<'_, R> {
         progress
     }
 
-    /// Brings the rows of these members up to date.
+    /// Reconciles these members.
     async fn act_on(&mut self, members: &BTreeMap<NodeName, MemberEvent>) -> ProposalProgress {
         let (pool, began) = (self.leader.lan.members(), R::now());
         let pool_view = self.pool_view(&pool);
@@ -229,7 +227,7 @@ impl<R: Runtime> TermDuties<'_, R> {
         PoolView::of_pool(members, &self.leader.raft.configuration().voter_sets)
     }
 
-    /// Takes the steps that autopilot asks for, one after the other.
+    /// Runs autopilot and applies its steps in order.
     async fn look(&self) {
         for _ in 0..STEPS {
             let view = self.leader.raft.view();
@@ -246,7 +244,7 @@ impl<R: Runtime> TermDuties<'_, R> {
             tracing::info!(?step, "autopilot");
             match self.take(&step).await {
                 Ok(()) => {}
-                // An operator's, as a rule. The next look is soon enough.
+                // Usually an operator's change. The next run retries.
                 Err(e @ ChangeError::InProgress { .. }) => {
                     return tracing::debug!(?step, error = %e, "autopilot: another change is under way");
                 }
@@ -297,11 +295,11 @@ impl<R: Runtime> TermDuties<'_, R> {
         ClusterSnapshot { format: self.format(), ..snapshot }
     }
 
-    /// Forgets deletions that nobody needs to hear of any more, and a restore that nobody goes on with.
+    /// Reaps expired tombstones and an abandoned restore.
     async fn sweep(&self) {
         for _ in 0..SLICES {
             let is_due = self.leader.raft.view().state.reaping_is_due(R::wall());
-            // Should it fail, it is still due at the next look.
+            // On failure it is still due in the next run.
             if !is_due || self.propose_all([Command::Kv(KvCommand::ReapTombstones)]).await == ProposalProgress::Partly {
                 break;
             }
@@ -317,7 +315,7 @@ impl<R: Runtime> TermDuties<'_, R> {
         let mut proposed = ProposalProgress::All;
         while let Some(outcome) = outcomes.next().await {
             match outcome {
-                // It would be refused again: the next pass is soon enough.
+                // A retry would be refused too, so wait for the next full reconcile.
                 Ok((index, reply)) => {
                     let _ = reply.settled().inspect_err(|why| tracing::warn!(index, %why, "the state refused a leader's duty"));
                 }
@@ -331,26 +329,24 @@ impl<R: Runtime> TermDuties<'_, R> {
     }
 }
 
-/// How far the leader's commands came.
+/// Whether the leader's proposals went through.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ProposalProgress {
-    /// All were decided.
     All,
-    /// Some were not taken.
     Partly,
 }
 
-/// What gossip has to say.
+/// A batch of gossip events.
 #[derive(Debug, PartialEq)]
 enum PoolNews {
-    /// The newest event of each of these members. An older one must not be acted on beside it: both would be judged by
-    /// a state that neither has changed yet.
+    /// The newest event of each member. An older one must not be in the same batch: both would be evaluated against a
+    /// state that neither has changed yet.
     Of(BTreeMap<NodeName, MemberEvent>),
-    /// Some of it was lost: everything is to be compared.
+    /// Events were dropped, so a full reconcile is needed.
     Missed,
 }
 
-/// All news that is there, as soon as there is any; a pool that has stopped says no more. Cancel-safe.
+/// Waits for an event and returns all that are queued. `None` once the pool has stopped. Cancel safe.
 async fn hear(events: &mut EventReader) -> Option<PoolNews> {
     let mut members = BTreeMap::new();
     let mut notice = Some(events.next().await?);

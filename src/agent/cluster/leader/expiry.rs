@@ -1,5 +1,5 @@
-//! The leader's timers of sessions, keys and lock-delays, driven. They keep time on the clock that stands still while
-//! this machine is suspended: what nobody could renew meanwhile is not ended as soon as it wakes.
+//! Drives the leader's timers for session TTLs, key TTLs and lock-delays. They use the monotonic clock, which stops
+//! while the host is suspended, so that sessions which could not be renewed meanwhile do not expire on wake-up.
 
 use super::term::{LeaderTerm, LeaderTerms};
 use super::{LeaderDuties, LeaderState};
@@ -14,10 +14,10 @@ use futures_util::future::BoxFuture;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
-/// Pause before what failed is tried again.
+/// Retry delay.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// The timers of the term in which this server leads.
+/// The timers of the current term.
 #[derive(Debug)]
 pub(super) struct TermTimers {
     term: u64,
@@ -25,7 +25,7 @@ pub(super) struct TermTimers {
 }
 
 impl<R: Runtime> LeaderDuties<R> {
-    /// Ends every session, key and lock-delay whose time is over, whenever this server leads.
+    /// Expires sessions, keys and lock-delays whenever this server is the leader.
     pub async fn expire_timers(&self) {
         let mut terms = LeaderTerms::of(&self.raft);
         while let Some(mut term) = terms.next().await {
@@ -64,8 +64,7 @@ impl LeaderState {
         self.timers.lock().expect("no panic while held")
     }
 
-    /// Tells the timers of the newest view and of what else came; says what they want done, and when they want to look
-    /// again.
+    /// Feeds the timers the newest view and an optional input. Returns their next output and timeout.
     fn step_timers<R: Runtime>(&self, view: &View, news: Option<ExpiryInput>) -> (Option<ExpiryOutput>, Option<Instant>) {
         let mut current = self.timers();
         let Some(TermTimers { timers, .. }) = current.as_mut() else { return (None, None) };
@@ -73,7 +72,7 @@ impl LeaderState {
         timers.handle(now, ExpiryInput::Timers(snapshot(view)));
         let mut output = timers.poll_output();
         if let Some(input) = news {
-            // It asks for nothing new while it waits for this.
+            // The timers emit nothing new while an output is in progress.
             assert!(output.is_none(), "one request at a time");
             timers.handle(now, input);
             output = timers.poll_output();
@@ -85,16 +84,15 @@ impl LeaderState {
         (output, timers.poll_timeout().map(|deadline| deadline.at))
     }
 
-    /// Renews a timer that `view` has, if this server's timers are those of `term`; `None` if they are not, or have not
-    /// begun.
+    /// Renews a timer of `view`. `None` if this server's timers have not started or belong to another term.
     pub fn renew_timer<R: Runtime>(&self, term: u64, view: &View, timer: &Timer) -> Option<Renewal> {
         let mut current = self.timers();
         let current = current.as_mut().filter(|current| current.term == term)?;
         Some(current.timers.renew(R::now(), snapshot(view), timer))
     }
 
-    /// How long a timer that `view` has runs on at least, if this server's timers are those of `term`; nothing is left
-    /// of one that is about to end.
+    /// The minimum time left on a timer of `view`: zero if it is about to expire, `None` if the timers belong to
+    /// another term.
     pub fn time_left<R: Runtime>(&self, term: u64, view: &View, timer: &Timer) -> Option<Duration> {
         let mut current = self.timers();
         let current = current.as_mut().filter(|current| current.term == term)?;
@@ -106,7 +104,7 @@ fn snapshot(view: &View) -> TimerSnapshot {
     TimerSnapshot { as_of: view.index, rows: view.state.timers().rows().clone(), restored_at: view.state.restored_at() }
 }
 
-/// Does what the timers want.
+/// Executes an output of the timers.
 async fn run<R: Runtime>(raft: &Raft<R>, output: ExpiryOutput) -> ExpiryInput {
     match output {
         ExpiryOutput::Prove => ExpiryInput::Proof(match raft.read_view(Consistency::Consistent).await {
@@ -130,7 +128,7 @@ async fn run<R: Runtime>(raft: &Raft<R>, output: ExpiryOutput) -> ExpiryInput {
     }
 }
 
-/// An operator who asks why a lock went finds it here.
+/// Logs each expiry, so that an operator can see why a lock was lost.
 fn say(expired: &[Expiry]) {
     for Expiry { timer, .. } in expired {
         match timer {
@@ -141,7 +139,7 @@ fn say(expired: &[Expiry]) {
     }
 }
 
-/// The end of what is under way; never if nothing is.
+/// The result of the running output. Pending forever if there is none.
 async fn finished(running: &mut Option<BoxFuture<'_, ExpiryInput>>) -> ExpiryInput {
     match running {
         None => std::future::pending().await,
@@ -153,10 +151,10 @@ async fn finished(running: &mut Option<BoxFuture<'_, ExpiryInput>>) -> ExpiryInp
     }
 }
 
-/// Completes when there may be other timers than in `view`.
+/// Completes when the timers may differ from those in `view`.
 async fn timers_changed<R: Runtime>(raft: &Raft<R>, view: &View) {
     if raft.changed(vec![Topic::Table(Table::Timers)], view.index).await.is_err() {
-        // As many wait as this server holds: it looks by itself.
+        // The limit on waiters is reached, so poll instead.
         sleep::<R>(AGAIN).await;
     }
 }

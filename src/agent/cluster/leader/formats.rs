@@ -1,4 +1,4 @@
-//! The leader's duty to raise the format level, and to tell the operator whom that leaves out.
+//! The leader raises the format level, and logs the servers that cannot read it.
 
 use super::duties::TermDuties;
 use crate::logic::autopilot::ClusterSnapshot;
@@ -8,19 +8,18 @@ use crate::runtime::Runtime;
 use crate::state::Command;
 use std::collections::BTreeSet;
 
-/// What a leader remembers of it during its term.
+/// The leader's format state during one term.
 #[derive(Debug, Default)]
 pub(super) struct FormatDuty {
-    /// The level it proposed. While the outcome is not known no older server may be taken in: the level may come into
-    /// force before it is.
+    /// The level it proposed. While the outcome is unknown no older server may join, because the level may take effect
+    /// first.
     proposed: FormatLevel,
-    /// The outdated servers that the log tells of.
+    /// The outdated servers that have been logged.
     reported: BTreeSet<NodeId>,
 }
 
 impl FormatDuty {
-    /// The outdated servers of `snapshot` that the log does not tell of yet: each is reported once, until it reads what
-    /// it should.
+    /// The outdated servers of `snapshot` that have not been logged yet. Each is logged once, until it is upgraded.
     fn newly_outdated(&mut self, snapshot: &ClusterSnapshot) -> Vec<NodeId> {
         let outdated: BTreeSet<NodeId> = snapshot.outdated().map(|(id, _)| id).collect();
         let new = outdated.difference(&self.reported).copied().collect();
@@ -30,13 +29,13 @@ impl FormatDuty {
 }
 
 impl<R: Runtime> TermDuties<'_, R> {
-    /// The format level in force, or about to be.
+    /// The format level in effect, or proposed.
     pub(super) fn format(&self) -> FormatLevel {
         let proposed = self.monitor().formats.proposed;
         self.leader.raft.view().state.format().max(proposed)
     }
 
-    /// Puts the newest format level in force that every server reads.
+    /// Raises the format level to the highest that every server reads.
     pub(super) async fn raise_format(&self) {
         let snapshot = self.snapshot();
         self.report_outdated(&snapshot);

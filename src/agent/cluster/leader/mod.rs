@@ -1,7 +1,6 @@
-//! What a server does for the others while it leads.
+//! The leader's duties.
 //!
-//! [`LeaderDuties`] are the tasks; [`LeaderState`] is what they keep in memory for the requests that this server
-//! answers as the leader.
+//! [`LeaderDuties`] are the tasks. [`LeaderState`] is their in-memory state, which requests to the leader also use.
 
 mod duties;
 mod expiry;
@@ -21,20 +20,20 @@ use duties::AutopilotMonitor;
 use expiry::TermTimers;
 use std::sync::{Arc, Mutex};
 
-/// What a server has in memory because it leads. The next leader begins with none of it.
+/// A leader's in-memory state. The next leader starts without it.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderState {
     autopilot: Mutex<AutopilotMonitor>,
-    /// What ends by itself; `None` while another server leads, or this one has not proven yet that it does.
+    /// `None` until this server is the leader and has committed an entry in its term.
     timers: Mutex<Option<TermTimers>>,
-    /// Requests for locks that wait for the end of a lock-delay.
+    /// Lock requests that wait for a lock-delay to end.
     pub held_for_locks: HeldForLocks,
-    /// Coordinates that agents sent, until they are written down.
+    /// Coordinate updates that are not committed yet.
     pub coordinates: GatheredCoordinates,
     meters: LeaderMeters,
 }
 
-/// How long a leader's duties take. Unlike the rest, these go on counting from term to term.
+/// Timings of the leader's duties. Unlike the rest, they are kept across terms.
 #[derive(Debug, Default)]
 struct LeaderMeters {
     barrier: SharedMeter,
@@ -43,12 +42,12 @@ struct LeaderMeters {
     last_contact: SharedMeter,
 }
 
-/// The duties of a leader. Each of its tasks runs for as long as this server does, and rests while another leads.
+/// The leader's tasks. Each runs as long as the server does, and idles while another server is the leader.
 pub(crate) struct LeaderDuties<R: Runtime> {
     pub config: Arc<Config>,
     pub node_id: NodeId,
     pub raft: Raft<R>,
-    /// Whose members the catalog follows.
+    /// The pool whose members are reconciled with the catalog.
     pub lan: GossipPool<R>,
     pub state: Arc<LeaderState>,
 }

@@ -1,4 +1,4 @@
-//! The terms in which this server leads. Each duty of a leader is a loop over them:
+//! The terms in which this server is the leader. Each duty of a leader is a loop over them:
 //!
 //! ```text
 //! while let Some(mut term) = terms.next().await {   // this server was elected
@@ -13,18 +13,16 @@ use crate::raft::{Consistency, Leadership, Raft};
 use crate::runtime::{Runtime, timeout, watch};
 use std::time::Duration;
 
-/// Pause before a leader that could not prove itself tries again.
+/// Retry delay after leadership could not be confirmed.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// The terms of one server, one after the other.
+/// Yields each term in which this server is the leader.
 pub(crate) struct LeaderTerms<R: Runtime> {
     raft: Raft<R>,
     leadership: watch::Receiver<Leadership>,
-    /// There is no news of leaders any more.
     raft_stopped: bool,
 }
 
-/// One of them.
 pub(crate) struct LeaderTerm<'a, R: Runtime> {
     pub number: u64,
     terms: &'a mut LeaderTerms<R>,
@@ -35,7 +33,7 @@ impl<R: Runtime> LeaderTerms<R> {
         LeaderTerms { raft: raft.clone(), leadership: raft.watch_leadership(), raft_stopped: false }
     }
 
-    /// Completes when this server leads; `None` when it never will again.
+    /// Waits until this server is the leader. `None` once Raft has stopped.
     pub async fn next(&mut self) -> Option<LeaderTerm<'_, R>> {
         while !self.raft_stopped {
             let current = *self.leadership.borrow_and_update();
@@ -53,11 +51,11 @@ impl<R: Runtime> LeaderTerms<R> {
 }
 
 impl<R: Runtime> LeaderTerm<'_, R> {
-    /// Completes when this server has a view that holds everything earlier leaders committed, or else when the term is
-    /// over. Says which.
+    /// Waits until this server has applied everything that earlier leaders committed. Returns `false` if the term ends
+    /// first.
     pub async fn is_proven(&mut self) -> bool {
         while self.terms.raft.read_view(Consistency::Default).await.is_err() {
-            // A quorum may be found without any news of a leader.
+            // A quorum can come back without a change of leader.
             let _ = timeout::<R, _>(AGAIN, self.news()).await;
             if self.is_over() {
                 return false;
@@ -66,13 +64,13 @@ impl<R: Runtime> LeaderTerm<'_, R> {
         true
     }
 
-    /// Whether another server leads, or another term has begun.
+    /// Whether another server is the leader, or another term has begun.
     pub fn is_over(&self) -> bool {
         let current = *self.terms.leadership.borrow();
         self.terms.raft_stopped || !current.is_us() || current.term != self.number
     }
 
-    /// Completes when there is news of leaders: the term may be over. Cancel-safe.
+    /// Completes on any leadership change, after which the term may be over. Cancel safe.
     pub async fn news(&mut self) {
         self.terms.news().await;
     }

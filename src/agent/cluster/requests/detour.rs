@@ -1,9 +1,9 @@
-//! Ways around a server that has no leader while another has.
+//! Routes around a server that has no leader while another server has one.
 //!
-//! Such a server says so on its connections ([`ServerStatus`]). A client agent then looks for a server that knows a
-//! leader, turns to it, and takes its waiting queries along. The server itself looks too, and passes requests on
-//! through the one that it finds: a client agent may reach no other. While no server has a leader, everything stays
-//! where it is.
+//! Such a server announces this on its connections ([`ServerStatus`]). A client agent then finds a server with a
+//! leader, switches to it, and moves its blocking queries there. The isolated server searches too, and forwards
+//! requests through the one it finds (the *detour*), because a client agent may reach no other. While no server has a
+//! leader, nothing moves.
 
 use super::{AttemptEnd, Router};
 use crate::agent::wire::{self, AgentRequest, AgentResponse};
@@ -16,18 +16,17 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Between two searches.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
-/// How long the server in use is asked alone. Mostly it answers, and the others are spared a connection.
+/// How long only the current server is asked. It usually answers, which saves connections to the others.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// What the last search found.
+/// The result of the last search.
 pub(super) struct Detours {
-    /// On a client agent: servers that are cut off while another is not.
+    /// On a client agent: servers without a leader while another has one.
     abandoned: watch::Sender<BTreeSet<SocketAddr>>,
-    /// On a server that is cut off: one that is not.
+    /// On a server without a leader: a server that has one.
     via: watch::Sender<Option<SocketAddr>>,
-    /// A call to a server has failed.
+    /// Signals that an RPC to a server has failed.
     pub(super) search_due: Notify,
 }
 
@@ -40,7 +39,7 @@ impl Detours {
         *self.via.borrow()
     }
 
-    /// Completes when the detour is another than `known`.
+    /// Completes when the detour differs from `known`.
     pub(super) async fn other_than(&self, known: Option<SocketAddr>) {
         let _ = self.via.subscribe().wait_for(|via| *via != known).await;
     }
@@ -51,21 +50,21 @@ fn publish<T: PartialEq>(watched: &watch::Sender<T>, value: T) {
 }
 
 impl<R: Runtime> Router<R> {
-    /// Gives `attempt` up, to be made again, when `server` is left for one that has a leader.
+    /// Cancels `attempt` for a retry when the agent switches from `server` to one with a leader.
     pub(crate) async fn unless_abandoned<T>(&self, server: SocketAddr, attempt: impl Future<Output = AttemptEnd<T>>) -> AttemptEnd<T> {
         let mut abandoned = self.detours.abandoned.subscribe();
         tokio::select! {
             biased;
             end = attempt => end,
             Ok(_) = abandoned.wait_for(|abandoned| abandoned.contains(&server)) => {
-                // The server in use also changes when gossip's list does.
+                // The current server also changes with the gossip member list.
                 self.distrust(server);
                 AttemptEnd::Again
             }
         }
     }
 
-    /// On a client agent: keeps to a server that has a leader, if there is one.
+    /// On a client agent: stays with a server that has a leader, if there is one.
     pub(crate) async fn follow_the_leader(&self) {
         let mut statuses = self.rpc_pool.watch_statuses();
         loop {
@@ -80,7 +79,7 @@ impl<R: Runtime> Router<R> {
                 let found = self.find_server_with_leader(self.directory.to_ask().map(|server| server.addr), &servers).await;
                 let cut_off: BTreeSet<_> = servers.into_iter().filter(|server| self.rpc_pool.is_cut_off(*server)).collect();
                 let in_use = self.directory.to_ask().map(|server| server.addr);
-                // One that is cut off answers at least, and may have a detour.
+                // A leaderless server at least answers, and may have a detour.
                 if let Some(best) = found.or(in_use.filter(|in_use| cut_off.contains(in_use))).or(cut_off.first().copied()) {
                     self.directory.prefer(best);
                     in_use.filter(|in_use| *in_use != best).inspect(|in_use| self.rpc_pool.abandon_dial(*in_use));
@@ -88,7 +87,7 @@ impl<R: Runtime> Router<R> {
                 let is_stranded = found.is_none() && !cut_off.is_empty();
                 publish(&self.detours.abandoned, if found.is_some() { cut_off } else { BTreeSet::new() });
                 sleep::<R>(SEARCH_INTERVAL).await;
-                // A connection that ends takes its status along, and that is no news.
+                // A closed connection loses its status, which says nothing about the server.
                 if !is_stranded && self.detours.abandoned.borrow().iter().all(|server| self.rpc_pool.is_cut_off(*server)) {
                     break;
                 }
@@ -96,14 +95,14 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// On a server: tells callers whether it is cut off, and keeps a detour meanwhile.
+    /// On a server: announces whether it has lost its leader, and maintains a detour meanwhile.
     pub(crate) async fn keep_detour(&self, raft: &Raft<R>, status: &watch::Sender<ServerStatus>) {
         let mut cut_off = raft.watch_cut_off();
         loop {
             let is_cut_off = *cut_off.borrow_and_update();
             let new = if is_cut_off { ServerStatus::CutOff } else { ServerStatus::Serving };
             status.send_if_modified(|told| *told != ServerStatus::Closing && std::mem::replace(told, new) != new);
-            // Each detour was found after this server lost its leader, so two servers cannot be each other's.
+            // A detour is found only after the leader was lost, so two servers cannot forward to each other.
             publish(&self.detours.via, None);
             tokio::select! {
                 biased;
@@ -126,7 +125,7 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// The first of `servers` to say that it knows a leader.
+    /// The first of `servers` to report a leader.
     async fn find_server_with_leader(&self, in_use: Option<SocketAddr>, servers: &[SocketAddr]) -> Option<SocketAddr> {
         let ask = async |server: SocketAddr| {
             let call = self.rpc_pool.call(server, wire::AGENT, wire::encode_request(&AgentRequest::Peers), self.rpc_pool.limits().silence);

@@ -1,7 +1,8 @@
-//! What makes the next answer cheap for those who wait: the lists of large services, and what each filter took.
+//! Incremental answers for blocking queries: caches the instance lists of large services, and the rows that each filter
+//! selected.
 //!
-//! Example: a client watches `?tag=primary` among 10,000 instances. While it waits, it holds the newest list of them
-//! and its selection. A change an hour later is applied to these. When the last holder goes, they go.
+//! Example: a client watches `?tag=primary` among 10,000 instances. While it waits, it holds the newest list and its
+//! selection. A change an hour later is applied to those instead of a full scan. They are freed with their last holder.
 
 use crate::acl::Rights;
 use crate::logic::access::AnswerByNode;
@@ -12,51 +13,51 @@ use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-/// Bytes of all selections. A filter that finds no room scans its list after each change. The lists need no such bound:
-/// a service has two at most.
+/// Limit for all selections. Beyond it a filter rescans its list after each change. Lists need no limit: a service has
+/// at most two.
 const MAX_BYTES: usize = 32 << 20;
-/// What a selection is reckoned beside its rows: its query, its place in the table, and the task that lets it linger.
+/// The overhead charged per selection: its query, its table entry and its linger task.
 const SLOT_BYTES: usize = 2 << 10;
-/// An answer by node is begun only with so much room, because its size is not known before.
+/// The free space needed to start a per-node answer, whose size is not known in advance.
 const ROOM_TO_BEGIN: usize = 1 << 20;
-/// How long a selection outlasts its last use, at least. A watcher that was answered is back within this time.
+/// The minimum time a selection is kept after its last use. A watcher sends its next query within this time.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// The newest list of a service. It is locked by whoever makes the next.
+/// The newest list of a service. Locked while the next one is built.
 pub(super) type ListSlot = HeldSlot<ListSubject, tokio::sync::Mutex<Option<Arc<ServiceList>>>>;
 
-/// Whose rows a filter is applied to.
+/// The rows that a filter is applied to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum SelectionSource {
-    /// This server's, for the rights with this [identity](Rights::identity).
+    /// This server's state, as seen with the permissions of this [identity](Rights::identity).
     State(usize),
-    /// This client agent's copy of a view.
+    /// This client agent's cached view.
     Copy(Query),
 }
 
-/// Keeps what one filter took, and the list that it is of. Without it the next answer takes a scan.
+/// Keeps one filter's selection and its list alive. Without it the next answer needs a full scan.
 #[derive(Clone)]
 pub(crate) struct ListHold(Arc<HeldSlot<(SelectionSource, Query), KeptSelection>>);
 
-/// What a filter took last time.
+/// A filter's previous selection.
 #[derive(Clone, Default)]
 enum TakenRows {
     #[default]
     Nothing,
-    /// There was no room for so many bytes.
+    /// A selection of this many bytes did not fit.
     TooLarge(usize),
     OfList(Arc<Selection>),
     ByNode(Box<AnswerByNode>),
 }
 
 struct KeptSelection {
-    /// With its bytes.
+    /// With its size in bytes.
     newest: Mutex<(TakenRows, usize)>,
     all_bytes: Arc<AtomicUsize>,
-    /// How many more times the task that holds it will sleep; 0 if there is no such task.
+    /// How many more times the linger task will sleep; 0 if there is none.
     naps_left: AtomicU8,
     _list: Option<Arc<ListSlot>>,
-    /// So that no others get their identity.
+    /// Held so that their identity is not reused.
     _rights: Rights,
 }
 
@@ -68,18 +69,18 @@ pub(super) struct KeptLists {
 }
 
 impl KeptLists {
-    /// For a query that a server answers from the list of a service.
+    /// For a query that a server answers from a service's instance list.
     pub fn of_service(&self, subject: ListSubject, query: &Query, rights: &Rights) -> (Arc<ListSlot>, ListHold) {
         let list = self.lists.hold(subject, Default::default);
         (list.clone(), self.hold(SelectionSource::State(rights.identity()), query, rights, Some(list)))
     }
 
-    /// For one that it answers node by node.
+    /// For a query that a server answers node by node.
     pub fn of_catalog(&self, query: &Query, rights: &Rights) -> ListHold {
         self.hold(SelectionSource::State(rights.identity()), query, rights, None)
     }
 
-    /// For one that a client agent answers from its copy of `view`.
+    /// For a query that a client agent answers from its cached `view`.
     pub fn of_copy(&self, view: &Query, query: &Query) -> ListHold {
         self.hold(SelectionSource::Copy(view.clone()), query, &Rights::UNRESTRICTED, None)
     }
@@ -97,12 +98,12 @@ impl KeptLists {
 }
 
 impl ListHold {
-    /// What was taken from a list last time.
+    /// The previous selection from the list.
     pub(super) fn selection(&self) -> Arc<Selection> {
         if let TakenRows::OfList(selection) = self.0.value.taken() { selection } else { Arc::default() }
     }
 
-    /// What each node gave last time. `None` if there would be no room to keep it: then a plain scan is quicker.
+    /// The previous per-node answer. `None` if there is no room to keep one, where a plain scan is faster.
     pub(super) fn by_node(&self) -> Option<AnswerByNode> {
         let needed = match self.0.value.taken() {
             TakenRows::ByNode(answer) => return Some(*answer),
@@ -112,7 +113,7 @@ impl ListHold {
         (self.0.value.all_bytes.load(Ordering::Relaxed) + needed <= MAX_BYTES).then(AnswerByNode::default)
     }
 
-    /// Holds what is kept for a little longer than the caller does.
+    /// Keeps the selection for [`LINGER`] after the caller drops it.
     pub(super) fn linger<R: Runtime>(&self) {
         let is_kept = self.0.value.newest.lock().expect("no panic while held").1 > 0;
         if is_kept && self.0.value.naps_left.swap(2, Ordering::Relaxed) == 0 {
@@ -126,12 +127,12 @@ impl ListHold {
         }
     }
 
-    /// Keeps it for the next time if there is room, else nothing.
+    /// Stores `selection` for the next answer, if it fits.
     pub(super) fn keep_selection(&self, selection: Selection) {
         self.0.value.replace(SLOT_BYTES + selection.bytes(), TakenRows::OfList(Arc::new(selection)));
     }
 
-    /// The same for an answer by node.
+    /// Stores a per-node answer for the next one, if it fits.
     pub(super) fn keep_by_node(&self, answer: AnswerByNode) {
         self.0.value.replace(SLOT_BYTES + answer.bytes(), TakenRows::ByNode(Box::new(answer)));
     }
@@ -159,7 +160,7 @@ impl Drop for KeptSelection {
 
 type SlotTable<K, V> = Mutex<BTreeMap<K, Weak<HeldSlot<K, V>>>>;
 
-/// Values by key, each for as long as somebody holds it.
+/// A map whose entries live as long as somebody holds them.
 struct HeldSlots<K: Ord, V>(Arc<SlotTable<K, V>>);
 
 pub(super) struct HeldSlot<K: Ord, V> {
@@ -188,7 +189,7 @@ impl<K: Ord + Clone, V> HeldSlots<K, V> {
 impl<K: Ord, V> Drop for HeldSlot<K, V> {
     fn drop(&mut self) {
         let mut table = self.table.lock().expect("no panic while held");
-        // Another thread may have put a new slot there since the last holder went.
+        // Another thread may have inserted a new slot since the last holder was dropped.
         if table.get(&self.key).is_some_and(|slot| slot.strong_count() == 0) {
             table.remove(&self.key);
         }

@@ -1,11 +1,11 @@
-//! Requests for a lock that come just before its lock-delay ends: the leader holds them until then.
+//! The leader holds lock requests that arrive just before the lock-delay ends.
 //!
-//! Whoever waits for a lock is woken when the session of its holder ends, and that is when the lock-delay begins. Many
-//! programs ask for one of a millisecond, come back within it, are refused, and then pause for seconds (Go's client: 5
-//! s) while nobody has the lock.
+//! A waiter is woken when the holder's session ends, which is when the lock-delay starts. Many clients configure a
+//! delay of 1 ms, retry within it, are refused, and then back off for seconds (5 s in Go's client) while the lock is
+//! free.
 //!
-//! Nothing is given early: a lock-delay ends with an entry of the log, and what was held is proposed only once that is
-//! applied. Of those that wait for the same lock the first in the log gets it, and the others hear that it is taken.
+//! The lock is never granted early: a log entry ends the lock-delay, and a held request is proposed only after that is
+//! applied. Among the requests for one lock, the first in the log wins.
 
 use super::Router;
 use crate::agent::support::leader_wait::LeaderWait;
@@ -17,12 +17,12 @@ use crate::state::{Command, KvCommand, TxnOp};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// A request that comes at most this long before a lock-delay ends is held. Others are refused at once, as in Consul.
+/// A request is held if the lock-delay ends within this time. Others are refused at once, as in Consul.
 const SOON: Duration = Duration::from_millis(50);
-/// Requests held at a time; the next is refused as if it had come earlier.
+/// Beyond this limit a request is refused at once.
 const MAX_HELD: usize = 1_024;
 
-/// The places for requests that are held.
+/// Limits the number of held requests.
 #[derive(Debug)]
 pub(crate) struct HeldForLocks(Semaphore);
 
@@ -33,11 +33,10 @@ impl Default for HeldForLocks {
 }
 
 impl<R: Runtime> Router<R> {
-    /// Returns when no lock that `command` asks for has a lock-delay that is about to end. Dropping the future is all
-    /// it takes to give up.
+    /// Waits until no lock in `command` has a lock-delay that is about to end. Cancel safe.
     pub(super) async fn wait_for_lock_delays(&self, raft: &Raft<R>, command: &Command, hold: &LeaderWait) {
         let term = raft.leadership().term;
-        // Whoever was woken by another server knows of entries that this one may not have applied yet.
+        // A client woken by another server may know of entries that this one has not applied yet.
         let Ok(Ok(view)) = timeout::<R, _>(SOON, raft.read_view(Consistency::Default)).await else { return };
         let delays = delays(&view, command);
         let is_soon = |id: &SessionId| self.leader().time_left::<R>(term, &view, &Timer::LockDelay(*id)).is_some_and(|left| left <= SOON);
@@ -49,7 +48,7 @@ impl<R: Runtime> Router<R> {
             loop {
                 let view = raft.view();
                 let runs = |id: &SessionId| view.state.timers().rows().contains_key(&Timer::LockDelay(*id));
-                // It returns at once if as many wait already as this server lets.
+                // Fails at once if the limit on waiters is reached.
                 if !delays.iter().any(runs) || raft.changed(vec![Topic::Table(Table::Timers)], view.index).await.is_err() {
                     return;
                 }
@@ -57,19 +56,18 @@ impl<R: Runtime> Router<R> {
         };
         tokio::select! {
             biased;
-            // The next leader gives every lock-delay its whole time again.
+            // The next leader restarts every lock-delay.
             () = self.leader_changed() => {}
             _ = timeout::<R, _>(hold.left::<R>(), over) => {}
         }
     }
 }
 
-/// Whether `command` asks for a lock.
 pub(super) fn asks_for_lock(command: &Command) -> bool {
     locks(command).next().is_some()
 }
 
-/// The keys that `command` is to lock.
+/// The keys that `command` tries to lock.
 fn locks(command: &Command) -> impl Iterator<Item = &Key> {
     let (alone, together) = match command {
         Command::Kv(change) | Command::Fenced { then: change, .. } => (Some(change), &[][..]),
@@ -80,7 +78,7 @@ fn locks(command: &Command) -> impl Iterator<Item = &Key> {
     alone.into_iter().chain(changes).filter_map(|change| if let KvCommand::Lock { key, .. } = change { Some(key) } else { None })
 }
 
-/// The lock-delays that are in the way of `command`, by the sessions that were invalidated.
+/// The invalidated sessions whose lock-delays block `command`.
 fn delays(view: &View, command: &Command) -> Vec<SessionId> {
     locks(command).filter_map(|key| view.state.sessions().delayed(key)).collect()
 }

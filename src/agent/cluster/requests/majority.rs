@@ -1,4 +1,4 @@
-//! Why there is no leader: counts the voters that answer, for errors and for the log.
+//! Explains a missing leader in errors and in the log, by counting the voters that respond.
 
 use super::Router;
 use crate::agent::wire::{self, AgentRequest};
@@ -12,14 +12,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify};
 
-/// How long a server may take to count as answering: two of the longest supported round trips.
+/// Two of the longest supported round trips.
 const TIMEOUT: Duration = Duration::from_millis(1_100);
-/// Between two looks for a leader.
-const LOOK_AGAIN: Duration = Duration::from_millis(300);
-/// How long a count is used: thousands of requests may fail together.
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// How long a count is cached: thousands of requests may fail together.
 const COUNT_LIFE: Duration = Duration::from_secs(1);
 
-/// Too few voters answer to elect a leader.
+/// Too few voters respond to elect a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LostMajority {
     answering: usize,
@@ -42,14 +41,14 @@ pub(super) struct MajorityWatch {
 }
 
 impl<R: Runtime> Router<R> {
-    /// What to add to "No cluster leader", if that is because too few servers answer, or they are too far apart.
+    /// A suffix for "No cluster leader", if the cause is a lost quorum or a too long round trip.
     pub(crate) async fn explain_no_leader(&self) -> Option<String> {
         let lost = match tokio::join!(biased; self.lost_majority(), self.round_trip_advice()) {
             (Some(lost), Some(advice)) => return Some(format!("{lost}; {advice}")),
             (None, advice) => return advice,
             (Some(lost), None) => lost,
         };
-        // A server that has not heard a leader since it started cannot tell how old its state is.
+        // A server that has had no leader since it started cannot tell how stale its state is.
         if lost.answering == 0 {
             return Some(format!("{lost}; reads with ?cached still work for what this agent has seen"));
         }
@@ -57,7 +56,7 @@ impl<R: Runtime> Router<R> {
         Some(format!("{lost}; {}", if serves_stale { "reads with ?stale still work" } else { "start the others" }))
     }
 
-    /// A client agent asks its server: the long link may be one between servers.
+    /// A client agent asks its server, because the slow link may be between servers.
     async fn round_trip_advice(&self) -> Option<String> {
         let mut last = self.majority.last_advice.lock().await;
         if last.as_ref().is_none_or(|(at, _)| R::now().since(*at) >= COUNT_LIFE) {
@@ -75,7 +74,7 @@ impl<R: Runtime> Router<R> {
         last.as_ref()?.1.clone()
     }
 
-    /// What to do about the farthest server, if it is beyond the supported round trip.
+    /// Advice about the farthest server, if its round trip exceeds the supported one.
     pub(crate) fn distant_server(&self) -> Option<String> {
         let servers = self.directory.all();
         let (round_trip, name) =
@@ -83,14 +82,13 @@ impl<R: Runtime> Router<R> {
         Some(format!("server {name} is too far away: {}", self.config().raft.advice_for(round_trip)?))
     }
 
-    /// Notes whether a leader is known.
     pub(crate) fn notice_leader(&self, is_known: bool) {
         if !is_known {
             self.majority.leader_missing.notify_one();
         }
     }
 
-    /// On a server: says once when the majority is gone, and once when it is back.
+    /// On a server: logs once when the quorum is lost, and once when it is back.
     pub(crate) async fn report_majority(&self) {
         let Some(raft) = self.raft() else { return };
         loop {
@@ -98,14 +96,14 @@ impl<R: Runtime> Router<R> {
             let since = R::now();
             // Most elections are over by then.
             sleep::<R>(COUNT_LIFE).await;
-            // The first count may have been over before a distant server was dialed.
+            // The first count may have ended before a distant server was connected.
             let Some(_) = self.lost_majority().await else { continue };
             let Some(lost) = self.count_voters().await else { continue };
             tracing::warn!("the majority of servers is gone: {lost}. Writes and default reads fail until it is back");
             let mut has_advised = false;
             while self.known_leader(raft).is_none() {
                 has_advised = has_advised || self.distant_server().inspect(|advice| tracing::warn!("{advice}")).is_some();
-                sleep::<R>(LOOK_AGAIN).await;
+                sleep::<R>(POLL_INTERVAL).await;
             }
             tracing::warn!(seconds = R::now().since(since).as_secs(), "the majority of servers is back, and has a leader");
         }
@@ -120,7 +118,7 @@ impl<R: Runtime> Router<R> {
         last.and_then(|(_, count)| count)
     }
 
-    /// They are asked, because gossip takes longer to notice a death than a request is held.
+    /// Pings the voters, because gossip takes longer to detect a failure than a request is held.
     async fn count_voters(&self) -> Option<LostMajority> {
         let peers = match timeout::<R, _>(TIMEOUT, self.peers_anywhere()).await {
             Ok(Ok(peers)) if peers.leader.is_some() => return None,
@@ -135,7 +133,7 @@ impl<R: Runtime> Router<R> {
         (voters > 0 && answering < majority(voters)).then_some(LostMajority { answering, voters })
     }
 
-    /// If no server answers, nobody can say who votes. Those that gossip knows stand in.
+    /// If no server responds, the voters are unknown, so the servers known to gossip are counted.
     async fn count_silent_servers(&self) -> Option<LostMajority> {
         let known = self.directory.all();
         let present = known.iter().filter(|server| server.status != MemberStatus::Left);

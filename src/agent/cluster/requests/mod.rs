@@ -1,6 +1,4 @@
-//! A request's way: answered here if this server may, else passed on once to a server that may.
-//!
-//! [`Router`] needs Raft (on a server), the directory of servers, the calls to them and access control.
+//! Request routing: a request is served here if this server can, and otherwise forwarded once to a server that can.
 
 mod detour;
 mod kept_lists;
@@ -38,50 +36,49 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// How long a leader that was replaced may take to answer what it was asked before.
-const LAST_WORD: Duration = Duration::from_millis(100);
-/// The same for a write, which cannot be sent again. Its answer waits for the election and the successor's first
-/// commit: several fsyncs in a row. Beyond this it is waited for as long as the old leader is responsive.
-const LAST_WORD_OF_WRITE: Duration = Duration::from_millis(500);
+/// How long a deposed leader may take to answer a request that it has already received.
+const OLD_LEADER_GRACE: Duration = Duration::from_millis(100);
+/// The same for a write, which cannot be retried. Its response waits for the election and the new leader's first
+/// commit: several fsyncs in a row. After this it is awaited as long as the old leader is responsive.
+const OLD_LEADER_WRITE_GRACE: Duration = Duration::from_millis(500);
 
-/// A request that fails so soon after a server refused this agent's connection fails of that: attempts are closer.
+/// A request that fails this soon after a server rejected our connection reports that rejection as its cause.
 const RECENT_REFUSAL: Duration = Duration::from_secs(1);
 
-/// One attempt's end.
+/// The outcome of one attempt.
 pub(crate) enum AttemptEnd<T> {
-    /// The request has its answer or its refusal.
+    /// The request has its final result.
     Done(Result<T, Refusal>),
-    /// Certainly not carried out, and worth another attempt.
+    /// The request had no effect, and can be retried.
     Again,
 }
 
 impl<T> AttemptEnd<T> {
-    /// Over, with a refusal.
     pub fn refused(refusal: Refusal) -> AttemptEnd<T> {
         AttemptEnd::Done(Err(refusal))
     }
 }
 
-/// What may be done again after an attempt whose outcome is unknown.
+/// Whether a request may be retried after an attempt with an unknown outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Repeat {
-    /// It changes nothing, so asking again is harmless.
+    /// It is a read, so a retry is harmless.
     Always,
-    /// The same for a blocking query. It stays with an unresponsive server until the connection ends, because there may
-    /// be 100,000 of them.
+    /// A blocking query. It stays with an unresponsive server until the connection drops, because there may be 100,000
+    /// of them.
     WhenLost,
     /// It may have taken effect.
     OnlyIfNotSent,
 }
 
-/// Carries requests out, here or through another server.
+/// Serves requests here, or forwards them to another server of this datacenter.
 pub(crate) struct Router<R: Runtime> {
     config: Arc<Config>,
-    /// Of a server; a client agent has none.
+    /// `None` on a client agent.
     raft: Option<Raft<R>>,
     rpc_pool: RpcPool<R>,
     directory: Arc<Directory>,
-    /// For requests that are about what a leader keeps in memory, such as renewals.
+    /// For requests that use the leader's in-memory state, such as session renewals.
     leader: Arc<LeaderState>,
     lifecycle: Lifecycle,
     refusing: RefusingServers,
@@ -95,7 +92,6 @@ pub(crate) struct Router<R: Runtime> {
 }
 
 impl<R: Runtime> Router<R> {
-    /// Of an agent with these parts. `raft` is `None` on a client agent.
     pub fn new(
         config: Arc<Config>,
         raft: Option<Raft<R>>,
@@ -154,28 +150,27 @@ impl<R: Runtime> Router<R> {
         &self.directory
     }
 
-    /// What this server keeps in memory while it leads.
     pub fn leader(&self) -> &LeaderState {
         &self.leader
     }
 
-    /// Completes when the agent begins to stop: waits should end with what they have.
+    /// Completes when shutdown begins. Blocking queries should then return their current result.
     pub async fn stopping(&self) {
         self.lifecycle.stopping().await;
     }
 
-    /// Completes when this server learns of another leader, or when its Raft has stopped; never on a client agent.
+    /// Completes when the leader changes or Raft stops. Never completes on a client agent.
     fn leader_changed(&self) -> impl Future<Output = ()> + Send + 'static {
-        let news = self.leader_news();
+        let news = self.leader_update();
         async move {
             let _ = news.await;
         }
     }
 
-    /// The same, and says whether there can be further news: none comes from a Raft that has stopped.
-    fn leader_news(&self) -> impl Future<Output = bool> + Send + 'static {
+    /// Like [`Router::leader_changed`], and returns `false` if Raft has stopped.
+    fn leader_update(&self) -> impl Future<Output = bool> + Send + 'static {
         let mut watch = self.raft().map(Raft::watch_leadership);
-        // The handle's own receiver has never looked, so its clones would take the leader of long ago for news.
+        // The handle's own receiver is never read, so a clone would report an old change as new.
         if let Some(watch) = &mut watch {
             drop(watch.borrow_and_update());
         }
@@ -187,28 +182,22 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// The same as [`Router::ask_as`], without a token.
-    pub(crate) async fn ask(
-        &self,
-        to: SocketAddr,
-        request: &AgentRequest,
-        repeat: Repeat,
-        patience: Duration,
-    ) -> AttemptEnd<AgentResponse> {
-        self.ask_as(&Requester::Anonymous, to, request, repeat, patience).await
+    /// [`Router::ask_as`] without a token.
+    pub(crate) async fn ask(&self, to: SocketAddr, request: &AgentRequest, repeat: Repeat, timeout: Duration) -> AttemptEnd<AgentResponse> {
+        self.ask_as(&Requester::Anonymous, to, request, repeat, timeout).await
     }
 
-    /// Sends `request` to `to` and sorts what came of it.
+    /// Sends `request` to `to` and classifies the outcome.
     pub(crate) async fn ask_as(
         &self,
         requester: &Requester,
         to: SocketAddr,
         request: &AgentRequest,
         repeat: Repeat,
-        patience: Duration,
+        timeout: Duration,
     ) -> AttemptEnd<AgentResponse> {
         match self.call_for(to, requester, request) {
-            Ok(call) => self.ask_encoded(to, call, repeat, patience).await,
+            Ok(call) => self.ask_encoded(to, call, repeat, timeout).await,
             Err(refusal) => AttemptEnd::refused(refusal),
         }
     }
@@ -218,14 +207,14 @@ impl<R: Runtime> Router<R> {
         to: SocketAddr,
         (method, body): (crate::rpc::Method, Bytes),
         repeat: Repeat,
-        patience: Duration,
+        timeout: Duration,
     ) -> AttemptEnd<AgentResponse> {
         self.meters.count(AgentCount::CallSent);
-        let limit = if repeat == Repeat::Always { CallTimeout::WhileResponsive(patience) } else { CallTimeout::WhileAlive(patience) };
+        let limit = if repeat == Repeat::Always { CallTimeout::WhileResponsive(timeout) } else { CallTimeout::WhileAlive(timeout) };
         match self.rpc_pool.call_with(to, method, body, limit).await.inspect_err(|_| self.meters.count(AgentCount::CallFailed)) {
             Ok(body) => match wire::decode_response(&body) {
                 Ok(AgentResponse::Refused(Refusal::NotLeader(None))) => {
-                    // It stops, or knows no leader: others may.
+                    // It is shutting down or has no leader. Another server may do better.
                     self.turn_to_connected(to);
                     AttemptEnd::Again
                 }
@@ -260,27 +249,27 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// Asks the leader, but no longer than it is the leader: one that froze or was cut off would be waited for until
-    /// its silence is noticed.
+    /// Sends to the leader, and gives up when the leader changes. A frozen or partitioned one would otherwise be
+    /// awaited until the connection times out.
     pub(crate) async fn ask_leader(
         &self,
         requester: &Requester,
         to: SocketAddr,
         request: &AgentRequest,
         repeat: Repeat,
-        patience: Duration,
+        timeout: Duration,
     ) -> AttemptEnd<AgentResponse> {
         let replaced = async {
             self.leader_changed().await;
-            // One that hands over in order still answers what it has taken.
-            sleep::<R>(if repeat == Repeat::OnlyIfNotSent { LAST_WORD_OF_WRITE } else { LAST_WORD }).await;
+            // After a leadership transfer the old leader still answers the requests it has accepted.
+            sleep::<R>(if repeat == Repeat::OnlyIfNotSent { OLD_LEADER_WRITE_GRACE } else { OLD_LEADER_GRACE }).await;
             while repeat == Repeat::OnlyIfNotSent && !self.rpc_pool.is_unresponsive(to) {
-                sleep::<R>(LAST_WORD).await;
+                sleep::<R>(OLD_LEADER_GRACE).await;
             }
         };
         tokio::select! {
             biased;
-            step = self.ask_as(requester, to, request, repeat, patience) => step,
+            step = self.ask_as(requester, to, request, repeat, timeout) => step,
             () = replaced => match repeat {
                 Repeat::Always | Repeat::WhenLost => AttemptEnd::Again,
                 Repeat::OnlyIfNotSent => {
@@ -290,16 +279,16 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// Waits a moment after an attempt that led nowhere. The error ends the request. A server that is cut off hands
-    /// another agent's request back, because that agent may reach a server that is not.
+    /// Backs off after a failed attempt. An error ends the request. A leaderless server returns a forwarded request at
+    /// once, because the sender may reach a server that has a leader.
     pub(crate) async fn hold(&self, hold: &mut LeaderWait, relay: Option<Relay>) -> Result<(), Refusal> {
         if relay.is_some() && self.raft().is_some_and(|raft| *raft.watch_cut_off().borrow()) && self.detours.via().is_none() {
             return Err(Refusal::NotLeader(None));
         }
         let mut stopped = false;
-        let news = self.leader_news();
+        let news = self.leader_update();
         let goes_on = hold.pause::<R>(async { stopped = !news.await }).await;
-        // Another server has to be asked. To try again here would be to try without a pause, for there is always news.
+        // Another server must take over. Retrying here would spin, because a stopped Raft always reports a change.
         if stopped {
             return Err(Refusal::NotLeader(None));
         }
@@ -313,7 +302,7 @@ impl<R: Runtime> Router<R> {
     }
 }
 
-/// The refusal of a blocking query for which the server at `to` has no room.
+/// The error for a blocking query beyond the limit of the server at `to`.
 pub(crate) fn busy<R: Runtime>(pool: &RpcPool<R>, to: SocketAddr) -> Refusal {
     Refusal::Full(format!("busy: server {to} holds {} blocking queries of one agent, its limit", pool.max_waiting(to)))
 }
@@ -326,7 +315,7 @@ fn queue_full<R: Runtime>(pool: &RpcPool<R>) -> String {
     )
 }
 
-/// An answer of a kind that the request cannot have: the peer's bug, not ours to crash on.
-pub(crate) fn strange<T>(response: &AgentResponse) -> AttemptEnd<T> {
+/// A response of the wrong kind is the peer's bug, so it must not panic this agent.
+pub(crate) fn unexpected_response<T>(response: &AgentResponse) -> AttemptEnd<T> {
     AttemptEnd::refused(response.unexpected())
 }

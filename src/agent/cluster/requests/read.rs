@@ -1,4 +1,4 @@
-//! Reads: from the leader's proven view, or from any server's with `stale`; now, or when the answer has changed.
+//! Reads and blocking queries: linearizable from the leader, or with `stale` from any server.
 
 use super::shared_answers::ReadPurpose;
 use super::unreached_index::is_beyond;
@@ -16,27 +16,26 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a peer is given on top of its own patience to bring its answer home: a server that holds a request may ask the
-/// leader once more at the end, which takes as long again.
+/// Added to a peer's own timeout for the response to arrive. A server that holds a request may ask the leader once more
+/// at the end.
 const SLACK: Duration = Duration::from_secs(1);
 
-/// What is left to a blocking query that is sent again when its wait is over. Zero would mean the default.
+/// The wait of a blocking query that is retried after its deadline. Zero would mean the default.
 const MIN_WAIT: Duration = Duration::from_millis(1);
 
-/// What vouches for a view.
+/// How fresh a view is known to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ViewProof {
-    /// This server proved that it leads: the view holds all that was acknowledged before the read.
+    /// This server confirmed its leadership, so the view has every write acknowledged before the read.
     OfLeader,
-    /// Nothing: it may lag behind.
+    /// It may be stale.
     None,
 }
 
 impl<R: Runtime> Router<R> {
-    /// Answers `query`. `relay` is how it came here, `None` if from a client of this agent.
+    /// Answers `query`. `relay` is `None` for a request from this agent's own clients.
     ///
-    /// Whoever waits for long keeps the whole of this future in memory, thousands of times over: what is not on the way
-    /// of a read that is answered here and now stands in a box.
+    /// Every blocking query keeps this whole future in memory, so everything off the fast path is boxed.
     pub(crate) async fn read(&self, query: &Query, options: &ReadOptions, relay: Option<Relay>) -> Result<Answered, Refusal> {
         if let Some(datacenter) = self.federation().other_datacenter(options.dc.as_deref()).filter(|_| self.raft().is_some()) {
             return match Box::pin(self.federation().read_elsewhere(datacenter, query, options)).await {
@@ -54,15 +53,14 @@ impl<R: Runtime> Router<R> {
         let mut is_first_attempt = true;
         loop {
             let (options, sent) = (resumed.as_deref().unwrap_or(first), R::now());
-            // Decided for each attempt: an election may have made this server the leader, or another.
+            // Decided per attempt, because an election may have changed the leader.
             let step = match (self.read_source(options.mode), self.raft()) {
                 (ReadSource::OwnState { last_contact }, Some(raft)) => match self.detours.via().filter(|_| options.min_index > 0) {
                     None => self.read_stale(raft, query, options, last_contact).await,
                     Some(via) => Box::pin(self.wait_by_detour(via, query, options, &hold)).await,
                 },
                 (ReadSource::LeaderInstead, _) => {
-                    // As a default read: a stale one would be answered by the leader without a proof that it still
-                    // leads.
+                    // Sent as a default read: the leader would serve a stale one without confirming its leadership.
                     let fresh = ReadOptions { mode: ReadMode::Default, ..options.clone() };
                     return Box::pin(self.read(query, &fresh, relay)).await;
                 }
@@ -83,19 +81,18 @@ impl<R: Runtime> Router<R> {
                 }
                 resumed = Some(Box::new(ReadOptions { wait: Some(wait.max(MIN_WAIT)), ..first.clone() }));
             } else if self.raft().is_none() && std::mem::take(&mut is_first_attempt) {
-                // A large answer may have been on its way for long when its server was lost.
+                // A large response may have been in transit for long when its server failed.
                 hold.restart_if_parked::<R>(sent, self.config().rpc_hold_timeout);
             }
             Box::pin(self.hold(&mut hold, relay)).await?;
         }
     }
 
-    /// How long a blocking query waits, without the jitter.
+    /// The wait of a blocking query, without jitter.
     pub(crate) fn plain_wait(&self, options: &ReadOptions) -> Duration {
         options.wait.filter(|wait| !wait.is_zero()).unwrap_or(self.config().default_query_time).min(self.config().max_query_time)
     }
 
-    /// What this agent is to its readers.
     pub(crate) fn reader_role(&self) -> ReaderRole {
         if self.raft().is_some() { ReaderRole::Server } else { ReaderRole::Client }
     }
@@ -103,7 +100,7 @@ impl<R: Runtime> Router<R> {
     fn read_source(&self, mode: ReadMode) -> ReadSource {
         let last_contact = match mode {
             ReadMode::Stale { .. } => self.raft().and_then(Raft::last_contact),
-            // A leader works out when it last heard a quorum. Most reads are default ones, and do without.
+            // On a leader this means computing the last quorum contact, which default reads do not need.
             ReadMode::Default | ReadMode::Consistent => None,
         };
         ReadSource::choose(mode, self.reader_role(), last_contact)
@@ -117,7 +114,7 @@ impl<R: Runtime> Router<R> {
         options: &ReadOptions,
         hold: &LeaderWait,
     ) -> AttemptEnd<Answered> {
-        // Only blocking queries are answered many at once. The others would just lose a round trip.
+        // Only blocking queries wake many at once. For other reads an offer would just add a round trip.
         let mut takes_offer = options.min_index > 0
             && self.directory().format_at(addr) >= Some(FormatLevel::SHARED_ANSWERS)
             && self.format_in_force() >= FormatLevel::SHARED_ANSWERS;
@@ -127,13 +124,12 @@ impl<R: Runtime> Router<R> {
                 (query, options) if takes_offer => AgentRequest::ReadOrOffer { query, options, relay },
                 (query, options) => AgentRequest::Read { query, options, relay },
             });
-            let patience = self.patience(relay, hold) + self.longest_wait(options);
+            let timeout = self.rpc_timeout(relay, hold) + self.longest_wait(options);
             let repeat = if min_index == 0 { Repeat::Always } else { Repeat::WhenLost };
             let asked = match (relay, min_index) {
-                (Relay::Server, 0) => Box::pin(self.ask_leader(&options.requester, addr, &request, repeat, patience)).await,
-                // A wait goes on at a server that no longer leads: it hears of changes as well, or hands the query
-                // back.
-                _ => self.unless_abandoned(addr, self.ask_as(&options.requester, addr, &request, repeat, patience)).await,
+                (Relay::Server, 0) => Box::pin(self.ask_leader(&options.requester, addr, &request, repeat, timeout)).await,
+                // A blocking query stays at a deposed leader, which also receives changes or else returns the query.
+                _ => self.unless_abandoned(addr, self.ask_as(&options.requester, addr, &request, repeat, timeout)).await,
             };
             let fetching = match asked {
                 AttemptEnd::Done(Ok(AgentResponse::Offered(offer))) if takes_offer => {
@@ -150,12 +146,12 @@ impl<R: Runtime> Router<R> {
             if let Some(whole) = fetching.await {
                 return AttemptEnd::Done(Ok(whole));
             }
-            // The wait is over, only its rows are missing.
+            // The wait is over, and only the rows are missing.
             (takes_offer, min_index) = (false, 0);
         }
     }
 
-    /// A stale blocking query on a server that is cut off: its own state would never change.
+    /// Forwards a stale blocking query from a leaderless server, whose own state would never change.
     async fn wait_by_detour(&self, via: SocketAddr, query: &Query, options: &ReadOptions, hold: &LeaderWait) -> AttemptEnd<Answered> {
         tokio::select! {
             biased;
@@ -164,7 +160,7 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// Completes when a blocking query would hear of a change only elsewhere.
+    /// Completes when a blocking query must move to another server to see changes.
     async fn must_move(&self, raft: &Raft<R>, mode: ReadMode) {
         if matches!(mode, ReadMode::Stale { .. }) {
             return self.detours.other_than(None).await;
@@ -178,8 +174,7 @@ impl<R: Runtime> Router<R> {
             ReadMode::Consistent => Consistency::Consistent,
             ReadMode::Default | ReadMode::Stale { .. } => Consistency::Default,
         };
-        // A leader that was cut off never gets its proof. Once it knows, another attempt finds the one that was elected
-        // meanwhile.
+        // A partitioned leader never gets its quorum. Once it notices, the retry finds the new leader.
         match raft.read_view_within(self.config().rpc_hold_timeout, consistency).await {
             Ok(Ok(view)) => match self.answer_or_wait(raft, view, ViewProof::OfLeader, query, options).await {
                 Ok(answer) => {
@@ -196,11 +191,11 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// Answers from this server's own view, which was `last_contact` old before any wait.
+    /// Answers from this server's own view, which was `last_contact` old before the wait.
     async fn read_stale(&self, raft: &Raft<R>, query: &Query, options: &ReadOptions, last_contact: Duration) -> AttemptEnd<Answered> {
-        // Data may be old here, a token may not. Later looks need no such check: new data comes through the log,
-        // behind any revocation that was made before it.
-        let rights = match self.authorizer().rights_at_hand(raft, &options.requester) {
+        // The data may be stale, but the token may not. Later evaluations need no such check, because the log orders
+        // new data after any earlier revocation.
+        let rights = match self.authorizer().cached_rights(raft, &options.requester) {
             Some(rights) => rights,
             None => Box::pin(self.authorizer().rights(raft, &options.requester)).await,
         };
@@ -212,14 +207,14 @@ impl<R: Runtime> Router<R> {
             Err(Refusal::NotLeader(_)) => return AttemptEnd::Again,
             Err(refusal) => return AttemptEnd::refused(refusal),
         };
-        // Its age when it leaves, not when it was asked for.
+        // The age at the time of the response, not of the request.
         let last_contact = raft.last_contact().unwrap_or(last_contact);
         let known_leader = self.known_leader(raft).is_some();
         AttemptEnd::Done(Ok(Answered { answer, known_leader, last_contact, mode: options.mode }))
     }
 
-    /// The blocking loop. A view that was proven when the wait began needs no further proof when it has changed:
-    /// whatever this server applies later was committed after that.
+    /// The blocking query loop. A view that was linearizable when the wait began needs no new leadership check after a
+    /// change: whatever this server applies later was committed later.
     async fn answer_or_wait(
         &self,
         raft: &Raft<R>,
@@ -235,7 +230,7 @@ impl<R: Runtime> Router<R> {
         if !is_beyond(options.min_index, &view) {
             return Box::pin(self.answer_or_wait_until(raft, view, query, options, R::now() + self.wait_of(options))).await;
         }
-        // A refusal does not wait.
+        // A denied query does not block.
         self.answer_as(&options.requester, query, &view, ReadPurpose::Once).await?;
         drop(view);
         match proof {
@@ -244,9 +239,8 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// The same for a view that has reached the client's index, until then at most. While it waits it holds neither a
-    /// view nor an answer: they would keep alive all that is deleted meanwhile. The list of a large service that it
-    /// holds is always the newest.
+    /// The loop for a view that has reached the client's index. While it waits it holds neither a view nor an answer,
+    /// which would keep deleted rows in memory. It holds only the newest list of a large service.
     pub(super) async fn answer_or_wait_until(
         &self,
         raft: &Raft<R>,
@@ -263,14 +257,14 @@ impl<R: Runtime> Router<R> {
                 let mut answer;
                 (answer, _held_list) = self.answer_as(requester, query, &view, ReadPurpose::Watching).await?;
                 if_planted!("index-newer-than-body" => answer.rows = planted_rows.replace(answer.rows.clone()).unwrap_or(answer.rows));
-                // Rows of another past are not told by their indexes.
+                // After a restore, indexes say nothing about whether rows changed.
                 if is_over || view.state.restored_at() != restored_before || wait.look(view.index, &answer) == BlockingDecision::Send {
                     return Ok(answer);
                 }
             }
             let (topics, looked_at) = (self.topics_of(requester, query, &view), view.index);
             drop(view);
-            // As when this thread is descheduled between its look and its wait.
+            // Simulates this thread being descheduled between evaluating and waiting.
             if takes_rare_turn("late-watch", 2) {
                 Box::pin(sleep::<R>(Duration::from_millis(100))).await;
             }
@@ -278,7 +272,8 @@ impl<R: Runtime> Router<R> {
                 Some((before, change)) if before == topics => change,
                 Some(_) | None => {
                     let change = raft.next_change(topics.clone()).map_err(|full| Refusal::Full(full.to_string()))?;
-                    // The registration stands during the second look, so there is no third, however busy the log is.
+                    // The watch stays registered during the second evaluation, so there is no third, however busy the
+                    // log is.
                     if raft.view().index > looked_at && !is_planted("lost-wake-up") {
                         (view, registered) = (raft.view(), Some((topics, change)));
                         continue;
@@ -295,7 +290,7 @@ impl<R: Runtime> Router<R> {
                     () = self.must_move(raft, options.mode) => return Err(Refusal::NotLeader(None)),
             };
             is_over = woken_by.is_none();
-            // All whom one change wakes look at the same view, and so share their answer.
+            // All queries woken by one change use the same view, and so share their answer.
             view = woken_by.filter(|view| view.index > looked_at && query.extent(&view.state).is_some()).unwrap_or_else(|| raft.view());
         }
     }
@@ -312,7 +307,7 @@ impl<R: Runtime> Router<R> {
         patience(options.wait, self.config().default_query_time, self.config().max_query_time, R::random())
     }
 
-    /// The most that the wait of a blocking query can take on the server that answers it.
+    /// The longest that a blocking query can wait on the server that answers it.
     pub(crate) fn longest_wait(&self, options: &ReadOptions) -> Duration {
         match options.min_index {
             0 => Duration::ZERO,
@@ -320,9 +315,9 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// How long to wait for a peer that holds the request itself (asked for a client agent) or answers at once (the
+    /// The RPC timeout for a peer that holds the request itself (a client agent's server) or answers at once (the
     /// leader).
-    pub(super) fn patience(&self, relay: Relay, hold: &LeaderWait) -> Duration {
+    pub(super) fn rpc_timeout(&self, relay: Relay, hold: &LeaderWait) -> Duration {
         match relay {
             Relay::Client => self.config().rpc_hold_timeout + SLACK * 2,
             Relay::Server => hold.left::<R>() + SLACK,

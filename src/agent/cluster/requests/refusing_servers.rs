@@ -1,15 +1,13 @@
-//! Servers that do not talk to this agent: it has another datacenter, no certificate, or one that they do not trust.
+//! Tracks servers that reject this agent's connections: wrong datacenter, no certificate, or an untrusted one.
 
 use crate::model::Instant;
 use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// Between two lines in the log.
-const LOG_PAUSE: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The last server that refused a connection of this agent. Requests that find no other server fail of it, and should
-/// say so.
+/// The last rejection of a connection. A request that finds no other server reports it as its cause.
 #[derive(Debug, Default)]
 pub(super) struct RefusingServers(Mutex<Option<LastRefusal>>);
 
@@ -21,17 +19,17 @@ struct LastRefusal {
 }
 
 impl RefusingServers {
-    /// The server at `from` refused a connection.
+    /// Records that the server at `from` rejected a connection.
     pub(super) fn note(&self, now: Instant, from: SocketAddr, why: &str) {
         let mut last = self.0.lock().expect("no panic while held");
-        let logged = last.as_ref().map(|last| last.logged).filter(|logged| now.since(*logged) < LOG_PAUSE);
+        let logged = last.as_ref().map(|last| last.logged).filter(|logged| now.since(*logged) < LOG_INTERVAL);
         if logged.is_none() {
             tracing::warn!(%from, %why, "a server does not take this agent's connections");
         }
         *last = Some(LastRefusal { at: now, logged: logged.unwrap_or(now), why: why.to_owned() });
     }
 
-    /// Why one did in the last `time`.
+    /// The reason for a rejection within the last `time`, if any.
     pub(super) fn within(&self, now: Instant, time: Duration) -> Option<String> {
         let last = self.0.lock().expect("no panic while held");
         last.as_ref().filter(|last| now.since(last.at) < time).map(|last| last.why.clone())

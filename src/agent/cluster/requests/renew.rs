@@ -1,6 +1,6 @@
-//! Renewals: the leader moves a deadline, and the log is not written.
+//! TTL renewals. The leader moves a deadline in memory, without a log entry.
 
-use super::{AttemptEnd, Repeat, RouteTarget, Router, strange};
+use super::{AttemptEnd, Repeat, RouteTarget, Router, unexpected_response};
 use crate::agent::support::leader_wait::LeaderWait;
 use crate::agent::wire::{AgentRequest, AgentResponse, Refusal, Relay};
 use crate::logic::access::authorize_renewal;
@@ -12,9 +12,9 @@ use crate::state::timers::Timer;
 use std::net::SocketAddr;
 
 impl<R: Runtime> Router<R> {
-    /// Has a session, or a key with a TTL, live anew from now on. An error says nothing of whether it does.
+    /// Restarts the TTL of a session or key. After an error the outcome is unknown.
     ///
-    /// Whoever leads next gives it its whole time again, so what is answered here holds beyond this leader.
+    /// A new leader restarts every TTL, so a renewal survives a change of leader.
     pub(crate) async fn renew(&self, requester: &Requester, timer: &Timer, relay: Option<Relay>) -> Result<RenewalResult, Refusal> {
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         loop {
@@ -39,14 +39,14 @@ impl<R: Runtime> Router<R> {
         hold: &LeaderWait,
     ) -> AttemptEnd<RenewalResult> {
         let request = AgentRequest::Renew { timer: timer.clone(), relay };
-        let patience = self.patience(relay, hold);
+        let timeout = self.rpc_timeout(relay, hold);
         let asked = match relay {
-            Relay::Client => self.unless_abandoned(addr, self.ask_as(requester, addr, &request, Repeat::Always, patience)).await,
-            Relay::Server => self.ask_leader(requester, addr, &request, Repeat::Always, patience).await,
+            Relay::Client => self.unless_abandoned(addr, self.ask_as(requester, addr, &request, Repeat::Always, timeout)).await,
+            Relay::Server => self.ask_leader(requester, addr, &request, Repeat::Always, timeout).await,
         };
         match asked {
             AttemptEnd::Done(Ok(AgentResponse::Renewed(renewed))) => AttemptEnd::Done(Ok(renewed)),
-            AttemptEnd::Done(Ok(other)) => strange(&other),
+            AttemptEnd::Done(Ok(other)) => unexpected_response(&other),
             AttemptEnd::Done(Err(refusal)) => AttemptEnd::Done(Err(refusal)),
             AttemptEnd::Again => AttemptEnd::Again,
         }
@@ -69,12 +69,12 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// Renews what a proven view has.
+    /// Renews a timer in a linearizable view.
     fn renew_in(&self, term: u64, view: &View, timer: &Timer) -> AttemptEnd<RenewalResult> {
         let renewed = match timer {
             Timer::Session(id) => view.state.sessions().get(*id).cloned().map(RenewalResult::Session),
             Timer::Key(key) => view.state.kv().get(key).filter(|entry| entry.ttl().is_some()).map(|_| RenewalResult::Key),
-            // It ends when it ends.
+            // A lock-delay cannot be renewed.
             Timer::LockDelay(_) => None,
         };
         let Some(renewed) = renewed else { return AttemptEnd::Done(Ok(RenewalResult::Gone)) };

@@ -1,4 +1,4 @@
-//! Who carries a request out.
+//! Chooses the server that executes a request.
 
 use super::Router;
 use crate::agent::wire::{Refusal, Relay};
@@ -8,31 +8,30 @@ use crate::runtime::Runtime;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Where a request goes next.
+/// A request's next hop.
 pub(crate) enum RouteTarget<'a, R: Runtime> {
-    /// This server carries it out.
+    /// This server.
     Here(&'a Raft<R>),
-    /// Another server carries it out.
+    /// Another server.
     There {
-        /// Its RPC.
+        /// The server's RPC address.
         addr: SocketAddr,
-        /// How it is told to take it.
+        /// Whether that server may forward it again.
         relay: Relay,
     },
-    /// Nobody known leads; that passes.
+    /// No leader is known at the moment.
     Nobody,
 }
 
 impl<R: Runtime> Router<R> {
-    /// Who carries out what only the leader can. `relay` is how the request came here, `None` if from a client of this
-    /// agent.
+    /// The route for a request that only the leader can execute. `relay` is `None` for this agent's own clients.
     pub(crate) fn route_to_leader(&self, relay: Option<Relay>) -> Result<RouteTarget<'_, R>, Refusal> {
         let Some(raft) = self.raft() else { return self.route_to_any() };
         let leadership = raft.leadership();
         if leadership.is_us() {
             return Ok(RouteTarget::Here(raft));
         }
-        // What is sent to a leader that has fallen silent would have an unknown outcome.
+        // A write sent to an unresponsive leader would have an unknown outcome.
         match (relay, self.known_leader(raft)) {
             (Some(Relay::Server), _) => Err(Refusal::NotLeader(leadership.leader)),
             (_, Some(leader)) => {
@@ -43,8 +42,8 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// Who carries out what any server can: this one, or for a client agent the one it keeps to. None but the dead is
-    /// refused at once, as with Consul: to wait for them would only hold up what a client does instead.
+    /// The route for a request that any server can execute: this one, or a client agent's current server. If all
+    /// servers are dead it fails at once, as in Consul, so that the client can fall back.
     pub(crate) fn route_to_any(&self) -> Result<RouteTarget<'_, R>, Refusal> {
         match self.raft() {
             Some(raft) => Ok(RouteTarget::Here(raft)),
@@ -55,14 +54,13 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// The leader, if this server has heard of it lately. Without a majority nobody is elected, so the last leader is
-    /// never replaced, and one that was cut off goes on believing that it leads: who has been silent for so long is
-    /// known no more.
+    /// The leader, if this server has heard from it recently. Without a quorum no new leader is elected, and a
+    /// partitioned one still believes that it leads, so a silent leader counts as unknown.
     pub(crate) fn known_leader(&self, raft: &Raft<R>) -> Option<LeaderHint> {
         raft.leadership().leader.filter(|_| self.is_recent(raft.leader_silence()))
     }
 
-    /// Whether this server knows a leader and keeps up with it, so that its state counts as current.
+    /// Whether this server has a leader and is caught up, so that its state counts as current.
     pub(crate) fn keeps_up(&self, raft: &Raft<R>) -> bool {
         raft.leadership().leader.is_some() && self.is_recent(raft.last_contact())
     }
@@ -71,19 +69,20 @@ impl<R: Runtime> Router<R> {
         age.is_some_and(|age| age <= self.config().raft.election_timeout().1 * 2)
     }
 
-    /// Where gossip says that server is now; a server may come back with another address than the configuration has.
+    /// The server's address according to gossip. It may have restarted with another address than the Raft configuration
+    /// has.
     fn address_of(&self, id: NodeId) -> Option<SocketAddr> {
         self.directory().find(id).map(|server| server.addr)
     }
 
-    /// A call to `addr` did not come through: client agents turn to another server.
+    /// After a failed RPC to `addr`, makes a client agent switch to another server.
     pub(crate) fn distrust(&self, addr: SocketAddr) {
         self.directory().distrust(addr);
         self.detours.search_due.notify_one();
     }
 
-    /// Leaves `addr`, which answers, only for a server that is connected. The others are dialed meanwhile: a request
-    /// that waited for the dials of unreachable servers would be out of time when an election is over.
+    /// Switches away from `addr`, which responds, only to a server that is already connected. The others are dialed in
+    /// the background: a request that waited for unreachable servers would time out before an election ends.
     pub(super) fn turn_to_connected(&self, addr: SocketAddr) {
         let was_in_use = self.raft().is_none() && self.directory().to_ask().is_some_and(|server| server.addr == addr);
         self.distrust(addr);

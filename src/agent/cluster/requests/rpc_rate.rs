@@ -1,4 +1,4 @@
-//! `limits.rpc_rate`: how many requests a client agent passes on to the servers.
+//! `limits.rpc_rate`: the rate limit on requests that a client agent forwards to servers.
 
 use super::Router;
 use crate::agent::support::meters::AgentCount;
@@ -10,10 +10,10 @@ use crate::model::Instant;
 use crate::runtime::Runtime;
 use std::time::Duration;
 
-/// How often the log tells of refused requests.
+/// How often rejected requests are logged.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
-/// What is left of the rate.
+/// The token bucket.
 pub(super) struct RpcBudget {
     requests: RateLimit,
     warnings: RateLimit,
@@ -34,10 +34,10 @@ impl RpcBudget {
 }
 
 impl<R: Runtime> Router<R> {
-    /// Counts a request of a program that goes to the servers, and refuses it on a client agent beyond its rate.
+    /// Charges one client request to the rate limit, and rejects it on a client agent that is over the limit.
     ///
-    /// What the agent asks for itself never comes here. Otherwise a busy program could keep a failed check from the
-    /// catalog, or make the lookup of a token fail, so that `down_policy` would decide.
+    /// The agent's own RPCs are exempt. Otherwise a busy client could keep a failed check out of the catalog, or fail a
+    /// token lookup so that `down_policy` would decide.
     pub(crate) fn within_rate(&self) -> Result<&Self, Refusal> {
         if self.raft().is_some() || self.budget.lock().expect("no panic while held").admits(R::now()) {
             return Ok(self);
@@ -46,7 +46,7 @@ impl<R: Runtime> Router<R> {
         Err(Refusal::Full(RPC_RATE_EXCEEDED.to_owned()))
     }
 
-    /// Takes over `limits.rpc_rate` and `limits.rpc_max_burst`, with a whole burst to spend.
+    /// Applies `limits.rpc_rate` and `limits.rpc_max_burst`, and refills the bucket.
     pub(crate) fn limit_rpc_rate(&self, limits: &Limits) {
         *self.budget.lock().expect("no panic while held") = RpcBudget::new(limits);
     }

@@ -1,8 +1,8 @@
-//! Long answers are made once for all who ask the same, and travel once to each agent.
+//! Large answers are built once for identical queries, and sent once to each agent.
 //!
-//! Example: 200 clients of a follower watch a service of 10,000 instances. Each query goes to the leader by itself, so
-//! each has its own proof. When an instance changes, the leader makes the list once and answers all 200 with the number
-//! of an *offer*. The follower fetches that offer once.
+//! Example: 200 clients of a follower watch a service of 10,000 instances. Each query goes to the leader separately, so
+//! each is linearizable. When an instance changes, the leader builds the list once and answers all 200 with the ID of
+//! an *offer*. The follower fetches that offer once.
 
 use super::Router;
 use super::kept_lists::{KeptLists, ListHold, ListSlot};
@@ -21,10 +21,10 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// An answer, and what a blocking query holds so that the next one is cheap.
+/// An answer, and the handle that makes a blocking query's next one incremental.
 pub(crate) type HeldAnswer = (Answer, Option<ListHold>);
 
-/// The long answers that this agent made, offered or fetched lately.
+/// The large answers that this agent recently built, offered or fetched.
 pub(super) struct SharedAnswers {
     made: SharedWork<ListKey, HeldAnswer>,
     kept: KeptLists,
@@ -36,7 +36,7 @@ pub(super) struct SharedAnswers {
     rows_visited: AtomicU64,
 }
 
-/// The flag is set if the answer is made node by node.
+/// The flag is set if the answer is built node by node.
 type ListKey = (ListExtent, ListReader, Query, bool);
 
 /// Whether the reader will want the answer again after a change.
@@ -46,7 +46,7 @@ pub(super) enum ReadPurpose {
     Watching,
 }
 
-/// All that decides which rows of a list somebody sees.
+/// Everything that determines which rows a reader sees.
 #[derive(Clone)]
 struct ListReader {
     rights: Rights,
@@ -60,7 +60,7 @@ impl PartialEq for ListReader {
 }
 
 impl AccessContext for ListReader {
-    /// No list is read with a token other than the reader's.
+    /// A list is only ever read with the reader's own token.
     fn rights_of(&self, _: &State, _: &Secret) -> Result<Rights, Denial> {
         Err(Denial::NotFound)
     }
@@ -82,10 +82,10 @@ impl SharedAnswers {
         }
     }
 
-    /// What is kept of an answer for others who ask the same, with the bytes that it takes.
+    /// Prepares an answer for sharing, and returns its size in bytes.
     fn share(&self, query: &Query, (mut answer, hold): HeldAnswer) -> (HeldAnswer, usize) {
         let (rows, mut row_bytes) = (answer.rows.count(), ROW_BYTES);
-        // Many tokens see the same rows. With one pointer to them they share the document, too.
+        // Many tokens see the same rows. Sharing the pointer also shares the encoded document.
         let other = self.made.find(|(_, _, asked, _), _| asked == query).map(|(other, _)| other);
         match other.filter(|other| other.marks == answer.marks && other.rows == answer.rows) {
             Some(other) => (answer.rows, row_bytes) = (other.rows, ROW_BYTES / 16),
@@ -97,7 +97,7 @@ impl SharedAnswers {
 }
 
 impl<R: Runtime> Router<R> {
-    /// Answers `query` from `view` with what `requester` may see.
+    /// Answers `query` from `view`, filtered by the permissions of `requester`.
     pub(super) async fn answer_as(
         &self,
         requester: &Requester,
@@ -122,7 +122,7 @@ impl<R: Runtime> Router<R> {
         view: Arc<View>,
         purpose: ReadPurpose,
     ) -> Result<HeldAnswer, Refusal> {
-        // The first answer by node takes longer than a plain scan.
+        // The first per-node answer is slower than a plain scan.
         let by_node = purpose == ReadPurpose::Watching && query.node_scan(&view.state, !rights.reads_catalog()).is_some();
         let reader = ListReader { rights, key_list_policy: self.access().key_list_policy() };
         let key = (extent, reader.clone(), query.clone(), by_node);
@@ -227,7 +227,7 @@ impl<R: Runtime> Router<R> {
         self.shared.threads.filter::<R, T>(is_slow, is_long(rows), work).await.map_err(Refusal::Refused)
     }
 
-    /// [`Query::narrow`], once for all readers of a long copy of `view`, and only where it has changed.
+    /// An incremental [`Query::narrow`], shared by all readers of a large cached `view`.
     pub(crate) async fn narrow(&self, query: &Query, view: &Query, wide: &Answer) -> HeldAnswer {
         let own = wide.rows.clone();
         let (Some(identity), Rows::Instances(instances)) = (own.identity().filter(|_| query.narrows()), &*own) else {
@@ -253,7 +253,7 @@ impl<R: Runtime> Router<R> {
             .map_or_else(|_| (query.narrow(wide), None), |(rows, hold)| (Answer { rows, ..*wide }, Some(hold)))
     }
 
-    /// What `filter` makes of `wide`. If the filter of `query` may be slow, it holds up no other request.
+    /// Runs `filter` on `wide`, on a side thread if the filter of `query` may be slow.
     pub(crate) async fn with_filter<T: Send + 'static>(
         &self,
         query: &Query,
@@ -269,7 +269,7 @@ impl<R: Runtime> Router<R> {
         filter(query, wide)
     }
 
-    /// Rows of another datacenter with their `wan` addresses, once for all who have the same.
+    /// Translates rows of another datacenter to their `wan` addresses, once for identical rows.
     pub(crate) async fn translated(&self, mut rows: SharedRows) -> Result<SharedRows, Refusal> {
         let (identity, count) = (rows.identity(), rows.count());
         let work = self.apart(count, move || {
@@ -282,14 +282,14 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// The response for an agent that fetches long answers by itself.
+    /// The response for an agent that fetches large answers separately.
     pub(crate) async fn offer(&self, mut answered: Answered) -> Result<AgentResponse, Refusal> {
         let Some(identity) = answered.answer.rows.identity() else { return Ok(answered.into()) };
         let rows = std::mem::replace(&mut answered.answer.rows, Rows::Absent.into());
         let count = rows.count();
         let work = async {
             let encoded = self.apart(count, move || wire::encode_rows(&rows)).await?;
-            // Whoever knows the number gets the rows, so it must not be guessed.
+            // The ID grants access to the rows, so it must be unguessable.
             let (number, bytes) = (u128::from(R::random()) << 64 | u128::from(R::random()), encoded.len());
             Ok::<_, Refusal>(((number, encoded), bytes))
         };
@@ -297,14 +297,14 @@ impl<R: Runtime> Router<R> {
         Ok(AgentResponse::Offered(RowsOffer { number, rows: count as u64, filtered: answered.answer.filtered, answered }))
     }
 
-    /// The encoded rows of an offer, unless it was forgotten.
+    /// The encoded rows of an offer, unless it was evicted.
     pub(crate) fn offered_rows(&self, number: u128) -> Result<AgentResponse, Refusal> {
         let found = self.shared.offered.find(|_, (offered, _)| *offered == number);
         found.map(|(_, rows)| AgentResponse::OfferedRows(rows)).ok_or_else(|| Refusal::Refused("the offer has expired".to_owned()))
     }
 
-    /// Completes an offered answer; `None` if its rows cannot be had. `fetch` asks for them, unless another reader
-    /// does.
+    /// Completes an offered answer. `None` if the rows are gone. `fetch` runs unless another reader is already fetching
+    /// them.
     pub(crate) async fn fetch_offer(&self, offer: RowsOffer, fetch: impl Future<Output = Option<AgentResponse>>) -> Option<Answered> {
         let work = async {
             let Some(AgentResponse::OfferedRows(encoded)) = fetch.await else { return Err(()) };
@@ -316,7 +316,7 @@ impl<R: Runtime> Router<R> {
         Some(Answered { answer: Answer { rows, filtered: offer.filtered, marks: offer.answered.answer.marks }, ..offer.answered })
     }
 
-    /// Rows that this agent has gone through to make lists.
+    /// How many rows this agent has scanned to build lists.
     pub(crate) fn rows_visited(&self) -> u64 {
         self.shared.rows_visited.load(Ordering::Relaxed)
     }

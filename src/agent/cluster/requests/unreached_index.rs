@@ -1,9 +1,8 @@
-//! Blocking reads after an index that this server has not reached.
+//! Blocking queries whose index is ahead of this server.
 //!
-//! Either this server lags behind the one that served the client before, or the client has seen another cluster: the
-//! servers were rebuilt, and the client still asks for what is newer than, say, index 5,000 of the old ones while the
-//! new ones are at 20. Waiting as usual it would miss every change up to 5,000, or sleep until its wait is over. Only
-//! the leader can tell the two apart, so this server asks it before it answers.
+//! Either this server lags behind the one that served the client before, or the cluster was rebuilt: the client still
+//! waits for index 5,000 while the new cluster is at 20. A normal wait would then miss every change up to 5,000. Only
+//! the leader can distinguish the two cases, so this server asks it.
 
 use super::Router;
 use super::shared_answers::ReadPurpose;
@@ -16,29 +15,27 @@ use crate::runtime::{Runtime, sleep, timeout};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// An answer to a client of another cluster is held for so long. Clients begin anew when they see a smaller index; one
-/// that does not would otherwise ask thousands of times a second. It is also what a server that lags is given to catch
-/// up before it troubles the leader.
+/// How long the response to a client of a rebuilt cluster is delayed. Clients reset when they see a lower index; one
+/// that does not would otherwise send thousands of queries a second. A lagging server also waits this long to catch up
+/// before it asks the leader.
 const PAUSE: Duration = Duration::from_millis(400);
-/// Pause before a leader that could not be asked is asked again.
+/// Retry delay when the leader is unreachable.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Whether nobody can have been told `index` of the state in `view`: clients are told 1 of a state in which nothing
-/// ever changed.
+/// Whether `index` is ahead of `view`. An empty state reports index 1.
 pub(super) fn is_beyond(index: Index, view: &View) -> bool {
     index > view.state.last_change().max(1)
 }
 
-/// What came of looking for an index.
 enum IndexLookup {
-    /// This server holds it now: the read is an ordinary one.
+    /// This server has reached it, so the read proceeds normally.
     Here(Arc<View>),
     /// The cluster never reached it.
     Nowhere,
 }
 
 impl<R: Runtime> Router<R> {
-    /// Answers a read after an index that the leader's proven view has not reached, hence nobody has.
+    /// Answers a read whose index is ahead of the leader, and so of every server.
     pub(super) async fn answer_after_pause(&self, raft: &Raft<R>, query: &Query, options: &ReadOptions) -> Result<Answer, Refusal> {
         let pause = PAUSE.min(self.wait_of(options));
         tokio::select! {
@@ -49,7 +46,7 @@ impl<R: Runtime> Router<R> {
         Ok(self.answer_as(&options.requester, query, &raft.view(), ReadPurpose::Once).await?.0)
     }
 
-    /// Answers a stale read after an index that this server has not reached.
+    /// Answers a stale read whose index is ahead of this server.
     pub(super) async fn look_for_index(&self, raft: &Raft<R>, query: &Query, options: &ReadOptions) -> Result<Answer, Refusal> {
         let until: Instant = R::now() + self.wait_of(options);
         let found = tokio::select! {
@@ -63,7 +60,7 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// Completes when it is certain, which may be never: callers add a timeout.
+    /// Completes once the answer is certain, which may be never. Callers add a timeout.
     async fn find_index(&self, raft: &Raft<R>, index: Index) -> IndexLookup {
         tokio::select! {
             biased;
@@ -72,19 +69,18 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// Completes when the leader has proved that the cluster never came to `index`, and this server has all that the
-    /// proof rests on.
+    /// Completes when the leader has confirmed that the cluster never reached `index`, and this server has caught up
+    /// with it.
     async fn is_unreached(&self, raft: &Raft<R>, index: Index) {
         let mut pause = PAUSE;
         loop {
             sleep::<R>(pause).await;
             pause = AGAIN;
-            // Whatever the client saw was committed before it asked, so the leader has it now if any server of this
-            // cluster ever had.
+            // Whatever the client saw was committed before its request, so the leader has it if any server ever did.
             let asked = Box::pin(self.read(&Query::LastChange, &ReadOptions::default(), Some(Relay::Client))).await;
             let Ok(newest) = asked.map(|answered| answered.answer.marks.index) else { continue };
             if newest >= index {
-                // This server lags: it will come to it.
+                // This server only lags, and will reach the index.
                 return std::future::pending().await;
             }
             if raft.caught_up(newest).await.is_ok() {

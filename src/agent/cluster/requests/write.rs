@@ -1,7 +1,7 @@
-//! Writes: proposed by the leader, once.
+//! Writes. The leader proposes each at most once.
 
 use super::lock_delay::asks_for_lock;
-use super::{AttemptEnd, Repeat, RouteTarget, Router, strange};
+use super::{AttemptEnd, Repeat, RouteTarget, Router, unexpected_response};
 use crate::acl::Rights;
 use crate::agent::support::leader_wait::LeaderWait;
 use crate::agent::wire::{AgentRequest, AgentResponse, Refusal, Relay};
@@ -16,8 +16,7 @@ use crate::state::{Command, Reply, SessionCommand, TxnOp, TxnReply};
 use std::net::SocketAddr;
 
 impl<R: Runtime> Router<R> {
-    /// Carries `command` out through the leader. An error other than [`Refusal::Unknown`] means that it certainly was
-    /// not.
+    /// Commits `command` through the leader. Any error but [`Refusal::Unknown`] means that it had no effect.
     pub(crate) async fn write(&self, requester: &Requester, command: Command, relay: Option<Relay>) -> Result<(Index, Reply), Refusal> {
         let is_of_acls = matches!(command, Command::Acl(_)) && self.access().is_enabled();
         if let Some(raft) = self.raft().filter(|raft| is_of_acls || self.authorizer().awaits_first_token(raft, requester)) {
@@ -42,7 +41,7 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    /// Only for the first half of the wait: the refusal that follows tells more than "No cluster leader".
+    /// Only during the first half of the hold timeout: the error that follows says more than "No cluster leader".
     fn awaits_format(&self, needed: FormatLevel, hold: &LeaderWait) -> bool {
         needed > FormatLevel::FIRST
             && needed > self.format_in_force()
@@ -57,7 +56,8 @@ impl<R: Runtime> Router<R> {
         mut command: Command,
         hold: &LeaderWait,
     ) -> AttemptEnd<(Index, Reply)> {
-        // Without the proof, a new leader that has yet to apply a revocation would let the token write behind it.
+        // Without a linearizable view, a new leader that has not applied a revocation yet would accept the revoked
+        // token.
         let Ok(Ok(view)) = raft.read_view_within(self.config().rpc_hold_timeout, Consistency::Default).await else {
             return AttemptEnd::Again;
         };
@@ -106,8 +106,8 @@ impl<R: Runtime> Router<R> {
         end
     }
 
-    /// Refuses what the state would take, but this server's operator does not: as with Consul, the leader's
-    /// configuration counts, not that of the agent that was asked.
+    /// Enforces limits from the configuration. As in Consul, the leader's configuration applies, not that of the agent
+    /// that received the request.
     fn admit(&self, command: &mut Command, rights: &Rights) -> Result<(), String> {
         match command {
             Command::Session(SessionCommand::Create { spec, .. }) => session::check_ttl(spec.ttl.as_ref(), self.config().sessions.ttl_min),
@@ -125,23 +125,23 @@ impl<R: Runtime> Router<R> {
         hold: &LeaderWait,
     ) -> AttemptEnd<(Index, Reply)> {
         let request = AgentRequest::Write { command, relay };
-        let patience = self.patience(relay, hold);
+        let timeout = self.rpc_timeout(relay, hold);
         let mut repeat = Repeat::OnlyIfNotSent;
         if_planted!("repeated-writes" => repeat = Repeat::Always);
         let asked = match relay {
-            Relay::Client => self.ask_as(requester, addr, &request, repeat, patience).await,
-            Relay::Server => self.ask_leader(requester, addr, &request, repeat, patience).await,
+            Relay::Client => self.ask_as(requester, addr, &request, repeat, timeout).await,
+            Relay::Server => self.ask_leader(requester, addr, &request, repeat, timeout).await,
         };
         match asked {
             AttemptEnd::Done(Ok(AgentResponse::Written { index, reply })) => AttemptEnd::Done(Ok((index, reply))),
-            AttemptEnd::Done(Ok(other)) => strange(&other),
+            AttemptEnd::Done(Ok(other)) => unexpected_response(&other),
             AttemptEnd::Done(Err(refusal)) => AttemptEnd::Done(Err(refusal)),
             AttemptEnd::Again => AttemptEnd::Again,
         }
     }
 
     async fn propose(&self, raft: &Raft<R>, command: Command, hold: &LeaderWait) -> AttemptEnd<(Index, Reply)> {
-        // A leader that lost its quorum never commits: the proposal is given up, and its outcome with it.
+        // A leader without a quorum never commits, so the wait ends with an unknown outcome.
         match raft.commit_timeout(hold.left::<R>().max(self.config().raft.election_timeout().1), raft.propose(command)).await {
             Ok(Ok((index, reply))) => AttemptEnd::Done(Ok((index, reply))),
             Ok(Err(e)) => match e.retry() {

@@ -1,7 +1,6 @@
-//! Asking others for names that are not ours.
+//! Forwards queries outside our domain to the recursors.
 //!
-//! One question is one socket of its own, whose port the kernel draws, and an id that is drawn here: whoever forges an
-//! answer has to guess both (RFC 5452).
+//! Each query uses a new socket with a random port, and a random ID. A spoofed response has to guess both (RFC 5452).
 
 use super::counters::{CountedEvent, DnsCounters};
 use crate::config::RecursorStrategy;
@@ -12,36 +11,35 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Bytes of the longest datagram a recursor could send.
 const MAX_DATAGRAM_BYTES: usize = 65_535;
-/// Datagrams that answer something else, after which a recursor is given up: somebody is guessing.
+/// A recursor is abandoned after this many mismatched responses, which suggest spoofing.
 const MAX_MISMATCHES: u32 = 16;
 
-/// What a server that does not know EDNS says to it: FORMERR, NOTIMP (RFC 6891 section 7).
+/// The rcodes of a server without EDNS: FORMERR and NOTIMP (RFC 6891, section 7).
 const KNOWS_NO_EDNS: [u8; 2] = [1, 4];
 
-/// What becomes of an answer for which a datagram has no room.
+/// How to handle a truncated response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LongAnswer {
-    /// It is asked for again over TCP.
+    /// Retry over TCP.
     Fetch,
-    /// It is given as it is, cut short: the asker takes no more.
+    /// Pass it on, because the client accepts no more.
     Leave,
 }
 
-/// Whom to ask, and how.
+/// The configured upstream resolvers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Recursors {
-    /// Where they are. None of them is this agent.
+    /// Never includes this agent's own address.
     pub(super) addresses: Vec<SocketAddr>,
     pub(super) strategy: RecursorStrategy,
-    /// How long to wait for each.
+    /// Per recursor.
     pub(super) timeout: Duration,
 }
 
 impl Recursors {
-    /// Asks `query`, a whole message, and gives the first answer; `None` if nobody has one. The order is that of the
-    /// list or a drawn one; who refuses, fails, or is silent for the time allowed is followed by the next.
+    /// Sends the message `query` to the recursors, in order or shuffled, until one answers. An error, a refusal or a
+    /// timeout moves on to the next. `None` if all fail.
     pub(super) async fn ask<R: Runtime>(
         &self,
         query: &[u8],
@@ -71,7 +69,7 @@ impl Recursors {
         None
     }
 
-    /// Asks one recursor once. What it gives is an answer, whole or cut short.
+    /// One attempt at one recursor. The response may be truncated.
     async fn ask_one<R: Runtime>(
         &self,
         recursor: SocketAddr,
@@ -89,7 +87,7 @@ impl Recursors {
         };
         let reply = timeout::<R, _>(self.timeout, exchange).await.map_err(|_| RecursorFailure::Silent)??;
         match judge(&asked, &reply) {
-            judged @ (RecursorReply::Answers | RecursorReply::Truncated) => Ok((reply, judged)),
+            evaluate @ (RecursorReply::Answers | RecursorReply::Truncated) => Ok((reply, evaluate)),
             RecursorReply::Fails => Err(RecursorFailure::Declined(reply[3] & 0x0f)),
             RecursorReply::Foreign => {
                 counters.count(CountedEvent::RecursorMismatch);
@@ -112,13 +110,12 @@ impl Recursors {
     }
 }
 
-/// Why a recursor gave no answer.
 #[derive(Debug, thiserror::Error)]
 enum RecursorFailure {
-    /// It said so, with this code.
+    /// It returned this rcode.
     #[error("it declined with code {0}")]
     Declined(u8),
-    /// What came answers something else.
+    /// The responses did not match the query.
     #[error("it answered another question")]
     Foreign,
     #[error("it is silent")]
@@ -151,7 +148,7 @@ async fn over_udp<R: Runtime>(recursor: SocketAddr, query: &[u8], counters: &Dns
 async fn over_tcp<R: Runtime>(recursor: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = R::tcp_connect(recursor).await?;
     let length = u16::try_from(query.len()).map_err(io::Error::other)?;
-    // In one write: some servers take a length that comes alone for a whole message (RFC 7766 section 8).
+    // One write: some servers mistake a lone length prefix for a whole message (RFC 7766, section 8).
     stream.write_all(&[&length.to_be_bytes()[..], query].concat()).await?;
     let mut reply = vec![0; usize::from(stream.read_u16().await?)];
     stream.read_exact(&mut reply).await?;

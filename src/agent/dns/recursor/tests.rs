@@ -1,4 +1,4 @@
-//! Recursors that answer, refuse, lie, and say nothing.
+//! Recursors that answer, refuse, spoof or stay silent.
 
 use super::{LongAnswer, Recursors};
 use crate::agent::dns::counters::{CountedEvent, DnsCounters};
@@ -14,18 +14,18 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const QUERY: &[u8] = b"\x12\x34\x01\x00\0\x01\0\0\0\0\0\0\x03www\x07example\0\0\x01\0\x01";
 
-/// What a recursor does with a question.
+/// How a mock recursor behaves.
 #[derive(Clone, Copy)]
 enum Habit {
     Answer {
         rcode: u8,
     },
-    /// Answers with the id of another question first.
+    /// First sends a response with the wrong ID.
     LieThenAnswer,
     Silence,
-    /// Has room for an answer over TCP alone.
+    /// Truncates over UDP, and answers over TCP.
     CutShort,
-    /// Takes an OPT record for a mistake.
+    /// Rejects an OPT record.
     KnowsNoEdns,
 }
 
@@ -159,7 +159,7 @@ fn in_random_order_every_recursor_comes_first_at_some_time() {
     let addresses: Vec<SocketAddr> = (1..=3).map(|port| SocketAddr::from(([127, 0, 0, 1], port))).collect();
     let random = Recursors { addresses: addresses.clone(), strategy: RecursorStrategy::Random, timeout: Duration::ZERO };
     let mut seen = std::collections::BTreeSet::new();
-    // Six orders: that one is not drawn within 400 happens once in 10^31 runs.
+    // There are six orders. The chance of missing one in 400 tries is 1 in 10^31.
     for _ in 0..400 {
         let mut order = random.order::<Tokio>();
         seen.insert(order.clone());

@@ -1,6 +1,6 @@
 //! `/v1/acl/`, `/v1/agent/token/` and `/v1/internal/acl/authorize`.
 
-use super::rows::{strange, write};
+use super::rows::{unexpected_response, write};
 use super::{MAX_JSON_BODY, RequestContext};
 use crate::acl::{Denial, Permission, PolicyTemplate};
 use crate::agent::http::reply::{self, HttpReply};
@@ -178,7 +178,7 @@ async fn change<B: Backend>(call: &RequestContext<'_, B>, command: AclCommand) -
 
 async fn read<B: Backend>(call: &RequestContext<'_, B>, query: AclQuery) -> Result<(Vec<AclRow>, QueryAnswer), ApiError> {
     let mut answered = call.read(Query::Acl(query), call.read_options()?).await?;
-    let Rows::Acl(rows) = std::mem::replace(&mut *answered.answer.rows, Rows::Absent) else { return Err(strange()) };
+    let Rows::Acl(rows) = std::mem::replace(&mut *answered.answer.rows, Rows::Absent) else { return Err(unexpected_response()) };
     Ok((rows, answered))
 }
 
@@ -225,7 +225,7 @@ async fn why<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Htt
         None => AclQuery::GrantOf(call.requester.secret().unwrap_or(Secret::anonymous()).clone(), datacenter),
     };
     let answered = call.read(Query::Acl(query), call.read_options()?).await?;
-    let Rows::Grant(grant) = answered.answer.rows.into_rows() else { return Err(strange()) };
+    let Rows::Grant(grant) = answered.answer.rows.into_rows() else { return Err(unexpected_response()) };
     let (grant, name) = (grant.map_err(ApiError::of_refusal)?, call.params.value("name").unwrap_or_default());
     let explanation = Explanation::of(&grant, call.backend.acl().default_policy, R::wall(), permission, name);
     Ok(reply::json(call.layout, &explanation.map_err(|error| ApiError::internal(error.to_string()))?))

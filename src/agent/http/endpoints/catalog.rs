@@ -70,9 +70,9 @@ async fn nodes<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<H
     let options = call.catalog_options()?;
     let choice = call.choice(RowShape::Nodes)?;
     let (rows, told) = call.ask_list::<R>(Query::CatalogNodes { choice }, options).await?;
-    let reply = call.write_list::<R>(rows, |rows, sheet| {
+    let reply = call.write_list::<R>(rows, |rows, context| {
         let Rows::Nodes(nodes) = rows else { return None };
-        Some(sheet.list(nodes, NODE, |to, node, datacenter| write_node(to, node, datacenter)))
+        Some(context.list(nodes, NODE, |to, node, datacenter| write_node(to, node, datacenter)))
     });
     Ok(told.mark(reply.await?))
 }
@@ -84,9 +84,9 @@ async fn services<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Resul
         return Box::pin(super::list_stream::follow::<R, B>(call, Query::CatalogServices { choice }, options)).await;
     }
     let (rows, told) = call.ask_list::<R>(Query::CatalogServices { choice }, options).await?;
-    let reply = call.write_list::<R>(rows, |rows, sheet| {
+    let reply = call.write_list::<R>(rows, |rows, context| {
         let Rows::ServiceNames(services) = rows else { return None };
-        Some(sheet.document(services.len() * 32, |to| {
+        Some(context.document(services.len() * 32, |to| {
             to.object(services.iter().map(|(name, tags)| (&**name, tags)), |to, tags| to.texts(tags.iter().map(|tag| &**tag)));
         }))
     });
@@ -98,10 +98,10 @@ async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result
     let choice = call.tagged_choice(RowShape::CatalogServices)?;
     let service = call.needed("Missing service name")?;
     let (rows, told) = call.ask_list::<R>(Query::CatalogService { service, choice }, options).await?;
-    let reply = call.write_list::<R>(rows, |rows, sheet| {
+    let reply = call.write_list::<R>(rows, |rows, context| {
         let Rows::Instances(instances) = rows else { return None };
-        Some(sheet.document(instances.len() * INSTANCE, |to| {
-            to.list(instances.iter(), |to, one| write_catalog_service(to, &one.node, &one.service, &sheet.datacenter));
+        Some(context.document(instances.len() * INSTANCE, |to| {
+            to.list(instances.iter(), |to, one| write_catalog_service(to, &one.node, &one.service, &context.datacenter));
         }))
     });
     Ok(told.mark(reply.await?))
@@ -127,12 +127,12 @@ async fn node<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
     let choice = call.choice(RowShape::Services)?;
     let node = call.needed("Missing node name")?;
     let (rows, told) = call.ask_list::<R>(Query::CatalogNode { node, choice }, options).await?;
-    let reply = call.write_list::<R>(rows, |rows, sheet| {
+    let reply = call.write_list::<R>(rows, |rows, context| {
         let Rows::NodeServices(found) = rows else { return None };
-        Some(sheet.document(NODE + rows.count() * INSTANCE, |to| {
+        Some(context.document(NODE + rows.count() * INSTANCE, |to| {
             let Some(found) = found else { return to.raw("null") };
             to.raw("{\"Node\":");
-            write_node(to, &found.node, &sheet.datacenter);
+            write_node(to, &found.node, &context.datacenter);
             to.raw(",\"Services\":");
             to.object(found.services.iter().map(|service| (service.id(), service)), |to, service| {
                 write_service(to, service, EmptyList::List)
@@ -148,12 +148,12 @@ async fn node_services<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> 
     let choice = call.choice(RowShape::Services)?;
     let node = call.needed("Missing node name")?;
     let (rows, told) = call.ask_list::<R>(Query::CatalogNode { node, choice }, options).await?;
-    let reply = call.write_list::<R>(rows, |rows, sheet| {
+    let reply = call.write_list::<R>(rows, |rows, context| {
         let Rows::NodeServices(found) = rows else { return None };
-        Some(sheet.document(NODE + rows.count() * INSTANCE, |to| {
+        Some(context.document(NODE + rows.count() * INSTANCE, |to| {
             let Some(found) = &found else { return to.raw("{\"Node\":null,\"Services\":null}") };
             to.raw("{\"Node\":");
-            write_node(to, &found.node, &sheet.datacenter);
+            write_node(to, &found.node, &context.datacenter);
             to.raw(",\"Services\":");
             to.list(&found.services, |to, service| write_service(to, service, EmptyList::List));
             to.raw("}");

@@ -1,7 +1,7 @@
 //! `/v1/health/history/`.
 
 use super::RequestContext;
-use super::rows::{strange, write};
+use super::rows::{unexpected_response, write};
 use crate::agent::http::backend::Backend;
 use crate::agent::http::reply::HttpReply;
 use crate::api::ApiError;
@@ -17,7 +17,9 @@ pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>)
     if let Some(name) = ["filter", "node-meta", "passing", "tag"].into_iter().find(|name| call.params.has(name)) {
         return Err(ApiError::bad_request(format!("?{name} is not supported here: a history has all checks of the service")));
     }
-    let (Rows::CheckHistories(rows), told) = call.ask(Query::HealthHistory { service }, options).await? else { return Err(strange()) };
+    let (Rows::CheckHistories(rows), told) = call.ask(Query::HealthHistory { service }, options).await? else {
+        return Err(unexpected_response());
+    };
     let reply = write::<R>(rows.len(), move || {
         to_vec(layout, &rows.iter().map(|row| CheckHistoryShape::of(&row.check, &row.changes)).collect::<Vec<_>>())
     });

@@ -1,7 +1,7 @@
 //! `/v1/coordinate/`.
 
 use super::RequestContext;
-use super::rows::strange;
+use super::rows::unexpected_response;
 use crate::acl::Resource;
 use crate::agent::http::backend::Backend;
 use crate::agent::http::reply::{self, HttpReply};
@@ -39,7 +39,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
 async fn located<B: Backend>(call: &RequestContext<'_, B>, nodes: Option<Vec<String>>) -> Result<HttpReply, ApiError> {
     let one = nodes.is_some();
     let answered = call.read(Query::Coordinates { nodes }, call.read_options()?).await?;
-    let Rows::Located(rows) = &*answered.answer.rows else { return Err(strange()) };
+    let Rows::Located(rows) = &*answered.answer.rows else { return Err(unexpected_response()) };
     // There are no named segments: every node is in the one without a name.
     let rows = if call.params.value("segment").is_some() { &[] } else { rows.as_slice() };
     let shapes: Vec<LocatedShape> = rows.iter().map(|row| LocatedShape::from(&**row)).collect();

@@ -50,9 +50,9 @@ async fn in_state<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Resul
 
 async fn checks<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, query: Query, options: ReadOptions) -> Result<HttpReply, ApiError> {
     let (rows, told) = call.ask_list::<R>(query, options).await?;
-    let reply = call.write_list::<R>(rows, |rows, sheet| {
+    let reply = call.write_list::<R>(rows, |rows, context| {
         let Rows::Checks(checks) = rows else { return None };
-        Some(sheet.list(checks, CHECK, |to, check, _| write_check(to, check, EmptyList::List)))
+        Some(context.list(checks, CHECK, |to, check, _| write_check(to, check, EmptyList::List)))
     });
     Ok(told.mark(reply.await?))
 }
@@ -66,13 +66,13 @@ async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result
     }
     let (rows, told) = call.ask_list::<R>(Query::HealthService { service, choice }, options).await?;
     let told = if call.params.value("near").is_some() { told.asked_anew() } else { told };
-    let reply = call.write_list::<R>(rows, |rows, sheet| {
+    let reply = call.write_list::<R>(rows, |rows, context| {
         let Rows::Instances(instances) = rows else { return None };
         // Instances of one service have about as many checks each as the first has.
         let size = INSTANCE + instances.first().map_or(0, |first| first.checks.len() * CHECK);
-        Some(sheet.document(instances.len() * size, |to| {
+        Some(context.document(instances.len() * size, |to| {
             to.list(instances.iter(), |to, one| {
-                write_instance(to, &one.node, &one.service, &one.checks, &sheet.datacenter, EmptyList::List)
+                write_instance(to, &one.node, &one.service, &one.checks, &context.datacenter, EmptyList::List)
             });
         }))
     });

@@ -2,7 +2,7 @@
 
 use super::RequestContext;
 use super::kv::{list, one};
-use super::rows::strange;
+use super::rows::unexpected_response;
 use crate::acl::Denial;
 use crate::agent::http::answer::Stream;
 use crate::agent::http::backend::Backend;
@@ -59,7 +59,7 @@ async fn changes<B: Backend>(call: &RequestContext<'_, B>, options: ReadOptions)
         return Err(ApiError::bad_request("Missing key name"));
     }
     let answered = call.read(Query::KvHistory { key: Key::new(call.segment) }, options).await?;
-    let Rows::Changes { window, changes, .. } = &*answered.answer.rows else { return Err(strange()) };
+    let Rows::Changes { window, changes, .. } = &*answered.answer.rows else { return Err(unexpected_response()) };
     let document = history::document(call.layout, window, changes);
     Ok(reply::mark(reply::document(StatusCode::OK, document), &answered))
 }

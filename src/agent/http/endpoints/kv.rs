@@ -87,9 +87,9 @@ pub(super) async fn list<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, a
     if rows.count() == 0 && !(matches!(**rows, Rows::Keys(_)) && call.segment.is_empty()) {
         return Ok(reply::empty(StatusCode::NOT_FOUND));
     }
-    let reply = call.write_list::<R>(rows.clone(), |rows, sheet| match rows {
-        Rows::Entries(entries) => Some(to_vec(sheet.layout, &entries.iter().map(|entry| EntryShape::from(&**entry)).collect::<Vec<_>>())),
-        Rows::Keys(keys) => Some(to_vec(sheet.layout, &keys.iter().map(|key| KeyShape(key)).collect::<Vec<_>>())),
+    let reply = call.write_list::<R>(rows.clone(), |rows, context| match rows {
+        Rows::Entries(entries) => Some(to_vec(context.layout, &entries.iter().map(|entry| EntryShape::from(&**entry)).collect::<Vec<_>>())),
+        Rows::Keys(keys) => Some(to_vec(context.layout, &keys.iter().map(|key| KeyShape(key)).collect::<Vec<_>>())),
         _ => None,
     });
     reply.await

@@ -103,10 +103,10 @@ impl<B: Backend> ListFollower<B> {
             return Some(history::alive(index).into());
         }
 
-        let sheet = RowContext { layout: Layout::Compact, datacenter: self.datacenter.clone() };
+        let context = RowContext { layout: Layout::Compact, datacenter: self.datacenter.clone() };
         let written = self.documents.write::<R>(rows, DocumentForm::Event(index), move |rows| {
             let mut event = Vec::new();
-            history::event(&mut event, "change", index, &document(&sheet, index, rows));
+            history::event(&mut event, "change", index, &document(&context, index, rows));
             Some(event)
         });
         let event = written.await.ok()?;
@@ -114,14 +114,14 @@ impl<B: Backend> ListFollower<B> {
     }
 }
 
-fn document(sheet: &RowContext, index: Index, rows: &Rows) -> Vec<u8> {
-    sheet.document(0, |to| {
+fn document(context: &RowContext, index: Index, rows: &Rows) -> Vec<u8> {
+    context.document(0, |to| {
         to.raw("{\"Index\":");
         to.index(index);
         if let Rows::Instances(instances) = rows {
             to.raw(",\"Instances\":");
             to.list(instances.iter(), |to, one| {
-                write_instance(to, &one.node, &one.service, &one.checks, &sheet.datacenter, EmptyList::List)
+                write_instance(to, &one.node, &one.service, &one.checks, &context.datacenter, EmptyList::List)
             });
         } else if let Rows::ServiceNames(names) = rows {
             to.raw(",\"Services\":");

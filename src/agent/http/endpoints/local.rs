@@ -50,14 +50,14 @@ pub(super) async fn services<R: Runtime, B: Backend>(call: &RequestContext<'_, B
 
 pub(super) async fn checks<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, rights: &Rights) -> Result<HttpReply, ApiError> {
     let choice = choice(call, RowShape::Checks, "")?;
-    let (view, node, sheet) = (call.backend.local(), call.backend.node_name().clone(), RowContext::of(call));
+    let (view, node, context) = (call.backend.local(), call.backend.node_name().clone(), RowContext::of(call));
     let (all, sees) = (view.checks.len(), rights.clone());
     let written = call.documents.threads.filter::<R, _>(choice.may_be_slow(), is_long(all), move || {
         let chooser = choice.ready(RowShape::Checks);
         let visible = view.checks.values().filter(|check| sees_local_check(check, &view, &node, &sees));
         let rows: Vec<Check> = visible.map(|check| check_row(&node, &view, check)).collect();
         let wanted = rows.iter().filter(|row| chooser.takes_check(None, row));
-        let document = sheet.document(rows.len() * CHECK, |to| {
+        let document = context.document(rows.len() * CHECK, |to| {
             to.object(wanted.map(|row| (row.id(), row)), |to, row| write_check(to, row, EmptyList::List));
         });
         (document, rows.len())

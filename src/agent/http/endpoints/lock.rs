@@ -1,7 +1,7 @@
 //! `/v1/lock/`.
 
 use super::RequestContext;
-use super::rows::strange;
+use super::rows::unexpected_response;
 use crate::agent::http::backend::Backend;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::api::ApiError;
@@ -21,7 +21,7 @@ pub(super) async fn verify<B: Backend>(call: &RequestContext<'_, B>) -> Result<H
     };
     let token = parse_token(call.params.value("token").ok_or_else(|| ApiError::bad_request("Missing token"))?)?;
     let answered = call.read(Query::KvGet { key: token.key.clone() }, ReadOptions { mode, cached: None, ..options }).await?;
-    let Rows::Entry(entry) = &*answered.answer.rows else { return Err(strange()) };
+    let Rows::Entry(entry) = &*answered.answer.rows else { return Err(unexpected_response()) };
     let held = token_holds(entry.as_deref(), &token);
     let status = if held.is_ok() { StatusCode::OK } else { StatusCode::CONFLICT };
     let verified = Verified {

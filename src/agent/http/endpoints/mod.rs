@@ -29,7 +29,7 @@ mod txn;
 mod ui;
 
 pub(super) use metrics::MetricSources;
-pub(super) use rows::strange;
+pub(super) use rows::unexpected_response;
 
 use super::documents::Documents;
 use super::reply::{self, HttpReply};

@@ -1,6 +1,6 @@
 //! `/v1/operator/`.
 
-use super::rows::strange;
+use super::rows::unexpected_response;
 use super::{MAX_JSON_BODY, RequestContext};
 use crate::agent::http::backend::{AnswerSource, Backend};
 use crate::agent::http::reply::{self, HttpReply};
@@ -37,7 +37,7 @@ pub(super) async fn autopilot_configuration<B: Backend>(call: &RequestContext<'_
         Rows::Autopilot(Some(row)) => Ok(reply::json(call.layout, &AutopilotShape::from(row))),
         // The first leader is about to write it.
         Rows::Autopilot(None) => Err(ApiError::internal("autopilot config has not been initialized")),
-        _ => Err(strange()),
+        _ => Err(unexpected_response()),
     }
 }
 

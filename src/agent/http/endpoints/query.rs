@@ -1,6 +1,6 @@
 //! `/v1/query`: prepared queries.
 
-use super::rows::{RowContext, strange};
+use super::rows::{RowContext, unexpected_response};
 use super::{MAX_JSON_BODY, RequestContext};
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
@@ -64,7 +64,7 @@ async fn list<B: Backend>(call: &RequestContext<'_, B>, id: Option<String>) -> R
     let options = call.read_options()?;
     let single = id.is_some();
     let answered = call.read(Query::PreparedQueries { id }, options).await?;
-    let Rows::PreparedQueries(found) = &*answered.answer.rows else { return Err(strange()) };
+    let Rows::PreparedQueries(found) = &*answered.answer.rows else { return Err(unexpected_response()) };
     if single && found.is_empty() {
         return Err(ApiError::new(404, "Query not found"));
     }
@@ -114,7 +114,7 @@ async fn explain<B: Backend>(call: &RequestContext<'_, B>, name: &str) -> Result
     let answered = call.read(Query::ExplainPrepared { name: name.to_owned(), segment: String::new() }, options).await?;
     let explained = match &*answered.answer.rows {
         Rows::Explained(explained) => explained.as_deref().map_err(refused)?,
-        _ => return Err(strange()),
+        _ => return Err(unexpected_response()),
     };
     let document = RowContext::of(call).document(QUERY, |to| {
         to.raw("{\"Query\":");
@@ -145,16 +145,16 @@ async fn execute<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, name: &st
         (found.instances, datacenter, failovers) =
             (elsewhere.instances, elsewhere.datacenter.unwrap_or(datacenter), elsewhere.asked.into());
     }
-    let sheet = RowContext {
+    let context = RowContext {
         datacenter: Datacenter::parse(&datacenter).unwrap_or_else(|_| call.backend.datacenter().clone()),
         ..RowContext::of(call)
     };
-    let document = sheet.document(256 + found.instances.len() * INSTANCE, |to| {
+    let document = context.document(256 + found.instances.len() * INSTANCE, |to| {
         to.raw("{\"Service\":");
         to.text(&found.query.service);
         to.raw(",\"Nodes\":");
         to.list(found.instances.iter(), |to, one| {
-            write_instance(to, &one.node, &one.service, &one.checks, &sheet.datacenter, EmptyList::Null)
+            write_instance(to, &one.node, &one.service, &one.checks, &context.datacenter, EmptyList::Null)
         });
         to.raw(",\"DNS\":{\"TTL\":");
         to.text(&found.dns_ttl);
@@ -170,7 +170,7 @@ async fn execute<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, name: &st
 fn executed(answered: &mut QueryAnswer) -> Result<PreparedResult, ApiError> {
     match std::mem::replace(&mut *answered.answer.rows, Rows::Absent) {
         Rows::Executed(executed) => executed.map(|executed| *executed).map_err(|e| refused(&e)),
-        _ => Err(strange()),
+        _ => Err(unexpected_response()),
     }
 }
 

@@ -128,7 +128,7 @@ impl<B: Backend> RequestContext<'_, B> {
         let nodes = Some(names.into_iter().map(str::to_owned).collect());
         let options = ReadOptions { mode: ReadMode::Stale { max_age: None }, dc: self.dc(), ..ReadOptions::default() };
         let answered = Box::pin(self.read(Query::Coordinates { nodes }, options)).await?;
-        let Rows::Located(located) = &*answered.answer.rows else { return Err(strange()) };
+        let Rows::Located(located) = &*answered.answer.rows else { return Err(unexpected_response()) };
         sort_by_distance(rows, from, located, |row| node(row).as_str());
         Ok(())
     }
@@ -178,9 +178,9 @@ impl<B: Backend> RequestContext<'_, B> {
         rows: SharedRows,
         document: impl FnOnce(&Rows, &RowContext) -> Option<Vec<u8>> + Send + 'static,
     ) -> Result<HttpReply, ApiError> {
-        let (sheet, is_compressed) = (RowContext::of(self), rows.identity().is_some() && takes_gzip(self.headers));
+        let (context, is_compressed) = (RowContext::of(self), rows.identity().is_some() && takes_gzip(self.headers));
         let form = DocumentForm::Body { route: self.route, layout: self.layout, is_compressed };
-        let body = Box::pin(self.documents.write::<R>(rows, form, move |rows| document(rows, &sheet))).await?;
+        let body = Box::pin(self.documents.write::<R>(rows, form, move |rows| document(rows, &context))).await?;
         let mut reply = reply::document(StatusCode::OK, body);
         if is_compressed {
             reply.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
@@ -190,6 +190,6 @@ impl<B: Backend> RequestContext<'_, B> {
 }
 
 /// The server that answered is of another mind about what was asked.
-pub(in crate::agent::http) fn strange() -> ApiError {
+pub(in crate::agent::http) fn unexpected_response() -> ApiError {
     ApiError::internal("rpc error making call: answer of another kind")
 }

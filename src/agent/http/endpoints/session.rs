@@ -1,6 +1,6 @@
 //! `/v1/session/`.
 
-use super::rows::strange;
+use super::rows::unexpected_response;
 use super::{MAX_JSON_BODY, RequestContext};
 use crate::agent::http::backend::Backend;
 use crate::agent::http::reply::{self, HttpReply};
@@ -61,15 +61,15 @@ async fn renew<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, Ap
     match call.backend.renew(call.requester, Timer::Session(id), call.dc()).await? {
         RenewalResult::Session(session) => Ok(reply::json(call.layout, &[SessionShape::from(&*session)])),
         RenewalResult::Gone => Err(ApiError::new(404, format!("Session id '{}' not found", call.needed("Missing session")?))),
-        RenewalResult::Key => Err(strange()),
+        RenewalResult::Key => Err(unexpected_response()),
     }
 }
 
 async fn list<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, query: Query) -> Result<HttpReply, ApiError> {
     let answered = call.read(query, call.read_options()?).await?;
-    let document = call.write_list::<R>(answered.answer.rows.clone(), |rows, sheet| {
+    let document = call.write_list::<R>(answered.answer.rows.clone(), |rows, context| {
         let Rows::Sessions(sessions) = rows else { return None };
-        Some(to_vec(sheet.layout, &sessions.iter().map(|session| SessionShape::from(&**session)).collect::<Vec<_>>()))
+        Some(to_vec(context.layout, &sessions.iter().map(|session| SessionShape::from(&**session)).collect::<Vec<_>>()))
     });
     Ok(reply::mark(document.await?, &answered))
 }

@@ -1,7 +1,7 @@
 //! `/v1/txn`.
 
 use super::RequestContext;
-use super::rows::{RowContext, strange, write};
+use super::rows::{RowContext, unexpected_response, write};
 use crate::agent::http::backend::Backend;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::api::ApiError;
@@ -34,7 +34,7 @@ async fn change<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, command: C
         (_, Outcome::Txn(reply)) => document::<R, B>(call, reply, None).await,
         (_, Outcome::Refused(text) | Outcome::LockLost(text)) => Err(ApiError::internal(text)),
         (_, Outcome::Done | Outcome::Took(_) | Outcome::Locked(_) | Outcome::Acl(_) | Outcome::Created(_) | Outcome::Superseded { .. }) => {
-            Err(strange())
+            Err(unexpected_response())
         }
     }
 }
@@ -42,24 +42,24 @@ async fn change<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, command: C
 async fn read<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, reads: Vec<TxnRead>) -> Result<HttpReply, ApiError> {
     let options = ReadOptions { min_index: 0, cached: None, ..call.read_options()? };
     let mut answered = call.read(Query::Txn { reads }, options).await?;
-    let Rows::Txn(done) = std::mem::replace(&mut *answered.answer.rows, Rows::Absent) else { return Err(strange()) };
-    let currency =
+    let Rows::Txn(done) = std::mem::replace(&mut *answered.answer.rows, Rows::Absent) else { return Err(unexpected_response()) };
+    let freshness =
         TxnFreshness { index: answered.answer.marks.index, last_contact: answered.last_contact, known_leader: answered.known_leader };
-    let reply = document::<R, B>(call, done, Some(currency)).await?;
+    let reply = document::<R, B>(call, done, Some(freshness)).await?;
     Ok(reply::mark_contact(reply, &answered))
 }
 
 async fn document<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
     done: TxnReply,
-    currency: Option<TxnFreshness>,
+    freshness: Option<TxnFreshness>,
 ) -> Result<HttpReply, ApiError> {
     let (rows, status) = match &done {
         TxnReply::Done(rows) => (rows.len(), StatusCode::OK),
         TxnReply::Failed(errors) => (errors.len(), StatusCode::CONFLICT),
     };
-    let sheet = RowContext::of(call);
-    let written = write::<R>(rows, move || sheet.document(rows * ROW, |to| write_reply(to, &done, currency, &sheet.datacenter)));
+    let context = RowContext::of(call);
+    let written = write::<R>(rows, move || context.document(rows * ROW, |to| write_reply(to, &done, freshness, &context.datacenter)));
     let mut reply = written.await?;
     *reply.status_mut() = status;
     Ok(reply)

@@ -1,7 +1,7 @@
 //! `/v1/internal/ui/`: what a user interface shows at a glance.
 
 use super::RequestContext;
-use super::rows::{RowContext, strange, write};
+use super::rows::{RowContext, unexpected_response, write};
 use crate::agent::http::backend::Backend;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Ui;
@@ -24,28 +24,34 @@ pub(super) async fn answer<R: Runtime, B: Backend>(endpoint: Ui, call: &RequestC
 }
 
 async fn services<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    let (Rows::WholeNodes(nodes), told) = call.ask(Query::WholeCatalog, call.catalog_options()?).await? else { return Err(strange()) };
-    let sheet = RowContext::of(call);
+    let (Rows::WholeNodes(nodes), told) = call.ask(Query::WholeCatalog, call.catalog_options()?).await? else {
+        return Err(unexpected_response());
+    };
+    let context = RowContext::of(call);
     let reply = write::<R>(nodes.len(), move || {
         let mut overview = Overview::default();
         nodes.iter().for_each(|whole| overview.add(&whole.node, &whole.services, &whole.checks));
-        sheet.document(nodes.len() * 64, |to| overview.write(to, &sheet.datacenter))
+        context.document(nodes.len() * 64, |to| overview.write(to, &context.datacenter))
     });
     Ok(told.mark(reply.await?))
 }
 
 async fn nodes<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    let (Rows::WholeNodes(nodes), told) = call.ask(Query::WholeCatalog, call.catalog_options()?).await? else { return Err(strange()) };
-    let sheet = RowContext::of(call);
+    let (Rows::WholeNodes(nodes), told) = call.ask(Query::WholeCatalog, call.catalog_options()?).await? else {
+        return Err(unexpected_response());
+    };
+    let context = RowContext::of(call);
     let reply = write::<R>(nodes.len(), move || {
-        sheet.list(&nodes, NODE, |to, whole, _| write_whole_node(to, &whole.node, &whole.services, &whole.checks))
+        context.list(&nodes, NODE, |to, whole, _| write_whole_node(to, &whole.node, &whole.services, &whole.checks))
     });
     Ok(told.mark(reply.await?))
 }
 
 async fn node<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let node = call.needed("Missing node name")?;
-    let (Rows::WholeNode(found), told) = call.ask(Query::WholeNode { node }, call.catalog_options()?).await? else { return Err(strange()) };
+    let (Rows::WholeNode(found), told) = call.ask(Query::WholeNode { node }, call.catalog_options()?).await? else {
+        return Err(unexpected_response());
+    };
     let reply = match found {
         Some(whole) => {
             let document = RowContext::of(call).document(NODE, |to| write_whole_node(to, &whole.node, &whole.services, &whole.checks));

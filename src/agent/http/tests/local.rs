@@ -216,8 +216,8 @@ impl Backend for Local {
                 }
             }
         };
-        let patience = patience(options.wait, Duration::from_secs(300), Duration::from_secs(600), 0);
-        let answer = match timeout::<Tokio, _>(patience, waiting).await {
+        let time_limit = patience(options.wait, Duration::from_secs(300), Duration::from_secs(600), 0);
+        let answer = match timeout::<Tokio, _>(time_limit, waiting).await {
             Ok(answer) => answer,
             Err(_) => query.answer(&self.store().state),
         };

@@ -2,7 +2,7 @@
 
 use super::local::Local;
 use super::wire::settings;
-use crate::agent::http::{Http, in_the_clear};
+use crate::agent::http::{Http, plaintext};
 use crate::agent::support::connections::Admission;
 use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
@@ -32,8 +32,8 @@ async fn a_write_that_has_arrived_whole_is_answered_in_one_turn() {
     stream.writable().await.unwrap();
 
     let http = Http::<Tokio, _>::new(settings(), Local::new());
-    let Admission::Admitted(guest) = http.shared.connections.admit(from.ip(), Tokio::now()) else { panic!("there is room") };
-    let mut conversation = pin!(http.converse(in_the_clear::<Tokio>(stream), from, guest));
+    let Admission::Admitted(admitted) = http.shared.connections.admit(from.ip(), Tokio::now()) else { panic!("there is room") };
+    let mut conversation = pin!(http.converse(plaintext::<Tokio>(stream), from, admitted));
     let woken = Arc::<WakeFlag>::default();
     assert!(conversation.as_mut().poll(&mut Context::from_waker(&Waker::from(woken.clone()))).is_pending());
     assert!(!woken.0.load(Ordering::Relaxed), "the task asked for another turn");

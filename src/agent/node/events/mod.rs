@@ -74,12 +74,12 @@ pub(crate) struct EventReceiver<R: Runtime> {
 
 impl<R: Runtime> EventReceiver<R> {
     /// Takes what gossip brings for as long as the pool lives.
-    pub async fn hear_public(&self) {
+    pub async fn receive_public(&self) {
         let mut incoming = self.store.incoming.lock().await;
         while let Some(what) = incoming.recv().await {
             match what {
-                PublicPool::Event(event) => self.hear_event(event),
-                PublicPool::Question(question) => self.answer_question(question).await,
+                PublicPool::Event(event) => self.receive_event(event),
+                PublicPool::Question(question) => self.answer_query(question).await,
             }
         }
     }
@@ -88,7 +88,7 @@ impl<R: Runtime> EventReceiver<R> {
         concern.takes(self.config.node_name.as_str(), self.lan.local().tags(), &self.local.view())
     }
 
-    fn hear_event(&self, event: Arc<UserEvent>) {
+    fn receive_event(&self, event: Arc<UserEvent>) {
         match Concern::of(&event.scope) {
             // As with Consul, it is no user event: watches and lists do not have it.
             Ok(concern) if event.name == EXEC_EVENT && self.concerns(&concern) => match &self.jobs {
@@ -105,7 +105,7 @@ impl<R: Runtime> EventReceiver<R> {
     }
 
     /// Everybody says at once whether a question concerns it, and then its last word.
-    async fn answer_question(&self, question: Arc<Question>) {
+    async fn answer_query(&self, question: Arc<Question>) {
         let concerned = Concern::of(&question.scope).is_ok_and(|concern| self.concerns(&concern));
         if !concerned {
             return self.lan.say(question, QuestionReply::Nothing).await;

@@ -36,7 +36,7 @@ const AGAIN: Duration = Duration::from_secs(1);
 /// The exit code of a program that has none of its own.
 const FAILED: i32 = 255;
 /// Below `data_dir`: scripts while they run.
-const FOLDER: &str = "exec";
+const DIRECTORY: &str = "exec";
 
 /// What runs jobs.
 pub(crate) struct RemoteJobs<R: Runtime> {
@@ -53,8 +53,8 @@ impl<R: Runtime> RemoteJobs<R> {
             return None;
         }
         // What an agent that was killed left behind.
-        for name in disk.list(FOLDER).unwrap_or_default() {
-            let _ = disk.remove(&format!("{FOLDER}/{name}"));
+        for name in disk.list(DIRECTORY).unwrap_or_default() {
+            let _ = disk.remove(&format!("{DIRECTORY}/{name}"));
         }
         let places = Arc::new(Semaphore::new(MAX_JOBS));
         Some(Arc::new(RemoteJobs { router: router.clone(), disk: disk.clone(), shell: shell.to_owned(), places }))
@@ -196,8 +196,8 @@ struct ScriptFile<'a, D: Disk> {
 
 impl<'a, D: Disk> ScriptFile<'a, D> {
     fn write(disk: &'a D, number: u64, text: &[u8]) -> io::Result<ScriptFile<'a, D>> {
-        disk.create_dir(FOLDER)?;
-        let script = ScriptFile { disk, name: format!("{FOLDER}/{number:016x}") };
+        disk.create_dir(DIRECTORY)?;
+        let script = ScriptFile { disk, name: format!("{DIRECTORY}/{number:016x}") };
         disk.create(&script.name)?.write_at(0, text)?;
         Ok(script)
     }

@@ -19,7 +19,7 @@ use std::time::Duration;
 /// than that afterwards.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause after a first failure; it doubles up to [`MAX_BACKOFF`], and up to as much again is added by chance.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 /// How often the tokens of alias checks are resolved again.
@@ -80,7 +80,7 @@ impl<R: Runtime> RegistrationDriver<R> {
 
     async fn follow(&self, node: &str, token: Option<&Secret>, followers: &Followers) {
         let mut seen = 0;
-        let mut pause = FIRST_PAUSE;
+        let mut pause = INITIAL_BACKOFF;
         loop {
             let mode = ReadMode::Stale { max_age: None };
             let requester = self.router.access().or_default(token.cloned());
@@ -89,7 +89,7 @@ impl<R: Runtime> RegistrationDriver<R> {
                 Ok(answered) => {
                     // An index that goes back is another cluster's, or a server's that lost its log.
                     seen = if answered.answer.marks.index < seen { 0 } else { answered.answer.marks.index.max(1) };
-                    pause = FIRST_PAUSE;
+                    pause = INITIAL_BACKOFF;
                     self.local.settle_aliases(node, followers, &answered.answer);
                 }
                 Err(refusal) => {

@@ -60,8 +60,8 @@ impl<R: Runtime> LocalAgent<R> {
     pub async fn apply_definitions(&self, services: Vec<ServiceDefinition>, checks: Vec<CheckDefinition>) -> Result<(), LocalError> {
         let services: Vec<ServiceDefinition> = services.into_iter().map(complete).collect();
         let _turn = self.0.changing.lock().await;
-        let judged = self.step(|core, now| core.local.clone().replace_file_definitions(now.wall, services.clone(), checks.clone()))?;
-        self.write(judged.files).await?;
+        let evaluate = self.step(|core, now| core.local.clone().replace_file_definitions(now.wall, services.clone(), checks.clone()))?;
+        self.write(evaluate.files).await?;
         self.step(|core, now| {
             let effects = core.local.replace_file_definitions(now.wall, services, checks)?;
             core.carry_out(now, effects, self);

@@ -40,7 +40,7 @@ pub(super) struct LocalCore<T> {
     /// Who waits until the catalog was told of something, or that was tried.
     awaited: Vec<(Vec<TouchedRegistration>, oneshot::Sender<()>)>,
     /// When the driver looks again without being woken.
-    alarm: Option<Instant>,
+    wake_at: Option<Instant>,
     discard_output: bool,
 }
 
@@ -83,7 +83,7 @@ impl<T> LocalCore<T> {
             requests: Vec::new(),
             given_up: BTreeSet::new(),
             awaited: Vec::new(),
-            alarm: None,
+            wake_at: None,
             discard_output,
         }
     }
@@ -349,13 +349,13 @@ impl<T> LocalCore<T> {
     /// itself.
     pub fn needs_driver(&self) -> bool {
         let idle = self.requests.is_empty() && self.given_up.is_empty();
-        !idle || self.next_due().is_some_and(|due| self.alarm.is_none_or(|alarm| due < alarm))
+        !idle || self.next_due().is_some_and(|due| self.wake_at.is_none_or(|wake_at| due < wake_at))
     }
 
     /// The driver looks again at this time, or when it is woken.
     pub fn set_alarm(&mut self) -> Option<Instant> {
-        self.alarm = self.next_due();
-        self.alarm
+        self.wake_at = self.next_due();
+        self.wake_at
     }
 
     fn next_due(&self) -> Option<Instant> {

@@ -40,7 +40,7 @@ const UNWRITTEN: &str = "how checks stand could not be written down: after a res
 pub(super) struct DueWork {
     requests: Vec<CatalogRequest>,
     given_up: BTreeSet<Arc<str>>,
-    alarm: Option<Instant>,
+    deadline: Option<Instant>,
 }
 
 /// States are written as they change while this is there.
@@ -56,7 +56,7 @@ impl<R: Runtime> LocalAgent<R> {
     pub(super) fn look(&self) -> DueWork {
         self.step(|core, now| {
             core.turn(now, self);
-            DueWork { requests: core.take_requests(), given_up: core.take_given_up(), alarm: core.set_alarm() }
+            DueWork { requests: core.take_requests(), given_up: core.take_given_up(), deadline: core.set_alarm() }
         })
     }
 
@@ -131,9 +131,9 @@ pub(crate) struct RegistrationDriver<R: Runtime> {
 
 impl<R: Runtime> RegistrationDriver<R> {
     /// Looks after the registrations until the agent begins to leave.
-    pub(crate) async fn look_after_registrations(&self) {
+    pub(crate) async fn sync_registrations(&self) {
         let working = async {
-            tokio::join!(self.drive(), self.local.write_states_as_they_change(), self.follow_aliases(), self.tell_of_members());
+            tokio::join!(self.drive(), self.local.write_states_as_they_change(), self.follow_aliases(), self.notify_members());
         };
         tokio::select! {
             biased;
@@ -146,7 +146,7 @@ impl<R: Runtime> RegistrationDriver<R> {
         let local = &self.local;
         let mut under_way: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
         loop {
-            let DueWork { requests, given_up, alarm } = local.look();
+            let DueWork { requests, given_up, deadline } = local.look();
             // Anti-entropy bounds its requests, and what is given up is a service each.
             under_way.extend(requests.into_iter().map(|request| self.run(request).boxed()));
             under_way.extend(given_up.into_iter().map(|service| self.give_up(service).boxed()));
@@ -154,7 +154,7 @@ impl<R: Runtime> RegistrationDriver<R> {
                 biased;
                 () = local.0.driver.notified() => {}
                 Some(()) = under_way.next(), if !under_way.is_empty() => {}
-                () = until::<R>(alarm) => {}
+                () = until::<R>(deadline) => {}
             }
         }
     }
@@ -255,7 +255,7 @@ impl<R: Runtime> RegistrationDriver<R> {
     }
 
     /// Tells anti-entropy how large the pool is and when there may be somebody to tell again.
-    async fn tell_of_members(&self) {
+    async fn notify_members(&self) {
         let mut events = self.lan.events();
         let mut leadership = self.router.raft().map(crate::raft::Raft::watch_leadership);
         loop {
@@ -293,9 +293,9 @@ fn removal_if_critical(command: &CatalogCommand) -> Option<CatalogCommand> {
     Some(CatalogCommand::DeregisterService { node: node.name.clone(), service: failed.service_id.clone() })
 }
 
-async fn until<R: Runtime>(alarm: Option<Instant>) {
-    match alarm {
-        Some(alarm) => R::sleep_until(alarm).await,
+async fn until<R: Runtime>(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => R::sleep_until(deadline).await,
         None => std::future::pending().await,
     }
 }

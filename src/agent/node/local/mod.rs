@@ -106,7 +106,7 @@ impl<R: Runtime> LocalAgent<R> {
     /// Takes up what earlier lives registered and what the configuration defines. Nothing is run or told before the
     /// driver looks.
     pub async fn open(config: &Config, node_id: NodeId, disk: R::Disk, setting: ProbeSetting) -> Result<LocalAgent<R>, StartError> {
-        records::make_folders(&disk).map_err(StartError::Registrations)?;
+        records::create_directories(&disk).map_err(StartError::Registrations)?;
         let known = records::read_all(&disk).map_err(StartError::Registrations)?;
         let now = now::<R>();
         let settings = LocalSettings { has_acls: config.acl.enabled, ..LocalSettings::of(config.node_name.clone()) };

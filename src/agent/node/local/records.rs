@@ -41,7 +41,7 @@ pub(super) fn read_all<D: Disk>(disk: &D) -> io::Result<Vec<StoredRecord>> {
 }
 
 /// Makes the folders of the records.
-pub(super) fn make_folders<D: Disk>(disk: &D) -> io::Result<()> {
+pub(super) fn create_directories<D: Disk>(disk: &D) -> io::Result<()> {
     RecordFolder::ALL.iter().try_for_each(|folder| disk.create_dir(folder.path()))
 }
 

@@ -72,7 +72,7 @@ impl<R: Runtime> Subscriptions<R> {
                     *calls = SubscriptionCalls { server, ..SubscriptionCalls::default() };
                 }
                 calls.question = Some(match calls.server {
-                    Some((server, _)) => put_question(self.router.clone(), server, ask).boxed(),
+                    Some((server, _)) => send_query(self.router.clone(), server, ask).boxed(),
                     None => std::future::ready(SubscriberInput::Failed).boxed(),
                 });
             }
@@ -117,7 +117,7 @@ impl<R: Runtime> Subscriptions<R> {
     }
 }
 
-async fn put_question<R: Runtime>(router: Arc<Router<R>>, server: SocketAddr, ask: SubscriptionRequest) -> SubscriberInput {
+async fn send_query<R: Runtime>(router: Arc<Router<R>>, server: SocketAddr, ask: SubscriptionRequest) -> SubscriberInput {
     match router.unless_abandoned(server, router.ask(server, &AgentRequest::Subscribe(ask), Repeat::Always, TIMEOUT)).await {
         AttemptEnd::Done(Ok(AgentResponse::Subscription(reply))) => {
             match reply {

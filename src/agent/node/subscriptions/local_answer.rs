@@ -29,7 +29,7 @@ impl<R: Runtime> Subscriptions<R> {
     /// A server's published view, or a client agent's copy, which is asked for if there is none yet. `None` if neither
     /// is there, or a server has not applied yet what clients of it were shown, or the token is not known to be good.
     pub(crate) fn at_hand(&self, query: &Query, requester: &Requester) -> Option<LocalAnswer> {
-        let rights = &self.rights_at_hand(requester)?.ok()?;
+        let rights = &self.cached_rights(requester)?.ok()?;
         match self.router.raft() {
             Some(raft) => {
                 let view = raft.view();
@@ -65,12 +65,12 @@ impl<R: Runtime> Subscriptions<R> {
             CachedView::Held(answer) => answer.clone(),
             CachedView::Awaited | CachedView::Refused => return None,
         };
-        let currency = self.cache.currency(time);
-        let unvouched = if currency.contact.known_leader { Duration::ZERO } else { currency.contact.last_contact };
+        let freshness = self.cache.freshness(time);
+        let unvouched = if freshness.contact.known_leader { Duration::ZERO } else { freshness.contact.last_contact };
         Some(LocalAnswer {
             answer: if is_whole_view { held } else { Arc::new(query.narrow(&held)) },
-            behind: currency.contact.last_contact + time.now.since(currency.contact.at),
-            age: currency.age + unvouched,
+            behind: freshness.contact.last_contact + time.now.since(freshness.contact.at),
+            age: freshness.age + unvouched,
         })
     }
 }

@@ -184,7 +184,7 @@ impl<R: Runtime> Subscriptions<R> {
         let Some(answer) = self.filled(&mut watched).await else { return Ok(None) };
         let time = CopyTime::read::<R>();
         let is_outdated = copies.index_to_tell(&view, answer.marks).is_none();
-        let held = HeldFreshness { is_outdated, ..freshness_of(copies.currency(time), time, options.min_index, awaited) };
+        let held = HeldFreshness { is_outdated, ..freshness_of(copies.freshness(time), time, options.min_index, awaited) };
         if let ControlFlow::Break(answered) = self.settle(query, options, policy, held).await? {
             return Ok(answered);
         }
@@ -225,7 +225,7 @@ impl<R: Runtime> Subscriptions<R> {
         answer: Answer,
         awaited: bool,
     ) -> QueryAnswer {
-        let CacheFreshness { age, contact, .. } = copies.currency(CopyTime::read::<R>());
+        let CacheFreshness { age, contact, .. } = copies.freshness(CopyTime::read::<R>());
         let origin = if awaited { CacheStatus::Fetched } else { CacheStatus::Held { age } };
 
         let last_contact = contact.last_contact + age;
@@ -310,13 +310,13 @@ fn held(copy: CachedView) -> Option<Arc<Answer>> {
 
 /// What is known of a copy at `time`. One that was fetched for this read is new, however old the last word of the
 /// servers was before.
-fn freshness_of(currency: CacheFreshness, time: CopyTime, min_index: Index, fetched: bool) -> HeldFreshness {
+fn freshness_of(freshness: CacheFreshness, time: CopyTime, min_index: Index, fetched: bool) -> HeldFreshness {
     let (age, behind) = match fetched {
         true => (Duration::ZERO, Duration::ZERO),
-        false => (currency.age, currency.contact.last_contact + time.now.since(currency.contact.at)),
+        false => (freshness.age, freshness.contact.last_contact + time.now.since(freshness.contact.at)),
     };
     // Clients are told index 1 of a state in which nothing ever changed.
-    let client_index = if min_index > currency.reached.max(1) { ClientIndex::Unclear } else { ClientIndex::Reached };
+    let client_index = if min_index > freshness.reached.max(1) { ClientIndex::Unclear } else { ClientIndex::Reached };
     HeldFreshness { age, behind, is_outdated: false, client_index, refresh: RefreshAttempt::NotTried }
 }
 

@@ -219,7 +219,7 @@ impl SubscriptionCache {
         slept
     }
 
-    pub(super) fn currency(&self, time: CopyTime) -> CacheFreshness {
+    pub(super) fn freshness(&self, time: CopyTime) -> CacheFreshness {
         let core = self.core();
         let contact = core.views.contact();
         // The subscription looks sound right after a suspended machine wakes, although its server has given it up.

@@ -57,10 +57,10 @@ impl KnownToken {
 
 impl<R: Runtime> Subscriptions<R> {
     /// What `requester` may do, if this agent can tell without asking anybody.
-    pub(crate) fn rights_at_hand(&self, requester: &Requester) -> Option<Result<Rights, Refusal>> {
+    pub(crate) fn cached_rights(&self, requester: &Requester) -> Option<Result<Rights, Refusal>> {
         let access = self.router.access();
         if let Some(raft) = self.router.raft() {
-            return self.router.authorizer().rights_at_hand(raft, requester);
+            return self.router.authorizer().cached_rights(raft, requester);
         }
         let secret = match access.fixed_rights(requester) {
             Ok(rights) => return Some(Ok(rights)),
@@ -81,7 +81,7 @@ impl<R: Runtime> Subscriptions<R> {
 
     /// What `requester` may do at this agent.
     pub(crate) async fn rights(&self, requester: &Requester) -> Result<Rights, Refusal> {
-        match (self.rights_at_hand(requester), self.router.raft()) {
+        match (self.cached_rights(requester), self.router.raft()) {
             (Some(rights), _) => rights,
             (None, Some(raft)) => Box::pin(self.router.authorizer().rights(raft, requester)).await,
             (None, None) => Box::pin(self.resolve(requester.secret().unwrap_or(Secret::anonymous()))).await,
@@ -145,7 +145,7 @@ impl<R: Runtime> Subscriptions<R> {
     fn knowledge(&self, secret: &Secret) -> TokenKnowledge {
         let (time, access) = (CopyTime::read::<R>(), self.router.access());
         // Before the view is looked at, which is then at least as new.
-        let freshness = self.cache.currency(time);
+        let freshness = self.cache.recency(time);
         let mut tokens = self.known_tokens();
         let Some(token) = tokens.get_mut(secret.digest()) else { return TokenKnowledge::Nothing };
         let (told, told_index, asked) = token.told.clone();

@@ -74,8 +74,8 @@ impl<R: Runtime> ConfiguredWatches<R> {
         let WatchHandler::Script { program, .. } = &watch.handler else { return None };
         let at = question.at.to_string();
         let env = self.serf_variables(&[("SERF_EVENT", "query"), ("SERF_QUERY_NAME", &question.name), ("SERF_QUERY_LTIME", &at)]);
-        let patience = Duration::from_millis(u64::from(question.patience)).min(TIMEOUT);
-        let ran = self.run_handler(watch, program, env, with_line_end(&question.payload), patience).await?;
+        let time_limit = Duration::from_millis(u64::from(question.patience)).min(TIMEOUT);
+        let ran = self.run_handler(watch, program, env, with_line_end(&question.payload), time_limit).await?;
         match ran.ended {
             ProgramEnd::Exited(0) if ran.output.written() <= MAX_SAID as u64 => Some(Bytes::copy_from_slice(ran.output.bytes())),
             ProgramEnd::Exited(0) => {

@@ -27,7 +27,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 /// Pause while no server or no leader is there. It does not grow: without a server nothing is sent, and without a
 /// leader each request is held for seconds anyway.
-const OUTAGE_PAUSE: Duration = Duration::from_millis(250);
+const OUTAGE_BACKOFF: Duration = Duration::from_millis(250);
 
 /// The watches of the configuration, and what they need to look and to run their handlers.
 pub(crate) struct ConfiguredWatches<R: Runtime> {
@@ -161,7 +161,7 @@ impl<R: Runtime> ConfiguredWatches<R> {
                     if std::mem::replace(&mut failures, 1) == 0 {
                         tracing::warn!(watch = watch.target.label(), %error, "watch failed: it goes on when a server answers");
                     }
-                    sleep::<R>(OUTAGE_PAUSE).await;
+                    sleep::<R>(OUTAGE_BACKOFF).await;
                     continue;
                 }
                 Err(error) => {

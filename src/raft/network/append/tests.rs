@@ -2,7 +2,7 @@ use super::super::matching::shared_entry;
 use super::super::{Peer, PeerCalls, PeerError, SharedByPeers};
 use super::{Appended, stream};
 use crate::model::NodeId;
-use crate::raft::tests::folder::TestFolder;
+use crate::raft::tests::folder::TestDirectory;
 use crate::raft::types::{LogEntry, LogId, Payload, Types, Vote};
 use crate::raft::wire;
 use crate::rpc::Method;
@@ -63,12 +63,12 @@ fn request(prev: u64, count: u64) -> Request {
 struct Bench {
     follower: Follower,
     peer: Peer<Tokio, Follower>,
-    _folder: TestFolder,
+    _folder: TestDirectory,
 }
 
 impl Bench {
     fn new() -> Bench {
-        let (follower, folder) = (Follower::default(), TestFolder::new());
+        let (follower, folder) = (Follower::default(), TestDirectory::new());
         let addr = SocketAddr::from(([127, 0, 0, 1], 1));
         let shared = Arc::new(SharedByPeers {
             bulk: follower.clone(),

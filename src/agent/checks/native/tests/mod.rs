@@ -1,4 +1,4 @@
-//! Native checks against servers that say what a test has written down: refusals, nonsense, silence, endless answers.
+//! Protocol-level checks against scripted servers: errors, garbage, silence and endless responses.
 
 mod real;
 
@@ -17,7 +17,7 @@ pub fn probe(protocol: Protocol, addr: &str, params: &[(&str, &str)]) -> Probe {
     Probe::Native(NativeProbe { protocol, addr: addr.to_owned(), params })
 }
 
-/// Hears before each answer but an empty first one, gives it, and hangs up behind the last.
+/// Sends each of `answers` after reading a request (an empty first one is skipped), then closes.
 async fn recite(mut stream: impl AsyncRead + AsyncWrite + Unpin, answers: Vec<Vec<u8>>) {
     for answer in answers {
         let mut heard = [0; 4096];
@@ -26,12 +26,12 @@ async fn recite(mut stream: impl AsyncRead + AsyncWrite + Unpin, answers: Vec<Ve
         }
         let _ = stream.flush().await;
     }
-    // Closing a socket with something unread in it would be a reset.
+    // Closing a socket with unread data would send a reset.
     let _ = stream.shutdown().await;
     let _ = tokio::io::copy(&mut stream, &mut tokio::io::sink()).await;
 }
 
-/// What a check finds at a server that greets (or says nothing first) and gives these answers.
+/// Runs a check against a server that sends `greeting`, which may be empty, and then `answers`.
 fn told(protocol: Protocol, params: &[(&str, &str)], greeting: &[u8], answers: &[&[u8]]) -> CheckResult {
     let greeting = greeting.to_vec();
     let answers: Vec<Vec<u8>> = answers.iter().map(|answer| answer.to_vec()).collect();
@@ -129,7 +129,7 @@ fn postgres_refusals_are_its_own_words_and_nonsense_is_named() {
     assert_eq!(postgres(&[], &endless), critical("postgres SERVER: the answer is longer than 1048576 bytes"));
 }
 
-/// A packet of MySQL's.
+/// A MySQL packet.
 fn packet(number: u8, body: &[u8]) -> Vec<u8> {
     [&(body.len() as u32).to_le_bytes()[..3], &[number], body].concat()
 }
@@ -141,7 +141,7 @@ fn mysql_greeting(method: &str) -> Vec<u8> {
 
 const OK: &[u8] = &[0, 0, 0, 2, 0, 0, 0];
 
-/// Columns, rows and ends of a result of one column, packets from 1 on.
+/// A result set of one column, with sequence numbers from 1.
 fn result(rows: &[&str]) -> Vec<u8> {
     let mut bodies = vec![vec![1], b"a column".to_vec(), vec![0xFE, 0, 0, 2, 0]];
     bodies.extend(rows.iter().map(|row| [&[row.len() as u8], row.as_bytes()].concat()));
@@ -225,8 +225,8 @@ fn mysqls_newer_password_is_encrypted_for_the_server_outside_tls() {
     assert_eq!(found(serve, check, Duration::from_secs(10)), passing("mysql SERVER: the query answered 1"));
 }
 
-/// What a `dns` check finds at a server that gives `datagram` to every question, and `stream` over TCP if it listens
-/// there: flags and code, number of records, and the records.
+/// Runs a `dns` check against a server that answers `datagram` over UDP and, if given, `stream` over TCP. Each is flags
+/// with rcode, record count and records.
 fn resolved(datagram: ([u8; 2], u8, &'static [u8]), stream: Option<([u8; 2], u8, &'static [u8])>) -> CheckResult {
     let answer = |asked: &[u8], (flags, count, records): ([u8; 2], u8, &[u8])| {
         let end = 12 + asked[12..].iter().position(|byte| *byte == 0).expect("a name") + 5;

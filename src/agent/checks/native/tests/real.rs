@@ -1,4 +1,4 @@
-//! Native checks against the real servers. Each is skipped, and says so, where its program is not installed.
+//! Protocol-level checks against real servers. A test is skipped if its server is not installed.
 
 use super::probe;
 use crate::agent::checks::run;
@@ -16,11 +16,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// A server of a test's own, killed when the test ends.
+/// A server process that is killed when the test ends.
 struct Server {
     child: Child,
     port: u16,
-    _folder: Folder,
+    _folder: TempDirectory,
 }
 
 impl Drop for Server {
@@ -30,20 +30,19 @@ impl Drop for Server {
     }
 }
 
-/// A folder of a test's own.
-struct Folder(PathBuf);
+struct TempDirectory(PathBuf);
 
-impl Drop for Folder {
+impl Drop for TempDirectory {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
 }
 
-fn folder(test: &str) -> Folder {
+fn folder(test: &str) -> TempDirectory {
     let path = std::env::temp_dir().join(format!("muster-native-{test}-{}", std::process::id()));
     let _ = fs::remove_dir_all(&path);
     fs::create_dir_all(&path).expect("a folder");
-    Folder(path)
+    TempDirectory(path)
 }
 
 fn free_port() -> u16 {
@@ -55,7 +54,7 @@ fn free_port() -> u16 {
     std::iter::from_fn(|| Some(both())).flatten().next().expect("a port")
 }
 
-fn start(folder: Folder, port: u16, command: &mut Command) -> Server {
+fn start(folder: TempDirectory, port: u16, command: &mut Command) -> Server {
     let log = fs::File::create(folder.0.join("log")).expect("a log");
     command.stdin(Stdio::null()).stdout(log.try_clone().expect("a log")).stderr(log).current_dir(&folder.0);
     Server { child: command.spawn().expect("starts"), port, _folder: folder }
@@ -66,7 +65,7 @@ fn ask(server: &Server, protocol: Protocol, params: &[(&str, &str)]) -> CheckRes
     Tokio::block_on(async { run::<Tokio>(&probe, Duration::from_secs(10), 4096, &trusting().await).await })
 }
 
-/// Asks until the server is up and the check passes.
+/// Retries until the server is up and the check passes.
 fn passes(server: &Server, protocol: Protocol, params: &[(&str, &str)]) -> String {
     let begun = Tokio::now();
     loop {
@@ -80,7 +79,7 @@ fn passes(server: &Server, protocol: Protocol, params: &[(&str, &str)]) -> Strin
     }
 }
 
-/// Why the check does not pass.
+/// The output of a check that must fail.
 fn fails(server: &Server, protocol: Protocol, params: &[(&str, &str)]) -> String {
     let verdict = ask(server, protocol, params);
     assert_eq!(verdict.status, CheckStatus::Critical, "{}", verdict.output);
@@ -101,12 +100,12 @@ fn a_real_redis_is_asked() {
     assert!(fails(&server, Protocol::Redis, &[("password", "wrong")]).contains("WRONGPASS"));
 }
 
-/// A file of `kind` as OpenSSL's programs read them.
+/// Encodes `der` as PEM.
 fn pem(kind: &str, der: &[u8]) -> String {
     format!("-----BEGIN {kind}-----\n{}\n-----END {kind}-----\n", STANDARD.encode(der))
 }
 
-/// Runs a program as nobody if we are root, as PostgreSQL asks for.
+/// Runs a program as `nobody` if we are root, because PostgreSQL refuses to run as root.
 fn unprivileged(program: &Path) -> Command {
     if !rustix::process::geteuid().is_root() {
         return Command::new(program);
@@ -116,14 +115,14 @@ fn unprivileged(program: &Path) -> Command {
     command
 }
 
-/// What PostgreSQL stores for the password `secret` with 200,000 rounds of SCRAM, fifty times its own number.
+/// PostgreSQL's SCRAM verifier for the password `secret` with 200,000 iterations, fifty times the default.
 const MANY_ROUNDS: &str = "SCRAM-SHA-256$200000:MDEyMzQ1Njc4OWFiY2RlZg==$vI052H2euzkslyKI8ygVlk+PEayvVH8xHQV+f7jry6A=:X//+X1t+D0vQct1Gmt2hOu0buFy8HQx6giDlOfo6fHg=";
 
-/// A database with a role for each way to log in.
+/// A database with one role per authentication method.
 fn postgres() -> Option<Server> {
     let versions = fs::read_dir("/usr/lib/postgresql").ok();
     let mut folders: Vec<PathBuf> = versions.into_iter().flatten().flatten().map(|entry| entry.path().join("bin")).collect();
-    // The client's package alone makes such a folder, too.
+    // The client package creates such a directory too.
     folders.retain(|folder| folder.join("initdb").exists());
     folders.sort();
     let Some(programs) = folders.pop() else {

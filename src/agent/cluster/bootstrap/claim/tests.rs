@@ -41,14 +41,14 @@ fn a_claim_for_another_set_is_only_free_when_its_proposer_says_so() {
     assert_eq!(ruling(2, &[1, 2, 3], 1, &[1, 2, 3, 4]), ClaimDecision::Grant, "the proposer has a new one");
 }
 
-/// What can happen to one of five servers.
+/// One step of the model, on one of five servers.
 #[derive(Debug, Clone)]
 enum Act {
-    /// Proposes a set of which it is the first, to itself.
+    /// Proposes a set in which it is first, and grants its own claim.
     Propose(u64, Vec<u64>),
-    /// Asks the next server of its proposal.
+    /// Requests the claim of the next server in its proposal.
     Ask(u64),
-    /// Gives its proposal up.
+    /// Withdraws its proposal.
     GiveUp(u64),
 }
 
@@ -63,11 +63,11 @@ fn act() -> impl Strategy<Value = Act> {
     ]
 }
 
-/// Servers that follow the rules, every message heard at once.
+/// Correct servers with instant message delivery.
 #[derive(Default)]
 struct Model {
     held: BTreeMap<u64, Vec<u64>>,
-    /// The proposals under way, and how many of their servers have granted them.
+    /// The open proposals, and how many claims each has.
     rounds: BTreeMap<u64, (Vec<u64>, usize)>,
     formed: Vec<Vec<u64>>,
 }
@@ -146,7 +146,7 @@ fn sets_that_overlap_do_not_block_each_other_for_ever() {
         model.step(&act);
     }
     assert!(model.formed.is_empty());
-    // Server 1 has seen server 0 by now, and leaves it to it.
+    // Server 1 has seen server 0 by now, and defers to it.
     model.step(&Act::GiveUp(1));
     model.step(&Act::Propose(0, vec![0, 1, 2, 3]));
     for _ in 0..3 {

@@ -36,10 +36,10 @@ mod tests {
 
     #[test]
     fn a_follower_that_lags_is_as_old_as_the_last_commit_that_it_has_reached() {
-        let currency = LogCurrency::default();
+        let freshness = LogCurrency::default();
         let note = |(now, held, committed)| {
-            currency.note(Instant::from_nanos(now), held, committed);
-            currency.as_of.load(Ordering::Relaxed)
+            freshness.note(Instant::from_nanos(now), held, committed);
+            freshness.as_of.load(Ordering::Relaxed)
         };
         let heard = [(1, 0, None), (2, 5, Some(5)), (3, 5, Some(8)), (4, 5, Some(9)), (5, 8, Some(12)), (6, 12, Some(12))];
         assert_eq!(heard.map(note), [0, 2, 2, 2, 3, 6]);

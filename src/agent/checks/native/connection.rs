@@ -1,15 +1,13 @@
-//! Reading what a server says, as much as it takes and no more.
+//! Buffered, size-limited reads from the server under test.
 
 use super::NativeError;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// Most that is read of one server in one check, in bytes.
+/// Applies to one run of a check.
 pub const MAX_READ_BYTES: usize = 1 << 20;
 
-/// Longest line, in bytes.
 const MAX_LINE_BYTES: usize = 8192;
 
-/// A connection to a server that is talked to.
 pub struct ServerConnection<S> {
     stream: S,
     unread: Vec<u8>,
@@ -18,13 +16,12 @@ pub struct ServerConnection<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> ServerConnection<S> {
-    /// Talks over `stream`.
     pub fn new(stream: S) -> ServerConnection<S> {
         ServerConnection { stream, unread: Vec::new(), begin: 0, total: 0 }
     }
 
-    /// The stream, of which nothing may have been read that was not taken: what lay unread would be believed to have
-    /// come in TLS.
+    /// Returns the stream for a TLS upgrade. Fails if bytes are still buffered, because that plaintext would be taken
+    /// for TLS data.
     pub fn into_stream(self) -> Result<S, NativeError> {
         if self.begin < self.unread.len() {
             return Err(NativeError::Unexpected("nothing before TLS", quoted(&self.unread[self.begin..])));
@@ -32,13 +29,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ServerConnection<S> {
         Ok(self.stream)
     }
 
-    /// Says something.
     pub async fn say(&mut self, bytes: &[u8]) -> Result<(), NativeError> {
         self.stream.write_all(bytes).await?;
         Ok(self.stream.flush().await?)
     }
 
-    /// The next `n` bytes.
+    /// Reads exactly `n` bytes.
     pub async fn bytes(&mut self, n: usize) -> Result<Vec<u8>, NativeError> {
         if n > MAX_READ_BYTES {
             return Err(NativeError::TooLong(MAX_READ_BYTES));
@@ -51,7 +47,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ServerConnection<S> {
         Ok(taken)
     }
 
-    /// The next line, without its end.
+    /// The next line, without its terminator.
     pub async fn line(&mut self) -> Result<String, NativeError> {
         let mut searched = 0;
         loop {
@@ -84,7 +80,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ServerConnection<S> {
     }
 }
 
-/// The beginning of what a server said, for an error.
+/// The start of a response, quoted for an error.
 pub fn quoted(bytes: &[u8]) -> String {
     String::from_utf8_lossy(&bytes[..bytes.len().min(64)]).into_owned()
 }
