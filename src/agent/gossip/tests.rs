@@ -302,7 +302,7 @@ fn what_comes_back_to_a_question_ends_with_the_tally() {
             name: "load".to_owned(),
             payload: Default::default(),
             scope: Scope::default(),
-            tcp_timeout: Some(Duration::from_secs(3)),
+            patience: Some(Duration::from_secs(3)),
             relays: 0,
             until: 100,
         };

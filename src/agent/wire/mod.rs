@@ -413,7 +413,7 @@ mod tests {
             AgentResponse::Renewed(RenewalResult::Gone),
             AgentResponse::Peers(RaftPeers { leader: Some(hint), voters: vec![(hint.id, server)], non_voters: Vec::new(), index: 4 }),
             AgentResponse::Claimed(true),
-            AgentResponse::Snapshot(ArchiveOffer { id: 7, bytes: 9, index: 3, known_leader: true, last_contact: Duration::ZERO }),
+            AgentResponse::Snapshot(super::ArchiveOffer { id: 7, bytes: 9, index: 3, known_leader: true, last_contact: Duration::ZERO }),
             AgentResponse::SnapshotPart(vec![1, 2, 3].into()),
             AgentResponse::Subscription(SubscriptionReply::Batch(batch())),
             AgentResponse::Subscription(SubscriptionReply::Behind),

@@ -51,7 +51,7 @@ impl<R: Runtime> Subscriptions<R> {
         if let Some(raft) = self.router.raft() {
             return !self.router.keeps_up(raft);
         }
-        let freshness = self.cache.recency(CopyTime::read::<R>());
+        let freshness = self.cache.freshness(CopyTime::read::<R>());
         self.held() > 0 && (!freshness.age.is_zero() || !freshness.contact.known_leader)
     }
 

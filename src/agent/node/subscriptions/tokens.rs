@@ -145,7 +145,7 @@ impl<R: Runtime> Subscriptions<R> {
     fn knowledge(&self, secret: &Secret) -> TokenKnowledge {
         let (time, access) = (CopyTime::read::<R>(), self.router.access());
         // Before the view is looked at, which is then at least as new.
-        let freshness = self.cache.recency(time);
+        let freshness = self.cache.freshness(time);
         let mut tokens = self.known_tokens();
         let Some(token) = tokens.get_mut(secret.digest()) else { return TokenKnowledge::Nothing };
         let (told, told_index, asked) = token.told.clone();
