@@ -1,4 +1,4 @@
-//! The stream of what happens to containers.
+//! The Docker event stream.
 
 use super::DockerError;
 use super::exchange::{EngineResponse, Exchange};
@@ -8,39 +8,38 @@ use serde::Deserialize;
 use std::collections::VecDeque;
 use std::path::Path;
 
-/// Longest event that is read, in bytes: it has all labels of its container.
+/// An event carries all labels of its container.
 const MAX_EVENT_BYTES: usize = 1 << 20;
 
-/// What is asked for. Each probe of a `HEALTHCHECK` makes three `exec_` events, which nobody needs. `died` and `remove`
-/// are Podman's words for `die` and `destroy`.
+/// The event filter. It excludes the three `exec_` events that every `HEALTHCHECK` probe causes. `died` and `remove`
+/// are Podman's names for `die` and `destroy`.
 const FILTERS: &str = r#"{"type":["container","network"],"event":["start","die","died","destroy","remove","pause","unpause","rename","update","health_status","connect","disconnect"]}"#;
 
-/// Something happened to a container. What it is now says the engine, not this: events may come late, twice or never.
+/// A hint that a container changed. Events may be late, duplicated or lost, so the caller inspects the container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerNews {
-    /// The container's ID.
+    /// The full container ID.
     pub container: String,
 }
 
-/// The stream of events.
+/// An open subscription to the engine's container and network events.
 pub struct DockerEvents<R: Runtime> {
     response: EngineResponse<R>,
     reader: EventLines,
 }
 
-/// The path of the stream.
 pub(super) fn path() -> String {
     format!("/events?filters={}", utf8_percent_encode(FILTERS, NON_ALPHANUMERIC))
 }
 
 impl<R: Runtime> DockerEvents<R> {
-    /// Subscribes. What happens after this has returned is told.
+    /// Subscribes. Every event after the return is delivered.
     pub(super) async fn open(socket: &Path, path: &str) -> Result<DockerEvents<R>, DockerError> {
         let response = EngineResponse::open(Exchange { socket, step: "events", path, json: None }).await?;
         Ok(DockerEvents { response, reader: EventLines::default() })
     }
 
-    /// The next event; an error is the stream's end. Nothing is lost if this is dropped while it waits.
+    /// The next event. An error ends the stream. Cancel safe.
     pub async fn next(&mut self) -> Result<ContainerNews, DockerError> {
         loop {
             if let Some(news) = self.reader.news.pop_front() {
@@ -74,12 +73,12 @@ struct EventActor {
 
 #[derive(Default, Deserialize)]
 struct EventAttributes {
-    /// The container that a network gained or lost.
+    /// The container that connected to or disconnected from a network.
     #[serde(default)]
     container: Option<String>,
 }
 
-/// Takes events apart: one JSON document after the other, with or without line ends between them.
+/// Splits the stream into JSON documents, with or without newlines between them.
 #[derive(Debug, Default)]
 struct EventLines {
     text: Vec<u8>,

@@ -1,4 +1,4 @@
-//! One request and its answer, on a connection of their own.
+//! One HTTP request to the Docker engine, on its own connection.
 
 use super::ApiVersion;
 use crate::agent::support::response_error::{MAX_HEAD_BYTES, ResponseError};
@@ -18,58 +18,58 @@ use std::path::{Path, PathBuf};
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-/// Longest complaint of the engine's that is read, in bytes.
+/// How much of an error response is read.
 const MAX_COMPLAINT_BYTES: usize = 64 * 1024;
 
-/// Why the engine did not do what it was asked.
+/// Why a Docker API request failed.
 #[derive(Debug)]
 pub enum DockerError {
-    /// Nobody answers at the socket.
+    /// Connecting to the socket failed.
     Connect(PathBuf, io::Error),
     /// The connection broke.
     Stream(io::Error),
-    /// The answer is not HTTP.
+    /// The response is not valid HTTP.
     Response(ResponseError),
-    /// The engine refused a step.
+    /// The engine returned an error status.
     Refused {
-        /// What was asked for.
+        /// The operation, such as `inspect container`.
         step: &'static str,
-        /// The code.
+        /// The HTTP status code.
         status: u16,
-        /// Code and reason.
+        /// Status code and reason phrase.
         status_line: String,
-        /// The engine's words.
+        /// The engine's error message.
         said: String,
     },
-    /// The engine's answer to a step is not what its interface says.
+    /// The response body does not match the API.
     Answer {
-        /// What was asked for.
+        /// The operation, such as `inspect container`.
         step: &'static str,
     },
-    /// An answer longer than anything sensible.
+    /// The response exceeds the size limit.
     TooLong {
-        /// What was asked for.
+        /// The operation, such as `inspect container`.
         step: &'static str,
         /// The limit, in bytes.
         longest: usize,
     },
-    /// No answer in time.
+    /// The request timed out.
     Silent {
-        /// What was asked for.
+        /// The operation, such as `inspect container`.
         step: &'static str,
-        /// How long it was waited for.
+        /// The timeout that expired.
         patience: Duration,
     },
-    /// Something answers that is no Docker engine.
+    /// The socket belongs to something other than a Docker engine.
     NotDocker {
-        /// Where it listens.
+        /// The socket's path.
         socket: PathBuf,
     },
-    /// The engine is older than all that can be used.
+    /// The engine's API version is unsupported.
     TooOld {
-        /// The newest version that it speaks.
+        /// The newest version that the engine supports.
         engine: ApiVersion,
-        /// The oldest version that can be used.
+        /// The oldest version that this client supports.
         oldest: ApiVersion,
     },
 }
@@ -95,8 +95,8 @@ impl fmt::Display for DockerError {
 impl std::error::Error for DockerError {}
 
 impl DockerError {
-    /// Whether the engine does not speak the version it was spoken to in: it was exchanged for another one. It says
-    /// "client version 1.41 is too old. Minimum supported API version is 1.44, ..", or "too new".
+    /// Whether the engine rejected the API version, which means that it was upgraded or replaced. It then says "client
+    /// version 1.41 is too old. Minimum supported API version is 1.44, ..", or "too new".
     pub(super) fn is_about_version(&self) -> bool {
         match self {
             DockerError::Refused { status: 400, said, .. } => said.contains("too old") || said.contains("too new"),

@@ -1,4 +1,4 @@
-//! Programs run in containers (Docker Engine API, "Exec").
+//! Runs commands in containers (Docker Engine API, "Exec").
 
 use super::DockerError;
 use super::exchange::{Exchange, send};
@@ -9,16 +9,16 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::path::Path;
 
-/// Longest answer that is read, in bytes; what a program writes is not one.
+/// Applies to JSON responses, not to the command's output.
 const MAX_ANSWER_BYTES: usize = 64 * 1024;
 
-/// What is run where.
+/// A command to run in a container.
 #[derive(Debug, Clone, Copy)]
 pub struct Exec<'a> {
-    /// The container's name or id.
+    /// The container's name or ID.
     pub container: &'a str,
-    /// The program and its arguments, which go to the engine as they are: joined to one line for a shell they would
-    /// lose their quoting.
+    /// The command and its arguments. They are passed as an array, because joining them for a shell would lose their
+    /// quoting.
     pub args: &'a [String],
 }
 
@@ -34,7 +34,7 @@ struct InspectedExec {
     exit_code: Option<i64>,
 }
 
-/// The three steps; the exit code.
+/// Creates, starts and inspects an exec. Returns the exit code.
 pub(super) async fn execute<R: Runtime>(socket: &Path, exec: Exec<'_>, output: &mut OutputTail) -> Result<i64, DockerError> {
     let container = utf8_percent_encode(exec.container, NON_ALPHANUMERIC);
     let wanted = json!({ "AttachStdin": false, "AttachStdout": true, "AttachStderr": true, "Tty": false, "Cmd": exec.args });
@@ -56,8 +56,7 @@ async fn ask<R: Runtime, T: DeserializeOwned>(exchange: Exchange<'_>) -> Result<
     serde_json::from_slice(&body).map_err(|_| DockerError::Answer { step })
 }
 
-/// Takes both outputs apart from the frames that they come in: the stream's number, three zeros, the length, the
-/// content.
+/// Demultiplexes stdout and stderr. Each frame has a stream number, three zero bytes, a length and the content.
 #[derive(Debug, Default)]
 struct Streams {
     prefix: Vec<u8>,
@@ -82,7 +81,7 @@ impl Streams {
             self.prefix.extend_from_slice(prefix);
             bytes = rest;
             if let [stream, x, y, z, a, b, c, d] = self.prefix[..] {
-                // No frame: what a terminal writes comes as it is.
+                // A TTY's output is not framed.
                 self.is_raw = stream > 2 || [x, y, z] != [0; 3];
                 self.left = u32::from_be_bytes([a, b, c, d]) as usize;
                 let prefix = std::mem::take(&mut self.prefix);

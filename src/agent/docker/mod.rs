@@ -1,7 +1,7 @@
-//! Docker's engine, asked over its Unix socket (Docker Engine API; Podman's service answers the same).
+//! A client for the Docker Engine API over a Unix socket. It also works with Podman's service.
 //!
-//! Each request has a connection of its own, as `docker` itself has it. The version of the API is agreed on with the
-//! engine and never fixed: Engine 29 refuses what is older than 1.44, Debian's 20.10 what is newer than 1.41.
+//! Each request uses its own connection, like the `docker` CLI. The API version is negotiated: Engine 29 rejects
+//! versions below 1.44, and Debian's 20.10 those above 1.41.
 
 mod events;
 mod exchange;
@@ -26,48 +26,47 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use version::EngineVersion;
 
-/// Where Docker's packages put the socket.
+/// The default path of the Docker socket.
 pub const USUAL_SOCKET: &str = "/var/run/docker.sock";
 
-/// How long an answer may take. An engine that starts hundreds of containers at once is slow.
+/// An engine that starts hundreds of containers at once is slow to respond.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Longest answer about one thing that is read, in bytes.
+/// Applies to a response about a single object.
 const MAX_ANSWER_BYTES: usize = 4 << 20;
 
-/// Longest list that is read, in bytes: some 20,000 containers.
+/// Enough for about 20,000 containers.
 const MAX_LIST_BYTES: usize = 64 << 20;
 
-/// A Docker engine. Clones are the same.
+/// A client for one Docker engine. Clones share the negotiated API version.
 #[derive(Debug, Clone)]
 pub struct DockerClient<R> {
     socket: PathBuf,
-    /// The version in which it is spoken to.
     version: Arc<Mutex<ApiVersion>>,
     runtime: PhantomData<R>,
 }
 
 impl<R: Runtime> DockerClient<R> {
-    /// The engine that listens at `socket`, spoken to in a version that both sides know.
+    /// Connects to `socket` and negotiates an API version.
     ///
     /// # Errors
-    /// Nobody listens there, or something else than an engine that can be talked to.
+    /// Nothing listens there, or it is not a supported Docker engine.
     pub async fn connect(socket: &Path) -> Result<DockerClient<R>, DockerError> {
         let version = Arc::new(Mutex::new(negotiate::<R>(socket).await?));
         Ok(DockerClient { socket: socket.to_owned(), version, runtime: PhantomData })
     }
 
-    /// The version in which the engine is spoken to.
+    /// The negotiated API version.
     pub fn version(&self) -> ApiVersion {
         *self.version.lock().expect("no panic while held")
     }
 
-    /// The containers that run, paused ones too.
+    /// The running containers, including paused ones.
     pub async fn containers(&self) -> Result<Vec<ListedContainer>, DockerError> {
         self.read("list containers", "/containers/json", MAX_LIST_BYTES).await
     }
 
-    /// Everything about a container; `None` if there is none of this ID.
+    /// Inspects a container. `None` if it does not exist.
     pub async fn container(&self, id: &str) -> Result<Option<Container>, DockerError> {
         let path = format!("/containers/{}/json", utf8_percent_encode(id, NON_ALPHANUMERIC));
         match self.read("inspect container", &path, MAX_ANSWER_BYTES).await {
@@ -77,12 +76,12 @@ impl<R: Runtime> DockerClient<R> {
         }
     }
 
-    /// The networks of this engine, with the addresses that the host has in them.
+    /// The engine's networks, with the host's address in each.
     pub async fn networks(&self) -> Result<Vec<ContainerNetwork>, DockerError> {
         self.read("list networks", "/networks", MAX_LIST_BYTES).await
     }
 
-    /// What happens to containers from now on.
+    /// Subscribes to container and network events.
     pub async fn events(&self) -> Result<DockerEvents<R>, DockerError> {
         let mut again = true;
         loop {
@@ -96,8 +95,7 @@ impl<R: Runtime> DockerClient<R> {
         }
     }
 
-    /// Asks for a document. If the engine was exchanged for one that does not speak our version any more, another is
-    /// agreed on, once.
+    /// Fetches a JSON document. If the engine rejects the API version, it renegotiates and retries once.
     async fn read<T: DeserializeOwned>(&self, step: &'static str, path: &str, longest: usize) -> Result<T, DockerError> {
         let mut again = true;
         loop {
@@ -121,10 +119,10 @@ impl<R: Runtime> DockerClient<R> {
     }
 }
 
-/// Runs a program in a container and gives what it writes to `output`; its exit code. The path carries no version: the
-/// engine takes its newest.
+/// Runs a command in a container, writes its output to `output`, and returns its exit code. The requests name no API
+/// version, so the engine uses its newest.
 ///
-/// An exec cannot be stopped through this interface: one that is dropped goes on in its container.
+/// The API cannot stop an exec: if this future is dropped, the command keeps running.
 pub async fn execute<R: Runtime>(socket: &Path, exec: Exec<'_>, output: &mut OutputTail) -> Result<i64, DockerError> {
     exec::execute::<R>(socket, exec, output).await
 }
@@ -139,7 +137,7 @@ async fn negotiate<R: Runtime>(socket: &Path) -> Result<ApiVersion, DockerError>
     engine.agree()
 }
 
-/// The body of the answer to a GET.
+/// Sends a GET and returns the response body.
 async fn get<R: Runtime>(socket: &Path, step: &'static str, path: &str, longest: usize) -> Result<Vec<u8>, DockerError> {
     let mut body = Vec::new();
     let mut too_long = false;

@@ -1,15 +1,15 @@
-//! What the engine answers about networks.
+//! The engine's description of networks.
 
 use serde::Deserialize;
 use std::net::IpAddr;
 
-/// A network of containers.
+/// A Docker network.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ContainerNetwork {
-    /// Its name: `bridge` is the one that containers are in unless they ask for another.
+    /// `bridge` is the default network.
     pub name: String,
-    /// What makes it: `bridge`, `host`, `overlay`, ..
+    /// The network driver, such as `bridge`, `host` or `overlay`.
     #[serde(default)]
     pub driver: String,
     #[serde(default, rename = "IPAM")]
@@ -25,10 +25,10 @@ struct AddressPlan {
 /// One subnet of a network.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct NetworkGateway {
-    /// `172.17.0.0/16`.
+    /// In CIDR notation, such as `172.17.0.0/16`.
     #[serde(default, rename = "Subnet")]
     pub subnet: String,
-    /// The host's address in it; empty if the engine does not say.
+    /// The host's address in the subnet. Empty if the engine omits it.
     #[serde(default, rename = "Gateway")]
     pub gateway: String,
 }
@@ -39,10 +39,10 @@ impl ContainerNetwork {
         self.addresses.subnets.as_deref().unwrap_or_default()
     }
 
-    /// The addresses that the host has in this network if it is a bridge: containers in it reach the host there.
+    /// The addresses at which containers reach the host. Empty unless this is a bridge network.
     pub fn gateways(&self) -> Vec<IpAddr> {
         let told = self.subnets().iter().filter(|_| self.driver == "bridge");
-        // Some engines write the prefix length behind it.
+        // Some engines append the prefix length.
         told.filter_map(|subnet| subnet.gateway.split('/').next()?.parse().ok()).collect()
     }
 }

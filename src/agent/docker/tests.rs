@@ -1,4 +1,4 @@
-//! The client against engines of one answer each.
+//! The client against mock engines.
 
 use super::{ContainerNews, DockerClient, DockerError, USUAL_SOCKET};
 use crate::runtime::{Runtime, tokio::Tokio};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixListener;
 
-/// An engine that answers what the table says to whoever asks for a path that begins so, and notes what it was asked.
+/// A mock engine that answers each request by its path.
 struct Engine {
     path: PathBuf,
 }
@@ -25,7 +25,7 @@ impl Engine {
                 let target = request.split(' ').nth(1).expect("a request line");
                 let (status, body) = answer(target);
                 let head = format!("HTTP/1.1 {status} Said\r\nContent-Length: {}\r\n\r\n", body.len());
-                // A client that has heard enough is gone.
+                // The client may already have disconnected.
                 let _ = stream.write_all(format!("{head}{body}").as_bytes()).await;
             }
         }));

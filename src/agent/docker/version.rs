@@ -1,4 +1,4 @@
-//! Which version of the API is spoken.
+//! Docker API version negotiation.
 
 use super::DockerError;
 use serde::Deserialize;
@@ -11,15 +11,15 @@ pub struct ApiVersion {
     minor: u16,
 }
 
-/// The newest version whose answers were read here. An engine that still speaks it is spoken to in it, so that a newer
-/// one does not surprise with other fields.
+/// The newest version that this client was written against. It is preferred, so that a newer engine does not change the
+/// fields.
 const NEWEST: ApiVersion = ApiVersion { major: 1, minor: 51 };
 
-/// The first version with all that is asked for (Docker 1.12): before it, nobody was told of health.
+/// Docker 1.12, the first release that reports container health.
 const OLDEST: ApiVersion = ApiVersion { major: 1, minor: 24 };
 
 impl ApiVersion {
-    /// Reads `1.44`.
+    /// Parses a version such as `1.44`.
     pub fn parse(text: &str) -> Option<ApiVersion> {
         let (major, minor) = text.split_once('.')?;
         Some(ApiVersion { major: major.parse().ok()?, minor: minor.parse().ok()? })
@@ -32,18 +32,18 @@ impl fmt::Display for ApiVersion {
     }
 }
 
-/// What an engine says of itself.
+/// The response to `GET /version`.
 #[derive(Debug, Deserialize)]
 pub(super) struct EngineVersion {
     #[serde(rename = "ApiVersion")]
     newest: String,
-    /// Not told by the oldest engines, which take every version up to their own.
+    /// The oldest engines omit it, and accept every version up to their own.
     #[serde(default, rename = "MinAPIVersion")]
     oldest: String,
 }
 
 impl EngineVersion {
-    /// The newest version that both sides know. An engine that has left ours behind is spoken to in its oldest.
+    /// The newest version that both sides support. If the engine has dropped all of ours, its oldest.
     pub fn agree(&self) -> Result<ApiVersion, DockerError> {
         let newest = ApiVersion::parse(&self.newest).ok_or(DockerError::Answer { step: "version" })?;
         let oldest = ApiVersion::parse(&self.oldest).unwrap_or(OLDEST);

@@ -1,5 +1,4 @@
-//! The task that owns the machine: it waits for whatever comes first, feeds it, acts on what is decided and publishes
-//! what changed.
+//! The task that owns the gossip state machine: it feeds it inputs, executes its outputs and publishes the changes.
 
 use super::member_file::MemberFileRequest;
 use super::pool::{JoinError, PoolCommand, PublicPool, PublishedPool, UnknownMember};
@@ -17,13 +16,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// Datagrams or arrivals handled before the timers are looked at again.
+/// Datagrams or stream events handled before the timers are checked again.
 const BATCH: usize = 64;
 
-/// How old published counters may be.
+/// How stale the published statistics may be.
 const STATS_AGE: Duration = Duration::from_secs(1);
 
-/// Everything that comes in.
+/// The driver's input channels.
 #[derive(Debug)]
 pub(super) struct Inbox {
     pub commands: mpsc::Receiver<PoolCommand>,
@@ -31,32 +30,31 @@ pub(super) struct Inbox {
     pub arrivals: mpsc::Receiver<StreamNotice>,
 }
 
-/// The machine and its surroundings.
 pub(super) struct Driver<R: Runtime> {
     pub machine: Gossip,
     pub udp: Arc<R::UdpSocket>,
     pub line: StreamContext<R>,
     pub published: Arc<PublishedPool>,
     pub member_file: Option<mpsc::Sender<MemberFileRequest>>,
-    /// The socket tasks; they end with the driver.
+    /// Aborted when the driver ends.
     pub socket_tasks: Vec<R::JoinHandle<()>>,
     pub streams: BTreeMap<StreamId, StreamWriter>,
-    /// Streams whose peers do not read, given up when what was decided is done.
+    /// Streams whose peers do not read. They are closed after the current outputs.
     pub overrun: Vec<StreamId>,
     pub joins: BTreeMap<u64, oneshot::Sender<(usize, JoinError)>>,
     pub tickets: u64,
-    /// Who waits for words to its question.
+    /// The reply channels of our open queries.
     pub askers: BTreeMap<u64, ReplySender>,
-    /// Who hears events and questions.
+    /// Receives user events and queries.
     pub public: Option<mpsc::Sender<PublicPool>>,
     pub leavers: Vec<oneshot::Sender<()>>,
-    /// Events of this turn, published after the members they speak of.
+    /// Member events of this iteration, published after the member list.
     pub events: Vec<MemberEvent>,
     pub revision: Option<u64>,
     pub stats_at: Instant,
 }
 
-/// How long to sleep if the machine wants nothing at all.
+/// How long to sleep if the state machine has no timeout.
 const IDLE: Duration = Duration::from_secs(60);
 
 /// What woke the driver.
@@ -68,7 +66,7 @@ enum DriverEvent {
 }
 
 impl<R: Runtime> Driver<R> {
-    /// One that remembers nothing on disk and tells no agent.
+    /// A driver without persistence and without a receiver for events.
     pub fn new(machine: Gossip, udp: Arc<R::UdpSocket>, line: StreamContext<R>, published: Arc<PublishedPool>) -> Driver<R> {
         Driver {
             machine,
@@ -110,8 +108,7 @@ impl<R: Runtime> Driver<R> {
         }
     }
 
-    /// Whatever has arrived comes before the timers: news that waited while this process stood still must be heard
-    /// before anybody is judged by its silence.
+    /// Inputs come before timers: after a process stall, queued acks must be processed before any member is suspected.
     async fn wait(&self, inbox: &mut Inbox) -> DriverEvent {
         let due = self.machine.poll_timeout().map_or_else(|| R::now() + IDLE, |due| due.at);
         tokio::select! {
@@ -249,7 +246,7 @@ impl<R: Runtime> Driver<R> {
         }
     }
 
-    /// Gossip does not wait for the agent: what it has no room for is lost to it, and counted.
+    /// Gossip never waits for the agent. If its queue is full, the event is dropped and counted.
     fn notify_public(&self, what: PublicPool) {
         if let Some(public) = &self.public
             && public.try_send(what).is_err()
@@ -259,14 +256,14 @@ impl<R: Runtime> Driver<R> {
     }
 
     fn joined(&mut self, ticket: u64, contacted: usize, failures: Vec<(SocketAddr, String)>) {
-        // Whoever joined finds the members it now knows.
+        // The caller of the join must see the new members.
         self.publish();
         if let Some(reply) = self.joins.remove(&ticket) {
             let _nobody_waits = reply.send((contacted, JoinError { reasons: failures }));
         }
     }
 
-    /// Members first, then the events that speak of them.
+    /// Publishes the member list, then the events about it.
     fn publish(&mut self) {
         let (now, revision) = (R::now(), Some(self.machine.revision()));
         let changed = revision != self.revision;

@@ -1,4 +1,4 @@
-//! What a pool's messages are sealed with, where that is kept, and what the log says of messages that do not open.
+//! Gossip encryption: a pool's keyring, its file, and logging of messages that cannot be decrypted.
 
 use crate::config::GossipEncryption;
 use crate::gossip::{Keyring, KeyringChange, KeyringError, SealNonce, UnopenedError, is_sealed};
@@ -16,48 +16,48 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Mutex;
 
-/// Time between two lines of the log about messages that do not open: a member with a wrong key sends some each second.
+/// A member with a wrong key sends several messages a second.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What somebody without a key says of sealed messages, in Consul's words.
+/// Consul's error for an encrypted message at an agent without a key.
 const NOT_CONFIGURED: &str = "Remote state is encrypted and encryption is not configured";
 
-/// Why a keyring stayed as it was.
+/// Why a keyring change failed. The keyring is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyringChangeError {
     /// This agent's gossip is not encrypted.
     #[error("No keyring to modify (encryption not enabled)")]
     Off,
-    /// The change breaks a rule.
+    /// The change is invalid.
     #[error(transparent)]
     Refused(#[from] KeyringError),
-    /// It could not be kept on disk.
+    /// The keyring file could not be written.
     #[error("the keyring was not written to {file}: {cause}")]
     Disk {
-        /// The keyring's file.
+        /// The file's path, relative to the data directory.
         file: String,
-        /// What the disk said.
+        /// The I/O error.
         cause: io::Error,
     },
 }
 
-/// The keys of one pool. Without keys, everything is said and taken in clear.
+/// The keyring of one pool. Without keys, all gossip is plaintext.
 pub struct PoolEncryption<R: Runtime> {
     ring: Option<ArcSwap<Keyring>>,
     file: Option<(R::Disk, String)>,
-    /// `encrypt_verify_incoming` is off: what comes in clear is taken.
+    /// `encrypt_verify_incoming` is off: plaintext is accepted.
     takes_clear: bool,
-    /// `encrypt_verify_outgoing` is off: everything is said in clear.
+    /// `encrypt_verify_outgoing` is off: plaintext is sent.
     speaks_clear: bool,
     changing: Mutex<()>,
     unopened: AtomicU64,
-    /// When the log was last told, in nanoseconds; 0 is never.
+    /// The time of the last warning, in nanoseconds; 0 is never.
     complained: AtomicU64,
 }
 
 impl<R: Runtime> PoolEncryption<R> {
-    /// Keys as configured, or as kept in `file`, which wins: the cluster may have changed them since. Errors name the
-    /// file.
+    /// Loads the keys from `file`, or else from the configuration. The file wins, because the keys may have been
+    /// rotated since. Errors name the file.
     pub async fn open(setup: &GossipEncryption, file: Option<(R::Disk, String)>) -> io::Result<PoolEncryption<R>> {
         let file = file.filter(|_| setup.keyring_file);
         let kept = match &file {
@@ -91,18 +91,18 @@ impl<R: Runtime> PoolEncryption<R> {
         })
     }
 
-    /// No keys.
+    /// A pool without encryption.
     pub fn off() -> PoolEncryption<R> {
         let (unopened, complained) = (AtomicU64::new(0), AtomicU64::new(0));
         PoolEncryption { ring: None, file: None, takes_clear: true, speaks_clear: true, changing: Mutex::new(()), unopened, complained }
     }
 
-    /// The keys as they are now; `None` if gossip is not encrypted.
+    /// The current keyring; `None` if gossip is not encrypted.
     pub fn keyring(&self) -> Option<Arc<Keyring>> {
         self.ring.as_ref().map(ArcSwap::load_full)
     }
 
-    /// `content` as it goes to the network.
+    /// Encrypts `content`, unless this pool sends plaintext.
     pub(super) fn outgoing<'a>(&self, content: &'a [u8]) -> Cow<'a, [u8]> {
         match &self.ring {
             Some(ring) if !self.speaks_clear => Cow::Owned(ring.load().seal(&nonce::<R>(), content)),
@@ -110,7 +110,7 @@ impl<R: Runtime> PoolEncryption<R> {
         }
     }
 
-    /// What arrived, opened; an error says why it cannot be taken.
+    /// Decrypts a received message. The error says why it is rejected.
     pub(super) fn incoming(&self, bytes: Bytes) -> Result<Bytes, String> {
         match &self.ring {
             None if is_sealed(&bytes) => Err(NOT_CONFIGURED.to_owned()),
@@ -123,35 +123,35 @@ impl<R: Runtime> PoolEncryption<R> {
         }
     }
 
-    /// Counts a message that did not open, and tells the log of it, once in a while.
+    /// Counts a message that could not be decrypted, and logs a rate-limited warning.
     pub(super) fn complain(&self, from: SocketAddr, why: &str) {
         let messages = self.unopened.fetch_add(1, Ordering::Relaxed) + 1;
         let (now, last) = (R::now(), self.complained.load(Ordering::Relaxed));
         if last != 0 && now.since(Instant::from_nanos(last)) < WARNING_INTERVAL {
             return;
         }
-        // Of two tasks that come together, one tells.
+        // Only one of several concurrent tasks logs.
         if self.complained.compare_exchange(last, now.as_nanos().max(1), Ordering::Relaxed, Ordering::Relaxed).is_ok() {
             tracing::warn!(%from, why, messages, "gossip: a message cannot be opened; do all agents have the same key in encrypt?");
         }
     }
 
-    /// Messages that did not open since the start.
+    /// How many messages could not be decrypted since startup.
     pub fn unopened(&self) -> u64 {
         self.unopened.load(Ordering::Relaxed)
     }
 
-    /// Seals something for those who have a key of ours, whatever is said in clear otherwise. `None` without keys.
+    /// Encrypts `content` even if this pool sends plaintext. `None` without keys.
     pub fn seal_secret(&self, content: &[u8]) -> Option<Bytes> {
         Some(self.ring.as_ref()?.load().seal(&nonce::<R>(), content).into())
     }
 
-    /// What somebody with a key of ours sealed like that.
+    /// Decrypts the output of [`PoolEncryption::seal_secret`] with any key of the keyring.
     pub fn open_secret(&self, sealed: &[u8]) -> Option<Vec<u8>> {
         self.ring.as_ref()?.load().open(sealed).ok()
     }
 
-    /// Changes the keys, on disk first.
+    /// Persists the change, then applies it.
     pub async fn change(&self, change: KeyringChange) -> Result<(), KeyringChangeError> {
         let Some(ring) = &self.ring else { return Err(KeyringChangeError::Off) };
         let _one_at_a_time = self.changing.lock().await;
@@ -178,7 +178,7 @@ fn nonce<R: Runtime>() -> SealNonce {
     nonce
 }
 
-/// The keys in a file, the one that seals first, as a JSON list of base64 texts: the format of Consul's keyring files.
+/// Reads a keyring file in Consul's format: a JSON array of base64 keys, the primary first.
 fn read_ring<D: Disk>(disk: &D, name: &str) -> io::Result<Option<Keyring>> {
     let bytes = match disk.read(name) {
         Ok(bytes) => bytes,
@@ -188,7 +188,7 @@ fn read_ring<D: Disk>(disk: &D, name: &str) -> io::Result<Option<Keyring>> {
     parse_ring(&bytes).map(Some).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, format!("keyring file {name}: {why}")))
 }
 
-/// Reads the content of a keyring file. The error never shows a key.
+/// The error never contains a key.
 pub fn parse_ring(bytes: &[u8]) -> Result<Keyring, String> {
     let texts: Vec<String> = serde_json::from_slice(bytes)
         .map_err(|error| format!("must be a JSON list of keys in base64: line {}, column {}", error.line(), error.column()))?;
@@ -209,8 +209,8 @@ async fn write_ring<D: Disk>(disk: &D, name: &str, ring: &Keyring) -> io::Result
     let text = serde_json::to_vec(&keys).map_err(io::Error::other)?;
     if let Some((dir, _)) = name.rsplit_once('/') {
         disk.create_dir(dir)?;
-        // Without this a loss of power can take the whole folder: the agent would come back with the key it began with,
-        // which the others may have removed.
+        // Without this a power loss can drop the whole directory. The agent would restart with its initial key, which
+        // the others may have removed.
         if !is_planted("unsynced-keyring") {
             disk.sync_dir("").await?;
         }

@@ -1,9 +1,8 @@
-//! Up to which logical times this agent was told of events and questions, on disk beside the memory of members: one
-//! that starts again runs no handler twice for one event, and hears what it missed.
+//! Persists the Lamport times of the last user event and query delivered to the agent. After a restart it runs no
+//! handler twice, and still receives the events that it missed.
 //!
-//! Two places of one small file are written by turns, each with a checksum, and nobody waits for the disk: a process
-//! that is killed finds what it noted. A power loss may take the last notes with it; then what they spoke of can be
-//! told once more.
+//! The file has two checksummed slots, written alternately and without fsync. That survives a killed process. A power
+//! loss may drop the last writes, and their events may then be delivered again.
 
 use crate::gossip::Clocks;
 use crate::model::codec;
@@ -11,24 +10,23 @@ use crate::model::simulation::is_planted;
 use crate::runtime::{Disk, DiskFile};
 use std::io;
 
-/// Newest version of a place known.
+/// The version of the slot format.
 const VERSION: u8 = 1;
 
-/// Bytes of a place: what it says, then CRC-32 of that, little-endian.
+/// The size of a slot: its contents, then their CRC-32, little-endian.
 const PLACE: usize = 21;
 const SAID: usize = PLACE - 4;
 
-/// The file and what it says.
 #[derive(Debug)]
 pub(super) struct ClockFile<D: Disk> {
     file: D::File,
     clocks: Clocks,
-    /// The place to write next.
+    /// The slot to write next.
     turn: u64,
 }
 
 impl<D: Disk> ClockFile<D> {
-    /// Opens the file, or makes one that says nothing.
+    /// Opens the file, or creates an empty one.
     pub fn open(disk: &D, name: &str) -> io::Result<ClockFile<D>> {
         let bytes = match disk.read(name) {
             Ok(_) if is_planted("forgotten-event-clock") => Vec::new(),
@@ -41,17 +39,16 @@ impl<D: Disk> ClockFile<D> {
         };
         let places = [read(bytes.get(..PLACE)), read(bytes.get(PLACE..2 * PLACE))];
         let clocks = places.into_iter().flatten().fold(Clocks::default(), later);
-        // The other place still holds while one is written.
+        // The newest slot stays intact while the other is written.
         let turn = u64::from(places[0] == Some(clocks));
         Ok(ClockFile { file: disk.open(name)?, clocks, turn })
     }
 
-    /// What it says.
     pub fn clocks(&self) -> Clocks {
         self.clocks
     }
 
-    /// Notes these, as far as they are later.
+    /// Persists `clocks`, unless the stored ones are later.
     pub fn note(&mut self, clocks: Clocks) -> io::Result<()> {
         let next = later(self.clocks, clocks);
         if next == self.clocks {
@@ -63,7 +60,7 @@ impl<D: Disk> ClockFile<D> {
     }
 }
 
-/// The later of each.
+/// The maximum of each clock.
 pub(super) fn later(one: Clocks, other: Clocks) -> Clocks {
     Clocks { events: one.events.max(other.events), questions: one.questions.max(other.questions) }
 }
@@ -75,7 +72,7 @@ fn written(clocks: Clocks) -> Vec<u8> {
     place
 }
 
-/// `None` of a place that was never written whole.
+/// `None` if the slot was never completely written.
 fn read(place: Option<&[u8]>) -> Option<Clocks> {
     let (said, sum) = place?.split_last_chunk::<4>()?;
     if crc32fast::hash(said) != u32::from_le_bytes(*sum) {
@@ -118,7 +115,7 @@ mod tests {
         let disk = Tokio::disk(&folder.0).unwrap();
         let mut file = ClockFile::open(&disk, NAME).unwrap();
         (1..=4).for_each(|at| file.note(clocks(at, 0)).unwrap());
-        // The fourth lies in the second place.
+        // The fourth write is in the second slot.
         disk.open(NAME).unwrap().write_at(PLACE as u64 + 2, &[0xff]).unwrap();
         let mut file = ClockFile::open(&disk, NAME).unwrap();
         assert_eq!(file.clocks(), clocks(3, 0));

@@ -1,5 +1,5 @@
-//! The task between gossip and the agent: it notes what it is about to tell before it tells it, so that nothing is told
-//! again after a restart. Neither the agent's pace nor the disk's is gossip's.
+//! Relays user events and queries from gossip to the agent. It persists each one's time before delivery, so that a
+//! restart delivers nothing twice. A slow agent or disk never slows gossip down.
 
 use super::event_clock_file::{ClockFile, later};
 use super::pool::PublicPool;
@@ -7,13 +7,13 @@ use crate::gossip::Clocks;
 use crate::runtime::Disk;
 use tokio::sync::mpsc;
 
-/// Events and questions that wait to be told. At the bound gossip drops what is newer, and counts it.
+/// The queue length. When it is full, gossip drops new events and counts them.
 pub(super) const WAITING: usize = 1024;
 
-/// Noted together at most.
+/// Events per write of the clock file.
 const BATCH: usize = 64;
 
-/// Tells the agent what gossip brings until either is gone.
+/// Relays until gossip or the agent is gone.
 pub(super) async fn relay_events<D: Disk>(
     mut waiting: mpsc::Receiver<PublicPool>,
     agent: mpsc::Sender<PublicPool>,

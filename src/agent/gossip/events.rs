@@ -1,4 +1,4 @@
-//! Events for many readers, each with a bounded queue: a reader that falls behind is told to reconcile, so it never
+//! Fans member events out to readers with bounded queues. A reader that falls behind is told to reconcile, so it never
 //! acts on a gap.
 
 use crate::gossip::MemberEvent;
@@ -6,19 +6,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::mpsc;
 
-/// Events waiting for one reader. At the bound the queue is given up and the reader gets [`PoolNotice::Reconcile`].
+/// The queue length per reader. On overflow the queue is dropped and the reader gets [`PoolNotice::Reconcile`].
 const EVENT_QUEUE: usize = 512;
 
-/// What a reader hears.
+/// An item of the member event stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PoolNotice {
-    /// One change.
+    /// One member changed.
     Event(MemberEvent),
     /// Events were lost: compare with the whole member list.
     Reconcile,
 }
 
-/// One reader's end.
+/// The receiving end of a subscription to member events.
 #[derive(Debug)]
 pub struct EventReader {
     queue: mpsc::Receiver<MemberEvent>,
@@ -26,7 +26,7 @@ pub struct EventReader {
 }
 
 impl EventReader {
-    /// The next notice, in the order things happened; `None` when the pool has stopped. Cancel-safe.
+    /// The next notice, in order. `None` once the pool has stopped. Cancel safe.
     pub async fn next(&mut self) -> Option<PoolNotice> {
         if let Some(notice) = self.gap() {
             return Some(notice);
@@ -50,7 +50,7 @@ struct Subscriber {
     overflowed: Arc<AtomicBool>,
 }
 
-/// The driver's end: everybody who reads.
+/// The sending ends of all subscriptions.
 #[derive(Debug, Default)]
 pub(super) struct Subscribers {
     all: Mutex<Vec<Subscriber>>,
@@ -76,7 +76,7 @@ impl Subscribers {
         });
     }
 
-    /// Every reader's [`EventReader::next`] ends after what is queued.
+    /// Ends every reader's stream after its queued events.
     pub fn close(&self) {
         self.all.lock().expect("no panic while held").clear();
     }

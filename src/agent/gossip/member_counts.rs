@@ -1,4 +1,4 @@
-//! Counts what happens to the members of a pool, for metrics.
+//! Counts member events, for metrics.
 
 use crate::api::metrics::Metric;
 use crate::gossip::EventKind;
@@ -6,14 +6,14 @@ use crate::model::{Instant, NodeName};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A member that is back so soon after it failed has flapped.
+/// A member that recovers this soon after failing counts as a flap.
 const FLAP: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(super) struct MemberCounts {
     events: BTreeMap<EventKind, u64>,
     flaps: u64,
-    /// When each member failed that still is failed; its next event takes it off, at the latest when it is reaped.
+    /// When each currently failed member failed. Its next event, at the latest its reaping, removes the entry.
     failed: BTreeMap<NodeName, Instant>,
 }
 

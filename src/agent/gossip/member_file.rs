@@ -1,5 +1,5 @@
-//! The task that keeps the memory file up with the published members. It compares instead of listening, so nothing can
-//! be missed.
+//! The task that persists the member list. It diffs the published list instead of following events, so it cannot miss
+//! any.
 
 use super::member_memory::{self, LeftInOrder, MemberFile};
 use super::pool::PublishedPool;
@@ -13,34 +13,32 @@ use tokio::sync::{mpsc, oneshot};
 /// Changes within this time are written together.
 const GATHER: Duration = Duration::from_millis(500);
 
-/// The file is rewritten when it has grown to this many times what it says, and beyond [`SMALL`].
+/// The file is compacted when it is this many times larger than necessary, and larger than [`SMALL`].
 const BLOAT: u64 = 4;
 
-/// A file up to this long is not worth rewriting.
+/// A file up to this size is never compacted.
 const SMALL: u64 = 64 * 1024;
 
-/// What the driver asks of the task that writes the file. A change that finds the queue full is covered by the one
-/// waiting there.
+/// A request to the file writer. If the queue is full, the request already in it covers the change.
 #[derive(Debug)]
 pub(super) enum MemberFileRequest {
     /// The published members changed.
     Changed,
-    /// Write now, durably, and say when it is done.
+    /// Write and fsync now, then signal.
     Flush(oneshot::Sender<()>),
 }
 
-/// The file and what it says.
 #[derive(Debug)]
 pub(super) struct MemberFileWriter<D: Disk> {
     disk: D,
     name: String,
     written: MemberFile,
-    /// Length of the file; `None` when it must be written anew.
+    /// `None` if the file must be rewritten.
     length: Option<u64>,
 }
 
 impl<D: Disk> MemberFileWriter<D> {
-    /// Reads the file; a missing one says nothing.
+    /// Reads the file. A missing one counts as empty.
     pub fn open(disk: D, name: String) -> io::Result<(MemberFileWriter<D>, MemberFile)> {
         if let Some((dir, _)) = name.rsplit_once('/') {
             disk.create_dir(dir)?;
@@ -60,8 +58,8 @@ impl<D: Disk> MemberFileWriter<D> {
         published: Arc<PublishedPool>,
         sought: MemberFile,
     ) {
-        // Members of the last life stay written until they are met again or given up: a second restart looks for them
-        // too.
+        // Members from before the restart stay in the file until they are met or given up, so that a second restart
+        // tries them too.
         let mut sought = sought;
         while let Some(request) = requests.recv().await {
             if matches!(request, MemberFileRequest::Changed) {
@@ -103,7 +101,7 @@ impl<D: Disk> MemberFileWriter<D> {
     }
 }
 
-/// What should be on disk now. Failed members are remembered too: they may only be cut off, and so may we.
+/// The desired contents. Failed members are kept, because the cause may be a partition.
 fn current(published: &PublishedPool, sought: &mut MemberFile) -> MemberFile {
     let (members, local) = (published.members.load(), published.local.load());
     sought.members.retain(|name, addr| !members.iter().any(|member| member.name() == name || member.addr() == *addr));

@@ -1,37 +1,37 @@
-//! Who was in the pool, on disk: an agent that starts again looks for its pool where it was, with an incarnation above
-//! its last.
+//! The format of the member file (Serf's snapshot). With it a restarted agent rejoins its pool, at a higher
+//! incarnation.
 //!
-//! The file is a list of records, each with length and checksum. Only its end can be torn, and whatever follows a bad
-//! record is ignored: losing the last few names does no harm, as any name leads to the rest.
+//! The file is a list of records, each with length and checksum. Only its tail can be torn, and everything after a bad
+//! record is ignored. Losing the last few members is harmless, because any member leads to the rest.
 
 use crate::model::{NodeName, codec};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// Newest version of records known.
+/// The version of the record format.
 const VERSION: u8 = 1;
 
 /// A record's header: length and CRC-32 of its body, little-endian.
 const HEADER: usize = 8;
 
-/// Longest body believed: a name, an address and change.
+/// The largest valid record body: a name and an address, with margin.
 const MAX_FILE_BYTES: usize = 4096;
 
-/// One line of the file.
+/// One record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum MemberFileLine {
-    /// A member, wherever it was last.
+    /// A member and its last address.
     Member { name: NodeName, addr: SocketAddr },
-    /// It left or was forgotten.
+    /// The member left or was reaped.
     Gone { name: NodeName },
     /// Our own incarnation.
     Incarnation(u64),
-    /// We left in order.
+    /// We left gracefully.
     Left,
 }
 
-/// Everything the file says.
+/// The state that results from all records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct MemberFile {
     pub members: BTreeMap<NodeName, SocketAddr>,
@@ -39,12 +39,12 @@ pub(super) struct MemberFile {
     pub left: Option<LeftInOrder>,
 }
 
-/// We had left in order.
+/// Marks a graceful leave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LeftInOrder;
 
 impl MemberFile {
-    /// Reads a file, up to its end or the first record that is torn.
+    /// Replays the records up to the end or the first torn one.
     pub fn read(mut bytes: &[u8]) -> MemberFile {
         let mut memory = MemberFile::default();
         while let Some((record, rest)) = take(bytes) {
@@ -66,14 +66,14 @@ impl MemberFile {
         }
     }
 
-    /// The shortest list of records that says the same.
+    /// The shortest list of records with the same state.
     pub fn records(&self) -> Vec<MemberFileLine> {
         let members = self.members.iter().map(|(name, addr)| MemberFileLine::Member { name: name.clone(), addr: *addr });
         let rest = self.incarnation.map(MemberFileLine::Incarnation).into_iter().chain(self.left.map(|LeftInOrder| MemberFileLine::Left));
         members.chain(rest).collect()
     }
 
-    /// The records that lead from this memory to `next`.
+    /// The records that turn this state into `next`.
     pub fn difference(&self, next: &MemberFile) -> Vec<MemberFileLine> {
         let gone = self.members.keys().filter(|name| !next.members.contains_key(*name));
         let mut records: Vec<MemberFileLine> = gone.map(|name| MemberFileLine::Gone { name: name.clone() }).collect();
@@ -85,7 +85,7 @@ impl MemberFile {
     }
 }
 
-/// `records` as bytes of the file.
+/// Encodes `records`.
 pub(super) fn write(records: &[MemberFileLine]) -> Vec<u8> {
     let mut out = Vec::new();
     for record in records {

@@ -1,4 +1,4 @@
-//! A gossip pool on real sockets: drives a [`Gossip`](crate::gossip::Gossip) machine and publishes what it finds.
+//! Runs a [`Gossip`](crate::gossip::Gossip) state machine on sockets, and publishes its members and events.
 
 mod driver;
 mod encryption;

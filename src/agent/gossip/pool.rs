@@ -1,4 +1,4 @@
-//! The handle on a running pool: cheap to clone, answers from a published view, changes through the driver's queue.
+//! The handle to a running pool. Reads use a published snapshot, and changes go through the driver's queue.
 
 use super::encryption::PoolEncryption;
 use super::events::{EventReader, Subscribers};
@@ -14,10 +14,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
-/// Commands waiting for the driver; senders wait for room.
+/// The queue length. Senders wait when it is full.
 pub(super) const COMMAND_QUEUE: usize = 64;
 
-/// What the handle asks of the driver.
+/// A request from the handle to the driver.
 #[derive(Debug)]
 pub(super) enum PoolCommand {
     Join { addrs: Vec<SocketAddr>, reply: oneshot::Sender<(usize, JoinError)> },
@@ -32,18 +32,18 @@ pub(super) enum PoolCommand {
     Stop { reply: oneshot::Sender<()> },
 }
 
-/// What is for everybody.
+/// A message that gossip delivers to every agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PublicPool {
-    /// An event, each at most once.
+    /// A user event, delivered at most once.
     Event(Arc<UserEvent>),
-    /// A question, each at most once; answered by [`GossipPool::say`].
+    /// A query, delivered at most once. Answer it with [`GossipPool::say`].
     Question(Arc<Question>),
 }
 
 pub use crate::gossip::Prune;
 
-/// Nobody could be joined. The text lists every address with its reason, as Consul's does.
+/// A join reached no member. As in Consul, the message lists every address with its error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinError {
     /// Each address tried and why it failed.
@@ -67,29 +67,29 @@ impl std::error::Error for JoinError {}
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("No node found with name '{name}'")]
 pub struct UnknownMember {
-    /// The name asked for.
+    /// The name that was not found.
     pub name: NodeName,
 }
 
-/// What the driver publishes for readers.
+/// The state that the driver publishes for readers.
 #[derive(Debug)]
 pub(super) struct PublishedPool {
     pub members: ArcSwap<Vec<Member>>,
     pub local: ArcSwap<Member>,
     pub stats: ArcSwap<Stats>,
-    /// Datagrams that found the driver's queue full.
+    /// Datagrams dropped because the driver's queue was full.
     pub dropped: std::sync::atomic::AtomicU64,
-    /// Events and questions that the agent had no room for.
+    /// User events and queries dropped because the agent's queue was full.
     pub unheard: std::sync::atomic::AtomicU64,
-    /// Words to our questions that the asker had no room for.
+    /// Query responses dropped because the caller's queue was full.
     pub words_lost: std::sync::atomic::AtomicU64,
-    /// Streams given up because the peer did not read.
+    /// Streams closed because the peer did not read.
     pub streams_overrun: std::sync::atomic::AtomicU64,
     pub subscribers: Subscribers,
     pub member_counts: std::sync::Mutex<MemberCounts>,
 }
 
-/// A running pool. All clones speak of the same one; it ends with [`GossipPool::shutdown`].
+/// A handle to a running pool, cheap to clone. The pool runs until [`GossipPool::shutdown`].
 #[derive(Debug)]
 pub struct GossipPool<R: Runtime> {
     pub(super) commands: mpsc::Sender<PoolCommand>,
@@ -110,17 +110,17 @@ impl<R: Runtime> Clone for GossipPool<R> {
 }
 
 impl<R: Runtime> GossipPool<R> {
-    /// Every member known, ourselves included, sorted by name: a snapshot, no lock taken.
+    /// A lock-free snapshot of all known members, including this one, sorted by name.
     pub fn members(&self) -> Arc<Vec<Member>> {
         self.published.members.load_full()
     }
 
-    /// This agent as the pool sees it.
+    /// This agent's own member.
     pub fn local(&self) -> Arc<Member> {
         self.published.local.load_full()
     }
 
-    /// Where the sockets are bound (port 0 resolved).
+    /// The bound address, with port 0 resolved.
     pub fn local_addr(&self) -> SocketAddr {
         self.addr
     }
@@ -140,18 +140,18 @@ impl<R: Runtime> GossipPool<R> {
         &self.encryption
     }
 
-    /// What happens from now on. Read [`GossipPool::members`] after subscribing and before the first event.
+    /// Subscribes to member events. Read [`GossipPool::members`] after subscribing and before the first event.
     pub fn events(&self) -> EventReader {
         self.published.subscribers.subscribe()
     }
 
-    /// Joins the pools of these addresses, all at once. Answers how many were contacted; fails if none was.
+    /// Joins all `addrs` concurrently. Returns how many answered, and fails if none did.
     pub async fn join(&self, addrs: &[SocketAddr]) -> Result<usize, JoinError> {
         let (contacted, others) = self.join_each(addrs).await;
         if contacted > 0 { Ok(contacted) } else { Err(others) }
     }
 
-    /// [`join`](GossipPool::join), which answers how many were contacted and why the others were not.
+    /// Like [`join`](GossipPool::join), and also returns the errors of the others.
     pub async fn join_each(&self, addrs: &[SocketAddr]) -> (usize, JoinError) {
         let addrs = addrs.to_vec();
         let stopped = || JoinError { reasons: addrs.iter().map(|a| (*a, "the gossip pool is stopped".to_owned())).collect() };
@@ -159,13 +159,13 @@ impl<R: Runtime> GossipPool<R> {
         asked.unwrap_or_else(|PoolStopped| (0, stopped()))
     }
 
-    /// Leaves in order: tells the pool, waits until the news is out, then answers. The pool goes on answering peers
-    /// until [`GossipPool::shutdown`], but takes no part any more.
+    /// Leaves gracefully, and returns once the leave has been broadcast. The pool keeps answering peers until
+    /// [`GossipPool::shutdown`], but no longer takes part.
     pub async fn leave(&self) {
         let _stopped_is_left = self.ask(|reply| PoolCommand::Leave { reply }).await;
     }
 
-    /// Declares a failed member to have left. A live one refutes.
+    /// Marks a failed member as left. A live member refutes that.
     pub async fn force_leave(&self, name: &NodeName, prune: Prune) -> Result<(), UnknownMember> {
         let asked = self.ask(|reply| PoolCommand::ForceLeave { name: name.clone(), prune, reply }).await;
         asked.unwrap_or_else(|PoolStopped| Err(UnknownMember { name: name.clone() }))
@@ -176,36 +176,35 @@ impl<R: Runtime> GossipPool<R> {
         let _moot_if_stopped = self.ask(|reply| PoolCommand::KnownClusters { clusters, reply }).await;
     }
 
-    /// Replaces our tags and tells the pool.
+    /// Replaces our tags and broadcasts them.
     pub async fn set_tags(&self, tags: Tags) {
         let _moot_if_stopped = self.ask(|reply| PoolCommand::SetTags { tags, reply }).await;
     }
 
-    /// Fires an event of at most [`crate::gossip::MAX_SAID`] bytes. It is on its way when this returns.
+    /// Fires a user event of at most [`crate::gossip::MAX_SAID`] bytes. It is queued for broadcast when this returns.
     pub async fn fire(&self, event: UserEvent) {
         let _moot_if_stopped = self.ask(|reply| PoolCommand::Fire { event, reply }).await;
     }
 
-    /// Asks everybody a question of at most [`crate::gossip::MAX_SAID`] bytes. What comes back ends with
-    /// [`super::QueryReply::End`]; at most two words a member.
+    /// Sends a query of at most [`crate::gossip::MAX_SAID`] bytes to all members. Each sends at most an ack and a
+    /// response, and the stream ends with [`super::QueryReply::End`].
     pub async fn question(&self, ask: QuestionSpec) -> QueryReplies {
         let (asker, replies) = asker();
         let _ends_at_once_if_stopped = self.commands.send(PoolCommand::Ask { ask, asker }).await;
         replies
     }
 
-    /// This agent's word to a question. An answer has at most [`crate::gossip::MAX_SAID`] bytes.
+    /// Sends this agent's ack or response to a query. A response has at most [`crate::gossip::MAX_SAID`] bytes.
     pub async fn say(&self, question: Arc<Question>, word: QuestionReply) {
         let _moot_if_stopped = self.commands.send(PoolCommand::Say { question, word }).await;
     }
 
-    /// Where we and the members that were probed lie.
+    /// The network coordinates of this agent and of the members that it has probed.
     pub async fn coordinates(&self) -> BTreeMap<NodeName, Coordinate> {
         self.ask(|reply| PoolCommand::Coordinates { reply }).await.unwrap_or_default()
     }
 
-    /// Ends the tasks and closes the sockets without a word to the pool; what is to be remembered is on disk when it
-    /// returns.
+    /// Stops the tasks and closes the sockets without leaving. The member file is durable when this returns.
     pub async fn shutdown(&self) {
         let _already_stopped = self.ask(|reply| PoolCommand::Stop { reply }).await;
     }

@@ -1,4 +1,4 @@
-//! What comes back to a question, on its way from the driver to the asker.
+//! The channel for query responses, from the driver to the caller.
 
 use crate::gossip::{QuestionReply, QuestionResult};
 use crate::model::NodeName;
@@ -6,24 +6,24 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{mpsc, oneshot};
 
-/// Words that wait for one asker. At the bound a word is lost and counted, and its member is told among the silent.
+/// The queue length per query. On overflow a response is dropped and counted, and its member is reported as silent.
 const WORDS: usize = 1024;
 
-/// What comes back to a question.
+/// An item of a query's response stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum QueryReply {
-    /// A member's word.
+    /// A member's ack or response.
     Word {
         /// The member that answered.
         by: NodeName,
-        /// Its answer, or that it got the question.
+        /// The ack or the response.
         word: QuestionReply,
     },
-    /// No more words.
+    /// The query has ended.
     End(QuestionResult),
 }
 
-/// The asker's end.
+/// The receiving end of a query's responses.
 #[derive(Debug)]
 pub struct QueryReplies {
     words: mpsc::Receiver<(NodeName, QuestionReply)>,
@@ -31,8 +31,7 @@ pub struct QueryReplies {
 }
 
 impl QueryReplies {
-    /// The next; [`QueryReply::End`] is the last, then it is `None`. Without an end if the pool has stopped.
-    /// Cancel-safe.
+    /// The next item. [`QueryReply::End`] is the last, unless the pool stops first. Cancel safe.
     pub async fn next(&mut self) -> Option<QueryReply> {
         if let Some((by, word)) = self.words.recv().await {
             return Some(QueryReply::Word { by, word });
@@ -43,23 +42,22 @@ impl QueryReplies {
     }
 }
 
-/// The driver's end.
 #[derive(Debug)]
 pub(super) struct ReplySender {
     words: mpsc::Sender<(NodeName, QuestionReply)>,
     end: oneshot::Sender<QuestionResult>,
-    /// Whose newest word was lost.
+    /// The members whose newest reply was dropped.
     lost: BTreeSet<NodeName>,
 }
 
-/// The end that gossip writes to, and the one that the asker reads.
+/// Creates the channel.
 pub(super) fn asker() -> (ReplySender, QueryReplies) {
     let ((words, heard), (end, ended)) = (mpsc::channel(WORDS), oneshot::channel());
     (ReplySender { words, end, lost: BTreeSet::new() }, QueryReplies { words: heard, end: Some(ended) })
 }
 
 impl ReplySender {
-    /// One more word. One that finds no room is added to `lost`. An asker that went away has heard enough.
+    /// Queues a reply, or counts it in `lost` if the queue is full. A dropped receiver is ignored.
     pub fn hear(&mut self, by: NodeName, word: QuestionReply, lost: &AtomicU64) {
         match self.words.try_reserve() {
             Ok(room) => {
@@ -74,7 +72,7 @@ impl ReplySender {
         }
     }
 
-    /// No more words.
+    /// Ends the stream.
     pub fn end(self, mut tally: QuestionResult) {
         let silent: BTreeSet<NodeName> = tally.silent.drain(..).chain(self.lost).collect();
         tally.silent.extend(silent);

@@ -1,4 +1,4 @@
-//! From which addresses a pool takes datagrams: `serf_lan_allowed_cidrs`, `serf_wan_allowed_cidrs`.
+//! Filters datagrams by source address: `serf_lan_allowed_cidrs` and `serf_wan_allowed_cidrs`.
 
 use crate::config::Network;
 use crate::model::Instant;
@@ -7,8 +7,8 @@ use std::time::Duration;
 
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The filter of a pool's UDP socket. Connections are judged by the address that their member advertises, as in Consul:
-/// the routing table chooses their source, not `bind_addr`.
+/// Applies to the UDP socket. As in Consul, TCP connections are checked by their member's advertised address, because
+/// the routing table picks their source, not `bind_addr`.
 #[derive(Debug)]
 pub(super) struct AllowedSources {
     networks: Vec<Network>,
@@ -20,7 +20,7 @@ impl AllowedSources {
         AllowedSources { networks, next_log: Instant::ZERO }
     }
 
-    /// Whether `from` may be heard. Refusals are logged now and then.
+    /// Whether `from` is allowed. Rejections are logged at a limited rate.
     pub(super) fn admits(&mut self, from: SocketAddr, now: fn() -> Instant) -> bool {
         let is_allowed = Network::any_allows(&self.networks, from.ip());
         if !is_allowed && now() >= self.next_log {

@@ -1,4 +1,4 @@
-//! Binding, remembering, and starting the tasks of a pool.
+//! Starts a pool: binds its sockets, loads its files and spawns its tasks.
 
 use super::driver::{Driver, Inbox};
 use super::encryption::PoolEncryption;
@@ -24,64 +24,61 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Datagrams waiting for the machine. At the bound newer ones are dropped, as the operating system does with its own
-/// buffer.
+/// The queue length for datagrams. On overflow new ones are dropped, like in the kernel's buffer.
 const DATAGRAM_QUEUE: usize = 1024;
 
-/// Stream events waiting for the machine; streams wait for room.
+/// The queue length for stream events. Streams wait when it is full.
 const ARRIVAL_QUEUE: usize = 256;
 
-/// How often a free port is looked for that both UDP and TCP can have.
+/// Attempts to find a port that is free for both UDP and TCP.
 const PORT_ATTEMPTS: usize = 16;
 
-/// A pause after a receive that failed, so that a broken socket does not spin.
+/// Keeps a broken socket from spinning.
 const RECEIVE_BACKOFF: Duration = Duration::from_millis(10);
 
 /// How long a left member's tombstone is kept (Serf's tombstone timeout).
 const TOMBSTONE: Duration = Duration::from_secs(24 * 3600);
 
-/// How long a leave travels before the agent may go (Serf's leave propagation delay).
+/// How long a leave propagates before the agent may exit (Serf's leave propagation delay).
 const LEAVE_PROPAGATION: Duration = Duration::from_secs(3);
 
-/// Whether a node that had left looks for its old pool when it starts (`rejoin_after_leave`).
+/// Whether a node that left gracefully rejoins its old pool at startup (`rejoin_after_leave`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RejoinAfterLeave {
     /// It waits to be joined.
     No,
-    /// It looks for its old pool.
+    /// It contacts the members that it remembers.
     Yes,
 }
 
-/// What a pool is started with.
+/// The settings for starting a pool.
 #[derive(Debug, Clone)]
 pub struct PoolSetup<R: Runtime> {
     /// Our name in this pool.
     pub name: NodeName,
-    /// Our tags.
+    /// The tags to gossip.
     pub tags: Tags,
     /// Where to listen, UDP and TCP; port 0 picks one that is free for both.
     pub bind: SocketAddr,
-    /// What others are told to send to; port 0 is the one bound.
+    /// The address that others send to. Port 0 means the bound port.
     pub advertise: SocketAddr,
-    /// Members of another datacenter are refused; `None` lets everybody in (WAN).
+    /// Members of other datacenters are rejected. `None` admits all, for the WAN pool.
     pub datacenter: Option<Datacenter>,
     /// SWIM's and Lifeguard's parameters.
     pub tuning: GossipTuning,
-    /// Failed members are forgotten after this long.
+    /// Failed members are reaped after this long.
     pub reconnect_timeout: Duration,
-    /// Where members are remembered: a disk and the file's name on it (`serf/local.snapshot`). `None` remembers
-    /// nothing.
+    /// The disk and name of the member file (`serf/local.snapshot`). `None` persists nothing.
     pub memory: Option<(R::Disk, String)>,
-    /// Who hears events and questions. With a memory it is noted there up to when it was told, so that a restart tells
-    /// it nothing twice.
+    /// Receives user events and queries. With `memory` set, a restart delivers none twice.
     pub public: Option<mpsc::Sender<PublicPool>>,
-    /// See [`RejoinAfterLeave`].
+    /// Applies if the member file records a graceful leave.
     pub rejoin_after_leave: RejoinAfterLeave,
-    /// What its messages are sealed with.
+    /// The pool's keyring.
     pub encryption: Arc<PoolEncryption<R>>,
 }
 
-/// Opens the sockets and starts the pool's tasks. Errors name the socket or file that is at fault.
+/// Binds the sockets and spawns the pool's tasks. Errors name the socket or file at fault.
 pub async fn start<R: Runtime>(setup: PoolSetup<R>) -> io::Result<GossipPool<R>> {
     let (listener, udp) = bind::<R>(setup.bind).await?;
     let addr = listener.local_addr()?;
@@ -119,7 +116,7 @@ pub async fn start<R: Runtime>(setup: PoolSetup<R>) -> io::Result<GossipPool<R>>
     Ok(GossipPool { commands, published, addr, encryption: setup.encryption })
 }
 
-/// Starts the task that tells the agent of events and questions, and finds up to when it was told of them.
+/// Spawns the event relay, and returns the Lamport times delivered before the restart.
 fn notify_agent<R: Runtime>(setup: &PoolSetup<R>) -> io::Result<(Option<mpsc::Sender<PublicPool>>, Clocks)> {
     let Some(agent) = setup.public.clone() else { return Ok((None, Clocks::default())) };
     let file = match &setup.memory {
@@ -135,7 +132,6 @@ fn notify_agent<R: Runtime>(setup: &PoolSetup<R>) -> io::Result<(Option<mpsc::Se
     Ok((Some(public), clocks))
 }
 
-/// A pool's sockets, and how they are used.
 struct PoolSockets<R: Runtime> {
     listener: R::TcpListener,
     udp: R::UdpSocket,
@@ -178,8 +174,8 @@ pub(super) fn machine_setup<R: Runtime>(
         tags: setup.tags.clone(),
         incarnation: memory.incarnation.map_or(0, |last| last.saturating_add(1).min(gossip::packet::MAX_INCARNATION)),
         clocks,
-        // Whoever remembers nobody was alone, or has left: its clock goes on, but what others fired meanwhile is
-        // nothing to it.
+        // An agent that remembers no members was alone or has left. It keeps its clock, but skips the events fired
+        // meanwhile.
         homecoming: if memory.members.is_empty() { RejoinKind::New } else { RejoinKind::Back },
         datacenter: setup.datacenter.clone(),
         tuning: setup.tuning.clone(),
@@ -190,7 +186,7 @@ pub(super) fn machine_setup<R: Runtime>(
     }
 }
 
-/// What of the last life this one goes by: whoever left does not come back by itself, unless told so.
+/// The remembered members to rejoin. After a graceful leave there are none, unless `rejoin` says so.
 fn sought(memory: MemberFile, rejoin: RejoinAfterLeave) -> MemberFile {
     let members = match (memory.left, rejoin) {
         (Some(LeftInOrder), RejoinAfterLeave::No) => BTreeMap::new(),
@@ -199,7 +195,7 @@ fn sought(memory: MemberFile, rejoin: RejoinAfterLeave) -> MemberFile {
     MemberFile { members, incarnation: memory.incarnation, left: None }
 }
 
-/// TCP and UDP on one port.
+/// Binds TCP and UDP on the same port.
 async fn bind<R: Runtime>(addr: SocketAddr) -> io::Result<(R::TcpListener, R::UdpSocket)> {
     let attempts = if addr.port() == 0 { PORT_ATTEMPTS } else { 1 };
     let mut failure = None;
@@ -218,7 +214,7 @@ fn named(error: &io::Error, what: &str) -> io::Error {
     io::Error::new(error.kind(), format!("{what}: {error}"))
 }
 
-/// Receives for ever: no error of one datagram is the end of the next.
+/// Receives datagrams forever. An error does not end the loop.
 async fn listen<R: Runtime>(
     udp: Arc<R::UdpSocket>,
     mut sources: AllowedSources,

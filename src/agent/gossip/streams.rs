@@ -1,4 +1,4 @@
-//! One task a stream: it turns frames and ends into the machine's events, and writes what the machine says.
+//! Gossip's TCP streams. One task per stream turns frames into state machine events, and writes the outgoing frames.
 
 use super::encryption::PoolEncryption;
 use super::wire::{take_frame, write_frame};
@@ -13,32 +13,31 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Semaphore, mpsc};
 
-/// Connections served at once, more than the machine lets speak; further ones are closed unheard.
+/// More than the state machine admits. Further connections are closed at once.
 const MAX_CONNECTIONS: usize = 1280;
 
 const _: () = assert!(MAX_CONNECTIONS > MAX_ACCEPTED, "the machine closes those it has no place for, and counts them");
 
-/// Frames that wait to be written on one stream: twice what is sent at once. At the bound the stream is given up, and
-/// that is counted.
+/// The outgoing queue of one stream: twice the largest burst. On overflow the stream is closed and counted.
 pub(super) const OUTGOING: usize = 2 * MAX_FRAMES_AT_ONCE;
 
-/// A pause after an accept that failed, so that a process without file descriptors does not spin.
+/// Keeps a process that is out of file descriptors from spinning.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// What a stream's task tells the driver.
+/// An event from a stream's task to the driver.
 #[derive(Debug)]
 pub(super) struct StreamNotice {
     pub id: StreamId,
     pub event: StreamEvent,
-    /// With [`StreamEvent::Opened`] on an accepted stream: where to write.
+    /// Set with [`StreamEvent::Opened`] on an accepted stream.
     pub writer: Option<StreamWriter>,
 }
 
-/// Where to write on a stream; its end ends the stream, after what is queued.
+/// The sending end of a stream. Dropping it closes the stream after the queued frames.
 #[derive(Debug)]
 pub(super) struct StreamWriter(mpsc::Sender<Bytes>);
 
-/// A peer does not read what is sent to it.
+/// The peer does not read.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct SlowPeer;
 
@@ -49,7 +48,7 @@ impl StreamWriter {
         (StreamWriter(frames), outgoing)
     }
 
-    /// Queues a frame. One for a stream that has ended is dropped: the news of that is on its way.
+    /// Queues a frame. It is dropped if the stream has ended, which the driver is about to learn.
     pub fn write(&self, frame: Bytes) -> Result<(), SlowPeer> {
         match self.0.try_send(frame) {
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => Ok(()),
@@ -58,11 +57,11 @@ impl StreamWriter {
     }
 }
 
-/// What every stream's task knows.
+/// State shared by all stream tasks.
 #[derive(Debug)]
 pub(super) struct StreamContext<R: Runtime> {
     pub arrivals: mpsc::Sender<StreamNotice>,
-    /// How long a connection may take, and how long it may be silent.
+    /// The connect and idle timeout.
     pub tcp_timeout: Duration,
     pub encryption: Arc<PoolEncryption<R>>,
 }
@@ -79,7 +78,7 @@ impl<R: Runtime> StreamContext<R> {
     }
 }
 
-/// Connects and then converses.
+/// Connects, then runs the stream.
 pub(super) async fn dial<R: Runtime>(line: StreamContext<R>, id: StreamId, to: SocketAddr, outgoing: mpsc::Receiver<Bytes>) {
     let ended = match timeout::<R, _>(line.tcp_timeout, R::tcp_connect(to)).await {
         Ok(Ok(stream)) => {
@@ -98,7 +97,7 @@ pub(super) async fn dial<R: Runtime>(line: StreamContext<R>, id: StreamId, to: S
     line.tell(id, ended).await;
 }
 
-/// What operators of Consul know a failed connection by.
+/// The error text that Consul operators know for a failed connection.
 fn consul_text(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connect: connection refused".to_owned(),
@@ -109,10 +108,10 @@ fn consul_text(error: &io::Error) -> String {
     }
 }
 
-/// Takes connections for ever, numbering them.
+/// Accepts connections forever, and numbers them.
 pub(super) async fn accept<R: Runtime>(line: StreamContext<R>, listener: R::TcpListener) {
     let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    // Members are heard even when clients have all the descriptors that they may have.
+    // Reserved descriptors keep gossip working when HTTP clients have used up theirs.
     let kept_room = Arc::new(Semaphore::new(R::open_files().at_most(MAX_CONNECTIONS, 8)));
     let mut number = 0;
     loop {
@@ -139,7 +138,8 @@ pub(super) async fn accept<R: Runtime>(line: StreamContext<R>, listener: R::TcpL
     }
 }
 
-/// Both ways until either side ends it. The machine ends it by dropping the writer: what is queued is still written.
+/// Runs a stream until either side closes it. The state machine closes it by dropping the writer; queued frames are
+/// still sent.
 async fn converse<R: Runtime>(
     line: StreamContext<R>,
     (id, peer): (StreamId, SocketAddr),
@@ -189,8 +189,8 @@ async fn converse<R: Runtime>(
     line.tell(id, StreamEvent::Closed { reason }).await;
 }
 
-/// Answers somebody who has another key, or none where we have one. It cannot read the answer, but sees from it what is
-/// wrong, so that the log tells it at both ends.
+/// Replies to a peer with the wrong key, or with none. It cannot decrypt the reply, but can tell what is wrong, so both
+/// sides log the cause.
 async fn turn_away<R: Runtime>(line: &StreamContext<R>, stream: &mut R::TcpStream, why: &str) {
     let refusal = encode(&SyncFrame::Refused { reason: why.to_owned() });
     let answer = async {

@@ -1,4 +1,4 @@
-//! Pools on real loopback sockets. Everything is awaited, nothing slept for.
+//! Pools on real loopback sockets. The tests wait for conditions and never sleep.
 
 use super::driver::Driver;
 use super::member_memory::MemberFile;
@@ -32,13 +32,13 @@ fn tags(pairs: &[(&str, &str)]) -> Tags {
     Tags::parse(pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect::<BTreeMap<_, _>>()).unwrap()
 }
 
-/// A node id made of the name.
+/// A node ID derived from the name.
 fn id_of(text: &str) -> String {
     let letter = text.bytes().next().unwrap();
     format!("{letter:08x}-0000-4000-8000-000000000000")
 }
 
-/// Everything ten times as fast as on a LAN.
+/// Timers ten times as fast as the LAN defaults.
 fn fast() -> GossipTuning {
     GossipTuning {
         probe_interval: Duration::from_millis(100),
@@ -88,7 +88,7 @@ fn status(pool: &GossipPool<Tokio>, who: &str) -> MemberStatus {
     pool.members().iter().find(|m| m.name().as_str() == who).map_or(MemberStatus::None, |m| m.status)
 }
 
-/// A folder of its own, removed at the end.
+/// A temporary directory, removed on drop.
 pub(super) struct TempDirectory(pub PathBuf);
 
 impl TempDirectory {
@@ -123,7 +123,7 @@ fn a_joined_member_knows_everybody_when_the_join_returns_and_they_hear_of_it() {
 fn a_join_that_reaches_nobody_says_why_for_every_address() {
     Tokio::block_on(async {
         let a = pool("a").await;
-        // Of a socket that was just closed a program that another test starts may hold a copy until it is executed.
+        // A port that was just closed may still be held by a process that another test has forked.
         let closed = SocketAddr::from(([127, 0, 0, 1], 1));
         let JoinError { reasons } = a.join(&[closed]).await.unwrap_err();
         assert_eq!(reasons.len(), 1);
@@ -256,7 +256,7 @@ fn event(id: u64) -> UserEvent {
     UserEvent { id, at: 0, name: "deploy".to_owned(), payload: b"v42"[..].into(), scope: Scope::default(), after: Vec::new() }
 }
 
-/// The next event that the agent is told of: its time and id.
+/// The Lamport time and ID of the next event delivered to the agent.
 async fn told(public: &mut mpsc::Receiver<PublicPool>) -> (u64, u128) {
     match timeout::<Tokio, _>(TIMEOUT, public.recv()).await {
         Ok(Some(PublicPool::Event(event))) => (event.at, event.id >> 96),
@@ -337,7 +337,7 @@ fn a_stream_whose_peer_does_not_read_is_given_up_and_counted() {
         let open = SyncOpening { from: name("a"), versions: Versions::OURS, own: None, root: 0, lore: EventSummary::default() };
         let open = StreamEvent::Frame(frame::encode(&SyncFrame::Open(open)).into());
         driver.feed(GossipInput::Stream { id, event: open.clone() }).await;
-        // What it missed, and what the tables do not agree on: there is room for the first.
+        // Two frames are due, the missed events and the table differences, and only the first fits.
         assert!(matches!(frame::decode(&outgoing.recv().await.unwrap()), Ok(SyncFrame::Told(_))));
         assert_eq!(outgoing.recv().await, None, "the stream ends");
         assert!(driver.streams.is_empty());

@@ -1,4 +1,4 @@
-//! Datagrams and frames as they lie on the wire. In an encrypted pool their content comes from and goes to
+//! The framing of gossip datagrams and streams. In an encrypted pool the contents pass through
 //! [`PoolEncryption`](super::PoolEncryption).
 
 use crate::gossip::frame::MAX_FRAME;
@@ -8,29 +8,27 @@ use std::io;
 use std::net::SocketAddr;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
-/// Longest datagram taken: the largest UDP has.
+/// The largest UDP datagram.
 pub(super) const MAX_DATAGRAM: usize = 65_535;
 
-/// Longest frame taken: the content may be longer than [`MAX_FRAME`] by its envelope.
+/// [`MAX_FRAME`] plus the encryption overhead.
 const MAX_FRAME_BYTES: usize = MAX_FRAME + 64;
 
-/// Length of a frame's header: its body's length, little-endian.
+/// A frame's header is its body's length, little-endian.
 const HEADER: usize = 4;
 
-/// Sends one datagram. Errors say nothing that silence would not say later.
+/// Sends one datagram. An error is treated like packet loss.
 pub(super) async fn send_datagram<S: UdpSocket>(socket: &S, to: SocketAddr, bytes: &[u8]) {
     if let Err(error) = socket.send_to(bytes, to).await {
         tracing::debug!(%to, %error, "gossip datagram not sent");
     }
 }
 
-/// Receives one datagram into `buf`.
 pub(super) async fn receive_datagram<S: UdpSocket>(socket: &S, buf: &mut [u8]) -> io::Result<(Bytes, SocketAddr)> {
     let (length, from) = socket.recv_from(buf).await?;
     Ok((Bytes::copy_from_slice(&buf[..length]), from))
 }
 
-/// Writes one frame.
 pub(super) async fn write_frame<W: AsyncWrite + Unpin>(stream: &mut W, frame: &[u8]) -> io::Result<()> {
     let length = u32::try_from(frame.len()).map_err(io::Error::other)?;
     let mut bytes = Vec::with_capacity(HEADER + frame.len());
@@ -40,7 +38,7 @@ pub(super) async fn write_frame<W: AsyncWrite + Unpin>(stream: &mut W, frame: &[
     stream.flush().await
 }
 
-/// Takes the next whole frame off what has arrived, if there is one. An error says that the peer speaks something else.
+/// Splits the next complete frame off `arrived`. An error means that the peer uses another protocol.
 pub(super) fn take_frame(arrived: &mut BytesMut) -> Result<Option<Bytes>, String> {
     let Some(header) = arrived.first_chunk::<HEADER>() else { return Ok(None) };
     let length = u32::from_le_bytes(*header) as usize;

@@ -1,4 +1,4 @@
-//! The body of an answer: known whole, as nearly all are, or lines that come while it is sent.
+//! Response bodies: complete, or streamed.
 
 use crate::agent::support::connections::{ConnectionActivity, ConnectionPhase, ConnectionSignal};
 use crate::model::Instant;
@@ -11,16 +11,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-/// A body.
 pub(crate) enum AnswerBody {
-    /// Sent with its length, together with its head.
+    /// Sent with `Content-Length`, in the same write as the head.
     Whole(Full<Bytes>),
-    /// Sent in chunks.
+    /// Sent with the chunked coding.
     Stream(Box<Stream>),
 }
 
-/// What comes while it is sent, until the client goes or the server is told to finish. The connection counts as
-/// answering for as long.
+/// A body that streams until the client disconnects or the server drains. The connection counts as busy meanwhile.
 pub(super) struct Stream {
     parts: Pin<Box<dyn futures_util::Stream<Item = Bytes> + Send>>,
     finish: Pin<Box<dyn Future<Output = ()> + Send>>,

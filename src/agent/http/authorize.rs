@@ -12,18 +12,18 @@ use hyper::header::AUTHORIZATION;
 /// Which permission a route needs, and where that is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Guard {
-    /// None.
+    /// No permission.
     Open,
-    /// This one on the agent's own node, or on a resource without names. Checked before the endpoint runs.
+    /// This permission on the agent's own node, or on an unnamed resource. Checked before the endpoint runs.
     First(Permission),
-    /// This one on the name in the path. Checked before the endpoint runs.
+    /// This permission on the name in the path. Checked before the endpoint runs.
     OnPath(Permission),
-    /// This one on each row that is read or written. Checked by whoever has the rows, with [`crate::logic::access`]: a
-    /// server, or the endpoint for what belongs to this agent.
+    /// This permission on each row that is read or written. [`crate::logic::access`] checks it where the rows are: on a
+    /// server, or in the endpoint for the agent's own rows.
     PerRow(Permission),
 }
 
-/// Method and path of all that is served, each with the permission that it needs.
+/// The method, path and required permission of every route.
 pub fn route_permissions() -> impl Iterator<Item = (&'static str, &'static str, Option<Permission>)> {
     let needed = |guard| match guard {
         Guard::Open => None,
@@ -32,14 +32,14 @@ pub fn route_permissions() -> impl Iterator<Item = (&'static str, &'static str, 
     ROUTES.iter().flat_map(move |route| route.verbs.iter().map(move |(verb, guard)| (verb.as_str(), route.path, needed(*guard))))
 }
 
-/// The token a request carries: the parameter goes before Consul's header, that before the standard one.
+/// The request's token. The precedence is `?token=`, `X-Consul-Token`, `Authorization`.
 pub(super) fn token<'a>(params: &'a Params<'_>, headers: &'a HeaderMap) -> Option<&'a str> {
     params.value("token").or_else(|| header_token(headers))
 }
 
-/// The same from the headers alone.
+/// The token in the headers.
 pub(super) fn header_token(headers: &HeaderMap) -> Option<&str> {
-    // What is no text is an unknown token, not a missing one.
+    // A header that is not text is an unknown token, not a missing one.
     let text = |name: &str| {
         headers.get(name).map(|value| str::from_utf8(value.as_bytes()).unwrap_or("\u{fffd}")).filter(|value| !value.is_empty())
     };
@@ -47,7 +47,7 @@ pub(super) fn header_token(headers: &HeaderMap) -> Option<&str> {
     text("x-consul-token").or_else(|| Some(bearer()?.1.trim()))
 }
 
-/// Refuses a request whose token lacks what `guard` asks for before the endpoint runs.
+/// Rejects a request whose token lacks the permission that `guard` checks up front.
 pub(super) async fn authorize<B: Backend>(call: &RequestContext<'_, B>, guard: Guard) -> Result<(), ApiError> {
     let (permission, name) = match guard {
         Guard::Open | Guard::PerRow(_) => return Ok(()),
@@ -58,12 +58,12 @@ pub(super) async fn authorize<B: Backend>(call: &RequestContext<'_, B>, guard: G
     Ok(call.rights().await?.require(permission, name)?)
 }
 
-/// Whether the request goes to another datacenter that checks the same permission, by the policies that hold there.
+/// Whether the request goes to another datacenter, which checks the same permission by its own policies.
 fn is_checked_elsewhere<B: Backend>(call: &RequestContext<'_, B>) -> bool {
     let is_passed_on = match call.route {
-        // Any server lists its peers for anybody.
+        // Any server lists its peers without a token.
         "/v1/operator/raft/configuration" => !call.params.has("stale"),
-        // An archive that is restored fills this agent's disk first.
+        // A restore first fills this agent's disk.
         "/v1/snapshot" => call.verb == Verb::Get,
         route => ["/v1/operator/raft/", "/v1/operator/autopilot/", "/v1/event/fire/", "/v1/event/query/"]
             .iter()

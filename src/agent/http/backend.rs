@@ -1,4 +1,4 @@
-//! What the HTTP server asks of the agent behind it.
+//! The interface between the HTTP server and the agent.
 
 use crate::acl::Rights;
 use crate::agent::cluster::archives::SavedSnapshot;
@@ -30,25 +30,24 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// The running agent, as the HTTP server sees it. `dc` is the datacenter a request names; `None` is the agent's own.
+/// The running agent, as the HTTP server sees it. `dc` is the request's datacenter; `None` is the agent's own.
 ///
-/// A call is cancelled by dropping its future: the client went away.
+/// When the client disconnects, the method's future is dropped.
 pub trait Backend: Clone + Send + Sync + 'static {
-    /// The ACL settings in force.
+    /// The current ACL settings.
     fn acl(&self) -> Arc<AclSettings>;
 
-    /// What `requester` may do with what this agent answers alone.
+    /// The permissions of `requester`, for requests that this agent serves locally.
     fn rights(&self, requester: &Requester) -> impl Future<Output = Result<Rights, RequestError>> + Send;
 
     /// Sets or clears one of the agent's own tokens.
     fn set_agent_token(&self, kind: AgentTokenKind, secret: Option<Secret>) -> impl Future<Output = Result<(), RequestError>> + Send;
 
-    /// Answers a query. With `min_index` it waits for news, but no longer than the options and the server's bounds
-    /// allow.
+    /// Answers a query. With `min_index` it blocks until the result changes or the wait expires.
     fn read(&self, query: Query, options: ReadOptions) -> impl Future<Output = Result<QueryAnswer, RequestError>> + Send;
 
-    /// Has a command committed and applied. A future that was dropped or failed with [`RequestError::Unknown`] may
-    /// still have its effect.
+    /// Commits and applies a command. It may still take effect if the future is dropped or fails with
+    /// [`RequestError::Unknown`].
     fn write(
         &self,
         requester: &Requester,
@@ -56,7 +55,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
         dc: Option<String>,
     ) -> impl Future<Output = Result<(Index, Reply), RequestError>> + Send;
 
-    /// Has a session, or a key with a TTL, live anew from now on, without a write to the log.
+    /// Restarts the TTL of a session or key, without a log entry.
     fn renew(
         &self,
         requester: &Requester,
@@ -67,7 +66,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// The RPC address of the leader, if there is one.
     fn leader(&self, dc: Option<String>) -> impl Future<Output = Result<Option<SocketAddr>, RequestError>> + Send;
 
-    /// Why there is no leader, if it is because too few servers answer.
+    /// The cause of a missing leader, if too few servers respond.
     fn explain_no_leader(&self) -> impl Future<Output = Option<String>> + Send;
 
     /// The RPC addresses of the servers in Raft's configuration; none without a leader.
@@ -81,7 +80,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
         dc: Option<String>,
     ) -> impl Future<Output = Result<RaftConfiguration, RequestError>> + Send;
 
-    /// Removes a server from Raft's configuration; [`PeerSelector::not_found`] is the refusal when it is not in there.
+    /// Removes a server from the Raft configuration. Fails with [`PeerSelector::not_found`] if it is not a member.
     fn remove_peer(
         &self,
         requester: &Requester,
@@ -89,7 +88,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
         dc: Option<String>,
     ) -> impl Future<Output = Result<(), RequestError>> + Send;
 
-    /// Hands leadership to the server with this id, or to the one that is furthest.
+    /// Transfers leadership to the server with this ID, or to the most up-to-date one.
     fn transfer_leader(
         &self,
         requester: &Requester,
@@ -97,21 +96,21 @@ pub trait Backend: Clone + Send + Sync + 'static {
         dc: Option<String>,
     ) -> impl Future<Output = Result<(), RequestError>> + Send;
 
-    /// How autopilot finds the servers.
+    /// Autopilot's health report.
     fn autopilot_health(
         &self,
         requester: &Requester,
         dc: Option<String>,
     ) -> impl Future<Output = Result<ServersHealth, RequestError>> + Send;
 
-    /// The same in more detail.
+    /// Autopilot's detailed state.
     fn autopilot_state(
         &self,
         requester: &Requester,
         dc: Option<String>,
     ) -> impl Future<Output = Result<AutopilotState, RequestError>> + Send;
 
-    /// An archive of everything acknowledged before, or of what a server happens to have.
+    /// An archive with every write acknowledged so far, or in stale mode of any server's state.
     fn save_snapshot(
         &self,
         requester: &Requester,
@@ -119,7 +118,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
         dc: Option<String>,
     ) -> impl Future<Output = Result<SavedSnapshot, RequestError>> + Send;
 
-    /// Puts the state of the archive that `body` brings in the place of the cluster's.
+    /// Replaces the cluster's state with the archive in `body`.
     fn restore_snapshot(
         &self,
         requester: &Requester,
@@ -130,7 +129,7 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// The known datacenters, nearest first.
     fn datacenters(&self) -> impl Future<Output = Result<Vec<String>, RequestError>> + Send;
 
-    /// Asks the datacenters on which the prepared query `name` falls back.
+    /// Runs the failover of the prepared query `name`.
     fn fail_over(
         &self,
         name: String,
@@ -138,13 +137,13 @@ pub trait Backend: Clone + Send + Sync + 'static {
         options: ReadOptions,
     ) -> impl Future<Output = Result<FailoverResult, RequestError>> + Send;
 
-    /// How far a datacenter has copied the primary's ACLs.
+    /// The status of a datacenter's ACL replication.
     fn acl_replication(&self, dc: Option<String>) -> impl Future<Output = Result<ReplicationShape, RequestError>> + Send;
 
-    /// The agent's proxies, and those that report to it.
+    /// The agent's own proxies, and the external ones that report to it.
     fn proxies(&self) -> Vec<ProxyStatus>;
 
-    /// Notes the status of a proxy in another process; `false` if there is no room.
+    /// Records the status of a proxy in another process. Returns `false` at the limit.
     fn report_proxy(&self, status: ProxyStatus) -> bool;
 
     /// The agent's own datacenter.
@@ -153,35 +152,34 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// The name of the agent's node.
     fn node_name(&self) -> &NodeName;
 
-    /// The agent's registrations as they stand.
+    /// The agent's current registrations.
     fn local(&self) -> Arc<LocalView> {
         self.watch_local().borrow().clone()
     }
 
-    /// The same, for who wants to wait until a service among them changes; the checks in it may be older.
+    /// Watches the registrations for changes of services. The check results in it may be stale.
     fn watch_local(&self) -> watch::Receiver<Arc<LocalView>>;
 
-    /// Changes the agent's registrations. What is to be kept is on disk when this returns, and the catalog was told
-    /// once if that could be done. A call that was dropped may still have its effect.
+    /// Changes the agent's registrations. When this returns, the change is durable and one sync to the catalog was
+    /// attempted. It may still take effect if the future is dropped.
     fn change_local(&self, change: LocalChange) -> impl Future<Output = Result<(), LocalError>> + Send;
 
-    /// Reads the configuration again and goes by it from now on; the error names what is wrong, and everything stays as
-    /// it was.
+    /// Reloads the configuration. After an error, which names the problem, nothing has changed.
     fn reload(&self) -> impl Future<Output = Result<ChangedKeys, RequestError>> + Send;
 
-    /// The tags that the operator gave to this agent.
+    /// The member tags set by the operator.
     fn member_tags(&self) -> impl Future<Output = MemberTags> + Send;
 
-    /// Changes them and tells the pool; the error names the rule that the edit breaks.
+    /// Edits the member tags and gossips them. The error names the rule that the edit breaks.
     fn edit_member_tags(&self, edit: TagEdit) -> impl Future<Output = Result<MemberTags, String>> + Send;
 
-    /// Fires an event at every agent of the datacenter.
+    /// Fires a user event in the datacenter.
     fn fire(&self, requester: &Requester, event: UserEvent, dc: Option<String>) -> impl Future<Output = Result<(), RequestError>> + Send;
 
-    /// The events that concerned this agent, now and whenever there is a new one.
+    /// Watches the recent user events that matched this agent.
     fn events(&self) -> watch::Receiver<Arc<EventRing>>;
 
-    /// Asks every agent of the datacenter, and returns when enough have answered or the patience is over.
+    /// Sends a gossip query to every agent of the datacenter. Returns when enough have responded, or at its timeout.
     fn ask_everybody(
         &self,
         requester: &Requester,
@@ -189,59 +187,59 @@ pub trait Backend: Clone + Send + Sync + 'static {
         dc: Option<String>,
     ) -> impl Future<Output = Result<GossipAnswers, RequestError>> + Send;
 
-    /// Asks for the gossip keys of all agents, or changes them; one report for each pool.
+    /// Lists or changes the gossip keys of all agents. Returns one report per pool.
     fn keyring(&self, requester: &Requester, call: KeyringCall) -> impl Future<Output = Result<Vec<RingReport>, RequestError>> + Send;
 
-    /// Has it noted where a node lies, with the leader's next batch.
+    /// Sends a node's coordinate to the leader, which commits it with its next batch.
     fn locate(&self, requester: &Requester, located: Located, dc: Option<String>) -> impl Future<Output = Result<(), RequestError>> + Send;
 
-    /// Where the servers of all datacenters lie in the WAN.
+    /// The WAN coordinates of the servers of all datacenters.
     fn servers_in_wan(&self) -> impl Future<Output = Result<Vec<DatacenterMap>, RequestError>> + Send;
 
-    /// What the agent says of itself.
+    /// The body of `/v1/agent/self`.
     fn agent_self(&self) -> impl Future<Output = Result<AgentSelf, RequestError>> + Send;
 
     /// The members of a gossip pool; `None` if this agent is not in it.
     fn members(&self, pool: PoolKind) -> impl Future<Output = Result<Option<Vec<MemberShape>>, RequestError>> + Send;
 
-    /// Joins the pool that `address` (`host` or `host:port`) is in.
+    /// Joins the pool through `address` (`host` or `host:port`).
     fn join(&self, address: String, pool: PoolKind) -> impl Future<Output = Result<(), RequestError>> + Send;
 
-    /// Leaves gracefully; returns when that is done. The agent ends some time after.
+    /// Leaves gracefully. The agent stops shortly after this returns.
     fn leave(&self) -> impl Future<Output = Result<(), RequestError>> + Send;
 
-    /// Declares a failed member to have left.
+    /// Marks a failed member as left.
     fn force_leave(&self, node: String, pool: PoolKind, trace: LeaveTrace) -> impl Future<Output = Result<(), RequestError>> + Send;
 
-    /// The machine this agent runs on.
+    /// The body of `/v1/agent/host`.
     fn host(&self) -> impl Future<Output = Result<HostShape, RequestError>> + Send;
 
-    /// The agent's log from now on.
+    /// Subscribes to the agent's log.
     fn monitor(&self, wants: Monitor) -> Result<LogLines, RequestError>;
 
-    /// The level of the agent's own log.
+    /// The current level of the agent's own log.
     fn log_level(&self) -> Level;
 
-    /// Changes it until the next reload or start.
+    /// Sets the log level until the next reload or restart.
     fn set_log_level(&self, level: Level);
 
-    /// The agent's version.
+    /// The body of `/v1/agent/version`.
     fn version(&self) -> Version;
 
-    /// Numbers of everything but the HTTP server.
+    /// All metrics except the HTTP server's own.
     fn metrics(&self) -> Vec<Metric>;
 }
 
-/// Where an answer about the servers may come from.
+/// Which server may report the Raft configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AnswerSource {
-    /// The leader.
+    /// Only the leader.
     Leader,
     /// Any server (`stale`).
     Any,
 }
 
-/// What stays of a member that was made to leave.
+/// What remains of a member after `force-leave`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaveTrace {
     /// It is listed as left until it is reaped.

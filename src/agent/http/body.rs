@@ -1,4 +1,4 @@
-//! Request bodies, read whole and never beyond their bound.
+//! Reads request bodies, up to a size limit.
 
 use crate::api::ApiError;
 use crate::api::limit::BodyLimit;
@@ -9,18 +9,17 @@ use hyper::body::{Body, Incoming};
 use hyper::header::EXPECT;
 use std::time::Duration;
 
-/// What is read and thrown away of a body that is too long, so that its sender hears the refusal rather than a reset
-/// connection.
+/// How much of an oversized body is drained, so that the client receives the error instead of a connection reset.
 const DISCARD: u64 = 4 * 1_024 * 1_024;
 
-/// How long that may take: a sender that sends nothing hears the refusal then.
+/// After this the error is sent anyway.
 const DISCARD_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Reads a body within `limit` into memory of its own: the stored value must not hold on to the connection's buffer.
+/// Reads a body within `limit` into its own allocation, so that a stored value does not pin the connection's buffer.
 pub(super) async fn collect<R: Runtime>(mut body: Incoming, headers: &HeaderMap, limit: BodyLimit) -> Result<Vec<u8>, ApiError> {
     let announced = body.size_hint().exact();
     if let Some(length) = announced.filter(|length| *length > limit.bytes) {
-        // Who asked first has not sent anything yet.
+        // A client that sent `Expect` has not sent the body yet.
         if !headers.contains_key(EXPECT) {
             discard::<R>(&mut body, DISCARD).await;
         }
@@ -40,7 +39,7 @@ pub(super) async fn collect<R: Runtime>(mut body: Incoming, headers: &HeaderMap,
     Ok(collected)
 }
 
-/// Throws away up to `most` bytes, for as long as the patience with them lasts; says how many there were.
+/// Drains up to `most` bytes until the timeout. Returns how many it read.
 async fn discard<R: Runtime>(body: &mut Incoming, most: u64) -> u64 {
     let mut count = 0;
     let _over = timeout::<R, _>(DISCARD_TIMEOUT, async {

@@ -1,7 +1,7 @@
-//! Keeps a web page in the operator's browser from using the agent.
+//! Protects the agent from web pages in the operator's browser (CSRF and DNS rebinding).
 //!
-//! A page cannot forge `Origin` and `Sec-Fetch-Site`, and programs send neither. It can add headers such as
-//! `X-Forwarded-Host` only after a preflight, which passes only for origins that are allowed anyway.
+//! A page cannot forge `Origin` and `Sec-Fetch-Site`, and other clients send neither. It can add headers such as
+//! `X-Forwarded-Host` only after a preflight, which passes only for allowed origins.
 
 use super::settings::LiveHttpSettings;
 use crate::api::ApiError;
@@ -10,7 +10,7 @@ use hyper::HeaderMap;
 use hyper::header::ACCESS_CONTROL_ALLOW_ORIGIN;
 use std::net::IpAddr;
 
-/// Refuses a request that changes something and comes from a page of another origin (CSRF).
+/// Rejects a cross-origin request that changes state (CSRF).
 pub(super) fn check_origin(headers: &HeaderMap, is_tls: bool, settings: &LiveHttpSettings) -> Result<(), ApiError> {
     let origin = header(headers, "origin");
     let is_foreign = match header(headers, "sec-fetch-site") {
@@ -32,8 +32,7 @@ pub(super) fn check_origin(headers: &HeaderMap, is_tls: bool, settings: &LiveHtt
     ))
 }
 
-/// Refuses a browser that reaches this agent under a name that is not listed (DNS rebinding). Nobody else can point an
-/// IP address or `localhost` here.
+/// Rejects a browser that uses an unlisted host name (DNS rebinding). IP addresses and `localhost` cannot be rebound.
 pub(super) fn check_host(headers: &HeaderMap, settings: &LiveHttpSettings) -> Result<(), ApiError> {
     if settings.allowed_hosts.is_empty() || is_program(headers) {
         return Ok(());
@@ -46,21 +45,21 @@ pub(super) fn check_host(headers: &HeaderMap, settings: &LiveHttpSettings) -> Re
     Err(ApiError::new(403, format!("Host {} is refused: to allow it, add it to http_config.allowed_hosts", quote(&host))))
 }
 
-/// Whether no browser would send this. A page may hide all other marks, but not that its browser takes more encodings
-/// than gzip, or none for a range.
+/// Whether the request cannot come from a browser. A page can hide every other sign, but a browser always accepts more
+/// encodings than gzip, or none for a range request.
 fn is_program(headers: &HeaderMap) -> bool {
     !["origin", "referer", "sec-fetch-site", "accept-language", "range"].iter().any(|name| headers.contains_key(*name))
         && !header(headers, "user-agent").is_some_and(|agent| agent.starts_with("Mozilla/"))
         && header(headers, "accept-encoding").is_none_or(|codings| matches!(codings, "gzip" | "identity"))
 }
 
-/// A value that is no text is there all the same.
+/// A value that is not text still counts as present.
 fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name).map(|value| value.to_str().unwrap_or("?"))
 }
 
-/// Whether `origin` is where the browser sent the request. A reverse proxy may have changed scheme, host and port; what
-/// it does not pass on cannot be compared.
+/// Whether `origin` matches the request's own origin. A reverse proxy may have changed scheme, host and port, so only
+/// the parts that it forwards are compared.
 fn is_own_origin(origin: &str, headers: &HeaderMap, is_tls: bool) -> bool {
     let first = |name| header(headers, name).and_then(|list| list.split(',').next()).map(str::trim);
     let forwarded = |key: &str| {

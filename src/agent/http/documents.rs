@@ -1,4 +1,4 @@
-//! The documents of long lists: written once, and compressed once, for all who get the same rows.
+//! Caches the JSON of large lists, so that it is encoded and compressed once for all clients with the same rows.
 
 use super::finish::gzip;
 use crate::agent::support::shared_work::{SharedWork, SideThreads};
@@ -10,19 +10,19 @@ use crate::runtime::Runtime;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What a document depends on beside its rows.
+/// The part of the cache key besides the rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DocumentForm {
-    /// The body of an answer of the route with this path.
+    /// The response body of this route.
     Body { route: &'static str, layout: Layout, is_compressed: bool },
-    /// An event of a stream.
+    /// An event of a `?stream` response.
     Event(Index),
 }
 
-/// The long documents that were written lately.
+/// The recently encoded large documents.
 pub(super) struct Documents {
     written: SharedWork<(RowsIdentity, DocumentForm), Bytes>,
-    /// Rows in the order of their distance from a node, as far as the requester may know it.
+    /// Rows sorted by distance from a node, using the coordinates that the requester may read.
     pub sorted: SharedWork<(RowsIdentity, String, Requester), SharedRows>,
     pub threads: SideThreads,
     bytes_encoded: AtomicU64,
@@ -34,7 +34,7 @@ impl Documents {
         Documents { written, sorted, threads: SideThreads::new::<R>(), bytes_encoded }
     }
 
-    /// What `document` makes of `rows`. It gives `None` for rows of a kind that it does not expect.
+    /// Encodes `rows` with `document`, which returns `None` for an unexpected kind of rows.
     pub async fn write<R: Runtime>(
         &self,
         rows: SharedRows,
@@ -57,7 +57,7 @@ impl Documents {
         }
     }
 
-    /// Bytes of JSON that lists have become so far.
+    /// How many bytes of JSON have been encoded for lists.
     pub fn bytes_encoded(&self) -> u64 {
         self.bytes_encoded.load(Ordering::Relaxed)
     }

@@ -1,4 +1,4 @@
-//! What every answer gets before it is sent: the headers all have, and compression if the client takes it.
+//! The last steps for every response: common headers and gzip.
 
 use super::answer::AnswerBody;
 use super::reply::HttpReply;
@@ -18,12 +18,12 @@ use std::io::Write;
 use std::sync::Arc;
 
 const DEFAULT_ACL_POLICY: HeaderName = HeaderName::from_static("x-consul-default-acl-policy");
-/// A body that fits one packet is not compressed.
+/// A body that fits in one packet is not compressed.
 const COMPRESS_FROM: u64 = 1_400;
-/// A larger one is compressed where it keeps nobody waiting.
+/// A larger body is compressed on a side thread.
 const COMPRESS_APART_FROM: u64 = 64 * 1_024;
 
-/// The `Date` header, made once a second.
+/// The `Date` header, cached for a second.
 #[derive(Debug)]
 pub(super) struct DateHeader(ArcSwap<(u64, HeaderValue)>);
 
@@ -49,7 +49,7 @@ impl DateHeader {
     }
 }
 
-/// Adds the headers every answer has.
+/// Adds the headers that every response has.
 pub(super) fn add_headers(reply: &mut HttpReply, settings: &HttpSettings, policy: DefaultPolicy, date: HeaderValue) {
     let headers = reply.headers_mut();
     headers.insert(DATE, date);
@@ -60,7 +60,7 @@ pub(super) fn add_headers(reply: &mut HttpReply, settings: &HttpSettings, policy
     }
 }
 
-/// Whether the client takes gzip: it is named, and not with a weight of zero.
+/// Whether `Accept-Encoding` lists gzip with a nonzero weight.
 pub(super) fn takes_gzip(headers: &HeaderMap) -> bool {
     let weightless = |weight: &str| weight.trim().strip_prefix("q=").is_some_and(|q| q.parse().is_ok_and(|q: f32| q <= 0.0));
     let values = headers.get_all(ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
@@ -70,7 +70,7 @@ pub(super) fn takes_gzip(headers: &HeaderMap) -> bool {
     })
 }
 
-/// Compresses the body if that is worth it.
+/// Compresses the body if it is large enough.
 pub(super) async fn compress<R: Runtime>(reply: HttpReply) -> HttpReply {
     let length = reply.body().size_hint().lower();
     if length < COMPRESS_FROM || reply.headers().contains_key(CONTENT_ENCODING) {

@@ -1,8 +1,7 @@
-//! The HTTP server: sockets in, answers out, bounds on everything between. What it serves stands in `routes`; what it
-//! knows comes from a [`Backend`].
+//! The HTTP server. `routes` lists what it serves, and a [`Backend`] supplies the data.
 //!
-//! hyper frames the messages. The paths are Go's `ServeMux`'s and not a router's, because clients of Consul rely on its
-//! redirects.
+//! hyper does the framing. Paths are matched like Go's `ServeMux`, not by a router library, because Consul clients rely
+//! on its redirects.
 
 mod answer;
 mod authorize;
@@ -55,19 +54,19 @@ use stream::{ClientStream, WatchedStream};
 use telemetry::Telemetry;
 use turn_away::{RejectReason, Rejector};
 
-/// Connections of all clients together.
+/// In total, for all clients.
 const MAX_CONNECTIONS: usize = 20_000;
-/// How long a connection may be idle, and an answer wait to be taken.
+/// The timeout for an idle connection, and for a client that does not read its response.
 const IDLE_LIMIT: Duration = Duration::from_secs(300);
-/// How long a request may be under way.
+/// The timeout for receiving a request.
 const ARRIVAL_LIMIT: Duration = Duration::from_secs(30);
-/// How often that is looked at.
+/// How often these timeouts are checked.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// After a failed accept (as a rule: no more file handles) the next is tried this much later.
+/// Delay after a failed accept, which usually means that file descriptors ran out.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The server. Clones are the same server; it may serve several sockets.
+/// The HTTP server. Clones refer to the same server, which may serve several sockets.
 pub struct Http<R: Runtime, B: Backend> {
     shared: Arc<SharedHttp<B>>,
     runtime: PhantomData<fn() -> R>,
@@ -93,17 +92,17 @@ impl<R: Runtime, B: Backend> Clone for Http<R, B> {
 }
 
 impl<R: Runtime, B: Backend> Http<R, B> {
-    /// A server that serves no socket yet.
+    /// Creates a server without listeners.
     pub fn new(settings: HttpSettings, backend: B) -> Http<R, B> {
         let mut wire = http1::Builder::new();
         wire.title_case_headers(true).auto_date_header(false).header_read_timeout(None);
-        // hyper needs 8 KiB at least; what is above the header's bound is room for the body.
+        // hyper needs at least 8 KiB. The space above the header limit is for the body.
         wire.max_header_size(settings.max_header_bytes).max_buf_size(settings.max_header_bytes.max(64 * 1024));
         let shared = SharedHttp {
             backend,
             connections: Connections::new(ConnectionLimits {
                 connections: MAX_CONNECTIONS,
-                // The bound can be reloaded, so it is given with each connection.
+                // The limit is reloadable, so it is passed with each connection.
                 per_client: usize::MAX,
                 idle: IDLE_LIMIT,
                 arrival: ARRIVAL_LIMIT,
@@ -119,12 +118,12 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         Http { shared: Arc::new(shared), runtime: PhantomData }
     }
 
-    /// Serves one socket until [`Http::drain`] is called, in TLS if `tls` is given.
+    /// Serves one listener until [`Http::drain`] is called, with TLS if `tls` is set.
     pub async fn serve(&self, listener: R::TcpListener, tls: Option<Arc<AgentTls>>) {
         self.accept_until_drained(|| listener.accept(), |(stream, client)| self.welcome(stream, client, tls.as_ref())).await;
     }
 
-    /// The same for a Unix socket.
+    /// Serves a Unix socket until [`Http::drain`] is called.
     pub async fn serve_unix(&self, connections: UnixConnections<R::UnixStream>) {
         let connections = tokio::sync::Mutex::new(connections);
         let next = || async { connections.lock().await.next().await.unwrap_or_else(|| Err(io::ErrorKind::NotConnected.into())) };
@@ -134,7 +133,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
     async fn accept_until_drained<C, F: Future<Output = io::Result<C>>>(&self, next: impl Fn() -> F, welcome: impl Fn(C)) {
         let mut finish = pin!(self.shared.connections.draining());
         let mut sweep = Box::pin(sleep::<R>(SWEEP_INTERVAL));
-        // Kept from one round to the next: dropping it could lose a connection that is just coming in.
+        // Kept across iterations: dropping it could lose an incoming connection.
         let mut accept = pin!(next());
         loop {
             tokio::select! {
@@ -158,20 +157,20 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         }
     }
 
-    /// All metrics of the agent that its filter lets through, as of now.
+    /// All current metrics of the agent that its filter allows.
     pub fn metrics(&self) -> Vec<Metric> {
         let SharedHttp { backend, settings, connections, telemetry, documents, .. } = &*self.shared;
         MetricSources { backend, settings, connections, telemetry, documents }.gather(R::now(), &Rights::UNRESTRICTED)
     }
 
-    /// A handle that does not keep the server alive, for its own backend to hold.
+    /// A weak handle, for the server's own backend to hold.
     pub fn downgrade(&self) -> impl Fn() -> Option<Http<R, B>> + Send + Sync + use<R, B> {
         let shared = Arc::downgrade(&self.shared);
         move || Some(Http { shared: shared.upgrade()?, runtime: PhantomData })
     }
 
-    /// Stops accepting, lets requests under way finish, ends blocking queries with what there is, and closes what is
-    /// still open after `patience`.
+    /// Graceful shutdown: stops accepting, finishes in-flight requests, returns the current result to blocking queries,
+    /// and closes whatever is still open after the timeout.
     pub async fn drain(&self, time_limit: Duration) {
         self.shared.connections.order_all(ConnectionSignal::Finish);
         if timeout::<R, _>(time_limit, self.shared.connections.emptied()).await.is_err() {
@@ -195,14 +194,14 @@ impl<R: Runtime, B: Backend> Http<R, B> {
             Admission::Admitted(_) | Admission::Full => RejectReason::AgentIsFull,
             Admission::TooMany => RejectReason::TooManyOfClient,
         };
-        // In TLS, telling would take a handshake, which costs more than an answer.
+        // Over TLS an error response would need a handshake, which costs more than serving a request.
         if tls.is_none() {
             self.shared.turn_away.answer::<R>(plaintext::<R>(stream), reason);
         }
     }
 
-    /// The permissions of the socket's file say who may connect, and all who do look alike. So there is no bound for
-    /// one client, and they are counted apart from those of the loopback address that they stand for otherwise.
+    /// File permissions control who may connect, and those clients are indistinguishable. So there is no per-client
+    /// limit, and they are counted apart from the loopback address that they otherwise appear as.
     fn welcome_unix(&self, stream: R::UnixStream, descriptor: usize) {
         let stream = ClientStream::<R>::Unix(stream);
         match self.shared.connections.admit(Ipv4Addr::UNSPECIFIED.into(), R::now()) {
@@ -215,7 +214,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         }
     }
 
-    /// Agrees on TLS before anything else.
+    /// Performs the TLS handshake, then serves the connection.
     async fn secure(self, tls: Arc<AgentTls>, stream: R::TcpStream, client: SocketAddr, admitted: AdmittedConnection) {
         let time_limit = self.shared.settings.live.load().tls_handshake;
         match Box::pin(timeout::<R, _>(time_limit, tls.accept_client(stream))).await {
@@ -230,7 +229,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
     }
 
     fn converse(self, stream: ClientStream<R>, client: SocketAddr, admitted: AdmittedConnection) -> impl Future<Output = ()> {
-        // A long answer yields between its parts on purpose.
+        // A large response yields between its parts on purpose.
         let activity = admitted.activity.clone();
         absorb_own_wakes(move || activity.is_sending(), self.answer_requests(stream, client, admitted))
     }
@@ -241,7 +240,7 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         let mut stream = WatchedStream::<R>::new(stream, admitted.activity.clone(), shared.long_writes.clone());
         loop {
             let service = service_fn(|request| answer_at::<R, B>(&place, shared, activity, client.ip(), request));
-            // In a box, for while it is parked there is none.
+            // Boxed, so that a parked request does not keep its memory.
             let mut connection = Box::pin(shared.wire.serve_connection(TokioIo::new(stream), service));
             let turn = tokio::select! {
                 biased;
@@ -256,14 +255,14 @@ impl<R: Runtime, B: Backend> Http<R, B> {
                 Driven::Ended(Ok(())) => return,
                 Driven::Ended(Err(error)) => return tracing::debug!(%client, %error, "http: connection ended"),
             };
-            // The request has to wait, perhaps for minutes. hyper's connection goes with its buffers; the socket stays.
+            // The request blocks, perhaps for minutes. Drop hyper's connection and its buffers, and keep the socket.
             let parts = Pin::into_inner(connection).into_parts();
             stream = parts.io.into_inner();
             stream.put_back(&parts.read_buf);
-            // What the client sent ahead was copied, so this buffer of 8 KiB is free, too.
+            // Pipelined bytes were copied, so this 8 KiB buffer can go too.
             drop(parts.read_buf);
             let Some(reply) = waiting.answer(&mut stream, activity).await else { return };
-            // The next turn reads the request's saved head once more, and finds this answer instead of making one.
+            // The next iteration replays the saved request head, and the service finds this response in the slot.
             place.bring(reply);
         }
     }
@@ -273,7 +272,7 @@ fn plaintext<R: Runtime>(stream: R::TcpStream) -> ClientStream<R> {
     ClientStream::Tcp(MaybeTls::Plain(PeekedStream::new(stream)))
 }
 
-/// Answers a request, or sends the answer that a parked one came to.
+/// Answers a request, or returns the response of a parked one.
 async fn answer_at<'a, R: Runtime, B: Backend>(
     place: &ParkingSlot<'a>,
     shared: &'a SharedHttp<B>,
@@ -291,7 +290,7 @@ async fn answer_at<'a, R: Runtime, B: Backend>(
     Ok(request::answer::<R, B>(shared, activity, client, request).await)
 }
 
-/// Finishes what `connection` has under way, for as long as it may.
+/// Drives `connection` until its in-flight request is done or it is cut off.
 async fn until_cut<C>(connection: &mut C, activity: &ConnectionActivity) -> hyper::Result<()>
 where
     C: Future<Output = hyper::Result<()>> + Unpin,

@@ -1,22 +1,22 @@
-//! Where a request waits for its news without holding its connection's buffers.
+//! Parks blocking queries without their connection's buffers.
 //!
-//! hyper keeps two buffers of 8 KiB and its own state for as long as a request is being answered, which for a blocking
-//! query is minutes. So a request that turns out to have to wait is parked: its connection is taken apart and only the
-//! socket, what was read ahead and the wait remain. When the answer is there, a new hyper connection reads a head that
-//! stands for the request's and sends that answer.
+//! hyper keeps two 8 KiB buffers and its own state while a request is open, which for a blocking query is minutes. So a
+//! request that has to wait is parked: its hyper connection is dropped, and only the socket, any pipelined bytes and
+//! the pending response remain. When the response is ready, a new hyper connection reads a stand-in request head and
+//! sends it.
 //!
-//! The life of `GET /v1/kv/x?index=7`, and what of it is in memory:
+//! The life of `GET /v1/kv/x?index=7`:
 //!
 //! | step | hyper | here |
 //! |---|---|---|
-//! | the head arrives | reads it, calls the service | `answer` puts the wait into the connection's place |
-//! | no answer yet, nothing left to send | is dropped with its buffers | `drive` takes the wait out; the socket stays |
-//! | `x` changes | | the wait ends, its answer goes into the place |
-//! | the client gets it | a new connection reads the saved head | the service finds the answer in the place |
+//! | the head arrives | reads it, calls the service | `answer` puts the future into the connection's slot |
+//! | no response yet, nothing left to send | is dropped with its buffers | `drive` takes the future out; the socket stays |
+//! | `x` changes | | the future completes, and its response goes into the slot |
+//! | the client gets it | a new connection reads the saved head | the service finds the response in the slot |
 //!
-//! Three things would break this and are ruled out. A request with a body cannot be read twice, so it is never parked.
-//! A connection that is still sending would lose bytes, so it is not taken apart. Requests that the client sent ahead
-//! were read by hyper, and are put back into the stream.
+//! Three cases need care. A request with a body cannot be replayed, so it is never parked. A connection that is still
+//! sending would lose bytes, so it is not dropped. Pipelined requests that hyper has already read are put back into the
+//! stream.
 
 use super::reply::HttpReply;
 use super::stream::WatchedStream;
@@ -31,44 +31,40 @@ use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 
-/// The making of an answer.
 type PendingAnswer<'a> = Pin<Box<dyn Future<Output = HttpReply> + Send + 'a>>;
 
-/// The place of a connection's request that may wait, within reach of hyper's service and of the connection's task. A
-/// connection answers one request at a time, so one is enough.
+/// Holds a connection's blocking request, shared by hyper's service and the connection's task. A connection answers one
+/// request at a time, so one slot is enough.
 pub(super) struct ParkingSlot<'a>(Mutex<SlotState<'a>>);
 
 enum SlotState<'a> {
-    /// No request that may wait.
     Nothing,
-    /// One whose answer is not there yet.
+    /// A request that is still waiting.
     Waiting(ParkedRequest<'a>),
-    /// The answer to one that was parked; the next request that comes is that one again.
+    /// The response of a parked request. The next request to arrive is its replayed head.
     Answered(HttpReply),
 }
 
-/// A request whose answer is not there yet.
 pub(super) struct ParkedRequest<'a> {
     head: Bytes,
     answer: PendingAnswer<'a>,
 }
 
-/// What a connection has come to.
+/// Why driving a connection stopped.
 pub(super) enum Driven<'a> {
-    /// The connection ended.
     Ended(hyper::Result<()>),
-    /// Its request waits and everything before it was sent, so it can be taken apart.
+    /// Its request is blocking and all earlier responses were sent, so it can be parked.
     Waits(ParkedRequest<'a>),
 }
 
-/// Whether a request may wait for long before it is answered. One with a body may not be taken from its connection.
+/// Whether a request may block and can be parked. One with a body cannot.
 pub(super) fn may_wait(request: &Request<Incoming>) -> bool {
     let blocks = |query: &str| query.contains("index=") || query.contains("hash=");
     request.method() == Method::GET && request.body().is_end_stream() && request.uri().query().is_some_and(blocks)
 }
 
-/// A head that has hyper frame the answer as the request's own would: of all that a GET without a body says, only the
-/// version and whether the connection is kept matter for that.
+/// A stand-in head that makes hyper frame the response like the original. For a GET without a body, only the HTTP
+/// version and keep-alive matter.
 pub(super) fn stand_in(request: &Request<Incoming>) -> Bytes {
     let version: &[u8] = if request.version() == Version::HTTP_10 { b"HTTP/1.0" } else { b"HTTP/1.1" };
     let mut head = [b"GET / ", version, b"\r\n"].concat();
@@ -88,23 +84,22 @@ impl<'a> ParkingSlot<'a> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Puts the answer of a request that was parked where the service finds it.
+    /// Stores the response of a parked request for the service.
     pub(super) fn bring(&self, reply: HttpReply) {
         *self.held() = SlotState::Answered(reply);
     }
 
-    /// Takes the answer that was brought.
+    /// Takes the stored response.
     pub(super) fn brought(&self) -> Option<HttpReply> {
         let mut held = self.held();
         match std::mem::replace(&mut *held, SlotState::Nothing) {
             SlotState::Answered(reply) => Some(reply),
-            // Of a request that hyper gave up: the next one could not have come before its answer otherwise.
+            // Left over from a request that hyper abandoned. Otherwise no new request could precede its response.
             SlotState::Waiting(_) | SlotState::Nothing => None,
         }
     }
 
-    /// Makes the answer of a request that may wait, here, from where it can be parked; `head` stands for the request
-    /// then.
+    /// Awaits `answer` in the slot, from where it can be parked. `head` is its stand-in.
     pub(super) async fn answer(&self, head: Bytes, answer: impl Future<Output = HttpReply> + Send + 'a) -> HttpReply {
         *self.held() = SlotState::Waiting(ParkedRequest { head, answer: Box::pin(answer) });
         poll_fn(|cx| self.poll_answer(cx)).await
@@ -112,34 +107,34 @@ impl<'a> ParkingSlot<'a> {
 
     fn poll_answer(&self, cx: &mut Context<'_>) -> Poll<HttpReply> {
         let mut held = self.held();
-        // Nobody polls the service of a connection that was taken apart.
+        // The service of a dropped connection is never polled.
         let SlotState::Waiting(waiting) = &mut *held else { return Poll::Pending };
         let reply = ready!(waiting.answer.as_mut().poll(cx));
         *held = SlotState::Nothing;
         Poll::Ready(reply)
     }
 
-    /// Drives `connection` until it ends or can be taken apart.
+    /// Drives `connection` until it ends or can be parked.
     pub(super) async fn drive<C>(&self, connection: &mut C, activity: &ConnectionActivity) -> Driven<'a>
     where
         C: Future<Output = hyper::Result<()>> + Unpin,
     {
         poll_fn(|cx| match Pin::new(&mut *connection).poll(cx) {
             Poll::Ready(ended) => Poll::Ready(Driven::Ended(ended)),
-            // An earlier answer is still on its way out: hyper has to finish it first.
+            // hyper must first finish sending an earlier response.
             Poll::Pending if activity.is_sending() => Poll::Pending,
             Poll::Pending => self.waiting().map_or(Poll::Pending, |waiting| Poll::Ready(Driven::Waits(waiting))),
         })
         .await
     }
 
-    /// Takes the request that waits.
+    /// Takes the waiting request.
     fn waiting(&self) -> Option<ParkedRequest<'a>> {
         let mut held = self.held();
         match std::mem::replace(&mut *held, SlotState::Nothing) {
             SlotState::Waiting(waiting) => Some(waiting),
             other @ (SlotState::Answered(_) | SlotState::Nothing) => {
-                // An answer that was brought is for the service, which hyper has not called yet.
+                // A stored response is for the service, which hyper has not called yet.
                 *held = other;
                 None
             }
@@ -148,11 +143,11 @@ impl<'a> ParkingSlot<'a> {
 }
 
 impl ParkedRequest<'_> {
-    /// Waits on a connection that was taken apart, whose `stream` then begins with the request's head again; `None` if
-    /// the client went or the connection is to be cut.
+    /// Awaits the response of a parked request, and puts its head back into `stream`. `None` if the client disconnected
+    /// or the connection is to be closed.
     pub(super) async fn answer<R: Runtime>(mut self, stream: &mut WatchedStream<R>, activity: &ConnectionActivity) -> Option<HttpReply> {
         activity.enter(ConnectionPhase::Parked, R::now());
-        // The client's end counts first: nobody would read the answer.
+        // A disconnect comes first, because nobody would read the response.
         let reply = tokio::select! {
             biased;
             () = stream.gone() => None,

@@ -1,4 +1,4 @@
-//! Answers: bodies, the headers that tell how current a read is, and the headers every answer has.
+//! Builds responses: bodies, and the headers that report a read's index and staleness.
 
 use super::answer::{AnswerBody, Stream};
 use super::{CacheStatus, QueryAnswer, QueryBackend};
@@ -11,10 +11,9 @@ use hyper::header::{AGE, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Response, StatusCode};
 use serde::Serialize;
 
-/// An answer.
 pub(super) type HttpReply = Response<AnswerBody>;
 
-/// Room for the headers of any answer, so that the map never grows.
+/// Capacity for the headers of any response, so that the map never grows.
 const HEADERS: usize = 16;
 
 pub(super) const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
@@ -39,45 +38,43 @@ fn with_body(status: StatusCode, content_type: Option<HeaderValue>, body: Bytes)
     reply
 }
 
-/// No body.
 pub(super) fn empty(status: StatusCode) -> HttpReply {
     with_body(status, None, Bytes::new())
 }
 
-/// A line for people.
+/// A plain text response.
 pub(super) fn text(status: StatusCode, text: impl Into<Bytes>) -> HttpReply {
     with_body(status, Some(TEXT), text.into())
 }
 
-/// Bytes of another kind.
+/// A response with another content type.
 pub(super) fn of_type(content_type: &'static str, body: Bytes) -> HttpReply {
     with_body(StatusCode::OK, Some(HeaderValue::from_static(content_type)), body)
 }
 
-/// A JSON document that is written already.
+/// A response with JSON that is already encoded.
 pub(super) fn document(status: StatusCode, document: impl Into<Bytes>) -> HttpReply {
     with_body(status, Some(JSON), document.into())
 }
 
-/// Lines that are sent as they come, of no kind that is told.
+/// A streamed response without a content type.
 pub(super) fn stream(stream: Stream) -> HttpReply {
     let mut reply = empty(StatusCode::OK);
     *reply.body_mut() = AnswerBody::Stream(Box::new(stream));
     reply
 }
 
-/// A value as a JSON document.
 pub(super) fn json<T: Serialize + ?Sized>(layout: Layout, value: &T) -> HttpReply {
     document(StatusCode::OK, to_vec(layout, value))
 }
 
-/// A refusal.
+/// An error response.
 pub(super) fn refusal(error: ApiError) -> HttpReply {
     let status = StatusCode::from_u16(error.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     text(status, error.text.into_owned())
 }
 
-/// Consul's word for how current an answer is.
+/// The value of `X-Consul-Effective-Consistency`.
 pub(super) fn word_of(mode: ReadMode) -> &'static str {
     match mode {
         ReadMode::Default => "leader",
@@ -86,7 +83,7 @@ pub(super) fn word_of(mode: ReadMode) -> &'static str {
     }
 }
 
-/// Adds what a read tells of its currency.
+/// Adds a read's index and staleness headers.
 pub(super) fn mark(mut reply: HttpReply, answered: &QueryAnswer) -> HttpReply {
     let headers = reply.headers_mut();
     if answered.has_own_verdicts {
@@ -103,7 +100,7 @@ pub(super) fn mark(mut reply: HttpReply, answered: &QueryAnswer) -> HttpReply {
     reply
 }
 
-/// Adds what a transaction tells of its currency: it has no index of its own.
+/// Adds the staleness headers only, for a transaction, which has no index of its own.
 pub(super) fn mark_contact(mut reply: HttpReply, answered: &QueryAnswer) -> HttpReply {
     insert_contact(reply.headers_mut(), answered);
     reply
@@ -113,21 +110,21 @@ fn insert_contact(headers: &mut HeaderMap, answered: &QueryAnswer) {
     headers.insert(KNOWN_LEADER, HeaderValue::from_static(if answered.known_leader { "true" } else { "false" }));
     let millis = u64::try_from(answered.last_contact.as_millis()).unwrap_or(u64::MAX);
     headers.insert(LAST_CONTACT, HeaderValue::from(millis));
-    // Consul's header has no word for an agent's own copy.
+    // Consul's header has no value for the agent's cache.
     let is_cached = answered.origin != CacheStatus::Servers && matches!(answered.mode, ReadMode::Stale { .. });
     headers.insert(EFFECTIVE_CONSISTENCY, HeaderValue::from_static(word_of(answered.mode)));
     headers.insert(CONSISTENCY, HeaderValue::from_static(if is_cached { "cached" } else { word_of(answered.mode) }));
     mark_filtered(headers, answered.answer.filtered);
 }
 
-/// Says that rows were left out which the token may not see, if they were.
+/// Sets `X-Consul-Results-Filtered-By-ACLs` if rows were hidden.
 pub(super) fn mark_filtered(headers: &mut HeaderMap, filtered: bool) {
     if filtered {
         headers.insert(FILTERED, HeaderValue::from_static("true"));
     }
 }
 
-/// Says whether the agent had the answer already, and how old it was then.
+/// Sets the cache headers: hit or miss, and the age.
 pub(super) fn mark_origin(headers: &mut HeaderMap, origin: CacheStatus) {
     match origin {
         CacheStatus::Servers => {}

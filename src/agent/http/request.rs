@@ -1,4 +1,4 @@
-//! A request's way from its head to the endpoint that answers it.
+//! Takes a request from its head to its endpoint.
 
 use super::answer::AnswerBody;
 use super::authorize::{authorize, header_token, token};
@@ -23,7 +23,6 @@ use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Answers a request of `client`.
 pub(crate) async fn answer<R: Runtime, B: Backend>(
     shared: &SharedHttp<B>,
     activity: &Arc<ConnectionActivity>,
@@ -62,13 +61,13 @@ pub(crate) async fn answer<R: Runtime, B: Backend>(
     }
     match reply.body() {
         AnswerBody::Whole(_) => activity.enter(ConnectionPhase::Idle, ended),
-        // It is being answered until its last line is sent.
+        // A stream is busy until its last chunk is sent.
         AnswerBody::Stream(_) => {}
     }
     reply
 }
 
-/// The same head in memory of its own: as it arrives it keeps the whole buffer that it came in.
+/// Copies the head, which otherwise pins the whole buffer that it arrived in.
 fn of_its_own(head: Parts) -> Parts {
     let (mut copy, ()) = Request::new(()).into_parts();
     (copy.method, copy.version) = (head.method.clone(), head.version);
@@ -83,17 +82,17 @@ fn of_its_own(head: Parts) -> Parts {
     copy
 }
 
-/// Where a request's path leads.
+/// The result of matching a request's path.
 enum PathTarget<'a> {
-    /// To a line of the table, with the path unescaped.
+    /// A route, with the percent-decoded path.
     To { route: usize, path: Cow<'a, [u8]> },
-    /// To one the operator turned off.
+    /// A route that the operator has blocked.
     Blocked,
-    /// To a line of the table if it is spelt like this.
+    /// A redirect to this spelling of a route.
     Elsewhere(Vec<u8>),
-    /// Nothing is served at this path.
+    /// No route.
     Nowhere,
-    /// It is badly escaped, or cannot be printed.
+    /// The path has invalid escapes or unprintable characters.
     Malformed,
 }
 
@@ -117,13 +116,13 @@ fn way<'a, B>(shared: &SharedHttp<B>, method: &Method, uri: &'a Uri) -> PathTarg
     }
 }
 
-/// Sends the client to another path. Those that follow a 301 leave the body behind, or ask with `GET`: what writes is
-/// to be sent again as it was.
+/// Redirects to another path. Clients that follow a 301 drop the body or switch to `GET`, so a write gets a status that
+/// preserves both.
 fn moved(method: &Method, path: &[u8], query: Option<&str>) -> HttpReply {
     let query = query.map_or_else(String::new, |query| format!("?{query}"));
     let status = if method.is_safe() { StatusCode::MOVED_PERMANENTLY } else { StatusCode::PERMANENT_REDIRECT };
     let mut reply = reply::empty(status);
-    // Both came in a request line, so they are fit for a header.
+    // Both came from a request line, so they are valid in a header.
     if let Ok(location) = HeaderValue::from_bytes(&[path, query.as_bytes()].concat()) {
         reply.headers_mut().insert(LOCATION, location);
     }
@@ -151,7 +150,7 @@ async fn serve<R: Runtime, B: Backend>(
     let params = head.uri.query().map(Params::parse).unwrap_or_default();
     let layout = if params.has("pretty") { Layout::Pretty } else { shared.settings.layout };
     let segment = &path[route.path.len()..];
-    // The parameter `token` of this one route is a lock's.
+    // On this route the parameter `token` is a fencing token.
     let given = if route.endpoint == Endpoint::LockVerify { header_token(&head.headers) } else { token(&params, &head.headers) };
     let default = || shared.backend.acl().tokens.get(&AgentTokenKind::Default).cloned();
     let requester = Requester::from(given.and_then(Secret::given).or_else(default));
@@ -184,7 +183,7 @@ async fn serve<R: Runtime, B: Backend>(
     }
 }
 
-/// Adds to "No cluster leader" why there is none. Clients look for these words, so they stay.
+/// Appends the cause to "No cluster leader". Clients match on these words, so they stay.
 async fn explained<B: Backend>(backend: &B, error: ApiError) -> ApiError {
     if error.status != 500 || !error.text.contains(&RequestError::NoLeader.to_string()) {
         return error;
@@ -195,7 +194,7 @@ async fn explained<B: Backend>(backend: &B, error: ApiError) -> ApiError {
     }
 }
 
-/// Refuses `?stream` where there is none: the client would take one answer for a stream that has ended.
+/// Rejects `?stream` on a route without it. The client would mistake one response for a finished stream.
 fn check_stream<B>(call: &RequestContext<'_, B>, route: &Route) -> Result<(), ApiError> {
     let has_stream = matches!(route.endpoint, Endpoint::Kv | Endpoint::Health(HealthRoute::Service) | Endpoint::Catalog(Catalog::Services));
     if has_stream && call.verb == Verb::Get || !call.params.has("stream") {
@@ -205,7 +204,7 @@ fn check_stream<B>(call: &RequestContext<'_, B>, route: &Route) -> Result<(), Ap
     Err(ApiError::bad_request(format!("{} {} has no stream: {rule}", call.verb.as_str(), route.path)))
 }
 
-/// Refuses a write from a network that may not, and what a foreign web page asks for.
+/// Rejects a write from a network that is not allowed, and cross-origin requests from browsers.
 fn permit<B>(call: &RequestContext<'_, B>, client: IpAddr) -> Result<(), ApiError> {
     let live = call.settings.live.load();
     browser::check_host(call.headers, &live)?;

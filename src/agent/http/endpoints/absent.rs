@@ -1,4 +1,4 @@
-//! What answers as Consul does with the service mesh off.
+//! Service mesh endpoints, which respond like a Consul with the mesh disabled.
 
 use super::RequestContext;
 use crate::agent::http::backend::Backend;
@@ -25,7 +25,7 @@ pub(super) fn mesh() -> Result<HttpReply, ApiError> {
     Err(ApiError::internal("Connect must be enabled in order to use this endpoint"))
 }
 
-/// `/v1/config/:kind[/:name]`: there are no entries, and none can be made.
+/// `/v1/config/:kind[/:name]`: there are no entries, and none can be created.
 pub(super) fn config_entries<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let name = call.name();
     let (kind, name) = name.split_once('/').unwrap_or((&name, ""));

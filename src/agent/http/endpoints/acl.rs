@@ -22,7 +22,7 @@ use rand::RngExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The longest policy, role or token.
+/// Applies to a policy, role or token.
 const MAX_BODY: BodyLimit = BodyLimit::fixed(512 * 1_024);
 const NO_AUTH_METHODS: &str = "Muster has no auth methods or binding rules: make a token with `muster acl token create` instead";
 
@@ -71,7 +71,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
         (AclRoute::Template, _) => Ok(reply::json(call.layout, &AclShape::Whole(&preview(&name, &body)?))),
         (AclRoute::Replication, _) => Ok(reply::json(call.layout, &call.backend.acl_replication(call.dc()).await?.to_json())),
         (AclRoute::AuthMethods | AclRoute::AuthMethod, Verb::Get) => {
-            // Clients read the headers of a blocking query, also from an answer that is always empty.
+            // Clients read the blocking query headers even if the result is always empty.
             let answered = call.read(Query::Acl(AclQuery::Role(AclLink::default())), call.read_options()?).await?;
             let nothing =
                 if route == AclRoute::AuthMethods { reply::json(call.layout, &[(); 0]) } else { reply::empty(StatusCode::NOT_FOUND) };
@@ -99,7 +99,7 @@ fn token_ids<R: Runtime>(sent: &SentToken) -> Result<TokenIds, ApiError> {
     Ok(TokenIds { accessor, secret: sent.secret.clone().unwrap_or_else(|| Secret::new(&draw_id::<R>().to_string())) })
 }
 
-/// The ID in a path. It is not quoted in the error: people put secrets here by mistake.
+/// Parses the ID in a path. The error does not quote it, because people put secrets here by mistake.
 fn path_id(kind: &str, text: &str) -> Result<AclId, ApiError> {
     if text.is_empty() {
         return Err(bad_request(format!("Missing {kind} ID")));
@@ -167,7 +167,7 @@ fn token_command<R: Runtime>(name: &str, body: &[u8]) -> Result<AclCommand, ApiE
 
 async fn change<B: Backend>(call: &RequestContext<'_, B>, command: AclCommand) -> Result<HttpReply, ApiError> {
     let is_bootstrap = matches!(command, AclCommand::Bootstrap { .. });
-    // The token of a bootstrap does not count: it may be the very one that is about to be made.
+    // A bootstrap ignores the request's token, which may be the very one being created.
     let requester = if is_bootstrap { &Requester::Anonymous } else { call.requester };
     match call.backend.write(requester, Command::Acl(command), call.dc()).await?.1 {
         Reply::Acl(row) if is_bootstrap => Ok(reply::json(call.layout, &AclShape::Bootstrap(&row))),
@@ -213,7 +213,7 @@ async fn list<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, query: AclQu
     Ok(reply::mark(document.await?, &answered))
 }
 
-/// `GET /v1/acl/why?accessor=&permission=&name=` (ours). Without an accessor it is about the request's own token.
+/// `GET /v1/acl/why?accessor=&permission=&name=`, a Muster extension. The default accessor is the request's own token.
 async fn why<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let asked = call.params.value("permission").unwrap_or_default();
     let (resource, access) =

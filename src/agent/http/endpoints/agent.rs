@@ -38,7 +38,7 @@ pub(super) async fn members<B: Backend>(call: &RequestContext<'_, B>) -> Result<
     Ok(partly(reply::json(call.layout, &visible), &rights, visible.len(), members.len()))
 }
 
-/// The log as it is written, until the client goes or its token loses the right.
+/// Streams the log until the client disconnects or its token loses the permission.
 pub(super) fn monitor<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let mut lines = call.backend.monitor(crate::api::monitor::monitor(call.params)?)?;
     let (backend, requester) = (call.backend.clone(), call.requester.clone());
@@ -84,7 +84,7 @@ pub(super) async fn force_leave<B: Backend>(call: &RequestContext<'_, B>) -> Res
     Ok(reply::empty(StatusCode::OK))
 }
 
-/// Any value of `wan` means the WAN pool, even `false`; none does not.
+/// Any value of `wan` selects the WAN pool, even `false`.
 fn pool_by_value<B: Backend>(call: &RequestContext<'_, B>) -> PoolKind {
     if call.params.value("wan").is_some() { PoolKind::Wan } else { PoolKind::Lan }
 }

@@ -13,7 +13,7 @@ use crate::state::Command;
 use hyper::body::Incoming;
 use std::time::Duration;
 
-/// About how many bytes a row takes.
+/// The estimated JSON size of a row, in bytes.
 const NODE: usize = 320;
 const INSTANCE: usize = 640;
 
@@ -49,7 +49,7 @@ async fn deregister<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: 
     change(call, registration::parse_deregistration(&body)?).await
 }
 
-/// The datacenter in the body goes before the parameter.
+/// The datacenter in the body overrides the parameter.
 async fn change<B: Backend>(call: &RequestContext<'_, B>, asked: CatalogWrite) -> Result<HttpReply, ApiError> {
     let datacenter = asked.datacenter.or_else(|| call.dc());
     let (_, outcome) = call.backend.write(call.requester, Command::Catalog(asked.command), datacenter).await?;
@@ -60,7 +60,7 @@ async fn change<B: Backend>(call: &RequestContext<'_, B>, asked: CatalogWrite) -
 async fn datacenters<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let mut reply = reply::json(call.layout, &call.backend.datacenters().await?);
     if call.params.has("cached") {
-        // Every agent knows them by itself.
+        // Every agent has this list locally.
         reply::mark_origin(reply.headers_mut(), CacheStatus::Held { age: Duration::ZERO });
     }
     Ok(reply)
@@ -108,7 +108,7 @@ async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result
 }
 
 /// `catalog/connect/`, `health/connect/`, `health/ingress/`, `catalog/gateway-services/`: no service has a proxy here.
-/// The list is empty, and waiting for it to change is waiting for the service.
+/// The list is empty, and a blocking query waits for the service.
 pub(super) async fn no_proxies<B: Backend>(
     call: &RequestContext<'_, B>,
     subject: RowShape,

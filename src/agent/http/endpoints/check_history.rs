@@ -13,7 +13,7 @@ use crate::runtime::Runtime;
 pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let (options, layout) = (call.catalog_options()?, call.layout);
     let service = call.needed("Missing service name")?;
-    // The neighbours of this endpoint have these, so a client would take the whole answer for a narrowed one.
+    // Sibling endpoints support these filters, so a client would mistake the full result for a filtered one.
     if let Some(name) = ["filter", "node-meta", "passing", "tag"].into_iter().find(|name| call.params.has(name)) {
         return Err(ApiError::bad_request(format!("?{name} is not supported here: a history has all checks of the service")));
     }

@@ -40,7 +40,7 @@ async fn located<B: Backend>(call: &RequestContext<'_, B>, nodes: Option<Vec<Str
     let one = nodes.is_some();
     let answered = call.read(Query::Coordinates { nodes }, call.read_options()?).await?;
     let Rows::Located(rows) = &*answered.answer.rows else { return Err(unexpected_response()) };
-    // There are no named segments: every node is in the one without a name.
+    // There are no network segments: every node is in the default one.
     let rows = if call.params.value("segment").is_some() { &[] } else { rows.as_slice() };
     let shapes: Vec<LocatedShape> = rows.iter().map(|row| LocatedShape::from(&**row)).collect();
     let reply = if one && shapes.is_empty() { reply::empty(StatusCode::NOT_FOUND) } else { reply::json(call.layout, &shapes) };

@@ -18,7 +18,7 @@ use std::pin::pin;
 
 use std::time::Duration;
 
-/// How long a wait lasts that says nothing, and the most it may last.
+/// The default and the maximum of `?wait`.
 const DEFAULT_WAIT: Duration = Duration::from_secs(300);
 const MAX_WAIT: Duration = Duration::from_secs(600);
 
@@ -39,10 +39,10 @@ pub(super) async fn fire<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, b
     Ok(reply::json(call.layout, &EventShape::from(&event)))
 }
 
-/// `GET /v1/event/list`: at once, or when the newest event is another than the one whose index the client names.
+/// `GET /v1/event/list`. With `index` it blocks until the newest event has another index.
 pub(super) async fn list<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let options = ReadOptions::parse(call.params)?;
-    // An empty name narrows nothing.
+    // An empty name does not filter.
     let name = call.params.value("name").filter(|name| !name.is_empty());
     let mut rings = call.backend.events();
     let mut over = pin!(sleep::<R>(patience(options.wait, DEFAULT_WAIT, MAX_WAIT, R::random())));
@@ -71,7 +71,7 @@ fn listed<B: Backend>(call: &RequestContext<'_, B>, ring: &EventRing, name: Opti
     reply
 }
 
-/// `PUT /v1/event/query/:name` (ours): asks every agent and answers when enough of them have.
+/// `PUT /v1/event/query/:name`, a Muster extension: queries every agent, and returns when enough have responded.
 pub(super) async fn query<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
     let name = call.needed("Missing name")?;
     let body = call.body::<R>(body, event::MAX_BODY).await?;

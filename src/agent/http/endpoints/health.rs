@@ -11,9 +11,9 @@ use crate::api::health::{write_check, write_instance};
 use crate::logic::query::{Query, ReadOptions, RowShape, Rows};
 use crate::runtime::Runtime;
 
-/// About how many bytes a check takes.
+/// The estimated JSON size of a check, in bytes.
 pub(super) const CHECK: usize = 352;
-/// About how many bytes an instance takes with its node, without its checks.
+/// The estimated JSON size of an instance with its node, without checks.
 const INSTANCE: usize = 720;
 
 /// Answers a request below `/v1/health/`.
@@ -68,7 +68,7 @@ async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result
     let told = if call.params.value("near").is_some() { told.asked_anew() } else { told };
     let reply = call.write_list::<R>(rows, |rows, context| {
         let Rows::Instances(instances) = rows else { return None };
-        // Instances of one service have about as many checks each as the first has.
+        // Assumes that all instances have about as many checks as the first.
         let size = INSTANCE + instances.first().map_or(0, |first| first.checks.len() * CHECK);
         Some(context.document(instances.len() * size, |to| {
             to.list(instances.iter(), |to, one| {

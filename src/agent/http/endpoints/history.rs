@@ -1,4 +1,4 @@
-//! `/v1/kv/`'s past: `?at=`, `?history` and `?stream`.
+//! Key history below `/v1/kv/`: `?at=`, `?history` and `?stream`.
 
 use super::RequestContext;
 use super::kv::{list, one};
@@ -20,13 +20,13 @@ use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use std::time::Duration;
 
-/// How often a stream shows that it is alive when nothing changes.
+/// The keepalive interval of an idle stream.
 pub(super) const ALIVE: Duration = Duration::from_secs(15);
-/// Pause before what cannot be read is asked for again.
+/// Retry delay after a failed read.
 pub(super) const AGAIN: Duration = Duration::from_secs(1);
 
 pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, asked: HistoryRequest) -> Result<HttpReply, ApiError> {
-    // Nothing of the past changes.
+    // History is immutable, so this never blocks.
     let options = ReadOptions { min_index: 0, ..call.read_options()? };
     match asked {
         HistoryRequest::At(at) => entries::<R, B>(call, at, options).await,
@@ -64,14 +64,14 @@ async fn changes<B: Backend>(call: &RequestContext<'_, B>, options: ReadOptions)
     Ok(reply::mark(reply::document(StatusCode::OK, document), &answered))
 }
 
-/// How far the cluster is, if it never came to `index`; `None` if it did, or if nobody can tell. A server that lags may
-/// know less than a client has seen, so the leader is asked.
+/// The cluster's newest index, if it is below `index`. `None` if it is not, or is unknown. It asks the leader, because
+/// a lagging server may be behind the client.
 pub(super) async fn never_reached<B: Backend>(backend: &B, dc: Option<String>, index: Index) -> Option<Index> {
     let answered = backend.read(Query::LastChange, ReadOptions { dc, ..ReadOptions::default() }).await.ok()?;
     Some(answered.answer.marks.index).filter(|newest| *newest < index)
 }
 
-/// Who follows the changes of keys.
+/// The state of one client's stream of key changes.
 struct ChangeFollower<B> {
     backend: B,
     prefix: Key,
@@ -86,10 +86,10 @@ async fn follow<R: Runtime, B: Backend>(
     after: Option<Index>,
     options: ReadOptions,
 ) -> Result<HttpReply, ApiError> {
-    // Should nobody be able to answer, that is better said now.
+    // Read first, so that a failure becomes an HTTP error and not a broken stream.
     let mut answered = call.read(Query::LastChange, options.clone()).await?;
     if call.backend.acl().key_list_policy {
-        // A token that may not list is refused now, too.
+        // The same for a token that may not list the prefix.
         call.read(Query::KvChanges { prefix: Key::new(call.segment), after: Index::MAX }, options.clone()).await?;
     }
     let newest = answered.answer.marks.index;
@@ -106,7 +106,7 @@ async fn follow<R: Runtime, B: Backend>(
     Ok(reply::mark(event_stream::<R, B>(call, parts), &answered))
 }
 
-/// An answer of server-sent events.
+/// A response of server-sent events.
 pub(super) fn event_stream<R: Runtime, B>(
     call: &RequestContext<'_, B>,
     parts: impl stream::Stream<Item = Bytes> + Send + 'static,
@@ -118,8 +118,8 @@ pub(super) fn event_stream<R: Runtime, B>(
 }
 
 impl<B: Backend> ChangeFollower<B> {
-    /// What is sent next. It is asked for only when the client has taken what came before: nothing gathers for a slow
-    /// one, which falls behind the window at last and is told so.
+    /// The next chunk. It is polled only after the client has taken the previous one, so nothing is buffered for a slow
+    /// client. One that falls out of the history window is told so.
     async fn next<R: Runtime>(mut self) -> Option<(Bytes, ChangeFollower<B>)> {
         if self.ended {
             return None;
@@ -136,12 +136,12 @@ impl<B: Backend> ChangeFollower<B> {
                 self.ended = true;
                 history::gap(self.cursor, &window)
             }
-            // A server that lags: it has not seen what this client has.
+            // This server lags behind the client.
             Ok(_) => {
                 sleep::<R>(AGAIN).await;
                 history::waiting("a server that lags behind")
             }
-            // The client learns why when it connects again.
+            // The client gets the error when it reconnects.
             Err(e) if Denial::is_text_of(&e.to_string()) => return None,
             Err(e) => {
                 sleep::<R>(AGAIN).await;
@@ -151,8 +151,8 @@ impl<B: Backend> ChangeFollower<B> {
         Some((part.into(), self))
     }
 
-    /// What is sent when a server has not seen what this client has: it lags, or it is another cluster's, whose changes
-    /// the client would miss.
+    /// The event to send when a server is behind the client. Either the server lags, or the cluster was rebuilt and the
+    /// client would miss its changes.
     async fn behind(&mut self) -> Vec<u8> {
         match never_reached(&self.backend, self.options.dc.clone(), self.cursor).await {
             Some(newest) => {

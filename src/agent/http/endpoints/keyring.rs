@@ -11,7 +11,7 @@ use crate::runtime::Runtime;
 use hyper::StatusCode;
 use hyper::body::Incoming;
 
-/// Lists the keys of all agents, or changes them.
+/// Lists or changes the gossip keys of all agents.
 pub(super) async fn keyring<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
     verb: Verb,

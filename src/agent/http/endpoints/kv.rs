@@ -67,7 +67,7 @@ pub(super) fn one(layout: Layout, form: EntryForm, answered: &QueryAnswer) -> Ht
     }
 }
 
-/// The value alone, shared with the state, with what keeps a browser from running it.
+/// The raw value, without a copy, and with headers that keep a browser from executing it.
 fn raw(entry: Arc<Entry>) -> HttpReply {
     struct RawValue(Arc<Entry>);
     impl AsRef<[u8]> for RawValue {
@@ -83,7 +83,7 @@ fn raw(entry: Arc<Entry>) -> HttpReply {
 
 pub(super) async fn list<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, answered: &QueryAnswer) -> Result<HttpReply, ApiError> {
     let rows = &answered.answer.rows;
-    // At the root an empty list of keys is a list.
+    // At the root, no keys is an empty list and not a 404.
     if rows.count() == 0 && !(matches!(**rows, Rows::Keys(_)) && call.segment.is_empty()) {
         return Ok(reply::empty(StatusCode::NOT_FOUND));
     }
@@ -143,14 +143,14 @@ async fn write_back<B: Backend>(call: &RequestContext<'_, B>, command: KvCommand
         (_, Outcome::Created(key)) => Ok(reply::json(call.layout, &KeyShape(&key))),
         (_, Outcome::Locked(token)) if in_sequence => Ok(with_token(reply::json(call.layout, &KeyShape(&token.key)), &token)),
         (_, Outcome::Locked(token)) => Ok(with_token(reply::json(call.layout, &true), &token)),
-        // What a session is refused, Consul's log says before.
+        // Consul prefixes the error of a refused session operation.
         (_, Outcome::Refused(text)) => Err(ApiError::internal(format!("raft apply failed: {text}"))),
         (_, outcome) => Ok(reply::json(call.layout, &outcome.settled().map_err(ApiError::internal)?)),
     }
 }
 
 fn with_token(mut reply: HttpReply, token: &LockToken) -> HttpReply {
-    // The key is not in the way: it is in base64.
+    // The token is a valid header value, because its key is base64.
     if let Ok(value) = HeaderValue::from_str(&token.to_string()) {
         reply.headers_mut().insert(TOKEN_HEADER, value);
     }

@@ -1,7 +1,7 @@
-//! `?stream` for the instances of a service, and for the names of services.
+//! `?stream` for the instances of a service, and for service names.
 //!
-//! The catalog keeps no past, so each event has the whole list. A client that was away, or is slow, gets the newest
-//! list and none of those in between.
+//! The catalog keeps no history, so each event has the whole list. A slow or reconnecting client gets the newest list
+//! and skips those in between.
 
 use super::RequestContext;
 use super::history::{AGAIN, ALIVE, event_stream, never_reached};
@@ -31,9 +31,9 @@ struct ListFollower<B> {
     options: ReadOptions,
     /// The client has the list as of this index; 0 if it has none.
     cursor: Index,
-    /// That list, once it is known here. The rows are shared with the state.
+    /// The list at `cursor`, if known. Its rows are shared with the state.
     sent: Option<SharedRows>,
-    /// The answer that the stream begins with.
+    /// The stream's first event.
     first: Option<QueryAnswer>,
 }
 
@@ -51,7 +51,7 @@ pub(super) async fn follow<R: Runtime, B: Backend>(
         Some(_) | None => 0,
     };
     let options = ReadOptions { min_index: 0, wait: Some(ALIVE), requester: call.requester.clone(), ..options };
-    // Should nobody be able to answer, that is better said now.
+    // Read first, so that a failure becomes an HTTP error and not a broken stream.
     let first = call.read(query.clone(), options.clone()).await?;
     let follower = ListFollower {
         backend: call.backend.clone(),
@@ -68,7 +68,7 @@ pub(super) async fn follow<R: Runtime, B: Backend>(
 }
 
 impl<B: Backend> ListFollower<B> {
-    /// What is sent next; `None` ends the stream.
+    /// The next chunk; `None` ends the stream.
     async fn next<R: Runtime>(&mut self) -> Option<Bytes> {
         let read = match self.first.take() {
             Some(first) => Ok(first),
@@ -92,7 +92,7 @@ impl<B: Backend> ListFollower<B> {
             (self.cursor, self.sent) = (0, None);
         }
         let rows = answer.rows;
-        // The client's list may have had this agent's own verdicts in it, which its index does not tell.
+        // The client's list may have included this agent's local check results, which its index does not reflect.
         let may_be_old = self.options.cached.is_some() || matches!(self.options.mode, ReadMode::Stale { .. });
         let is_news = match self.sent.replace(rows.clone()) {
             Some(sent) => sent.fingerprint_differs(&rows) || sent != rows,

@@ -1,4 +1,4 @@
-//! What an agent tells of its own services and checks: reads below `/v1/agent/`.
+//! Reads of the agent's own services and checks, below `/v1/agent/`.
 
 use super::health::CHECK;
 use super::rows::RowContext;
@@ -28,7 +28,7 @@ use std::time::Duration;
 const CONTENT_HASH: HeaderName = HeaderName::from_static("x-consul-contenthash");
 const REASON: HeaderName = HeaderName::from_static("x-consul-reason");
 
-/// How long a wait lasts that says nothing, and the most it may last.
+/// The default and the maximum of `?wait`.
 const DEFAULT_WAIT: Duration = Duration::from_secs(300);
 const MAX_WAIT: Duration = Duration::from_secs(600);
 
@@ -66,7 +66,7 @@ pub(super) async fn checks<R: Runtime, B: Backend>(call: &RequestContext<'_, B>,
     Ok(partly(reply::document(StatusCode::OK, document), rights, visible, all))
 }
 
-/// The rows a client wants. Consul says which step failed for services, and not for checks.
+/// Parses the request's row filter. Consul's error names the failed step for services, but not for checks.
 fn choice<B: Backend>(call: &RequestContext<'_, B>, subject: RowShape, step: &str) -> Result<RowFilter, ApiError> {
     let filter = call.params.value("filter").unwrap_or_default();
     subject.check(filter).map_err(|error| ApiError::internal(format!("{step}{error}")))?;
@@ -74,7 +74,7 @@ fn choice<B: Backend>(call: &RequestContext<'_, B>, subject: RowShape, step: &st
     Ok(RowFilter { filter: filter.to_owned(), datacenter, ..RowFilter::default() })
 }
 
-/// `/v1/agent/service/:id`: at once, or with `hash` when the definition is another than the client knows.
+/// `/v1/agent/service/:id`. With `hash` it blocks until the definition has another hash.
 pub(super) async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let wait = ReadOptions::parse(call.params)?.wait;
     let known = call.params.value("hash").unwrap_or_default();
@@ -95,7 +95,7 @@ pub(super) async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>
     }
 }
 
-/// Waits for another view, or the next look at the token; `false` if the patience ends before, or the server does.
+/// Waits for a new view or the next token check. Returns `false` at the timeout or when the server drains.
 async fn changed<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
     rights: &Rights,
@@ -117,7 +117,7 @@ pub(super) fn health_by_id<B: Backend>(call: &RequestContext<'_, B>, rights: &Ri
     let Some(service) = local_service(&view, &id, rights)? else {
         let reason = format!("ServiceId {id} not found");
         let unknown = ServiceHealthShape { aggregated_status: ServiceStanding::Critical.as_str(), service: None, checks: None };
-        // Consul says it in quotes, as JSON.
+        // Consul returns it as a JSON string.
         let body = if wants_text(call) { to_vec(call.layout, &reason) } else { to_vec(call.layout, &unknown) };
         return Ok(with_reason(reply::document(StatusCode::NOT_FOUND, body), &reason));
     };
@@ -149,10 +149,10 @@ pub(super) fn health_by_name<B: Backend>(call: &RequestContext<'_, B>, rights: &
     Ok(with_reason(reply::document(code(worst), to_vec(call.layout, &shapes)), worst.as_str()))
 }
 
-/// How a service stands with its node, and the checks that say so: its own and its node's.
+/// The aggregated status of a service, with its own and its node's checks.
 ///
-/// Checks of the node that `rights` may not see do not count. Its maintenance does, without its reason: load balancers
-/// have to follow it.
+/// Node checks that `rights` may not read do not count. Node maintenance does, without its reason, because load
+/// balancers must honour it.
 fn health<B: Backend>(
     call: &RequestContext<'_, B>,
     view: &LocalView,
@@ -199,7 +199,7 @@ fn plain(status: StatusCode, text: String) -> HttpReply {
     reply
 }
 
-/// Names may hold what a header may not; then there is none.
+/// Adds the reason header, unless the text is not a valid header value.
 fn with_reason(mut reply: HttpReply, reason: &str) -> HttpReply {
     if let Ok(value) = HeaderValue::from_str(reason) {
         reply.headers_mut().insert(REASON, value);

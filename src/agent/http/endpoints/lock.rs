@@ -11,8 +11,8 @@ use crate::logic::query::{Query, ReadMode, ReadOptions, Rows};
 use crate::state::kv::token_holds;
 use hyper::StatusCode;
 
-/// Whether a token's lock is held still. Linearizable whatever mode is asked for; with `index` it waits until the
-/// locked key changes, so a holder that waits here hears of its loss at once.
+/// Whether a fencing token's lock is still held. Always linearizable. With `index` it blocks until the locked key
+/// changes, so a holder learns of a lost lock at once.
 pub(super) async fn verify<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let options = call.read_options()?;
     let mode = match options.mode {

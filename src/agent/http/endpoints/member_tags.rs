@@ -1,4 +1,4 @@
-//! `/v1/agent/tags`, which Consul does not have.
+//! `/v1/agent/tags`, a Muster extension.
 
 use super::{MAX_JSON_BODY, RequestContext};
 use crate::agent::http::backend::Backend;

@@ -34,7 +34,6 @@ pub(super) fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, right
     Ok(reply::document(StatusCode::OK, to_json(call.layout, R::wall(), &names, &metrics)))
 }
 
-/// Whatever has numbers.
 pub(in crate::agent::http) struct MetricSources<'a, B> {
     pub backend: &'a B,
     pub settings: &'a HttpSettings,
@@ -44,7 +43,7 @@ pub(in crate::agent::http) struct MetricSources<'a, B> {
 }
 
 impl<B: Backend> MetricSources<'_, B> {
-    /// The metrics that `rights` may see and the operator's filter lets through, those of one name together.
+    /// The metrics that `rights` may read and the operator's filter allows, grouped by name.
     pub fn gather(&self, now: Instant, rights: &Rights) -> Vec<Metric> {
         let mut metrics = self.backend.metrics();
         metrics.retain(|metric| metric.labels.get("service").is_none_or(|service| rights.allows(Resource::Service.read(), service)));
@@ -62,7 +61,7 @@ impl<B: Backend> MetricSources<'_, B> {
     }
 }
 
-/// One gauge for each check of the agent that `rights` may see, with the exit codes of check scripts as values.
+/// One gauge per local check that `rights` may read. Values follow the exit codes of script checks.
 fn check_gauges(backend: &impl Backend, rights: &Rights) -> Vec<Metric> {
     let view = backend.local();
     let visible = view.checks.iter().filter(|(_, check)| sees_local_check(check, &view, backend.node_name(), rights));

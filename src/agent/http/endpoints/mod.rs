@@ -1,4 +1,4 @@
-//! Who answers what.
+//! Dispatches requests to their endpoints.
 
 mod absent;
 mod acl;
@@ -56,18 +56,18 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest JSON body of a request. A later route that needs more says so.
+/// The default limit for JSON request bodies.
 const MAX_JSON_BODY: BodyLimit = BodyLimit::fixed(64 * 1_024);
 
-/// How often the token of a request is checked again that waits for something of this agent's own.
+/// How often a blocking request for local data rechecks its token.
 const RECHECK: Duration = Duration::from_millis(500);
 
-/// Completes when `rights` are to be checked again; never while ACLs are off.
+/// Completes when `rights` must be rechecked. Never completes while ACLs are disabled.
 async fn time_to_recheck<R: Runtime>(rights: &Rights) {
     if rights.is_unrestricted() { std::future::pending().await } else { sleep::<R>(RECHECK).await }
 }
 
-/// One request and what there is to answer it with.
+/// One request, with everything needed to answer it.
 pub(super) struct RequestContext<'a, B> {
     pub(super) backend: &'a B,
     pub(super) settings: &'a HttpSettings,
@@ -82,24 +82,22 @@ pub(super) struct RequestContext<'a, B> {
     pub(super) requester: &'a Requester,
     pub(super) headers: &'a HeaderMap,
     pub(super) params: &'a Params<'a>,
-    /// What follows the route's path, unescaped.
+    /// The rest of the path after the route, percent-decoded.
     pub(super) segment: &'a [u8],
     pub(super) layout: Layout,
     /// The client's address.
     pub(super) peer: IpAddr,
 }
 
-/// Answers a request of `endpoint`.
 pub(super) async fn answer<R: Runtime, B: Backend>(
     endpoint: Endpoint,
     call: &RequestContext<'_, B>,
     body: Incoming,
 ) -> Result<HttpReply, ApiError> {
     match endpoint {
-        // The busiest one is not boxed.
+        // The hottest endpoint is not boxed.
         Endpoint::Kv => kv::answer::<R, B>(call, body).await,
-        // A request that waits keeps its box for as long: these have boxes of their own, which hold nothing of the
-        // others.
+        // A blocking query keeps its future for minutes, so each of these gets its own box, sized for it alone.
         Endpoint::Catalog(one) => Box::pin(catalog::answer::<R, B>(one, call, body)).await,
         Endpoint::Health(one) => Box::pin(health::answer::<R, B>(one, call)).await,
         other => Box::pin(answer_other::<R, B>(other, call, body)).await,
@@ -175,19 +173,18 @@ async fn answer_other<R: Runtime, B: Backend>(
     }
 }
 
-/// A list of this agent's own, of which `shown` out of `all` rows are visible to `rights`.
+/// Marks a local list as ACL-filtered if only `shown` of `all` rows are visible to `rights`.
 fn partly(mut reply: HttpReply, rights: &Rights, shown: usize, all: usize) -> HttpReply {
     reply::mark_filtered(reply.headers_mut(), shown < all && !rights.is_anonymous());
     reply
 }
 
 impl<B: Backend> RequestContext<'_, B> {
-    /// What the request may do now. One that waits asks again afterwards.
+    /// The request's current permissions. A blocking request calls this again after waiting.
     pub(super) async fn rights(&self) -> Result<Rights, ApiError> {
         Ok(self.backend.rights(self.requester).await?)
     }
 
-    /// The options of a read.
     fn read_options(&self) -> Result<ReadOptions, ApiError> {
         self.check_namespace()?;
         let mut options = ReadOptions::parse(self.params)?;
@@ -203,19 +200,19 @@ impl<B: Backend> RequestContext<'_, B> {
         check_namespace(self.params, header)
     }
 
-    /// The address of the client: what the first proxy on the way says it is, else the connection's.
+    /// The client's address: from the first forwarding proxy, or else the connection's.
     fn client(&self) -> IpAddr {
         let forwarded = self.headers.get("x-forwarded-for").and_then(|value| value.to_str().ok());
         let first = forwarded.and_then(|list| list.split(',').next()).and_then(|first| first.trim().parse().ok());
         first.unwrap_or(self.peer)
     }
 
-    /// The datacenter the request names.
+    /// The `dc` parameter.
     pub(super) fn dc(&self) -> Option<String> {
         crate::api::read::datacenter(self.params)
     }
 
-    /// The datacenter that the answer is about.
+    /// The request's datacenter, or else the agent's own.
     pub(super) fn asked_datacenter(&self) -> Datacenter {
         self.dc().and_then(|name| Datacenter::parse(&name).ok()).unwrap_or_else(|| self.backend.datacenter().clone())
     }
@@ -225,11 +222,11 @@ impl<B: Backend> RequestContext<'_, B> {
         String::from_utf8_lossy(self.segment)
     }
 
-    /// Asks the backend. A query that waits ends with what there is when the server is told to finish.
+    /// Reads from the backend. A blocking query returns its current result when the server drains.
     async fn read(&self, query: Query, mut options: ReadOptions) -> Result<QueryAnswer, RequestError> {
         options.requester = self.requester.clone();
         if options.min_index == 0 {
-            // In a box, or every request that waits would keep room for it.
+            // Boxed, or every blocking query would reserve space for it.
             return Box::pin(self.backend.read(query, options)).await;
         }
         let mut waiting = Box::pin(self.backend.read(query.clone(), options.clone()));
@@ -244,7 +241,7 @@ impl<B: Backend> RequestContext<'_, B> {
         }
     }
 
-    /// Reads the request's body within `limit`. The answer's time begins when it is there.
+    /// Reads the request body within `limit`. The response's latency is measured from its end.
     async fn body<R: Runtime>(&self, incoming: Incoming, limit: BodyLimit) -> Result<Vec<u8>, ApiError> {
         let collected = body::collect::<R>(incoming, self.headers, limit).await;
         self.activity.enter(ConnectionPhase::Answering, R::now());

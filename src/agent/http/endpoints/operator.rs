@@ -35,7 +35,7 @@ pub(super) async fn autopilot_configuration<B: Backend>(call: &RequestContext<'_
     let answered = call.read(Query::AutopilotConfiguration, options).await?;
     match &*answered.answer.rows {
         Rows::Autopilot(Some(row)) => Ok(reply::json(call.layout, &AutopilotShape::from(row))),
-        // The first leader is about to write it.
+        // The first leader has yet to commit it.
         Rows::Autopilot(None) => Err(ApiError::internal("autopilot config has not been initialized")),
         _ => Err(unexpected_response()),
     }

@@ -21,7 +21,7 @@ const HEAP: &[[&str; 2]] = &[["alloc_objects", "count"], ["alloc_space", "bytes"
 const BINARY: &str = "application/octet-stream";
 
 pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    // With ACLs the route's permission has been checked, which is enough for Consul, too.
+    // With ACLs the route's permission has been checked, which is also enough for Consul.
     if !call.settings.live.load().enable_debug && !call.backend.acl().enabled {
         return Err(ApiError::new(404, "Profiles are turned off: set enable_debug = true and reload"));
     }
@@ -38,7 +38,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>)
     }
 }
 
-/// An agent that stops answers with what it has until then.
+/// An agent that shuts down returns the samples collected so far.
 async fn cpu<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let (length, began) = (profile_length(call.params)?, R::wall());
     let failed = |error| ApiError::internal(format!("Could not enable CPU profiling: {error}"));
@@ -47,7 +47,7 @@ async fn cpu<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Htt
     Ok(reply::of_type(BINARY, profile.await.map_err(failed)?))
 }
 
-/// `?debug=1` asks Go for text.
+/// `?debug=1` selects Go's text format.
 fn empty<B>(call: &RequestContext<'_, B>, why: &'static str, body: Bytes) -> HttpReply {
     let wants_text = call.params.value("debug").is_some_and(|level| level != "0");
     let mut reply = if wants_text { reply::text(StatusCode::OK, format!("{why}\n")) } else { reply::of_type(BINARY, body) };

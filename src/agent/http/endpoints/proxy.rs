@@ -27,7 +27,7 @@ pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>,
     }
 }
 
-/// The proxies of services, and their instances on nodes, that `rights` may read.
+/// The proxies and upstreams whose services and nodes `rights` may read.
 pub(super) fn visible<B: Backend>(backend: &B, rights: &Rights) -> Vec<ProxyStatus> {
     let mut proxies = backend.proxies();
     proxies.retain_mut(|proxy| {

@@ -21,9 +21,9 @@ use hyper::header::{ALLOW, HeaderValue};
 use serde::Serialize;
 use std::sync::Arc;
 
-/// About how many bytes a query takes.
+/// The estimated JSON size of a query, in bytes.
 const QUERY: usize = 512;
-/// About how many bytes an instance takes with its node and a check or two.
+/// The estimated JSON size of an instance with its node and a check or two.
 const INSTANCE: usize = 1_400;
 
 #[derive(Serialize)]
@@ -104,7 +104,7 @@ async fn change<B: Backend>(call: &RequestContext<'_, B>, command: QueryCommand)
     outcome.settled().map(drop).map_err(ApiError::internal)
 }
 
-/// Reads never wait: the answer is not the state's alone.
+/// Executing a query never blocks, because the result depends on more than the replicated state.
 fn options_of<B: Backend>(call: &RequestContext<'_, B>) -> Result<ReadOptions, ApiError> {
     Ok(ReadOptions { min_index: 0, cached: None, ..call.read_options()? })
 }
@@ -184,7 +184,7 @@ fn refused(error: &NotExecuted) -> ApiError {
 fn limit<B: Backend>(call: &RequestContext<'_, B>) -> Result<u64, ApiError> {
     match call.params.value("limit") {
         None => Ok(0),
-        // Go takes a sign; fewer than none are all.
+        // Go accepts a sign, and a negative limit means none.
         Some(text) if text.strip_prefix('-').is_some_and(|digits| number::parse_u64(digits).is_ok()) => Ok(0),
         Some(text) => {
             number::parse_u64(text.strip_prefix('+').unwrap_or(text)).map_err(|why| ApiError::internal(format!("Bad limit: {why}")))
@@ -192,7 +192,7 @@ fn limit<B: Backend>(call: &RequestContext<'_, B>) -> Result<u64, ApiError> {
     }
 }
 
-/// What both answers end with.
+/// Writes the trailing fields that both responses share.
 fn write_meta(to: &mut Document, answered: &QueryAnswer) {
     to.raw(",\"Index\":");
     to.index(answered.answer.marks.index.max(1));

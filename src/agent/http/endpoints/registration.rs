@@ -1,4 +1,4 @@
-//! What an agent is told of its own services and checks: changes below `/v1/agent/`.
+//! Writes to the agent's own services and checks, below `/v1/agent/`.
 
 use super::RequestContext;
 use crate::agent::http::authorize::token;
@@ -16,7 +16,7 @@ use crate::runtime::Runtime;
 use hyper::StatusCode;
 use hyper::body::Incoming;
 
-/// The longest body, in bytes. Consul takes any.
+/// Consul has no limit here.
 const MAX_BODY: BodyLimit = BodyLimit::fixed(512 * 1_024);
 
 pub(super) async fn register_service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
@@ -84,7 +84,7 @@ pub(super) async fn node_maintenance<B: Backend>(call: &RequestContext<'_, B>) -
 fn maintenance<B: Backend>(call: &RequestContext<'_, B>) -> Result<Maintenance, ApiError> {
     let Some(enable) = call.params.given("enable") else { return Err(ApiError::bad_request("Missing value for enable")) };
     match enable {
-        // What Go takes for a boolean.
+        // The spellings that Go's `ParseBool` accepts.
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(Maintenance::On {
             reason: call.params.value("reason").unwrap_or_default().to_owned(),
             token: Secret::given(&own_token(call)),
@@ -106,12 +106,12 @@ pub(super) async fn update<R: Runtime, B: Backend>(call: &RequestContext<'_, B>,
     change(call, LocalChange::Heartbeat { id: call.name().into_owned(), status, output }).await
 }
 
-/// What came of `change`. The outer error says that the request's token may not make it.
+/// Applies `change` if the token allows it. The outer error is the ACL denial.
 async fn if_allowed<B: Backend>(call: &RequestContext<'_, B>, change: LocalChange) -> Result<Result<(), LocalError>, ApiError> {
     let rights = call.rights().await?;
     let view = call.backend.local();
     authorize_local(&change, &view, call.backend.node_name(), &rights)?;
-    // What is not there needed no permission. It may be registered before this change has its turn, so that ends here.
+    // An unknown target needed no permission. Fail here, because it may be registered before the change is applied.
     if let Some(unknown) = unknown_target(&change, &view).filter(|_| !rights.is_unrestricted()) {
         return Ok(Err(unknown));
     }
@@ -122,7 +122,7 @@ async fn change<B: Backend>(call: &RequestContext<'_, B>, change: LocalChange) -
     finish(if_allowed(call, change).await?)
 }
 
-/// Whoever wants something gone has it if it was never there.
+/// Deregistering something that does not exist succeeds.
 async fn unless_gone<B: Backend>(call: &RequestContext<'_, B>, change: LocalChange) -> Result<HttpReply, ApiError> {
     match if_allowed(call, change).await? {
         Err(LocalError::UnknownService(_) | LocalError::UnknownCheck(_)) => finish(Ok(())),
@@ -133,7 +133,7 @@ async fn unless_gone<B: Backend>(call: &RequestContext<'_, B>, change: LocalChan
 fn finish(done: Result<(), LocalError>) -> Result<HttpReply, ApiError> {
     match done {
         Ok(()) => Ok(reply::empty(StatusCode::OK)),
-        // Consul looks for the timer and not for the check.
+        // Consul looks up the TTL timer, not the check.
         Err(LocalError::UnknownCheck(id)) => Err(ApiError::internal(LocalError::NoTtl(id).to_string())),
         Err(error @ LocalError::CheckIdTaken { .. }) => Err(ApiError::bad_request(error.to_string())),
         Err(error) => Err(ApiError::internal(error.to_string())),

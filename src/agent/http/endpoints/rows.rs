@@ -1,4 +1,4 @@
-//! What the endpoints of catalog and health share: the rows a request wants, the question, and the answer's document.
+//! Shared by the catalog and health endpoints: row filters, the read, and encoding the response.
 
 use super::RequestContext;
 use crate::agent::http::documents::DocumentForm;
@@ -17,7 +17,7 @@ use http::header::{CONTENT_ENCODING, HeaderValue};
 use hyper::StatusCode;
 use std::collections::BTreeSet;
 
-/// Writes a document of `rows` rows, apart if they are many.
+/// Encodes a document of `rows` rows, on a side thread if there are many.
 pub(super) async fn write<R: Runtime>(rows: usize, document: impl FnOnce() -> Vec<u8> + Send + 'static) -> Result<HttpReply, ApiError> {
     let document = if !is_long(rows) {
         document()
@@ -27,7 +27,7 @@ pub(super) async fn write<R: Runtime>(rows: usize, document: impl FnOnce() -> Ve
     Ok(reply::document(StatusCode::OK, document))
 }
 
-/// What a document is written with, beside its rows.
+/// What encoding needs besides the rows.
 pub(super) struct RowContext {
     pub(super) layout: Layout,
     pub(super) datacenter: Datacenter,
@@ -38,12 +38,12 @@ impl RowContext {
         RowContext { layout: call.layout, datacenter: call.asked_datacenter() }
     }
 
-    /// A list of rows of about `size` bytes each.
+    /// Encodes a list of rows of about `size` bytes each.
     pub(super) fn list<T>(&self, rows: &[T], size: usize, mut row: impl FnMut(&mut Document, &T, &Datacenter)) -> Vec<u8> {
         self.document(rows.len() * size, |to| to.list(rows, |to, one| row(to, one, &self.datacenter)))
     }
 
-    /// Any document of about `size` bytes.
+    /// Encodes a document of about `size` bytes.
     pub(super) fn document(&self, size: usize, write: impl FnOnce(&mut Document)) -> Vec<u8> {
         let mut to = Document::with_capacity(size + 64);
         write(&mut to);
@@ -51,7 +51,7 @@ impl RowContext {
     }
 }
 
-/// An answer whose rows were taken out of it, and what its headers tell.
+/// An answer without its rows: the source of the response headers.
 pub(super) struct PreparedAnswer {
     answered: QueryAnswer,
 }
@@ -61,7 +61,7 @@ impl PreparedAnswer {
         (std::mem::replace(&mut answered.answer.rows, Rows::Absent.into()), PreparedAnswer { answered })
     }
 
-    /// That Consul's agent, too, would have asked the servers anew instead of being told by a stream.
+    /// Marks the answer as a blocking query, where Consul would not use streaming either.
     pub(super) fn asked_anew(self) -> PreparedAnswer {
         PreparedAnswer { answered: QueryAnswer { query_backend: QueryBackend::BlockingQuery, ..self.answered } }
     }
@@ -72,7 +72,7 @@ impl PreparedAnswer {
 }
 
 impl<B: Backend> RequestContext<'_, B> {
-    /// The options of a read of the catalog: where no mode is asked for, the operator may allow an older answer.
+    /// The options of a catalog read. Without an explicit mode, the configuration may allow a stale answer.
     pub(super) fn catalog_options(&self) -> Result<ReadOptions, ApiError> {
         let options = self.read_options()?;
         let mode = match (options.mode, self.settings.discovery_max_stale) {
@@ -82,19 +82,19 @@ impl<B: Backend> RequestContext<'_, B> {
         Ok(ReadOptions { mode, ..options })
     }
 
-    /// The part of the path behind the route.
+    /// The path segment after the route, or the error `missing`.
     pub(super) fn needed(&self, missing: &'static str) -> Result<String, ApiError> {
         if self.segment.is_empty() { Err(ApiError::bad_request(missing)) } else { Ok(self.name().into_owned()) }
     }
 
-    /// What of the rows is wanted, by `node-meta` and `filter`.
+    /// The row filter from `node-meta` and `filter`.
     pub(super) fn choice(&self, subject: RowShape) -> Result<RowFilter, ApiError> {
         let filter = self.params.value("filter").unwrap_or_default();
         subject.check(filter).map_err(|error| ApiError::internal(format!("Failed to create boolean expression evaluator: {error}")))?;
         let mut node_meta: Vec<(String, String)> = Vec::new();
         for pair in self.params.all("node-meta") {
             let (key, value) = pair.split_once(':').unwrap_or((pair, ""));
-            // Of two values for one key the later counts.
+            // The last value of a key wins.
             node_meta.retain(|(earlier, _)| earlier != key);
             node_meta.push((key.to_owned(), value.to_owned()));
         }
@@ -102,19 +102,18 @@ impl<B: Backend> RequestContext<'_, B> {
         Ok(RowFilter { node_meta, filter: filter.to_owned(), datacenter, ..RowFilter::default() })
     }
 
-    /// The same, by `tag` too.
+    /// The same, with `tag`.
     pub(super) fn tagged_choice(&self, subject: RowShape) -> Result<RowFilter, ApiError> {
         Ok(RowFilter { tags: self.params.all("tag").map(str::to_owned).collect(), ..self.choice(subject)? })
     }
 
-    /// The same, by `passing` too.
+    /// The same, with `passing`.
     pub(super) fn healthy_choice(&self) -> Result<RowFilter, ApiError> {
         let health = if crate::api::health::passing(self.params)? { HealthFilter::Passing } else { HealthFilter::Any };
         Ok(RowFilter { health, ..self.tagged_choice(RowShape::Instances)? })
     }
 
-    /// Puts the nearest rows first, if `near` names a node (`_agent` this one): as far as any server knows where they
-    /// lie.
+    /// Sorts rows by distance if `near` names a node (`_agent` is this one), using any server's coordinates.
     pub(super) async fn nearest_first<T>(&self, rows: &mut [T], node: impl Fn(&T) -> &NodeName + Sync) -> Result<(), ApiError>
     where
         T: Sync + Send,
@@ -133,13 +132,13 @@ impl<B: Backend> RequestContext<'_, B> {
         Ok(())
     }
 
-    /// Asks, and takes the rows out of the answer.
+    /// Reads, and splits the answer into rows and metadata.
     pub(super) async fn ask(&self, query: Query, options: ReadOptions) -> Result<(Rows, PreparedAnswer), ApiError> {
         let (rows, told) = PreparedAnswer::split(self.read(query, options).await?);
         Ok((rows.into_rows(), told))
     }
 
-    /// Asks for a list of nodes, instances or checks, and puts the nearest first if `near` says so.
+    /// Reads a list of nodes, instances or checks, sorted by `near`.
     pub(super) async fn ask_list<R: Runtime>(&self, query: Query, options: ReadOptions) -> Result<(SharedRows, PreparedAnswer), ApiError> {
         let waits = options.min_index > 0;
         let (rows, told) = PreparedAnswer::split(self.read(query, options).await?);
@@ -147,7 +146,7 @@ impl<B: Backend> RequestContext<'_, B> {
         let identity = rows.identity().filter(|_| waits);
         let sorting = Box::pin(self.sorted(rows));
         let rows = match identity {
-            // Watchers that one change wakes go by the same coordinates.
+            // Watchers woken by the same change share one sort.
             Some(identity) => {
                 Box::pin(self.documents.sorted.once::<R, _>((identity, near.to_owned(), self.requester.clone()), sorting)).await?
             }
@@ -156,7 +155,7 @@ impl<B: Backend> RequestContext<'_, B> {
         Ok((rows, told))
     }
 
-    /// With their size in bytes.
+    /// The sorted rows, with their size in bytes.
     async fn sorted(&self, mut rows: SharedRows) -> Result<(SharedRows, usize), ApiError> {
         match &mut *rows {
             Rows::Nodes(nodes) => self.nearest_first(nodes, |node| &node.spec.name).await?,
@@ -172,7 +171,7 @@ impl<B: Backend> RequestContext<'_, B> {
         Ok((rows, bytes))
     }
 
-    /// Answers with what `document` makes of `rows`, or has made of them for another request to this route.
+    /// Responds with `rows` encoded by `document`, or with the cached encoding for this route.
     pub(super) async fn write_list<R: Runtime>(
         &self,
         rows: SharedRows,
@@ -189,7 +188,7 @@ impl<B: Backend> RequestContext<'_, B> {
     }
 }
 
-/// The server that answered is of another mind about what was asked.
+/// The error for an answer of the wrong kind.
 pub(in crate::agent::http) fn unexpected_response() -> ApiError {
     ApiError::internal("rpc error making call: answer of another kind")
 }

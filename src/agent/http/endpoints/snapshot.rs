@@ -40,7 +40,7 @@ async fn save<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
     };
     let mut reply = reply::stream(Stream::new(saved.parts, call.activity, R::now));
     reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/x-gzip"));
-    // If it ends before that, the client knows that it does not have all of it.
+    // Lets the client detect a truncated archive.
     reply.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(bytes));
     Ok(reply::mark(reply, &answered))
 }
@@ -48,7 +48,7 @@ async fn save<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
 async fn restore<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
     let activity = call.activity.clone();
     let parts = body.into_data_stream().map(move |part| {
-        // It may take as long as it likes in all, but not between two parts.
+        // The upload may take any time in total, but must not stall.
         activity.enter(ConnectionPhase::Arriving, R::now());
         part.map_err(|e| e.to_string())
     });

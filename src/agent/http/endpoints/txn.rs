@@ -13,10 +13,10 @@ use crate::state::{Command, Reply as Outcome, TxnRead, TxnReply};
 use hyper::StatusCode;
 use hyper::body::Incoming;
 
-/// About how many bytes a row takes beside a value.
+/// The estimated JSON size of a row without its value, in bytes.
 const ROW: usize = 256;
 
-/// Does all operations or none; those that change nothing are answered from one view.
+/// Executes a transaction atomically. A read-only one is answered from a single view.
 pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Incoming) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let limit = BodyLimit::of_txn(call.settings.txn_max_req_len, call.settings.kv_max_value_size);

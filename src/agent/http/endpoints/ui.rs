@@ -1,4 +1,4 @@
-//! `/v1/internal/ui/`: what a user interface shows at a glance.
+//! `/v1/internal/ui/`: summaries for user interfaces.
 
 use super::RequestContext;
 use super::rows::{RowContext, unexpected_response, write};
@@ -11,7 +11,7 @@ use crate::logic::query::{Query, Rows};
 use crate::runtime::Runtime;
 use hyper::StatusCode;
 
-/// About how many bytes a node takes with what belongs to it.
+/// The estimated JSON size of a node with its services and checks, in bytes.
 const NODE: usize = 4_096;
 
 /// Answers a request below `/v1/internal/ui/`.
