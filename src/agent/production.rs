@@ -24,13 +24,13 @@ use std::sync::Arc;
 use systemd::SystemdSocket;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Exit code of an agent whose disk failed under it (`EX_IOERR` of sysexits.h).
+/// The exit code after a fatal disk error (`EX_IOERR` of sysexits.h).
 const DISK_FAILED: i32 = 74;
 
-/// Runs an agent until it is told to stop. `started` is called once it serves, to say so to whoever looks.
+/// Runs an agent until it is stopped. `started` is called once it serves requests.
 ///
-/// SIGTERM and SIGINT stop it, gracefully leaving the cluster first if the configuration says so; a second signal stops
-/// it at once. SIGHUP has the configuration read again by `reread`, see [`Agent::reload`].
+/// SIGTERM and SIGINT start a graceful shutdown, with a leave if the configuration says so. A second signal exits at
+/// once. SIGHUP reloads the configuration through `reread`; see [`Agent::reload`].
 pub fn run_production(
     config: Config,
     reread: impl Fn() -> Result<Config, String> + Send + Sync + 'static,
@@ -65,17 +65,17 @@ pub fn run_production(
     }
 }
 
-/// The socket that `DOCKER_HOST` names. Engines elsewhere than on a Unix socket are not asked.
+/// The Unix socket in `DOCKER_HOST`. Other transports are not supported.
 fn docker_socket(host: Option<String>) -> Option<PathBuf> {
     Some(host?.strip_prefix("unix://")?.into())
 }
 
-/// For whoever still reads standard error; nobody has to.
+/// Writes to stderr, and ignores a closed one.
 fn say(text: &str) {
     let _ = std::io::stderr().write_all(text.as_bytes());
 }
 
-/// Reloads at every SIGHUP; several that come during a reload are one.
+/// Reloads on SIGHUP. Signals during a reload are coalesced.
 async fn reload_on_signal(agent: &Agent<Tokio>, hang_up: &mut Signal) {
     while hang_up.recv().await.is_some() {
         if let Err(why) = agent.reload().await {
@@ -85,7 +85,7 @@ async fn reload_on_signal(agent: &Agent<Tokio>, hang_up: &mut Signal) {
     std::future::pending().await
 }
 
-/// Ends the process because its log cannot be trusted any more: what a failed write or fsync left behind is unknown.
+/// Exits, because the Raft log's contents are unknown after a failed write or fsync.
 fn disk_failed(why: &str) {
     tracing::error!(%why, "the disk failed under the log; ending so that nothing is acknowledged that is not durable");
     say(&format!(
@@ -97,8 +97,7 @@ fn disk_failed(why: &str) {
 async fn live(config: Config, hooks: AgentHooks, started: impl FnOnce(&Agent<Tokio>)) -> Result<(), StartError> {
     let Signals { mut terminate, mut interrupt, mut hang_up } = Signals::catch().map_err(StartError::Signals)?;
     let (leave_on_terminate, leave_on_interrupt) = (config.leave_on_terminate, !config.skip_leave_on_interrupt);
-    // The pid file may be meant to lie in a data directory that is not there yet. If it cannot be made, the start says
-    // so.
+    // The pid file may be inside a data directory that does not exist yet. Startup reports a failure to create it.
     drop(config.data_dir.as_deref().map(Tokio::disk));
     let pid_file = config.pid_file.clone().map(PidFile::write).transpose()?;
     let notify = hooks.notify.clone();
@@ -123,7 +122,7 @@ async fn live(config: Config, hooks: AgentHooks, started: impl FnOnce(&Agent<Tok
     }));
     let mode = tokio::select! {
         biased;
-        // Somebody asked over HTTP, or the agent cannot go on.
+        // A leave over HTTP, or a fatal error.
         () = agent.stopped() => {
             last_metrics.await;
             return agent.failure();
@@ -142,8 +141,7 @@ async fn live(config: Config, hooks: AgentHooks, started: impl FnOnce(&Agent<Tok
     stopped
 }
 
-/// Recovering a long log or joining may take a while; nothing was promised to anyone yet, so there is nothing to
-/// finish.
+/// Replaying a long log or joining may take a while. Nothing has been acknowledged yet, so there is nothing to drain.
 fn stopped_early(name: &str) -> Result<(), StartError> {
     tracing::info!(signal = name, "stopped before it served");
     Ok(())
@@ -171,7 +169,7 @@ impl Signals {
     }
 }
 
-/// The folder of a `-dev` agent without `data_dir`, removed with it.
+/// The temporary data directory of a `-dev` agent, removed on drop.
 struct DevDirectory(PathBuf);
 
 impl DevDirectory {
@@ -203,7 +201,7 @@ impl PidFile {
 
 impl Drop for PidFile {
     fn drop(&mut self) {
-        // Nothing to be done about it on the way out; the next start overwrites it.
+        // Ignored at exit; the next start overwrites the file.
         let _ = std::fs::remove_file(&self.0);
     }
 }

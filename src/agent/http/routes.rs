@@ -1,9 +1,9 @@
-//! The one table of what is served: path, methods, the permission needed, and who answers.
+//! The route table: path, methods, required permission and endpoint.
 
 use super::authorize::Guard;
 use crate::acl::Resource;
 
-/// A request's method, of those anything is served for.
+/// The HTTP methods that any route serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verb {
     Get,
@@ -77,7 +77,7 @@ pub(super) enum Endpoint {
     EventList,
     EventQuery,
     Acl(AclRoute),
-    /// Anything that takes a service mesh.
+    /// Any endpoint that needs the service mesh.
     Mesh,
     ConfigEntries,
     RaftConfiguration,
@@ -92,7 +92,7 @@ pub(super) enum Endpoint {
     Query,
 }
 
-/// Who answers about ACLs.
+/// The endpoints below `/v1/acl/`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AclRoute {
     Bootstrap,
@@ -115,7 +115,7 @@ pub(super) enum AclRoute {
     Logout,
 }
 
-/// Who answers below `/v1/catalog/`.
+/// The endpoints below `/v1/catalog/`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Catalog {
     Register,
@@ -130,7 +130,7 @@ pub(super) enum Catalog {
     GatewayServices,
 }
 
-/// Who answers below `/v1/coordinate/`.
+/// The endpoints below `/v1/coordinate/`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CoordinateRoute {
     Datacenters,
@@ -139,7 +139,7 @@ pub(super) enum CoordinateRoute {
     Update,
 }
 
-/// Who answers below `/v1/health/`.
+/// The endpoints below `/v1/health/`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HealthRoute {
     Node,
@@ -150,7 +150,7 @@ pub(super) enum HealthRoute {
     Ingress,
 }
 
-/// Who answers below `/v1/session/`.
+/// The endpoints below `/v1/session/`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SessionRoute {
     Create,
@@ -161,7 +161,7 @@ pub(super) enum SessionRoute {
     Renew,
 }
 
-/// Who answers below `/v1/internal/ui/`.
+/// The endpoints below `/v1/internal/ui/`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ui {
     Services,
@@ -169,14 +169,12 @@ pub(super) enum Ui {
     Node,
 }
 
-/// A line of the table.
 #[derive(Debug)]
 pub(super) struct Route {
-    /// The path. One that ends in `/` serves everything below it too.
+    /// A path that ends in `/` also matches everything below it.
     pub(super) path: &'static str,
-    /// What it can be asked, and the permission each needs.
+    /// The allowed methods, with the permission that each needs.
     pub(super) verbs: &'static [(Verb, Guard)],
-    /// What answers requests to this path.
     pub(super) endpoint: Endpoint,
 }
 
@@ -184,7 +182,7 @@ impl Route {
     /// The `Allow` header.
     pub(super) fn allow(&self) -> String {
         let verbs: Vec<&str> = self.verbs.iter().map(|(verb, _)| verb.as_str()).collect();
-        // Consul's handler of this path alone sorts methods out by itself.
+        // Only on this path does Consul's handler dispatch methods itself.
         let options = if self.endpoint == Endpoint::Query { "" } else { "OPTIONS," };
         format!("{options}{}", verbs.join(","))
     }
@@ -194,10 +192,9 @@ impl Route {
         self.verbs.iter().find(|(served, _)| *served == verb).map(|(_, need)| *need)
     }
 
-    /// Whether what follows the path is a name of the client's own, to be taken as it is written: `a//b` is not `a/b`.
-    /// So are all keys, whatever is asked of them (`verb` is `None` for a method that nothing is served for), and
-    /// whatever is to be changed, so that a write never changes what it does not name. Other reads are redirected to
-    /// the clean path, as Consul's clients expect.
+    /// Whether the rest of the path is taken literally, so that `a//b` is not `a/b`. That holds for keys with any
+    /// method (`verb` is `None` for an unknown one) and for all writes, so that a write never changes something it does
+    /// not name. Other reads are redirected to the cleaned path, as Consul clients expect.
     pub(super) fn takes_any_name(&self, verb: Option<Verb>) -> bool {
         let writes = || verb.is_some_and(|verb| verb != Verb::Get && self.need(verb).is_some());
         self.path.ends_with('/') && self.path.len() > 1 && (self.endpoint == Endpoint::Kv || writes())
@@ -231,12 +228,12 @@ const fn route(path: &'static str, endpoint: Endpoint, verbs: &'static [(Verb, G
     Route { path, verbs, endpoint }
 }
 
-/// What a token, policy or role can be asked.
+/// The methods of a token, policy or role.
 const ACL_ROW: &[(Verb, Guard)] = &[(Verb::Get, ACL_READ), (Verb::Put, ACL_WRITE), (Verb::Delete, ACL_WRITE)];
-/// The same for auth methods and binding rules, of which there are none.
+/// The same for auth methods and binding rules, which are not supported.
 const NO_ACL_ROW: &[(Verb, Guard)] = &[(Verb::Get, ACL_READ), (Verb::Put, MANAGEMENT), (Verb::Delete, MANAGEMENT)];
 
-/// The table, sorted by path.
+/// Sorted by path.
 pub(super) static ROUTES: &[Route] = &[
     route("/", Endpoint::Root, &[(Verb::Get, OPEN)]),
     route("/debug/pprof/", Endpoint::Profile, &[(Verb::Get, OPERATOR_READ)]),
@@ -361,19 +358,18 @@ pub(super) static ROUTES: &[Route] = &[
     route("/v1/txn", Endpoint::Txn, &[(Verb::Put, KEY_WRITE)]),
 ];
 
-/// Where a path leads, as in Go's `ServeMux`.
+/// The result of matching a path, as in Go's `ServeMux`.
 #[derive(Debug)]
 pub(super) enum RoutePattern {
-    /// To this line of the table.
+    /// The index of a route.
     Route(usize),
-    /// To the same path with a slash behind it.
+    /// A redirect to the same path with a trailing slash.
     Slash,
     /// No route has this path.
     Nowhere,
 }
 
-/// Finds the way of a path that is clean and unescaped: the line that is it, else the line that is it with a slash,
-/// else the longest that it is below.
+/// Matches a cleaned, decoded path: exactly, then with a trailing slash, then by the longest prefix.
 pub(super) fn find(path: &[u8]) -> RoutePattern {
     let behind = ROUTES.partition_point(|route| route.path.as_bytes() <= path);
     if let Some(at) = behind.checked_sub(1).filter(|at| ROUTES[*at].path.as_bytes() == path) {
@@ -383,9 +379,9 @@ pub(super) fn find(path: &[u8]) -> RoutePattern {
     if ROUTES[behind..].iter().take_while(|route| route.path.as_bytes().starts_with(path)).any(slashed) {
         return RoutePattern::Slash;
     }
-    // The root serves itself alone.
+    // The root matches only itself.
     let covers = |route: &Route| route.path.len() > 1 && route.path.ends_with('/') && path.starts_with(route.path.as_bytes());
-    // Only a line that sorts before the path can be its prefix, and of several prefixes the longest sorts last.
+    // Only a route that sorts before the path can be its prefix, and the longest prefix sorts last.
     ROUTES[..behind].iter().rposition(covers).map_or(RoutePattern::Nowhere, RoutePattern::Route)
 }
 
@@ -452,7 +448,6 @@ mod tests {
     }
 
     proptest::proptest! {
-        /// Every target a request line can carry is read, by whichever endpoint, without a panic.
         #[test]
         fn no_target_makes_reading_it_panic(path in "(/v1/kv/|/v1/|/)?[ -~\u{e9}]{0,20}(%[0-9a-fz]{2}){0,3}", query in "((keys|cas|flags|index|wait|max_stale|separator|stale|%)?[=&]?[ -~]{0,6}&?){0,4}") {
             let (Some(path), raw) = (unescape(path.as_bytes()), path.as_bytes()) else { return Ok(()) };

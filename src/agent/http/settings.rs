@@ -1,4 +1,4 @@
-//! What of the configuration the HTTP server goes by.
+//! The HTTP server's settings.
 
 use crate::agent::support::start_error::HeaderRefused;
 use crate::api::json::Layout;
@@ -9,54 +9,54 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The server's bounds and habits.
+/// The HTTP server's limits and options.
 #[derive(Debug, Clone)]
 pub struct HttpSettings {
-    /// How JSON is laid out unless a request says `pretty`.
+    /// The JSON layout of requests without `?pretty`.
     pub layout: Layout,
-    /// How numbers are told.
+    /// The metrics settings.
     pub telemetry: TelemetryTuning,
-    /// What can be replaced while the server runs. Clones of the settings share it.
+    /// The reloadable settings, shared between clones.
     pub live: Arc<ArcSwap<LiveHttpSettings>>,
-    /// Longest value in bytes.
+    /// The maximum size of a KV value, in bytes.
     pub kv_max_value_size: u64,
-    /// Most operations of a transaction.
+    /// The maximum number of operations in a transaction.
     pub txn_max_ops: u32,
-    /// Longest body of a transaction in bytes, or that of the longest value if that is longer.
+    /// The maximum size of a transaction's body, in bytes. It is at least `kv_max_value_size`.
     pub txn_max_req_len: u64,
-    /// Longest head of a request in bytes.
+    /// The maximum size of a request head, in bytes.
     pub max_header_bytes: usize,
-    /// Path prefixes answered 403.
+    /// Path prefixes that get a 403.
     pub blocked: Vec<String>,
-    /// Networks that may write, as an address and the length of its prefix; none is everyone.
+    /// The networks that may write, as address and prefix length. Empty allows all.
     pub writers: Vec<(IpAddr, u8)>,
-    /// How old an answer about catalog and health may be where a request does not say; `None` asks the leader.
+    /// The default staleness of catalog and health reads. `None` reads from the leader.
     pub discovery_max_stale: Option<Duration>,
-    /// Whether coordinates are kept (`disable_coordinates`).
+    /// Whether network coordinates are enabled (`disable_coordinates`).
     pub coordinates: bool,
-    /// Whether paths may hold characters that cannot be printed.
+    /// Whether paths may contain unprintable characters.
     pub allow_unprintable: bool,
 }
 
-/// What of it a reload takes over.
+/// The HTTP settings that a reload can change.
 #[derive(Debug, Clone)]
 pub struct LiveHttpSettings {
-    /// Connections from one address; the next is answered 429 and closed.
+    /// The limit per client address. Further connections get a 429 and are closed.
     pub max_connections_per_client: usize,
-    /// How long a handshake of TLS may take.
+    /// The timeout of a TLS handshake.
     pub tls_handshake: Duration,
     /// Whether profiles are served without ACLs.
     pub enable_debug: bool,
-    /// Which metrics are told.
+    /// Which metrics are reported.
     pub metric_filter: MetricFilter,
-    /// Added to every answer.
+    /// Added to every response.
     pub response_headers: Vec<(HeaderName, HeaderValue)>,
-    /// Names that a browser may give in `Host`, in lower case; empty is all.
+    /// The host names that a browser may send in `Host`, in lower case. Empty allows all.
     pub allowed_hosts: Vec<String>,
 }
 
 impl LiveHttpSettings {
-    /// As `reread` has them, for an agent that was `started` so.
+    /// The settings of `reread`, for an agent that was started with `started`.
     pub fn of(started: &Config, reread: &Config) -> Result<LiveHttpSettings, HeaderRefused> {
         let headers = reread.http.response_headers.iter().map(|(name, value)| {
             let refused = |rule| HeaderRefused { name: name.clone(), value: value.clone(), rule };
@@ -77,7 +77,7 @@ impl LiveHttpSettings {
 }
 
 impl HttpSettings {
-    /// Takes what it needs from the configuration.
+    /// Fails if a configured response header is invalid.
     pub fn from_config(config: &Config) -> Result<HttpSettings, HeaderRefused> {
         Ok(HttpSettings {
             layout: if config.dev { Layout::Pretty } else { Layout::Compact },
@@ -95,7 +95,7 @@ impl HttpSettings {
         })
     }
 
-    /// Whether the operator turned this path off.
+    /// Whether `http_config.block_endpoints` covers this path.
     pub(super) fn is_blocked(&self, path: &[u8]) -> bool {
         self.blocked.iter().any(|prefix| path.starts_with(prefix.as_bytes()))
     }
@@ -106,7 +106,7 @@ impl HttpSettings {
     }
 }
 
-/// Whether the first `length` bits of both are the same. An IPv4 address is also met in its IPv6 form.
+/// Whether the first `length` bits are equal. An IPv4 address also matches its IPv4-mapped IPv6 form.
 fn contains(network: IpAddr, length: u8, address: IpAddr) -> bool {
     let same_start = |one: u128, other: u128, bits: u32| {
         let length = u32::from(length).min(bits);

@@ -1,4 +1,4 @@
-//! A connection's bytes, and the note taken of their coming and going.
+//! A client's byte stream, with activity tracking.
 
 use crate::agent::support::connections::{ConnectionActivity, ConnectionPhase, WriteProgress};
 use crate::runtime::Runtime;
@@ -13,22 +13,20 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// What is read at once from a connection nobody reads but to see whether it ends, in bytes.
+/// The read size on a connection that is only watched for a disconnect.
 const GLANCE: usize = 256;
 
-/// A longer write waits for its turn.
+/// A longer write must wait for a turn.
 const SHORT_WRITE: usize = 128 << 10;
-/// What is written in one turn.
 const TURN_BYTES: usize = 256 << 10;
 
-/// The connection of a client.
 pub(super) enum ClientStream<R: Runtime> {
-    /// Of the HTTP port, or in TLS of the HTTPS port.
+    /// Plaintext on the HTTP port, TLS on the HTTPS port.
     Tcp(MaybeTls<PeekedStream<R::TcpStream>>),
     Unix(R::UnixStream),
 }
 
-/// Makes the same call of whichever stream it is.
+/// Delegates a call to the inner stream.
 macro_rules! either {
     ($this:expr, $stream:ident => $call:expr) => {
         match $this {
@@ -66,10 +64,10 @@ impl<R: Runtime> AsyncWrite for ClientStream<R> {
     }
 }
 
-/// A stream that tells its [`ConnectionActivity`] what it carries. What was read too early can be put back.
+/// A stream that reports its traffic to a [`ConnectionActivity`], and can put back bytes that were read ahead.
 ///
-/// Long answers are sent in turns, a few connections at a time. Otherwise 200 watchers with 10 MB each would all be
-/// ready to copy megabytes, and a short request would queue behind all of them.
+/// Large responses are written in turns, a few connections at a time. Otherwise 200 watchers with 10 MB each would all
+/// be copying at once, and a small request would queue behind them.
 pub(super) struct WatchedStream<R: Runtime> {
     stream: ClientStream<R>,
     activity: Arc<ConnectionActivity>,
@@ -89,7 +87,7 @@ impl<R: Runtime> WatchedStream<R> {
         WatchedStream { stream, activity, ahead: Bytes::new(), turns, turn: WriteTurn::None }
     }
 
-    /// A turn ends with one attempt to write, so a client that takes nothing holds none.
+    /// A turn lasts for one write attempt, so a client that does not read cannot hold one.
     fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Option<OwnedSemaphorePermit>> {
         let mut awaited = match std::mem::replace(&mut self.turn, WriteTurn::None) {
             WriteTurn::Held(turn) => return Poll::Ready(turn),
@@ -102,7 +100,7 @@ impl<R: Runtime> WatchedStream<R> {
         self.turn = match awaited.as_mut().poll(cx) {
             Poll::Pending => WriteTurn::Awaited(awaited),
             Poll::Ready(turn) => {
-                // All other tasks that are ready come first.
+                // Yield to all other ready tasks.
                 cx.waker().wake_by_ref();
                 WriteTurn::Held(turn)
             }
@@ -110,16 +108,15 @@ impl<R: Runtime> WatchedStream<R> {
         Poll::Pending
     }
 
-    /// Has `bytes` read again before anything else. They are copied, so that nothing keeps the buffer they came in.
+    /// Makes `bytes` the next ones read. They are copied, so that they do not pin their buffer.
     pub(super) fn put_back(&mut self, bytes: &[u8]) {
         if !bytes.is_empty() {
             self.ahead = [bytes, &self.ahead].concat().into();
         }
     }
 
-    /// Completes when the client closed its side or the connection broke. Once a client has sent something ahead
-    /// nothing more is read, so that it cannot fill our memory, and its end is found later: so does hyper while a
-    /// request is being answered.
+    /// Completes when the client disconnects. After a client has pipelined data nothing more is read, so that it cannot
+    /// fill our memory, and its disconnect is noticed later. hyper behaves the same during a request.
     pub(super) async fn gone(&mut self) {
         poll_fn(|cx| self.poll_gone(cx)).await;
     }
@@ -138,7 +135,7 @@ impl<R: Runtime> WatchedStream<R> {
         Poll::Pending
     }
 
-    /// Bytes were sent: an answer that is being taken is not idle.
+    /// Records progress: a connection that is receiving its response is not idle.
     fn sent(&self, count: usize) {
         if count > 0 && self.activity.phase() == ConnectionPhase::Idle {
             self.activity.enter(ConnectionPhase::Idle, R::now());

@@ -1,4 +1,4 @@
-//! How often each route is asked and how long its answers take.
+//! Request counts and latencies per route.
 
 use super::routes::{Catalog, Endpoint, ROUTES, Verb};
 use crate::api::metrics::Metric;
@@ -16,12 +16,12 @@ impl Telemetry {
         Telemetry { meters: (0..ROUTES.len() * Verb::ALL.len()).map(|_| SharedMeter::default()).collect() }
     }
 
-    /// Notes an answer of line `route` of the table.
+    /// Records a response of the route with index `route`.
     pub(super) fn answered(&self, route: usize, verb: Verb, began: Instant, now: Instant) {
         self.meters[route * Verb::ALL.len() + verb as usize].record(now.since(began), now);
     }
 
-    /// The meters that ever moved, in milliseconds.
+    /// The latencies of the routes that have been used, in milliseconds.
     pub(super) fn metrics(&self, now: Instant) -> Vec<Metric> {
         let moved = self.meters.iter().enumerate().filter(|(_, meter)| meter.count() > 0);
         let metrics = moved.map(|(at, meter)| {
@@ -32,7 +32,7 @@ impl Telemetry {
         metrics.collect()
     }
 
-    /// The requests of the catalog once more, as Consul counts them.
+    /// The catalog requests again, under Consul's metric names.
     pub(super) fn catalog_requests(&self, node: &str) -> Vec<Metric> {
         let metrics = ROUTES.iter().zip(self.meters.chunks(Verb::ALL.len())).filter_map(|(route, meters)| {
             let name = match route.endpoint {

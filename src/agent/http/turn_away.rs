@@ -1,4 +1,4 @@
-//! Telling a client that there is no room for its connection.
+//! Rejects connections with an HTTP error.
 
 use super::stream::ClientStream;
 use crate::model::Instant;
@@ -9,11 +9,11 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
 
-/// Clients told at a time; more are closed without a word.
+/// Rejections in progress. Further connections are closed without a response.
 const MAX_CONNECTIONS: usize = 64;
-/// How long a client has to take the answer.
+/// How long a client has to read the response.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Between two lines in the log that say that the agent is full.
+/// Between warnings that the connection limit is reached.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 const TOO_MANY_OF_CLIENT: &[u8] =
@@ -24,37 +24,36 @@ const AGENT_IS_FULL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nContent-Type:
     Connection: close\r\n\r\n\
     This agent has too many connections, try again or another agent\n";
 
-/// As Go's server says it.
+/// The response of Go's server.
 const PLAIN_TO_HTTPS: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: 48\r\nConnection: close\r\n\r\n\
     Client sent an HTTP request to an HTTPS server.\n";
 
-/// Why a connection is not served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RejectReason {
-    /// Its client has as many as it may.
+    /// The per-client limit is reached.
     TooManyOfClient,
-    /// All clients together have as many as they may, or as the process may have open files.
+    /// The total limit, or the limit on open files, is reached.
     AgentIsFull,
-    /// It is in the clear, at the HTTPS port.
+    /// A plaintext request on the HTTPS port.
     PlainToHttps,
 }
 
 #[derive(Debug)]
 pub(super) struct Rejector {
     places: Arc<Semaphore>,
-    /// When the log last said that the agent is full, in nanoseconds of its clock; 0 if never.
+    /// The time of the last warning, in nanoseconds; 0 is never.
     logged: AtomicU64,
 }
 
 impl Rejector {
-    /// For a process that may have so many `files` open: clients that are told hold one each.
+    /// Sized by the limit on open `files`, because each rejection holds one.
     pub(super) fn new(files: OpenFiles) -> Rejector {
         Rejector { places: Arc::new(Semaphore::new(files.at_most(MAX_CONNECTIONS, 16))), logged: AtomicU64::new(0) }
     }
 
-    /// Answers and closes. What the client sends meanwhile is read, since closing on unread bytes would reset the
-    /// answer away.
+    /// Sends the error and closes. The request is drained, because closing with unread data would reset the connection
+    /// and lose the response.
     pub(super) fn answer<R: Runtime>(&self, mut stream: ClientStream<R>, reason: RejectReason) {
         let answer = match reason {
             RejectReason::TooManyOfClient => TOO_MANY_OF_CLIENT,
@@ -73,7 +72,7 @@ impl Rejector {
             std::io::Result::Ok(())
         };
         drop(R::spawn(async move {
-            // Whether the client took it is its own affair.
+            // It does not matter whether the client read it.
             drop(timeout::<R, _>(TIMEOUT, telling).await);
             drop(permit);
         }));

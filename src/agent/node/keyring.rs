@@ -1,7 +1,7 @@
-//! Asks for and changes the gossip keys of all agents at once, by a question that gossip carries.
+//! Keyring operations on all agents, carried by a gossip query.
 //!
-//! Whoever asks proves that it has a key of the pool: question and answers are sealed with it, even while
-//! `encrypt_verify_outgoing` is off and everything else is said in clear.
+//! The query and its responses are encrypted with a key of the pool, even while `encrypt_verify_outgoing` is off. That
+//! proves that the sender has one.
 
 use crate::agent::gossip::GossipPool;
 use crate::agent::node::events::ask_everybody;
@@ -11,13 +11,13 @@ use crate::model::GossipKey;
 use crate::runtime::Runtime;
 use std::sync::Arc;
 
-/// The name of the question.
+/// The name of the query.
 pub(crate) const QUESTION: &str = "_keyring";
 
-/// First line of an answer that is no error.
+/// The first line of a successful response.
 const DONE: &str = "ok";
 
-/// Asks every member of a pool.
+/// Runs a keyring operation on every member of a pool.
 pub(crate) async fn ask_ring<R: Runtime>(pool: &GossipPool<R>, call: &KeyringCall) -> RingReport {
     let Some(payload) = pool.encryption().seal_secret(in_words(&call.request).as_bytes()) else {
         let why = match call.request {
@@ -31,7 +31,7 @@ pub(crate) async fn ask_ring<R: Runtime>(pool: &GossipPool<R>, call: &KeyringCal
         QuestionSpec { name: QUESTION.to_owned(), payload, scope: Scope::default(), patience: None, relays: call.relays, until: 100 };
     let said = ask_everybody(pool, question).await;
     let mut report = RingReport { members: said.members, silent: said.silent, ..RingReport::default() };
-    // Whoever has none of our keys says that the question is not for it.
+    // A member without any of our keys replies that the query does not match.
     for member in pool.members().iter().filter(|member| member.status == MemberStatus::Alive).map(|member| member.name()) {
         if !said.answers.contains_key(member) && !report.silent.contains(member) {
             report.errors.insert(member.clone(), "No installed keys could decrypt the request".to_owned());
@@ -51,7 +51,7 @@ pub(crate) async fn ask_ring<R: Runtime>(pool: &GossipPool<R>, call: &KeyringCal
     report
 }
 
-/// Answers the question. Those who have no key of ours are told nothing.
+/// Answers a keyring query. A sender without one of our keys learns nothing.
 pub(crate) async fn answer<R: Runtime>(pool: &GossipPool<R>, question: Arc<Question>) {
     let asked = pool.encryption().open_secret(&question.payload).and_then(|text| String::from_utf8(text).ok());
     let Some(request) = asked.as_deref().and_then(parse) else { return pool.say(question, QuestionReply::Nothing).await };
@@ -95,7 +95,7 @@ pub(crate) fn parse(text: &str) -> Option<KeyringRequest> {
     Some(KeyringRequest::Change(change))
 }
 
-/// The longest answer: every key of a full ring.
+/// The largest response lists every key of a full keyring.
 const _: () = assert!(3 + crate::gossip::MAX_KEYS * 45 + 64 <= crate::gossip::MAX_SAID, "an answer lists a full keyring");
 
 #[cfg(test)]

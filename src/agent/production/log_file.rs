@@ -1,7 +1,7 @@
-//! `log_file`: the log in files that follow one another.
+//! `log_file`: log rotation.
 //!
-//! As with Consul 1.10, `/var/log/muster.log` stands for files such as `/var/log/muster-1700000000000000000.log`, and
-//! none is ever renamed. The name itself is a link to the newest.
+//! As in Consul 1.10, `/var/log/muster.log` yields files such as `/var/log/muster-1700000000000000000.log`, which are
+//! never renamed. The configured name is a symlink to the newest.
 
 use crate::config::LogFileSettings;
 use crate::model::Timestamp;
@@ -12,7 +12,7 @@ use std::os::unix::fs::{OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Digits of the time in a name: nanoseconds since 1970.
+/// The length of the timestamp in a file name: nanoseconds since 1970.
 const DIGITS: usize = 19;
 
 pub(super) struct RotatingFile {
@@ -30,7 +30,7 @@ struct OpenLogFile {
 }
 
 impl RotatingFile {
-    /// Makes no file before the first line.
+    /// The first file is created with the first line.
     pub fn new(mut settings: LogFileSettings) -> RotatingFile {
         if settings.path.is_dir() {
             settings.path.push("consul.log");
@@ -46,7 +46,7 @@ impl RotatingFile {
         }
     }
 
-    /// A line is never parted between two files.
+    /// A line is never split across two files.
     pub fn write(&mut self, line: &[u8], now: Timestamp) -> io::Result<()> {
         let is_over = |open: &OpenLogFile| {
             let age = Duration::from_nanos(now.as_unix_nanos().saturating_sub(open.made.as_unix_nanos()));
@@ -65,11 +65,11 @@ impl RotatingFile {
     fn open_next(&self, now: Timestamp) -> io::Result<OpenLogFile> {
         fs::create_dir_all(&self.folder)?;
         let earlier = self.earlier_times();
-        // Also after the clock was set back, or the newest file would be the first to be removed.
+        // Names must increase even if the clock goes back, or the newest file would be deleted first.
         let time = earlier.last().map_or(0, |last| last.saturating_add(1)).max(now.as_unix_nanos());
         let name = self.name_at(time);
         let file = File::options().append(true).create(true).mode(0o640).open(self.folder.join(&name))?;
-        // Neither a link that cannot be made nor a file that cannot be removed is a reason to lose lines.
+        // A failed symlink or cleanup must not lose log lines.
         let _ = self.link_to(&name);
         for time in earlier.iter().rev().skip(self.settings.kept_files.unwrap_or(usize::MAX)) {
             let _ = fs::remove_file(self.folder.join(self.name_at(*time)));
@@ -87,7 +87,7 @@ impl RotatingFile {
         (self.name_at(time) == name).then_some(time)
     }
 
-    /// Of the files that this or an earlier agent made, the oldest first.
+    /// The timestamps of the existing log files, oldest first.
     fn earlier_times(&self) -> Vec<u64> {
         let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
         let mut times: Vec<u64> = entries.filter_map(|entry| self.time_of(&entry.file_name())).collect();
@@ -95,7 +95,7 @@ impl RotatingFile {
         times
     }
 
-    /// Whatever else has the name is somebody's, and stays.
+    /// A file with that name that is not our symlink is left alone.
     fn link_to(&self, name: &str) -> io::Result<()> {
         let link = &self.settings.path;
         if fs::read_link(link).is_ok_and(|target| self.time_of(target.as_os_str()).is_some()) {
@@ -129,7 +129,7 @@ mod tests {
         }
     }
 
-    /// What the files hold, in the order of their names. The folder is removed.
+    /// The files' contents in name order. Removes the directory.
     fn contents(folder: &Path) -> Vec<String> {
         let mut paths: Vec<PathBuf> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
         paths.sort();

@@ -1,7 +1,7 @@
-//! Gives each line of the log to standard error, and to the file and to syslog if they are configured.
+//! Writes each log line to stderr, and to the log file and syslog if they are configured.
 //!
-//! An output that fails stops neither the agent nor its start. It is left alone for a while and tried again, and
-//! standard error says when that begins and how many lines it missed.
+//! A failing output stops neither the agent nor its startup. It is retried after a delay, and stderr reports the
+//! failure and the number of lost lines.
 
 use super::log_file::RotatingFile;
 use super::say;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
-/// How long an output that failed is left alone.
+/// The retry delay of a failed output.
 const PAUSE: Duration = Duration::from_secs(5);
 
 pub(super) struct LogOutputs {
@@ -25,7 +25,7 @@ pub(super) struct LogOutputs {
 }
 
 struct LogOutput {
-    /// The key that asks for it, with its value.
+    /// The configuration key that enables it, with its value.
     name: String,
     write: Box<dyn FnMut(&[u8], Level) -> io::Result<()> + Send>,
     missed: u64,
@@ -37,7 +37,7 @@ impl LogOutput {
         LogOutput { name, write: Box::new(write), missed: 0, next_attempt: Instant::ZERO }
     }
 
-    /// Returns what an operator has to hear about the output itself.
+    /// Writes a line. Returns a warning about the output itself, if there is one.
     fn take(&mut self, line: &[u8], level: Level, now: Instant) -> Option<String> {
         if now < self.next_attempt {
             self.missed += 1;
@@ -69,7 +69,7 @@ impl LogOutputs {
         LogOutputs { further: file.into_iter().chain(syslog).map(Mutex::new).collect(), is_json: config.log_json }
     }
 
-    /// A warning in the form of the other lines. It cannot go through `tracing`, which is in the middle of one.
+    /// Formats a warning like the other lines. It cannot go through `tracing`, which is in the middle of an event.
     fn warning(&self, message: &str) -> String {
         let time = Tokio::wall().rfc3339();
         match self.is_json {
@@ -79,12 +79,12 @@ impl LogOutputs {
     }
 }
 
-/// Takes one whole line at each write, as `tracing_subscriber` hands it over.
+/// Takes one whole line per write, as `tracing_subscriber` delivers them.
 pub(super) struct LogLineWriter<'a>(&'a LogOutputs, Level);
 
 impl Write for LogLineWriter<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        // Whoever read it may have gone.
+        // stderr may be closed.
         let _ = io::stderr().write_all(line);
         for output in &self.0.further {
             let mut output = output.lock().unwrap_or_else(PoisonError::into_inner);
@@ -92,7 +92,7 @@ impl Write for LogLineWriter<'_> {
             let warning = self.0.warning(&news);
             say(&warning);
             if output.missed == 0 {
-                // The gap is told where it is, too. Should that fail, so will the next line.
+                // Report the gap in the output that has it. If that fails, so will the next line.
                 let _ = (output.write)(warning.as_bytes(), Level::WARN);
             }
         }

@@ -11,9 +11,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
-/// Between two rounds: half of statsd's own interval, so that none of those is without one.
+/// Half of statsd's flush interval, so that each flush has a sample.
 const PAUSE: Duration = Duration::from_secs(5);
-/// How long a receiver may take for a round, the look-up of its name included.
+/// The timeout of one round, including name resolution.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 struct StatsdReceiver {
@@ -23,7 +23,7 @@ struct StatsdReceiver {
     is_failing: bool,
 }
 
-/// Starts sending, if there is anybody to send to. The task ends with a last round when the agent has stopped.
+/// Starts the sender, if a sink is configured. It sends a last round after the agent has stopped.
 pub(super) fn start(agent: &Agent<Tokio>) -> Option<<Tokio as Runtime>::JoinHandle<()>> {
     let tuning = &agent.config().telemetry;
     let wanted = [
@@ -57,7 +57,7 @@ async fn send_until_stopped(agent: Agent<Tokio>, http: Http<Tokio, Agent<Tokio>>
 }
 
 impl StatsdReceiver {
-    /// What cannot be sent is lost, as any datagram may be. The log says when that begins and ends.
+    /// Metrics that cannot be sent are dropped. The start and the end of a failure are logged.
     async fn send(&mut self, tuning: &TelemetryTuning, metrics: &[Metric]) {
         let datagrams = self.writer.datagrams(&Names { prefix: &tuning.prefix, hostname: tuning.hostname.as_deref() }, metrics);
         let sent = timeout::<Tokio, _>(TIMEOUT, send_to(&self.address, datagrams)).await;
@@ -71,11 +71,11 @@ impl StatsdReceiver {
     }
 }
 
-/// The name is looked up each time: receivers in containers come back at other addresses.
+/// The name is resolved each time, because a sink in a container may change its address.
 async fn send_to(address: &StatsdAddress, datagrams: Vec<String>) -> io::Result<()> {
     match address {
         StatsdAddress::Udp(host, port) => {
-            // UDP does not tell which of several addresses listens, and statsd listens on IPv4 unless it is told to.
+            // UDP cannot tell which address is listening, and statsd's default is IPv4.
             let ip = Tokio::resolve(host).await?.into_iter().min_by_key(IpAddr::is_ipv6).ok_or(io::ErrorKind::NotFound)?;
             let any = if ip.is_ipv4() { IpAddr::V4(Ipv4Addr::UNSPECIFIED) } else { IpAddr::V6(Ipv6Addr::UNSPECIFIED) };
             let socket = Tokio::udp_bind(SocketAddr::new(any, 0)).await?;

@@ -1,4 +1,4 @@
-//! `enable_syslog`: the log for the machine's syslog daemon, as syslog(3) sends it.
+//! `enable_syslog`: sends the log to the local syslog daemon, like syslog(3).
 
 use crate::config::SyslogSettings;
 use rustix::io::Errno;
@@ -10,14 +10,14 @@ use std::path::Path;
 use std::time::Duration;
 use tracing::Level;
 
-/// How long the daemon may leave its socket full: whoever logs waits for as long.
+/// How long a log call blocks on a full socket.
 const TIMEOUT: Duration = Duration::from_millis(20);
-/// Longest message in bytes; rsyslog cuts there, too.
+/// rsyslog truncates at the same length.
 const MAX_MESSAGE_BYTES: usize = 8 * 1024;
 
 pub(super) struct SyslogSender {
     settings: SyslogSettings,
-    /// The name by which the program was called, so that rules for `consul` go on working where it is called so.
+    /// The name under which the program was invoked, so that rules for `consul` keep matching.
     tag: String,
     socket: Option<OwnedFd>,
 }
@@ -29,22 +29,22 @@ impl SyslogSender {
         SyslogSender { settings, tag, socket: None }
     }
 
-    /// The daemon adds its own time.
+    /// The daemon adds its own timestamp.
     pub fn write(&mut self, line: &[u8], level: Level) -> io::Result<()> {
         let severity = match level {
             Level::ERROR => 3,
             Level::WARN => 4,
-            // Notice, where Consul has its level "info".
+            // Consul maps its level "info" to notice.
             Level::INFO => 5,
             Level::DEBUG => 6,
             Level::TRACE => 7,
         };
-        // On a stream, the end of a line is the end of a message.
+        // On a stream socket a newline ends the message.
         let text = String::from_utf8_lossy(line).trim_end().replace('\n', " ");
         let mut message = format!("<{}>{}[{}]: {text}", self.settings.facility * 8 + severity, self.tag, std::process::id());
         message.truncate(message.floor_char_boundary(MAX_MESSAGE_BYTES - 1));
         message.push('\n');
-        // A daemon that was started again has a new socket.
+        // A restarted daemon has a new socket.
         if let Some(socket) = self.socket.take().filter(|socket| send_whole(socket, &message).is_ok()) {
             self.socket = Some(socket);
             return Ok(());

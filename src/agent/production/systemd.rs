@@ -1,6 +1,5 @@
-//! Tells systemd how the agent stands, if it started the agent and wants to know: unit files with `Type=notify`, as
-//! HashiCorp's packages for Consul have them (sd_notify(3)). An agent that says nothing is taken for one that hangs,
-//! and is killed after 90 s.
+//! sd_notify(3) for units with `Type=notify`, which HashiCorp's Consul packages use. systemd kills such a service after
+//! 90 s if it does not report readiness.
 
 use crate::agent::support::hooks::AgentNotice;
 use rustix::time::{ClockId, clock_gettime};
@@ -9,14 +8,14 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-/// How long systemd may leave its socket full: the agent has other things to do.
+/// How long a notification blocks on a full socket.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The socket on which systemd listens; none if nobody does.
+/// systemd's notification socket, if there is one.
 pub(super) struct SystemdSocket(Option<SocketAddr>);
 
 impl SystemdSocket {
-    /// The one that `NOTIFY_SOCKET` names: a path, or behind an `@` an abstract name, which is in no folder.
+    /// Parses `NOTIFY_SOCKET`: a path, or an abstract socket name after `@`.
     pub(super) fn named(variable: Option<&str>) -> SystemdSocket {
         let address = variable.filter(|name| !name.is_empty()).map(|name| match name.strip_prefix('@') {
             Some(name) => SocketAddr::from_abstract_name(name),
@@ -31,7 +30,7 @@ impl SystemdSocket {
         }))
     }
 
-    /// Tells it. If that does not work, the log says so and the agent goes on.
+    /// Sends a notification. A failure is only logged.
     pub(super) fn tell(&self, notice: AgentNotice) {
         let Some(address) = &self.0 else { return };
         if let Err(error) = send(address, &words(notice)) {
@@ -49,7 +48,7 @@ fn send(address: &SocketAddr, words: &str) -> io::Result<()> {
 fn words(notice: AgentNotice) -> String {
     match notice {
         AgentNotice::Ready => "READY=1".to_owned(),
-        // systemd tells by the time whether this is about the reload that it asked for.
+        // systemd uses the timestamp to match this to the reload that it requested.
         AgentNotice::Reloading => format!("RELOADING=1\nMONOTONIC_USEC={}", monotonic_micros()),
         AgentNotice::Stopping => "STOPPING=1".to_owned(),
     }

@@ -1,4 +1,4 @@
-//! An agent's proxies: those of its configuration, and what commands beside it report of theirs.
+//! An agent's proxies: the configured ones, and the status that external ones report.
 
 use super::{InstanceSource, ProxyListener, ProxyPhase, ServiceProxy};
 use crate::agent::node::subscriptions::Subscriptions;
@@ -12,9 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// Distances change without news of the service, so the instances are read again after this time.
+/// Distances change without a change of the service, so the instances are read again after this time.
 const WAIT: Duration = Duration::from_secs(30);
-/// A command that has not reported for so long has ended.
+/// An external proxy that has not reported for this long is dropped.
 const REPORT_LIFE: Duration = Duration::from_secs(5);
 const MAX_REPORTS: usize = 256;
 
@@ -25,7 +25,7 @@ pub(crate) struct ConfiguredProxies {
 }
 
 impl ConfiguredProxies {
-    /// Takes the addresses that are not ours yet, all or none. Nothing changes until [`ConfiguredProxies::apply`].
+    /// Binds the new addresses, all or none. Nothing changes until [`ConfiguredProxies::apply`].
     pub async fn bind<R: Runtime>(&self, wanted: &[ProxySettings]) -> Result<Vec<(ProxySettings, ProxyListener)>, String> {
         let mut bound = Vec::new();
         for settings in wanted {
@@ -45,7 +45,7 @@ impl ConfiguredProxies {
         Ok(bound)
     }
 
-    /// From now on these proxies take connections. Open ones stay as they are until the agent stops.
+    /// Switches to these proxies. Open connections are kept until the agent stops.
     pub fn apply<R: Runtime>(&self, bound: Vec<(ProxySettings, ProxyListener)>, subscriptions: &Arc<Subscriptions<R>>) {
         let mut running = self.running();
         let outdated: Vec<_> = running.extract_if(.., |(proxy, _)| bound.iter().all(|(settings, _)| *settings != proxy.settings)).collect();
@@ -68,7 +68,7 @@ impl ConfiguredProxies {
         }
     }
 
-    /// Notes the status of a proxy in another process; `false` if there is no room.
+    /// Records the status of a proxy in another process. Returns `false` at the limit.
     pub fn report(&self, now: Instant, status: ProxyStatus) -> bool {
         let (mut reported, key) = (self.reported(now), (status.listen.clone(), status.service.clone()));
         let has_room = reported.len() < MAX_REPORTS || reported.contains_key(&key);
@@ -103,7 +103,7 @@ impl<R: Runtime> InstanceSource for &Subscriptions<R> {
             requester: router.access().or_default(settings.token.clone()),
             ..ReadOptions::default()
         };
-        // From the agent's copy, which outlasts the servers and then has the verdicts of the agent's own checks.
+        // Read from the agent's cache, which survives an outage and then has the local check results.
         let waiting = ReadOptions { min_index: index, wait: Some(WAIT), cached: Some(CacheControl::default()), ..at_once.clone() };
         let query = Query::HealthService { service: settings.service.clone(), choice };
         let answer = self.read_for_client(&query, &waiting).await.map_err(|refusal| refusal.to_string())?.answer;
@@ -114,7 +114,7 @@ impl<R: Runtime> InstanceSource for &Subscriptions<R> {
         if let Some(from) = settings.near.as_deref().and_then(|near| if near == "_agent" { own } else { Some(near) }) {
             let nodes: BTreeSet<String> = listed.iter().map(|instance| instance.node.clone()).chain([from.to_owned()]).collect();
             let (query, stale) = (Query::Coordinates { nodes: Some(nodes.into_iter().collect()) }, ReadMode::Stale { max_age: None });
-            // Health does not wait for distances.
+            // A health change does not wait for coordinates.
             if let Ok(Ok(found)) = timeout::<R, _>(super::AGAIN, router.read(&query, &ReadOptions { mode: stale, ..at_once }, None)).await
                 && let Rows::Located(located) = &*found.answer.rows
             {

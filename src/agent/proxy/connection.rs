@@ -1,4 +1,4 @@
-//! One client's connection, from the choice of an instance to its end.
+//! One proxied connection, from choosing an upstream to closing.
 
 use super::listener::ProxyClient;
 use super::relay::ByteFlow;
@@ -18,9 +18,9 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
-/// How long an instance that failed goes last.
+/// How long a failed upstream is tried last.
 const AVOIDED_FOR: Duration = Duration::from_secs(3);
-/// For so long after its start, a proxy that has not read the instances yet holds connections.
+/// How long after startup connections are held until the first instance list arrives.
 const FIRST_LIST: Duration = Duration::from_secs(5);
 
 /// Counts a connection as open until it is dropped.
@@ -83,7 +83,7 @@ impl ServiceProxy {
 }
 
 impl ProxiedConnection<'_> {
-    /// The error says why no instance took it.
+    /// The error says why no upstream accepted the connection.
     async fn run<R: Runtime>(&mut self) -> Result<(), String> {
         let (proxy, mut last_failure) = (self.proxy, None);
         let mut lists = proxy.upstreams.subscribe();
@@ -124,7 +124,7 @@ impl ProxiedConnection<'_> {
         choose(loads, R::random()).map(|(upstream, record)| (upstream.address.clone(), record.clone()))
     }
 
-    /// Carries the connection to one instance. After an error another one may be tried.
+    /// Proxies the connection to one upstream. After an error another may be tried.
     async fn attempt<R: Runtime>(&mut self, address: &UpstreamAddress, record: &UpstreamRecord) -> io::Result<()> {
         let (settings, _open, mut is_usable) = (&self.proxy.settings, record.traffic.begin(), record.is_usable.subscribe());
         let header = settings.proxy_protocol.map(|version| protocol_header(version, self.client.ends)).unwrap_or_default();
@@ -148,13 +148,13 @@ impl ProxiedConnection<'_> {
         Ok(())
     }
 
-    /// Copies both ways until both have ended. The end of one way is passed on, and the other goes on. `false`
-    /// if a side has reset its connection.
+    /// Copies in both directions until both have ended, and passes on a half-close. Returns `false` if a side reset its
+    /// connection.
     async fn relay<R: Runtime>(&mut self, upstream: &mut dyn ByteStream, record: &UpstreamRecord, active: &AtomicU64) -> io::Result<bool> {
         let (mut response, mut is_open) = (ByteFlow::default(), [true, true]);
         poll_fn(|cx| {
             let (before, client) = ((self.request.written, response.written), self.client.stream.bytes());
-            // The instance first: if it has closed already, no byte of the client is lost to it.
+            // The upstream first: if it has already closed, no client bytes are lost to it.
             let answered = if is_open[1] { response.poll_copy(cx, upstream, client) } else { Poll::Pending };
             self.request.copy.take_if(|_| response.read > 0);
             let is_untouched = self.request.written == 0 && is_open[0];
@@ -163,7 +163,7 @@ impl ProxiedConnection<'_> {
                 if self.next_instance::<R>().is_some() || is_untouched && R::now() < self.began + self.proxy.settings.wait {
                     return Poll::Ready(Err(why));
                 }
-                // The last one keeps the connection: it may only have closed its own way.
+                // The last upstream keeps the connection, because this may only be a half-close.
                 self.proxy.note_failure::<R>(record, &why);
                 self.proxy.complain::<R>("the last instance that a connection tried has failed", &why);
             }
@@ -181,7 +181,7 @@ impl ProxiedConnection<'_> {
             for (is_open, (copied, sender_has_reset, to)) in is_open.iter_mut().zip(ways) {
                 match copied {
                     Poll::Pending => {}
-                    // A socket's shutdown never waits.
+                    // A socket's shutdown never blocks.
                     Poll::Ready(Ok(())) if !sender_has_reset => (*is_open, _) = (false, Pin::new(to).poll_shutdown(cx)),
                     Poll::Ready(_) => return Poll::Ready(Ok(false)),
                 }
@@ -216,7 +216,7 @@ async fn dial<R: Runtime>(address: &UpstreamAddress, listen: &ListenAddress, hea
     Ok(stream)
 }
 
-/// Completes when a connection has been idle, or has lived, for too long.
+/// Completes when a connection exceeds its idle timeout or its maximum lifetime.
 async fn past_limits<R: Runtime>(settings: &ProxySettings, began: Instant, active: &AtomicU64) {
     loop {
         let limits = [(Instant::from_nanos(active.load(Ordering::Relaxed)), settings.idle_timeout), (began, settings.max_lifetime)];

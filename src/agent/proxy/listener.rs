@@ -1,4 +1,4 @@
-//! The port or the Unix socket of a proxy.
+//! A proxy's TCP or Unix listener.
 
 use super::socket::{ProxySocket, TcpSide, UnixSide};
 use crate::config::ListenAddress;
@@ -11,21 +11,21 @@ use std::sync::Arc;
 
 pub(super) struct ProxyClient {
     pub stream: Box<dyn ProxySocket>,
-    /// The client's address and the one that it dialled.
+    /// The peer address and the local address.
     pub ends: Option<[SocketAddr; 2]>,
     pub descriptor: usize,
 }
 
-/// It listens until its last clone is dropped, so a reload hands it from one proxy to the next without a gap.
+/// Listens until its last clone is dropped, so a reload can pass it to the next proxy without a gap.
 #[derive(Clone)]
 pub struct ProxyListener {
-    /// With the port that the system chose, if 0 was asked for.
+    /// With port 0 resolved.
     pub address: ListenAddress,
     pub(super) clients: Arc<tokio::sync::Mutex<BoxStream<'static, io::Result<ProxyClient>>>>,
 }
 
 impl ProxyListener {
-    /// Takes the address.
+    /// Binds `address`.
     pub async fn bind<R: Runtime>(address: &ListenAddress) -> io::Result<ProxyListener> {
         let (address, clients) = match address {
             ListenAddress::Unix(path) => {

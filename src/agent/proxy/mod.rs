@@ -1,5 +1,5 @@
-//! A fixed local port that leads to the instances of a service. It runs in an agent, or in `muster proxy` and
-//! `muster run`, which learn the instances over HTTP. [`crate::logic::proxy`] chooses among them.
+//! A TCP proxy from a fixed local port to the instances of a service. It runs in an agent, or in `muster proxy` and
+//! `muster run`, which read the instances over HTTP. [`crate::logic::proxy`] does the load balancing.
 
 mod configured;
 mod connection;
@@ -23,26 +23,26 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-/// The pause after the instances could not be read, or a connection not be accepted.
+/// Retry delay after a failed read of the instances, or a failed accept.
 const AGAIN: Duration = Duration::from_millis(250);
-/// Each kind of trouble is logged this often at most.
+/// The minimum interval between warnings of one kind.
 const LOG_EVERY: Duration = Duration::from_secs(60);
 
-/// Where a proxy learns the instances of its service.
+/// Supplies a proxy with the instances of its service.
 pub trait InstanceSource: Send + Sync {
-    /// The instances and their index, once they have changed after `index` or some time has passed.
+    /// A blocking query: returns the instances and their index after a change past `index`, or after a timeout.
     fn instances(&self, settings: &ProxySettings, index: Index) -> impl Future<Output = Result<(Index, Vec<Upstream>), String>> + Send;
 }
 
-/// One proxy with its counts.
+/// One proxy, with its upstreams and traffic counters.
 pub struct ServiceProxy {
     settings: ProxySettings,
     open_files: OpenFiles,
-    /// `None` until they were read once.
+    /// `None` until the first successful read.
     upstreams: watch::Sender<Option<Arc<UpstreamList>>>,
-    /// When it began to read them.
+    /// When the first read started.
     began: OnceLock<Instant>,
-    /// With that of the proxies which it has replaced on reloads.
+    /// Shared with the proxies that it replaced in reloads.
     traffic: Arc<TrafficCounts>,
     own_traffic: TrafficCounts,
     refused: AtomicU64,
@@ -56,17 +56,17 @@ type UpstreamList = Vec<(Upstream, Arc<UpstreamRecord>)>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ProxyPhase {
     Accepting,
-    /// A reload took its port. Its connections go on.
+    /// A reload took its port. Its open connections continue.
     Retired,
     Closed,
 }
 
-/// What is known of an instance for as long as it is listed at one address.
+/// The state of an upstream, kept while it is listed at the same address.
 struct UpstreamRecord {
     traffic: TrafficCounts,
-    /// Until when it counts as having just failed, in nanoseconds.
+    /// The end of its penalty after a failure, in nanoseconds.
     avoided_until: AtomicU64,
-    /// Until when it is not dialled at all, since it turned out to be this proxy.
+    /// Until when it is not dialed, because it turned out to be this proxy itself.
     excluded_until: AtomicU64,
     is_usable: watch::Sender<bool>,
 }
@@ -89,7 +89,7 @@ impl TrafficCounts {
 }
 
 impl ServiceProxy {
-    /// One that serves nothing yet. `open_files` says how many it has to leave to the rest of its process.
+    /// Creates an idle proxy. `open_files` limits its connections, so that the rest of the process keeps descriptors.
     pub fn new(settings: ProxySettings, open_files: OpenFiles) -> Arc<ServiceProxy> {
         ServiceProxy::counting_on(settings, open_files, Arc::default())
     }
@@ -147,7 +147,7 @@ impl ServiceProxy {
                 Ok((_, upstreams)) => self.learn(upstreams),
                 Err(why) => self.complain::<R>("cannot read the instances, and goes by the last known ones", &why),
             }
-            // A source that answers at once without news must not be asked without a pause.
+            // Avoids spinning on a source that returns at once without a change.
             if std::mem::replace(&mut index, newest) == newest || newest == 0 {
                 R::sleep_until(began + AGAIN).await;
             }
@@ -171,7 +171,7 @@ impl ServiceProxy {
         let mark = |record: &UpstreamRecord, is_usable| {
             _ = record.is_usable.send_if_modified(|was| std::mem::replace(was, is_usable) != is_usable)
         };
-        // In this order, so that a client that is cut finds the new list when it connects again.
+        // In this order, so that a client that is cut off finds the new list when it reconnects.
         list.iter().filter(|(upstream, _)| upstream.status != CheckStatus::Critical).for_each(|(_, record)| mark(record, true));
         self.upstreams.send(Some(list.clone()));
         let critical = list.iter().filter(|(upstream, _)| upstream.status == CheckStatus::Critical).map(|(_, record)| record);
@@ -186,7 +186,7 @@ impl ServiceProxy {
         }
     }
 
-    /// How it fares.
+    /// The proxy's upstreams and counters, as `/v1/agent/proxies` shows them.
     pub fn status(&self) -> ProxyStatus {
         let shown = |(upstream, record): &(Upstream, Arc<UpstreamRecord>)| UpstreamStatus {
             instance: upstream.name.clone(),

@@ -1,5 +1,5 @@
-//! The bytes of one direction of a connection. An idle one has no buffer: bytes are read onto the stack and written at
-//! once, and only what the receiver does not take is kept. Nothing more is read until it has.
+//! Copies one direction of a connection, with backpressure. An idle one has no buffer: bytes are read onto the stack
+//! and written at once, and only what the receiver does not take is kept.
 
 use super::socket::ByteStream;
 use bytes::Bytes;
@@ -9,22 +9,22 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::ReadBuf;
 
-/// What is read at once, and so the most that waits for a slow receiver. Also the most that is kept for `resend`.
+/// The read size, and so the most that is buffered for a slow receiver. Also the limit of `resend`.
 const CHUNK: usize = 64 << 10;
 
 #[derive(Default)]
 pub(super) struct ByteFlow {
     unsent: Bytes,
-    /// All that was read, for as long as it may have to be sent to another instance.
+    /// Everything read so far, while it may have to be replayed to another upstream.
     pub copy: Option<Vec<u8>>,
     pub read: u64,
     pub written: u64,
-    /// A socket reports a reset once. If a write was told, the next read sees a clean end.
+    /// A socket reports a reset only once. If a write saw it, the next read sees a clean EOF.
     pub receiver_has_reset: bool,
 }
 
 impl ByteFlow {
-    /// Starts over for another receiver.
+    /// Restarts from the beginning for another upstream.
     pub fn rewind(&mut self) {
         self.receiver_has_reset = false;
         if let Some(copy) = &self.copy {
@@ -32,7 +32,7 @@ impl ByteFlow {
         }
     }
 
-    /// Completes if the sender resets while there is no receiver. What it sends is kept, up to one chunk.
+    /// Completes if the sender resets while there is no receiver. Up to one chunk of its data is buffered.
     pub fn poll_reset(&mut self, cx: &mut Context<'_>, from: &mut dyn ByteStream) -> Poll<()> {
         let mut space = [MaybeUninit::uninit(); CHUNK];
         while self.unsent.len() < CHUNK {
@@ -54,7 +54,7 @@ impl ByteFlow {
         Poll::Ready(Ok(()))
     }
 
-    /// Copies until the sender has ended, or the receiver takes no more. The error is the sender's.
+    /// Copies until the sender's EOF, or until the receiver closes. An error is the sender's.
     pub fn poll_copy(&mut self, cx: &mut Context<'_>, from: &mut dyn ByteStream, to: &mut dyn ByteStream) -> Poll<io::Result<()>> {
         let mut space = [MaybeUninit::uninit(); CHUNK];
         loop {
@@ -69,7 +69,7 @@ impl ByteFlow {
             while !rest.is_empty() {
                 match Pin::new(&mut *to).poll_write(cx, rest) {
                     Poll::Ready(Ok(count @ 1..)) => (rest, self.written) = (&rest[count..], self.written + count as u64),
-                    // What the receiver said before it went is still to be passed on.
+                    // What the receiver sent before it closed must still be forwarded.
                     Poll::Ready(failed) => {
                         self.receiver_has_reset = failed.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionReset);
                         return Poll::Ready(Ok(()));

@@ -1,4 +1,4 @@
-//! A connection of a proxy to a client or to an instance, over TCP or a Unix socket.
+//! A proxy's stream to a client or an upstream, over TCP or a Unix socket.
 
 use crate::runtime::TcpStream;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -9,7 +9,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
 
 pub(super) trait ProxySocket: Send {
     fn bytes(&mut self) -> &mut dyn ByteStream;
-    /// So that half an answer does not look whole. A Unix socket has no way to say it.
+    /// Makes closing send a reset, so that a truncated response does not look complete. Unix sockets cannot.
     fn reset_on_close(&self) {}
 }
 

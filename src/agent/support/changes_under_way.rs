@@ -1,5 +1,5 @@
-//! Changes that other agents asked this one for. A server that stops finishes them first: who asked could not know
-//! whether they took effect.
+//! Counts in-flight writes from other agents. A graceful shutdown finishes them first, because their outcome would
+//! otherwise be unknown.
 
 use crate::runtime::{Runtime, sleep, timeout};
 use std::sync::Arc;
@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// How long a server goes on refusing changes before it closes its connections. A refusal sends a busy agent to another
-/// server. That matters to agents of release 0.2.0, which are not told which of their calls were begun.
+/// How long a stopping server refuses writes before it closes its connections, so that busy agents switch servers. This
+/// matters for agents of release 0.2.0, which are not told which of their RPCs had started.
 const NOTICE: Duration = Duration::from_millis(250);
 
-/// How many there are. Clones count together.
+/// Clones share the count.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ChangesUnderWay(Arc<ChangeCount>);
 
@@ -22,19 +22,18 @@ struct ChangeCount {
     none_left: Notify,
 }
 
-/// One of them. It ends when this is dropped.
+/// Counts as one write until it is dropped.
 pub(crate) struct ChangeUnderWay(Arc<ChangeCount>);
 
 impl ChangesUnderWay {
-    /// Counts one more.
     pub(crate) fn begin(&self) -> ChangeUnderWay {
         self.0.count.fetch_add(1, Ordering::SeqCst);
         self.0.was_asked.store(true, Ordering::Relaxed);
         ChangeUnderWay(self.0.clone())
     }
 
-    /// Waits until there is none, but not longer than `patience`, and then for [`NOTICE`] if there ever was one.
-    /// Those that begin meanwhile are refused.
+    /// Waits until no write is in flight or the timeout expires, and then for [`NOTICE`] if there ever was one. New
+    /// writes are refused meanwhile.
     pub(crate) async fn finished<R: Runtime>(&self, time_limit: Duration) {
         let none_left = async {
             while self.0.count.load(Ordering::SeqCst) > 0 {

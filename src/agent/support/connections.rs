@@ -1,4 +1,4 @@
-//! Who is connected, what each is doing, and who has been doing nothing for too long.
+//! Tracks a server's connections: limits, activity and timeouts.
 
 use crate::model::Instant;
 use std::collections::BTreeMap;
@@ -9,53 +9,51 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// What a server allows those who are connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ConnectionLimits {
-    /// Connections of all clients together; one more is closed at once.
+    /// In total. Further connections are closed at once.
     pub(crate) connections: usize,
-    /// Connections of one address.
+    /// Per client address.
     pub(crate) per_client: usize,
-    /// A connection on which nothing is asked, or whose answer is not taken, is closed after this long.
+    /// The timeout for a connection that sends no request, or does not read its response.
     pub(crate) idle: Duration,
-    /// A request must have arrived whole this long after its first byte.
+    /// The timeout from a request's first byte to its last.
     pub(crate) arrival: Duration,
 }
 
 /// What a connection is doing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ConnectionPhase {
-    /// Nothing, or sending what was answered.
+    /// Idle, or sending a finished response.
     Idle,
     /// A request is arriving.
     Arriving,
-    /// A request is being answered; that has time bounds of its own.
+    /// A request is being served, under its own timeouts.
     Answering,
-    /// The same, with hyper's connection taken apart for as long.
+    /// The same, while the request is parked.
     Parked,
 }
 
-/// What a connection is told from outside.
+/// A command from the server to a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ConnectionSignal {
     /// Take requests as usual.
     Serve,
-    /// Finish what is under way, then close.
+    /// Finish the current request, then close.
     Finish,
     /// Close now.
     Cut,
 }
 
-/// How far a write has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WriteProgress {
-    /// The socket may not take all of it.
+    /// The socket has not accepted all of it.
     Begun,
-    /// The socket took everything.
+    /// The socket has accepted everything.
     Done,
 }
 
-/// One connection, as seen by itself and by those who look after all of them.
+/// The state of one connection, shared between its task and the server.
 #[derive(Debug)]
 pub(crate) struct ConnectionActivity {
     phase: AtomicU8,
@@ -86,12 +84,11 @@ impl ConnectionActivity {
         self.is_tls.load(Ordering::Relaxed)
     }
 
-    /// Whether something is to be sent that the socket has not taken yet.
+    /// Whether there is output that the socket has not accepted yet.
     pub(crate) fn is_sending(&self) -> bool {
         self.sending.load(Ordering::Relaxed)
     }
 
-    /// Notes a write that was begun, or that all of it was taken.
     pub(crate) fn sends(&self, sending: WriteProgress) {
         self.sending.store(sending == WriteProgress::Begun, Ordering::Relaxed);
     }
@@ -105,13 +102,13 @@ impl ConnectionActivity {
         }
     }
 
-    /// Begins `phase`, or goes on with it having made progress.
+    /// Enters `phase`, or records progress within it.
     pub(crate) fn enter(&self, phase: ConnectionPhase, now: Instant) {
         self.since.store(now.as_nanos(), Ordering::Relaxed);
         self.phase.store(phase as u8, Ordering::Relaxed);
     }
 
-    /// What it was told last.
+    /// The last command from the server.
     pub(crate) fn order(&self) -> ConnectionSignal {
         match self.order.load(Ordering::Acquire) {
             0 => ConnectionSignal::Serve,
@@ -126,7 +123,7 @@ impl ConnectionActivity {
         }
     }
 
-    /// Completes when `order`, or a stronger one, was given.
+    /// Completes on `order` or a stronger command.
     pub(crate) async fn ordered(&self, order: ConnectionSignal) {
         loop {
             let mut notified = pin!(self.ordered.notified());
@@ -170,18 +167,17 @@ struct OpenConnections {
     by_client: BTreeMap<IpAddr, usize>,
 }
 
-/// Whether a client may come in.
+/// The result of admitting a connection.
 #[derive(Debug)]
 pub(crate) enum Admission {
-    /// It may, and counts until this is dropped.
+    /// It counts towards the limits until this is dropped.
     Admitted(AdmittedConnection),
-    /// This client has as many connections as it may.
+    /// The per-client limit is reached.
     TooMany,
-    /// The server has as many connections as it may, or is closing.
+    /// The total limit is reached, or the server is draining.
     Full,
 }
 
-/// A connection that counts.
 #[derive(Debug)]
 pub(crate) struct AdmittedConnection {
     number: u64,
@@ -199,7 +195,7 @@ impl Connections {
         self.admit_up_to(self.allowed.per_client, client, now)
     }
 
-    /// The same with another bound on the connections of one address.
+    /// The same, with another per-client limit.
     pub(crate) fn admit_up_to(&self, per_client: usize, client: IpAddr, now: Instant) -> Admission {
         let mut open = self.shared.lock();
         if open.draining || open.by_number.len() >= self.allowed.connections {
@@ -217,24 +213,22 @@ impl Connections {
         Admission::Admitted(AdmittedConnection { number, client, activity, shared: self.shared.clone() })
     }
 
-    /// How many are open.
     pub(crate) fn count(&self) -> usize {
         self.shared.lock().by_number.len()
     }
 
-    /// How many are in `phase`.
     pub(crate) fn count_in(&self, phase: ConnectionPhase) -> usize {
         self.shared.lock().by_number.values().filter(|activity| activity.phase() == phase).count()
     }
 
-    /// Cuts those that have been idle or arriving for too long.
+    /// Closes the connections that have exceeded a timeout.
     pub(crate) fn sweep(&self, now: Instant) {
         for activity in self.shared.lock().by_number.values().filter(|activity| activity.is_overdue(now, &self.allowed)) {
             activity.give(ConnectionSignal::Cut);
         }
     }
 
-    /// Admits nobody any more and gives everyone an order.
+    /// Stops admitting connections, and sends `order` to all open ones.
     pub(crate) fn order_all(&self, order: ConnectionSignal) {
         let mut open = self.shared.lock();
         open.draining = true;
@@ -242,7 +236,7 @@ impl Connections {
         open.by_number.values().for_each(|activity| activity.give(order));
     }
 
-    /// Completes when nobody is admitted any more.
+    /// Completes when the server stops admitting connections.
     pub(crate) async fn draining(&self) {
         loop {
             let mut notified = pin!(self.shared.closed.notified());
@@ -254,7 +248,7 @@ impl Connections {
         }
     }
 
-    /// Completes when nobody is connected.
+    /// Completes when no connection is open.
     pub(crate) async fn emptied(&self) {
         loop {
             let mut notified = pin!(self.shared.emptied.notified());

@@ -1,4 +1,4 @@
-//! The data directory: whose it is, which release wrote it, and the identity that lives in it.
+//! The data directory: its lock, its layout version and the node ID.
 
 use crate::config::Config;
 use crate::model::NodeId;
@@ -6,9 +6,9 @@ use crate::runtime::{Disk, Runtime, replace_file};
 use std::io;
 use std::path::PathBuf;
 
-/// Newest layout of the data directory that this release reads and writes.
+/// The newest layout version that this release reads and writes.
 const LAYOUT: u32 = 1;
-/// Holds the layout's number. Every data directory has it.
+/// The file with the layout version. Every data directory has one.
 pub const LAYOUT_FILE: &str = "layout";
 /// Holds the node's UUID, as in Consul.
 const NODE_ID_FILE: &str = "node-id";
@@ -16,7 +16,7 @@ const NODE_ID_FILE: &str = "node-id";
 /// Why the data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
-    /// Another process has it.
+    /// Another process holds its lock.
     #[error("data_dir {0} is in use by another agent: stop that agent, or give this one a -data-dir of its own")]
     InUse(PathBuf),
     /// A newer release wrote it.
@@ -24,24 +24,24 @@ pub enum DataDirError {
         "data_dir {path} has layout {found}, newer than {LAYOUT}, the newest this release reads: start it with the release that wrote it, or a newer one"
     )]
     Newer {
-        /// The directory.
+        /// The data directory.
         path: PathBuf,
-        /// Its layout.
+        /// The layout version in it.
         found: u32,
     },
-    /// A file in it says something impossible.
+    /// A file in it has invalid contents.
     #[error(
         "data_dir: {file} holds {found:?}, {rule}: restore it from a backup; if the node never held data, move the directory away and start again"
     )]
     Corrupt {
-        /// The file.
+        /// The file's path.
         file: PathBuf,
-        /// What it holds.
+        /// Its contents.
         found: String,
-        /// What it should hold.
+        /// What it must contain.
         rule: &'static str,
     },
-    /// The node's identity is gone, but not what it promised the others under it.
+    /// The node ID is missing, but the Raft log that belongs to it is still there.
     #[error(
         "data_dir: {file} is missing, but this directory holds a server's log: restore the file, or set node_id to the id that `operator raft \
          list-peers` shows for this node; under another id it would belong to no cluster"
@@ -50,38 +50,36 @@ pub enum DataDirError {
         /// The file that is missing.
         file: PathBuf,
     },
-    /// The configured id contradicts the kept one.
+    /// The configured node ID differs from the stored one.
     #[error(
         "node_id {configured} differs from {kept} in {file}: a node keeps its id for life; drop node_id from the configuration or use another data_dir"
     )]
     IdChanged {
-        /// What the configuration says.
+        /// The ID in the configuration.
         configured: NodeId,
-        /// What the directory says.
+        /// The ID in the data directory.
         kept: NodeId,
-        /// The file that keeps the identity.
+        /// The file with the stored ID.
         file: PathBuf,
     },
-    /// The operating system refused.
+    /// An I/O error.
     #[error("data_dir {path}: {source}: check that the directory exists, is writable for this user, and that its disk has room")]
     Io {
-        /// The directory.
+        /// The data directory.
         path: PathBuf,
-        /// What it said.
+        /// The error from the operating system.
         source: io::Error,
     },
 }
 
-/// A locked data directory and the identity in it.
+/// A locked data directory, with its node ID.
 #[derive(Debug)]
 pub struct DataDir<D> {
-    /// The directory.
     pub disk: D,
-    /// This node, for as long as the directory lives.
     pub node_id: NodeId,
 }
 
-/// Takes `path` for this agent, checks who wrote it, and reads the node's identity or draws one.
+/// Locks `path`, checks its layout version, and reads or generates the node ID.
 pub async fn open<R: Runtime>(path: PathBuf, config: &Config) -> Result<DataDir<R::Disk>, DataDirError> {
     let io_error = |source| DataDirError::Io { path: path.clone(), source };
     let disk = R::disk(&path).map_err(io_error)?;
@@ -98,7 +96,7 @@ pub async fn open<R: Runtime>(path: PathBuf, config: &Config) -> Result<DataDir<
     let node_id = match (kept, config.node_id) {
         (Some(kept), Some(configured)) if kept != configured => return Err(DataDirError::IdChanged { configured, kept, file }),
         (Some(kept), _) => {
-            // The process before this one may have died between renaming a file here, such as this one, and the sync.
+            // The previous process may have died between renaming a file here and syncing the directory.
             disk.sync_dir("").await.map_err(io_error)?;
             kept
         }

@@ -1,10 +1,10 @@
-//! What an operator should hear about definitions that are valid and may still not do what is hoped for.
+//! Warnings about definitions that are valid but probably not what the operator wants.
 
 use crate::logic::local::lint;
 use crate::model::{CheckDefinition, ServiceDefinition, is_dns_label};
 
-/// A sentence for each service of `services` whose checks say little about its work or whose name DNS cannot answer.
-/// `checks` are those that stand outside of the services' definitions.
+/// One warning for each of `services` whose checks prove little, or whose name DNS cannot serve. `checks` are those
+/// defined outside the services.
 pub fn advice(services: &[ServiceDefinition], checks: &[CheckDefinition]) -> Vec<String> {
     let mut advice = Vec::new();
     for ServiceDefinition { spec, checks: own, .. } in services {
@@ -19,7 +19,7 @@ pub fn advice(services: &[ServiceDefinition], checks: &[CheckDefinition]) -> Vec
     advice
 }
 
-/// What keeps clients from looking a service up in DNS by this name.
+/// Why this service name cannot be looked up in DNS as it is.
 fn limit_in_dns(name: &str) -> Option<String> {
     if is_dns_label(name) {
         return None;

@@ -1,4 +1,4 @@
-//! The servers of the datacenter, as gossip tells of them.
+//! The servers of this datacenter, according to gossip.
 
 use crate::gossip::{Member, MemberStatus};
 use crate::logic::server_tags::ServerTags;
@@ -14,10 +14,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 pub(crate) struct ServerEntry {
     pub id: NodeId,
     pub name: NodeName,
-    /// Its RPC.
+    /// Its RPC address.
     pub addr: SocketAddr,
     pub status: MemberStatus,
-    /// How many servers it waits for before the first election; 0 if it waits to be added.
+    /// Its `bootstrap_expect`; 0 if it only joins.
     pub expect: u32,
     /// It never votes.
     pub read_replica: bool,
@@ -26,7 +26,7 @@ pub(crate) struct ServerEntry {
 }
 
 impl ServerEntry {
-    /// What a member says of itself; `None` if it is no server of `datacenter` or does not make sense.
+    /// `None` if the member is not a server of `datacenter`, or its tags are invalid.
     pub fn of(member: &Member, datacenter: &Datacenter) -> Option<ServerEntry> {
         let ServerTags { port, expect, read_replica, format } = ServerTags::of(member, datacenter)?;
         Some(ServerEntry {
@@ -45,23 +45,23 @@ impl ServerEntry {
     }
 }
 
-/// All of them, replaced as a whole when gossip has news.
+/// The list of servers, replaced atomically when gossip reports a change.
 #[derive(Debug, Default)]
 pub(crate) struct Directory {
     servers: ArcSwap<Vec<ServerEntry>>,
-    /// Everybody in the pool, by name.
+    /// All members of the pool, sorted by name.
     members: ArcSwap<Vec<Member>>,
-    /// Which of the living a client agent keeps to; taken modulo their number.
+    /// The index of a client agent's current server, modulo the number of live ones.
     turn: AtomicUsize,
 }
 
 impl Directory {
-    /// An empty one whose client agent will keep to a server drawn by `chance`.
+    /// An empty directory. The random `chance` picks a client agent's first server.
     pub fn new(chance: u64) -> Directory {
         Directory { servers: ArcSwap::default(), members: ArcSwap::default(), turn: AtomicUsize::new((chance >> 32) as usize) }
     }
 
-    /// Takes over what gossip knows now: `members`, by name.
+    /// Replaces the contents with `members`, which are sorted by name.
     pub fn learn(&self, members: Arc<Vec<Member>>, datacenter: &Datacenter) {
         let servers: Vec<ServerEntry> = members.iter().filter_map(|member| ServerEntry::of(member, datacenter)).collect();
         self.servers.store(Arc::new(servers));
@@ -75,16 +75,15 @@ impl Directory {
         members.get(found).filter(|member| member.status != MemberStatus::Left)?.profile.id()
     }
 
-    /// Every server known, failed and left ones too, by name.
+    /// All known servers, including failed and left ones, sorted by name.
     pub fn all(&self) -> Arc<Vec<ServerEntry>> {
         self.servers.load_full()
     }
 
-    /// The refusal of what an agent registers under the name of another member.
+    /// Refuses a registration under the name of another member.
     ///
-    /// An agent that the pool does not let in, since a member has its name, still hears of servers from it. If that
-    /// member was cut off and counted as failed, the state would give its name away, and nobody could find the member
-    /// when it is back.
+    /// An agent that the pool rejects for a name conflict still learns of the servers. If the name's owner was
+    /// partitioned and marked failed, the catalog would give its name away, and nobody could find it when it returns.
     pub fn refuse_taken_name(&self, command: &Command) -> Option<Reply> {
         let Command::Ordered { order, command: CatalogCommand::Register { node, .. } } = command else { return None };
         let holder = self.holder(&node.name).filter(|holder| *holder != order.node)?;
@@ -95,7 +94,7 @@ impl Directory {
         self.servers.load().iter().find(|server| server.id == id && server.is_alive()).cloned()
     }
 
-    /// The newest format level that all of them read, by their own word; the first one while none is known.
+    /// The highest format level that all servers announce; the first level while none is known.
     pub fn format(&self) -> FormatLevel {
         let servers = self.servers.load();
         let staying = servers.iter().filter(|server| server.status != MemberStatus::Left);
@@ -107,8 +106,7 @@ impl Directory {
         self.servers.load().iter().filter(|server| server.addr == addr).max_by_key(|server| server.is_alive()).map(|server| server.format)
     }
 
-    /// The server a client agent keeps its views with: a living one, else one that failed as far as gossip knows, for
-    /// gossip may be late.
+    /// The server for a client agent's subscription: a live one, or else a failed one, because gossip may be late.
     pub fn preferred(&self) -> Option<ServerEntry> {
         let servers = self.servers.load();
         let living: Vec<&ServerEntry> = servers.iter().filter(|server| server.is_alive()).collect();
@@ -118,24 +116,24 @@ impl Directory {
         (!candidates.is_empty()).then(|| candidates[turn % candidates.len()].clone())
     }
 
-    /// The server a client agent asks for its clients: the one it keeps to, as long as it lives. Nobody is made wait
-    /// for the failed.
+    /// The server for a client agent's requests: its current one, if that is alive. Requests never wait for a failed
+    /// server.
     pub fn to_ask(&self) -> Option<ServerEntry> {
         self.preferred().filter(ServerEntry::is_alive)
     }
 
-    /// Turns to the living server at `addr`.
+    /// Switches to the live server at `addr`.
     pub fn prefer(&self, addr: SocketAddr) {
         let servers = self.servers.load();
         let place = servers.iter().filter(|server| server.is_alive()).position(|server| server.addr == addr);
         if let Some(place) = place.filter(|_| self.preferred().is_some_and(|server| server.addr != addr)) {
-            // Keeps the drawn part of the turn, which spreads the agents when the number of servers changes.
+            // Keeps the random part of the index, which spreads the agents when the number of servers changes.
             let (turn, living) = (self.turn.load(Ordering::Relaxed), servers.iter().filter(|server| server.is_alive()).count());
             self.turn.store(turn - turn % living + place, Ordering::Relaxed);
         }
     }
 
-    /// Turns to the next server if the one kept to is at `addr`.
+    /// Switches to the next server if the current one is at `addr`.
     pub fn distrust(&self, addr: SocketAddr) {
         if self.preferred().is_some_and(|server| server.addr == addr) {
             self.turn.fetch_add(1, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! What an agent needs from around it, and how starting it can fail.
+//! What an agent needs from its environment.
 
 use crate::agent::support::log_stream::LogStream;
 use crate::api::agent::HostShape;
@@ -10,51 +10,51 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What an agent needs from around it that is no part of its configuration.
+/// An agent's dependencies besides its configuration. Production and the simulator supply their own.
 #[derive(Clone)]
 pub struct AgentHooks {
-    /// Called when the log's disk failed under a server: the agent must not go on.
+    /// Called after a fatal disk error in a server's Raft log. The agent must stop.
     pub on_fatal: OnFatal,
-    /// Looks at the machine for `/v1/agent/host`.
+    /// Collects host statistics for `/v1/agent/host`.
     pub host: Arc<dyn Fn() -> HostShape + Send + Sync>,
-    /// Looks at the process for `/v1/agent/metrics`.
+    /// Collects process statistics for `/v1/agent/metrics`.
     pub process: fn() -> ResourceUsage,
-    /// Reads the configuration again, as it was read for the start: files, flags and fragments.
+    /// Reloads the configuration from the same files, flags and fragments as at startup.
     pub reread: Arc<dyn Fn() -> Result<Config, String> + Send + Sync>,
-    /// Reads files of certificates and keys.
+    /// Reads certificate and key files.
     pub certificates: Arc<ReadFiles>,
-    /// Called when the agent begins to read its configuration again, and when that is done.
+    /// Called when a reload starts and when it ends.
     pub notify: Arc<dyn Fn(AgentNotice) + Send + Sync>,
-    /// Where Docker's engine listens (`DOCKER_HOST`), if not where its packages put it.
+    /// The Docker socket from `DOCKER_HOST`, if not the default.
     pub docker: Option<PathBuf>,
-    /// What reads the command lines of watches' handlers (`SHELL`).
+    /// The shell for watch handlers (`SHELL`).
     pub shell: String,
     /// The agent's log and its level.
     pub log: LogStream,
-    /// Gives the log of a server, by its id, somebody to watch it. Only the simulator does.
+    /// Creates an observer for the Raft log of the server with this ID. Only the simulator sets it.
     pub observer: Option<Arc<dyn Fn(NodeId) -> Arc<dyn Observer> + Send + Sync>>,
 }
 
-/// What whoever started the agent may want to know of it.
+/// A state change for the process supervisor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AgentNotice {
-    /// It serves, and its configuration is the newest that it was told to read.
+    /// The agent serves requests with its newest configuration.
     Ready,
-    /// It reads its configuration again.
+    /// A reload is in progress.
     Reloading,
-    /// It is on its way out.
+    /// A graceful shutdown is in progress.
     Stopping,
 }
 
-/// What the process takes of its machine.
+/// The process's resource usage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ResourceUsage {
-    /// Memory in use, in bytes.
+    /// The resident set size, in bytes.
     pub resident: u64,
-    /// Memory it has asked for, in bytes.
+    /// The virtual memory size, in bytes.
     pub mapped: u64,
-    /// Threads.
+    /// The number of OS threads.
     pub threads: u64,
-    /// Processor time since the start.
+    /// CPU time since startup.
     pub cpu: Duration,
 }

@@ -1,4 +1,4 @@
-//! The machine under the agent, for `/v1/agent/host`: what Linux tells in `/proc` (proc(5)) and by system calls.
+//! Host statistics for `/v1/agent/host`, from `/proc` (proc(5)) and system calls.
 
 use crate::agent::support::hooks::ResourceUsage;
 use crate::api::agent::{Cpu, DiskUsage, HostFacts, HostShape, MemoryShape};
@@ -7,7 +7,7 @@ use crate::runtime::tokio::{Tokio, cpu_time};
 use std::path::Path;
 use std::time::Duration;
 
-/// Looks at the machine and at the disk that holds `data_dir`. What cannot be read is left out or zero.
+/// Statistics of the host and of the disk with `data_dir`. Unreadable values are omitted or zero.
 pub(crate) fn host_stats(data_dir: &Path) -> HostShape {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let now = Tokio::wall().as_unix_nanos();
@@ -21,7 +21,7 @@ pub(crate) fn host_stats(data_dir: &Path) -> HostShape {
     }
 }
 
-/// Looks at this process. What cannot be read is zero.
+/// Statistics of this process. Unreadable values are zero.
 pub(crate) fn resource_usage() -> ResourceUsage {
     ResourceUsage { cpu: cpu_time(), ..footprint(&std::fs::read_to_string("/proc/self/status").unwrap_or_default()) }
 }
@@ -41,7 +41,7 @@ fn number(table: &str, name: &str) -> u64 {
     line.and_then(|line| line.split_whitespace().nth(1)).and_then(|number| number.parse().ok()).unwrap_or(0)
 }
 
-/// The same in bytes, where the table has units of 1,024.
+/// The same, converted from KiB to bytes.
 fn kibibytes(table: &str, name: &str) -> u64 {
     number(table, name).saturating_mul(1024)
 }

@@ -1,5 +1,4 @@
-//! Holding a request while the cluster has no leader: an election passes in a moment, and clients should not hear of
-//! it.
+//! Holds a request while the cluster has no leader, so that clients do not notice a short election.
 
 use crate::model::Instant;
 use crate::model::simulation::if_planted;
@@ -7,15 +6,15 @@ use crate::runtime::{Runtime, sleep};
 use std::future::Future;
 use std::time::Duration;
 
-/// Pause after the first refusal; it doubles with each further one.
+/// The backoff after the first failed attempt. It doubles with each further one.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
-/// Longest pause: what a fail-over costs a held request beyond the election itself.
+/// The most that a failover adds to a held request beyond the election itself.
 const MAX_BACKOFF: Duration = Duration::from_millis(160);
 
-/// A dial or a silent connection is given up by then, and a server without a leader has handed the request back.
+/// By then a dial or a silent connection has timed out, and a leaderless server has returned the request.
 const MAX_FAILING_ATTEMPT: Duration = Duration::from_secs(3);
 
-/// The patience of one request (`rpc_hold_timeout`).
+/// The hold timeout and backoff of one request (`rpc_hold_timeout`).
 #[derive(Debug)]
 pub(crate) struct LeaderWait {
     until: Instant,
@@ -27,20 +26,20 @@ impl LeaderWait {
         LeaderWait { until: R::now() + time_limit, pause: INITIAL_BACKOFF }
     }
 
-    /// What is left of the patience.
     pub fn left<R: Runtime>(&self) -> Duration {
         self.until.since(R::now())
     }
 
-    /// A read was sent at `sent`, and has come back without an answer. If that took longer than an attempt that fails,
-    /// it was waiting for a change or a transfer, and not for a leader: its time for that begins again.
+    /// Called after a read sent at `sent` failed. If that took longer than a failing attempt can, it was waiting for a
+    /// change or a transfer, not for a leader, so its hold timeout restarts.
     pub fn restart_if_parked<R: Runtime>(&mut self, sent: Instant, timeout: Duration) {
         if R::now().since(sent) > MAX_FAILING_ATTEMPT {
             *self = LeaderWait::new::<R>(timeout);
         }
     }
 
-    /// Waits a jittered moment, or until `news` (of a leader) comes. Says whether there is time for another attempt.
+    /// Backs off with jitter, or until `news` reports a leadership change. Returns whether there is time for another
+    /// attempt.
     pub async fn pause<R: Runtime>(&mut self, news: impl Future<Output = ()>) -> bool {
         let left = self.left::<R>();
         if left.is_zero() {

@@ -1,33 +1,29 @@
-//! How far an agent is in its life. Whoever waits for long asks here when to stop waiting.
+//! An agent's lifecycle phase. Long-running tasks watch it to know when to stop.
 
 use crate::runtime::watch;
 
-/// Where an agent is in its life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum AgentPhase {
-    /// It serves.
     Running,
-    /// It serves, and is taking its leave of the cluster.
+    /// It still serves requests while it leaves the cluster.
     Leaving,
-    /// It has left the cluster, or does not mean to.
+    /// It has left the cluster, or is stopping without a leave.
     Left,
-    /// It finishes what was begun, and lets nobody new in.
+    /// It finishes in-flight requests and accepts no new ones.
     Draining,
-    /// It is gone.
     Stopped,
 }
 
-/// The phase of one agent, which only moves forward. Clones show the same agent's.
+/// The phase of one agent, which only advances. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Lifecycle(watch::Sender<AgentPhase>);
 
 impl Lifecycle {
-    /// Of an agent that serves.
     pub fn new() -> Lifecycle {
         Lifecycle(watch::channel(AgentPhase::Running).0)
     }
 
-    /// Moves on to `phase`; says whether it was not reached before.
+    /// Advances to `phase`. Returns `false` if it was already reached.
     pub fn enter(&self, phase: AgentPhase) -> bool {
         self.0.send_if_modified(|current| {
             let later = *current < phase;
@@ -36,12 +32,10 @@ impl Lifecycle {
         })
     }
 
-    /// Whether the agent lets nobody new in.
     pub fn is_draining(&self) -> bool {
         *self.0.borrow() >= AgentPhase::Draining
     }
 
-    /// Completes when the agent has come to `phase`.
     pub async fn reached(&self, phase: AgentPhase) {
         let mut current = self.0.subscribe();
         while *current.borrow_and_update() < phase {
@@ -51,12 +45,12 @@ impl Lifecycle {
         }
     }
 
-    /// Completes when the agent begins to go, for good or not.
+    /// Completes when shutdown begins, with or without a leave.
     pub async fn leaving(&self) {
         self.reached(AgentPhase::Leaving).await;
     }
 
-    /// Completes when the agent begins to stop: waits should end with what they have.
+    /// Completes when draining begins. Blocking queries should then return their current result.
     pub async fn stopping(&self) {
         self.reached(AgentPhase::Draining).await;
     }

@@ -1,7 +1,7 @@
-//! The agent's log for those who read it while it is written (`/v1/agent/monitor`), and its level.
+//! Streams the agent's log to `/v1/agent/monitor`, and holds the log level.
 //!
-//! A reader has a queue of bounded length; a line that finds it full is left out and counted, and the count is told
-//! before the next line. So nobody who writes a line ever waits for a reader.
+//! Each reader has a bounded queue. When it is full, lines are dropped and counted, and the count is reported before
+//! the next line. So logging never waits for a reader.
 
 use crate::api::monitor::{Level, LogLine, Monitor};
 use bytes::Bytes;
@@ -9,31 +9,29 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Poll};
 use tokio::sync::mpsc;
 
-/// Lines that may wait for one reader.
+/// The queue length per reader.
 const QUEUE: usize = 512;
-/// Most readers at a time.
 const MAX_READERS: usize = 64;
 
-/// What the log's writer does when it is told to: the level of the agent's own log, and the least grave line that any
-/// reader wants.
+/// Applies level changes to the process's logger.
 pub(crate) trait LogWriter: Send + Sync {
-    /// Logs at this level from now on.
+    /// Sets the level of the agent's own log.
     fn set_level(&self, level: Level);
-    /// Gives the journal lines of this level and graver ones; `None` gives it no more.
+    /// Sets the lowest level that any reader wants; `None` if there are no readers.
     fn set_readers_level(&self, level: Option<Level>);
 }
 
-/// The agent's log. Clones are the same log.
+/// A handle to the agent's log stream and log level, cheap to clone.
 #[derive(Clone, Default)]
 pub struct LogStream(Arc<SharedLogStream>);
 
 #[derive(Default)]
 struct SharedLogStream {
     writer: OnceLock<Box<dyn LogWriter>>,
-    /// Of the agent's own log, once it was set. Held while the writer is told.
+    /// The level of the agent's own log, once set. Held while the writer is updated.
     level: Mutex<Option<Level>>,
     readers: Mutex<Readers>,
-    /// Held while the writer is told the readers' level, so that the last word is the newest.
+    /// Held while the readers' level is updated, so that the last update wins.
     telling: Mutex<()>,
 }
 
@@ -50,23 +48,23 @@ struct LogSubscriber {
     left_out: u64,
 }
 
-/// There are as many readers as there may be.
+/// The limit on concurrent log readers is reached.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the log has {MAX_READERS} readers already, which is the most it may have")]
 pub struct TooManyReaders;
 
 impl LogStream {
-    /// A log that nobody writes yet.
+    /// A stream without a writer.
     pub fn new() -> LogStream {
         LogStream::default()
     }
 
-    /// From now on `writer` is told of levels. The first one stays.
+    /// Installs the writer. Later calls are ignored.
     pub(crate) fn write_by(&self, writer: Box<dyn LogWriter>) {
         let _ = self.0.writer.set(writer);
     }
 
-    /// Changes the level of the agent's own log; without effect where nobody writes it.
+    /// Sets the level of the agent's own log. It has no effect without a writer.
     pub fn set_level(&self, level: Level) {
         let mut current = self.0.level.lock().expect("nothing panics while it holds the level");
         *current = Some(level);
@@ -80,7 +78,7 @@ impl LogStream {
         *self.0.level.lock().expect("nothing panics while it holds the level")
     }
 
-    /// Reads from the next line on.
+    /// Subscribes from the next line on.
     pub fn read(&self, wants: Monitor) -> Result<LogLines, TooManyReaders> {
         let (queue, lines) = mpsc::channel(QUEUE);
         let number = {
@@ -97,12 +95,12 @@ impl LogStream {
         Ok(LogLines { lines, number, journal: self.clone() })
     }
 
-    /// How many read it.
+    /// The number of current readers.
     pub fn readers(&self) -> usize {
         self.0.lock().open.len()
     }
 
-    /// Gives a line to every reader who wants it.
+    /// Sends a line to every reader whose level includes it.
     pub fn write(&self, line: &LogLine) {
         self.0.lock().open.iter_mut().filter(|reader| line.level <= reader.wants.level).for_each(|reader| reader.take(line));
     }
@@ -136,14 +134,14 @@ impl LogSubscriber {
                 self.left_out = 0;
             }
         }
-        // Not before the count is told: lines stay in order.
+        // The count of dropped lines must go first, to keep the order.
         if self.left_out > 0 || self.queue.try_send(line.write(self.wants.form).into()).is_err() {
             self.left_out += 1;
         }
     }
 }
 
-/// The log, line by line, until this is dropped.
+/// One reader's subscription to the log. Dropping it unsubscribes.
 pub struct LogLines {
     lines: mpsc::Receiver<Bytes>,
     number: u64,
@@ -151,7 +149,7 @@ pub struct LogLines {
 }
 
 impl LogLines {
-    /// The next line.
+    /// Polls for the next formatted line.
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         self.lines.poll_recv(cx)
     }
@@ -177,7 +175,7 @@ mod tests {
         LogLine { time: Timestamp::from_unix_nanos(0), level, module: "agent".to_owned(), message: message.to_owned(), fields: Vec::new() }
     }
 
-    /// What waits for a reader, without time and level.
+    /// A reader's queued lines, without time and level.
     fn waiting(lines: &mut LogLines) -> Vec<String> {
         let mut texts = Vec::new();
         while let Ok(line) = lines.lines.try_recv() {

@@ -1,4 +1,4 @@
-//! The agent's log: lines of text, or JSON objects with `log_json`; and the same for those who read it over HTTP.
+//! Sets up logging: text, or JSON with `log_json`, and the stream for `/v1/agent/monitor`.
 
 use crate::agent::support::log_stream::{LogStream, LogWriter};
 use crate::api::monitor::{Level, LogLine};
@@ -15,19 +15,18 @@ use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, reload};
 
-/// Installs the process's log at the configured level. A second call in one process changes nothing, and neither does
-/// the journal it returns.
+/// Installs the global logger at the configured level. A second call has no effect, and neither has the stream it
+/// returns.
 pub(crate) fn install(config: &Config, outputs: impl for<'a> MakeWriter<'a> + Send + Sync + 'static) -> LogStream {
     let journal = LogStream::new();
     let (own, own_filter) = reload::Layer::new(filter(filter_of(configured_level(config))));
-    // Without readers it lets nothing through, so that the log costs what it costs without it.
+    // Without readers this filter passes nothing, so the stream costs nothing.
     let (readers, readers_filter) = reload::Layer::new(Targets::new());
-    // Complaining on a standard error that cannot be written would panic: whoever read the log has gone, the agent goes
-    // on.
+    // Reporting an error on a closed stderr would panic, and the agent must outlive its log's reader.
     let lines = tracing_subscriber::fmt::layer().with_writer(outputs).with_ansi(false).log_internal_errors(false);
     let layer = if config.log_json { lines.json().boxed() } else { lines.with_target(false).boxed() };
     let log = tracing_subscriber::registry().with(layer.with_filter(own)).with(LogStreamLayer(journal.clone()).with_filter(readers));
-    // Only fails when a subscriber is there already, which then goes on.
+    // Fails only if a subscriber is already installed, which then stays.
     let _ = log.try_init();
     journal.write_by(Box::new(Filters {
         own: move |level| drop(own_filter.reload(filter(level))),
@@ -36,14 +35,13 @@ pub(crate) fn install(config: &Config, outputs: impl for<'a> MakeWriter<'a> + Se
     journal
 }
 
-/// The same for a command that works beside an agent: lines on standard error. A second call changes nothing.
+/// Installs a logger to stderr, for commands that run beside an agent. A second call has no effect.
 pub fn log_to_stderr() {
     let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false).log_internal_errors(false);
     let _ = tracing_subscriber::registry().with(lines.with_target(false).with_filter(filter(LevelFilter::INFO))).try_init();
 }
 
-/// The two filters, changeable while the agent runs. What cannot be changed any more belongs to a subscriber that is
-/// gone.
+/// The two reloadable filters. A reload fails only if the subscriber is gone.
 struct Filters<O, R> {
     own: O,
     readers: R,
@@ -63,13 +61,13 @@ where
     }
 }
 
-/// Below this target openraft logs the errors that it also returns, such as "raft stopped" for a call that comes while
-/// the server stops in order. Whoever gets the error says what it means.
+/// Under this target openraft logs errors that it also returns, such as "raft stopped" during a graceful shutdown. The
+/// caller reports them with context.
 pub const ECHOED_ERRORS: &str = "openraft::raft::";
 
 fn filter(level: LevelFilter) -> Targets {
-    // openraft speaks of every message at its info and debug levels. It warns of what is normal in Raft: of each vote
-    // that comes after the election was won, and of each heartbeat that finds nobody.
+    // openraft logs every message at info and debug. It also warns about normal events, such as a vote that arrives
+    // after the election or an unanswered heartbeat.
     let dependencies = if level >= LevelFilter::DEBUG { LevelFilter::WARN } else { level.min(LevelFilter::ERROR) };
     let openraft = if level == LevelFilter::TRACE { dependencies } else { level.min(LevelFilter::ERROR) };
     let echoes = if level >= LevelFilter::DEBUG { openraft } else { LevelFilter::OFF };
@@ -92,7 +90,7 @@ pub(crate) fn configured_level(config: &Config) -> Level {
     Level::parse(&config.log_level).unwrap_or(Level::Info)
 }
 
-/// Gives every line that somebody reads to the journal.
+/// Forwards events to the log stream's readers.
 struct LogStreamLayer(LogStream);
 
 impl<S: Subscriber> Layer<S> for LogStreamLayer {
@@ -122,7 +120,7 @@ fn module_of(target: &str) -> String {
     }
 }
 
-/// What an event says.
+/// The message and fields of a tracing event.
 #[derive(Default)]
 struct EventText {
     message: String,

@@ -1,4 +1,4 @@
-//! What the parts of an agent count and measure for its metrics.
+//! The agent's own counters and timers.
 
 use crate::agent::wire::{CacheStatus, QueryAnswer};
 use crate::api::metrics::Metric;
@@ -9,14 +9,13 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// Services that have series of their own. Clients can ask for any name, so there has to be an end.
+/// Services with their own series. Clients can ask for any name, so the cardinality needs a limit.
 const MAX_SERVICES: usize = 1_000;
-/// Longest name of a service that has series of its own.
+/// A service with a longer name gets no series of its own.
 const MAX_NAME_LEN: usize = 128;
 /// The label of all other services.
 const OTHER_SERVICES: &str = "_other";
 
-/// What is counted.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum AgentCount {
     CallSent,
@@ -39,7 +38,7 @@ pub(crate) enum AgentCount {
     ReloadRefused,
 }
 
-/// Their names, in the order of the variants.
+/// The metric names, in the order of the variants.
 const COUNT_METRICS: [&str; AgentCount::ReloadRefused as usize + 1] = [
     "client.rpc",
     "client.rpc.exceeded",
@@ -61,7 +60,7 @@ const COUNT_METRICS: [&str; AgentCount::ReloadRefused as usize + 1] = [
     "agent.reloads.failed",
 ];
 
-/// The numbers of one agent that belong to no part with numbers of its own.
+/// The metrics that belong to no other part of the agent.
 #[derive(Debug, Default)]
 pub(crate) struct AgentMeters {
     counts: [AtomicU64; COUNT_METRICS.len()],
@@ -77,7 +76,7 @@ impl AgentMeters {
         self.counts[what as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The meter of queries like this one, if they have one.
+    /// The timer for this kind of query, if it has one.
     pub fn meter_of(&self, query: &Query) -> Option<&SharedMeter> {
         match query {
             Query::Txn { .. } => Some(&self.read_transactions),
@@ -118,7 +117,7 @@ impl AgentMeters {
     }
 }
 
-/// For each service: all queries, those with a tag, and those that found nothing.
+/// Per service: all queries, those with a tag, and those without a result.
 #[derive(Debug, Default)]
 struct ServiceQueryCounts(Mutex<BTreeMap<String, [u64; 3]>>);
 

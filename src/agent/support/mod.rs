@@ -1,4 +1,4 @@
-//! Building blocks that every part of the agent uses. They know nothing of each part.
+//! Building blocks for the rest of the agent.
 
 pub(crate) mod changes_under_way;
 pub(crate) mod connections;

@@ -2,27 +2,27 @@
 
 use std::fmt;
 
-/// Longest head of an answer, in bytes. Beyond it the answer is refused.
+/// The limit on a response's head.
 pub const MAX_HEAD_BYTES: usize = 64 * 1024;
 
-/// Why an answer is none. The texts are those of Go's `net/http`.
+/// Why an HTTP response is malformed. The messages are those of Go's `net/http`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ResponseError {
-    /// It does not begin as HTTP does.
+    /// It does not start with an HTTP status line.
     NotHttp(String),
-    /// Its code is not one.
+    /// The status code is invalid.
     Status(String),
-    /// A line of its head is not `name: value`.
+    /// A header line is not `name: value`.
     Header(String),
-    /// Its head is longer than `MAX_HEAD_BYTES`.
+    /// The head exceeds 64 KiB.
     HeadTooLong,
-    /// How long the body is cannot be told.
+    /// `Content-Length` is invalid.
     Length(String),
-    /// Its chunks are not as they should be.
+    /// The chunked encoding is invalid.
     Chunk,
-    /// It ended before its time; nothing had come at all if `empty`.
+    /// The connection closed before the response was complete.
     Ended {
-        /// Whether nothing had come at all.
+        /// Whether no byte was received at all.
         empty: bool,
     },
 }

@@ -1,4 +1,4 @@
-//! Work that many requests need at about the same time is done once, and long work is done where it holds nobody up.
+//! Deduplicates concurrent work (single flight), and moves long work off the request threads.
 
 use crate::model::Instant;
 use crate::runtime::{Runtime, sleep};
@@ -7,18 +7,18 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// How long a result is kept after its last use, at least. Watchers that got it come back to wait within this time.
+/// The minimum time a result is kept after its last use. Watchers send their next query within this time.
 const KEPT_FOR: Duration = Duration::from_secs(1);
-/// Results of one table. They are found by comparing keys one by one.
+/// Results per table. Lookup is a linear scan.
 const MAX_RESULTS: usize = 256;
-/// Bytes of one table, apart from the result that was used last.
+/// Bytes per table, not counting the most recently used result.
 const MAX_BYTES: usize = 16 << 20;
 
-/// Recent results by key. A key has to say all that its result depends on: nothing is ever invalidated.
+/// A cache of recent results. A key must cover everything that its result depends on, because nothing is invalidated.
 pub(crate) struct SharedWork<K, V>(Arc<Mutex<WorkTable<K, V>>>);
 
 struct WorkTable<K, V> {
-    /// The one used last comes first.
+    /// Most recently used first.
     slots: VecDeque<WorkSlot<K, V>>,
     is_swept: bool,
 }
@@ -32,7 +32,7 @@ struct WorkSlot<K, V> {
 struct WorkResult<V> {
     /// With its size in bytes.
     made: OnceLock<(V, usize)>,
-    /// Held by whoever is making it.
+    /// Held while the result is computed.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -43,8 +43,8 @@ impl<K, V> Default for SharedWork<K, V> {
 }
 
 impl<K: PartialEq + Send + 'static, V: Clone + Send + Sync + 'static> SharedWork<K, V> {
-    /// The result for `key`. `work` gives it with its size in bytes, and runs only if nobody else has made it or is
-    /// making it. If that one fails or goes away, the next who waits takes over.
+    /// The result for `key`. `work` returns it with its size in bytes, and runs only if no other caller has computed it
+    /// or is doing so. If that caller fails or is dropped, the next waiter takes over.
     pub async fn once<R: Runtime, E>(&self, key: K, work: impl Future<Output = Result<(V, usize), E>>) -> Result<V, E> {
         let result = self.slot_of::<R>(key);
         let _turn = if result.made.get().is_none() { Some(result.turn.lock().await) } else { None };
@@ -62,7 +62,7 @@ impl<K: PartialEq + Send + 'static, V: Clone + Send + Sync + 'static> SharedWork
         Ok(value)
     }
 
-    /// The finished result that was used last among those that fit.
+    /// The most recently used result that satisfies `fits`.
     pub fn find(&self, fits: impl Fn(&K, &V) -> bool) -> Option<V> {
         self.table()
             .slots
@@ -101,10 +101,10 @@ impl<K: PartialEq + Send + 'static, V: Clone + Send + Sync + 'static> SharedWork
     }
 }
 
-/// Threads for long computations, one for each core: more would only crowd out the tasks that serve requests.
+/// Threads for long computations, one per core. More would only crowd out the tasks that serve requests.
 pub(crate) struct SideThreads {
     for_long: Arc<Semaphore>,
-    /// As many again for filters that may take seconds, so that long lists do not wait for them.
+    /// A second set for filters that may take seconds, so that large lists do not wait behind them.
     for_slow: Arc<Semaphore>,
 }
 
@@ -114,12 +114,12 @@ impl SideThreads {
         SideThreads { for_long, for_slow }
     }
 
-    /// Runs `work` on one of them if it `is_long`, else right here. The error is that of an agent that stops.
+    /// Runs `work` on a side thread if it `is_long`, otherwise inline. Fails only during shutdown.
     pub async fn run<R: Runtime, T: Send + 'static>(&self, is_long: bool, work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
         self.filter::<R, T>(false, is_long, work).await
     }
 
-    /// The same for work with a filter, which never runs here if it `is_slow`.
+    /// The same for work with a filter, which never runs inline if it `is_slow`.
     pub async fn filter<R: Runtime, T: Send + 'static>(
         &self,
         is_slow: bool,

@@ -12,7 +12,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// Why an agent did not start, or did not go on.
+/// Why an agent failed to start, or stopped by itself.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The data directory cannot be used.
@@ -21,44 +21,44 @@ pub enum StartError {
     /// A socket could not be bound.
     #[error("cannot listen on {addr} for {what}: {source}: is another agent running? {setting} changes it")]
     Port {
-        /// The address.
+        /// The address to bind.
         addr: SocketAddr,
-        /// What it is for.
+        /// The listener's purpose, such as `LAN gossip`.
         what: &'static str,
         /// The flag or key that changes it.
         setting: &'static str,
-        /// What the operating system said.
+        /// The error from the operating system.
         source: io::Error,
     },
     /// A Unix socket could not be bound.
     #[error("cannot listen on unix://{path} for HTTP: {source}; addresses.http changes it", path = path.display())]
     Socket {
-        /// The socket's file.
+        /// The socket's path.
         path: PathBuf,
-        /// What the operating system said.
+        /// The error from the operating system.
         source: io::Error,
     },
-    /// The gossip keys on disk cannot be used.
+    /// The keyring file cannot be used.
     #[error("{0}: restore the file, or remove it so that the key in encrypt is used")]
     Keyring(io::Error),
     /// A certificate or key cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsFileError),
-    /// The log could not be recovered.
+    /// The Raft log could not be recovered.
     #[error("{0}")]
     Raft(#[from] raft::OpenError),
     /// None of `start_join` answered.
     #[error("start_join failed: {0}")]
     Join(String),
-    /// None of `retry_join` answered, as often as `retry_max` allows.
+    /// `retry_join` failed `retry_max` times.
     #[error("retry_join{suffix} failed {attempts} times, as often as retry_max{suffix} allows: check the addresses, or raise it")]
     GaveUp {
-        /// How often joining was tried.
+        /// The number of attempts.
         attempts: u32,
         /// `_wan` for the WAN pool.
         suffix: &'static str,
     },
-    /// A second signal came before the agent had stopped.
+    /// A second signal interrupted the graceful shutdown.
     #[error("stopped at once by a second signal")]
     CutShort,
     /// The pid file could not be written.
@@ -66,79 +66,79 @@ pub enum StartError {
     PidFile {
         /// The file named by `pid_file`.
         path: PathBuf,
-        /// What the operating system said.
+        /// The error from the operating system.
         source: io::Error,
     },
-    /// Signals could not be caught.
+    /// The signal handlers could not be installed.
     #[error("cannot catch signals: {0}")]
     Signals(io::Error),
     /// The write-ahead log could not be opened.
     #[error(transparent)]
     Wal(#[from] OpenWalError),
-    /// The write-ahead log is gone, but not the rest of a server's folder.
+    /// The write-ahead log is missing, but the rest of the server's data is there.
     #[error(
         "raft/wal is missing or empty, but raft holds a snapshot or a bootstrap claim made with it: restore the folder from a backup, or remove \
          this server's whole data_dir and let it join again as a new server"
     )]
     LogGone,
-    /// What this server promised while the first cluster was formed cannot be read.
+    /// The bootstrap claim cannot be read.
     #[error(
         "data_dir: raft/claim cannot be read: {source}: restore it from a backup; if no cluster was ever formed with this server, remove the whole \
          data_dir and start again"
     )]
     Claim {
-        /// What is wrong with it.
+        /// The read or decode error.
         source: io::Error,
     },
-    /// What was registered in earlier lives could not be read.
+    /// The persisted registrations could not be read.
     #[error("data_dir: registrations: {0}: check that services and checks in it are readable and writable for this user")]
     Registrations(io::Error),
-    /// A definition of the configuration is refused.
+    /// A service or check definition is invalid.
     #[error("definitions: {0}")]
     Definitions(#[from] DefinitionRefused),
-    /// Checks of definition files run programs, which is turned off.
+    /// Definition files have script checks, which are disabled.
     #[error(transparent)]
     Scripts(#[from] ScriptsRefused),
-    /// The folder of the log could not be made.
+    /// The Raft directory could not be created.
     #[error("{path}: {source}", path = path.display())]
     RaftFolder {
-        /// The folder below `data_dir`.
+        /// The directory below `data_dir`.
         path: PathBuf,
-        /// What the operating system said.
+        /// The error from the operating system.
         source: io::Error,
     },
-    /// A header that answers should carry cannot be sent.
+    /// A configured response header is invalid.
     #[error(transparent)]
     Header(#[from] HeaderRefused),
-    /// DNS cannot serve such a domain.
+    /// The configured DNS domain is invalid.
     #[error(transparent)]
     Domain(#[from] DomainError),
-    /// Node name and datacenter together are no name for the WAN pool.
+    /// Node name and datacenter do not form a valid WAN name.
     #[error("the name in the WAN pool: {0}")]
     WanName(IdError),
-    /// `primary_datacenter` is not what it was.
+    /// `primary_datacenter` has changed.
     #[error("{0}")]
     Primary(String),
     /// A proxy cannot listen.
     #[error("{0}")]
     Proxy(String),
-    /// Nowhere to keep anything.
+    /// No `data_dir` is configured.
     #[error("data_dir cannot be empty")]
     NoDataDir,
 }
 
-/// A definition of a file was refused by the agent.
+/// The agent rejected a definition from a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}{why}", place.as_ref().map(|place| format!("{place}: ")).unwrap_or_default())]
 pub struct DefinitionRefused {
-    /// Where it stands, if it is this one alone that is refused.
+    /// The definition's location, if a single one is at fault.
     pub place: Option<SourceLocation>,
     /// The rule that the definition breaks.
     pub why: LocalError,
 }
 
 impl DefinitionRefused {
-    /// Says of which definition of `config` it was said.
+    /// Finds the definition in `config` that `why` refers to.
     pub(crate) fn of(config: &Config, why: LocalError) -> DefinitionRefused {
         let place = match &why {
             LocalError::NoServiceForCheck(service) => config.place_of_check_for(service),
@@ -155,11 +155,11 @@ impl DefinitionRefused {
     }
 }
 
-/// Why a file's check that runs a program is refused.
+/// Consul's error for a script check in a file.
 const SCRIPTS_OFF: &str =
     "Scripts are disabled on this agent; to enable, configure 'enable_script_checks' or 'enable_local_script_checks' to true";
 
-/// Checks of definition files run programs, and nobody allowed that. Where each stands, and its id.
+/// Definition files have script checks, which are disabled. Lists the location and ID of each.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.lines())]
 pub struct ScriptsRefused(pub Vec<(SourceLocation, String)>);
@@ -171,14 +171,14 @@ impl ScriptsRefused {
     }
 }
 
-/// Refuses definitions whose checks run programs although `policy` does not let them.
+/// Rejects script checks that `policy` does not allow.
 pub(crate) fn check_scripts(config: &Config, policy: ScriptChecks) -> Result<(), ScriptsRefused> {
     let refused: Vec<(SourceLocation, String)> =
         config.refused_scripts(policy).into_iter().map(|(place, id)| (place, id.to_owned())).collect();
     if refused.is_empty() { Ok(()) } else { Err(ScriptsRefused(refused)) }
 }
 
-/// A header of `http_config.response_headers` cannot be sent.
+/// A header in `http_config.response_headers` is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("http_config.response_headers: {name:?}: {value:?} {rule}")]
 pub struct HeaderRefused {

@@ -1,18 +1,18 @@
-//! Who may make which call between agents. The matches name every call, so a new one must be entered here.
+//! The authorization of RPCs between agents. The matches are exhaustive, so a new RPC must be listed here.
 
 use crate::acl::{Permission, Resource};
 use crate::agent::wire::{AgentRequest, Operation};
 
-/// Who may make a call.
+/// Who may send an RPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CallAccess<'a> {
-    /// Everybody: HTTP tells the same without a token.
+    /// Anyone: HTTP serves the same without a token.
     Open,
-    /// Servers.
+    /// Only servers.
     Servers,
     /// Tokens with this permission on this name.
     Needs(Permission, &'a str),
-    /// It depends on the query, command or view, and is decided where that is carried out.
+    /// It depends on the query, command or view, and is checked where that is executed.
     ByContent,
 }
 
@@ -29,7 +29,7 @@ impl AgentRequest {
                 Operation::RemoveServer(_) | Operation::TransferLeader(_) => CallAccess::Needs(Resource::Operator.write(), ""),
                 Operation::Locate(located) => CallAccess::Needs(Resource::Node.write(), located.node.as_str()),
             },
-            // Its number was told only to those who may see the rows.
+            // Only callers that may read the rows were given the ID.
             AgentRequest::OfferedRows(_) => CallAccess::Open,
             AgentRequest::Read { .. }
             | AgentRequest::ReadOrOffer { .. }

@@ -10,46 +10,46 @@ use std::time::Duration;
 /// A query's answer and where it comes from.
 #[derive(Debug, Clone, PartialEq)]
 pub struct QueryAnswer {
-    /// What was found.
+    /// The rows and their index.
     pub answer: Answer,
     /// Whether the server that answered knows of a leader.
     pub known_leader: bool,
-    /// How long ago that server heard of the leader; zero on the leader.
+    /// The time since that server's last leader contact; zero on the leader.
     pub last_contact: Duration,
-    /// How it was read: where a stale answer would have been too old, the leader was asked.
+    /// The effective consistency mode. A stale read that would have been too old goes to the leader.
     pub mode: ReadMode,
-    /// What the agent's own copy had to do with it.
+    /// Whether the agent's cache served it.
     pub origin: CacheStatus,
-    /// How the answer is kept current for those who wait for news.
+    /// How a blocking query waited for it.
     pub query_backend: QueryBackend,
-    /// Whether this agent's own checks have changed the answer, in an outage.
+    /// Whether this agent overlaid its local check results, during an outage.
     pub has_own_verdicts: bool,
 }
 
-/// How an answer is kept current (`X-Consul-Query-Backend`).
+/// The value of `X-Consul-Query-Backend`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum QueryBackend {
-    /// By a query that waits.
+    /// A blocking query at a server.
     BlockingQuery,
-    /// By a subscription: where Consul streams, too.
+    /// A subscription, where Consul would use streaming.
     Streaming,
 }
 
-/// What an agent's own copy of the answer ([`ReadOptions::cached`]) had to do with an answer.
+/// The role of the agent's cache (`?cached`) in an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CacheStatus {
-    /// Nothing: the servers were asked.
+    /// The cache was not involved.
     Servers,
-    /// The copy could have answered, but had to be fetched first.
+    /// A cache miss.
     Fetched,
-    /// The copy answered.
+    /// A cache hit.
     Held {
-        /// How long nobody has vouched for it; zero while the servers keep it current.
+        /// How long ago a server last confirmed the entry; zero while the subscription is live.
         age: Duration,
     },
 }
 
-/// Which gossip pool.
+/// Selects one of the two gossip pools.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PoolKind {
     /// The agents of a datacenter.
@@ -58,10 +58,10 @@ pub enum PoolKind {
     Wan,
 }
 
-/// Why a request was not done. The texts are those clients of Consul look for.
+/// Why a request failed. Consul clients match on these texts.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// Nobody led for as long as requests are held.
+    /// There was no leader within the hold timeout.
     #[error("No cluster leader")]
     NoLeader,
     /// This client agent knows no server.
@@ -73,14 +73,14 @@ pub enum RequestError {
     /// The leader could not confirm that it leads.
     #[error("Not ready to serve consistent reads")]
     NotReady,
-    /// The request was sent and no answer came: it may have taken effect or not. The text says so, beginning with
-    /// `rpc error making call: `.
+    /// The request was sent but got no response, so it may or may not have taken effect. The text starts with `rpc
+    /// error making call: `.
     #[error("{0}")]
     Unknown(String),
-    /// Refused with this text, which also tells the status ([`ApiError::of_refusal`]).
+    /// Rejected with this text, which also determines the HTTP status ([`ApiError::of_refusal`]).
     #[error("{0}")]
     Refused(String),
-    /// Refused with a status of its own.
+    /// Rejected with an explicit HTTP status.
     #[error("{0}")]
     Status(#[from] ApiError),
 }
@@ -110,17 +110,13 @@ impl From<Refusal> for RequestError {
     }
 }
 
-/// An archive that a server has ready for a client agent.
+/// An archive that a server holds for a client agent to fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ArchiveOffer {
-    /// Its number.
     pub id: u64,
-    /// Its length in bytes.
     pub bytes: u64,
-    /// The last change in it.
+    /// The index of the last change that it contains.
     pub index: Index,
-    /// Whether the server knows a leader.
     pub known_leader: bool,
-    /// How long ago the server last heard from the leader.
     pub last_contact: Duration,
 }

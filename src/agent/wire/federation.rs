@@ -12,19 +12,19 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum FederationRequest {
-    /// The other datacenters, the nearest first.
+    /// The other datacenters, nearest first.
     Datacenters,
     FailOver {
         name: String,
         execution: Execution,
         mode: ReadMode,
     },
-    /// What changed after this position, as soon as anything has.
+    /// A long poll for the ACL changes after this position.
     AclChanges(Option<ReplicationPosition>),
-    /// These three are for the LAN pool of the server that is asked.
+    /// This and the next two act on the receiving server's LAN pool.
     Fire(UserEvent),
     AskEverybody(QuestionSpec),
-    /// The request and its report are sealed with the WAN pool's key: calls may travel in the clear, keys must not.
+    /// The request and its report are encrypted with the WAN gossip key, because the RPC itself may be plaintext.
     Keyring {
         sealed: Vec<u8>,
         relays: u8,
@@ -62,15 +62,15 @@ impl FederationRequest {
     }
 }
 
-/// What the other datacenters had.
+/// The result of a prepared query's failover.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct FailoverResult {
-    /// The instances of the first that had any.
+    /// The instances of the first datacenter that had any.
     pub instances: InstanceList,
-    /// The last that answered.
+    /// The last datacenter that answered.
     pub datacenter: Option<String>,
-    /// How many were asked.
+    /// How many datacenters were tried.
     pub asked: u32,
-    /// How many of those gave no answer.
+    /// How many of those did not answer.
     pub silent: u32,
 }

@@ -1,4 +1,4 @@
-//! What agents ask of servers, beside Raft: one enum of requests, one of responses.
+//! The RPCs from agents to servers, apart from Raft's: one enum of requests, one of responses.
 
 mod access;
 mod answer;
@@ -30,30 +30,29 @@ use std::time::Duration;
 
 /// The method of [`AgentRequest`]s without a token.
 pub(crate) const AGENT: Method = Method(100);
-/// The method of those that begin with their [`Requester`].
+/// The method of requests that start with their [`Requester`].
 pub(crate) const AGENT_WITH_TOKEN: Method = Method(101);
-/// A request with its token and the datacenter that is to answer it.
+/// The method of requests with a token and a target datacenter.
 pub(crate) const AGENT_FOR_DATACENTER: Method = Method(102);
-/// Asks a server which other server is too far away. The reply is text, empty if none is.
+/// Asks a server which of its peers exceeds the supported round trip. The reply is text, empty if none does.
 pub(crate) const DISTANT_SERVER: Method = Method(103);
-/// The newest version of requests: [`AgentRequest::needs`] tells which one each is written in.
+/// The newest request version. [`AgentRequest::needs`] gives the version that each request is encoded in.
 const REQUEST_VERSION: u8 = FormatLevel::NEWEST.version();
-/// The newest version of responses. They are as new as what they answer: only a new request may have a new kind of
-/// response.
+/// The response version. It need not rise: only a new kind of request can have a new kind of response.
 const VERSION: u8 = 1;
 
-/// Room in a frame for all that a request has beside its long field.
+/// The space that a frame reserves for a request's fields besides its large one.
 const OTHER_FIELDS: usize = 64 << 10;
 
 const _: () = assert!(MAX_VALUE_BYTES as usize + OTHER_FIELDS < FRAME_BYTES, "a write with the longest value reaches the leader");
 const _: () = assert!(subscriptions::REQUEST_BYTES + OTHER_FIELDS < FRAME_BYTES, "an agent can name its views and what it holds of them");
 
-/// Who passed a request on, which says how far it may still go.
+/// Who forwarded a request, which limits further forwarding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Relay {
-    /// A client agent: any server takes it, and passes it on to the leader if it must.
+    /// A client agent. Any server accepts it, and forwards it to the leader if needed.
     Client,
-    /// A server that believes this one leads: it is answered here or refused.
+    /// A server that believes this one is the leader. It is served here or refused.
     Server,
 }
 
@@ -72,52 +71,50 @@ pub(crate) enum AgentRequest {
         operation: Operation,
         relay: Relay,
     },
-    /// A client renews: the leader moves a deadline.
+    /// Restarts a TTL on the leader.
     Renew {
         timer: Timer,
         relay: Relay,
     },
-    /// Which servers the peer's Raft configuration holds, and who leads: answered by any server from what it knows.
+    /// The Raft configuration and the leader, as the receiving server knows them.
     Peers,
-    /// A client agent wants the news of its views. Answered when there are any.
+    /// A client agent's long poll for updates of its views.
     Subscribe(SubscriptionRequest),
-    /// It wants other views, while its question waits.
+    /// Changes the views while the poll is waiting.
     ChangeSubscription(SubscriptionRequest),
-    /// The sender, the first of `servers` by id, wants to form the first cluster of exactly these.
+    /// The sender, the first of `servers` by ID, proposes to bootstrap the cluster with exactly these.
     Claim {
         by: NodeId,
         servers: Vec<NodeId>,
     },
-    /// Whether the peer, the first of `servers` by id, still wants to form the first cluster of exactly these, or may
-    /// have.
+    /// Whether the receiver, the first of `servers` by ID, still proposes this set or may have bootstrapped with it.
     ClaimStands {
         servers: Vec<NodeId>,
     },
-    /// Where the servers of all datacenters lie in the WAN.
+    /// The WAN coordinates of all servers.
     WanCoordinates,
-    /// A client agent wants a snapshot made, to fetch it.
+    /// Writes a snapshot archive for a client agent to fetch.
     SaveSnapshot {
         mode: ReadMode,
     },
-    /// A part of one: the bytes from `offset`.
+    /// The bytes of an archive from `offset`.
     SnapshotPart {
         id: u64,
         offset: u64,
     },
-    /// Like [`AgentRequest::Read`], but a long list may come as [`AgentResponse::Offered`].
+    /// Like [`AgentRequest::Read`], but a large list may come as [`AgentResponse::Offered`].
     ReadOrOffer {
         query: Query,
         options: ReadOptions,
         relay: Relay,
     },
-    /// The rows of the offer with this number.
+    /// The rows of the offer with this ID.
     OfferedRows(u128),
     Federation(FederationRequest),
 }
 
 impl AgentRequest {
-    /// The format level that whoever reads this request must know. A new kind names its own; [`crate::agent::Agent::ask`]
-    /// refuses to send it before every server reads it.
+    /// The format level that the receiver must support. A request is not sent until every server reads its level.
     pub(crate) fn needs(&self) -> FormatLevel {
         match self {
             AgentRequest::Write { command, .. } => command.needs(),
@@ -149,22 +146,22 @@ impl AgentRequest {
     }
 }
 
-/// What only the leader can do.
+/// A request that only the leader can execute.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Operation {
-    /// Takes a server out of the configuration: it leaves, or the operator says that it is gone.
+    /// Removes a server from the Raft configuration, for a leave or an operator.
     RemoveServer(PeerSelector),
-    /// Hands leadership to the server with this id, or to the one that is furthest.
+    /// Transfers leadership to the server with this ID, or to the most up-to-date one.
     TransferLeader(Option<String>),
-    /// Autopilot's judgement of every server, in short.
+    /// Autopilot's health report.
     Health,
-    /// The same in more detail.
+    /// Autopilot's detailed state.
     State,
-    /// The configuration, with how far each server is.
+    /// The Raft configuration, with each server's progress.
     Configuration,
-    /// Notes where a node lies, soon.
+    /// Queues a coordinate update.
     Locate(Located),
-    /// How the replication of ACLs fares.
+    /// The status of ACL replication.
     Replication,
 }
 
@@ -187,9 +184,9 @@ pub(crate) enum AgentResponse {
     WanCoordinates(Vec<(String, Located)>),
     Snapshot(ArchiveOffer),
     SnapshotPart(#[serde(with = "octets")] Bytes),
-    /// An answer without the rows that the request's token may not see.
+    /// An answer from which ACLs removed rows.
     Filtered(Answered),
-    /// An answer whose rows are to be fetched.
+    /// An answer whose rows are fetched separately.
     Offered(RowsOffer),
     /// Made by [`encode_rows`].
     OfferedRows(#[serde(with = "octets")] Bytes),
@@ -197,7 +194,6 @@ pub(crate) enum AgentResponse {
 }
 
 impl AgentResponse {
-    /// The answer to a read.
     pub(crate) fn into_answered(self) -> Result<Answered, Refusal> {
         match self {
             AgentResponse::Answered(answered) => Ok(answered),
@@ -206,7 +202,7 @@ impl AgentResponse {
         }
     }
 
-    /// It is of a kind that the request cannot have: the peer's bug, not ours to crash on.
+    /// The error for a response of the wrong kind. That is the peer's bug, so it must not panic this agent.
     pub(crate) fn unexpected(&self) -> Refusal {
         tracing::error!(response = ?self, "a server answered with a response of another kind");
         Refusal::Unknown("rpc error making call: response of another kind".to_owned())
@@ -221,7 +217,7 @@ pub(crate) fn decode_for_datacenter(body: &[u8]) -> Result<(String, Requester, A
     codec::decode("request for a datacenter", REQUEST_VERSION, body)
 }
 
-/// An answer without its rows. Answers with the same rows have the same number.
+/// An answer without its rows. Answers with the same rows have the same ID.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct RowsOffer {
     pub number: u128,
@@ -244,51 +240,51 @@ pub(crate) fn decode_rows(body: &[u8]) -> Result<SharedRows, CodecError> {
     codec::decode("offered rows", VERSION, body)
 }
 
-/// An answer and what the answering server knew of its own currency.
+/// An answer, with the staleness of the server that gave it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Answered {
-    /// What was found.
+    /// The rows and their index.
     pub answer: Answer,
     /// Whether the server knows a leader.
     pub known_leader: bool,
-    /// How long ago the server last heard from the leader; zero on the leader itself.
+    /// The time since the server's last leader contact; zero on the leader.
     pub last_contact: Duration,
-    /// How it was read: where a stale answer would have been too old, the leader was asked.
+    /// The effective consistency mode. A stale read that would have been too old goes to the leader.
     pub mode: ReadMode,
 }
 
-/// The servers of the Raft configuration, as one of them knows it.
+/// The Raft configuration, as one server knows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RaftPeers {
     pub leader: Option<LeaderHint>,
     pub voters: Vec<(NodeId, Server)>,
     pub non_voters: Vec<(NodeId, Server)>,
-    /// The entry that set the configuration.
+    /// The index of the configuration's log entry.
     pub index: Index,
 }
 
-/// Why a request was not carried out.
+/// Why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum Refusal {
-    /// The server asked does not lead; certainly not carried out.
+    /// The server is not the leader. The request had no effect.
     #[error("No cluster leader")]
     NotLeader(Option<LeaderHint>),
-    /// No leader could be found, or none that hears a quorum, in time; certainly not carried out.
+    /// No leader with a quorum was found in time. The request had no effect.
     #[error("No cluster leader")]
     NoLeader,
-    /// This agent knows no server that is alive.
+    /// This agent knows no live server.
     #[error("No known Consul servers")]
     NoServers,
-    /// The datacenter is not one this agent can reach.
+    /// This agent has no route to the datacenter.
     #[error("No path to datacenter")]
     NoPath,
-    /// A bound was reached; certainly not carried out.
+    /// A limit was reached. The request had no effect.
     #[error("{0}")]
     Full(String),
-    /// It may or may not have been carried out.
+    /// The request may or may not have taken effect.
     #[error("{0}")]
     Unknown(String),
-    /// Refused for good.
+    /// The request was rejected, and a retry would be too.
     #[error("{0}")]
     Refused(String),
 }

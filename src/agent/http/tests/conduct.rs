@@ -66,7 +66,7 @@ fn draining_ends_blocking_queries_with_what_there_is_and_closes() {
         let reply = waiting.reply("GET").await;
         assert_eq!((reply.status, reply.index(), reply.header("Connection")), (200, 10, Some("close")));
         assert!(waiting.is_closed().await && idle.is_closed().await);
-        // A program that another test of this process starts holds a copy of the listener until it is executed.
+        // A process that another test forks holds a copy of the listener until its `exec`.
         let refused = async { while TcpStream::connect(served.addr).await.is_ok() {} };
         timeout::<Tokio, _>(Duration::from_secs(10), refused).await.expect("nobody listens any more");
     });

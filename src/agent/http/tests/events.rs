@@ -64,7 +64,7 @@ fn a_list_is_narrowed_by_the_exact_name_and_has_the_index_of_its_newest() {
 fn a_list_waits_until_its_newest_event_is_another() {
     serve(settings(), async |served| {
         let first = fire(&served, "deploy", b"1").await;
-        // Whatever is not the newest's index is no wait: it does not rise.
+        // Any index but the newest event's returns at once, because event indexes are not ordered.
         assert_eq!(served.get(&format!("/v1/event/list?index={}&wait=5m", index(&first) ^ 1)).await.index(), index(&first));
         let mut client = served.connect().await;
         client.send(format!("GET /v1/event/list?name=deploy&index={}&wait=5m HTTP/1.1\r\nHost: l\r\n\r\n", index(&first)).as_bytes()).await;
@@ -118,7 +118,7 @@ fn what_is_no_event_is_refused_with_consuls_status_and_text() {
 #[test]
 fn the_limit_of_an_event_is_to_the_byte() {
     serve(settings(), async |served| {
-        // 512 less what Consul adds to an event of a short name and a payload.
+        // 512 bytes, less Consul's overhead for an event with a short name and a payload.
         let fits = 512 - 13 - 1 - 1 - (1 + 2 + 39) - (2 + 2) - 3 - (2 + 3);
         assert_eq!(served.put("/v1/event/fire/e", &vec![b'x'; fits]).await.status, 200);
         assert_eq!(served.put("/v1/event/fire/e", &vec![b'x'; fits + 1]).await.status, 500);

@@ -3,7 +3,7 @@ use super::wire::{serve, settings};
 use crate::model::Key;
 use crate::state::{Command, Condition, KvCommand};
 
-/// Writes a key; returns the index.
+/// Writes a key and returns its index.
 fn put(backend: &Local, key: &str, value: &str) -> u64 {
     let value = value.as_bytes().to_vec().into();
     backend.apply(Command::Kv(KvCommand::Put { key: Key::from(key), value, flags: 0, condition: Condition::Always })).0

@@ -66,7 +66,7 @@ fn keys_are_unescaped_once_and_a_plus_is_a_plus() {
     });
 }
 
-/// Names that a file system, or Go's `ServeMux`, would take for others.
+/// Names that a file system or Go's `ServeMux` would normalize.
 const ODD_NAMES: [&str; 12] =
     ["a//b", "a/./b", "a/../a/b", "/a/b", "a/b/", "a/b//", "a/b/.", "a/b/c/..", "..", ".", "a%2F%2Fb/", "../status/leader"];
 

@@ -1,4 +1,4 @@
-//! A backend without Raft: a state behind a lock, with watches as the running agent has them.
+//! A backend without Raft: a state behind a lock, with the running agent's watches.
 
 use crate::acl::Rights;
 use crate::agent::cluster::archives::SavedSnapshot;
@@ -35,7 +35,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
-/// How long ago its server heard of the leader.
+/// The reported time since the last leader contact.
 const AGE: Duration = Duration::from_millis(12);
 
 #[derive(Clone)]
@@ -48,7 +48,7 @@ struct Inner {
     rings: watch::Sender<Arc<EventRing>>,
     journal: LogStream,
     store: Mutex<Store>,
-    /// Somebody began or ceased to wait.
+    /// Signals a change in the number of waiters.
     waiters_changed: Notify,
 }
 
@@ -62,7 +62,7 @@ struct Store {
     change_refused: Option<LocalError>,
 }
 
-/// Takes a waiter out when its request is dropped.
+/// Removes a waiter when its request is dropped.
 struct Waiting<'a>(&'a Inner, WaiterId);
 
 impl Drop for Waiting<'_> {
@@ -108,17 +108,17 @@ impl Local {
         self.store().healthy = false;
     }
 
-    /// From now on the agent's registrations are these.
+    /// Replaces the agent's registrations.
     pub(super) fn register(&self, view: LocalView) {
         self.0.registrations.send(Arc::new(view));
     }
 
-    /// Completes when so many watch the registrations.
+    /// Waits until `count` requests watch the registrations.
     pub(super) async fn until_watched(&self, count: usize) {
         self.until(|inner| inner.registrations.receivers() == count).await;
     }
 
-    /// Completes when so many watch the events.
+    /// Waits until `count` requests watch the events.
     pub(super) async fn until_events_watched(&self, count: usize) {
         self.until(|inner| inner.rings.receivers() == count).await;
     }
@@ -134,12 +134,12 @@ impl Local {
         }
     }
 
-    /// Changes of the agent's registrations are refused from now on.
+    /// Makes all further changes of registrations fail.
     pub(super) fn refuse_changes(&self, why: LocalError) {
         self.store().change_refused = Some(why);
     }
 
-    /// What was asked of the agent, beside reads and writes.
+    /// The backend calls so far, other than reads and writes.
     pub(super) fn calls(&self) -> Vec<String> {
         self.store().calls.clone()
     }
@@ -161,7 +161,7 @@ impl Local {
         (index, reply)
     }
 
-    /// Completes when so many wait.
+    /// Waits until `count` blocking queries are waiting.
     pub(super) async fn until_waiting(&self, count: usize) {
         self.until(|inner| inner.store.lock().unwrap().watches.len() == count).await;
     }
@@ -173,7 +173,7 @@ impl Local {
         if self.store().leader { Ok(()) } else { Err(RequestError::NoLeader) }
     }
 
-    /// The answer, or a registration for the next change, in one step.
+    /// Atomically returns the answer or registers for the next change.
     fn look(&self, query: &Query, min_index: Index) -> Result<Answer, (oneshot::Receiver<()>, WaiterId)> {
         let mut store = self.store();
         let answer = query.answer(&store.state);
@@ -240,7 +240,7 @@ impl Backend for Local {
         Ok(self.apply(command))
     }
 
-    /// Without a clock: whatever is there lives anew.
+    /// There is no clock, so renewing anything that exists succeeds.
     async fn renew(&self, _: &Requester, timer: Timer, dc: Option<String>) -> Result<RenewalResult, RequestError> {
         self.check(dc.as_deref())?;
         let state = &self.store().state;

@@ -9,8 +9,7 @@ fn line(level: Level, message: &str) -> LogLine {
     LogLine { time: Timestamp::from_unix_nanos(0), level, module: "agent".to_owned(), message: message.to_owned(), fields: vec![] }
 }
 
-/// Asks for the log, has `Accept-Encoding` say that compression is welcome, and reads the answer's head, which comes at
-/// once.
+/// Opens a monitor stream that accepts gzip, and reads the response head.
 async fn watching(client: &mut Client, target: &str) {
     client.send(format!("GET {target} HTTP/1.1\r\nHost: l\r\nAccept-Encoding: gzip\r\n\r\n").as_bytes()).await;
     let reply = client.reply("HEAD").await;
@@ -47,7 +46,7 @@ fn draining_ends_a_monitor_in_good_order_and_a_client_that_goes_frees_its_place(
         let refused = served.get("/v1/agent/monitor").await;
         assert_eq!((refused.status, refused.text().contains("64 readers")), (500, true));
         others.clear();
-        // The places are free as soon as the server has heard that the clients went.
+        // The slots are freed once the server has noticed the disconnects.
         while served.get("/v1/agent/monitor?loglevel=zz").await.status == 400 && served.backend.journal().readers() > 1 {
             tokio::task::yield_now().await;
         }

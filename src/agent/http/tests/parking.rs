@@ -12,12 +12,12 @@ fn change(value: &str) -> Command {
     Command::Kv(KvCommand::Put { key: Key::from("a"), value: value.to_owned().into(), flags: 0, condition: Condition::Always })
 }
 
-/// The head without what differs from answer to answer, and the body.
+/// The headers that do not vary between responses, and the body.
 fn likeness(reply: &Reply) -> (Vec<&str>, &[u8]) {
     (reply.head.lines().filter(|line| !line.starts_with("Date: ")).collect(), &reply.body)
 }
 
-/// How many reads of keys were answered, by the meters.
+/// How many key reads the metrics count as answered.
 fn answered(served: &Served) -> u64 {
     let metrics = served.http.shared.telemetry.metrics(Tokio::now());
     let reads = metrics.iter().find(|metric| metric.labels["method"] == "GET" && metric.labels["path"] == "v1_kv_");
@@ -95,7 +95,7 @@ fn a_parked_request_is_answered_like_one_that_did_not_wait_whatever_its_connecti
 fn what_is_sent_ahead_of_a_parked_answer_is_answered_after_it_in_order() {
     serve(settings(), async |served| {
         served.put("/v1/kv/a", b"1").await;
-        // Much more than is read ahead, in one piece with the request that waits and in pieces after it.
+        // Much more than the read-ahead, partly in the same write as the blocking request.
         let ahead: String = (0..500).map(|number| format!("GET /v1/kv/a?raw HTTP/1.1\r\nHost: l\r\nX-Number: {number}\r\n\r\n")).collect();
         let (all, mut index) = (ahead.len(), 10);
         for (with_it, after_it) in [(0, 0), (0, 1), (0, all), (1, all), (9_000, all), (all, all)] {

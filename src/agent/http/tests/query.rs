@@ -1,6 +1,6 @@
 use super::wire::{serve, settings};
 
-/// The id in the answer to a creation.
+/// The ID in the response to a create.
 fn id(text: &str) -> String {
     text.trim_start_matches("{\"ID\":\"").trim_end_matches("\"}").to_owned()
 }

@@ -82,7 +82,7 @@ fn a_client_that_knows_the_hash_waits_for_another() {
         let mut client = served.connect().await;
         client.send(format!("GET {target}&wait=5m HTTP/1.1\r\nHost: l\r\n\r\n").as_bytes()).await;
         served.backend.until_watched(1).await;
-        // Another service's change is not news.
+        // A change of another service does not end the wait.
         let mut later = view();
         later.services.insert("w2".into(), service("w2", "web", 8).1);
         served.backend.register(later.clone());

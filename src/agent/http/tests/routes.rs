@@ -33,7 +33,7 @@ fn paths_are_cleaned_by_redirect_and_unprintable_ones_refused() {
             ("//v1/kv/a//b", "/v1/kv/a//b"),
             ("/v1//event/fire/a//b", "/v1/event/fire/a//b"),
         ] {
-            // Who follows a 301 leaves the body behind.
+            // A client that follows a 301 drops the body.
             let reply = served.put(target, b"1").await;
             assert_eq!((reply.status, reply.header("Location")), (308, Some(location)), "{target}");
         }
@@ -212,7 +212,7 @@ fn the_operator_sees_and_changes_raft_and_autopilot() {
 #[test]
 fn metrics_count_requests_in_both_formats() {
     serve(settings(), async |served| {
-        // All on one connection: when the server hears that another was closed is open.
+        // One connection for all, because it is undefined when the server notices that another one closed.
         let mut client = served.connect().await;
         client.ask("GET", "/v1/kv/a", b"").await;
         let json = client.ask("GET", "/v1/agent/metrics", b"").await;

@@ -1,6 +1,6 @@
 use super::wire::{serve, settings};
 
-/// The text between quotes behind `"name":`.
+/// The quoted string after `"name":`.
 fn field<'a>(text: &'a str, name: &str) -> &'a str {
     let behind = text.split_once(&format!("\"{name}\":\"")).expect("it is there").1;
     behind.split_once('"').expect("it ends").0

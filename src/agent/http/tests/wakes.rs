@@ -1,4 +1,4 @@
-//! What a request costs in turns of its task.
+//! How often a request wakes its task.
 
 use super::local::Local;
 use super::wire::settings;

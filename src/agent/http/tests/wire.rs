@@ -1,4 +1,4 @@
-//! A client that speaks bytes, and a server on loopback for it.
+//! A raw HTTP client, and a loopback server for it.
 
 use super::local::Local;
 use crate::agent::http::{Http, HttpSettings, LiveHttpSettings};
@@ -44,7 +44,7 @@ pub(super) fn settings() -> HttpSettings {
     }
 }
 
-/// The usual settings that can be reloaded, with what `change` makes of them.
+/// The default reloadable settings, modified by `change`.
 pub(super) fn live(change: impl FnOnce(&mut LiveHttpSettings)) -> Arc<ArcSwap<LiveHttpSettings>> {
     let mut live = LiveHttpSettings {
         allowed_hosts: Vec::new(),
@@ -76,14 +76,14 @@ impl Served {
         Client { stream: TcpStream::connect(self.addr).await.unwrap(), read: vec![] }
     }
 
-    /// Completes when so many connections are taken apart while their requests wait.
+    /// Waits until `count` requests are parked.
     pub(super) async fn until_parked(&self, count: usize) {
         while self.http.shared.connections.count_in(ConnectionPhase::Parked) != count {
             tokio::task::yield_now().await;
         }
     }
 
-    /// One request on a connection of its own.
+    /// Sends one request on a new connection.
     pub(super) async fn ask(&self, method: &str, target: &str, body: &[u8]) -> Reply {
         self.connect().await.ask(method, target, body).await
     }
@@ -97,13 +97,12 @@ impl Served {
     }
 }
 
-/// A connection.
 pub(super) struct Client {
     stream: TcpStream,
     read: Vec<u8>,
 }
 
-/// An answer as it was sent.
+/// A response as it was on the wire.
 #[derive(Debug)]
 pub(super) struct Reply {
     pub(super) status: u16,
@@ -112,7 +111,7 @@ pub(super) struct Reply {
 }
 
 impl Reply {
-    /// The value of a header, whose name must be spelt like this.
+    /// The value of a header. The name is case-sensitive.
     pub(super) fn header(&self, name: &str) -> Option<&str> {
         self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
     }
@@ -140,7 +139,7 @@ impl Client {
         self.ask_with(method, target, "", body).await
     }
 
-    /// Headers end in CRLF each.
+    /// Each of `headers` ends in CRLF.
     pub(super) async fn ask_with(&mut self, method: &str, target: &str, headers: &str, body: &[u8]) -> Reply {
         let length = if body.is_empty() && method == "GET" { String::new() } else { format!("Content-Length: {}\r\n", body.len()) };
         let head = format!("{method} {target} HTTP/1.1\r\nHost: localhost\r\n{headers}{length}\r\n");
@@ -148,7 +147,7 @@ impl Client {
         self.reply(method).await
     }
 
-    /// The next answer to a request of this method.
+    /// Reads the next response to a request with this method.
     pub(super) async fn reply(&mut self, method: &str) -> Reply {
         let end = loop {
             if let Some(at) = self.read.windows(4).position(|window| window == b"\r\n\r\n") {
@@ -168,7 +167,7 @@ impl Client {
         reply
     }
 
-    /// The next chunk of a body that is sent in chunks, as text; `None` is the last one.
+    /// The next chunk of a chunked body; `None` at its end.
     pub(super) async fn chunk(&mut self) -> Option<String> {
         let (start, length) = loop {
             if let Some(at) = self.read.windows(2).position(|window| window == b"\r\n") {

@@ -1,5 +1,5 @@
-//! Events and questions at this agent: what gossip brings is judged, remembered and answered here; what clients fire
-//! and ask goes out here.
+//! User events and queries at this agent: filters, stores and answers those from gossip, and sends those of its
+//! clients.
 
 mod remote_exec;
 
@@ -21,16 +21,16 @@ use crate::runtime::{Runtime, watch};
 use std::sync::Arc;
 use tokio::sync::{Mutex, Semaphore, mpsc};
 
-/// Events and questions that wait for the agent; gossip's relay waits for room.
+/// The queue length from gossip's relay, which waits when it is full.
 const WAITING: usize = 64;
 
-/// Handlers that answer questions at once. A further question is not answered.
+/// Query handlers that run at once. Further queries get no response.
 const HANDLERS: usize = 16;
 
-/// The name of the question that every agent answers, with its version.
+/// The built-in query that every agent answers with its version.
 pub const PING: &str = "ping";
 
-/// What the agent keeps of events.
+/// The agent's recent user events.
 #[derive(Debug)]
 pub(crate) struct UserEventStore {
     ring: watch::Sender<Arc<EventRing>>,
@@ -40,14 +40,14 @@ pub(crate) struct UserEventStore {
 }
 
 impl UserEventStore {
-    /// The queue that gossip fills, and who reads it.
+    /// Returns the sender for gossip, and the store that receives from it.
     pub fn new() -> (mpsc::Sender<PublicPool>, UserEventStore) {
         let (sender, incoming) = mpsc::channel(WAITING);
         let (ring, _) = watch::channel(Arc::default());
         (sender, UserEventStore { ring, incoming: Mutex::new(incoming), answering: Arc::new(Semaphore::new(HANDLERS)) })
     }
 
-    /// The events that concerned this agent, now and whenever there is a new one.
+    /// Watches the recent user events that matched this agent.
     pub fn watch(&self) -> watch::Receiver<Arc<EventRing>> {
         self.ring.subscribe()
     }
@@ -59,21 +59,21 @@ impl UserEventStore {
     }
 }
 
-/// Judges, remembers and answers what gossip brings.
+/// Filters, stores and answers the user events and queries from gossip.
 pub(crate) struct EventReceiver<R: Runtime> {
     pub store: Arc<UserEventStore>,
     pub config: Arc<Config>,
     pub lan: GossipPool<R>,
-    /// Its services decide which events concern this agent.
+    /// Its services decide which event filters match.
     pub local: LocalAgent<R>,
-    /// Their handlers answer questions.
+    /// Their handlers answer queries.
     pub watches: Arc<ConfiguredWatches<R>>,
     /// `None` with `disable_remote_exec`.
     pub jobs: Option<Arc<RemoteJobs<R>>>,
 }
 
 impl<R: Runtime> EventReceiver<R> {
-    /// Takes what gossip brings for as long as the pool lives.
+    /// Runs until the pool stops.
     pub async fn receive_public(&self) {
         let mut incoming = self.store.incoming.lock().await;
         while let Some(what) = incoming.recv().await {
@@ -90,7 +90,7 @@ impl<R: Runtime> EventReceiver<R> {
 
     fn receive_event(&self, event: Arc<UserEvent>) {
         match Concern::of(&event.scope) {
-            // As with Consul, it is no user event: watches and lists do not have it.
+            // As in Consul this is not a user event, so watches and lists do not show it.
             Ok(concern) if event.name == EXEC_EVENT && self.concerns(&concern) => match &self.jobs {
                 Some(jobs) => jobs.begin(&event.payload),
                 None => tracing::info!("exec: a job is not run here, because disable_remote_exec is true"),
@@ -104,7 +104,7 @@ impl<R: Runtime> EventReceiver<R> {
         }
     }
 
-    /// Everybody says at once whether a question concerns it, and then its last word.
+    /// Acks at once whether a query matches this agent, then sends the final response.
     async fn answer_query(&self, question: Arc<Question>) {
         let concerned = Concern::of(&question.scope).is_ok_and(|concern| self.concerns(&concern));
         if !concerned {
@@ -120,7 +120,7 @@ impl<R: Runtime> EventReceiver<R> {
         self.lan.say(question.clone(), QuestionReply::Heard).await;
         let handler = self.watches.answerer(&question.name).zip(self.store.answering.clone().try_acquire_owned().ok());
         let Some((watch, permit)) = handler else { return self.lan.say(question, QuestionReply::Nothing).await };
-        // Others are heard meanwhile.
+        // Spawned, so that other messages are handled meanwhile.
         let (watches, lan) = (self.watches.clone(), self.lan.clone());
         drop(R::spawn(async move {
             let answer = watches.answer_by_handler(&watch, &question).await;
@@ -130,7 +130,7 @@ impl<R: Runtime> EventReceiver<R> {
     }
 }
 
-/// Asks everybody and waits until enough have answered, or the patience is over.
+/// Sends a query, and waits until enough members have responded or it times out.
 pub(crate) async fn ask_everybody<R: Runtime>(lan: &GossipPool<R>, ask: QuestionSpec) -> GossipAnswers {
     let mut replies = lan.question(ask).await;
     let mut answers = GossipAnswers::default();
@@ -143,7 +143,7 @@ pub(crate) async fn ask_everybody<R: Runtime>(lan: &GossipPool<R>, ask: Question
     answers
 }
 
-/// The same for a token. Only nodes that it may read are told of, and counted.
+/// The same on behalf of a token. Only nodes that it may read are reported and counted.
 pub(crate) async fn ask_for<R: Runtime>(rights: &Rights, lan: &GossipPool<R>, mut ask: QuestionSpec) -> Result<GossipAnswers, Denial> {
     authorize_scope(&mut ask.scope, rights)?;
     let is_visible = |node: &NodeName| rights.allows(Resource::Node.read(), node.as_str());

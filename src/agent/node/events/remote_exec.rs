@@ -1,8 +1,8 @@
-//! Runs the jobs of `exec`, where `disable_remote_exec` is false.
+//! Runs the jobs of `muster exec`, if `disable_remote_exec` is false.
 //!
-//! The agent reads the job and reports with its agent token, also on a server: what that token may read and write is
-//! what decides where jobs can come from. It runs nothing before its `ack` is written, and ends the program when a
-//! report is refused, which is what happens once `exec` has given its session up.
+//! The agent reads the job and reports with its agent token, also on a server, so that token's permissions decide where
+//! jobs can come from. It runs nothing before its `ack` is written. It kills the command when a report is refused,
+//! which happens once `exec` has destroyed its session.
 
 use crate::agent::cluster::requests::Router;
 use crate::agent::wire::Refusal;
@@ -18,27 +18,26 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 
-/// Jobs that run at once. A further one is not acknowledged.
+/// Further jobs are not acknowledged.
 const MAX_JOBS: usize = 16;
-/// How long a program may run. Five hexadecimal digits number its reports for as long.
+/// Reports are numbered with five hexadecimal digits, which last this long.
 const MAX_RUN_TIME: Duration = Duration::from_secs(24 * 3600);
-/// The most output of one job that is reported: every server holds that of all agents in memory.
+/// Limit on one job's reported output, because every server holds that of all agents in memory.
 const MAX_OUTPUT_BYTES: usize = 4 << 20;
 const OUTPUT_CUT: &[u8] = b"\nmuster: further output is left out, 4 MiB is the most\n";
-/// Output is gathered for one report until there is so much, or for so long.
+/// Output is batched into one report up to this size or this delay.
 const REPORT_BYTES: usize = 32 << 10;
 const GATHERING: Duration = Duration::from_millis(100);
-/// Pieces of output that wait to be reported. Then the program waits.
+/// Queued output chunks. When the queue is full the command blocks.
 const WAITING_PIECES: usize = 8;
-/// A report that finds no leader is tried so often, with this pause.
+/// Attempts and retry delay for a report while there is no leader.
 const ATTEMPTS: usize = 5;
 const AGAIN: Duration = Duration::from_secs(1);
-/// The exit code of a program that has none of its own.
+/// The exit code reported for a command that has none.
 const FAILED: i32 = 255;
-/// Below `data_dir`: scripts while they run.
+/// Holds running scripts, below `data_dir`.
 const DIRECTORY: &str = "exec";
 
-/// What runs jobs.
 pub(crate) struct RemoteJobs<R: Runtime> {
     router: Arc<Router<R>>,
     disk: R::Disk,
@@ -52,7 +51,7 @@ impl<R: Runtime> RemoteJobs<R> {
         if router.config().disable_remote_exec {
             return None;
         }
-        // What an agent that was killed left behind.
+        // Remove scripts left by a killed agent.
         for name in disk.list(DIRECTORY).unwrap_or_default() {
             let _ = disk.remove(&format!("{DIRECTORY}/{name}"));
         }
@@ -60,7 +59,7 @@ impl<R: Runtime> RemoteJobs<R> {
         Some(Arc::new(RemoteJobs { router: router.clone(), disk: disk.clone(), shell: shell.to_owned(), places }))
     }
 
-    /// Begins the job that an event with this payload tells of. It ends with the agent at the latest.
+    /// Starts the job that an event with this payload announces. It is killed when the agent stops.
     pub fn begin(self: &Arc<Self>, payload: &[u8]) {
         let place = match JobPlace::parse(payload) {
             Ok(place) => place,
@@ -98,7 +97,7 @@ impl<R: Runtime> RemoteJobs<R> {
             };
             match ran {
                 Ok(code) => Ok(code),
-                // Whoever asked is told why, in the place of the program's output.
+                // The caller gets the error in place of the command's output.
                 Err(why) => output.send(format!("muster: {why}\n").into()).await.map(|()| FAILED).map_err(|_| why),
             }
         };
@@ -111,7 +110,7 @@ impl<R: Runtime> RemoteJobs<R> {
         self.router.access().or_default(self.router.access().token(AgentTokenKind::Agent))
     }
 
-    /// The inner error is that of a job which is there, and cannot be understood.
+    /// The inner error means that the job exists but is invalid.
     async fn fetch(&self, place: &JobPlace) -> Result<Result<RemoteJob, String>, String> {
         let (query, options) = (Query::KvGet { key: place.job() }, ReadOptions { requester: self.requester(), ..ReadOptions::default() });
         let answered = self.router.read(&query, &options, None).await.map_err(|refusal| format!("the job cannot be read: {refusal}"))?;
@@ -128,7 +127,7 @@ impl<R: Runtime> RemoteJobs<R> {
             JobProgram::Script(text) => {
                 let script =
                     ScriptFile::write(&self.disk, R::random(), &text).map_err(|error| format!("the script cannot be stored: {error}"))?;
-                // Its interpreter is run and not the file, which may lie where nothing can be executed.
+                // Run the interpreter, not the file, which may be on a `noexec` mount.
                 let mut args = interpreter(&text).unwrap_or_else(|| vec![self.shell.clone()]);
                 args.push(self.router.config().data_dir.clone().unwrap_or_default().join(&script.name).display().to_string());
                 (args, Some(script))
@@ -144,7 +143,7 @@ impl<R: Runtime> RemoteJobs<R> {
         }
     }
 
-    /// Reports output until there is no more, and an empty value whenever there was none for `silence`.
+    /// Reports output until it ends, and an empty heartbeat after each `silence` without any.
     async fn report_output(&self, place: &JobPlace, mut pieces: mpsc::Receiver<Vec<u8>>, silence: Duration) -> Result<(), String> {
         let (mut number, mut room, mut is_over) = (0u32, Some(MAX_OUTPUT_BYTES), false);
         while !is_over {
@@ -169,7 +168,7 @@ impl<R: Runtime> RemoteJobs<R> {
         Ok(())
     }
 
-    /// A session that has a lock takes it again without effect, so a write whose outcome is unknown can be repeated.
+    /// Acquiring a lock twice with one session has no effect, so a write with an unknown outcome can be retried.
     async fn report(&self, place: &JobPlace, name: &str, value: Vec<u8>) -> Result<(), String> {
         let key = place.report(&self.router.config().node_name, name);
         let command = Command::Kv(KvCommand::Lock { key, value: value.into(), flags: 0, session: place.session });
@@ -188,7 +187,7 @@ impl<R: Runtime> RemoteJobs<R> {
     }
 }
 
-/// A script on disk, removed with this.
+/// A script file that is removed on drop.
 struct ScriptFile<'a, D: Disk> {
     disk: &'a D,
     name: String,
@@ -205,7 +204,7 @@ impl<'a, D: Disk> ScriptFile<'a, D> {
 
 impl<D: Disk> Drop for ScriptFile<'_, D> {
     fn drop(&mut self) {
-        // The next start removes what stays.
+        // The next start removes leftovers.
         let _ = self.disk.remove(&self.name);
     }
 }

@@ -1,5 +1,5 @@
-//! What alias checks need from servers. For targets on other nodes, one blocking query a node and token, however many
-//! checks follow it. For targets on this agent, the rights of their tokens.
+//! The server-side inputs of alias checks. Targets on other nodes use one blocking query per node and token, however
+//! many checks follow them. Targets on this agent need the permissions of their tokens.
 
 use super::{LocalAgent, RegistrationDriver};
 use crate::agent::cluster::requests::Router;
@@ -15,20 +15,19 @@ use imbl::ordmap::DiffItem;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long a query waits for a change. A change that goes unnoticed because no server can be asked lasts no longer
-/// than that afterwards.
+/// The wait of the blocking query. It also limits how long a change is missed after an outage.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Pause after a first failure; it doubles up to [`MAX_BACKOFF`], and up to as much again is added by chance.
+/// Backoff after the first failure. It doubles up to [`MAX_BACKOFF`], plus up to 100 % jitter.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
 /// How often the tokens of alias checks are resolved again.
 const TOKEN_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The alias checks that follow a node: each with the id of the service it follows, empty for the node itself.
+/// The alias checks that follow one node, each with its target service ID (empty for the node itself).
 type Followers = BTreeSet<(CheckId, String)>;
 
-/// The other nodes that are followed, by name in lower case.
+/// The followed nodes, by lower-case name and token.
 fn followed(view: &LocalView, own: &NodeName) -> BTreeMap<(String, Option<Secret>), Followers> {
     let mut nodes: BTreeMap<(String, Option<Secret>), Followers> = BTreeMap::new();
     for (id, check) in &view.checks {
@@ -41,7 +40,7 @@ fn followed(view: &LocalView, own: &NodeName) -> BTreeMap<(String, Option<Secret
     nodes
 }
 
-/// Whether an alias check or a service's token changed. It looks only at what differs.
+/// Whether an alias check or a service's token changed. It compares only the differing entries.
 fn may_follow_others(before: &LocalView, now: &LocalView, own: &NodeName) -> bool {
     let is_alias = |probe| alias_target(probe, own).is_some();
     let checks = before.checks.diff(&now.checks).any(|item| match item {
@@ -52,14 +51,14 @@ fn may_follow_others(before: &LocalView, now: &LocalView, own: &NodeName) -> boo
 }
 
 impl<R: Runtime> RegistrationDriver<R> {
-    /// Keeps every alias check of another node as its target stands.
+    /// Keeps the alias checks of other nodes in sync with their targets.
     pub(super) async fn follow_aliases(&self) {
         loop {
             let mut view = self.local.view();
             let nodes = followed(&view, &self.router.config().node_name);
             let following = nodes.iter().map(|((node, token), followers)| self.follow(node, token.as_ref(), followers).boxed());
             let mut following: FuturesUnordered<BoxFuture<'_, ()>> = following.collect();
-            // Most changes are of no concern here.
+            // Most changes do not affect alias checks.
             let changed = async {
                 loop {
                     self.local.0.aliases.notified().await;
@@ -87,14 +86,14 @@ impl<R: Runtime> RegistrationDriver<R> {
             let options = ReadOptions { mode, requester, min_index: seen, wait: Some(TIMEOUT), ..ReadOptions::default() };
             match self.router.read(&Query::WholeNode { node: node.to_owned() }, &options, None).await {
                 Ok(answered) => {
-                    // An index that goes back is another cluster's, or a server's that lost its log.
+                    // An index that goes back is from a rebuilt cluster, or from a server that lost its log.
                     seen = if answered.answer.marks.index < seen { 0 } else { answered.answer.marks.index.max(1) };
                     pause = INITIAL_BACKOFF;
                     self.local.settle_aliases(node, followers, &answered.answer);
                 }
                 Err(refusal) => {
                     if refusal.is_denial() {
-                        // Unlike an outage this does not pass by itself, so the last verdict must not stand.
+                        // Unlike an outage this does not go away by itself, so the last status must not stand.
                         seen = 0;
                         for (check, _) in followers {
                             let verdict = CheckResult { status: CheckStatus::Critical, output: refusal.to_string() };
@@ -112,7 +111,7 @@ impl<R: Runtime> RegistrationDriver<R> {
 }
 
 impl<R: Runtime> LocalAgent<R> {
-    /// Keeps the rights current by which alias checks of this agent's own services are judged.
+    /// Refreshes the permissions for alias checks of this agent's own services.
     pub(crate) async fn resolve_alias_tokens(&self, router: &Router<R>, subscriptions: &Subscriptions<R>) {
         let (access, mut news) = (router.access(), router.access().news());
         loop {
@@ -143,7 +142,7 @@ impl<R: Runtime> LocalAgent<R> {
     }
 }
 
-/// How a target stands by what the catalog has of its node.
+/// A target's status, from the catalog's checks of its node.
 fn verdict(node: &str, service: &str, answer: &Answer) -> CheckResult {
     match &*answer.rows {
         Rows::WholeNode(Some(whole)) => verdict_of_rows(node, service, whole.services.iter().map(|row| row.id()), &whole.checks),

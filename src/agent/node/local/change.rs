@@ -1,4 +1,4 @@
-//! What clients and definition files ask for.
+//! Applies changes of registrations from the HTTP API and from definition files.
 
 use super::{LocalAgent, records};
 use crate::config::{CheckTuning, ScriptChecks, runs_programs};
@@ -8,15 +8,15 @@ use crate::runtime::{Runtime, timeout};
 use std::net::IpAddr;
 
 impl<R: Runtime> LocalAgent<R> {
-    /// Makes a change. What is to be kept is on disk when this returns, and the catalog was told once if that could be
-    /// done: if not, it will be. Of heartbeats those that turn their check are kept; of the others, when the last came
-    /// is written now and then.
+    /// Applies a change. When this returns it is durable, and one sync to the catalog was attempted; a failed sync is
+    /// retried later. A TTL update is persisted at once only if it changes the check's status. For the others, the time
+    /// of the last one is written periodically.
     pub async fn change(&self, change: LocalChange) -> Result<(), LocalError> {
         if let LocalChange::Heartbeat { .. } = change {
             return self.heartbeat(change).await;
         }
         let agent = self.clone();
-        // A change that was begun is made, though its client goes away: files and registrations must not part.
+        // Spawned, so that files and registrations stay consistent even if the client disconnects.
         let made = R::spawn(async move { agent.register(change).await });
         made.await.unwrap_or_else(|error| Err(LocalError::Disk(format!("the agent is stopping: {error}"))))
     }
@@ -24,8 +24,7 @@ impl<R: Runtime> LocalAgent<R> {
     async fn heartbeat(&self, change: LocalChange) -> Result<(), LocalError> {
         if let Some(kept) = self.step(|core, now| core.heartbeat(now, change, self))? {
             self.0.urgent.notify_one();
-            // A disk that takes nothing is told of where states are written. The check stands as it was told all the
-            // same.
+            // Write errors are logged by the state writer. The check keeps its new status either way.
             let _ = timeout::<R, _>(self.0.attempt, kept).await;
         }
         Ok(())
@@ -35,7 +34,7 @@ impl<R: Runtime> LocalAgent<R> {
         self.refuse_scripts(&change)?;
         let change = completed(change);
         let turn = self.0.changing.lock().await;
-        // Judged on a copy first: nothing may stand here that is not on disk.
+        // Validated on a copy first: nothing may take effect before it is on disk.
         let files = self.step(|core, now| core.local.clone().apply(now.wall, change.clone()))?.files;
         self.write(files).await?;
         let weakly_checked = match &change {
@@ -51,12 +50,12 @@ impl<R: Runtime> LocalAgent<R> {
         drop(turn);
         self.0.aliases.notify_one();
         self.0.alias_tokens.notify_one();
-        // No more than one attempt: what does not get through now goes on being tried.
+        // Wait for one attempt only. Anti-entropy retries a failed one.
         let _ = timeout::<R, _>(self.0.attempt, attempted).await;
         Ok(())
     }
 
-    /// From now on these are the definitions of files. Nothing changes if one of them is refused.
+    /// Replaces the definitions from files. Nothing changes if one of them is invalid.
     pub async fn apply_definitions(&self, services: Vec<ServiceDefinition>, checks: Vec<CheckDefinition>) -> Result<(), LocalError> {
         let services: Vec<ServiceDefinition> = services.into_iter().map(complete).collect();
         let _turn = self.0.changing.lock().await;
@@ -72,7 +71,7 @@ impl<R: Runtime> LocalAgent<R> {
         Ok(())
     }
 
-    /// From now on so much is kept of the outputs of checks (`check_output_max_size`, `discard_check_output`).
+    /// Applies `check_output_max_size` and `discard_check_output`.
     pub fn keep_output(&self, tuning: &CheckTuning) {
         self.step(|core, now| core.keep_output(now, tuning, self));
     }
@@ -82,7 +81,7 @@ impl<R: Runtime> LocalAgent<R> {
         records::write(&self.0.disk, &files).await.map_err(|error| LocalError::Disk(error.to_string()))
     }
 
-    /// Whoever can write over HTTP can have programs run only if that is turned on.
+    /// Script checks over HTTP let any writer run commands, so they need `enable_script_checks`.
     fn refuse_scripts(&self, change: &LocalChange) -> Result<(), LocalError> {
         let checks: &[CheckDefinition] = match change {
             LocalChange::RegisterService { definition, .. } => &definition.checks,
@@ -112,7 +111,7 @@ pub(super) fn completed(change: LocalChange) -> LocalChange {
     }
 }
 
-/// Adds what Consul adds to every service with an address: the same address by its family, for those who ask for one.
+/// Adds the tagged addresses that Consul derives from a service's address, by IP family.
 pub(super) fn complete(definition: ServiceDefinition) -> ServiceDefinition {
     ServiceDefinition { spec: with_families(definition.spec), ..definition }
 }

@@ -1,4 +1,4 @@
-//! Services of containers: many at once, and cheap.
+//! Registers the services of containers in batches.
 
 use super::change::completed;
 use super::{LocalAgent, records};
@@ -7,14 +7,13 @@ use crate::logic::registrar::{RegistrationChange, docker_check_id};
 use crate::runtime::Runtime;
 
 impl<R: Runtime> LocalAgent<R> {
-    /// Makes changes to the services of containers, all of them in one step. What is refused, by service, with the
-    /// reason.
+    /// Applies all changes in one step. Returns the rejected services with the reasons.
     ///
-    /// After a loss of power the files may be older ones: that ends the containers, too, and those that come back are
-    /// registered again. The catalog is told without anyone waiting for it.
+    /// After a power loss the files may be older. That also stops the containers, and those that come back are
+    /// registered again. The catalog is synced in the background.
     pub async fn change_containers(&self, changes: Vec<RegistrationChange>) -> Result<Vec<(String, String)>, String> {
         let agent = self.clone();
-        // Changes that were begun are made: files and registrations must not part.
+        // Spawned, so that files and registrations stay consistent.
         let made = R::spawn(async move { agent.register_containers(changes).await });
         made.await.unwrap_or_else(|error| Err(format!("the agent is stopping: {error}")))
     }
@@ -24,7 +23,7 @@ impl<R: Runtime> LocalAgent<R> {
             changes.into_iter().map(|change| (change.service().to_owned(), completed(local_change(change)))).collect();
         let _turn = self.0.changing.lock().await;
         let (mut files, mut refused) = (Vec::new(), Vec::new());
-        // Judged on a copy first: nothing may stand here that is not in its file.
+        // Validated on a copy first: nothing may take effect before it is in its file.
         self.step(|core, now| {
             let mut copy = core.local.clone();
             changes.retain(|(service, change)| match copy.apply(now.wall, change.clone()) {
@@ -32,7 +31,7 @@ impl<R: Runtime> LocalAgent<R> {
                     files.extend(effects.files);
                     true
                 }
-                // Somebody else was faster: the next comparison finds it.
+                // A concurrent change came first. The next reconcile handles it.
                 Err(LocalError::UnknownService(_) | LocalError::UnknownCheck(_)) => false,
                 Err(why) => {
                     refused.push((service.clone(), why.to_string()));

@@ -1,5 +1,4 @@
-//! The registry, the machine of checks and anti-entropy, joined. Everything here happens in one step, under one lock,
-//! and waits for nothing.
+//! Joins the registry, the check scheduler and anti-entropy. Each operation is one non-blocking step under one lock.
 
 use super::records::file_of;
 use super::runs::{MAX_CONNECTIONS, MAX_PROGRAMS, RunStart, RunningChecks};
@@ -23,48 +22,46 @@ pub(super) struct StepTime {
     pub wall: Timestamp,
 }
 
-/// The three machines and what they have decided. `T` is what a run under way is held by.
+/// The three state machines and their pending outputs. `T` is the handle of a running check.
 pub(super) struct LocalCore<T> {
     pub local: Local,
     checks: Checks,
     sync: AntiEntropy,
     pub runs: RunningChecks<T>,
-    /// Check states to be written, the newest of each.
+    /// Check states to persist, the newest of each.
     states: BTreeMap<RecordFile, FileChange>,
-    /// Who waits until these are on disk, or that was tried; `None` once nobody writes them any more until the end.
+    /// Waiters for the next write of these states. `None` once the writer has stopped.
     unkept: Option<Vec<oneshot::Sender<()>>>,
-    /// What is to be asked of, or written to, the catalog.
+    /// Pending catalog reads and writes.
     requests: Vec<CatalogRequest>,
-    /// Services to be deregistered because they stayed critical.
+    /// Services to deregister because they stayed critical.
     given_up: BTreeSet<Arc<str>>,
-    /// Who waits until the catalog was told of something, or that was tried.
+    /// Waiters for a sync attempt of these registrations.
     awaited: Vec<(Vec<TouchedRegistration>, oneshot::Sender<()>)>,
-    /// When the driver looks again without being woken.
+    /// When the driver next wakes by itself.
     wake_at: Option<Instant>,
     discard_output: bool,
 }
 
-/// Something anti-entropy wants of the catalog.
+/// A request from anti-entropy to the catalog.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum CatalogRequest {
-    /// To know everything about the node.
+    /// Read everything about this node.
     Fetch(antientropy::FetchId),
-    /// To have this written, with the token of its registration if that has one.
+    /// Write this, with its registration's token if that has one.
     Write(antientropy::WriteId, WriteOrder, Box<CatalogCommand>, Option<Secret>),
 }
 
-/// How the machines make runs begin and end.
+/// Starts and cancels check runs for the state machines.
 pub(super) trait RunExecutor {
-    /// What a run under way is held by.
+    /// The handle of a run.
     type Held;
-    /// A run begins.
     fn begin(&self, start: RunStart) -> Self::Held;
-    /// A run is not wanted any more.
     fn cancel(&self, held: Self::Held);
 }
 
 impl<T> LocalCore<T> {
-    /// The machines as they begin. `files` bounds how many checks run at once.
+    /// `files` limits how many checks run at once.
     pub fn new(
         local: Local,
         checks: health::HealthSetup,
@@ -92,14 +89,13 @@ impl<T> LocalCore<T> {
         self.local.view()
     }
 
-    /// How far the catalog follows.
     pub fn sync_status(&self) -> antientropy::SyncStatus {
         self.sync.status()
     }
 
-    /// Makes a change that was asked for. Its files, but for states, are the caller's to write, before.
+    /// Applies a requested change. The caller must already have written its files, except check states.
     ///
-    /// What the catalog may have wrong now.
+    /// Returns the registrations that may now be out of sync.
     pub fn change(
         &mut self,
         now: StepTime,
@@ -112,7 +108,7 @@ impl<T> LocalCore<T> {
         Ok(touched)
     }
 
-    /// Carries out what a change of the registry asks for.
+    /// Executes the effects of a change of the registry.
     pub fn carry_out(&mut self, now: StepTime, effects: Effects, executor: &impl RunExecutor<Held = T>) {
         let mut touched = Vec::new();
         let mut inputs = VecDeque::new();
@@ -129,9 +125,9 @@ impl<T> LocalCore<T> {
         }
     }
 
-    /// A run is over.
+    /// Records the result of a run.
     pub fn done(&mut self, now: StepTime, check: CheckId, run: RunNumber, found: CheckResult, executor: &impl RunExecutor<Held = T>) {
-        // One that was cancelled meanwhile is known no more, here or there.
+        // Both machines ignore a run that was cancelled meanwhile.
         self.runs.done(now.at, run, |start| executor.begin(start));
         let verdict = self.kept(found);
         self.feed(now, health::HealthInput::Done { check, run, verdict }, executor);
@@ -147,7 +143,7 @@ impl<T> LocalCore<T> {
         self.local.authorize_aliases(has_acls, rights)
     }
 
-    /// An alias check's target stands so.
+    /// Records the status of an alias check's target.
     pub fn targeted(&mut self, now: StepTime, check: CheckId, found: CheckResult, executor: &impl RunExecutor<Held = T>) {
         let verdict = self.kept(found);
         self.feed(now, health::HealthInput::Target { check, verdict }, executor);
@@ -158,7 +154,7 @@ impl<T> LocalCore<T> {
         self.carry_out(now, effects, executor);
     }
 
-    /// Does what has fallen due.
+    /// Handles all expired timers.
     pub fn turn(&mut self, now: StepTime, executor: &impl RunExecutor<Held = T>) {
         let (mut inputs, mut touched) = (VecDeque::new(), Vec::new());
         self.checks.handle_timeout(now.at);
@@ -169,13 +165,13 @@ impl<T> LocalCore<T> {
         self.drain_sync(now);
     }
 
-    /// Tells anti-entropy something.
+    /// Feeds an input to anti-entropy.
     pub fn tell(&mut self, now: StepTime, input: antientropy::SyncInput) {
         self.sync.handle(now.at, input);
         self.drain_sync(now);
     }
 
-    /// Completes when the catalog was told of all this, or that was tried.
+    /// Completes after a sync attempt for all of `touched`.
     pub fn attempted(&mut self, touched: Vec<TouchedRegistration>) -> oneshot::Receiver<()> {
         let (over, waiting) = oneshot::channel();
         self.awaited.push((touched, over));
@@ -185,7 +181,7 @@ impl<T> LocalCore<T> {
 
     fn release_waiting(&mut self) {
         let sync = &self.sync;
-        // Dropping the sender wakes whoever waits; one that has gone is dropped with it.
+        // Dropping the sender wakes its waiter. Senders without a waiter are dropped too.
         self.awaited.retain(|(touched, over)| !over.is_closed() && !touched.iter().all(|touched| sync.is_attempted(touched)));
     }
 
@@ -261,8 +257,8 @@ impl<T> LocalCore<T> {
         if self.discard_output { CheckResult { output: String::new(), ..verdict } } else { verdict }
     }
 
-    /// Takes what a check was told. If that turns the check, what completes when its new state is on disk, or that was
-    /// tried: whoever was answered must not be forgotten by a crash.
+    /// Records a TTL update. If it changes the status, returns a receiver that completes after the attempt to persist
+    /// it, so that a crash cannot undo an acknowledged update.
     pub fn heartbeat(
         &mut self,
         now: StepTime,
@@ -277,7 +273,7 @@ impl<T> LocalCore<T> {
         let waiting = self.unkept.as_mut().filter(|_| turned);
         Ok(waiting.map(|waiting| {
             let (kept, written) = oneshot::channel();
-            // A disk that hangs must not gather those who have given up.
+            // A hung disk must not accumulate waiters that have given up.
             waiting.retain(|other| !other.is_closed());
             waiting.push(kept);
             written
@@ -288,71 +284,67 @@ impl<T> LocalCore<T> {
         self.view().checks.get(check).map(|check| check.status)
     }
 
-    /// Who is to be told when what [`LocalCore::take_states`] gave at the same time is on disk, or that was tried: by
-    /// dropping this.
+    /// The waiters for the states that [`LocalCore::take_states`] returned in the same step. Drop them after the write.
     pub fn take_unkept(&mut self) -> Vec<oneshot::Sender<()>> {
         self.unkept.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// Nobody writes states any more before [`LocalCore::rest`] is: who waits is told, and nobody else begins to.
+    /// Marks the state writer as stopped until [`LocalCore::rest`]. Current waiters are released, and no new ones wait.
     pub fn stop_keeping(&mut self) {
         self.unkept = None;
     }
 
-    /// What is to be written of check states, in this order and once; last that the agent lives, if there are any.
+    /// Takes the check states to persist, in order. If there are any, the liveness record comes last.
     pub fn take_states(&mut self, now: StepTime) -> Vec<FileChange> {
         let mut states = std::mem::take(&mut self.states);
         let life = self.local.sign_of_life(now.wall);
         if let Some(life) = &life {
-            // An older one that could not be written.
+            // An older record whose write failed.
             states.remove(file_of(life));
         }
         states.into_values().chain(life).collect()
     }
 
-    /// These could not be written: what is not known better meanwhile is to be, before the next sign of life.
+    /// Requeues failed writes that have not been superseded, ahead of the next liveness record.
     pub fn put_back_states(&mut self, changes: Vec<FileChange>) {
         for change in changes {
             self.states.entry(file_of(&change).clone()).or_insert(change);
         }
     }
 
-    /// Whether check states are to be written.
     pub fn has_states(&self) -> bool {
         !self.states.is_empty()
     }
 
-    /// What is kept of outputs, from the next run or heartbeat of each check on.
+    /// Sets the output limit, effective from each check's next run or TTL update.
     pub fn keep_output(&mut self, now: StepTime, tuning: &CheckTuning, executor: &impl RunExecutor<Held = T>) {
         self.discard_output = tuning.discard_output;
         self.feed(now, health::HealthInput::OutputLimit(tuning.output_max_size), executor);
     }
 
-    /// What is wanted of the catalog, once.
     pub fn take_requests(&mut self) -> Vec<CatalogRequest> {
         std::mem::take(&mut self.requests)
     }
 
-    /// The services that stayed critical for too long, once.
+    /// Takes the services that stayed critical for too long.
     pub fn take_given_up(&mut self) -> BTreeSet<Arc<str>> {
         std::mem::take(&mut self.given_up)
     }
 
-    /// Everything that is to be kept of check states before a stop.
+    /// All check states to persist at shutdown.
     pub fn rest(&mut self, now: StepTime) -> Vec<FileChange> {
         let effects = self.local.rest(now.wall, |check| self.checks.left(now.at, check));
         self.states.clear();
         effects.files
     }
 
-    /// Whether the driver must be woken: there is something for it to do, or something falls due before it looks by
-    /// itself.
+    /// Whether the driver has work, or a timer that expires before its next wake-up.
     pub fn needs_driver(&self) -> bool {
         let idle = self.requests.is_empty() && self.given_up.is_empty();
         !idle || self.next_due().is_some_and(|due| self.wake_at.is_none_or(|wake_at| due < wake_at))
     }
 
-    /// The driver looks again at this time, or when it is woken.
+    /// Records and returns the driver's next wake-up.
     pub fn set_alarm(&mut self) -> Option<Instant> {
         self.wake_at = self.next_due();
         self.wake_at

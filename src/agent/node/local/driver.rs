@@ -1,4 +1,4 @@
-//! What goes on by itself: checks fall due, the catalog is told, states are written down.
+//! Background tasks of local registrations: scheduling checks, syncing the catalog and persisting check states.
 
 use super::core::CatalogRequest;
 use super::tokens::RegisteredTokens;
@@ -24,26 +24,24 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Between two rounds of writing check states at most: what changes more often is written once.
+/// The longest delay between two rounds of writing check states. More frequent changes are coalesced.
 const STATES_PAUSE: Duration = Duration::from_secs(1);
-/// The pause for each state that was written: few are written nearly at once, so that a crash a moment later forgets
-/// nothing.
+/// The delay per state written. With few changes they are written almost at once, so that a crash loses nothing.
 const STATE_PAUSE: Duration = Duration::from_millis(20);
 
-/// Between two signs of life if nothing else is to be written: by so much too early an agent that crashed may seem to
-/// have died.
+/// The interval of the liveness record. A crashed agent may seem to have died up to this much earlier.
 const LIFE_PAUSE: Duration = Duration::from_secs(5);
 
 const UNWRITTEN: &str = "how checks stand could not be written down: after a restart they are critical until they are run or told";
 
-/// What one look of the driver found.
+/// The work found by one iteration of the driver.
 pub(super) struct DueWork {
     requests: Vec<CatalogRequest>,
     given_up: BTreeSet<Arc<str>>,
     deadline: Option<Instant>,
 }
 
-/// States are written as they change while this is there.
+/// A guard: states are persisted as they change while it exists.
 struct StateKeeper<'a, R: Runtime>(&'a LocalAgent<R>);
 
 impl<R: Runtime> Drop for StateKeeper<'_, R> {
@@ -64,7 +62,7 @@ impl<R: Runtime> LocalAgent<R> {
         self.step(|core, now| core.tell(now, input));
     }
 
-    /// Writes check states as they change, and that the agent lives, for as long as it is polled.
+    /// Persists check states and the liveness record until it is dropped.
     pub(super) async fn write_states_as_they_change(&self) {
         let _until_dropped = StateKeeper(self);
         let mut works = true;
@@ -83,7 +81,7 @@ impl<R: Runtime> LocalAgent<R> {
                 if works {
                     tracing::warn!(%error, "{UNWRITTEN}");
                 }
-                // Waits for the next round: nobody is woken.
+                // They wait for the next round, so nobody is woken.
                 self.0.core.lock().expect("no panic while held").put_back_states(Arc::unwrap_or_clone(states));
             }
             works = written.is_ok();
@@ -95,13 +93,13 @@ impl<R: Runtime> LocalAgent<R> {
     async fn pause_unless_somebody_waits(&self, pause: Duration) {
         tokio::select! {
             biased;
-            // Told on: the round that comes is theirs.
+            // Passed on to the round that follows.
             () = self.0.urgent.notified() => self.0.urgent.notify_one(),
             () = sleep::<R>(pause) => {}
         }
     }
 
-    /// Writes down how the checks stand at the end.
+    /// Persists the final check states.
     pub(super) async fn write_last_states(&self, states: Vec<FileChange>) {
         if let Err(error) = self.write_states(Arc::new(states)).await {
             tracing::warn!(%error, "{UNWRITTEN}");
@@ -118,19 +116,19 @@ impl<R: Runtime> LocalAgent<R> {
     }
 }
 
-/// Has the catalog, the disk and the alias checks follow the registrations.
+/// Keeps the catalog, the disk and the alias checks in sync with the registrations.
 pub(crate) struct RegistrationDriver<R: Runtime> {
     pub local: LocalAgent<R>,
     /// Reads and writes the catalog.
     pub router: Arc<Router<R>>,
-    /// Tells how many agents there are, and of new servers.
+    /// Supplies the cluster size, and events about new servers.
     pub lan: GossipPool<R>,
     pub lifecycle: Lifecycle,
     pub tokens: Mutex<RegisteredTokens>,
 }
 
 impl<R: Runtime> RegistrationDriver<R> {
-    /// Looks after the registrations until the agent begins to leave.
+    /// Runs until the agent begins to leave.
     pub(crate) async fn sync_registrations(&self) {
         let working = async {
             tokio::join!(self.drive(), self.local.write_states_as_they_change(), self.follow_aliases(), self.notify_members());
@@ -147,7 +145,7 @@ impl<R: Runtime> RegistrationDriver<R> {
         let mut under_way: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
         loop {
             let DueWork { requests, given_up, deadline } = local.look();
-            // Anti-entropy bounds its requests, and what is given up is a service each.
+            // No limit is needed here: anti-entropy limits its requests, and each service is given up once.
             under_way.extend(requests.into_iter().map(|request| self.run(request).boxed()));
             under_way.extend(given_up.into_iter().map(|service| self.give_up(service).boxed()));
             tokio::select! {
@@ -202,7 +200,7 @@ impl<R: Runtime> RegistrationDriver<R> {
         self.local.tell(input);
     }
 
-    /// A write that was denied had no effect, so the next token may try it under the same number.
+    /// A denied write had no effect, so the next token may retry it with the same sequence number.
     async fn write(&self, order: &WriteOrder, command: &CatalogCommand, token: Option<Secret>) -> Result<(Index, Reply), Refusal> {
         let mut denials = Vec::new();
         for writer in self.writers(command, token) {
@@ -211,8 +209,8 @@ impl<R: Runtime> RegistrationDriver<R> {
                 done => return done,
             }
         }
-        // An instance whose token is gone would stay passing in the catalog for ever. The agent may not write it, but
-        // it may take it off its node.
+        // An instance whose token was deleted would stay passing in the catalog forever. The agent may not update it,
+        // but may deregister it from its node.
         if let Some(removal) = removal_if_critical(command) {
             match self.router.write(&self.router.access().itself(), Command::Ordered { order: order.clone(), command: removal }, None).await
             {
@@ -224,7 +222,7 @@ impl<R: Runtime> RegistrationDriver<R> {
         Err(Refusal::Refused(denials.join("; ")))
     }
 
-    /// What the catalog has of this node; `None` if that cannot be known.
+    /// This node's rows in the catalog. `None` if the read fails.
     async fn fetch_own_node(&self) -> Option<Option<WholeNode>> {
         let query = Query::WholeNode { node: self.router.config().node_name.to_string() };
         let options = ReadOptions { requester: self.router.access().itself(), ..ReadOptions::default() };
@@ -238,7 +236,7 @@ impl<R: Runtime> RegistrationDriver<R> {
         match answered.map(|answered| answered.answer.rows.into_rows()) {
             Ok(Rows::WholeNode(found)) => Some(found),
             Ok(_) => None,
-            // Like a token that sees nothing: all is written again, and the log says what is denied.
+            // Treated like a token that sees nothing: everything is rewritten, and denials are logged.
             Err(denial) if denial.is_denial() => Some(None),
             Err(refusal) => {
                 tracing::debug!(%refusal, "the catalog could not be compared with the registrations");
@@ -254,7 +252,7 @@ impl<R: Runtime> RegistrationDriver<R> {
         }
     }
 
-    /// Tells anti-entropy how large the pool is and when there may be somebody to tell again.
+    /// Feeds anti-entropy the pool's size, and events about servers that become reachable.
     async fn notify_members(&self) {
         let mut events = self.lan.events();
         let mut leadership = self.router.raft().map(crate::raft::Raft::watch_leadership);
@@ -286,7 +284,7 @@ impl<R: Runtime> RegistrationDriver<R> {
     }
 }
 
-/// The removal of the instance that `command` turns critical, if it does.
+/// A deregistration of the instance that `command` turns critical, if any.
 fn removal_if_critical(command: &CatalogCommand) -> Option<CatalogCommand> {
     let CatalogCommand::Register { node, checks, .. } = command else { return None };
     let failed = checks.iter().find(|check| check.status == CheckStatus::Critical && !check.service_id.is_empty())?;

@@ -1,18 +1,17 @@
-//! How often the agent has begun to tell the catalog of itself: what orders its writes over restarts. A clock would not
-//! do, it may go back.
+//! The restart counter (*life*), which orders an agent's catalog writes across restarts. A clock could go back.
 //!
-//! A number that cannot be read or kept is no reason not to start: the catalog refuses writes of a life that is over,
-//! and names it.
+//! A counter that cannot be read or written does not prevent startup: the catalog rejects writes from an old life, and
+//! reports the current one.
 
 use super::LocalAgent;
 use crate::runtime::{Disk, Runtime, replace_file};
 use crate::state::MAX_LIFE_STEP;
 use std::io;
 
-/// Holds the number of the last life.
+/// Holds the counter.
 const FILE: &str = "lives";
 
-/// Begins the next life; its number is on disk when this returns, if the disk takes it.
+/// Increments the counter, durably if the disk allows.
 pub(super) async fn begin<D: Disk>(disk: &D) -> u64 {
     let life = last(disk).saturating_add(1);
     keep(disk, life).await;
@@ -41,8 +40,8 @@ async fn keep<D: Disk>(disk: &D, life: u64) {
 }
 
 impl<R: Runtime> LocalAgent<R> {
-    /// Makes sure that the next life has a greater number than `life`, before anything is written in it. A number
-    /// that the catalog found too far ahead is forgotten.
+    /// Persists `life` before anything is written under it, so that the next restart gets a higher one. It also
+    /// replaces a number that the catalog rejected as too high.
     pub(super) async fn keep_life(&self, life: u64) {
         let mut kept = self.0.life.lock().await;
         if *kept < life || *kept - life > MAX_LIFE_STEP {

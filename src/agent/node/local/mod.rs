@@ -1,11 +1,9 @@
-//! What an agent does for its own node: it keeps the registrations on disk, runs their checks and has the catalog
-//! follow.
+//! The agent's own node: persists its registrations, runs their checks and syncs them to the catalog.
 //!
-//! [`core`] joins three machines: the registry, the checks, and anti-entropy. Whoever has news for them (a request, a
-//! run that is over, the driver when something falls due) takes their lock, takes one step and is done, so a heartbeat
-//! that changes nothing wakes nobody. What has to wait for a disk or the network is outside: [`change`] for what
-//! clients ask, [`driver`] for the rest. A run has a task for as long as it takes; a check that is not being run has
-//! none.
+//! [`core`] joins three state machines: the registry, the check scheduler and anti-entropy. A request, a finished run
+//! or the driver takes their lock for one step, so a TTL update that changes nothing wakes no task. Disk and network
+//! I/O happen outside the lock: in [`change`] for client requests, in [`driver`] for the rest. A check has a task only
+//! while it runs.
 
 mod aliases;
 mod change;
@@ -39,42 +37,41 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use write_failures::WriteFailures;
 
-/// The agent's registrations, at work. Clones are the same.
+/// A handle to the agent's registrations and checks, cheap to clone.
 pub(crate) struct LocalAgent<R: Runtime>(Arc<SharedLocal<R>>);
 
 struct SharedLocal<R: Runtime> {
     core: Mutex<LocalCore<R::JoinHandle<()>>>,
-    /// What the core's registry shows, for readers without its lock.
+    /// A snapshot of the registry, for lock-free reads.
     view: ArcSwap<LocalView>,
-    /// The view as of the last change of a service: checks change too often to wake those who wait for a service.
+    /// The snapshot at the last change of a service. Checks change too often to wake the watchers of services.
     services: watch::Sender<Arc<LocalView>>,
-    /// Held while a registration is judged, written and made: the files are in the order of the changes.
+    /// Held while a change is validated, written and applied, so that the files are in the order of the changes.
     changing: tokio::sync::Mutex<()>,
-    /// There is something for the driver to do.
+    /// Wakes the driver.
     driver: Notify,
-    /// There are check states to be written.
+    /// Signals check states to persist.
     states: Notify,
-    /// Somebody waits until they are.
+    /// Signals that a request waits for them.
     urgent: Notify,
-    /// Alias checks may follow other nodes than before.
+    /// Signals that the targets of alias checks may have changed.
     aliases: Notify,
     /// The same, for the task that resolves the tokens of alias checks of this agent's own services.
     alias_tokens: Notify,
     disk: R::Disk,
-    /// The last life that was written down. Held while another is.
+    /// The last persisted restart counter. Held during a write.
     life: tokio::sync::Mutex<u64>,
-    /// Held while check states are written: one round may outlast whoever began it.
+    /// Held while check states are written, because a round may outlive the task that started it.
     writing: Arc<Mutex<()>>,
-    /// What the catalog could not be told.
     write_failures: Mutex<WriteFailures>,
     lint_log: Mutex<lint_log::LintLog>,
     setting: ProbeSetting,
     scripts: ScriptChecks,
-    /// How long one attempt to tell the catalog may take.
+    /// The timeout of one sync attempt.
     attempt: Duration,
 }
 
-/// Whoever speaks for a TTL check of a file has to know that it is listed under another ID.
+/// Warns about a TTL check from a file that is registered under another ID, which its updates must use.
 fn warn_of_other_ids(config: &Config, view: &LocalView) {
     for service in &config.services {
         for check in service.checks.iter().filter(|check| matches!(check.probe, Probe::Ttl { .. })) {
@@ -103,8 +100,7 @@ impl<R: Runtime> Clone for LocalAgent<R> {
 }
 
 impl<R: Runtime> LocalAgent<R> {
-    /// Takes up what earlier lives registered and what the configuration defines. Nothing is run or told before the
-    /// driver looks.
+    /// Loads the persisted registrations and the configured definitions. Nothing runs until the driver starts.
     pub async fn open(config: &Config, node_id: NodeId, disk: R::Disk, setting: ProbeSetting) -> Result<LocalAgent<R>, StartError> {
         records::create_directories(&disk).map_err(StartError::Registrations)?;
         let known = records::read_all(&disk).map_err(StartError::Registrations)?;
@@ -147,12 +143,12 @@ impl<R: Runtime> LocalAgent<R> {
         Ok(agent)
     }
 
-    /// The registrations as they stand.
+    /// A snapshot of the registrations.
     pub fn view(&self) -> Arc<LocalView> {
         self.0.view.load_full()
     }
 
-    /// The registrations whenever a service of them changes.
+    /// Watches the registrations for changes of services.
     pub fn watch(&self) -> watch::Receiver<Arc<LocalView>> {
         self.0.services.subscribe()
     }
@@ -163,17 +159,17 @@ impl<R: Runtime> LocalAgent<R> {
         status.waiting + status.under_way > 0
     }
 
-    /// Compares the catalog with the registrations soon: a new token may be allowed what the old one was not.
+    /// Schedules a full sync, because a new token may have permissions that the old one lacked.
     pub fn sync_soon(&self) {
         self.tell(crate::logic::antientropy::SyncInput::ServerFound);
     }
 
-    /// From now on the node that was `started` so has this metadata in the catalog.
+    /// Sets the node's metadata in the catalog. The rest of the node comes from `started`.
     pub fn set_node_meta(&self, started: &Config, node_id: NodeId, meta: &BTreeMap<String, String>) {
         self.tell(antientropy::SyncInput::Node(own_node(started, node_id, meta)));
     }
 
-    /// Runs of checks under way, and those that wait for room.
+    /// The numbers of running and queued check runs.
     pub fn run_counts(&self) -> (usize, usize) {
         self.0.core.lock().expect("no panic while held").runs.counts()
     }
@@ -182,19 +178,18 @@ impl<R: Runtime> LocalAgent<R> {
         self.0.write_failures.lock().expect("no panic while held")
     }
 
-    /// How far the catalog follows.
     pub fn sync_status(&self) -> antientropy::SyncStatus {
         self.0.core.lock().expect("no panic while held").sync_status()
     }
 
-    /// Ends all runs, and writes down how the checks stand.
+    /// Cancels all runs and persists the check states.
     pub async fn rest(&self) {
         let (runs, states) = self.step(|core, now| (core.runs.take_all(), core.rest(now)));
         runs.iter().for_each(R::abort);
         self.write_last_states(states).await;
     }
 
-    /// Takes one step, then shows what changed and wakes whom it concerns.
+    /// Runs one step under the lock, publishes the changes and wakes the affected tasks.
     fn step<X>(&self, take: impl FnOnce(&mut LocalCore<R::JoinHandle<()>>, StepTime) -> X) -> X {
         let mut core = self.0.core.lock().expect("no panic while held");
         let had_states = core.has_states();

@@ -1,4 +1,4 @@
-//! The files that keep registrations, and how checks stood, over a restart.
+//! The files that persist registrations and check states across restarts.
 
 use crate::logic::local::{FileChange, RecordFile, RecordFolder, StoredRecord};
 use crate::runtime::{Disk, DiskFile, replace_file};
@@ -7,14 +7,14 @@ use futures_util::stream;
 use std::collections::BTreeMap;
 use std::io;
 
-/// Files that are synced at the same time: the disk makes few writes of them.
+/// Files that are fsynced concurrently, so that the disk can merge the writes.
 const MAX_BATCH_SIZE: usize = 64;
 
-/// What a file that is being written is called until it is whole.
+/// The suffix of a file until it is complete.
 const UNFINISHED: &str = ".tmp";
 
-/// All records that can be read. A file that cannot be is named in the log and left where it is: a service that is not
-/// registered can be seen and put right, an agent that does not start hides every other one on its node.
+/// Reads all records. An unreadable file is logged and left in place: one missing service is visible and can be fixed,
+/// but an agent that does not start takes down all services on its node.
 pub(super) fn read_all<D: Disk>(disk: &D) -> io::Result<Vec<StoredRecord>> {
     let mut records = Vec::new();
     for folder in RecordFolder::ALL {
@@ -26,8 +26,7 @@ pub(super) fn read_all<D: Disk>(disk: &D) -> io::Result<Vec<StoredRecord>> {
             }
             match StoredRecord::decode(&RecordFile { folder, name }, &disk.read(&path)?) {
                 Ok(record) => records.push(record),
-                // States are written without waiting for the disk: a loss of power may tear them, and the check only
-                // begins anew.
+                // States are written without fsync. A power loss may tear one, which only resets the check.
                 Err(error) if folder == RecordFolder::States => {
                     tracing::warn!(file = path, %error, "how a check stood cannot be read: it begins anew");
                 }
@@ -40,12 +39,11 @@ pub(super) fn read_all<D: Disk>(disk: &D) -> io::Result<Vec<StoredRecord>> {
     Ok(records)
 }
 
-/// Makes the folders of the records.
 pub(super) fn create_directories<D: Disk>(disk: &D) -> io::Result<()> {
     RecordFolder::ALL.iter().try_for_each(|folder| disk.create_dir(folder.path()))
 }
 
-/// Makes all changes durable. If one fails, those before it are taken back as far as the disk allows.
+/// Makes all changes durable. If one fails, the earlier ones are rolled back as far as the disk allows.
 pub(super) async fn write<D: Disk>(disk: &D, changes: &[FileChange]) -> io::Result<()> {
     let mut undo: Vec<(String, Option<Vec<u8>>)> = Vec::new();
     for change in changes {
@@ -84,8 +82,8 @@ async fn put_back<D: Disk>(disk: &D, path: &str, before: Option<Vec<u8>>) -> io:
     }
 }
 
-/// Makes a change that survives the end of the process, but perhaps not a loss of power: then the file may be the old
-/// one or damaged, which its checksum tells.
+/// Writes without fsync. The change survives a crash of the process. After a power loss the file may be old or corrupt,
+/// which its checksum detects.
 pub(super) fn write_lazily<D: Disk>(disk: &D, change: &FileChange) -> io::Result<()> {
     let path = path_of(change);
     match change {
@@ -98,10 +96,10 @@ pub(super) fn write_lazily<D: Disk>(disk: &D, change: &FileChange) -> io::Result
     }
 }
 
-/// Makes many changes at once. After a loss of power each file is whole, but may be the old one: contents are synced,
-/// all together, and the folders are not.
+/// Writes a batch. The contents are fsynced together but the directories are not, so after a power loss each file is
+/// intact but may be old.
 pub(super) async fn write_together<D: Disk>(disk: &D, changes: Vec<FileChange>) -> io::Result<()> {
-    // Of several changes of one file, the last counts.
+    // The last change of each file wins.
     let last: BTreeMap<String, FileChange> = changes.into_iter().map(|change| (path_of(&change), change)).collect();
     let mut made = stream::iter(last).map(|(path, change)| write_whole(disk, path, change)).buffer_unordered(MAX_BATCH_SIZE);
     while let Some(made) = made.next().await {
@@ -124,7 +122,6 @@ async fn write_whole<D: Disk>(disk: &D, path: String, change: FileChange) -> io:
     }
 }
 
-/// The file a change is about.
 pub(super) fn file_of(change: &FileChange) -> &RecordFile {
     match change {
         FileChange::Write { file, .. } | FileChange::Remove(file) => file,
@@ -144,7 +141,7 @@ fn existing<D: Disk>(disk: &D, path: &str) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// Removes a file; says whether it was there.
+/// Removes a file. Returns whether it existed.
 fn remove<D: Disk>(disk: &D, path: &str) -> io::Result<bool> {
     match disk.remove(path) {
         Ok(()) => Ok(true),

@@ -1,13 +1,12 @@
-//! Which runs of checks are under way and which wait for room.
+//! Limits how many check runs execute at once, and queues the others.
 //!
-//! A check that hangs must not keep others from being run, so how a check's last run went decides how much of the room
-//! it may have: see [`LastRun`]. Among those that may begin, the one that fell due first does.
+//! A hanging check must not starve the rest, so a check's last run decides its share of the slots: see [`LastRun`].
+//! Among the eligible runs, the one that was due first starts first.
 //!
-//! **Bound.** Of `most` places checks that hang never hold more than three quarters, but for those that had been quick
-//! until then and begin to hang in the same moment: a run begins when it falls due unless more than a quarter of the
-//! places (32 programs, 128 connections) are taken by such checks, or are in use by quick ones. After one timeout these
-//! are known to be slow too. Slow checks may wait for each other: `n` of them that hang are each run about once in
-//! `n / (most / 2)` timeouts.
+//! **Guarantee.** Hanging checks hold at most three quarters of the `most` slots, except for previously quick ones that
+//! begin to hang together. So a run starts on time unless more than a quarter of the slots (32 scripts, 128
+//! connections) are taken by such checks or in use by quick ones. After one timeout those are known to be slow too.
+//! Slow checks may delay each other: `n` hanging ones each run about once per `n / (most / 2)` timeouts.
 
 use crate::config::runs_programs;
 use crate::health::{CheckId, RunNumber};
@@ -16,15 +15,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Programs that run at once.
+/// Concurrent script checks.
 pub(super) const MAX_PROGRAMS: usize = 128;
-/// Connections that are open at once for all other checks; a process has 1,024 file handles where nobody raised that.
+/// Concurrent network checks. The default limit on open files is 1,024.
 pub(super) const MAX_CONNECTIONS: usize = 512;
 
-/// A run that took longer than this was slow.
+/// A run that takes longer counts as slow.
 pub(super) const SLOW: Duration = Duration::from_secs(1);
 
-/// A run as the machine asked for it.
+/// A run that the scheduler has requested.
 #[derive(Debug, Clone)]
 pub(super) struct RunStart {
     pub check: CheckId,
@@ -34,21 +33,21 @@ pub(super) struct RunStart {
     pub output_limit: usize,
 }
 
-/// How the last run of a check went, from the best to the worst.
+/// A check's class by its last run, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum LastRun {
-    /// It was over within [`SLOW`]. All places are open to it.
+    /// It finished within [`SLOW`], and may use all slots.
     Quick,
-    /// There was none. All but a quarter of the places are open to such checks and slow ones together.
+    /// It has not run yet. New and slow checks together may use three quarters of the slots.
     New,
-    /// It took longer. Half of the places are open to such checks.
+    /// It took longer. Slow checks may use half of the slots.
     Slow,
 }
 
 impl LastRun {
     const ALL: [LastRun; 3] = [LastRun::Quick, LastRun::New, LastRun::Slow];
 
-    /// How many of `most` places runs of this pace and worse ones may have together; one at least, if there are any.
+    /// How many of `most` slots this class and the worse ones may use together. At least one, if there are any.
     fn room(self, most: usize) -> usize {
         let room = match self {
             LastRun::Quick => most,
@@ -59,23 +58,23 @@ impl LastRun {
     }
 }
 
-/// The runs of one agent; `T` is what a run under way is held by.
+/// The runs of one agent. `T` is the handle of a run.
 #[derive(Debug)]
 pub(super) struct RunningChecks<T> {
     programs: RunLane<T>,
     connections: RunLane<T>,
-    /// How the last run of each check went that has had one. A tree's parts share a pace.
+    /// The class of each check that has run. The parts of a composite check share one.
     paces: BTreeMap<CheckId, LastRun>,
 }
 
-/// Runs that compete for the same room. At most `most` are under way; how many wait is bounded by the number of checks.
+/// Runs that compete for the same `most` slots. The queue is limited by the number of checks.
 #[derive(Debug)]
 struct RunLane<T> {
     most: usize,
     under_way: BTreeMap<RunNumber, RunInProgress<T>>,
-    /// How many are under way of each pace.
+    /// Running checks per class.
     counts: BTreeMap<LastRun, usize>,
-    /// Runs grow, so the first of each pace fell due first.
+    /// Run numbers increase, so the first of each class was due first.
     waiting: BTreeMap<LastRun, BTreeMap<RunNumber, RunStart>>,
 }
 
@@ -92,7 +91,7 @@ impl<T> RunningChecks<T> {
         RunningChecks { programs: RunLane::new(programs), connections: RunLane::new(connections), paces: BTreeMap::new() }
     }
 
-    /// Begins with `begin`, now or when there is room.
+    /// Starts the run with `begin`, now or when a slot is free.
     pub fn start(&mut self, now: Instant, start: RunStart, begin: impl FnMut(RunStart) -> T) {
         let pace = self.paces.get(&start.check).copied().unwrap_or(LastRun::New);
         let lane = if runs_programs(&start.probe) { &mut self.programs } else { &mut self.connections };
@@ -100,7 +99,7 @@ impl<T> RunningChecks<T> {
         lane.begin_next(now, begin);
     }
 
-    /// A run is over: how long it took is remembered. The next ones begin.
+    /// Records a finished run's duration, and starts queued runs.
     pub fn done(&mut self, now: Instant, run: RunNumber, begin: impl FnMut(RunStart) -> T) {
         if let Some(ended) = self.end(now, run, begin) {
             let pace = if now.since(ended.begun) > SLOW { LastRun::Slow } else { LastRun::Quick };
@@ -108,7 +107,7 @@ impl<T> RunningChecks<T> {
         }
     }
 
-    /// Ends a run that is not wanted: what it was held by, if it was under way. The next ones begin.
+    /// Cancels a run and starts queued ones. Returns its handle if it was running.
     pub fn cancel(&mut self, now: Instant, run: RunNumber, begin: impl FnMut(RunStart) -> T) -> Option<T> {
         self.end(now, run, begin).map(|ended| ended.held)
     }
@@ -118,19 +117,19 @@ impl<T> RunningChecks<T> {
         if ended.is_some() { ended } else { self.connections.end(now, run, begin) }
     }
 
-    /// A check is there no more.
+    /// Forgets a deregistered check.
     pub fn forget(&mut self, check: &str) {
         self.paces.remove(check);
     }
 
-    /// How many are under way, and how many wait.
+    /// The numbers of running and queued runs.
     pub fn counts(&self) -> (usize, usize) {
         let lanes = [&self.programs, &self.connections];
         let waiting = lanes.iter().flat_map(|lane| lane.waiting.values()).map(BTreeMap::len).sum();
         (lanes.iter().map(|lane| lane.under_way.len()).sum(), waiting)
     }
 
-    /// Everything that is under way; nothing begins any more.
+    /// Takes all running handles, and starts nothing more.
     pub fn take_all(&mut self) -> Vec<T> {
         let mut all = Vec::new();
         for lane in [&mut self.programs, &mut self.connections] {
@@ -159,8 +158,7 @@ impl<T> RunLane<T> {
         Some(ended)
     }
 
-    /// Whether one more of this pace may begin: there is room for it among those of its pace and worse, and so for
-    /// every better pace.
+    /// Whether another run of this class may start. It must fit within the share of its class and of every better one.
     fn has_room(&self, pace: LastRun) -> bool {
         let better = LastRun::ALL.into_iter().filter(|better| *better <= pace);
         better.into_iter().all(|better| self.counts.range(better..).map(|(_, count)| count).sum::<usize>() < better.room(self.most))
@@ -205,7 +203,7 @@ mod tests {
         start("s", run, Probe::Script { args: Vec::new() })
     }
 
-    /// A run of each check that takes so long, one after the other.
+    /// Runs each check once, in turn, for `took`.
     fn known(runs: &mut RunningChecks<()>, checks: &[&str], took: Duration) {
         for (check, run) in checks.iter().zip(1..) {
             runs.start(AT, of_check(check, run), |_| ());
@@ -291,7 +289,7 @@ mod tests {
             runs.start(AT, of_check(check, run), |start| begun.push(start.run.0));
         }
         assert_eq!(&begun[6..], [31, 32]);
-        // The room of a quick check is for the one that waits, not for one of those that hang.
+        // A quick check's slot goes to the queued quick check, not to a hanging one.
         runs.done(AT, RunNumber(31), |start| begun.push(start.run.0));
         assert_eq!((&begun[8..], runs.counts()), ([33].as_slice(), (8, 14)));
     }

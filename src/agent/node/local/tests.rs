@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A data directory of a test's own, gone with it.
+/// A temporary data directory.
 struct Place(PathBuf);
 
 impl Place {
@@ -86,7 +86,7 @@ fn on_tokio(test: impl AsyncFnOnce(Place)) {
     Tokio::block_on(test(Place::new()));
 }
 
-/// Nobody drives these agents, so nobody tells the catalog: it is not waited for.
+/// These agents have no driver, so the configuration does not wait for a catalog sync.
 fn impatient() -> Config {
     Config { rpc_hold_timeout: Duration::ZERO, ..config() }
 }
@@ -143,7 +143,7 @@ fn a_heartbeat_that_turns_its_check_is_on_disk_when_it_is_answered() {
             () = told => {}
             () = again.write_states_as_they_change() => {}
         }
-        // An agent that leaves writes at its end: nobody waits for that.
+        // A leaving agent persists at shutdown, and the update does not wait for that.
         let turn = again.change(LocalChange::Heartbeat { id: "c1".to_owned(), status: CheckStatus::Passing, output: "o".to_owned() });
         assert_eq!(turn.now_or_never(), Some(Ok(())));
         again.rest().await;
@@ -207,7 +207,7 @@ fn a_heartbeat_that_says_the_same_wakes_nobody_and_writes_nothing() {
         let agent = place.open_with(&impatient()).await;
         changed(&agent, service("w1", vec![ttl("c1", "w1")])).await;
         changed(&agent, heartbeat("c1", "fine")).await;
-        // The driver and the writer of states look once, and have nothing left to do.
+        // After one iteration the driver and the state writer have nothing left to do.
         drop(agent.look());
         agent.step(|core, now| core.take_states(now));
         while agent.0.driver.notified().now_or_never().is_some() || agent.0.states.notified().now_or_never().is_some() {}

@@ -1,11 +1,11 @@
 //! Which token writes a registration to the catalog.
 //!
-//! | write | tokens, tried in this order while the servers deny |
+//! | write | tokens, tried in this order until one is allowed |
 //! |---|---|
 //! | the node | the agent's |
 //! | a service or check with a token | that one |
-//! | one without | that for files if it comes from one, the default token, the agent's |
-//! | a removal | the agent's, the one that it was registered with, that for files, the default token |
+//! | one without | the config file token if it comes from a file, the default token, the agent's |
+//! | a removal | the agent's, the one that it was registered with, the config file token, the default token |
 
 use super::driver::RegistrationDriver;
 use crate::config::AgentTokenKind;
@@ -15,14 +15,14 @@ use crate::runtime::Runtime;
 use crate::state::CatalogCommand;
 use std::collections::BTreeMap;
 
-/// The tokens that rows were registered with, for their removal: by then the registration is gone.
+/// The tokens that rows were registered with. A removal needs them after the registration is gone.
 #[derive(Debug, Default)]
 pub(crate) struct RegisteredTokens {
-    /// Of the rows that were there at the last full sync, or written since.
+    /// For rows present at the last full sync, or written since.
     current: BTreeMap<RegisteredRow, Secret>,
-    /// The same of the full sync before, for removals that an outage held up.
+    /// The same for the sync before, for removals delayed by an outage.
     previous: BTreeMap<RegisteredRow, Secret>,
-    /// Whether rows of the node were hidden from the last full sync.
+    /// Whether ACLs hid rows of the node from the last full sync.
     was_filtered: bool,
 }
 
@@ -42,7 +42,7 @@ impl RegisteredTokens {
         }
     }
 
-    /// A full sync has reached the servers.
+    /// Called when a full sync has reached the servers.
     pub(super) fn begin_round(&mut self, view: &LocalView) {
         let services = view
             .services
@@ -57,7 +57,7 @@ impl RegisteredTokens {
 }
 
 impl<R: Runtime> RegistrationDriver<R> {
-    /// Who tries `command`, in order; `own` is the token of its registration.
+    /// The identities that try `command`, in order. `own` is its registration's token.
     pub(super) fn writers(&self, command: &CatalogCommand, own: Option<Secret>) -> Vec<Requester> {
         let (access, view) = (self.router.access(), self.local.view());
         let mut known = self.tokens.lock().expect("no panic while held");
@@ -75,7 +75,7 @@ impl<R: Runtime> RegistrationDriver<R> {
                 Some(own) => {
                     known.current.extend(service.iter().map(|service| (RegisteredRow::Service(service.id.clone()), own.clone())));
                     known.current.extend(checks.iter().map(|check| (RegisteredRow::Check(check.id.clone()), own.clone())));
-                    // Maintenance outlasts the token of the operator who began it.
+                    // Maintenance mode outlasts the token of the operator who enabled it.
                     let is_maintenance = service.is_none() && checks.iter().all(|check| check.id == NODE_MAINTENANCE);
                     vec![Some(Requester::Token(own)), is_maintenance.then(|| access.itself())]
                 }

@@ -1,18 +1,16 @@
-//! Writes to the catalog that come to nothing again and again: whoever operates the agent must hear of that, and once
-//! is enough.
+//! Logs catalog writes that keep failing, once for each row and reason.
 
 use crate::agent::wire::Refusal;
 use crate::state::CatalogCommand;
 use std::collections::BTreeMap;
 
-/// Failures in a row, for the same reason, after which it is told. The first may be a change of leaders, which mends
-/// itself.
+/// Consecutive failures with the same reason before one is logged. The first may just be a leader election.
 const TELL_AT: u32 = 2;
 
-/// Most rows remembered. What fails beyond is not told before another row succeeds.
+/// Failures of further rows are not logged until another row succeeds.
 const MAX_ROWS: usize = 1024;
 
-/// What could not be told to the catalog, by the row, and why.
+/// The failing catalog writes by row, with their reasons.
 #[derive(Debug, Default)]
 pub(super) struct WriteFailures {
     rows: BTreeMap<String, WriteFailure>,
@@ -25,10 +23,10 @@ struct WriteFailure {
 }
 
 impl WriteFailures {
-    /// A write of this row failed. Whether that is to be told now: once for each row and reason.
+    /// Records a failed write. Returns whether to log it now.
     pub fn failed(&mut self, row: &str, refusal: &Refusal) -> bool {
         let reason = match refusal {
-            // No leader or no server: the log says so elsewhere.
+            // A missing leader or server is logged elsewhere.
             Refusal::NotLeader(_) | Refusal::NoLeader | Refusal::NoServers | Refusal::NoPath => return false,
             Refusal::Full(reason) | Refusal::Unknown(reason) | Refusal::Refused(reason) => reason,
         };
@@ -43,13 +41,12 @@ impl WriteFailures {
         failure.times == TELL_AT
     }
 
-    /// A write of this row got through.
     pub fn succeeded(&mut self, row: &str) {
         self.rows.remove(row);
     }
 }
 
-/// What a write is about, as the log names it: the service, or the first of its checks, or the node.
+/// Names a write's row in the log: the service, its first check, or the node.
 pub(super) fn row_of(command: &CatalogCommand) -> String {
     match command {
         CatalogCommand::Register { service: Some(service), .. } => format!("service {:?}", service.id),

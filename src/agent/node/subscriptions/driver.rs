@@ -1,4 +1,4 @@
-//! A client agent's one subscription: questions out, batches in.
+//! Drives a client agent's single subscription: it sends long polls and receives batches of updates.
 
 use super::Subscriptions;
 use super::publish::CATCH_UP;
@@ -14,21 +14,21 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a question may wait for its answer: a server without news says so after [`HEARTBEAT`].
+/// The timeout of a poll. An idle server responds after [`HEARTBEAT`].
 const TIMEOUT: Duration = HEARTBEAT.saturating_mul(2);
-/// How long a change may take to be taken.
+/// The timeout for changing the subscription's views.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A server that has not heard of a leader for so long is left for another. One of release 0.2.0 does not say so
+/// The agent switches away from a server that has had no leader for this long. Release 0.2.0 does not announce that
 /// itself.
 const CUT_OFF: Duration = Duration::from_secs(10);
 
 const _: () = assert!(CATCH_UP.as_nanos() < CHANGE_TIMEOUT.as_nanos(), "a server that catches up first can still take a change");
 const _: () = assert!((CATCH_UP.as_nanos() + HEARTBEAT.as_nanos()) < TIMEOUT.as_nanos(), "a server without news is heard in time");
 
-/// What is under way.
+/// The RPCs in flight.
 #[derive(Default)]
 struct SubscriptionCalls {
-    /// The server of the subscription, and since when.
+    /// The subscription's server, and since when it is in use.
     server: Option<(SocketAddr, Instant)>,
     question: Option<BoxFuture<'static, SubscriberInput>>,
     change: Option<BoxFuture<'static, SubscriberInput>>,
@@ -66,7 +66,7 @@ impl<R: Runtime> Subscriptions<R> {
     fn carry_out(&self, command: CacheCommand, calls: &mut SubscriptionCalls) {
         match command {
             CacheCommand::Ask(ask) => {
-                // Only the first question chooses a server. The next ones go where the subscription is known.
+                // Only the first poll picks a server. The others go to the server that holds the subscription.
                 if ask.subscription.is_none() {
                     let server = self.router.directory().preferred().map(|server| (server.addr, R::boot_time()));
                     *calls = SubscriptionCalls { server, ..SubscriptionCalls::default() };
@@ -86,12 +86,11 @@ impl<R: Runtime> Subscriptions<R> {
         }
     }
 
-    /// Takes an answer, and turns to another server if the one asked is not the one to keep to: it is cut off, or there
-    /// are others again.
+    /// Handles a response, and switches servers if this one has lost its leader or is no longer the preferred one.
     fn hear(&self, reply: SubscriberInput, calls: &mut SubscriptionCalls) {
         let time = CopyTime::read::<R>();
         if self.cache.has_slept(time) {
-            // It was sent before the machine was suspended.
+            // It was sent before the host was suspended.
             return;
         }
         let now = time.now;
@@ -108,8 +107,8 @@ impl<R: Runtime> Subscriptions<R> {
         if cut_off {
             self.router.distrust(server);
         }
-        // Servers come and go, and with them the one that this agent should keep to. Without this move all agents would
-        // stay with the server that survived the last outage.
+        // The preferred server changes as servers come and go. Without this rebalancing, all agents would stay on the
+        // server that survived the last outage.
         if self.router.directory().preferred().is_some_and(|preferred| preferred.addr != server) {
             tracing::debug!(%server, since = since.as_nanos(), "the subscription moves to another server");
             self.cache.feed(now, SubscriberInput::Move);
@@ -121,7 +120,7 @@ async fn send_query<R: Runtime>(router: Arc<Router<R>>, server: SocketAddr, ask:
     match router.unless_abandoned(server, router.ask(server, &AgentRequest::Subscribe(ask), Repeat::Always, TIMEOUT)).await {
         AttemptEnd::Done(Ok(AgentResponse::Subscription(reply))) => {
             match reply {
-                // Asked again at once it would say the same, so the next question goes to another server.
+                // A retry would get the same response, so the next poll goes to another server.
                 SubscriptionReply::Behind | SubscriptionReply::Full => router.distrust(server),
                 SubscriptionReply::Batch(_) | SubscriptionReply::Unknown => {}
             }
@@ -131,7 +130,7 @@ async fn send_query<R: Runtime>(router: Arc<Router<R>>, server: SocketAddr, ask:
             router.distrust(server);
             SubscriberInput::Failed
         }
-        // It was distrusted already.
+        // The router has already switched servers.
         AttemptEnd::Again => SubscriberInput::Failed,
     }
 }

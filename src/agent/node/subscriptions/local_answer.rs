@@ -1,4 +1,4 @@
-//! What an agent can answer without waiting for anyone.
+//! Reads that an agent can answer without waiting.
 
 use super::Subscriptions;
 use super::subscription_cache::{CachedView, CopyTime};
@@ -11,29 +11,29 @@ use crate::runtime::{Runtime, timeout};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a server that knows of newer data than it has waits for it. Replication takes a round trip; beyond, what is
-/// there will do.
+/// How long a server waits to apply data that it knows exists. Replication takes one round trip; after that it serves
+/// what it has.
 const CATCH_UP: Duration = Duration::from_millis(200);
 
-/// An answer that was at hand.
+/// An answer from local data.
 #[derive(Debug, Clone)]
 pub(crate) struct LocalAnswer {
     pub(crate) answer: Arc<Answer>,
     /// How far behind the leader it may be.
     pub(crate) behind: Duration,
-    /// How long nobody has vouched for it.
+    /// How long ago a server last confirmed it.
     pub(crate) age: Duration,
 }
 
 impl<R: Runtime> Subscriptions<R> {
-    /// A server's published view, or a client agent's copy, which is asked for if there is none yet. `None` if neither
-    /// is there, or a server has not applied yet what clients of it were shown, or the token is not known to be good.
+    /// Answers from a server's state or a client agent's cache, and subscribes to a missing view. `None` if there is no
+    /// data, a server has not applied what its clients have seen, or the token is unconfirmed.
     pub(crate) fn at_hand(&self, query: &Query, requester: &Requester) -> Option<LocalAnswer> {
         let rights = &self.cached_rights(requester)?.ok()?;
         match self.router.raft() {
             Some(raft) => {
                 let view = raft.view();
-                // Without a leader nothing newer will be applied, so there is no point in waiting for it.
+                // Without a leader nothing newer will be applied, so waiting is pointless.
                 let shown = view.index >= self.cache.seen() || !self.router.keeps_up(raft);
                 if shown { self.viewed(raft, query, rights) } else { None }
             }
@@ -41,15 +41,15 @@ impl<R: Runtime> Subscriptions<R> {
         }
     }
 
-    /// Like [`Subscriptions::at_hand`] on a server, after what was shown to clients is applied, or could not be soon.
+    /// Like [`Subscriptions::at_hand`] on a server, after a short wait to apply what its clients have seen.
     pub(crate) async fn at_hand_soon(&self, query: &Query, rights: &Rights) -> Option<LocalAnswer> {
         let raft = self.router.raft()?;
-        // Whether it came or not: older data is an answer, too.
+        // After a timeout the older data is served.
         drop(timeout::<R, _>(CATCH_UP, raft.reached(self.cache.seen())).await);
         self.viewed(raft, query, rights)
     }
 
-    /// What a server has; `None` before it heard of a leader, for until then it knows nothing of what was decided.
+    /// Answers from a server's state. `None` until it has had a leader, because it knows nothing of what was committed.
     fn viewed(&self, raft: &Raft<R>, query: &Query, rights: &Rights) -> Option<LocalAnswer> {
         let behind = raft.last_contact()?;
         let age = if self.router.keeps_up(raft) { Duration::ZERO } else { behind };

@@ -1,5 +1,5 @@
-//! Views ([`crate::logic::subscriptions`]) at work: a client agent's one subscription, the subscriptions a server
-//! keeps, and the reads they answer.
+//! Drives [`crate::logic::subscriptions`]: a client agent's subscription, the subscriptions that a server serves, and
+//! the cached reads that they answer. A *view* is the cached result of one query.
 
 mod driver;
 mod local_answer;
@@ -22,26 +22,25 @@ use served::ServedSubscriptions;
 use std::sync::{Arc, Mutex};
 use subscription_cache::{CopyTime, SubscriptionCache};
 
-/// Answers reads from what the agent holds, and keeps that current; on a server also that of client agents.
+/// Serves reads from local data and keeps it current. On a server it also feeds the client agents' caches.
 pub(crate) struct Subscriptions<R: Runtime> {
-    /// Asks the servers for everything else.
+    /// For reads that local data cannot serve.
     router: Arc<Router<R>>,
-    /// The copies of a client agent. A server has none.
+    /// A client agent's cached views. Empty on a server.
     cache: SubscriptionCache,
-    /// The views that clients of a server read lately: a first read counts as fetched.
+    /// The views that a server's clients read recently. A first read counts as a cache miss.
     recent_views: Mutex<RecentViews>,
     /// The subscriptions of client agents that this server keeps.
     served: ServedSubscriptions,
     /// The tokens that a client agent has resolved.
     tokens: Mutex<tokens::KnownTokens>,
-    /// How this agent's checks stand, during an outage.
+    /// This agent's local check results, during an outage.
     own_verdicts: watch::Sender<Option<Arc<OwnVerdicts>>>,
 }
 
 impl<R: Runtime> Subscriptions<R> {
-    /// None yet.
     pub fn new(router: Arc<Router<R>>) -> Subscriptions<R> {
-        // Only client agents draw: servers hold no copies.
+        // Only client agents need the random seed.
         let seed = if router.config().server { 0 } else { R::random() };
         let cache = SubscriptionCache::new(CopyTime::read::<R>(), &router.config().cache, seed);
         Subscriptions {
@@ -54,32 +53,31 @@ impl<R: Runtime> Subscriptions<R> {
         }
     }
 
-    /// Where to ask for what is not held here.
     pub fn router(&self) -> &Router<R> {
         &self.router
     }
 
-    /// A client of this agent is shown `index`: what it reads next must not be older.
+    /// Records that a client has seen `index`, so that its next read is not older.
     pub fn saw(&self, index: Index) {
         self.cache.saw(index);
     }
 
-    /// Takes over `cache.entry_fetch_rate` and `cache.entry_fetch_max_burst`.
+    /// Applies `cache.entry_fetch_rate` and `cache.entry_fetch_max_burst`.
     pub fn limit_fetches(&self, tuning: &CacheTuning) {
         self.cache.limit_fetches(tuning);
     }
 
-    /// How many views are held.
+    /// The number of cached views.
     pub fn held(&self) -> usize {
         self.cache.len()
     }
 
-    /// How many client agents this server keeps current.
+    /// The number of client agents subscribed to this server.
     pub fn subscribers(&self) -> usize {
         self.served.len()
     }
 
-    /// Rows that this agent has gone through for lists and subscriptions.
+    /// How many rows this agent has scanned for lists and subscriptions.
     pub fn rows_visited(&self) -> u64 {
         self.served.rows_visited() + self.router.rows_visited()
     }

@@ -1,4 +1,4 @@
-//! Reads during an outage: the agent's own checks count, although the catalog has not heard of them.
+//! Reads during an outage: the agent overlays its local check results (*verdicts*), which the catalog has not received.
 
 use super::Subscriptions;
 use super::subscription_cache::CopyTime;
@@ -12,25 +12,25 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time between two looks. It takes two of a kind to begin or end an outage.
+/// The poll interval. Two equal results in a row begin or end an outage.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The longest wait once verdicts have changed an answer. They have no index, so nothing tells whether a client has
-/// seen them or was between two requests.
+/// The longest wait of a blocking query once verdicts have changed its answer. They have no index, so the agent cannot
+/// tell whether a client has seen them.
 const OUTAGE_WAIT: Duration = Duration::from_secs(2);
 
-/// How long a server that has just lost its detour waits for its own state to be as new.
+/// How long a server that has just lost its detour waits for its own state to catch up.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(250);
 
 impl<R: Runtime> Subscriptions<R> {
-    /// Keeps the verdicts of `local` at hand for as long as answers may lack them.
+    /// Publishes the verdicts of `local` for as long as the catalog may lack them.
     pub(crate) async fn watch_for_outages(&self, local: &LocalAgent<R>) {
         let mut was_behind = false;
         loop {
             sleep::<R>(LOOK_INTERVAL).await;
             let lacks_leader = self.lacks_leader();
             self.router.notice_leader(!lacks_leader);
-            // When the leader is back, a failed instance must not reappear until the catalog has been told.
+            // When the leader is back, a failed instance must not reappear before the catalog is synced.
             let is_behind = lacks_leader || local.has_unwritten_changes();
             self.own_verdicts.send_if_modified(|verdicts| match (is_behind, was_behind, &*verdicts) {
                 (false, false, _) => verdicts.take().is_some(),
@@ -55,12 +55,12 @@ impl<R: Runtime> Subscriptions<R> {
         self.held() > 0 && (!freshness.age.is_zero() || !freshness.contact.known_leader)
     }
 
-    /// The verdicts to lay over the answer to `query`, if there is an outage.
+    /// The verdicts to overlay on the answer to `query`, if there is an outage.
     pub(crate) fn own_verdicts(&self, query: &Query) -> Option<Arc<OwnVerdicts>> {
         OwnVerdicts::concern(query).then(|| self.own_verdicts.borrow().clone()).flatten()
     }
 
-    /// A read that may be old. One that waits also ends when a verdict changes its answer, with the same index.
+    /// A stale or cached read. A blocking one also returns, with the same index, when a verdict changes its answer.
     pub(super) async fn read_with_verdicts(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
         let mut verdicts = self.own_verdicts.subscribe();
         let before = verdicts.borrow_and_update().clone();
@@ -88,8 +88,8 @@ impl<R: Runtime> Subscriptions<R> {
         }
     }
 
-    /// The answer now, and whether it would be another with the verdicts `before`. `reached` is an index that the
-    /// query is known to have reached.
+    /// The current answer, and whether it would differ with the verdicts `before`. `reached` is an index that the query
+    /// is known to have reached.
     async fn read_overlaid(
         &self,
         query: &Query,
@@ -97,9 +97,9 @@ impl<R: Runtime> Subscriptions<R> {
         reached: Index,
         before: Option<&Arc<OwnVerdicts>>,
     ) -> Result<(QueryAnswer, bool), Refusal> {
-        // A client agent waits for a service in its copy. That is also what it has when no server answers.
+        // A client agent waits on its cached view, which is also all it has when no server responds.
         let from_copy = options.cached.is_none() && options.min_index > 0 && query.is_streamed() && self.router.raft().is_none();
-        // A server that is cut off has that index from its detour, which only blocking queries take.
+        // A leaderless server got that index through its detour, which only blocking queries use.
         let min_index = if self.router.raft().is_some() { reached.saturating_sub(1) } else { 0 };
         let cached = options.cached.or(from_copy.then(Default::default));
         let at_once = ReadOptions { min_index, wait: Some(CATCH_UP_WAIT), cached, ..options.clone() };

@@ -1,4 +1,4 @@
-//! A server keeps the views of client agents current.
+//! The server side of subscriptions: sends updates to the caches of client agents.
 
 use super::Subscriptions;
 use super::served::{ServedSubscriptions, WaitingPoll};
@@ -11,22 +11,21 @@ use crate::raft::{Consistency, Raft};
 use crate::runtime::{Runtime, sleep, timeout};
 use std::time::Duration;
 
-/// How long a server may take to apply what an agent has seen. It lags by milliseconds, or for a reason that does not
-/// pass soon.
+/// How long a server may take to apply an index that the agent has seen. It lags either by milliseconds or for a
+/// lasting reason.
 pub(super) const CATCH_UP: Duration = Duration::from_secs(2);
 
-/// What ended a wait for news.
 enum WakeReason {
     /// Something may have changed.
     ByChange,
-    /// Nothing did, for as long as an agent is left without a word.
+    /// The heartbeat is due.
     ByTime,
-    /// This server stops: the agent asks another.
+    /// This server is shutting down, so the agent must switch.
     Stopping,
 }
 
 impl<R: Runtime> Subscriptions<R> {
-    /// Answers a subscriber's question when there is news for it, or a word that there is none.
+    /// Answers a subscriber's poll with the next batch of updates, or with a heartbeat.
     pub(crate) async fn publish(&self, ask: SubscriptionRequest) -> SubscriptionReply {
         let Some(raft) = self.router.raft().filter(|_| self.router.config().cache.publish) else { return SubscriptionReply::Full };
         let Some(history) = catch_up(raft, ask.seen).await else { return SubscriptionReply::Behind };
@@ -45,13 +44,13 @@ impl<R: Runtime> Subscriptions<R> {
             return SubscriptionReply::Unknown;
         };
         poll.subscription.change(ask.changes);
-        // A new subscriber, and one whose cluster began anew, cannot use its copies before it has heard how current
-        // they are. All others wait for news.
+        // A new subscriber, or one whose cluster was rebuilt, cannot use its cache until it learns how current it is.
+        // All others wait for a change.
         let timing =
             if ask.subscription.is_none() || history == HistoryMatch::Anew { BatchTiming::Now } else { BatchTiming::WhenThereIsNews };
         let Some((found, unconfirmed)) = self.await_news(raft, served, &poll, timing).await else { return SubscriptionReply::Full };
         let Some(last_contact) = raft.last_contact() else { return SubscriptionReply::Behind };
-        // This is how a client agent learns that its tokens are no longer vouched for.
+        // This is how a client agent learns that its tokens are unconfirmed.
         let last_contact = last_contact.max(unconfirmed.unwrap_or_default());
         poll.answer(R::now());
         let known_leader = self.router.keeps_up(raft);
@@ -65,12 +64,12 @@ impl<R: Runtime> Subscriptions<R> {
         })
     }
 
-    /// Takes a change of a subscription whose question waits here.
+    /// Changes the views of a subscription whose poll is waiting here.
     pub(crate) async fn change_subscription(&self, ask: SubscriptionRequest) -> AgentResponse {
         let Some(raft) = self.router.raft() else { return AgentResponse::Subscription(SubscriptionReply::Unknown) };
         match catch_up(raft, ask.seen).await {
             Some(HistoryMatch::Same) => {}
-            // The question that waits does not know; the agent begins anew.
+            // The waiting poll cannot handle a reset, so the agent resubscribes.
             Some(HistoryMatch::Anew) => return AgentResponse::Subscription(SubscriptionReply::Unknown),
             None => return AgentResponse::Subscription(SubscriptionReply::Behind),
         }
@@ -83,7 +82,7 @@ impl<R: Runtime> Subscriptions<R> {
         }
     }
 
-    /// Forgets subscriptions that nobody comes for any more, as long as this server runs.
+    /// Drops abandoned subscriptions, until the server stops.
     pub(crate) async fn drop_idle_subscriptions(&self) {
         loop {
             self.served.any().await;
@@ -92,7 +91,8 @@ impl<R: Runtime> Subscriptions<R> {
         }
     }
 
-    /// The news, and for how long the leader has not confirmed them if that is too long. `None` if this server stops.
+    /// The next updates, and for how long the leader has not confirmed them if that is too long. `None` if this server
+    /// stops.
     async fn await_news(
         &self,
         raft: &Raft<R>,
@@ -103,7 +103,7 @@ impl<R: Runtime> Subscriptions<R> {
         let until = R::now() + HEARTBEAT;
         let mut access_news = self.router.access().news();
         loop {
-            // Before the view is taken, which is then at least as new.
+            // Read before the view, so that the view is at least as new.
             let unconfirmed = self.router.authorizer().unconfirmed_for();
             let found = served.look(&poll.subscription, raft, self.router.access());
             if poll.subscription.note_unconfirmed(unconfirmed.is_some()) || !found.news.is_empty() || timing == BatchTiming::Now {
@@ -123,7 +123,7 @@ impl<R: Runtime> Subscriptions<R> {
         }
     }
 
-    /// Waits for a change, and then for others that come with it.
+    /// Waits for a change, then briefly for more to batch with it.
     async fn await_change(&self, poll: &WaitingPoll<'_>, until: Instant) -> WakeReason {
         tokio::select! {
                     biased;
@@ -132,7 +132,7 @@ impl<R: Runtime> Subscriptions<R> {
                     () = poll.subscription.changed() => return WakeReason::ByChange,
                     () = self.router.stopping() => return WakeReason::Stopping,
                 }
-        // Example: a deployment turns 50 checks within 8 ms. After this pause they are one batch instead of 50.
+        // Example: a deployment changes 50 checks within 8 ms. This delay makes them one batch instead of 50.
         let pause = MIN_BATCH_INTERVAL.saturating_sub(R::now().since(poll.subscription.answered()));
         if !pause.is_zero() {
             sleep::<R>(pause).await;
@@ -141,14 +141,14 @@ impl<R: Runtime> Subscriptions<R> {
     }
 }
 
-/// Whether a batch without news is sent at once.
+/// Whether an empty batch is sent at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum BatchTiming {
     Now,
     WhenThereIsNews,
 }
 
-/// Waits until this server has applied `seen`; `None` if it does not, and cannot know whether anybody has.
+/// Waits until this server has applied `seen`. `None` if it has not, and cannot tell whether any server has.
 async fn catch_up<R: Runtime>(raft: &Raft<R>, seen: Index) -> Option<HistoryMatch> {
     if raft.view().index >= seen {
         return Some(HistoryMatch::Same);
@@ -156,8 +156,8 @@ async fn catch_up<R: Runtime>(raft: &Raft<R>, seen: Index) -> Option<HistoryMatc
     if !raft.leadership().is_us() {
         return matches!(timeout::<R, _>(CATCH_UP, raft.reached(seen)).await, Ok(Ok(()))).then_some(HistoryMatch::Same);
     }
-    // Whatever anybody ever saw is in the log of a leader that proved itself: what is not was seen in another life of
-    // the cluster.
+    // A confirmed leader has every index that was ever served. An index it lacks is from before the cluster was
+    // rebuilt.
     match timeout::<R, _>(CATCH_UP, raft.read_view(Consistency::Default)).await {
         Ok(Ok(view)) if view.index < seen => Some(HistoryMatch::Anew),
         Ok(Ok(_)) => Some(HistoryMatch::Same),

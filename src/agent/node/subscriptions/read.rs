@@ -1,14 +1,15 @@
-//! Reads that an agent answers from what it holds: a server from its own state, a client agent from its copy.
+//! Reads served from local data: a server's own state, or a client agent's cache.
 //!
-//! [`CachePolicy`] decides whether that may be; here it is carried out. Example: `GET /v1/health/service/web?cached`
-//! with `Cache-Control: max-age=5` comes to a client agent whose subscription broke 7 s ago.
+//! [`CachePolicy`] decides whether that is allowed, and this module executes the decision. Example: `GET
+//! /v1/health/service/web?cached` with `Cache-Control: max-age=5` reaches a client agent whose subscription broke 7 s
+//! ago.
 //!
 //! | step | what it does |
 //! |---|---|
-//! | `read_copy` | finds the copy, 7 s old |
-//! | `settle` | is told to refresh it and asks the servers: their answer is the client's |
-//! | | if none of them answers, it decides again: the copy stands in |
-//! | `news_of_copy` | waits for news, if the client named an index |
+//! | `read_copy` | finds the cached view, 7 s old |
+//! | `settle` | the policy says to refresh, so it asks the servers and returns their answer |
+//! | | if no server answers, it decides again and serves the cached view |
+//! | `news_of_copy` | waits for a change, if the client gave an index |
 
 use super::Subscriptions;
 use super::subscription_cache::{CacheFreshness, CachedView, CopyTime, SubscriptionCache};
@@ -28,12 +29,12 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a reader waits for a view that is not there yet. It takes a round trip; with no server to be had the
-/// servers' own answer is quicker.
+/// How long a read waits for a new view to be filled. That takes one round trip; without a server, asking directly
+/// fails sooner.
 const FILL: Duration = Duration::from_secs(1);
 
 impl<R: Runtime> Subscriptions<R> {
-    /// Answers a client of this agent: from what it holds if the client allows it, else from the servers.
+    /// Answers a client's read: from local data if the client allows it, otherwise from the servers.
     pub(crate) async fn read_for_client(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
         if self.router.federation().other_datacenter(options.dc.as_deref()).is_some() {
             return Box::pin(self.read_other_datacenter(query, options)).await;
@@ -45,7 +46,7 @@ impl<R: Runtime> Subscriptions<R> {
         self.read_catalog(query, options).await
     }
 
-    /// No agent holds anything of another datacenter, and the indexes from there mean nothing here.
+    /// Other datacenters are never cached, and their indexes are meaningless here.
     async fn read_other_datacenter(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
         let mut answered = self.router.within_rate()?.read(query, options, None).await?;
         if self.router.config().federation.translate_addresses {
@@ -55,20 +56,20 @@ impl<R: Runtime> Subscriptions<R> {
         Ok(shown(answered, origin, self.query_backend(query, options)))
     }
 
-    /// Answers about this datacenter, without this agent's own verdicts.
+    /// Answers a read of this datacenter, without overlaying local verdicts.
     pub(super) async fn read_catalog(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
         let Some(policy) = CachePolicy::of(query, options, self.router.reader_role(), &self.router.config().cache) else {
             return match self.read_servers(query, options).await {
-                // Any age will do for a stale read, so a copy that nobody vouches for is better than no answer.
+                // A stale read accepts any age, so an unconfirmed cached view is better than an error.
                 Err(Refusal::NoServers) => Box::pin(self.read_alone(query, options)).await,
-                // The same before gossip has noticed that they are all gone.
+                // The same, before gossip has noticed that all servers are down.
                 Err(Refusal::NoLeader) if self.router.raft().is_none() => {
                     Box::pin(self.read_alone(query, options)).await.or(Err(Refusal::NoLeader))
                 }
                 done => done,
             };
         };
-        // In boxes: thousands of blocking queries keep this future, and few of them come this way.
+        // Boxed: thousands of blocking queries hold this future, and few take this path.
         let held = match self.router.raft() {
             Some(raft) => Box::pin(self.read_own(raft, query, options, &policy)).await?,
             None => Box::pin(self.read_copy(query, options, &policy)).await?,
@@ -77,22 +78,22 @@ impl<R: Runtime> Subscriptions<R> {
             Some(answered) => answered,
             None => Box::pin(self.read_servers_instead(query, options, &policy)).await?,
         };
-        // Consul tells of its cache only those who ask for it.
+        // Consul sends cache headers only with `?cached`.
         let origin = if options.cached.is_some() { answered.origin } else { CacheStatus::Servers };
         Ok(QueryAnswer { origin, ..answered })
     }
 
     async fn read_servers(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
-        // `cached` speaks of what this agent holds, which has no part in this answer.
+        // `cached` refers to this agent's cache, which is not involved here.
         let options = ReadOptions { cached: None, ..options.clone() };
         let answered = self.router.within_rate()?.read(query, &options, None).await?;
-        // A copy that is made from now on must not be older than what this client has just seen.
+        // A view that is filled from now on must not be older than what this client has just seen.
         self.cache.saw(answered.answer.marks.index);
         let query_backend = self.query_backend(query, &options);
         Ok(shown(answered, CacheStatus::Servers, query_backend))
     }
 
-    /// Has the servers answer a read that this agent may answer the next time.
+    /// Reads from the servers what the cache may serve next time.
     async fn read_servers_instead(&self, query: &Query, options: &ReadOptions, policy: &CachePolicy) -> Result<QueryAnswer, Refusal> {
         let answered = self.read_servers(query, options).await?;
         if !is_planted("forgotten-server-answer") {
@@ -101,7 +102,7 @@ impl<R: Runtime> Subscriptions<R> {
         Ok(QueryAnswer { origin: CacheStatus::Fetched, ..answered })
     }
 
-    /// What Consul would say of how it waits, whose agents wait for a service's instances by a stream.
+    /// The backend that Consul would report. Its agents stream the instances of a service.
     fn query_backend(&self, query: &Query, options: &ReadOptions) -> QueryBackend {
         let waits = options.min_index > 0 || options.cached.is_some();
         if waits && query.is_streamed() && self.router.config().cache.streaming {
@@ -111,8 +112,8 @@ impl<R: Runtime> Subscriptions<R> {
         }
     }
 
-    /// Carries out what the policy decides about the data held. It goes on if they may answer, and breaks off with the
-    /// servers' answer, or with `None` if they are still to be asked.
+    /// Executes the policy's decision. Continues if the local data may be served. Breaks with the servers' answer, or
+    /// with `None` if the caller must still ask them.
     async fn settle(
         &self,
         query: &Query,
@@ -120,7 +121,7 @@ impl<R: Runtime> Subscriptions<R> {
         policy: &CachePolicy,
         mut held: HeldFreshness,
     ) -> Result<ControlFlow<Option<QueryAnswer>>, Refusal> {
-        // Three turns at most: each step that leads to another decision rules itself out.
+        // At most three iterations: each step rules itself out for the next decision.
         loop {
             match policy.decide(options.mode, held) {
                 CacheDecision::Answer => return Ok(ControlFlow::Continue(())),
@@ -135,7 +136,7 @@ impl<R: Runtime> Subscriptions<R> {
         }
     }
 
-    /// A server holds everything: it only has to have applied what its clients have seen.
+    /// A server has all data, and only needs to have applied what its clients have seen.
     async fn read_own(
         &self,
         raft: &Raft<R>,
@@ -143,15 +144,14 @@ impl<R: Runtime> Subscriptions<R> {
         options: &ReadOptions,
         policy: &CachePolicy,
     ) -> Result<Option<QueryAnswer>, Refusal> {
-        // A server has no copies, but says `X-Cache: MISS` and `HIT` where an agent with copies would.
+        // A server has no cache, but reports `X-Cache: MISS` and `HIT` like an agent with one.
         let first = self.recent_views.lock().expect("no panic while held").note(R::now(), &policy.view);
         let applied = timeout::<R, _>(self.router.config().rpc_hold_timeout, raft.reached(self.cache.seen())).await;
         if !matches!(applied, Ok(Ok(()))) {
             return Ok(None);
         }
         let age = if self.router.keeps_up(raft) { Duration::ZERO } else { raft.last_contact().unwrap_or(Duration::MAX) };
-        // `max_stale` and the client's index are left to `read`, which looks at them for every read of a server's own
-        // state.
+        // `read` checks `max_stale` and the client's index for every read of a server's own state.
         let (client_index, refresh) = (ClientIndex::Reached, RefreshAttempt::NotTried);
         let held = HeldFreshness { age, behind: Duration::ZERO, is_outdated: false, client_index, refresh };
         if let ControlFlow::Break(answered) = self.settle(query, options, policy, held).await? {
@@ -170,14 +170,14 @@ impl<R: Runtime> Subscriptions<R> {
         Ok(Some(shown(answered, origin, self.query_backend(query, options))))
     }
 
-    /// Answers from this client agent's copy; `None` if it can have none.
+    /// Answers from this client agent's cache. `None` if the view cannot be cached.
     async fn read_copy(&self, query: &Query, options: &ReadOptions, policy: &CachePolicy) -> Result<Option<QueryAnswer>, Refusal> {
         let copies = &self.cache;
         self.rights(&options.requester).await?;
         let view = self.view_for(policy.view.clone(), &options.requester);
         let mut watched = copies.want(R::boot_time(), &view);
         let awaited = matches!(*watched.borrow(), CachedView::Awaited);
-        // Nobody can fill it: the servers' refusal is there at once, the end of this wait is not.
+        // No server can fill it, so fail at once instead of waiting.
         if awaited && self.router.directory().to_ask().is_none() {
             return Ok(None);
         }
@@ -196,14 +196,14 @@ impl<R: Runtime> Subscriptions<R> {
         Ok(Some(self.answer_from_copy(copies, query, options, answer, awaited)))
     }
 
-    /// The view that shows `requester` what it may see. Servers without ACLs know one view for all.
+    /// The view filtered for `requester`. Without ACLs all requesters share one.
     pub(super) fn view_for(&self, view: Query, requester: &Requester) -> Query {
         let has_own =
             *requester != Requester::Anonymous && (self.router.access().is_enabled() || self.router.format_in_force() >= FormatLevel::ACL);
         if has_own { view.seen_by(requester) } else { view }
     }
 
-    /// Whether this agent's cluster ever came to `index`, which a client names.
+    /// Whether this cluster ever reached the client's `index`.
     async fn find_client_index(&self, index: Index) -> ClientIndex {
         match Box::pin(self.router.read(&Query::LastChange, &ReadOptions::default(), None)).await {
             Ok(answered) => {
@@ -211,8 +211,7 @@ impl<R: Runtime> Subscriptions<R> {
                 self.cache.saw(newest);
                 if newest >= index { ClientIndex::Reached } else { ClientIndex::NeverReached }
             }
-            // If none can tell, the copy is waited on as usual: that is right for every client but one of another
-            // cluster.
+            // If that is unknown, wait on the cache as usual. That is wrong only for a client of a rebuilt cluster.
             Err(_) => ClientIndex::Reached,
         }
     }
@@ -229,7 +228,7 @@ impl<R: Runtime> Subscriptions<R> {
         let origin = if awaited { CacheStatus::Fetched } else { CacheStatus::Held { age } };
 
         let last_contact = contact.last_contact + age;
-        // Whoever vouched once knows nothing of a leader since.
+        // An old confirmation says nothing about the current leader.
         let known_leader = contact.known_leader && age.is_zero();
         QueryAnswer {
             has_own_verdicts: false,
@@ -242,7 +241,7 @@ impl<R: Runtime> Subscriptions<R> {
         }
     }
 
-    /// Answers a client that takes any age from this client agent's copy, there being no server to ask.
+    /// Serves a stale read from the cache when no server is known.
     async fn read_alone(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
         let ReadMode::Stale { .. } = options.mode else { return Err(Refusal::NoServers) };
         let Some(view) = query.view() else { return Err(Refusal::NoServers) };
@@ -251,7 +250,7 @@ impl<R: Runtime> Subscriptions<R> {
         Ok(QueryAnswer { origin: CacheStatus::Servers, known_leader: false, ..answered })
     }
 
-    /// The copy once it is there; `None` if it will not be.
+    /// Waits until the view is filled. `None` if it never will be.
     async fn filled(&self, watched: &mut watch::Receiver<CachedView>) -> Option<Arc<Answer>> {
         let filled = watched.wait_for(|copy| !matches!(copy, CachedView::Awaited));
         tokio::select! {
@@ -261,7 +260,7 @@ impl<R: Runtime> Subscriptions<R> {
         }
     }
 
-    /// Waits until a copy is news to the client; `None` if there is no copy any more.
+    /// Waits until the cached view is newer than the client's index. `None` if the view is dropped.
     async fn news_of_copy(
         &self,
         query: &Query,
@@ -277,8 +276,8 @@ impl<R: Runtime> Subscriptions<R> {
             let mut answer;
             (answer, _held_selection) = self.router.narrow(query, view, &copy).await;
             answer.marks.index = self.cache.index_to_tell(view, copy.marks).unwrap_or(copy.marks.index);
-            // A smaller index than before: the state was replaced, and every wait ends. An answer is surely right as of
-            // the index it tells.
+            // A lower index than before means a restore, which ends every wait. An answer is always correct as of its
+            // own index.
             if is_over || answer.marks.index < begun || wait.look(answer.marks.index, &answer) == BlockingDecision::Send {
                 return Some(answer);
             }
@@ -308,14 +307,13 @@ fn held(copy: CachedView) -> Option<Arc<Answer>> {
     }
 }
 
-/// What is known of a copy at `time`. One that was fetched for this read is new, however old the last word of the
-/// servers was before.
+/// A cached view's freshness at `time`. One fetched for this read is fresh, however old the last contact was before.
 fn freshness_of(freshness: CacheFreshness, time: CopyTime, min_index: Index, fetched: bool) -> HeldFreshness {
     let (age, behind) = match fetched {
         true => (Duration::ZERO, Duration::ZERO),
         false => (freshness.age, freshness.contact.last_contact + time.now.since(freshness.contact.at)),
     };
-    // Clients are told index 1 of a state in which nothing ever changed.
+    // An empty state reports index 1.
     let client_index = if min_index > freshness.reached.max(1) { ClientIndex::Unclear } else { ClientIndex::Reached };
     HeldFreshness { age, behind, is_outdated: false, client_index, refresh: RefreshAttempt::NotTried }
 }

@@ -1,4 +1,4 @@
-//! The subscriptions a server keeps.
+//! The subscriptions that a server serves.
 
 use crate::agent::cluster::access::AccessControl;
 use crate::logic::subscriptions::{AnswerCache, HEARTBEAT, PublishedChange, Publisher, SUBSCRIPTION_LIFE, SubscriptionChanges};
@@ -11,56 +11,53 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-/// Most subscriptions of one server. The next agent is told to ask another.
+/// Beyond this limit an agent is told to use another server.
 const MAX_SUBSCRIPTIONS: usize = 4_096;
 
-/// The subscriptions a server keeps, and the newest answers of what they show.
+/// A server's subscriptions, and the newest answers of their views.
 #[derive(Default)]
 pub(super) struct ServedSubscriptions {
     kept: Mutex<BTreeMap<u64, Arc<Subscription>>>,
     answers: Mutex<AnswerCache>,
-    /// The first one came.
+    /// Signals the first subscription.
     came: Notify,
 }
 
-/// One subscription.
 #[derive(Default)]
 pub(super) struct Subscription {
     publisher: Mutex<Publisher>,
-    /// From its first look on.
+    /// Set at its first evaluation.
     tracking: Mutex<Option<ChangeTracking>>,
     pub(super) touched: Arc<TouchedNumbers>,
-    /// It wants something else.
+    /// Signals a change of its views.
     changed: Notify,
     last_heard: Mutex<LastHeard>,
-    /// Whether its agent was told that the leader does not confirm this server's state.
+    /// Whether its agent knows that the leader has not confirmed this server's state.
     told_unconfirmed: AtomicBool,
 }
 
-/// What tells which views of a subscription have to be looked at.
+/// Tracks which views of a subscription must be evaluated again.
 struct ChangeTracking {
     feed: TopicFeed,
-    /// A reload changes rights without a change of the state.
+    /// A reload can change permissions without changing the state.
     access_news: watch::Receiver<()>,
-    /// When all were last due. No topic tells that a token has expired, or that the index of an absent service rose.
+    /// The last full evaluation. No topic fires when a token expires, or when the index of an absent service rises.
     all_due: Instant,
 }
 
-/// When a subscription was last heard of.
+/// A subscription's last activity.
 #[derive(Debug, Clone, Copy, Default)]
 struct LastHeard {
-    /// A question of its agent waits here.
+    /// A poll is waiting here.
     asked: bool,
-    /// When the last one was answered.
+    /// When the last poll was answered.
     answered: Instant,
 }
 
-/// All places are taken.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct TooManySubscriptions;
 
 impl ServedSubscriptions {
-    /// Begins a subscription called `id`.
     pub(super) fn begin(&self, id: u64, now: Instant) -> Result<Arc<Subscription>, TooManySubscriptions> {
         let mut kept = self.kept();
         if kept.len() >= MAX_SUBSCRIPTIONS || kept.contains_key(&id) {
@@ -77,7 +74,6 @@ impl ServedSubscriptions {
         self.kept().get(&id).cloned()
     }
 
-    /// How many there are.
     pub(super) fn len(&self) -> usize {
         self.kept().len()
     }
@@ -85,31 +81,31 @@ impl ServedSubscriptions {
     fn close(&self, id: u64) {
         let closed = self.kept().remove(&id);
         if let Some(subscription) = closed {
-            // Whoever ends it may hold it still.
+            // The caller may still hold a reference, so free its memory now.
             *subscription.publisher() = Publisher::default();
         }
         self.answers().tidy();
     }
 
-    /// Ends those whose agents take nothing any more.
+    /// Ends the subscriptions whose agents have stopped polling.
     pub(super) fn expire(&self, now: Instant) {
         self.kept().retain(|_, subscription| {
             let last_heard = *subscription.last_heard();
-            // An agent whose question waits here is there, however long nothing has changed.
+            // An agent with a waiting poll is alive, however long nothing has changed.
             last_heard.asked || now.since(last_heard.answered) < SUBSCRIPTION_LIFE
         });
-        // Views and tokens come and go, also while their subscription stays.
+        // Views and tokens also come and go within a live subscription.
         self.answers().tidy();
     }
 
-    /// Completes when there is one.
+    /// Completes when there is at least one subscription.
     pub(super) async fn any(&self) {
         while self.len() == 0 {
             self.came.notified().await;
         }
     }
 
-    /// What `subscription` does not have of this server's newest view.
+    /// The updates that `subscription` lacks, from this server's newest state.
     pub(super) fn look<R: Runtime>(&self, subscription: &Subscription, raft: &Raft<R>, access: &AccessControl<R>) -> PublishedChange {
         let (mut publisher, mut tracking) = (subscription.publisher(), subscription.tracking.lock().expect("no panic while held"));
         let begin = || ChangeTracking { feed: raft.feed(subscription.touched.clone()), access_news: access.news(), all_due: R::now() };
@@ -139,7 +135,7 @@ impl ServedSubscriptions {
 }
 
 impl Subscription {
-    /// Takes views in and out; whoever waits for its news looks again.
+    /// Adds and removes views, and wakes the waiting poll.
     pub(super) fn change(&self, changes: SubscriptionChanges) {
         if !changes.is_empty() {
             self.publisher().change(changes);
@@ -147,12 +143,12 @@ impl Subscription {
         }
     }
 
-    /// Completes when it wants something else.
+    /// Completes when its views change.
     pub(super) async fn changed(&self) {
         self.changed.notified().await;
     }
 
-    /// Notes whether this server's state is unconfirmed; whether that is news to the subscription's agent.
+    /// Records whether this server's state is unconfirmed. Returns whether the agent must be told.
     pub(super) fn note_unconfirmed(&self, unconfirmed: bool) -> bool {
         self.told_unconfirmed.swap(unconfirmed, Ordering::Relaxed) != unconfirmed
     }
@@ -171,8 +167,8 @@ impl Subscription {
     }
 }
 
-/// A question that waits for a subscription's news. Dropped before it is answered, it takes the subscription with it:
-/// what was found for it may be lost.
+/// A poll that waits for a subscription's updates. Dropping it unanswered ends the subscription, because its updates
+/// may be lost.
 pub(super) struct WaitingPoll<'a> {
     served: &'a ServedSubscriptions,
     id: u64,
@@ -181,14 +177,14 @@ pub(super) struct WaitingPoll<'a> {
 }
 
 impl<'a> WaitingPoll<'a> {
-    /// Takes the poll; `None` if another question waits already.
+    /// `None` if another poll is already waiting.
     pub(super) fn take(served: &'a ServedSubscriptions, id: u64, subscription: Arc<Subscription>) -> Option<WaitingPoll<'a>> {
         let before = std::mem::replace(&mut subscription.last_heard().asked, true);
-        // One that is not taken must not come to be: its end would be the subscription's.
+        // Constructed lazily: dropping an unused one would end the subscription.
         (!before).then(|| WaitingPoll { served, id, subscription, answered: false })
     }
 
-    /// The batch is on its way.
+    /// Marks the poll as answered.
     pub(super) fn answer(mut self, now: Instant) {
         *self.subscription.last_heard() = LastHeard { asked: false, answered: now };
         self.answered = true;
@@ -216,7 +212,7 @@ mod tests {
         Instant::ZERO + Duration::from_secs(1)
     }
 
-    /// A subscription to one view that was sent it.
+    /// A subscription to one view that has received it.
     fn subscribed(served: &ServedSubscriptions, id: u64) {
         let subscription = served.begin(id, start()).unwrap();
         let poll = WaitingPoll::take(served, id, subscription).unwrap();

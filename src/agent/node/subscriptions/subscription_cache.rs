@@ -1,4 +1,4 @@
-//! What an agent holds of its views, for those who read and for the task that keeps it current.
+//! A client agent's cache of views, shared by readers and the task that updates it.
 
 use crate::config::CacheTuning;
 use crate::logic::query::{Answer, Query};
@@ -14,18 +14,18 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// A view, as its readers see it.
+/// The state of a cached view.
 #[derive(Debug, Clone)]
 pub(super) enum CachedView {
-    /// Nothing was sent yet.
+    /// Subscribed, but not filled yet.
     Awaited,
     /// The newest answer.
     Held(Arc<Answer>),
-    /// There is no room for it: the servers are to be asked.
+    /// The cache is full, so reads go to the servers.
     Refused,
 }
 
-/// What the task that talks to the server is to do.
+/// A command for the subscription's driver.
 #[derive(Debug)]
 pub(super) enum CacheCommand {
     Ask(SubscriptionRequest),
@@ -33,15 +33,15 @@ pub(super) enum CacheCommand {
     HangUp,
 }
 
-/// A machine that was suspended for less than this has missed nothing that a server would not have told by now.
+/// A shorter suspend of the host is ignored: the server cannot have dropped the subscription.
 const NAP: Duration = Duration::from_millis(100);
 
-/// The time by which copies age: what a server said grows old while this machine is suspended, too.
+/// The clock by which cached views age. It keeps running while the host is suspended.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CopyTime {
     /// [`Runtime::boot_time`].
     pub(super) now: Instant,
-    /// By how much the monotonic clock is behind: it grows by what the machine is suspended.
+    /// How far the monotonic clock is behind. It grows while the host is suspended.
     behind: Duration,
 }
 
@@ -51,43 +51,39 @@ impl CopyTime {
         CopyTime { now, behind: now.since(R::now()) }
     }
 
-    /// Whether the machine was suspended after `earlier`.
+    /// Whether the host was suspended after `earlier`.
     fn has_slept_since(self, earlier: CopyTime) -> bool {
         self.behind > earlier.behind + NAP
     }
 }
 
-/// How current the copies are.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CacheFreshness {
-    /// How long nobody has vouched for them.
+    /// How long ago a server last confirmed the cache.
     pub(super) age: Duration,
     pub(super) contact: LastContact,
     /// The highest index that the cluster is known to have reached.
     pub(super) reached: Index,
 }
 
-/// The views of an agent.
 pub(super) struct SubscriptionCache {
     core: Mutex<CacheCore>,
-    /// There are commands.
     new_commands: Notify,
-    /// The highest index that clients of this agent were shown outside its views.
+    /// The highest index that this agent's clients have seen outside the cache.
     seen: AtomicU64,
 }
 
 struct CacheCore {
     views: SubscribedViews,
     watched: BTreeMap<Query, watch::Sender<CachedView>>,
-    /// For some of the watched views: the newest answer that the servers gave in place of the copy.
+    /// For some watched views: the newest answer that the servers gave instead of the cache.
     shown: BTreeMap<Query, IndexMarks>,
     commands: VecDeque<CacheCommand>,
-    /// When the subscription was last known not to have been slept through.
+    /// The last time at which the subscription was known not to span a suspend.
     awake: CopyTime,
 }
 
 impl SubscriptionCache {
-    /// None yet.
     pub(super) fn new(time: CopyTime, tuning: &CacheTuning, seed: u64) -> SubscriptionCache {
         let tuning =
             SubscriptionTuning { fetch_interval: tuning.fetch_interval, fetch_burst: tuning.fetch_burst, ..SubscriptionTuning::default() };
@@ -110,7 +106,7 @@ impl SubscriptionCache {
         self.core().views.limit_fetches(tuning.fetch_interval, tuning.fetch_burst);
     }
 
-    /// A client of this agent is shown `index`.
+    /// Records that a client has seen `index`.
     pub(super) fn saw(&self, index: Index) {
         self.seen.fetch_max(index, Ordering::Relaxed);
     }
@@ -119,14 +115,14 @@ impl SubscriptionCache {
         self.seen.load(Ordering::Relaxed)
     }
 
-    /// The cluster began anew at `index`.
+    /// Resets to `index` after the cluster was rebuilt.
     pub(super) fn forget_seen(&self, index: Index) {
         self.seen.store(index, Ordering::Relaxed);
         self.core().shown.clear();
     }
 
-    /// The servers have answered in place of the copy of `view`. A copy that is wanted only later is made from a state
-    /// that is at least as new.
+    /// Records that the servers answered `view` instead of the cache. A view that is subscribed later is filled from a
+    /// state at least as new.
     pub(super) fn note_shown(&self, view: Query, marks: IndexMarks) {
         let mut core = self.core();
         if core.watched.contains_key(&view) {
@@ -135,48 +131,46 @@ impl SubscriptionCache {
         }
     }
 
-    /// The copy of `view` has to do, whatever clients were shown.
+    /// Allows the cached `view` to be served, whatever clients have seen.
     pub(super) fn forget_shown(&self, view: &Query) {
         self.core().shown.remove(view);
     }
 
-    /// The index to tell of a copy with these marks; `None` if it lacks a change that clients were shown.
+    /// The index to report for a cached view with these marks. `None` if it lacks a change that clients have seen.
     ///
-    /// An index may rise without a change: that of a service which is not there follows the other services, and no
-    /// update is sent for that. Example: the copy has index 9, and the servers gave the same rows with 14. The copy is
-    /// right as of 14 too, and 9 would take the client back.
+    /// An index may rise without a change: that of an absent service follows the other services, and no update is sent
+    /// for it. Example: the cache has index 9, and the servers returned the same rows with 14. The cache is also
+    /// correct as of 14, and reporting 9 would move the client back.
     pub(super) fn index_to_tell(&self, view: &Query, copy: IndexMarks) -> Option<Index> {
         let shown = self.core().shown.get(view).copied().unwrap_or(copy);
         (copy.changed >= shown.changed).then_some(copy.index.max(shown.index))
     }
 
-    /// How many views are held.
     pub(super) fn len(&self) -> usize {
         self.core().views.len()
     }
 
-    /// A reader uses a view; where it appears.
+    /// Marks a view as used, subscribing if needed, and returns a watch on it.
     pub(super) fn want(&self, now: Instant, view: &Query) -> watch::Receiver<CachedView> {
         let mut core = self.core();
         let seen = self.seen();
-        // Before the view is wanted: the question that this may lead to then asks for nothing older than clients have
-        // seen.
+        // First, so that the resulting poll asks for nothing older than clients have seen.
         core.feed(now, SubscriberInput::Seen(seen));
-        // A view may be refused as soon as it is wanted. Whoever subscribes first hears of it.
+        // Watch before feeding the machine, which may refuse the view at once.
         let watched = core.watched.entry(view.clone()).or_insert_with(|| watch::channel(CachedView::Awaited).0).subscribe();
         core.feed(now, SubscriberInput::Want(view.clone()));
         self.announce(&core);
         watched
     }
 
-    /// Something happened to the subscription.
+    /// Feeds an input to the subscriber state machine.
     pub(super) fn feed(&self, now: Instant, input: SubscriberInput) {
         let mut core = self.core();
         core.feed(now, input);
         self.announce(&core);
     }
 
-    /// Time passed.
+    /// Handles expired timers.
     pub(super) fn fall_due(&self, now: Instant) {
         let mut core = self.core();
         core.views.handle_timeout(now);
@@ -203,12 +197,12 @@ impl SubscriptionCache {
         self.core().views.poll_timeout()
     }
 
-    /// Whether the machine was suspended since this was last asked. If so the subscription begins anew: its server has
-    /// given it up, though the connection does not show it yet.
+    /// Whether the host was suspended since the last call. If so the subscription restarts: the server has dropped it,
+    /// although the connection does not show that yet.
     pub(super) fn has_slept(&self, time: CopyTime) -> bool {
         let mut core = self.core();
         let slept = time.has_slept_since(core.awake);
-        // Between the readings of the two clocks this process may have waited for a processor, which shows as less.
+        // The process may have been descheduled between the two clock readings, which gives a smaller value.
         if time.behind > core.awake.behind {
             core.awake = time;
         }
@@ -222,11 +216,10 @@ impl SubscriptionCache {
     pub(super) fn freshness(&self, time: CopyTime) -> CacheFreshness {
         let core = self.core();
         let contact = core.views.contact();
-        // The subscription looks sound right after a suspended machine wakes, although its server has given it up.
-        // Example: a laptop sleeps for an hour. Its first read must say that the copy is an hour old, not that it is
-        // current.
+        // Right after a resume the subscription looks healthy, although its server has dropped it. Example: a laptop
+        // sleeps for an hour. Its first read must report the cache as an hour old.
         let age = if time.has_slept_since(core.awake) {
-            // The task that keeps the copies current has yet to notice.
+            // The driver has not noticed the suspend yet.
             self.new_commands.notify_one();
             time.now.since(contact.at)
         } else {
@@ -249,7 +242,7 @@ impl CacheCore {
                 SubscriberOutput::Change(ask) => self.commands.push_back(CacheCommand::Change(ask)),
                 SubscriberOutput::HangUp => self.commands.push_back(CacheCommand::HangUp),
                 SubscriberOutput::Fill(view, answer) => self.show(&view, CachedView::Held(answer)),
-                // Those who wait for it go elsewhere; who comes next finds another.
+                // Current waiters fall back to the servers, and the next reader creates a new watch.
                 SubscriberOutput::Refuse(view) | SubscriberOutput::Drop(view) => {
                     self.show(&view, CachedView::Refused);
                     self.watched.remove(&view);
@@ -280,7 +273,7 @@ mod tests {
         Query::HealthService { service: service.to_owned(), choice: RowFilter::default() }
     }
 
-    /// The servers have shown `web` with index 14, last changed at 7, and then with an older answer.
+    /// The servers returned `web` with index 14, last changed at 7, and then an older answer.
     fn cache() -> SubscriptionCache {
         let tuning = CacheTuning { http: true, streaming: true, publish: true, fetch_interval: Duration::ZERO, fetch_burst: 1 };
         let cache = SubscriptionCache::new(CopyTime { now: Instant::ZERO, behind: Duration::ZERO }, &tuning, 0);

@@ -1,9 +1,9 @@
-//! The tokens that a client agent has resolved.
+//! A client agent's token cache.
 //!
-//! The leader is asked about a secret once. If it is a token's, the token's policies become a view of the subscription,
-//! which brings every change and the token's end. While the subscription is down, the leader is asked again every
-//! second in which the token is used. When that fails too, the down policy decides. About a secret that is new
-//! to the agent then, any server is asked, and goes by its own down policy.
+//! Each secret is resolved at the leader once. The token's policies then become a view of the subscription, which
+//! delivers every change and the revocation. While the subscription is down, a token in use is resolved again every
+//! second. If that fails too, the down policy decides. An unknown secret then goes to any server, which applies its own
+//! down policy.
 
 use super::Subscriptions;
 use super::subscription_cache::{CachedView, CopyTime};
@@ -20,17 +20,18 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-/// Of more tokens, the one that was used longest ago is forgotten.
+/// Beyond this the least recently used token is evicted.
 const MAX_TOKENS: usize = MAX_VIEWS / 2;
-/// How long a server may have been silent when its subscription is found broken.
+/// How long a subscription may have been dead before that is noticed.
 const UNNOTICED: Duration = Duration::from_secs(3);
-/// How often the subscription is told that a token is still in use.
+/// How often a token's view is marked as still in use.
 const STILL_USED: Duration = Duration::from_secs(60);
 
 pub(super) type KnownTokens = BTreeMap<SecretDigest, KnownToken>;
 
 pub(super) struct KnownToken {
-    /// The policies as a server told them, the index of their last change, and when it was asked if it was the leader.
+    /// The policies from a server, the index of their last change, and the time of the request if the leader answered
+    /// it.
     told: (Arc<Grant>, Index, Option<Instant>),
     view: watch::Receiver<CachedView>,
     wanted: Instant,
@@ -40,14 +41,14 @@ pub(super) struct KnownToken {
 /// What a client agent knows of a token.
 enum TokenKnowledge {
     Current(Rights),
-    /// The leader confirmed it so long ago.
+    /// The leader last confirmed it this long ago.
     Old(Rights, Duration),
     Nothing,
 }
 
 impl KnownToken {
     fn rights(&mut self, grant: Arc<Grant>, default: DefaultPolicy) -> Rights {
-        // Two pointers to one grant are equal without a look at it.
+        // Equal pointers make a deep comparison unnecessary.
         let kept = self.compiled.take().filter(|(of, by, _)| *of == grant && *by == default);
         let rights = kept.map_or_else(|| Rights::of(grant.clone(), default), |(.., rights)| rights);
         self.compiled = Some((grant, default, rights.clone()));
@@ -56,7 +57,7 @@ impl KnownToken {
 }
 
 impl<R: Runtime> Subscriptions<R> {
-    /// What `requester` may do, if this agent can tell without asking anybody.
+    /// The permissions of `requester`, if they are known without an RPC.
     pub(crate) fn cached_rights(&self, requester: &Requester) -> Option<Result<Rights, Refusal>> {
         let access = self.router.access();
         if let Some(raft) = self.router.raft() {
@@ -79,7 +80,7 @@ impl<R: Runtime> Subscriptions<R> {
         }
     }
 
-    /// What `requester` may do at this agent.
+    /// The permissions of `requester` at this agent.
     pub(crate) async fn rights(&self, requester: &Requester) -> Result<Rights, Refusal> {
         match (self.cached_rights(requester), self.router.raft()) {
             (Some(rights), _) => rights,
@@ -104,7 +105,7 @@ impl<R: Runtime> Subscriptions<R> {
             asked = match (known(), access.in_outage(secret, None)) {
                 (Some(_), _) => asked,
                 (None, Some(_)) if secret == Secret::anonymous() => briefly(any).await,
-                // A server that does not know it either waits through an election, like any request.
+                // A server that does not know it either holds the request through an election.
                 (None, _) => self.ask_about(secret, any).await,
             };
         }
@@ -124,7 +125,7 @@ impl<R: Runtime> Subscriptions<R> {
         let answer = self.router.read(&query, &options, None).await?.answer;
         let Rows::Grant(grant) = answer.rows.into_rows() else { return Err(Refusal::Unknown("answer of another kind".to_owned())) };
         let grant = grant.map_err(Refusal::Refused)?;
-        // The server of the subscription may not have the token yet. It catches up before it looks for it.
+        // The subscription's server may not have the token yet. This makes it catch up first.
         self.cache.saw(answer.marks.index);
         let view = self.cache.want(R::boot_time(), &query);
         let mut tokens = self.known_tokens();
@@ -144,13 +145,13 @@ impl<R: Runtime> Subscriptions<R> {
 
     fn knowledge(&self, secret: &Secret) -> TokenKnowledge {
         let (time, access) = (CopyTime::read::<R>(), self.router.access());
-        // Before the view is looked at, which is then at least as new.
+        // Read before the view, so that the view is at least as new.
         let freshness = self.cache.freshness(time);
         let mut tokens = self.known_tokens();
         let Some(token) = tokens.get_mut(secret.digest()) else { return TokenKnowledge::Nothing };
         let (told, told_index, asked) = token.told.clone();
         let pushed = match &*token.view.borrow() {
-            // It was revoked, or the subscription has no room to tell of that. Either way it is not extended.
+            // It was revoked, or the subscription is full and would miss a revocation. Either way it is not extended.
             CachedView::Refused => return TokenKnowledge::Nothing,
             CachedView::Held(answer) => match &*answer.rows {
                 Rows::Grant(Ok(grant)) if answer.marks.index >= told_index => Some(grant.clone()),

@@ -1,4 +1,4 @@
-//! Handlers: a program with the news on its standard input, or a request with the news as its body.
+//! Watch handlers: a command that gets the result on stdin, or an HTTP request with it as the body.
 
 use super::ConfiguredWatches;
 use crate::agent::checks::{self, ProbeSetting};
@@ -13,15 +13,15 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a program may take: nobody waits for it but its own next run.
+/// A slow handler delays only its own next run.
 const TIMEOUT: Duration = Duration::from_secs(600);
-/// The most output kept of a handler, for the log.
+/// How much of a handler's output is logged.
 const OUTPUT: usize = 4096;
 
 type HandlerVariables = Vec<(String, String)>;
 
 impl<R: Runtime> ConfiguredWatches<R> {
-    /// Gives a document to the watch's handler and waits until that is done.
+    /// Runs the watch's handler with `document`, and waits for it.
     pub(super) async fn hand_over(&self, watch: &WatchConfig, document: &[u8], index: u64) {
         match &watch.handler {
             WatchHandler::Script { program, .. } => {
@@ -34,7 +34,7 @@ impl<R: Runtime> ConfiguredWatches<R> {
                 request.headers.insert("X-Consul-Index".to_owned(), vec![index.to_string()]);
                 request.headers.entry("Content-Type".to_owned()).or_insert_with(|| vec!["application/json".to_owned()]);
                 let setting = ProbeSetting::at(self.docker.clone());
-                // Webhooks carry their secret there.
+                // Webhooks carry their secret in the query string, so it is not logged.
                 let query = request.url.find('?').map(|start| request.url[start..].to_owned());
                 let verdict = checks::run::<R>(&Probe::Http(*request), *timeout, OUTPUT, &setting).await;
                 if verdict.status != CheckStatus::Passing {
@@ -45,7 +45,7 @@ impl<R: Runtime> ConfiguredWatches<R> {
         }
     }
 
-    /// Gives events to the handler: all together, or one by one if it is one of Serf's.
+    /// Passes events to the handler: as one batch, or one by one for a Serf-style handler.
     pub(super) async fn hand_over_events(&self, watch: &WatchConfig, events: &[Arc<UserEvent>]) {
         match &watch.handler {
             WatchHandler::Script { program, contract: HandlerInput::Serf } => {
@@ -63,13 +63,14 @@ impl<R: Runtime> ConfiguredWatches<R> {
         }
     }
 
-    /// Tells the handler what happened to the members of `lines`.
+    /// Passes member events to the handler, one member per line.
     pub(super) async fn hand_over_members(&self, watch: &WatchConfig, kind: MemberTransition, lines: String) {
         let WatchHandler::Script { program, .. } = &watch.handler else { return };
         self.run_handler(watch, program, self.serf_variables(&[("SERF_EVENT", kind.as_str())]), lines.into(), TIMEOUT).await;
     }
 
-    /// The answer of a question's handler: what it prints, if it exits with 0 while the asker waits and that fits.
+    /// Runs a query's handler. Its output is the response if it exits with 0 before the query's timeout and the output
+    /// fits.
     pub(crate) async fn answer_by_handler(&self, watch: &WatchConfig, question: &Question) -> Option<Bytes> {
         let WatchHandler::Script { program, .. } = &watch.handler else { return None };
         let at = question.at.to_string();
@@ -117,7 +118,7 @@ impl<R: Runtime> ConfiguredWatches<R> {
         }
     }
 
-    /// What Serf tells a handler of this agent, and `own` of what happened.
+    /// Serf's environment variables for this agent, plus the event's `own`.
     fn serf_variables(&self, own: &[(&str, &str)]) -> HandlerVariables {
         let local = self.lan.local();
         let tags = MemberTags::overlaid(local.tags().as_map());
@@ -129,12 +130,12 @@ impl<R: Runtime> ConfiguredWatches<R> {
     }
 }
 
-/// A tag's name as part of a variable's.
+/// A tag name as part of an environment variable's name.
 fn variable(name: &str) -> String {
     name.chars().map(|letter| if letter.is_ascii_alphanumeric() { letter.to_ascii_uppercase() } else { '_' }).collect()
 }
 
-/// A payload as Serf's handlers read it: with a line's end behind it, unless it is empty or has one.
+/// Appends a newline to a non-empty payload that lacks one, as Serf does.
 fn with_line_end(payload: &Bytes) -> Bytes {
     match payload.last() {
         None | Some(b'\n') => payload.clone(),

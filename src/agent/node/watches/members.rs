@@ -1,4 +1,4 @@
-//! Watches of members: they follow gossip, and so need no server.
+//! Member watches. They follow gossip, and so need no server.
 
 use super::ConfiguredWatches;
 use crate::acl::Resource;
@@ -9,19 +9,19 @@ use crate::logic::events::{KnownMembers, serf_line};
 use crate::runtime::Runtime;
 use futures_util::FutureExt;
 
-/// Notices taken together, so that a hundred members that join do not start a hundred programs.
+/// Events per batch, so that a hundred joins do not start a hundred handlers.
 const BATCH: usize = 128;
 
-/// Where a watch of members stands.
+/// The state of one member watch.
 pub(super) struct MemberFeed {
     reader: EventReader,
     known: KnownMembers,
-    /// What its handler has yet to be told.
+    /// Events that the handler has not received yet.
     news: Vec<(MemberTransition, Member)>,
 }
 
 impl<R: Runtime> ConfiguredWatches<R> {
-    /// What happens from now on. With `initial`, the members that are there already count as having joined.
+    /// Subscribes to member events. With `initial`, the current members count as having joined.
     pub(super) fn member_feed(&self, initial: bool) -> MemberFeed {
         let (reader, mut known) = (self.lan.events(), KnownMembers::default());
         let present = known.catch_up(&self.lan.members());

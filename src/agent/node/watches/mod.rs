@@ -1,5 +1,5 @@
-//! Watches of the configuration: each is a task that looks, waits for news, and gives them to its handler, one run
-//! after the other; what changes while a handler runs is told together.
+//! Watches from the configuration. Each is a task that runs a blocking query and passes the result to its handler.
+//! Handler runs do not overlap, and changes during one are coalesced.
 
 mod handler;
 mod members;
@@ -21,33 +21,31 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Pause after the first failure in a row; it grows with the square of their number, up to the longest.
+/// Backoff after the first failure. It grows with the square of consecutive failures, up to a maximum.
 const PAUSE: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
-/// Pause while no server or no leader is there. It does not grow: without a server nothing is sent, and without a
-/// leader each request is held for seconds anyway.
+/// Retry delay without a server or leader. It needs no backoff: without a server nothing is sent, and without a leader
+/// each request is held for seconds anyway.
 const OUTAGE_BACKOFF: Duration = Duration::from_millis(250);
 
-/// The watches of the configuration, and what they need to look and to run their handlers.
+/// The configured watches, and what they need to query and to run handlers.
 pub(crate) struct ConfiguredWatches<R: Runtime> {
     subscriptions: Arc<Subscriptions<R>>,
     events: Arc<UserEventStore>,
     lan: GossipPool<R>,
-    /// Where Docker's engine listens, if not where its packages put it.
+    /// The Docker socket, if not the default.
     docker: Option<PathBuf>,
-    /// What reads the command lines of handlers.
+    /// Runs the command lines of handlers.
     shell: String,
-    /// Those that run.
     tasks: Mutex<BTreeMap<String, R::JoinHandle<()>>>,
-    /// Who answers which question.
+    /// The watches that answer gossip queries.
     answerers: Mutex<Vec<WatchConfig>>,
-    /// Whether those of the agent's start run already.
+    /// Whether the initial watches have been started.
     started: AtomicBool,
 }
 
 impl<R: Runtime> ConfiguredWatches<R> {
-    /// None runs yet.
     pub fn new(
         subscriptions: Arc<Subscriptions<R>>,
         events: Arc<UserEventStore>,
@@ -67,19 +65,18 @@ impl<R: Runtime> ConfiguredWatches<R> {
         }
     }
 
-    /// Ends all of them, handlers included.
+    /// Stops all watches and their handlers.
     pub fn end(&self) {
         std::mem::take(&mut *self.tasks.lock().expect("no panic while held")).values().for_each(R::abort);
     }
 
-    /// Who answers the question of this name.
+    /// The watch that answers the query `name`.
     pub fn answerer(&self, name: &str) -> Option<WatchConfig> {
         let answerers = self.answerers.lock().expect("no panic while held");
         answerers.iter().find(|watch| matches!(&watch.target, WatchTarget::Query(asked) if asked == name)).cloned()
     }
 
-    /// Runs exactly these from now on. One that runs already goes on as it is: its handler is not told again what it
-    /// knows.
+    /// Replaces the set of watches. An unchanged one keeps running, so its handler does not fire again.
     pub fn apply(self: &Arc<Self>, watches: &[WatchConfig]) {
         let mut wanted: BTreeMap<String, &WatchConfig> = BTreeMap::new();
         let mut answerers = Vec::new();
@@ -99,7 +96,8 @@ impl<R: Runtime> ConfiguredWatches<R> {
         }
     }
 
-    /// Where a watch of events begins is settled before its task runs: what happens right after a reload is not old.
+    /// An event watch takes its start position before its task runs, so that it does not miss events right after a
+    /// reload.
     fn spawn(self: Arc<Self>, watch: WatchConfig, at_start: bool) -> R::JoinHandle<()> {
         let initial = at_start && watch.initial;
         match watch.target {
@@ -123,7 +121,8 @@ impl<R: Runtime> ConfiguredWatches<R> {
         self.subscriptions.router().access().or_default(watch.token.clone())
     }
 
-    /// What the watch's token may do; `None` if it is refused. It waits while nobody can tell, so no event is lost.
+    /// The permissions of the watch's token; `None` if it is rejected. It waits through an outage, so that no event is
+    /// lost.
     async fn rights(&self, watch: &WatchConfig) -> Option<Rights> {
         loop {
             match self.subscriptions.rights(&self.requester(watch)).await {
@@ -175,7 +174,7 @@ impl<R: Runtime> ConfiguredWatches<R> {
                 continue;
             };
             failures = 0;
-            // One that went back is another state's: everything is asked for anew.
+            // An index that went back is from another state, so start over.
             index = if now < index { 0 } else { now.max(1) };
             let is_news = if last_text.is_none() { watch.initial } else { last_text.as_ref() != Some(&text) };
             if is_news {

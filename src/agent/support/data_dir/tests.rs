@@ -6,7 +6,7 @@ use crate::runtime::tokio::Tokio;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A folder of a test's own, gone with it.
+/// A temporary directory.
 struct Place(PathBuf);
 
 impl Place {
@@ -25,7 +25,7 @@ impl Place {
         std::fs::write(self.0.join(name), text).unwrap();
     }
 
-    /// The identity found, or why there is none. Nothing stays locked.
+    /// The node ID or the error. The directory is unlocked again.
     fn opened(&self, configured: Option<NodeId>) -> Result<NodeId, DataDirError> {
         let config = config(configured);
         Tokio::block_on(open::<Tokio>(self.0.clone(), &config)).map(|found| found.node_id)

@@ -10,16 +10,16 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A core without an agent: the test is its clock, its disk, its runs and its catalog.
+/// A core without an agent. The test supplies its clock, disk, runs and catalog.
 struct World {
     core: LocalCore<u64>,
     begun: Begun,
     now: StepTime,
-    /// What the catalog was told, oldest first.
+    /// The catalog writes, oldest first.
     told: Vec<CatalogCommand>,
 }
 
-/// The runs that began and were not cancelled.
+/// The runs that started and were not cancelled.
 #[derive(Default)]
 struct Begun(RefCell<BTreeMap<u64, RunStart>>);
 
@@ -60,7 +60,7 @@ impl World {
         self.core.change(self.now, change, &self.begun).map(drop)
     }
 
-    /// Goes on for that long, doing what falls due when it does.
+    /// Advances the clock, and handles each timer when it expires.
     fn pass(&mut self, time: Duration) {
         let end = self.now.at + time;
         while let Some(due) = self.core.set_alarm().filter(|due| *due <= end) {
@@ -77,7 +77,7 @@ impl World {
         self.settle();
     }
 
-    /// The catalog does what it is asked, and had nothing before.
+    /// Completes all catalog requests against an empty catalog.
     fn settle(&mut self) {
         loop {
             let requests = self.core.take_requests();
@@ -97,7 +97,7 @@ impl World {
         }
     }
 
-    /// All runs under way find this.
+    /// Completes all running checks with this result.
     fn find(&mut self, status: CheckStatus, output: &str) {
         for start in std::mem::take(&mut *self.begun.0.borrow_mut()).into_values() {
             let found = CheckResult { status, output: output.to_owned() };
@@ -110,7 +110,7 @@ impl World {
         self.core.view().checks[check].status
     }
 
-    /// The statuses of this check that the catalog was told, oldest first.
+    /// The statuses of this check that were written to the catalog, oldest first.
     fn told_of(&self, check: &str) -> Vec<(String, String)> {
         let checks = self.told.iter().flat_map(|command| match command {
             CatalogCommand::Register { checks, .. } => checks.as_slice(),
