@@ -17,7 +17,6 @@ pub(super) enum FlagArity {
     Truth,
 }
 
-/// A flag a command knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct FlagSpec {
     /// Without its dash.
@@ -33,12 +32,10 @@ pub(super) struct FlagSpec {
 /// The help of a flag that is accepted and ignored.
 pub(super) const NO_EFFECT: &str = "Accepted for compatibility with Consul; has no effect.";
 
-/// A flag with a value.
 pub(super) const fn value(name: &'static str, placeholder: &'static str, about: &'static str) -> FlagSpec {
     FlagSpec { name, takes: FlagArity::Value, placeholder, default: "", about }
 }
 
-/// A boolean flag.
 pub(super) const fn switch(name: &'static str, about: &'static str) -> FlagSpec {
     FlagSpec { takes: FlagArity::Nothing, ..value(name, "", about) }
 }
@@ -110,7 +107,6 @@ impl Args {
         Ok(parsed)
     }
 
-    /// The last value given for a flag.
     pub(super) fn value(&self, name: &str) -> Option<&str> {
         self.flags.iter().rev().find(|(flag, _)| *flag == name).map(|(_, given)| given.as_str())
     }
@@ -120,12 +116,10 @@ impl Args {
         self.flags.iter().filter(move |(flag, _)| *flag == name).map(|(_, given)| given.as_str())
     }
 
-    /// Whether a switch is on.
     pub(super) fn is_on(&self, name: &str) -> bool {
         self.value(name) == Some("true")
     }
 
-    /// A flag's value as a number.
     pub(super) fn number(&self, name: &str) -> Result<Option<u64>, String> {
         let parsed = self
             .value(name)
@@ -148,7 +142,6 @@ impl Args {
         parsed.map(Some).ok_or_else(|| format!("invalid value {text:?} for flag -{name}: must be a whole number, not negative"))
     }
 
-    /// A flag's value as a duration.
     pub(super) fn duration(&self, name: &str) -> Result<Option<Duration>, String> {
         let read = |text: &str| duration::parse(text).map_err(|e| format!("invalid value {text:?} for flag -{name}: parse error: {e}"));
         self.value(name).map(read).transpose()

@@ -31,7 +31,6 @@ impl CliCommand {
     }
 }
 
-/// What a command does.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Action {
     /// Runs to completion and returns a report.

@@ -28,7 +28,6 @@ pub(super) const SERVICE_FLAGS: &[FlagSpec] = &[
 
 const NODE_META: FlagSpec = value("node-meta", "key=value", "Match only nodes with this metadata. May be repeated.");
 
-/// `catalog datacenters`.
 pub(super) fn datacenters(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let names: Vec<String> =
@@ -60,7 +59,6 @@ struct ListedNode {
     meta: Option<BTreeMap<String, String>>,
 }
 
-/// `catalog nodes`.
 pub(super) fn nodes(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let args = &call.args;
@@ -118,7 +116,6 @@ struct ListedInstance {
     tags: Option<Vec<String>>,
 }
 
-/// `catalog services`.
 pub(super) fn services(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let args = &call.args;

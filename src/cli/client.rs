@@ -79,7 +79,6 @@ pub(super) fn path(text: &str) -> String {
 pub(super) struct QueryParams(pub(super) String);
 
 impl QueryParams {
-    /// Adds `name=value`.
     pub(super) fn with(mut self, name: &str, value: impl ToString) -> QueryParams {
         self.0.push(if self.0.is_empty() { '?' } else { '&' });
         self.0.push_str(name);
@@ -159,7 +158,6 @@ impl<'a> Client<'a> {
         if response.status == 200 { Ok(response.body) } else { Err(unexpected(&response)) }
     }
 
-    /// Gets a JSON document.
     pub(super) fn json<T: DeserializeOwned>(&self, path: &str, query: QueryParams) -> Result<T, String> {
         decoded(&self.succeed("GET", path, query, Vec::new())?)
     }

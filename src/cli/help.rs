@@ -79,7 +79,6 @@ fn unknown(words: &[&str], program: ProgramName) -> Report {
     Report { err, code: UNKNOWN_COMMAND, ..Report::default() }
 }
 
-/// The help of one command.
 pub(super) fn of_command(command: &CliCommand, program: ProgramName) -> String {
     let flags = (command.flags)();
     let (usage, example) = (command.usage(program), command.example_line(program));

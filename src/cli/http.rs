@@ -37,7 +37,6 @@ type AgentStream = Box<dyn AgentConnection>;
 /// Where an agent serves HTTP.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum HttpAddress {
-    /// A TCP endpoint.
     Tcp {
         /// A name or an address.
         host: String,
@@ -45,7 +44,6 @@ pub(super) enum HttpAddress {
         /// `None` for plaintext HTTP.
         https: Option<Https>,
     },
-    /// A Unix socket.
     Unix(PathBuf),
 }
 

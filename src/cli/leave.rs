@@ -8,7 +8,6 @@ use super::report::{CommandResult, Report};
 pub(super) const FORCE_FLAGS: &[FlagSpec] =
     &[switch("prune", "Also remove the member from the member list."), switch("wan", "Act on the WAN pool.")];
 
-/// `leave`.
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let answer = call.client()?.succeed("PUT", "/v1/agent/leave", QueryParams::default(), Vec::new());
@@ -16,7 +15,6 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     Ok(Report::line("Graceful leave complete"))
 }
 
-/// `force-leave`.
 pub(super) fn force(call: &Invocation<'_>) -> CommandResult {
     let [node] = call.args.words.as_slice() else {
         return Err("A single node name must be specified to force-leave.".to_owned());

@@ -10,7 +10,6 @@ use std::time::Duration;
 /// Timeout of a non-blocking request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A failed request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum RemoteError {
     /// Transient: no response, or no leader.

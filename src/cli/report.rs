@@ -31,7 +31,6 @@ impl OutputFormat {
 /// Exit code for an unknown command.
 pub(super) const UNKNOWN_COMMAND: u8 = 127;
 
-/// The outcome of one command.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Report {
     /// For standard output.

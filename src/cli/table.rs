@@ -17,7 +17,6 @@ pub(super) fn table<const N: usize>(rows: &[[String; N]]) -> String {
     text
 }
 
-/// A header row.
 pub(super) fn header<const N: usize>(names: [&str; N]) -> [String; N] {
     names.map(str::to_owned)
 }

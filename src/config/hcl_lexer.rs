@@ -3,14 +3,12 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// One token.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Token {
     /// A bare word: a key, or `true` and `false`.
     Word(String),
     /// A quoted string or heredoc, its escapes resolved.
     Text(String),
-    /// A whole number.
     Int(i64),
     /// Any other number.
     Float(f64),

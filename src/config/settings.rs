@@ -160,7 +160,6 @@ impl Settings {
         self.0.get(path)
     }
 
-    /// The string under a key.
     pub(super) fn text(&self, path: &str) -> Option<&str> {
         match self.at(path)? {
             SettingValue::Text(text) => Some(text),
@@ -177,7 +176,6 @@ impl Settings {
         }
     }
 
-    /// The services defined under a key.
     pub(super) fn services(&self, path: &str) -> &[Placed<ServiceDefinition>] {
         match self.at(path) {
             None => &[],
@@ -186,7 +184,6 @@ impl Settings {
         }
     }
 
-    /// The checks defined under a key.
     pub(super) fn checks(&self, path: &str) -> &[Placed<CheckDefinition>] {
         match self.at(path) {
             None => &[],
@@ -195,7 +192,6 @@ impl Settings {
         }
     }
 
-    /// The proxies under a key.
     pub(super) fn proxies(&self, path: &str) -> &[ProxySettings] {
         match self.at(path) {
             None => &[],
@@ -204,7 +200,6 @@ impl Settings {
         }
     }
 
-    /// The watches under a key.
     pub(super) fn watches(&self, path: &str) -> &[WatchConfig] {
         match self.at(path) {
             None => &[],
@@ -222,7 +217,6 @@ impl Settings {
         }
     }
 
-    /// The boolean under a key.
     pub(super) fn switch(&self, path: &str) -> Option<bool> {
         match self.at(path)? {
             SettingValue::Bool(on) => Some(*on),
@@ -230,7 +224,6 @@ impl Settings {
         }
     }
 
-    /// The integer under a key.
     pub(super) fn int(&self, path: &str) -> Option<i64> {
         match self.at(path)? {
             SettingValue::Int(n) => Some(*n),
@@ -238,7 +231,6 @@ impl Settings {
         }
     }
 
-    /// The number under a key.
     pub(super) fn float(&self, path: &str) -> Option<f64> {
         match self.at(path)? {
             SettingValue::Float(x) => Some(*x),
@@ -246,7 +238,6 @@ impl Settings {
         }
     }
 
-    /// The duration under a key.
     pub(super) fn span(&self, path: &str) -> Option<Duration> {
         match self.at(path)? {
             SettingValue::Span(d) => Some(*d),

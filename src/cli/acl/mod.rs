@@ -33,7 +33,6 @@ fn with(own: &[&[FlagSpec]]) -> Vec<FlagSpec> {
     [own, &[CLIENT_FLAGS, SERVER_FLAGS]].concat().concat()
 }
 
-/// The commands below `acl`, in alphabetical order.
 pub(super) const COMMANDS: &[CliCommand] = &[
     command(
         "acl auth-method create",

@@ -36,7 +36,6 @@ const MIN_DURATION: Duration = Duration::from_secs(10);
 const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The parsed flags.
 #[derive(Debug)]
 struct DebugPlan {
     targets: Vec<&'static str>,

@@ -34,7 +34,6 @@ pub(super) const FLAGS: &[FlagSpec] = &[
 
 const MAX_WAIT: Duration = Duration::from_secs(3600);
 
-/// The parsed command line.
 struct ExecPlan {
     prefix: String,
     /// The job, as agents read it.

@@ -16,7 +16,6 @@ use crate::api::from_base64;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
-/// The commands below `kv`, in alphabetical order.
 pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "kv delete",

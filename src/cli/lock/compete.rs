@@ -17,7 +17,6 @@ use std::time::Duration;
 /// How long the lookup of the default value may hold up the first attempt.
 const LOOKUP: Duration = Duration::from_secs(5);
 
-/// How waiting ended.
 pub(super) enum WaitEnd {
     /// The lock was acquired.
     Won(Box<AcquiredLock>),
@@ -25,7 +24,6 @@ pub(super) enum WaitEnd {
     Left(String),
 }
 
-/// A held lock.
 pub(super) struct AcquiredLock {
     pub(super) session: LockSession,
     pub(super) claim: LockClaim,

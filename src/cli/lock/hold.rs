@@ -101,7 +101,6 @@ enum HoldStage {
     Ending { cause: EndCause, signal: Option<Signal>, kill_at: Option<Instant> },
 }
 
-/// A held lock.
 #[derive(Debug, Clone)]
 pub(super) struct LockHold {
     terms: HoldTerms,

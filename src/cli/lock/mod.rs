@@ -58,7 +58,6 @@ const MONITOR_RETRY: u64 = 3;
 /// Maximum size of `-value` in bytes: each waiter stores it, and all contenders read it.
 const MAX_VALUE_BYTES: usize = 4096;
 
-/// The parsed command line.
 struct LockPlan {
     agent: RemoteAgent,
     /// How the guard reaches the same agent.

@@ -80,7 +80,6 @@ pub(super) struct LockObservation {
 
 /// A mutex or semaphore, as one session sees it.
 pub(super) enum LockPlace<T = HttpAddress> {
-    /// A lock with one holder.
     Mutex(Mutex<T>),
     /// A lock with several holders at once.
     Semaphore(Semaphore<T>),

@@ -32,7 +32,6 @@ const SHOWN: [&str; 8] = [
     "UpgradeVersionTag",
 ];
 
-/// `operator autopilot get-config`.
 pub(crate) fn show_config(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let format = OutputFormat::of(&call.args)?;
@@ -92,7 +91,6 @@ fn in_pascal_case(kebab: &str) -> String {
     kebab.split('-').map(capital).collect()
 }
 
-/// `operator autopilot state`.
 pub(crate) fn state(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let format = OutputFormat::of(&call.args)?;

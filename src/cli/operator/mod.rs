@@ -7,7 +7,6 @@ use super::call::{Action, CliCommand};
 use super::client::{CLIENT_FLAGS, SERVER_FLAGS};
 use super::report::FORMAT;
 
-/// The commands below `operator`, in alphabetical order.
 pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "operator autopilot get-config",

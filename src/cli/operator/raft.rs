@@ -31,7 +31,6 @@ struct ListedServer {
     protocol_version: String,
 }
 
-/// `operator raft list-peers`.
 pub(crate) fn list_peers(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let format = OutputFormat::of(&call.args)?;
@@ -48,7 +47,6 @@ pub(crate) fn list_peers(call: &Invocation<'_>) -> CommandResult {
     Ok(Report::text(table(&rows)))
 }
 
-/// `operator raft remove-peer`.
 pub(crate) fn remove_peer(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let (parameter, what, value) = match (call.args.value("id"), call.args.value("address")) {
@@ -63,7 +61,6 @@ pub(crate) fn remove_peer(call: &Invocation<'_>) -> CommandResult {
     Ok(Report::line(format!("Removed peer with {what} {value:?}")))
 }
 
-/// `operator raft transfer-leader`.
 pub(crate) fn transfer_leader(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let query = QueryParams::default().with_some("id", call.args.value("id")).with_some("dc", call.args.value("datacenter"));

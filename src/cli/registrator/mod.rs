@@ -37,7 +37,6 @@ pub(super) const FLAGS: &[FlagSpec] = &[
     value("useIpFromLabel", "label", "Container label that holds the address of its services."),
 ];
 
-/// The parsed command line.
 struct RegistratorPlan {
     agent: RemoteAgent,
     socket: PathBuf,

@@ -49,7 +49,6 @@ const DEFAULT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum of `-drain`.
 const MAX_DRAIN: Duration = Duration::from_secs(3600);
 
-/// The parsed command line.
 struct RunPlan {
     agent: RemoteAgent,
     /// `None` for a program that only connects to others.

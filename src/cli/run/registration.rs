@@ -42,7 +42,6 @@ pub(super) enum HeartbeatMethod {
     Watched,
 }
 
-/// A service to be registered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Registration {
     /// Unique on the agent.

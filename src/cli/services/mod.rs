@@ -12,7 +12,6 @@ use super::report::FORMAT;
 use crate::config::Sources;
 use crate::model::ServiceDefinition;
 
-/// The commands below `services`, in alphabetical order.
 pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "services deregister",

@@ -11,7 +11,6 @@ use crate::state::kv::Entry;
 use std::fs::File;
 use std::io::{BufReader, ErrorKind};
 
-/// The commands below `snapshot`, in alphabetical order.
 pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "snapshot inspect",

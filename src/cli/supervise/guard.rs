@@ -94,7 +94,6 @@ async fn guard(grace: Duration) -> io::Result<Option<LockHandoff>> {
     Ok(abandoned)
 }
 
-/// The command that is guarded.
 #[derive(Default)]
 struct SupervisedCommand {
     words: Vec<String>,

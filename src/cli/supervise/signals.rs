@@ -4,7 +4,6 @@ use rustix::process::{Signal, getpid, kill_process};
 use std::io;
 use tokio::signal::unix::{self, SignalKind, signal};
 
-/// A received signal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::cli) enum SignalNotice {
     /// Terminate: SIGTERM or SIGINT.
@@ -56,7 +55,6 @@ impl Notices {
         })
     }
 
-    /// Waits for the next signal.
     pub(in crate::cli) async fn next(&mut self) -> SignalNotice {
         let Notices { end, pause, forward } = self;
         tokio::select! {

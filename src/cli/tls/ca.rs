@@ -37,7 +37,6 @@ pub(crate) struct NewCa {
     pub(crate) uri: Option<String>,
     /// Name constraints: the domains it may sign for; empty means all.
     pub(crate) permitted: Vec<String>,
-    /// How long it is valid.
     pub(crate) days: u32,
 }
 

@@ -17,11 +17,8 @@ use std::time::Duration;
 /// The role that a certificate is issued for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CertificateHolder {
-    /// A server.
     Server,
-    /// A client agent.
     Client,
-    /// The command line.
     Cli,
 }
 
@@ -40,9 +37,7 @@ impl CertificateHolder {
 #[derive(Debug)]
 pub(crate) struct NewCertificate {
     pub(crate) holder: CertificateHolder,
-    /// The datacenter of the holder.
     pub(crate) datacenter: String,
-    /// The domain of the cluster.
     pub(crate) domain: String,
     /// A server's node name, added as a DNS name.
     pub(crate) node: Option<String>,
@@ -50,7 +45,6 @@ pub(crate) struct NewCertificate {
     pub(crate) dns_names: Vec<String>,
     /// Additional IP addresses.
     pub(crate) addresses: Vec<IpAddr>,
-    /// How long it is valid.
     pub(crate) days: u32,
 }
 

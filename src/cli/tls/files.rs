@@ -27,7 +27,6 @@ pub(super) struct UnplacedFiles {
 }
 
 impl UnplacedFiles {
-    /// Writes both.
     pub(super) fn write(dir: &Path, pair: &KeyedCertificate) -> io::Result<UnplacedFiles> {
         let name = |what: &str| dir.join(format!("{what}.{:016x}.unfinished", Tokio::random()));
         let files = UnplacedFiles { dir: dir.to_owned(), certificate: name("certificate"), key: name("key") };

@@ -22,7 +22,6 @@ use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 
-/// Flags of `tls ca create`.
 pub(super) const CA_FLAGS: &[FlagSpec] = &[
     value("additional-name-constraint", "domain", "Additional domain for -name-constraint. May be repeated."),
     value("cluster-id", "id", "Cluster ID for the certificate's URI, spiffe://ID.DOMAIN."),
@@ -32,7 +31,6 @@ pub(super) const CA_FLAGS: &[FlagSpec] = &[
     switch("name-constraint", "Restrict the CA to names in -domain and localhost."),
 ];
 
-/// Flags of `tls cert create`.
 pub(super) const CERTIFICATE_FLAGS: &[FlagSpec] = &[
     value("additional-dnsname", "name", "Additional DNS name, such as *.example.com. May be repeated."),
     value("additional-ipaddress", "ip", "Additional IP address. May be repeated."),
@@ -56,12 +54,10 @@ const SERVER_WARNING: &str = "==> WARNING: Server Certificates grants authority 
 /// The maximum validity that a certificate's dates can express (RFC 5280 section 4.1.2.5), rounded down.
 const MAX_DAYS: u64 = 1_000_000;
 
-/// `tls ca create`.
 pub(super) fn create_ca(call: &Invocation<'_>) -> CommandResult {
     ca_in(Path::new("."), &call.args, Tokio::wall())
 }
 
-/// `tls cert create`.
 pub(super) fn create_certificate(call: &Invocation<'_>) -> CommandResult {
     certificate_in(Path::new("."), &call.args, Tokio::wall())
 }

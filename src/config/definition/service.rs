@@ -15,7 +15,6 @@ use std::time::Duration;
 /// Wildcard addresses, at which a service cannot be reached.
 const NOWHERE: [&str; 3] = ["0.0.0.0", "::", "[::]"];
 
-/// Reads a service.
 pub(super) fn read(value: &DefinitionValue, dialect: Dialect) -> Result<ServiceDefinition, DefinitionError> {
     let fields = Fields::open(value, &field_names::SERVICE, dialect, String::new())?;
     super::refuse_enterprise(&fields)?;

@@ -15,13 +15,9 @@ use super::flags::Flag;
 /// The type of a key's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ValueType {
-    /// `true` or `false`.
     Bool,
-    /// A whole number.
     Int,
-    /// Any number.
     Float,
-    /// A string.
     Text,
     /// A string holding a duration with its unit.
     Span,
@@ -52,7 +48,6 @@ pub(super) enum KeyEffect {
     NotYet,
 }
 
-/// One key.
 #[derive(Debug)]
 pub(super) struct ConfigKey {
     /// Its dotted name.
@@ -97,7 +92,6 @@ pub(super) fn find(path: &str) -> KeyLookup {
     }
 }
 
-/// All keys.
 pub(super) fn all() -> impl Iterator<Item = &'static ConfigKey> {
     agent::KEYS.iter().chain(blocks::KEYS).chain(ignored::KEYS)
 }
