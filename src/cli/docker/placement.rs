@@ -115,7 +115,7 @@ mod tests {
             ("10.0.1.2::0.0.0.0", "JOIN \"0.0.0.0\" must be"),
             ("10.0.1.2::a b", "JOIN \"a b\" must be"),
             ("10.0.1.2::$(id)", "JOIN \"$(id)\" must be"),
-            ("10.0.1.2::::client", "needs somebody to join"),
+            ("10.0.1.2::::client", "needs an agent to join"),
             ("10.0.1.2::10.0.1.1::client::x", "more parts"),
         ] {
             let error = Placement::parse(text).unwrap_err();
