@@ -79,7 +79,7 @@ fn say(text: &str) {
 async fn reload_on_signal(agent: &Agent<Tokio>, hang_up: &mut Signal) {
     while hang_up.recv().await.is_some() {
         if let Err(why) = agent.reload().await {
-            tracing::error!(%why, "SIGHUP: the configuration is not taken over, nothing is changed");
+            tracing::error!(%why, "SIGHUP: reload failed; keeping the previous configuration");
         }
     }
     std::future::pending().await
@@ -182,7 +182,7 @@ impl DevDirectory {
 impl Drop for DevDirectory {
     fn drop(&mut self) {
         if let Err(e) = std::fs::remove_dir_all(&self.0) {
-            tracing::warn!(path = %self.0.display(), error = %e, "the -dev agent's folder is left behind");
+            tracing::warn!(path = %self.0.display(), error = %e, "cannot remove the -dev agent's directory");
         }
     }
 }

@@ -234,7 +234,7 @@ impl<R: Runtime> Raft<R> {
     pub async fn shutdown(&self) {
         self.0.closing.store(true, Ordering::Release);
         if let Err(e) = self.0.core.shutdown().await {
-            tracing::warn!(error = %e, "the log did not stop cleanly");
+            tracing::warn!(error = %e, "Raft did not shut down cleanly");
         }
         self.0.recent_proof.revoke();
     }

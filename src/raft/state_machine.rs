@@ -182,7 +182,7 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
             if !is_no_room(&e) {
                 return Err(e);
             }
-            tracing::warn!(error = %e, "no space to take a snapshot over, trying again in {NO_SPACE_BACKOFF:?}");
+            tracing::warn!(error = %e, "no space to install a snapshot, trying again in {NO_SPACE_BACKOFF:?}");
             sleep::<R>(NO_SPACE_BACKOFF).await;
         }
         reached("snapshot-installed", true);

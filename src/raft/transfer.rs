@@ -46,7 +46,7 @@ impl<R: Runtime> Raft<R> {
             Ok(Ok(_)) => Err(TransferError::TimedOut { target }),
             Ok(Err(_)) => Err(TransferError::Stopped("it stopped while handing over".to_owned())),
             Err(Elapsed) => {
-                tracing::warn!(term = before.term, %target, "nobody took leadership over in time, giving it up");
+                tracing::warn!(term = before.term, %target, "leadership transfer timed out; abandoning it");
                 self.step_down(before, target).await.map_err(|e| stopped(&e))?;
                 Err(TransferError::TimedOut { target })
             }
@@ -104,8 +104,8 @@ impl<R: Runtime> Raft<R> {
             let raft = self.clone();
             drop(R::spawn(async move {
                 match raft.transfer_leadership(None).await {
-                    Ok(to) => tracing::warn!(%to, "handed leadership over for want of disk space"),
-                    Err(e) => tracing::warn!(error = %e, "no space left for the log, and nobody to lead in this server's place"),
+                    Ok(to) => tracing::warn!(%to, "transferred leadership because the disk is full"),
+                    Err(e) => tracing::warn!(error = %e, "no space left for the log, and no server to transfer leadership to"),
                 }
             }));
         }

@@ -189,7 +189,7 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
         }
         Err(_) => {
             count(&side.counters.refused);
-            return tracing::debug!(%peer, "rpc: no hello in time");
+            return tracing::debug!(%peer, "rpc: handshake timed out");
         }
     };
     count(&side.counters.connected);

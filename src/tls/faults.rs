@@ -35,7 +35,7 @@ impl DatedFile {
     /// Warnings about single certificates, if others are within their dates.
     pub(super) fn warnings(&self, now: UnixTime) -> impl Iterator<Item = String> {
         let faults = self.certificates.iter().filter(move |_| self.fault(now).is_none()).filter_map(move |(_, one)| one.date_fault(now));
-        faults.map(|fault| format!("{}: an authority in it {fault}, and is left out", self.path.display()))
+        faults.map(|fault| format!("{}: a CA certificate in it {fault}, and is left out", self.path.display()))
     }
 
     pub(super) fn has_same_certificates(&self, other: &DatedFile) -> bool {

@@ -98,7 +98,7 @@ pub(super) fn identity(files: &TlsFiles, read: &ReadFiles, provider: &CryptoProv
     let of_key = |why: String| TlsFileError::Identity { path: key_file.clone(), why };
     let bytes = |path: &Path| match read(path)?.into_iter().next() {
         Some((file, bytes)) if file == *path => Ok(bytes),
-        Some(_) | None => Err(io::Error::new(io::ErrorKind::IsADirectory, "it is a folder, not a file")),
+        Some(_) | None => Err(io::Error::new(io::ErrorKind::IsADirectory, "it is a directory, not a file")),
     };
     let chain = certificates(bytes(certificate_file).map_err(|error| of_certificate(error.to_string()))?).map_err(of_certificate)?;
     let chain: Vec<_> = chain.into_iter().collect::<Option<_>>().ok_or_else(|| of_certificate(MALFORMED.to_owned()))?;

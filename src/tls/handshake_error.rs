@@ -71,7 +71,7 @@ pub(super) fn certificate_text(fault: &CertificateError) -> String {
         }
         CertificateError::BadEncoding => "x509: malformed certificate".to_owned(),
         CertificateError::Revoked => "x509: certificate has been revoked".to_owned(),
-        CertificateError::BadSignature => "x509: certificate is not signed by the authority that it names".to_owned(),
+        CertificateError::BadSignature => "x509: certificate is not signed by the CA that it names".to_owned(),
         CertificateError::UnhandledCriticalExtension => "x509: unhandled critical extension".to_owned(),
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "x509: certificate specifies an incompatible key usage".to_owned()
@@ -81,7 +81,7 @@ pub(super) fn certificate_text(fault: &CertificateError) -> String {
             "x509: cannot verify signature: algorithm unimplemented".to_owned()
         }
         CertificateError::Other(fault) if fault.0.to_string() == AUTHORITY => {
-            "x509: the certificate is that of an authority, not of a server".to_owned()
+            "x509: the certificate is a CA certificate, not a server certificate".to_owned()
         }
         CertificateError::Other(fault) if fault.0.to_string() == "EndEntityUsedAsCa" => {
             "x509: invalid signature: parent certificate cannot sign this kind of certificate".to_owned()
@@ -118,7 +118,7 @@ mod tests {
     #[test]
     fn no_fault_is_told_in_the_words_of_the_code() {
         let fault = |text: &'static str| CertificateError::Other(OtherError(Arc::new(std::io::Error::other(text))));
-        assert_eq!(certificate_text(&fault("CaUsedAsEndEntity")), "x509: the certificate is that of an authority, not of a server");
+        assert_eq!(certificate_text(&fault("CaUsedAsEndEntity")), "x509: the certificate is a CA certificate, not a server certificate");
         let told = certificate_text(&CertificateError::ApplicationVerificationFailure);
         assert_eq!(told, "x509: the certificate is not good: application verification failure");
         assert_eq!(certificate_text(&CertificateError::BadEncoding), "x509: malformed certificate");

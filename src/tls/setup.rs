@@ -179,10 +179,7 @@ impl LoadedFiles {
         let provider = Arc::new(provider);
         let authorities = Authorities::new(trusted.clone(), provider.clone());
         if let (Some(path), None) = (files.trusted_path(), &authorities) {
-            return Err(TlsFileError::Authority {
-                path: path.to_owned(),
-                why: "no certificate in it can be that of an authority".to_owned(),
-            });
+            return Err(TlsFileError::Authority { path: path.to_owned(), why: "no certificate in it can be used as a CA".to_owned() });
         }
         let own = files.identity.iter().zip(&identity).map(|((path, _), identity)| DatedFile::new(path, true, &identity.cert[..1]));
         let dated: Vec<_> = own.chain(files.trusted_path().map(|path| DatedFile::new(path, false, &trusted))).collect();
@@ -264,8 +261,7 @@ pub async fn https_client<R: Runtime>(files: &TlsFiles, trust: ServerTrust, read
         (ServerTrust::Verified, Some(trusted)) => trusted.for_servers(CertificateNames::Called),
         (ServerTrust::Verified, None) => {
             let machines = R::trusted_authorities().await.into_iter().map(CertificateDer::from).collect();
-            let none =
-                || TlsFileError::Authority { path: "".into(), why: "this machine trusts no authority: name one with -ca-file".to_owned() };
+            let none = || TlsFileError::Authority { path: "".into(), why: "this host has no root CAs: name one with -ca-file".to_owned() };
             Authorities::new(machines, loaded.provider.clone()).ok_or_else(none)?.for_servers(CertificateNames::Called)
         }
     };

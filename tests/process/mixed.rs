@@ -36,7 +36,7 @@ fn format_of(server: &Agent) -> FormatLevel {
 
 /// Whether a server's log says that the newest format level is in force.
 fn is_newest_in_force(log: &str) -> bool {
-    log.lines().any(|line| line.contains("format level in force") && line.contains(&format!("level={}", FormatLevel::NEWEST)))
+    log.lines().any(|line| line.contains("format level") && line.contains(&format!("level={}", FormatLevel::NEWEST)))
 }
 
 /// Where three servers are in Raft's configuration and vote.

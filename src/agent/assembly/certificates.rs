@@ -129,7 +129,7 @@ pub fn read_certificates(path: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
             }
         }
         if files.len() + folders.len() > MAX_FILES {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("it has more than {MAX_FILES} files and folders")));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("it has more than {MAX_FILES} files and directories")));
         }
     }
     files.sort();

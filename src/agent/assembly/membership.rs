@@ -79,7 +79,7 @@ impl<R: Runtime> Agent<R> {
                     return self.warn_if_still_alone();
                 }
                 Err(why) if why.met_closed_port() && R::now().since(began) < OTHERS_START && pool == PoolKind::Lan => {
-                    tracing::info!(%why, again_in = ?pause, "nobody to join yet");
+                    tracing::info!(%why, again_in = ?pause, "no join target is listening yet");
                 }
                 Err(why) if pool == PoolKind::Wan => tracing::warn!(%why, attempt, again_in = ?pause, "(WAN) couldn't join"),
                 Ok(reached) => {
@@ -119,7 +119,7 @@ impl<R: Runtime> Agent<R> {
     /// Transfers leadership, leaves the Raft configuration, then announces the leave by gossip.
     pub(crate) async fn leave_cluster(&self) {
         if self.raft().is_some() && timeout::<R, _>(LEAVE_TRANSFER_TIMEOUT, self.give_up_seat()).await.is_err() {
-            tracing::warn!("left without being taken out of the configuration: the leader will do it (autopilot)");
+            tracing::warn!("left while still in the Raft configuration; autopilot will remove this server");
         }
         if self.raft().is_some() {
             let lan = async {
@@ -155,8 +155,8 @@ impl<R: Runtime> Agent<R> {
         let Some(raft) = self.raft().filter(|raft| raft.leadership().is_us() && raft.configuration().voters() > 1) else { return };
         match timeout::<R, _>(STOP_TRANSFER_TIMEOUT, raft.transfer_leadership(None)).await {
             Ok(Ok(_)) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "leadership was not handed over"),
-            Err(_) => tracing::warn!("leadership was not handed over in time"),
+            Ok(Err(error)) => tracing::warn!(%error, "leadership transfer failed"),
+            Err(_) => tracing::warn!("leadership transfer timed out"),
         }
     }
 
@@ -168,15 +168,15 @@ impl<R: Runtime> Agent<R> {
         if raft.leadership().is_us()
             && let Err(e) = raft.transfer_leadership(None).await
         {
-            tracing::warn!(error = %e, "leadership was not handed over");
+            tracing::warn!(error = %e, "leadership transfer failed");
         }
         match self
             .router()
             .operate(&self.router().access().itself(), Operation::RemoveServer(PeerSelector::Id(self.node_id().to_string())), None)
             .await
         {
-            Ok(_) => tracing::info!("taken out of the configuration"),
-            Err(refusal) => tracing::warn!(%refusal, "not taken out of the configuration"),
+            Ok(_) => tracing::info!("removed from the Raft configuration"),
+            Err(refusal) => tracing::warn!(%refusal, "not removed from the Raft configuration"),
         }
     }
 }

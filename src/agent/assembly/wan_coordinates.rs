@@ -20,7 +20,7 @@ impl<R: Runtime> Agent<R> {
                 match self.router().ask(addr, &AgentRequest::WanCoordinates, Repeat::Always, RPC_TIMEOUT).await {
                     AttemptEnd::Done(Ok(AgentResponse::WanCoordinates(servers))) => Ok(servers),
                     AttemptEnd::Done(Ok(other)) => {
-                        tracing::error!(?other, "a server answered with a response of another kind");
+                        tracing::error!(?other, "unexpected response type from a server");
                         Err(Refusal::Unknown("response of another kind".to_owned()))
                     }
                     AttemptEnd::Done(Err(refusal)) => Err(refusal),

@@ -45,7 +45,7 @@ impl<R: Runtime> WanMemory<R> {
     pub fn open(disk: R::Disk) -> WanMemory<R> {
         let read = disk.read(FILE).and_then(|bytes| Ok(serde_json::from_slice::<KnownServers>(&bytes)?));
         if let Some(error) = read.as_ref().err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
-            tracing::warn!(file = FILE, %error, "the servers of other datacenters are not remembered: join them again if they stay away");
+            tracing::warn!(file = FILE, %error, "cannot read the saved servers of other datacenters: join them again if they do not reconnect");
         }
         let known = read.unwrap_or_default();
         WanMemory { disk, written: known.clone().into(), known: known.into() }
@@ -61,7 +61,7 @@ impl<R: Runtime> WanMemory<R> {
         if *written != known {
             match replace_file(&self.disk, FILE, &serde_json::to_vec(&known).unwrap_or_default()).await {
                 Ok(()) => *written = known,
-                Err(error) => tracing::warn!(file = FILE, %error, "the servers of other datacenters were not written down"),
+                Err(error) => tracing::warn!(file = FILE, %error, "cannot save the servers of other datacenters"),
             }
         }
     }
@@ -282,7 +282,7 @@ fn with_hint(JoinRefused(why): JoinRefused) -> JoinRefused {
             "nothing listens there: the server is down, or it is a client agent, which has no WAN port"
         }
         said if said.contains("a frame of") || said.contains("closed by the other side") => {
-            "that may be no WAN port: give the server's ports.serf_wan, 8302 unless set"
+            "that may be no WAN port: give the server's ports.serf_wan (default: 8302)"
         }
         _ => "",
     };

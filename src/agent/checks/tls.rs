@@ -227,7 +227,7 @@ mod tests {
             (SELF_SIGNED, "", "TCP connect SERVER: Success"),
             (SELF_SIGNED, "localhost", "TCP connect SERVER: Success"),
             (SELF_SIGNED, "other.test", "x509: certificate is valid for localhost, 127.0.0.1, not other.test"),
-            (AUTHORITY, "", "x509: the certificate is that of an authority, not of a server"),
+            (AUTHORITY, "", "x509: the certificate is a CA certificate, not a server certificate"),
         ] {
             let acceptor = acceptor(SELF_SIGNED, &[]);
             let serve = move |stream| {

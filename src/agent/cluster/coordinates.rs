@@ -34,7 +34,7 @@ impl GatheredCoordinates {
         if said.len() < BATCH * BATCHES || said.contains_key(&located.node) {
             said.insert(located.node.clone(), located);
         } else {
-            tracing::debug!(node = %located.node, "too many coordinates at once: left out until it is said again");
+            tracing::debug!(node = %located.node, "too many coordinate updates; dropping one");
         }
     }
 
@@ -63,7 +63,7 @@ pub(crate) async fn send_coordinates<R: Runtime>(lan: GossipPool<R>, router: Arc
         let node = router.config().node_name.clone();
         let Some(coordinate) = coordinates.get(&node).copied() else { continue };
         if let Err(error) = router.locate(&router.access().itself(), Located { node, coordinate }).await {
-            tracing::debug!(%error, "where this agent lies was not told");
+            tracing::debug!(%error, "coordinate update failed");
         }
     }
 }

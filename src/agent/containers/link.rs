@@ -52,7 +52,7 @@ impl<R: Runtime> DockerLink<R> {
                 LinkState::Open(open, since) => match open.1.next().await {
                     Ok(news) => return RegistrarInput::Changed(news.container),
                     Err(error) => {
-                        tracing::warn!(%error, "Docker's engine has gone: what its containers registered stays until it is back");
+                        tracing::warn!(%error, "lost the connection to Docker; container services stay registered until it is back");
                         if R::now().since(*since) >= MAX_BACKOFF {
                             self.pause_after_end = PAUSE;
                         }
@@ -78,7 +78,7 @@ impl<R: Runtime> DockerLink<R> {
         let text = error.to_string();
         if self.said.as_ref() != Some(&text) {
             let advice = error.advice().unwrap_or("it is tried again");
-            tracing::warn!(error = text, advice, "containers are not registered: there is no Docker engine to ask");
+            tracing::warn!(error = text, advice, "cannot connect to Docker; containers are not registered");
             self.said = Some(text);
         }
         self.state = LinkState::Connecting(connect(self.socket.clone(), self.pause));

@@ -78,7 +78,7 @@ impl<S: ServiceRegistry> ContainerRegistrar<S> {
                 // Results first, so that the registrar decides on all of them together.
                 Some(found) = under_way.work.next(), if !under_way.work.is_empty() => {
                     if found.trouble.is_some() && found.trouble != trouble {
-                        tracing::warn!(trouble = found.trouble, "containers and registrations could not be compared: tried again");
+                        tracing::warn!(trouble = found.trouble, "cannot reconcile containers with registrations; retrying");
                     }
                     if found.trouble.is_some() || matches!(found.input, RegistrarInput::Compared { .. }) {
                         trouble = found.trouble;
@@ -112,7 +112,7 @@ impl<R: Runtime, S: ServiceRegistry> UnderWay<'_, R, S> {
             RegistrarOutput::Inspect { container, look } => match docker {
                 Some(docker) => self.waiting.push_back((docker.clone(), container, look)),
                 // The connection ended before the inspection started.
-                None => tracing::debug!(container, "not looked at: there is no engine"),
+                None => tracing::debug!(container, "container not inspected: Docker is not connected"),
             },
             RegistrarOutput::Apply(changes) => {
                 changes.iter().for_each(log_changes);
@@ -145,7 +145,7 @@ async fn compare<R: Runtime, S: ServiceRegistry>(docker: Option<DockerClient<R>>
 
 async fn inspect<R: Runtime>(docker: DockerClient<R>, container: String, look: u64) -> RegistrarInput {
     let found = docker.container(&container).await;
-    let found = found.map(|found| found.map(Box::new)).map_err(|error| tracing::debug!(container, %error, "cannot be looked at"));
+    let found = found.map(|found| found.map(Box::new)).map_err(|error| tracing::debug!(container, %error, "cannot inspect container"));
     RegistrarInput::Inspected { container, look, found }
 }
 
@@ -161,12 +161,12 @@ fn log_changes(change: &RegistrationChange) {
                 "a container's service is registered"
             );
             if let Some(problem) = spec.meta.get(PROBLEM_KEY) {
-                tracing::warn!(id = spec.id, problem, "a container says what cannot be used");
+                tracing::warn!(id = spec.id, problem, "ignoring an invalid SERVICE_* setting of a container");
             }
         }
         RegistrationChange::Deregister(id) => tracing::info!(id, "a container's service is deregistered"),
         RegistrationChange::Report { service, says } => {
-            tracing::debug!(id = service, status = says.status.as_str(), "Docker says how a container is");
+            tracing::debug!(id = service, status = says.status.as_str(), "container health changed");
         }
     }
 }

@@ -50,7 +50,7 @@ impl<R: Runtime> Dns<R> {
                     let why = error.to_string();
                     if said.as_ref() != Some(&why) {
                         let socket = containers.engine.display();
-                        tracing::warn!(%socket, %why, advice = error.advice(), "dns: the networks of the containers are not known; trying again");
+                        tracing::warn!(%socket, %why, advice = error.advice(), "dns: cannot list Docker networks; retrying");
                     }
                     said = Some(why);
                 }
@@ -73,9 +73,9 @@ impl<R: Runtime> Dns<R> {
             };
             let opened = DnsSockets::<R>::bind(SocketAddr::new(ip, PORT)).await.map_err(|error| error.to_string());
             match &opened {
-                Ok(_) => tracing::info!(address = %ip, "dns: containers are answered here"),
+                Ok(_) => tracing::info!(address = %ip, "dns: listening for containers"),
                 Err(why) if before.as_ref() != Some(why) => {
-                    tracing::warn!(address = %ip, %why, "dns: containers are not answered here; trying again");
+                    tracing::warn!(address = %ip, %why, "dns: cannot listen for containers; retrying");
                 }
                 Err(_) => {}
             }

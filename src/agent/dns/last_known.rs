@@ -53,7 +53,7 @@ impl LastAnswer {
     /// Logs once that the token is rejected, because clients only see SERVFAIL.
     pub(super) fn token_refused(&mut self, refusal: &Refusal) {
         if refusal.is_denial() && !std::mem::replace(&mut self.told_of_token, true) {
-            tracing::warn!(%refusal, "dns: questions fail because of the agent's dns or default token");
+            tracing::warn!(%refusal, "dns: queries fail because of the agent's dns or default token");
         }
     }
 

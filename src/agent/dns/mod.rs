@@ -84,7 +84,7 @@ impl SharedDns {
     pub(super) fn reload(&self, started: &Config, reread: &Config) {
         match ConfiguredDns::of(started, reread) {
             Ok(setting) => self.current.store(Arc::new(setting)),
-            Err(error) => tracing::error!(%error, "dns_config is not taken over"),
+            Err(error) => tracing::error!(%error, "dns_config was not applied"),
         }
     }
 

@@ -155,7 +155,7 @@ impl<R: Runtime> TcpConversation<'_, R> {
             at += 2 + length;
             match self.dns.answer_now(message, over_tcp(self.client, self.dns.shared.counters(self.worker)), &mut buffer) {
                 MessageAction::Answered(_) => push(replies, &buffer.reply),
-                MessageAction::Silence => return Err(io::Error::new(io::ErrorKind::InvalidData, "a message that is no question")),
+                MessageAction::Silence => return Err(io::Error::new(io::ErrorKind::InvalidData, "a message that is not a query")),
                 MessageAction::Wait(source) => {
                     self.wait_aside(message.to_vec(), source, done.clone());
                     more += 1;

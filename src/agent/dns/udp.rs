@@ -42,7 +42,7 @@ impl<R: Runtime> Dns<R> {
     fn wait_aside(&self, socket: &Arc<R::UdpSocket>, message: Vec<u8>, client: SocketAddr, (source, worker): (AwaitedSource, usize)) {
         let Ok(place) = self.shared.places(source).clone().try_acquire_owned() else {
             self.shared.counters(worker).count(CountedEvent::Overloaded);
-            tracing::debug!(most = MAX_WAIT_LIST, "dns: too many questions wait, one more is dropped");
+            tracing::debug!(most = MAX_WAIT_LIST, "dns: too many pending queries; dropping one");
             return;
         };
         let (dns, socket) = (self.clone(), socket.clone());
@@ -63,7 +63,7 @@ impl<R: Runtime> Dns<R> {
         }
         if let Err(error) = socket.send_to(reply, client).await {
             counters.count(CountedEvent::SendFailed);
-            tracing::debug!(%client, %error, "dns: an answer cannot be sent");
+            tracing::debug!(%client, %error, "dns: cannot send a response");
         }
     }
 

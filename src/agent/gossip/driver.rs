@@ -224,7 +224,7 @@ impl<R: Runtime> Driver<R> {
             }
             GossipOutput::StreamClose { id } => drop(self.streams.remove(&id)),
             GossipOutput::Event(event) => self.events.push(event),
-            GossipOutput::Conflict(conflict) => tracing::warn!(%conflict, "gossip: a member is not let in"),
+            GossipOutput::Conflict(conflict) => tracing::warn!(%conflict, "gossip: member rejected"),
             GossipOutput::Joined { ticket, contacted, failures } => self.joined(ticket, contacted, failures),
             GossipOutput::Fired(event) => self.notify_public(PublicPool::Event(event)),
             GossipOutput::Asked(question) => self.notify_public(PublicPool::Question(question)),

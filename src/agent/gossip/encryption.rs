@@ -132,7 +132,7 @@ impl<R: Runtime> PoolEncryption<R> {
         }
         // Only one of several concurrent tasks logs.
         if self.complained.compare_exchange(last, now.as_nanos().max(1), Ordering::Relaxed, Ordering::Relaxed).is_ok() {
-            tracing::warn!(%from, why, messages, "gossip: a message cannot be opened; do all agents have the same key in encrypt?");
+            tracing::warn!(%from, why, messages, "gossip: cannot decrypt a message; do all agents have the same key in encrypt?");
         }
     }
 

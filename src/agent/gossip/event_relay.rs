@@ -27,7 +27,7 @@ pub(super) async fn relay_events<D: Disk>(
             if let Err(error) = &noted
                 && !failing
             {
-                tracing::warn!(%error, "the time of events is not noted on disk: after a restart they may be told again");
+                tracing::warn!(%error, "cannot persist the event clock: events may be delivered again after a restart");
             }
             failing = noted.is_err();
         }

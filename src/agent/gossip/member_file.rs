@@ -67,7 +67,7 @@ impl<D: Disk> MemberFileWriter<D> {
             }
             let next = current(&published, &mut sought);
             if let Err(error) = self.write(next).await {
-                tracing::warn!(file = self.name, %error, "members not remembered on disk; trying again with the next change");
+                tracing::warn!(file = self.name, %error, "cannot write the gossip snapshot; retrying with the next change");
                 self.length = None;
             }
             if let MemberFileRequest::Flush(done) = request {

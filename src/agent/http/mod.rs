@@ -223,8 +223,8 @@ impl<R: Runtime, B: Backend> Http<R, B> {
                 self.converse(ClientStream::Tcp(stream), client, admitted).await
             }
             Ok(Ok(stream @ MaybeTls::Plain(_))) => self.shared.turn_away.answer::<R>(ClientStream::Tcp(stream), RejectReason::PlainToHttps),
-            Ok(Err(why)) => tracing::debug!(%client, %why, "https: no handshake"),
-            Err(_) => tracing::debug!(%client, "https: no handshake in time"),
+            Ok(Err(why)) => tracing::debug!(%client, %why, "https: TLS handshake failed"),
+            Err(_) => tracing::debug!(%client, "https: TLS handshake timed out"),
         }
     }
 

@@ -63,7 +63,7 @@ impl StatsdReceiver {
         let sent = timeout::<Tokio, _>(TIMEOUT, send_to(&self.address, datagrams)).await;
         let sent = sent.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         match (&sent, self.is_failing) {
-            (Err(error), false) => tracing::warn!(key = self.key, to = ?self.address, %error, "metrics cannot be sent; it is tried again"),
+            (Err(error), false) => tracing::warn!(key = self.key, to = ?self.address, %error, "cannot send metrics; retrying"),
             (Ok(()), true) => tracing::info!(key = self.key, "metrics are sent again"),
             (Err(_), true) | (Ok(()), false) => {}
         }

@@ -24,7 +24,7 @@ impl SystemdSocket {
         SystemdSocket(address.and_then(|address| match address {
             Ok(address) => Some(address),
             Err(error) => {
-                tracing::warn!(%error, "systemd is told nothing: NOTIFY_SOCKET names no socket");
+                tracing::warn!(%error, "cannot notify systemd: NOTIFY_SOCKET is not a valid socket address");
                 None
             }
         }))
@@ -34,7 +34,7 @@ impl SystemdSocket {
     pub(super) fn tell(&self, notice: AgentNotice) {
         let Some(address) = &self.0 else { return };
         if let Err(error) = send(address, &words(notice)) {
-            tracing::warn!(%error, ?notice, "systemd was not told");
+            tracing::warn!(%error, ?notice, "cannot notify systemd");
         }
     }
 }

@@ -42,7 +42,7 @@ impl ChangesUnderWay {
         };
         if timeout::<R, _>(time_limit, none_left).await.is_err() {
             let left = self.0.count.load(Ordering::SeqCst);
-            tracing::warn!(left, "stopping although changes for other agents are under way: their outcome is unknown");
+            tracing::warn!(left, "graceful shutdown timed out with forwarded writes in flight: their outcome is unknown");
         }
         if self.0.was_asked.load(Ordering::Relaxed) {
             sleep::<R>(NOTICE).await;

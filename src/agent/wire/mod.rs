@@ -204,7 +204,7 @@ impl AgentResponse {
 
     /// The error for a response of the wrong kind. That is the peer's bug, so it must not panic this agent.
     pub(crate) fn unexpected(&self) -> Refusal {
-        tracing::error!(response = ?self, "a server answered with a response of another kind");
+        tracing::error!(response = ?self, "unexpected response type from a server");
         Refusal::Unknown("rpc error making call: response of another kind".to_owned())
     }
 }

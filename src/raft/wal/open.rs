@@ -47,8 +47,8 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
     /// # Errors
     /// A damaged log is not opened and not changed: see [`Damage`](super::LogDamage).
     pub async fn open(disk: D, options: Options) -> Result<Wal<R, D>, OpenWalError> {
-        disk.create_dir(DIR).map_err(disk_error("creating its folder"))?;
-        disk.sync_dir("").await.map_err(disk_error("syncing the folder above it"))?;
+        disk.create_dir(DIR).map_err(disk_error("creating its directory"))?;
+        disk.sync_dir("").await.map_err(disk_error("syncing its parent directory"))?;
         let (mut segments, recovered, stale) = read_all(&disk, &options)?;
         let spares = put_right(&disk, &mut segments, &recovered, stale).await?;
         let minimum = RECORDS + HEADER as u64;
@@ -93,7 +93,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
 /// Reads every segment. Files below a gap in the numbers are stale: segments are given back from the lowest on, and a
 /// power loss may keep some.
 fn read_all<D: Disk>(disk: &D, options: &Options) -> Result<FoundSegments<D::File>, OpenWalError> {
-    let names = disk.list(DIR).map_err(disk_error("listing its folder"))?;
+    let names = disk.list(DIR).map_err(disk_error("listing its directory"))?;
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| number_of(name)).collect();
     let gap = numbers.windows(2).rposition(|pair| pair[0] + 1 != pair[1]).map_or(0, |at| at + 1);
     let current = numbers.split_off(gap);
@@ -121,7 +121,7 @@ fn report_torn_end(recovered: &Recovered) {
         offset = end.offset,
         entries,
         last = recovered.live.last().map_or(0, |last| last.index),
-        "the end of the write-ahead log was not written whole and is cut off: what stood there had not been acknowledged"
+        "truncating a torn write at the end of the write-ahead log; it had not been acknowledged"
     );
 }
 

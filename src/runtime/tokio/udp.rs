@@ -26,7 +26,9 @@ pub(super) fn bind_shared(addr: SocketAddr, most: usize) -> io::Result<Vec<tokio
         for ip in addresses(addr.ip()) {
             match (0..most).map(|_| shared_socket(SocketAddr::new(ip, addr.port()))).collect::<io::Result<Vec<_>>>() {
                 Ok(own) => sockets.extend(own),
-                Err(error) => tracing::debug!(%ip, %error, "no socket of its own: answers from here may bear another address"),
+                Err(error) => {
+                    tracing::debug!(%ip, %error, "no dedicated socket for this address: responses may have another source address")
+                }
             }
         }
     }

@@ -33,7 +33,7 @@ fn a_new_cluster_warns_of_nothing_and_serves_all_that_the_dashboard_shows() {
         configured(&site, host, &hcl).started()
     };
     let first = server(1);
-    first.wait_until("it has found nobody", || first.said().contains("nobody to join yet"));
+    first.wait_until("it has found nobody", || first.said().contains("no join target is listening yet"));
     let servers = [first, server(2), server(3)];
     let leader = |agent: &&Agent| agent.leader().is_some() && value_of(&agent.scrape(), "consul_autopilot_healthy").is_some();
     servers[0].wait_until("all know a leader", || servers.iter().all(|agent| agent.leader().is_some()));

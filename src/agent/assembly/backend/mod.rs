@@ -244,7 +244,7 @@ impl<R: Runtime> Backend for Agent<R> {
     async fn reload(&self) -> Result<ChangedKeys, RequestError> {
         Agent::reload(self).await.map_err(|why| {
             // A warning, unlike after SIGHUP: here the caller gets the error.
-            tracing::warn!(%why, "the configuration is not taken over, nothing is changed");
+            tracing::warn!(%why, "reload failed; keeping the previous configuration");
             RequestError::Refused(why.to_string())
         })
     }
@@ -379,6 +379,6 @@ fn shown_configuration(peers: RaftPeers) -> RaftConfiguration {
 }
 
 fn unlike(response: &AgentResponse) -> RequestError {
-    tracing::error!(?response, "a server answered with a response of another kind");
+    tracing::error!(?response, "unexpected response type from a server");
     RequestError::Unknown("response of another kind".to_owned())
 }

@@ -72,7 +72,7 @@ async fn initialize<R: Runtime>(raft: &Raft<R>, state: &State, settings: &AclSet
         }
         let Ok((_, reply)) = raft.propose(Command::Acl(AclCommand::Initialize(ids))).await else { return false };
         if let Err(why) = reply.settled() {
-            tracing::error!(why, "acl.tokens.initial_management cannot be made: give it another secret");
+            tracing::error!(why, "cannot create acl.tokens.initial_management: give it another secret");
         }
     }
     if !raft.view().state.acl().is_bootstrapped() && is_primary {

@@ -110,7 +110,7 @@ impl<R: Runtime> Authorizer<'_, R> {
                 return Err("Deletion of the request's authorization token is not permitted".to_owned());
             }
             AclCommand::UpdateToken { accessor, spec, .. } if is_own(*accessor) && spec.links == Default::default() => {
-                tracing::warn!(%accessor, "a token takes all policies from itself; if no other manages ACLs, see {RESET_FILE} in docs/acl.md");
+                tracing::warn!(%accessor, "a token is removing all its own policies; if no other token manages ACLs, see {RESET_FILE} in docs/acl.md");
             }
             _ => {}
         }

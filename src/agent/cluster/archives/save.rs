@@ -131,7 +131,7 @@ fn parts_from<R: Runtime>(
             }
             AttemptEnd::Done(Ok(AgentResponse::SnapshotPart(_))) => None,
             AttemptEnd::Done(Ok(_) | Err(_)) | AttemptEnd::Again => {
-                tracing::warn!(?holder, offset, "a server broke off sending a snapshot");
+                tracing::warn!(?holder, offset, "a server aborted a snapshot transfer");
                 None
             }
         }

@@ -61,7 +61,7 @@ impl<D: Disk> TemporaryFile<D> {
 impl<D: Disk> Drop for TemporaryFile<D> {
     fn drop(&mut self) {
         if let Err(e) = self.disk.remove(&self.name) {
-            tracing::warn!(name = self.name, error = %e, "cannot remove a file that nobody needs any more");
+            tracing::warn!(name = self.name, error = %e, "cannot remove a temporary file");
         }
     }
 }

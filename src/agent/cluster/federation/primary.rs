@@ -43,7 +43,7 @@ pub(crate) async fn check_primary<D: Disk>(config: &Config, disk: &D) -> Result<
             // A full disk must not keep a server from starting. The next start tries again.
             let _ = replace_file(disk, FILE, format!("{primary}\n").as_bytes())
                 .await
-                .inspect_err(|error| tracing::warn!(FILE, %error, "not written"));
+                .inspect_err(|error| tracing::warn!(FILE, %error, "cannot record the primary datacenter"));
             Ok(())
         }
     }

@@ -246,9 +246,9 @@ impl<R: Runtime> TermDuties<'_, R> {
                 Ok(()) => {}
                 // Usually an operator's change. The next run retries.
                 Err(e @ ChangeError::InProgress { .. }) => {
-                    return tracing::debug!(?step, error = %e, "autopilot: another change is under way");
+                    return tracing::debug!(?step, error = %e, "autopilot: another configuration change is in progress");
                 }
-                Err(e) => return tracing::warn!(?step, error = %e, "autopilot: the step was not taken"),
+                Err(e) => return tracing::warn!(?step, error = %e, "autopilot: configuration change failed"),
             }
         }
     }
@@ -317,10 +317,12 @@ impl<R: Runtime> TermDuties<'_, R> {
             match outcome {
                 // A retry would be refused too, so wait for the next full reconcile.
                 Ok((index, reply)) => {
-                    let _ = reply.settled().inspect_err(|why| tracing::warn!(index, %why, "the state refused a leader's duty"));
+                    let _ = reply
+                        .settled()
+                        .inspect_err(|why| tracing::warn!(index, %why, "the state machine rejected a command of the leader"));
                 }
                 Err(e) => {
-                    tracing::debug!(error = %e, "a leader's duty has to wait");
+                    tracing::debug!(error = %e, "a command of the leader was not committed; retrying later");
                     proposed = ProposalProgress::Partly;
                 }
             }

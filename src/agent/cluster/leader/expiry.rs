@@ -132,9 +132,9 @@ async fn run<R: Runtime>(raft: &Raft<R>, output: ExpiryOutput) -> ExpiryInput {
 fn say(expired: &[Expiry]) {
     for Expiry { timer, .. } in expired {
         match timer {
-            Timer::Session(id) => tracing::info!(session = %id, "a session was not renewed in time: it ends"),
-            Timer::Key(key) => tracing::debug!(?key, "a key was not refreshed in time: it is deleted"),
-            Timer::LockDelay(id) => tracing::debug!(session = %id, "a lock-delay is over"),
+            Timer::Session(id) => tracing::info!(session = %id, "session TTL expired; invalidating the session"),
+            Timer::Key(key) => tracing::debug!(?key, "key TTL expired; deleting the key"),
+            Timer::LockDelay(id) => tracing::debug!(session = %id, "lock-delay ended"),
         }
     }
 }

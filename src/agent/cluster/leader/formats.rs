@@ -46,11 +46,11 @@ impl<R: Runtime> TermDuties<'_, R> {
         self.set_proposed(level);
         match self.leader.raft.propose(Command::RaiseFormat(level)).await {
             Ok(_) => {
-                tracing::info!(%level, "format level in force: every server reads it; a release that does not can no longer take part")
+                tracing::info!(%level, "data format level raised; older releases can no longer join")
             }
             Err(ProposeError::Unknown | ProposeError::Stopped(_)) => {}
             Err(e) => {
-                tracing::debug!(error = %e, %level, "the format level is raised later");
+                tracing::debug!(error = %e, %level, "cannot raise the format level yet");
                 self.set_proposed(FormatLevel::FIRST);
             }
         }

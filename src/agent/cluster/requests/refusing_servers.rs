@@ -24,7 +24,7 @@ impl RefusingServers {
         let mut last = self.0.lock().expect("no panic while held");
         let logged = last.as_ref().map(|last| last.logged).filter(|logged| now.since(*logged) < LOG_INTERVAL);
         if logged.is_none() {
-            tracing::warn!(%from, %why, "a server does not take this agent's connections");
+            tracing::warn!(%from, %why, "a server rejects this agent's connections");
         }
         *last = Some(LastRefusal { at: now, logged: logged.unwrap_or(now), why: why.to_owned() });
     }

@@ -62,7 +62,7 @@ impl Recursors {
                     return whole.or(reply).ok().map(|(reply, _)| reply);
                 }
                 Ok((reply, _)) => return Some(reply),
-                Err(failure) => tracing::debug!(%recursor, %failure, "dns: a recursor has no answer"),
+                Err(failure) => tracing::debug!(%recursor, %failure, "dns: recursor failed"),
             }
         }
         counters.count(CountedEvent::RecursionFailed);
@@ -116,7 +116,7 @@ enum RecursorFailure {
     #[error("it declined with code {0}")]
     Declined(u8),
     /// The responses did not match the query.
-    #[error("it answered another question")]
+    #[error("it answered another query")]
     Foreign,
     #[error("it is silent")]
     Silent,
@@ -142,7 +142,7 @@ async fn over_udp<R: Runtime>(recursor: SocketAddr, query: &[u8], counters: &Dns
         }
         counters.count(CountedEvent::RecursorMismatch);
     }
-    Err(io::Error::new(io::ErrorKind::InvalidData, "too many answers to other questions"))
+    Err(io::Error::new(io::ErrorKind::InvalidData, "too many answers to other queries"))
 }
 
 async fn over_tcp<R: Runtime>(recursor: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {

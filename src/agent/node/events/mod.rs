@@ -100,7 +100,7 @@ impl<R: Runtime> EventReceiver<R> {
                 self.store.remember(event);
             }
             Ok(_for_others) => {}
-            Err(error) => tracing::debug!(name = event.name, %error, "a user event for nobody"),
+            Err(error) => tracing::debug!(name = event.name, %error, "ignoring a user event with an invalid filter"),
         }
     }
 

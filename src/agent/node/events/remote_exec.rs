@@ -78,7 +78,7 @@ impl<R: Runtime> RemoteJobs<R> {
             };
             match ended {
                 Ok(code) => tracing::info!(%session, code, "exec: the job has ended"),
-                Err(why) => tracing::warn!(%session, why, "exec: the job is given up"),
+                Err(why) => tracing::warn!(%session, why, "exec: job aborted"),
             }
             drop(permit);
         }));

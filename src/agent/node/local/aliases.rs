@@ -100,7 +100,7 @@ impl<R: Runtime> RegistrationDriver<R> {
                             self.local.step(|core, now| core.targeted(now, check.clone(), verdict, &self.local));
                         }
                     }
-                    tracing::debug!(node, %refusal, "the target of an alias check cannot be asked for");
+                    tracing::debug!(node, %refusal, "cannot query the target of an alias check");
                     let chance = R::random() % u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX).max(1);
                     sleep::<R>(pause + Duration::from_nanos(chance)).await;
                     pause = (pause * 2).min(MAX_BACKOFF);

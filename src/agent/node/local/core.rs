@@ -227,7 +227,7 @@ impl<T> LocalCore<T> {
                     tracing::warn!(%subject, reason, "registration blocked by ACLs: it needs a token that may write it (docs/acl.md)");
                 }
                 antientropy::SyncOutput::Refused { subject, reason } => {
-                    tracing::warn!(%subject, reason, "the catalog refuses what is registered here");
+                    tracing::warn!(%subject, reason, "anti-entropy: the catalog rejects a local registration");
                 }
             }
         }

@@ -32,7 +32,7 @@ const STATE_PAUSE: Duration = Duration::from_millis(20);
 /// The interval of the liveness record. A crashed agent may seem to have died up to this much earlier.
 const LIFE_PAUSE: Duration = Duration::from_secs(5);
 
-const UNWRITTEN: &str = "how checks stand could not be written down: after a restart they are critical until they are run or told";
+const UNWRITTEN: &str = "cannot save the status of checks down: after a restart they are critical until they are run or told";
 
 /// The work found by one iteration of the driver.
 pub(super) struct DueWork {
@@ -187,9 +187,9 @@ impl<R: Runtime> RegistrationDriver<R> {
                     }
                     Err(refusal) => {
                         if self.local.write_failures().failed(&row, &refusal) {
-                            tracing::warn!(row, %refusal, "the catalog cannot be told of a registration: it is tried again and again");
+                            tracing::warn!(row, %refusal, "anti-entropy: a registration keeps failing to sync; retrying");
                         } else {
-                            tracing::debug!(row, %refusal, "the catalog was not told of a registration: tried again later");
+                            tracing::debug!(row, %refusal, "anti-entropy: cannot sync a registration; retrying later");
                         }
                         WriteOutcome::Unknown
                     }
@@ -239,7 +239,7 @@ impl<R: Runtime> RegistrationDriver<R> {
             // Treated like a token that sees nothing: everything is rewritten, and denials are logged.
             Err(denial) if denial.is_denial() => Some(None),
             Err(refusal) => {
-                tracing::debug!(%refusal, "the catalog could not be compared with the registrations");
+                tracing::debug!(%refusal, "anti-entropy: full sync failed");
                 None
             }
         }

@@ -23,19 +23,19 @@ fn last<D: Disk>(disk: &D) -> u64 {
         Ok(bytes) => String::from_utf8_lossy(&bytes).trim().to_owned(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return 0,
         Err(error) => {
-            tracing::warn!(file = FILE, %error, "how often the agent was started cannot be read: the catalog will say");
+            tracing::warn!(file = FILE, %error, "cannot read the restart counter in data_dir/lives; recovering it from the catalog");
             return 0;
         }
     };
     found.parse().unwrap_or_else(|_| {
-        tracing::warn!(file = FILE, found, "how often the agent was started is no number: the catalog will say");
+        tracing::warn!(file = FILE, found, "invalid restart counter in data_dir/lives; recovering it from the catalog");
         0
     })
 }
 
 async fn keep<D: Disk>(disk: &D, life: u64) {
     if let Err(error) = replace_file(disk, FILE, life.to_string().as_bytes()).await {
-        tracing::warn!(file = FILE, %error, "how often the agent was started could not be written down: after a restart the catalog will say");
+        tracing::warn!(file = FILE, %error, "cannot write the restart counter to data_dir/lives; the next start recovers it from the catalog");
     }
 }
 

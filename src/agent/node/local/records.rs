@@ -28,10 +28,10 @@ pub(super) fn read_all<D: Disk>(disk: &D) -> io::Result<Vec<StoredRecord>> {
                 Ok(record) => records.push(record),
                 // States are written without fsync. A power loss may tear one, which only resets the check.
                 Err(error) if folder == RecordFolder::States => {
-                    tracing::warn!(file = path, %error, "how a check stood cannot be read: it begins anew");
+                    tracing::warn!(file = path, %error, "cannot read the saved check status; using the initial status");
                 }
                 Err(error) => {
-                    tracing::error!(file = path, %error, "a registration on disk cannot be read and is not taken up; register it again")
+                    tracing::error!(file = path, %error, "skipping an unreadable registration on disk; register it again")
                 }
             }
         }

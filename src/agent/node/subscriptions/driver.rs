@@ -40,7 +40,7 @@ impl<R: Runtime> Subscriptions<R> {
         let mut calls = SubscriptionCalls::default();
         loop {
             if self.cache.has_slept(CopyTime::read::<R>()) {
-                tracing::info!("this machine was suspended: its subscription begins anew");
+                tracing::info!("this host was suspended; restarting the subscription");
             }
             while let Some(command) = self.cache.next_command() {
                 self.carry_out(command, &mut calls);
@@ -97,7 +97,7 @@ impl<R: Runtime> Subscriptions<R> {
         let mut cut_off = false;
         if let SubscriberInput::Reply(SubscriptionReply::Batch(batch)) = &reply {
             if batch.history == HistoryMatch::Anew {
-                tracing::warn!(index = batch.index, "the cluster began anew: this agent's views do, too");
+                tracing::warn!(index = batch.index, "cluster was rebuilt; resetting the cache");
                 self.cache.forget_seen(batch.index);
             }
             cut_off = is_cut_off(batch);

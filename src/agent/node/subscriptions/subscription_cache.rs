@@ -248,7 +248,7 @@ impl CacheCore {
                     self.watched.remove(&view);
                     self.shown.remove(&view);
                 }
-                SubscriberOutput::Fault(why) => tracing::warn!(why, "a server broke the rules of a subscription"),
+                SubscriberOutput::Fault(why) => tracing::warn!(why, "subscription protocol violation by a server"),
             }
         }
     }

@@ -39,7 +39,7 @@ impl<R: Runtime> ConfiguredWatches<R> {
                 let verdict = checks::run::<R>(&Probe::Http(*request), *timeout, OUTPUT, &setting).await;
                 if verdict.status != CheckStatus::Passing {
                     let output = query.map_or(verdict.output.clone(), |query| verdict.output.replace(&query, "?***"));
-                    tracing::warn!(watch = watch.target.label(), output, "the watch's handler did not take the news");
+                    tracing::warn!(watch = watch.target.label(), output, "watch HTTP handler failed");
                 }
             }
         }
@@ -84,7 +84,7 @@ impl<R: Runtime> ConfiguredWatches<R> {
                     watch = watch.target.label(),
                     bytes = ran.output.written(),
                     limit = MAX_SAID,
-                    "an answer too long to be sent"
+                    "query response is too large to send"
                 );
                 None
             }
