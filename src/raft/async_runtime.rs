@@ -1,7 +1,7 @@
-//! openraft's `AsyncRuntime` over our [`Runtime`]: one adapter, both sides.
+//! Implements openraft's `AsyncRuntime` on our [`Runtime`], for production and the simulator.
 //!
-//! openraft starts its tasks, reads its clock, draws its chance and selects only through this, so what it does is a
-//! function of the seed in the simulator. `openraft_rt::testing::Suite` passes on it on both sides.
+//! openraft spawns tasks, reads the clock, gets randomness and selects only through this, so in the simulator its
+//! behaviour is a function of the seed. `openraft_rt::testing::Suite` passes on both runtimes.
 
 use crate::model;
 use crate::runtime::watch::{self, Closed};
@@ -17,26 +17,24 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// What openraft runs on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RaftRuntime<R>(PhantomData<R>);
 
-/// A point on the [`boot_time`](Runtime::boot_time) of `R`, with the arithmetic openraft asks for.
+/// An instant on the [`boot_time`](Runtime::boot_time) clock of `R`, with the arithmetic that openraft needs.
 ///
-/// openraft measures promises with it: a leader's lease, a follower's promise to elect nobody else. While this machine
-/// is suspended the others go on, and may elect another leader as soon as the lease is over. On the monotonic clock,
-/// which stands still meanwhile, the machine would wake with a lease that looks as good as before and answer reads from
-/// what it had.
+/// openraft measures leases with it. While this host is suspended the others keep running, and may elect a new leader
+/// once the lease expires. The monotonic clock stops during a suspend, so with it a leader would wake up with a
+/// seemingly valid lease and serve stale reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RaftInstant<R>(model::Instant, PhantomData<R>);
 
 impl<R: Runtime> RaftInstant<R> {
-    /// How long ago that was.
+    /// The time since this instant.
     pub fn age(self) -> Duration {
         R::boot_time().since(self.0)
     }
 
-    /// How long it is until then; zero if that is past.
+    /// The time until this instant; zero if it has passed.
     fn left(self) -> Duration {
         self.0.since(R::boot_time())
     }
@@ -81,17 +79,16 @@ impl<R: Copy> SubAssign<Duration> for RaftInstant<R> {
     }
 }
 
-/// A pause shorter than this needs no timer. openraft lingers a microsecond after each write to the log so as to
-/// report several at once; a timer would make a millisecond of it.
+/// A shorter sleep uses no timer. openraft sleeps for a microsecond after each log write to batch its notifications,
+/// and a timer would round that up to a millisecond.
 const LINGER: Duration = Duration::from_micros(20);
 
-/// A pause.
+/// openraft's sleep future.
 pub struct Pause<R: Runtime>(SleepStage<R>);
 
 enum SleepStage<R: Runtime> {
-    /// So near that it only wakes its task again.
+    /// So short that it only yields.
     Near,
-    /// Its time has come.
     Over,
     /// Long enough for a timer of the runtime.
     Far(Pin<Box<R::Sleep>>),
@@ -162,7 +159,7 @@ impl<R: Runtime> AsyncRuntime for RaftRuntime<R> {
     }
 
     fn sleep_until(deadline: RaftInstant<R>) -> Pause<R> {
-        // A timer stands still with the machine: it ends late then, never early.
+        // Timers stop during a suspend, so this may fire late but never early.
         Pause::of(deadline.left())
     }
 
@@ -175,7 +172,7 @@ impl<R: Runtime> AsyncRuntime for RaftRuntime<R> {
     }
 
     fn is_panic(_: &R::JoinError) -> bool {
-        // Asked only to word an error; whoever sees openraft stop treats every unasked stop alike.
+        // Only used to word an error. Every unexpected stop of openraft is handled alike.
         false
     }
 
@@ -204,7 +201,7 @@ impl<R: Runtime> AsyncRuntime for RaftRuntime<R> {
     }
 }
 
-/// openraft's watch is ours: [`crate::runtime::watch`].
+/// openraft's watch channel, implemented by [`crate::runtime::watch`].
 pub struct RaftWatch;
 
 impl openraft::rt::watch::Watch for RaftWatch {

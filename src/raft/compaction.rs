@@ -1,15 +1,16 @@
-//! When a snapshot is due, and what of the log stays behind it: both are counted in entries and in bytes.
+//! Log compaction: when to take a snapshot, and how much log to keep after it. Both are limited by entries and by
+//! bytes.
 //!
-//! Entries alone say little: one key of 500 kB that is written over and over fills gigabytes before 16,384 of them are
-//! there. So a snapshot is also due once the log behind the last one is as long as the state, and no more than that of
-//! it is kept for followers that are behind. Each byte written to the log then costs at most one more in a snapshot,
-//! however large the state is. What is small (below [`MIN_LOG_BYTES`]) is left alone.
+//! Entries alone are not enough: overwriting one 500 kB key fills gigabytes before there are 16,384 of them. So a
+//! snapshot is also due once the log since the last one is as large as the state, and no more than that is kept for
+//! lagging followers. Write amplification is then at most 2x, however large the state. A log below [`MIN_LOG_BYTES`] is
+//! left alone.
 //!
-//! On a small disk the log must not take the room that the next snapshot needs, since only that gives the log's own
-//! back. The next snapshot is at most as long as the last one and the log behind it together. So much is kept free: the
-//! log stops there and refuses writes ([`DiskSpace::Short`]) until the snapshot, which began before it came to that, is
-//! done. If somebody else fills the disk, room is made of what is ours: first what the last snapshot covers, then the
-//! snapshot before it, last a segment that the log keeps ready.
+//! On a small disk the log must leave space for the next snapshot, because only a snapshot frees the log's space. That
+//! snapshot is at most as large as the last one plus the log since. This much is kept free: the log refuses writes at
+//! that point ([`DiskSpace::Short`]) until the snapshot, which started earlier, is done. If another process fills the
+//! disk, space is freed in this order: the log that the last snapshot covers, the previous snapshot, and a preallocated
+//! segment.
 
 use super::handle::RaftInner;
 use super::log_disk::{DiskSpace, kept_free};
@@ -25,24 +26,24 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// A log up to this long is no reason for a snapshot, and is kept behind one.
+/// A log up to this size triggers no snapshot, and is kept after one.
 const MIN_LOG_BYTES: u64 = 32 << 20;
-/// So much before the log has to stop the snapshot is begun: it grows by segments of 4 MiB, each of which the next
-/// snapshot may be longer by, too.
+/// The snapshot starts this far before the log must stop. The log grows in 4 MiB segments, each of which may also
+/// enlarge the snapshot.
 const HEAD_START: u64 = 16 << 20;
-/// What the log can lend to a snapshot: one of its segments.
+/// The space that the log can lend to a snapshot: one segment.
 const RESERVE: u64 = SEGMENT_BYTES;
 
 const _: () =
     assert!(HEAD_START >= 2 * SEGMENT_BYTES, "the log can grow by a segment, and the snapshot with it, before the log has to stop");
 
-/// How long to wait before looking again while there is no room.
+/// The poll interval while the disk is full.
 const SHORT_PAUSE: Duration = Duration::from_secs(1);
 
-/// Makes snapshots when they are due and gives the log before them up.
+/// Takes snapshots when they are due, and purges the log that they cover.
 pub(super) async fn keep_log_short<R: Runtime>(raft: Weak<RaftInner<R>>) {
     let Some((mut interval, grown)) = raft.upgrade().map(|inner| (inner.tuning.snapshot_interval, inner.space.grown())) else { return };
-    // The log is to leave room for a snapshot from the start.
+    // Reserves space for a snapshot from the start.
     let _ = raft.upgrade().map(|inner| CompactionState::of(&inner));
     let mut count_at = spread::<R>(interval);
     let mut look_at = count_at;
@@ -68,26 +69,26 @@ pub(super) async fn keep_log_short<R: Runtime>(raft: Weak<RaftInner<R>>) {
     }
 }
 
-/// After `interval` and up to as much again by chance, so that the servers of a cluster do not all write at once.
+/// `interval` plus up to 100 % jitter, so that a cluster's servers do not all write snapshots at once.
 fn spread<R: Runtime>(interval: Duration) -> Instant {
     let spread = interval.as_nanos().max(1) as u64;
     R::now() + interval + Duration::from_nanos(R::random() % spread)
 }
 
-/// Where log, snapshots and disk stand.
+/// The sizes that compaction decides by.
 #[derive(Debug, Clone, Copy)]
 struct CompactionState {
     /// The last entry applied.
     applied: Index,
-    /// The last entry that the newest snapshot holds.
+    /// The last entry in the newest snapshot.
     snapshot: Index,
-    /// That snapshot's length.
+    /// That snapshot's size.
     snapshot_bytes: u64,
-    /// Bytes of the entries behind it.
+    /// The size of the entries after it.
     log_bytes: u64,
-    /// Bytes that can still be written.
+    /// Free disk space.
     free: u64,
-    /// Bytes of proposals on their way into the log.
+    /// The size of the proposals in flight.
     under_way: u64,
 }
 
@@ -100,18 +101,18 @@ impl CompactionState {
         };
         let snapshot_bytes = inner.snapshots.current().map_or(0, |(_, file)| file.bytes);
         let log_bytes = inner.space.bytes_after(snapshot);
-        // A disk that cannot be asked is no reason to stop: writing to it will tell.
+        // If the free space is unknown, carry on: a write will report a full disk.
         let free = inner.snapshots.disk().free_bytes().unwrap_or(u64::MAX);
         inner.space.keep_room_for_snapshot(snapshot, snapshot_bytes);
         CompactionState { applied, snapshot, snapshot_bytes, log_bytes, free, under_way: inner.under_way.load(Ordering::Acquire) }
     }
 
-    /// How many entries the next snapshot would hold that this one does not.
+    /// The number of entries applied since the newest snapshot.
     fn entries(&self) -> u64 {
         self.applied.saturating_sub(self.snapshot)
     }
 
-    /// The next snapshot is at most as long.
+    /// An upper bound on the next snapshot's size.
     fn next_snapshot(&self) -> u64 {
         self.snapshot_bytes + self.log_bytes
     }
@@ -120,12 +121,12 @@ impl CompactionState {
         kept_free(self.free, self.next_snapshot(), self.under_way)
     }
 
-    /// Whether the log will soon have to stop.
+    /// Whether the log will soon have to refuse writes.
     fn is_tight(&self) -> bool {
         self.free < self.kept_free().saturating_add(HEAD_START)
     }
 
-    /// Bytes of log kept behind the snapshot, for followers.
+    /// Bytes of log to keep before the snapshot's index, for followers.
     fn trailing_bytes(&self) -> u64 {
         if self.is_tight() { 0 } else { MIN_LOG_BYTES.max(self.snapshot_bytes).min(self.free / 4) }
     }
@@ -134,14 +135,14 @@ impl CompactionState {
         let entries = self.entries();
         let by_entries = threshold.is_some_and(|threshold| entries >= threshold);
         let by_bytes = self.log_bytes >= MIN_LOG_BYTES.max(self.snapshot_bytes);
-        // A large state on a disk that is nearly full is not written again for every segment.
+        // A large state on a nearly full disk is not rewritten for every segment.
         let by_space =
             space == DiskSpace::Short || (self.is_tight() && self.log_bytes >= HEAD_START.min(self.free / 4).max(self.snapshot_bytes / 4));
         entries > 0 && (by_entries || by_bytes || by_space)
     }
 }
 
-/// Makes a snapshot if one is due, by the number of entries only if that `counts` now.
+/// Takes a snapshot if one is due. The entry threshold applies only if `counts` is set.
 async fn look<R: Runtime>(inner: &Arc<RaftInner<R>>, counts: bool) -> Result<(), Fatal<Types<R>>> {
     let threshold = counts.then_some(inner.compaction.load().snapshot_threshold);
     let mut standing = CompactionState::of(inner);
@@ -156,13 +157,12 @@ async fn look<R: Runtime>(inner: &Arc<RaftInner<R>>, counts: bool) -> Result<(),
     if is_made { compact(inner, standing.snapshot).await } else { Ok(()) }
 }
 
-/// Makes a snapshot that goes beyond entry `before` and gives up what of the log it covers, but for what followers may
-/// need.
+/// Takes a snapshot beyond entry `before`, and purges the log except for what followers may need.
 pub(super) async fn compact<R: Runtime>(inner: &Arc<RaftInner<R>>, before: Index) -> Result<(), Fatal<Types<R>>> {
     inner.core.trigger().snapshot().await?;
     let mut metrics = inner.core.data_metrics();
-    // The log goes on meanwhile, and may run out of room. Or the snapshot finds none although the disk has some: a
-    // quota is used up.
+    // The log keeps growing meanwhile and may run out of space. A quota may also stop the snapshot although the disk
+    // has space.
     while let Err(Elapsed) = timeout::<R, _>(SHORT_PAUSE, metrics.wait_until(|now| index::<R>(&now.snapshot) > before)).await {
         if inner.closing.load(Ordering::Acquire) {
             return Ok(());
@@ -181,7 +181,7 @@ pub(super) async fn compact<R: Runtime>(inner: &Arc<RaftInner<R>>, before: Index
     Ok(())
 }
 
-/// Gives up what is only kept for followers that are behind and for a snapshot that cannot be read back.
+/// Frees the trailing log kept for followers, and the previous snapshot.
 async fn make_room<R: Runtime>(inner: &RaftInner<R>, standing: CompactionState) -> Result<(), Fatal<Types<R>>> {
     if let Err(error) = inner.snapshots.drop_older() {
         tracing::warn!(%error, "an old snapshot cannot be removed to make room");
@@ -189,8 +189,8 @@ async fn make_room<R: Runtime>(inner: &RaftInner<R>, standing: CompactionState) 
     purge(inner, standing, 0).await
 }
 
-/// Gives the log up to the newest snapshot up, but for its last `trailing` bytes and `raft_trailing_logs` entries,
-/// whichever are fewer.
+/// Purges the log up to the newest snapshot. It keeps the last `trailing` bytes or `raft_trailing_logs` entries,
+/// whichever is less.
 async fn purge<R: Runtime>(inner: &RaftInner<R>, standing: CompactionState, trailing: u64) -> Result<(), Fatal<Types<R>>> {
     let by_bytes = inner.space.last_to_purge(standing.snapshot, trailing);
     let by_entries = standing.snapshot.checked_sub(inner.compaction.load().trailing_logs);
@@ -200,8 +200,8 @@ async fn purge<R: Runtime>(inner: &RaftInner<R>, standing: CompactionState, trai
     }
 }
 
-/// Whether a snapshot of the state as it is now finds room. Begun without, it would wait for room and hold that old
-/// state until there is.
+/// Whether a snapshot of the current state fits on the disk. One that does not would pin that state in memory until it
+/// does.
 async fn fits<R: Runtime>(inner: &RaftInner<R>, standing: CompactionState) -> bool {
     if standing.free >= standing.kept_free() {
         return true;
@@ -212,7 +212,7 @@ async fn fits<R: Runtime>(inner: &RaftInner<R>, standing: CompactionState) -> bo
     if needed <= free() {
         return true;
     }
-    // As long as writes are taken the log may need it more.
+    // While writes are accepted, the log may need the reserve itself.
     let would_help = inner.space.space() == DiskSpace::Short && needed <= free().saturating_add(RESERVE);
     if would_help && lend_reserve(inner) {
         if needed <= free() {
@@ -230,7 +230,7 @@ async fn fits<R: Runtime>(inner: &RaftInner<R>, standing: CompactionState) -> bo
     false
 }
 
-/// Has the log give up a segment that it keeps ready. Whether it did.
+/// Deletes a preallocated segment. Returns whether there was one.
 fn lend_reserve<R: Runtime>(inner: &RaftInner<R>) -> bool {
     inner.space.lend_reserve().unwrap_or_else(|error| {
         tracing::warn!(%error, "a segment kept ready for the log cannot be removed to make room for a snapshot");

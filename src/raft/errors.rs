@@ -1,51 +1,51 @@
-//! How a proposal, a read or a change of the configuration can fail, sorted by what the caller may do next.
+//! Errors of proposals, reads and membership changes, classified by whether the caller may retry.
 
 use crate::model::{FormatLevel, Index, NodeId};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
-/// Who leads, as far as a server that does not lead knows.
+/// The leader, as far as a follower knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderHint {
-    /// Its id.
+    /// The leader's node ID.
     pub id: NodeId,
-    /// Where its RPC listens.
+    /// The leader's RPC address.
     pub addr: SocketAddr,
 }
 
-/// What a caller may do about a refusal. Waiting and trying again is bounded by `rpc_hold_timeout`.
+/// Whether and where to retry. `rpc_hold_timeout` limits the retries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retry {
-    /// Nothing happened: ask this server, which leads.
+    /// No effect: retry at this leader.
     At(LeaderHint),
-    /// Nothing happened, and it passes by itself: wait a moment and ask again.
+    /// No effect, and the cause is transient: retry after a backoff.
     Soon,
-    /// Do not repeat it.
+    /// Do not retry.
     Never,
 }
 
-/// Why a proposal has no reply.
+/// Why a proposal failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// This server does not lead. Certainly not proposed.
+    /// This server is not the leader. Not proposed.
     #[error("this server does not lead the cluster")]
     NotLeader {
-        /// Who does, if that is known.
+        /// The leader, if known.
         leader: Option<LeaderHint>,
     },
-    /// This server leads but hears too few others, or is handing leadership over. Certainly not proposed.
+    /// This leader has no quorum, or is transferring leadership. Not proposed.
     #[error("this leader does not hear a quorum of its servers, or is handing over")]
     Unsettled,
-    /// The disk has no room for the log. Certainly not proposed.
+    /// The disk is full. Not proposed.
     #[error("no space left on the disk that holds the log: free some; reads go on, writes resume by themselves")]
     NoSpace,
-    /// As many proposals are under way as this server takes. Certainly not proposed.
+    /// Too many proposals are in flight. Not proposed.
     #[error("{limit} proposals are under way, the most this server takes")]
     Busy {
-        /// The bound.
+        /// The limit on proposals in flight.
         limit: usize,
     },
-    /// Not every server reads such a command yet. Certainly not proposed.
+    /// Not every server can read this command yet. Not proposed.
     #[error(
         "this takes format level {needed}, and level {in_force} is in force: it rises by itself once every server, failed ones too, runs a release \
          that reads it"
@@ -56,16 +56,16 @@ pub enum ProposeError {
         /// The level that every server reads.
         in_force: FormatLevel,
     },
-    /// Leadership was lost on the way: the command may or may not take effect.
+    /// Leadership was lost. The command may or may not take effect.
     #[error("leadership was lost before the outcome was known")]
     Unknown,
-    /// This server's log has stopped; the text says why. The command may or may not take effect.
+    /// Raft has stopped, for this reason. The command may or may not take effect.
     #[error("the log of this server has stopped: {0}")]
     Stopped(String),
 }
 
 impl ProposeError {
-    /// What the caller may do.
+    /// Whether and where the caller may retry.
     pub fn retry(&self) -> Retry {
         match self {
             ProposeError::NotLeader { leader } => Retry::by_hint(*leader),
@@ -79,25 +79,25 @@ impl ProposeError {
     }
 }
 
-/// Why a linearizable read was not answered.
+/// Why a linearizable read failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// This server does not lead.
+    /// This server is not the leader.
     #[error("this server does not lead the cluster")]
     NotLeader {
-        /// Who does, if that is known.
+        /// The leader, if known.
         leader: Option<LeaderHint>,
     },
-    /// This server leads but cannot prove it now: it hears too few others, or is handing leadership over.
+    /// This leader cannot confirm its leadership: it has no quorum, or is transferring it.
     #[error("this leader does not hear a quorum of its servers, or is handing over")]
     Unsettled,
-    /// This server's log has stopped; the text says why.
+    /// Raft has stopped, for this reason.
     #[error("the log of this server has stopped: {0}")]
     Stopped(String),
 }
 
 impl ReadError {
-    /// What the caller may do.
+    /// Whether and where the caller may retry.
     pub fn retry(&self) -> Retry {
         match self {
             ReadError::NotLeader { leader } => Retry::by_hint(*leader),
@@ -113,111 +113,111 @@ impl Retry {
     }
 }
 
-/// Why the configuration (the voters and non-voters) was not changed.
+/// Why a membership change failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// This server does not lead. Certainly not proposed.
+    /// This server is not the leader. Not proposed.
     #[error("this server does not lead the cluster")]
     NotLeader {
-        /// Who does, if that is known.
+        /// The leader, if known.
         leader: Option<LeaderHint>,
     },
-    /// This server leads but hears too few others, or is handing leadership over. Certainly not proposed.
+    /// This leader has no quorum, or is transferring leadership. Not proposed.
     #[error("this leader does not hear a quorum of its servers, or is handing over")]
     Unsettled,
-    /// Another change is under way, at this index. Certainly not proposed.
+    /// Another change is in progress. Not proposed.
     #[error("the configuration of index {index} is not committed yet")]
     InProgress {
-        /// The entry of the change under way.
+        /// The log index of that change.
         index: Index,
     },
-    /// No server of the configuration has this id.
+    /// No server in the configuration has this ID.
     #[error("server {id} is not in the configuration")]
     NoSuchServer {
-        /// The id asked for.
+        /// The ID that was not found.
         id: NodeId,
     },
-    /// The change is not a step this cluster can take; the text says why.
+    /// The change is invalid for this cluster, for this reason.
     #[error("the configuration cannot change like this: {0}")]
     Refused(String),
-    /// Leadership was lost on the way: the change may or may not take effect.
+    /// Leadership was lost. The change may or may not take effect.
     #[error("leadership was lost before the outcome was known")]
     Unknown,
-    /// This server's log has stopped; the text says why.
+    /// Raft has stopped, for this reason.
     #[error("the log of this server has stopped: {0}")]
     Stopped(String),
 }
 
-/// Why leadership was not handed over.
+/// Why a leadership transfer failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    /// This server does not lead.
+    /// This server is not the leader.
     #[error("this server does not lead the cluster")]
     NotLeader {
-        /// Who does, if that is known.
+        /// The leader, if known.
         leader: Option<LeaderHint>,
     },
-    /// There is no other voter, or the one named is none.
+    /// There is no other voter, or the target is not a voter.
     #[error("there is no voter to hand leadership to")]
     NoCandidate,
-    /// Nobody took over in time. This server has given its leadership up, so that the voters elect.
+    /// The target did not take over in time. This server has stepped down, so the voters hold an election.
     #[error("{target} did not take over in time")]
     TimedOut {
-        /// Whom it was offered to.
+        /// The intended successor.
         target: NodeId,
     },
-    /// This server's log has stopped; the text says why.
+    /// Raft has stopped, for this reason.
     #[error("the log of this server has stopped: {0}")]
     Stopped(String),
 }
 
-/// Why the first configuration was not set.
+/// Why bootstrapping failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapError {
-    /// This server has voted or holds entries: it belongs to a cluster already.
+    /// This server has voted or holds entries, so it already belongs to a cluster.
     #[error("this server belongs to a cluster already")]
     AlreadyMember,
-    /// The servers named do not include this one.
+    /// The initial servers do not include this one.
     #[error("server {id} is not among those to form the cluster")]
     NotIncluded {
-        /// This server's id.
+        /// This server's ID.
         id: NodeId,
     },
-    /// This server's log has stopped; the text says why.
+    /// Raft has stopped, for this reason.
     #[error("the log of this server has stopped: {0}")]
     Stopped(String),
 }
 
-/// Why a server's log could not be opened.
+/// Why Raft could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// No valid snapshot reaches back to where the log begins.
+    /// There is a gap between the newest valid snapshot and the start of the log.
     #[error(
         "{dir}: the log begins after index {purged}, but the newest snapshot that can be read ends at {snapshot} ({broken}). \
          Restore the snapshot file from a backup, or remove this server's data directory and let it join again as a new server"
     )]
     SnapshotMissing {
-        /// The folder of the snapshots.
+        /// The snapshot directory.
         dir: String,
-        /// The last entry that is only in a snapshot.
+        /// The last entry purged from the log.
         purged: Index,
         /// The last entry of the newest readable snapshot; 0 if there is none.
         snapshot: Index,
-        /// What is wrong with the others.
+        /// What is wrong with the other snapshots.
         broken: String,
     },
-    /// The disk failed.
+    /// An I/O error.
     #[error("{what}: {source}")]
     Disk {
-        /// What was being done.
+        /// The operation that failed.
         what: String,
-        /// The operating system's account.
+        /// The error from the operating system.
         source: std::io::Error,
     },
-    /// `peers.json` cannot be obeyed; the text says why.
+    /// `peers.json` is invalid, for this reason.
     #[error("data_dir: raft/peers.json: {0}. Nothing was changed: correct or remove the file, and start again")]
     PeersFile(String),
-    /// openraft refused what it read, or its settings.
+    /// openraft rejected the stored state or its configuration.
     #[error("{0}")]
     Refused(String),
 }

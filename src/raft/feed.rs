@@ -1,4 +1,5 @@
-//! Following thousands of things at once: each is registered once, and a change names those that it touched.
+//! Watches thousands of topic sets at once. Each is registered once under a number, and a change reports the numbers
+//! that it touched.
 
 use super::view::{PublishedViews, View};
 use crate::model::{Index, Topic};
@@ -7,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
-/// The numbers that were touched since their follower last looked.
+/// The numbers touched since their owner last took them.
 #[derive(Debug, Default)]
 pub struct TouchedNumbers {
     numbers: Mutex<BTreeSet<u64>>,
@@ -20,7 +21,7 @@ impl TouchedNumbers {
         self.added.notify_one();
     }
 
-    /// Completes when there is one.
+    /// Completes when at least one was touched.
     pub async fn any(&self) {
         while self.numbers.lock().expect("no panic while held").is_empty() {
             self.added.notified().await;
@@ -40,8 +41,8 @@ impl TopicFeed {
         TopicFeed { published, touched, tickets: BTreeMap::new() }
     }
 
-    /// Reports `number` whenever an entry after `after` touches one of `topics`, instead of those it had before. With
-    /// no topics it is forgotten.
+    /// Reports `number` whenever an entry after `after` touches one of `topics`, which replace its previous ones. Empty
+    /// `topics` unregister it.
     pub fn follow(&mut self, number: u64, topics: Vec<Topic>, after: Index) {
         let mut followers = self.published.followers();
         if self.tickets.get(&number).is_some_and(|ticket| followers.waits_for(*ticket, &topics)) {

@@ -1,7 +1,7 @@
-//! How old a follower's log is: what `X-Consul-Lastcontact` tells, and what `max_stale` is held against.
+//! A follower's staleness: the value of `X-Consul-Lastcontact`, which `max_stale` is compared with.
 //!
-//! Heartbeats have a connection of their own, so they may arrive while entries do not. A message of the leader
-//! therefore counts only when this server holds all that was committed by then.
+//! Heartbeats have their own connection, so they may arrive while entries do not. A message from the leader therefore
+//! counts only once this server holds everything that was committed when it was sent.
 
 use crate::model::{Index, Instant};
 use std::sync::Mutex;
@@ -10,14 +10,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Times are those of [`boot_time`](crate::runtime::Runtime::boot_time).
 #[derive(Debug, Default)]
 pub(super) struct LogCurrency {
-    /// When the last message that counts came, in nanoseconds; 0 is never.
+    /// The arrival of the last message that counts, in nanoseconds; 0 is never.
     pub(super) as_of: AtomicU64,
-    /// The oldest message that does not count yet, and the index that it called committed.
+    /// The oldest message that does not count yet, with its commit index.
     awaited: Mutex<Option<(Instant, Index)>>,
 }
 
 impl LogCurrency {
-    /// This server holds the leader's log up to `held`, and has just heard that `committed` is committed.
+    /// Records a message with the commit index `committed`, while this server holds the leader's log up to `held`.
     pub(super) fn note(&self, now: Instant, held: Index, committed: Option<Index>) {
         let mut awaited = self.awaited.lock().expect("no panic while held");
         let mut reached = awaited.take_if(|(_, index)| *index <= held).map(|(at, _)| at);

@@ -1,4 +1,4 @@
-//! [`Raft`], the one handle to this server's part of the replicated log.
+//! [`Raft`], the handle to this server's Raft node.
 
 use super::config;
 use super::contacts::Contacts;
@@ -33,19 +33,17 @@ use tokio::sync::Semaphore;
 /// openraft with our types.
 pub(super) type OpenRaft<R> = openraft::Raft<Types<R>, StateMachine<R>>;
 
-/// How current a read must be.
+/// The consistency of a linearizable read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Consistency {
-    /// Linearizable, on the leader's word while its lease holds (a margin for clocks that differ in rate by up to 5 %
-    /// is taken off), on a fresh round to a quorum otherwise. Consul's `default`, which there may be stale for a moment
-    /// after a leader was cut off.
+    /// A lease read while the leader's lease holds, with a margin for 5 % clock drift, and ReadIndex otherwise. This is
+    /// Consul's `default` mode, which in Consul can be briefly stale after a partition.
     Default,
-    /// Linearizable without any clock: always a fresh round to a quorum (ReadIndex; Ongaro's dissertation, section
-    /// 6.4).
+    /// Always ReadIndex, which depends on no clock (Ongaro's dissertation, section 6.4).
     Consistent,
 }
 
-/// This server's part of the replicated log: proposes, reads, waits, changes the configuration. Cheap to clone.
+/// This server's Raft node: proposals, reads, watches and membership changes. Cheap to clone.
 pub struct Raft<R: Runtime>(pub(super) Arc<RaftInner<R>>);
 
 impl<R: Runtime> Clone for Raft<R> {
@@ -58,7 +56,7 @@ pub(super) struct RaftInner<R: Runtime> {
     pub(super) core: OpenRaft<R>,
     pub(super) id: NodeId,
     pub(super) tuning: RaftTuning,
-    /// The same as of the last reload; only what it says of snapshots and of the log behind them counts.
+    /// The settings of the last reload. Only those for compaction are read from here.
     pub(super) compaction: ArcSwap<RaftTuning>,
     pub(super) published: Arc<PublishedViews>,
     pub(super) proposals: Arc<Semaphore>,
@@ -69,12 +67,11 @@ pub(super) struct RaftInner<R: Runtime> {
     pub(super) space: Arc<dyn LogDisk>,
     /// See [`LogDisk::under_way`].
     pub(super) under_way: Arc<AtomicU64>,
-    /// There is no space for the log, and a snapshot would not help or finds none either.
+    /// The disk is full, and a snapshot would not help or does not fit either.
     pub(super) stays_short: AtomicBool,
     pub(super) snapshots: Arc<SnapshotStore<R>>,
     pub(super) incoming: Arc<tokio::sync::Mutex<Option<IncomingSnapshot<R>>>>,
-    /// Held while the configuration is being changed, so that nobody takes the second step of a change from whoever
-    /// took the first.
+    /// Held during a membership change, so that no other caller takes its second step.
     pub(super) changing: Arc<tokio::sync::Mutex<()>>,
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) election: tokio::sync::Mutex<ElectionTimer<R>>,
@@ -82,11 +79,11 @@ pub(super) struct RaftInner<R: Runtime> {
     /// See [`Raft::watch_cut_off`].
     pub(super) cut_off: watch::Sender<bool>,
     pub(super) freshness: LogCurrency,
-    /// When a message of the leader last arrived, in nanoseconds of [`Runtime::boot_time`]; 0 is never.
+    /// The arrival of the leader's last message, in nanoseconds of [`Runtime::boot_time`]; 0 is never.
     pub(super) leader_seen: AtomicU64,
-    /// Until when this leader need not look again whether it hears a quorum.
+    /// Until when this leader's quorum check is cached.
     pub(super) has_quorum_until: AtomicU64,
-    /// When this leader last offered its place for want of disk space, in nanoseconds of [`Runtime::now`]; 0 is never.
+    /// The last leadership transfer for a full disk, in nanoseconds of [`Runtime::now`]; 0 is never.
     pub(super) offered: AtomicU64,
     /// Set before openraft is asked to stop.
     pub(super) closing: AtomicBool,
@@ -95,15 +92,15 @@ pub(super) struct RaftInner<R: Runtime> {
 }
 
 impl<R: Runtime> Raft<R> {
-    /// This server's id.
+    /// This server's node ID, which is also its Raft ID.
     pub fn id(&self) -> NodeId {
         self.0.id
     }
 
-    /// Takes over when snapshots are made and how much of the log stays behind them. The timing of elections stays.
+    /// Applies reloaded compaction settings. Election timing does not change.
     pub fn tune_compaction(&self, tuning: &RaftTuning) {
         if self.0.compaction.swap(Arc::new(tuning.clone())).snapshot_interval != tuning.snapshot_interval {
-            // The task that makes snapshots sleeps by the old interval.
+            // Wakes the compaction task, which sleeps for the old interval.
             self.0.space.grown().notify_one();
         }
     }
@@ -113,15 +110,14 @@ impl<R: Runtime> Raft<R> {
         self.0.published.view()
     }
 
-    /// Waits until an entry after `after`, the [`View::index`] the caller has looked at, touches one of `topics`. May
-    /// return early; the caller looks at the view again and decides. Waiters of one change wake in the order in which
-    /// they began to wait. Dropping the future gives the place up.
+    /// Waits until an entry after `after` touches one of `topics`. `after` is the [`View::index`] that the caller has
+    /// evaluated. It may return early, so the caller must check again. Waiters wake in FIFO order. Cancel safe.
     pub async fn changed(&self, topics: Vec<Topic>, after: Index) -> Result<(), TooManyWaiters> {
         self.0.published.changed(topics, after).await
     }
 
-    /// Registers for `topics` now, and gives the next view that touches one. The caller looks at [`Raft::view`] after
-    /// this call, or it misses what came before.
+    /// Registers for `topics` now, and yields the next view that touches one. Read [`Raft::view`] after this call, or
+    /// an earlier change is missed.
     pub fn next_change(&self, topics: Vec<Topic>) -> Result<impl Future<Output = Arc<View>>, TooManyWaiters> {
         self.0.published.next_change(topics)
     }
@@ -131,30 +127,30 @@ impl<R: Runtime> Raft<R> {
         TopicFeed::new(self.0.published.clone(), touched)
     }
 
-    /// Waits until this server has applied the entry that stands at `index` in the log; [`ReadError::Stopped`] if its
-    /// log stops before that.
+    /// Waits until this server has applied the entry at log position `index`. Fails with [`ReadError::Stopped`] if Raft
+    /// stops first.
     pub async fn applied(&self, index: Index) -> Result<(), ReadError> {
         let (mut applied, mut leadership) = (self.0.published.applied(), self.watch_leadership());
         tokio::select! {
             biased;
-            // Never closed: this handle keeps the sending end.
+            // Never closed, because this handle owns the sender.
             _ = applied.wait_for(|applied| *applied >= index) => Ok(()),
             _ = leadership.wait_for(|now| now.role == RaftRole::Stopped) => Err(ReadError::Stopped("it was shut down, or its disk failed".to_owned())),
         }
     }
 
-    /// The view of this server that holds the change at `index`, as soon as there is one.
+    /// Waits for a view that includes the change at `index`.
     pub async fn caught_up(&self, index: Index) -> Result<Arc<View>, ReadError> {
         self.view_when(|view| view.state.last_change() >= index).await
     }
 
-    /// Waits until the indexes of this server's changes have come to `index`. Not to be taken for
-    /// [`applied`](Raft::applied): once a state with higher indexes was restored, they are ahead of the log.
+    /// Waits until the state's index reaches `index`. Unlike in [`applied`](Raft::applied) this is not a log position:
+    /// after restoring a snapshot with higher indexes, the state's are ahead of the log's.
     pub async fn reached(&self, index: Index) -> Result<(), ReadError> {
         self.view_when(|view| view.index >= index).await.map(drop)
     }
 
-    /// The first view from now on of which `holds` is true.
+    /// Waits for a view for which `holds` is true.
     pub async fn view_when(&self, holds: impl Fn(&View) -> bool) -> Result<Arc<View>, ReadError> {
         let mut applied = self.0.published.applied();
         loop {
@@ -167,10 +163,10 @@ impl<R: Runtime> Raft<R> {
         }
     }
 
-    /// A view that holds everything acknowledged before this call, if this server leads.
+    /// On the leader: a view with every write acknowledged before this call.
     ///
-    /// Reads share a proof of leadership if it begins after they arrived. Under a valid lease it takes one message to
-    /// openraft and back, and default reads use it again for a moment.
+    /// Reads share a leadership proof if it starts after they arrived. Under a valid lease a proof costs one message to
+    /// openraft, and default reads reuse it briefly.
     pub async fn read_view(&self, consistency: Consistency) -> Result<Arc<View>, ReadError> {
         if_planted!("unproven-reads" => return Ok(self.view()));
         let index = match consistency {
@@ -217,12 +213,12 @@ impl<R: Runtime> Raft<R> {
         }
     }
 
-    /// Whether the log's disk has room for more.
+    /// Whether the disk has space for more entries.
     pub fn space(&self) -> DiskSpace {
         self.0.space.space()
     }
 
-    /// Makes a snapshot of what is applied now and shortens the log, without waiting until it is due.
+    /// Takes a snapshot and compacts the log now.
     #[cfg(test)]
     pub(super) async fn compact(&self) {
         use openraft::rt::watch::WatchReceiver as _;
@@ -230,7 +226,7 @@ impl<R: Runtime> Raft<R> {
         super::compaction::compact(&self.0, before).await.unwrap();
     }
 
-    /// Stops: nothing is applied, answered or voted for after this returns.
+    /// Stops Raft. After this returns, nothing is applied, answered or voted for.
     pub async fn shutdown(&self) {
         self.0.closing.store(true, Ordering::Release);
         if let Err(e) = self.0.core.shutdown().await {
@@ -240,7 +236,7 @@ impl<R: Runtime> Raft<R> {
     }
 }
 
-/// Asks openraft, which alone knows when a quorum was heard, for the index that a linearizable read must have reached.
+/// Gets the read index from openraft, which alone knows when a quorum last responded.
 async fn prove<R: Runtime>(core: OpenRaft<R>, age: Duration) -> ReadProof {
     match core.get_read_linearizer(LinearizerOption::new(Some(age), true).with_wait_timeout(config::PROOF_TIMEOUT)).await {
         Ok(linearizer) => Ok(linearizer.read_log_id().index()),
@@ -253,7 +249,7 @@ async fn prove<R: Runtime>(core: OpenRaft<R>, age: Duration) -> ReadProof {
     }
 }
 
-/// Whom openraft names as leader, if it knows the address.
+/// The leader that openraft names, if its address is known.
 pub(super) fn hint<R: Runtime>(forward: &ForwardToLeader<Types<R>>) -> Option<LeaderHint> {
     let (id, server) = (forward.leader_id?, forward.leader_node.as_ref()?);
     Some(LeaderHint { id, addr: server.addr })

@@ -1,4 +1,4 @@
-//! Who leads, as this server sees it.
+//! The current leader, as this server sees it.
 
 use super::config;
 use super::errors::LeaderHint;
@@ -15,29 +15,29 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// What a server is at the moment.
+/// A server's current Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RaftRole {
-    /// It leads, or believes so: only a read or a proposal proves it.
+    /// It believes that it is the leader. Only a read or a proposal confirms that.
     Leader,
-    /// It asks the others for their votes.
+    /// It is requesting votes.
     Candidate,
-    /// It follows and may be elected.
+    /// A follower with a vote.
     Follower,
-    /// It follows and does not vote, or belongs to no cluster yet.
+    /// A follower without a vote, or a server that belongs to no cluster yet.
     NonVoter,
-    /// It has stopped.
+    /// Raft has shut down or failed.
     Stopped,
 }
 
-/// Who leads, as one server sees it.
+/// The term, leader and role, as one server sees them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Leadership {
-    /// The newest term it has heard of.
+    /// The newest term that it knows.
     pub term: u64,
     /// The leader of that term, if there is one and its address is known.
     pub leader: Option<LeaderHint>,
-    /// What this server is.
+    /// This server's own role.
     pub role: RaftRole,
 }
 
@@ -45,7 +45,7 @@ impl Leadership {
     /// Before anything is known.
     pub(super) const UNKNOWN: Leadership = Leadership { term: 0, leader: None, role: RaftRole::NonVoter };
 
-    /// Whether this server leads, or believes so.
+    /// Whether this server believes that it is the leader.
     pub fn is_us(&self) -> bool {
         self.role == RaftRole::Leader
     }
@@ -65,28 +65,28 @@ impl Leadership {
 }
 
 impl<R: Runtime> Raft<R> {
-    /// Who leads, as far as this server knows.
+    /// The current term, leader and role.
     pub fn leadership(&self) -> Leadership {
         *self.0.leadership.borrow()
     }
 
-    /// Follows who leads: changes of term, leader and role.
+    /// Watches the term, leader and role.
     pub fn watch_leadership(&self) -> watch::Receiver<Leadership> {
         self.0.leadership.clone()
     }
 
-    /// How long ago this server was known to hold all that its leader had committed, `None` if never. Zero if it leads
-    /// and hears a quorum; if it does not, how long ago it did: others may lead by now.
+    /// How long ago this server was known to hold everything that its leader had committed; `None` if never. On a
+    /// leader it is zero with a quorum, and otherwise the time since it had one.
     pub fn last_contact(&self) -> Option<Duration> {
         self.silence(&self.0.freshness.as_of)
     }
 
-    /// The same, but a message counts when it arrives, even if this server lags or its disk is slow.
+    /// The time since the leader's last message, even if this server lags or its disk is slow.
     pub fn leader_silence(&self) -> Option<Duration> {
         self.silence(&self.0.leader_seen)
     }
 
-    /// Follows whether this server has been without a working leader for longer than an election takes on a LAN.
+    /// Watches whether this server has had no working leader for longer than a LAN election takes.
     pub fn watch_cut_off(&self) -> watch::Receiver<bool> {
         self.0.cut_off.subscribe()
     }
@@ -101,12 +101,12 @@ impl<R: Runtime> Raft<R> {
         }
         let silence =
             now.since(self.quorum_contact(leadership.term, now).unwrap_or_else(|| self.0.contacts.of(leadership.term, now).since));
-        // Up to twice the lease, silence means nothing.
+        // Silence for up to twice the lease is normal.
         Some(if silence > config::lease(&self.0.tuning) * 2 { silence } else { Duration::ZERO })
     }
 
-    /// Whether this server leads, and a quorum has answered it lately. A leader that doubts it refuses writes, so that
-    /// they can go to its successor. It proves nothing.
+    /// Whether this server is the leader and a quorum has responded recently. Otherwise it refuses writes, so that they
+    /// can go to its successor. This is a hint, not a proof.
     pub(super) fn hears_quorum(&self) -> bool {
         let (leadership, now) = (self.leadership(), R::boot_time());
         if leadership.is_us() && now.as_nanos() >= self.0.has_quorum_until.load(Ordering::Relaxed) {
@@ -122,7 +122,7 @@ impl<R: Runtime> Raft<R> {
     }
 }
 
-/// Tells `out` who leads until openraft stops; then says why it stopped.
+/// Publishes leadership changes to `out` until openraft stops, and returns the reason.
 pub(super) async fn follow<R: Runtime>(core: super::handle::OpenRaft<R>, out: watch::Sender<Leadership>, meters: &RaftMeters) -> String {
     let mut metrics = core.server_metrics();
     loop {
@@ -143,8 +143,7 @@ pub(super) async fn follow<R: Runtime>(core: super::handle::OpenRaft<R>, out: wa
     why.err().map_or_else(|| "its task ended without a reason".to_owned(), |fatal| fatal.to_string())
 }
 
-/// Whether there is nobody to send heartbeats to, and nobody to be elected instead of this server: it needs no timer
-/// then, which is most of what an idle server costs.
+/// Whether this leader is the only server. It then needs no timer, which is most of an idle server's CPU time.
 pub(super) fn is_leader_of_nobody<R: Runtime>(metrics: &RaftServerMetrics<Types<R>>) -> bool {
     let alone = |membership: &Arc<StoredMembership<R>>| membership.membership().nodes().map(|(id, _)| *id).eq([metrics.id]);
     metrics.state == ServerState::Leader && alone(&metrics.membership_config) && alone(&metrics.committed_membership_config)
@@ -161,7 +160,7 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
     use std::sync::Arc;
 
-    /// The first so many servers, of which the first `voters` vote.
+    /// `count` servers, of which the first `voters` vote.
     fn servers(count: u64, voters: u64) -> Arc<StoredMembership<Tokio>> {
         let ids = |upto| (1..=upto).map(NodeId::from);
         let nodes: BTreeMap<_, _> = ids(count).map(|id| (id, Server::default())).collect();

@@ -1,4 +1,4 @@
-//! What the log tells of its disk, and what it can be told to do for the snapshots beside it.
+//! The log's disk space, and how the log shares it with snapshots.
 
 use super::meters::SharedMeter;
 use crate::model::Index;
@@ -6,33 +6,33 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio::sync::Notify;
 
-/// Whether the disk of the log has room for more entries.
+/// Whether the log's disk has space for more entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DiskSpace {
-    /// There is room for the log and the next snapshot.
+    /// There is space for the log and the next snapshot.
     Enough,
-    /// It has not: proposals are refused until it has again.
+    /// Proposals are refused until there is space again.
     Short,
 }
 
-/// Kept free at least, beyond what the next snapshot needs; an eighth of what is free if that is less.
+/// The margin kept free beyond the next snapshot, or an eighth of the free space if that is less.
 const LEEWAY: u64 = 16 << 20;
 
-/// What the log leaves free of a disk that has `free` bytes left, for a snapshot that is `snapshot` bytes long at most:
-/// also as much as is under way already, since that is taken on when the log has stopped.
+/// How much of the `free` bytes the log must leave for a snapshot of at most `snapshot` bytes. It includes the
+/// proposals in flight, which are still written after the log stops accepting new ones.
 pub(super) fn kept_free(free: u64, snapshot: u64, under_way: u64) -> u64 {
     snapshot.saturating_add(LEEWAY.min(free / 8).max(under_way))
 }
 
-/// The disk of the log. Asked for every proposal, so it only reads what somebody else keeps up to date.
+/// The log's view of its disk. It is called for every proposal, so it only reads cached values.
 ///
-/// A function that says how much space there is will do where a log never outgrows its disk.
+/// Where a log cannot outgrow its disk, a closure that returns the [`DiskSpace`] is enough.
 pub trait LogDisk: Send + Sync {
-    /// Whether there is room for more entries.
+    /// Whether there is space for more entries.
     fn space(&self) -> DiskSpace;
 
-    /// Whether the next entries of a leader may find no room at all, not even what is kept ready. Taken on then, they
-    /// would stop openraft, and with it the snapshot that gives the disk back.
+    /// Whether a leader's next entries may not fit even in the preallocated space. Accepting them would stop openraft,
+    /// and with it the snapshot that frees the disk.
     fn is_exhausted(&self) -> bool {
         false
     }
@@ -42,31 +42,28 @@ pub trait LogDisk: Send + Sync {
         0
     }
 
-    /// The last entry that has to go if those up to `end` are to have at most `bytes`; `None` if none has to.
+    /// The last entry to purge so that those up to `end` take at most `bytes`; `None` if they already do.
     fn last_to_purge(&self, _end: Index, _bytes: u64) -> Option<Index> {
         None
     }
 
-    /// Leaves room on the disk for the next snapshot from now on. The last one ends with entry `last` and is `bytes`
-    /// long.
+    /// Reserves space for the next snapshot. The last one ends at entry `last` and has `bytes` bytes.
     fn keep_room_for_snapshot(&self, _last: Index, _bytes: u64) {}
 
-    /// Bytes of proposals that are on their way into the log: whoever sends one adds it, and takes it off when it is
-    /// over.
+    /// The bytes of the proposals in flight. Each proposer adds its own, and subtracts them when it is done.
     fn under_way(&self) -> Arc<AtomicU64> {
         Arc::default()
     }
 
-    /// Lends what is kept ready beyond the least the log needs to a snapshot that finds no room. Whether there was
-    /// something.
+    /// Frees the spare preallocated space for a snapshot that does not fit. Returns whether there was any.
     fn lend_reserve(&self) -> std::io::Result<bool> {
         Ok(false)
     }
 
-    /// The snapshot is there, or will not be made: the log may take its reserve back.
+    /// Lets the log preallocate again, after the snapshot was written or abandoned.
     fn take_reserve_back(&self) {}
 
-    /// How long it took to make entries durable.
+    /// The latency of the log's fsyncs.
     fn syncs(&self) -> Option<&SharedMeter> {
         None
     }

@@ -1,9 +1,8 @@
-//! Changing which servers take part. One change at a time: the next is refused until the last is committed.
+//! Raft membership changes. They run one at a time: the next is refused until the last is committed.
 //!
-//! A change of voters takes two entries: the first puts the new voters beside the old ones, the second takes the old
-//! ones away. openraft leaves the second to whoever asked for the change. So it is made in a task of its own, which
-//! goes on when the asker gives up, and what a leader has left half made when it died, the next one finishes
-//! ([`Raft::finish_change`]).
+//! A change of voters uses joint consensus, and so takes two entries. openraft leaves the second to the caller. It is
+//! therefore made in a spawned task, which continues if the caller gives up. If a leader dies between the two, the next
+//! leader completes the change ([`Raft::finish_change`]).
 
 use super::config;
 use super::errors::{BootstrapError, ChangeError};
@@ -23,8 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 type ClientWriteResult<R> = Result<ClientWriteResponse<Types<R>>, RaftError<Types<R>, ClientWriteError<Types<R>>>>;
 
 impl<R: Runtime> Raft<R> {
-    /// Forms a cluster of `servers`, all of them voters, this one among them. Every one of them may do it, with the
-    /// same servers: the first to be elected makes it so.
+    /// Bootstraps a cluster with `servers` as voters, which must include this one. All of them may call it with the
+    /// same set; the first to be elected commits it.
     pub async fn bootstrap(&self, servers: BTreeMap<NodeId, Server>) -> Result<(), BootstrapError> {
         match self.0.core.initialize(servers).await {
             Ok(()) => {}
@@ -42,8 +41,8 @@ impl<R: Runtime> Raft<R> {
             .map_err(|fatal| BootstrapError::Stopped(fatal.to_string()))
     }
 
-    /// Makes `server` take part without a vote, or corrects its name and address if it does take part. Returns the
-    /// index of the change, or of the configuration that says so already. Does not wait until it has caught up.
+    /// Adds `server` as a non-voter, or updates its name and address. Returns the index of the configuration that has
+    /// it. It does not wait for the server to catch up.
     pub async fn add_server(&self, id: NodeId, server: Server) -> Result<Index, ChangeError> {
         let known = self.known(id);
         match known {
@@ -53,14 +52,13 @@ impl<R: Runtime> Raft<R> {
         }
     }
 
-    /// Gives a server that takes part a vote.
+    /// Promotes a non-voter to a voter.
     pub async fn promote(&self, id: NodeId) -> Result<Index, ChangeError> {
         self.must_know(id)?;
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id])), Outvoted::Stay).await
     }
 
-    /// Gives a server that takes part the vote of another, `gone`, which is removed. In one change, so that there is no
-    /// moment at which both count and a majority is harder to find.
+    /// Promotes `id` and removes `gone` in one change, so that the quorum is never larger in between.
     pub async fn replace_voter(&self, gone: NodeId, id: NodeId) -> Result<Index, ChangeError> {
         self.must_know(id)?;
         self.must_know(gone)?;
@@ -68,28 +66,28 @@ impl<R: Runtime> Raft<R> {
         self.change(ChangeMembers::Batch(both), Outvoted::Leave).await
     }
 
-    /// Takes the second step of a change of voters that was left half made; nothing happens if there is none. Who loses
-    /// its vote by it goes on taking part: nobody knows any more what was meant to become of it.
+    /// Leaves an unfinished joint configuration, if there is one. A server that loses its vote stays as a non-voter,
+    /// because the original intent is unknown.
     pub async fn finish_change(&self) -> Result<Index, ChangeError> {
         let configuration = self.configuration();
         if !configuration.voter_sets.is_joint() {
             return Ok(configuration.index);
         }
-        // A leader without a vote would lead on; one that is removed hands over.
+        // A leader without a vote would keep leading, whereas a removed one steps down.
         let outvoted = if configuration.voter_sets.newest().contains(&self.0.id) { Outvoted::Stay } else { Outvoted::Leave };
         self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), outvoted).await
     }
 
-    /// Takes a server's vote away; it goes on taking part.
+    /// Demotes a voter to a non-voter.
     pub async fn demote(&self, id: NodeId) -> Result<Index, ChangeError> {
         self.must_know(id)?;
         self.change(ChangeMembers::RemoveVoters(BTreeSet::from([id])), Outvoted::Stay).await
     }
 
-    /// Removes a server, whether it has a vote or not. A leader that removes itself hands over once that is committed.
+    /// Removes a voter or non-voter. A leader that removes itself steps down once that is committed.
     ///
-    /// It does not ask whether enough voters are left that work: autopilot's rules do, and who acts for an operator
-    /// asks [`Raft::can_lose`].
+    /// It does not check that a live quorum remains. Autopilot has its own rules for that, and operator requests use
+    /// [`Raft::can_lose`].
     pub async fn remove_server(&self, id: NodeId) -> Result<Index, ChangeError> {
         self.must_know(id)?;
         let voter = self.voters().contains(&id);
@@ -98,13 +96,13 @@ impl<R: Runtime> Raft<R> {
         self.change(removal, Outvoted::Leave).await
     }
 
-    /// Whether a majority of the voters without `id` answers this leader. If not, its removal could not even be
-    /// committed, and nothing after it.
+    /// Whether a quorum of the voters without `id` responds to this leader. Otherwise neither the removal nor anything
+    /// after it could commit.
     pub fn can_lose(&self, id: NodeId) -> bool {
         let (mut rest, peers) = (self.configuration().voter_sets.newest(), self.peers());
         let lately = config::lease(&self.0.tuning) * 2;
         let answers = |peer: &PeerProgress| peer.last_contact.is_some_and(|contact| contact <= lately);
-        // That the last voter stays, openraft sees to.
+        // openraft itself refuses to remove the last voter.
         !rest.remove(&id)
             || rest.is_empty()
             || VoterSets::uniform(rest).has_majority(|id| id == self.0.id || peers.get(&id).is_some_and(answers))
@@ -120,13 +118,13 @@ impl<R: Runtime> Raft<R> {
         let raft = self.clone();
         let changing = R::spawn(async move {
             let _turn = turn;
-            // A leader that was just elected has to commit what it found first. openraft would refuse until then, and
-            // log that as an error.
+            // A new leader must first commit the configuration that it inherited. Until then openraft would refuse, and
+            // log an error.
             let committed = told::<R>(raft.0.core.server_metrics(), index);
             if timeout::<R, _>(config::lease(&raft.0.tuning) + raft.slowness(), committed).await.is_err() {
                 return Err(ChangeError::InProgress { index });
             }
-            // A leader that has removed itself leads on for a moment, and openraft must be given no change then.
+            // A leader that has removed itself keeps leading briefly, and openraft must get no change then.
             if matches!(raft.known(raft.0.id), KnownServer::Not) && !is_planted("removed-leader-changes") {
                 return Err(ChangeError::NotLeader { leader: None });
             }
@@ -135,8 +133,8 @@ impl<R: Runtime> Raft<R> {
         changing.await.unwrap_or_else(|e| Err(ChangeError::Stopped(e.to_string())))
     }
 
-    /// What came of a change; of one that was made once [`Raft::configuration`] tells it, which may be later than its
-    /// being committed.
+    /// The result of a change. On success it waits until [`Raft::configuration`] shows it, which may be after the
+    /// commit.
     async fn made(&self, written: ClientWriteResult<R>) -> Result<Index, ChangeError> {
         let index = settle::<R>(written)?;
         told::<R>(self.0.core.server_metrics(), index).await;
@@ -157,12 +155,12 @@ impl<R: Runtime> Raft<R> {
     }
 }
 
-/// What becomes of a server that loses its vote.
+/// What happens to a server that loses its vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outvoted {
-    /// It goes on taking part.
+    /// It stays as a non-voter.
     Stay,
-    /// It leaves Raft's configuration.
+    /// It is removed from the configuration.
     Leave,
 }
 
@@ -171,7 +169,7 @@ enum KnownServer {
     Not,
 }
 
-/// Waits until `metrics` know that the configuration of `index` or a later one is committed, or will never know any.
+/// Waits until `metrics` show the configuration at `index` or a later one as committed, or until Raft stops.
 async fn told<R: Runtime>(mut metrics: watch::Receiver<RaftServerMetrics<Types<R>>>, index: Index) {
     while metrics.borrow_and_update().committed_membership_config.log_id().as_ref().is_none_or(|id| id.index() < index) {
         if metrics.changed().await.is_err() {
@@ -216,7 +214,7 @@ mod tests {
     use std::pin::pin;
     use std::sync::Arc;
 
-    /// What a server tells whose newest configuration is that of `index`.
+    /// The metrics of a server whose newest configuration is at `index`.
     fn metrics(index: Option<Index>) -> RaftServerMetrics<Types<Tokio>> {
         let stored = StoredMembership::<Tokio>::new(index.map(|index| LogId::<Tokio>::new_term_index(1, index)), Membership::default());
         RaftServerMetrics {

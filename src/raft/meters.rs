@@ -1,4 +1,4 @@
-//! How long a server's log takes for its work, for metrics.
+//! Raft's latency metrics.
 
 use super::handle::Raft;
 use super::leadership::{Leadership, RaftRole};
@@ -16,23 +16,23 @@ use std::time::Duration;
 pub struct SharedMeter(Mutex<Meter>);
 
 impl SharedMeter {
-    /// Notes something that began then and ends now.
+    /// Records the time since `began`.
     pub fn since<R: Runtime>(&self, began: Instant) {
         let now = R::now();
         self.record(now.since(began), now);
     }
 
-    /// Notes something that took `length`.
+    /// Records a duration.
     pub fn record(&self, length: Duration, now: Instant) {
         self.meter().record(length, now);
     }
 
-    /// How many were noted.
+    /// The number of samples.
     pub fn count(&self) -> u64 {
         self.meter().count()
     }
 
-    /// All that was noted, under this name.
+    /// The summary of all samples, under this name.
     pub fn metric(&self, name: &str, now: Instant) -> Metric {
         Metric::sample(name, self.meter().totals(now))
     }
@@ -42,7 +42,7 @@ impl SharedMeter {
     }
 }
 
-/// Commands that Consul has a metric of their own for.
+/// Commands for which Consul has a separate metric.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum MeteredCommand {
     Kv,
@@ -55,7 +55,7 @@ pub(super) enum MeteredCommand {
     ReapTombstones,
 }
 
-/// Their names, in the order of the variants.
+/// The metric names, in the order of the variants.
 const COMMAND_METRICS: [&str; 8] = [
     "kvs.apply",
     "txn.apply",
@@ -85,7 +85,6 @@ impl MeteredCommand {
     }
 }
 
-/// What the parts of one server's log measure.
 #[derive(Debug, Default)]
 pub(super) struct RaftMeters {
     commits: SharedMeter,
@@ -105,7 +104,7 @@ impl RaftMeters {
         }
     }
 
-    /// Counts an election once, also one that was won before anybody saw the candidate.
+    /// Counts each election once, even one that was won before the candidate role was observed.
     pub(super) fn role_changed(&self, before: Leadership, now: Leadership) {
         let stands = |seen: Leadership| matches!(seen.role, RaftRole::Candidate | RaftRole::Leader);
         let is_new_term = now.term != before.term;
@@ -115,7 +114,7 @@ impl RaftMeters {
 }
 
 impl<R: Runtime> Raft<R> {
-    /// This server's log in numbers.
+    /// This server's Raft metrics.
     pub fn metrics(&self) -> Vec<Metric> {
         let (meters, stats, now) = (&self.0.meters, self.stats(), R::now());
         let mut metrics = vec![

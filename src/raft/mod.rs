@@ -1,4 +1,4 @@
-//! Floor 4: the replicated log and the state machine on it, over openraft.
+//! Layer 4: the replicated log and its state machine, built on openraft.
 
 mod async_runtime;
 mod compaction;

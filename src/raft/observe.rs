@@ -1,4 +1,4 @@
-//! A seat for whoever watches a server's log from inside: the simulator's invariants. Production has nobody in it.
+//! A hook through which the simulator's invariants observe a server's log. Production has no observer.
 
 use crate::model::{Index, NodeId};
 use crate::state::{Reply, Stamped, State};
@@ -9,27 +9,27 @@ use std::collections::BTreeSet;
 pub struct AppliedEntry<'a> {
     /// The term it was proposed in.
     pub term: u64,
-    /// Its place in the log.
+    /// Its log index.
     pub index: Index,
-    /// The command; `None` if it is a leader's first entry or a change of the configuration.
+    /// `None` for a leader's no-op entry or a membership change.
     pub command: Option<&'a Stamped>,
-    /// What came of it.
+    /// The state machine's reply.
     pub reply: &'a Reply,
     /// The state after it.
     pub state: &'a State,
 }
 
-/// Told what happens, as it happens; what it does must not take long.
+/// Receives a server's Raft events synchronously, and so must not block.
 pub trait Observer: Send + Sync {
     /// An entry was applied.
     fn applied(&self, entry: AppliedEntry<'_>);
 
-    /// The entry at `index` names these voters. Told before [`applied`](Observer::applied).
+    /// The entry at `index` sets these voters. Called before [`applied`](Observer::applied).
     fn configured(&self, index: Index, voters: &[BTreeSet<NodeId>]);
 
-    /// A snapshot took the place of all entries up to `index`.
+    /// A snapshot replaced all entries up to `index`.
     fn installed(&self, term: u64, index: Index, state: &State);
 
-    /// This server is about to answer that it votes for `candidate` in `term`.
+    /// This server is about to grant its vote to `candidate` in `term`.
     fn voted(&self, term: u64, candidate: NodeId);
 }

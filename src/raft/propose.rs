@@ -19,24 +19,23 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// How long a proposal may be under way. A leader that was cut off learns the outcome only when it hears from the
-/// others again.
+/// The timeout of a proposal. A partitioned leader learns the outcome only when it reconnects.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// How long a leader with a quorum may commit nothing, beside the transfer of what is under way.
+/// How long a leader with a quorum may commit nothing, besides the transfer time of the entries in flight.
 const MAX_STALL: Duration = Duration::from_secs(7);
 
 impl<R: Runtime> Raft<R> {
-    /// Proposes a command, stamped with this server's wall clock, and waits until it is applied here: returns the index
-    /// of its entry and what the state answered. At most [`PROPOSALS`] are under way at once.
+    /// Proposes a command, stamped with this server's wall clock, and waits until it is applied here. Returns its index
+    /// and the state machine's reply. At most [`PROPOSALS`] are in flight.
     ///
-    /// If the caller goes away the command may still take effect.
+    /// If the future is dropped, the command may still take effect.
     pub async fn propose(&self, command: Command) -> Result<(Index, Reply), ProposeError> {
-        // Deletions go on for as long as there is any room: they are how an operator makes some.
+        // Deletes are accepted as long as any space is left, because that is how an operator frees some.
         if self.space() == DiskSpace::Short && (self.0.space.is_exhausted() || !only_deletes(&command)) {
             self.offer_place();
             return Err(ProposeError::NoSpace);
         }
-        // Whoever raises the level has asked all servers.
+        // The caller that raises the level has checked all servers.
         if !matches!(command, Command::RaiseFormat(_)) {
             self.is_read_by_all(command.needs())?;
         }
@@ -59,7 +58,7 @@ impl<R: Runtime> Raft<R> {
             Ok(Ok(outcome)) => {
                 let (log, reply) = settle::<R>(outcome)?;
                 self.0.meters.committed(kind, began, R::now());
-                // Whatever was restored in between only raised it.
+                // A restore in between can only have raised the index.
                 Ok((self.view().state.index_of(log), reply))
             }
             Ok(Err(_)) => Err(ProposeError::Stopped("it stopped before the outcome was known".to_owned())),
@@ -67,8 +66,8 @@ impl<R: Runtime> Raft<R> {
         }
     }
 
-    /// Waits for `proposal` for `time`, and beyond that while this leader has a quorum and the log may still be moving:
-    /// the entry may wait behind large ones on a narrow link. So may a read, which needs a new leader's first entry.
+    /// Waits `time` for `proposal`, and longer while this leader has a quorum and the log may still be advancing. On a
+    /// narrow link the entry may be queued behind large ones. So may a read, which needs a new leader's first entry.
     pub async fn commit_timeout<F: Future>(&self, time: Duration, proposal: F) -> Result<F::Output, Elapsed> {
         let (mut proposal, mut wait, mut bytes) = (pin!(proposal), time, 0);
         let mut progress = (*self.0.published.applied().borrow(), R::now());
@@ -87,7 +86,7 @@ impl<R: Runtime> Raft<R> {
         }
     }
 
-    /// Refuses what would stop an older server.
+    /// Refuses a command that an older server could not apply.
     pub(super) fn is_read_by_all(&self, needed: FormatLevel) -> Result<(), ProposeError> {
         if needed == FormatLevel::FIRST {
             return Ok(());
@@ -97,7 +96,7 @@ impl<R: Runtime> Raft<R> {
     }
 }
 
-/// A proposal on its way into the log, which may have to leave room for it.
+/// Counts a proposal's bytes while it is in flight, so that the log reserves space for it.
 struct ProposalInFlight<'a> {
     all: &'a AtomicU64,
     bytes: u64,
@@ -108,7 +107,7 @@ impl ProposalInFlight<'_> {
         let bytes = match command {
             Command::Kv(change) | Command::Fenced { then: change, .. } => value_bytes(change),
             Command::Txn(ops) => ops.iter().map(|op| if let TxnOp::Kv(change) = op { value_bytes(change) } else { 0 }).sum(),
-            // Small beside the least that is kept free.
+            // Negligible beside the minimum free space.
             _ => 0,
         };
         all.fetch_add(bytes, Ordering::AcqRel);
@@ -138,7 +137,7 @@ fn settle<R: Runtime>(outcome: ClientWriteResult<Types<R>>) -> Result<(Index, Re
             ForwardReason::LeadershipTransfer | ForwardReason::LeaseExpired => ProposeError::Unsettled,
         }),
         Err(ClientWriteError::LogEntryDiscarded(_)) => Err(ProposeError::Unknown),
-        // Only a change of the configuration can be refused like this.
+        // Only a membership change fails this way.
         Err(ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_)) => Err(ProposeError::Unknown),
     }
 }

@@ -1,7 +1,7 @@
-//! Proofs of leadership for linearizable reads, shared by those who may share one.
+//! Batches the leadership proofs of linearizable reads.
 //!
-//! A read may wait for a proof only if the proof began after the read arrived. So while one is under way, all who come
-//! form the next one: there is at most one running and one waiting, whatever the number of readers.
+//! A read may share a proof only if that started after the read arrived. So all reads that arrive during one proof
+//! share the next: at most one is running and one waiting, however many readers there are.
 
 use super::errors::ReadError;
 use crate::model::Index;
@@ -9,12 +9,12 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use std::sync::{Arc, Mutex};
 
-/// The index that a view must have reached, or why there is none.
+/// The read index, or why there is none.
 pub(super) type ReadProof = Result<Index, ReadError>;
 /// One proof, awaited by all who share it.
 pub(super) type ProofRound = Shared<BoxFuture<'static, ReadProof>>;
 
-/// The rounds of one kind of proof.
+/// The running and the waiting round of one consistency mode.
 #[derive(Default)]
 pub(super) struct Rounds {
     rounds: Mutex<ProofRounds>,
@@ -27,9 +27,10 @@ struct ProofRounds {
 }
 
 impl Rounds {
-    /// A proof that begins after this call. `ask` obtains one; it is used only if nobody else's is waiting already.
+    /// Joins a proof that starts after this call. `ask` is used only if no round is waiting yet.
     ///
-    /// Whoever waits drives the round, and the round before it if need be: one whose reader went away is not lost.
+    /// Waiters drive the round, and the one before it if needed, so a round is not lost when its first reader is
+    /// dropped.
     pub(super) fn join(self: &Arc<Self>, ask: impl FnOnce() -> BoxFuture<'static, ReadProof>) -> ProofRound {
         let mut rounds = self.rounds.lock().expect("no panic while held");
         if let Some(next) = &rounds.next {
@@ -53,7 +54,7 @@ impl Rounds {
         round
     }
 
-    /// The waiting round begins: nobody joins it any more.
+    /// Starts the waiting round, which closes it to new readers.
     fn advance(&self) {
         let mut rounds = self.rounds.lock().expect("no panic while held");
         rounds.running = rounds.next.take();
@@ -71,7 +72,7 @@ mod tests {
     use std::task::{Context, Poll, Waker};
     use tokio::sync::oneshot;
 
-    /// Counts the proofs asked for and answers when told to.
+    /// A mock leader that counts proofs and completes them on request.
     #[derive(Default)]
     struct Leader {
         begun: Arc<AtomicU64>,
@@ -133,7 +134,7 @@ mod tests {
         leader.answer(1);
         assert!(poll(second.as_mut()).is_pending());
         assert_eq!(leader.begun(), 2);
-        // The second has begun: a third must not join it.
+        // The second round has started, so a third read must not join it.
         let mut third = pin!(leader.read(&rounds));
         assert!(poll(third.as_mut()).is_pending());
         leader.answer(2);

@@ -1,16 +1,16 @@
-//! A proof of leadership that default reads may use again for a moment, without a message to openraft.
+//! Caches a leadership proof, so that default reads can skip the message to openraft.
 //!
-//! A proof that is reused for 10 ms is given only if the lease has at least 10 ms left.
+//! A proof is reused for 10 ms, and only if the lease has at least 10 ms left.
 //!
-//! Within a lease, another server can be elected in two ways only: this one hands its leadership over, or it votes for
-//! another. Both revoke the proof before any other server hears of them.
+//! During a lease another server can be elected only if this one transfers leadership or votes for it. Both revoke the
+//! proof before any other server learns of them.
 
 use crate::model::simulation::if_planted;
 use crate::model::{Index, Instant};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
-/// The newest proof of a default read. Its times are those of [`boot_time`](crate::runtime::Runtime::boot_time).
+/// The newest proof for default reads. Times are those of [`boot_time`](crate::runtime::Runtime::boot_time).
 #[derive(Debug, Default)]
 pub(super) struct RecentProof {
     /// In nanoseconds; 0 while there is none.
@@ -19,12 +19,12 @@ pub(super) struct RecentProof {
     revocations: Mutex<u64>,
 }
 
-/// Taken before a proof is asked for, so that a revocation on its way is noticed.
+/// Taken before a proof is requested, so that a concurrent revocation is detected.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ProofTicket(u64);
 
 impl RecentProof {
-    /// The index that a view must have reached, if the proof still holds.
+    /// The read index, if the proof is still valid.
     pub(super) fn at(&self, now: Instant) -> Option<Index> {
         (now.as_nanos() < self.until.load(Ordering::Acquire)).then(|| self.index.load(Ordering::Acquire))
     }
@@ -36,7 +36,7 @@ impl RecentProof {
     pub(super) fn keep(&self, ticket: ProofTicket, index: Index, until: Instant) {
         let revocations = self.revocations();
         if ticket.0 == *revocations {
-            // The index first: nobody may see a new leader's time with the index of an earlier term.
+            // The index is stored first, so that no reader sees a new term's deadline with an old term's index.
             self.index.fetch_max(index, Ordering::Release);
             self.until.fetch_max(until.as_nanos(), Ordering::Release);
         }

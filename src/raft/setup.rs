@@ -1,4 +1,4 @@
-//! Opening a server's log.
+//! Starts a server's Raft node.
 
 use super::contacts::Contacts;
 use super::election::ElectionTimer;
@@ -27,35 +27,35 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use tokio::sync::Semaphore;
 
-/// Proposals under way. The next is refused as busy.
+/// The limit on proposals in flight. Further ones are refused as busy.
 pub const PROPOSALS: usize = 4096;
-/// Requests waiting for a change. The next is refused.
+/// The limit on waiting blocking queries. Further ones are refused.
 pub const WAITERS: usize = 262_144;
 
-/// Called once if the log stops although nobody asked it to: a disk that failed, or a bug. The server must not go on;
-/// an agent ends its process.
+/// Called once if Raft stops unexpectedly, after a disk failure or a bug. The server must not continue, so an agent
+/// exits.
 pub type OnFatal = Arc<dyn Fn(&str) + Send + Sync>;
 
-/// What it takes to open a server's log.
+/// The inputs for starting a Raft node.
 pub struct LogSetup<R: Runtime, L, P> {
-    /// The server's own id.
+    /// This server's node ID.
     pub id: NodeId,
-    /// Timing and bounds.
+    /// Timeouts and compaction settings.
     pub tuning: RaftTuning,
-    /// The folder of the log; snapshots lie below it in `snapshots`.
+    /// The Raft directory. Snapshots are in `snapshots` below it.
     pub disk: R::Disk,
-    /// The log on it.
+    /// The log storage.
     pub log: L,
-    /// The way to other servers.
+    /// The transport to other servers.
     pub peers: P,
-    /// The log's account of its disk.
+    /// Reports the log's disk space.
     pub space: Arc<dyn LogDisk>,
-    /// Where the news of an unasked end goes.
+    /// Called if Raft stops unexpectedly.
     pub on_fatal: OnFatal,
 }
 
 impl<R: Runtime> Raft<R> {
-    /// Opens the log: reads the newest snapshot and what follows it, then takes part in the cluster it knows, if any.
+    /// Recovers the newest snapshot and the log after it, then rejoins the cluster in its configuration, if any.
     pub async fn open<L, P>(setup: LogSetup<R, L, P>) -> Result<Raft<R>, OpenError>
     where
         L: RaftLogStorage<Types<R>>,
@@ -64,7 +64,7 @@ impl<R: Runtime> Raft<R> {
         Raft::open_observed(setup, None).await
     }
 
-    /// [`open`](Raft::open), with somebody in the observer's seat.
+    /// [`open`](Raft::open), with an observer.
     pub async fn open_observed<L, P>(mut setup: LogSetup<R, L, P>, observer: Option<Arc<dyn Observer>>) -> Result<Raft<R>, OpenError>
     where
         L: RaftLogStorage<Types<R>>,
@@ -127,7 +127,7 @@ impl<R: Runtime> Raft<R> {
     }
 }
 
-/// Reads the newest snapshot, and brings the log in line with it and with `peers.json`.
+/// Reads the newest snapshot, and reconciles the log with it and with `peers.json`.
 async fn recover<R, L, P>(setup: &mut LogSetup<R, L, P>) -> Result<(SnapshotStore<R>, Option<(SnapshotMeta<R>, State)>), OpenError>
 where
     R: Runtime,
@@ -150,13 +150,13 @@ where
     Ok((snapshots, newest))
 }
 
-/// Drops a log that contradicts the newest snapshot.
+/// Drops a log that conflicts with the newest snapshot.
 ///
-/// A follower that is sent a snapshot first cuts off the entries that its leader does not have, then installs it. The
-/// snapshot is durable at once, the cut only with the next sync of the log. After a power loss in between the old
-/// entries are back, and openraft takes them for damage: say, 101 to 180 of term 1, which were never committed, under a
-/// snapshot that ends with entry 150 of term 2. What a snapshot holds is committed, so a log without its last entry
-/// holds nothing that counts: it begins anew behind the snapshot, as it was to.
+/// A follower that receives a snapshot first truncates its conflicting entries, then installs it. The snapshot is
+/// durable at once, the truncation only at the log's next fsync. After a power loss in between, the old entries are
+/// back and openraft treats them as corruption. Example: uncommitted entries 101 to 180 of term 1, under a snapshot
+/// that ends at entry 150 of term 2. A snapshot is committed, so a log that lacks its last entry holds nothing of
+/// value, and restarts after the snapshot.
 async fn drop_replaced_entries<R, L>(log: &mut L, snapshot: LogId<R>) -> io::Result<()>
 where
     R: Runtime,
@@ -177,7 +177,7 @@ where
     log.purge(snapshot).await
 }
 
-/// Whether snapshot and log meet; what could not be read is named either way.
+/// Checks that there is no gap between snapshot and log. Unreadable snapshots are reported either way.
 fn reaches<R: Runtime>(purged: u64, recovery: &SnapshotRecovery<R>) -> Result<(), OpenError> {
     let snapshot = recovery.newest.as_ref().and_then(|(meta, _)| meta.last_log_id.as_ref()).map_or(0, |id| id.index());
     for (name, damage) in &recovery.broken {

@@ -1,4 +1,4 @@
-//! Committed entries become state, state becomes views.
+//! Applies committed entries to the state, and publishes views of it.
 
 use super::meters::RaftMeters;
 use super::observe::{AppliedEntry, Observer};
@@ -16,13 +16,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Entries applied before a view of them is published, when more are ready: bounds what a reader lags and what waits
-/// for its reply.
+/// The most entries applied before a view is published. It limits how far readers and replies lag.
 const BATCH: usize = 1024;
-/// How long a snapshot that found no room on the disk waits before it is tried again.
+/// The retry delay of a snapshot on a full disk.
 const NO_SPACE_BACKOFF: Duration = Duration::from_secs(1);
 
-/// The state, its views and its snapshots. openraft owns it and feeds it.
+/// openraft's state machine: the state, its views and its snapshots.
 pub struct StateMachine<R: Runtime> {
     state: State,
     last: Option<LogId<R>>,
@@ -34,7 +33,7 @@ pub struct StateMachine<R: Runtime> {
 }
 
 impl<R: Runtime> StateMachine<R> {
-    /// Starts from what the newest snapshot holds.
+    /// Starts from the newest snapshot.
     pub(super) fn restore(
         snapshots: Arc<SnapshotStore<R>>,
         newest: Option<(SnapshotMeta<R>, State)>,
@@ -52,12 +51,11 @@ impl<R: Runtime> StateMachine<R> {
         )
     }
 
-    /// Where it notes how long it takes.
     pub(super) fn meters(&self) -> Arc<RaftMeters> {
         self.meters.clone()
     }
 
-    /// Seats an observer, who is told of the state there is.
+    /// Installs an observer, and reports the current state to it.
     pub(super) fn observed_by(mut self, observer: Option<Arc<dyn Observer>>) -> StateMachine<R> {
         self.observer = observer;
         self.observe_installed();
@@ -110,7 +108,7 @@ impl<R: Runtime> StateMachine<R> {
 
 fn view_of<R: Runtime>(last: &Option<LogId<R>>, state: &State) -> View {
     let log = index_of::<R>(last);
-    // Nothing applied is nothing, whatever a restored state would make of it.
+    // With nothing applied the index is 0, whatever offset a restored state has.
     View { index: if log == 0 { 0 } else { state.index_of(log) }, log, state: state.clone() }
 }
 
@@ -118,7 +116,7 @@ fn index_of<R: Runtime>(id: &Option<LogId<R>>) -> Index {
     id.as_ref().map_or(0, LogId::<R>::index)
 }
 
-/// Replies of a batch, sent once its view is there: whoever gets one reads what it wrote.
+/// A batch's replies. They are sent after its view is published, so that a client reads its own writes.
 struct ReplyBatch<R: Runtime> {
     touched: Touched,
     replies: Vec<(ApplyResponder<Types<R>>, Reply)>,
@@ -201,8 +199,7 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
 
 type StoredSnapshot<R> = openraft::alias::SnapshotOf<Types<R>, SnapshotFile>;
 
-/// Writes a snapshot of the state as it was when the builder was made, in a task of its own while entries go on being
-/// applied.
+/// Writes a snapshot of the state at the builder's creation, in its own task, while entries keep being applied.
 pub struct SnapshotBuilder<R: Runtime> {
     meta: SnapshotMeta<R>,
     state: State,
@@ -213,14 +210,14 @@ pub struct SnapshotBuilder<R: Runtime> {
 impl<R: Runtime> RaftSnapshotBuilder<Types<R>> for SnapshotBuilder<R> {
     type SnapshotData = SnapshotFile;
 
-    /// Waits for room on the disk for as long as it takes: to openraft any error is the end. The log is kept meanwhile.
+    /// Waits for disk space indefinitely, because any error is fatal to openraft. The log is kept meanwhile.
     async fn build_snapshot(&mut self) -> io::Result<StoredSnapshot<R>> {
         loop {
             let began = R::now();
             match self.snapshots.save(self.meta.clone(), self.state.clone()).await {
                 Ok(snapshot) => {
                     self.meters.snapshots.since::<R>(began);
-                    // It may be the last holder of a million rows that were deleted meanwhile.
+                    // This may be the last reference to a million rows that were deleted meanwhile.
                     let state = std::mem::take(&mut self.state);
                     R::spawn_blocking(move || drop(state)).await?;
                     return Ok(Snapshot { meta: self.meta.clone(), snapshot });

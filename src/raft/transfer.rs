@@ -1,4 +1,4 @@
-//! Handing leadership over.
+//! Leadership transfer.
 
 use super::config;
 use super::errors::TransferError;
@@ -12,17 +12,17 @@ use openraft::rt::watch::WatchReceiver as _;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// A leader without disk space offers its place at most this often: its successor may have none either.
+/// The minimum interval between transfers for a full disk, because the successor's may be full too.
 const OFFER_PAUSE: Duration = Duration::from_secs(10);
-/// One measurement may have met a stalled disk.
+/// Caps the measured delay, because one sample may have hit a stalled disk.
 const MAX_SLOWNESS: Duration = Duration::from_secs(6);
 
 impl<R: Runtime> Raft<R> {
-    /// Hands leadership to `target`, or to the voter that holds the most of the log. Returns who leads then.
+    /// Transfers leadership to `target`, or to the most up-to-date voter. Returns the new leader.
     ///
-    /// From the offer on this server takes no proposals. openraft never takes back an offer that came to nothing, so
-    /// after twice the longest election timeout, or more where links or disks are slow, this server gives its
-    /// leadership up and the voters elect, this one among them. It does so even if the caller has given up by then.
+    /// This server refuses proposals from then on. openraft never cancels a failed transfer, so after twice the longest
+    /// election timeout (more with slow links or disks) this server steps down, and all voters hold an election. That
+    /// happens even if the caller has given up.
     pub async fn transfer_leadership(&self, target: Option<NodeId>) -> Result<NodeId, TransferError> {
         let raft = self.clone();
         let handing_over = R::spawn(async move { raft.hand_over(target).await });
@@ -53,18 +53,17 @@ impl<R: Runtime> Raft<R> {
         }
     }
 
-    /// What a round of votes or a commit may take beyond what it does on a LAN, as far as this leader has measured.
+    /// How much longer than on a LAN an election round or a commit may take, by this leader's measurements.
     pub(super) fn slowness(&self) -> Duration {
         let contacts = self.0.contacts.of(self.leadership().term, R::boot_time());
         let round_trip = contacts.followers.values().map(|contact| contact.round_trip).max().unwrap_or_default();
         (round_trip * 4).max(contacts.election_took * 3).min(MAX_SLOWNESS)
     }
 
-    /// Leaves the leadership of the term `before`.
+    /// Steps down from the term `before`.
     ///
-    /// openraft has no call for that, so it does what `target` could have made it do: it gives `target` its vote in the
-    /// next term. Had `target` asked, the vote would be its due; as it has not, nobody counts it, and the term stays
-    /// empty or goes to `target`.
+    /// openraft has no API for that, so this server grants `target` its vote in the next term, as it would on request.
+    /// Since `target` did not ask, nobody counts the vote, and that term has no leader or `target` as its leader.
     pub(super) async fn step_down(&self, before: Leadership, target: NodeId) -> Result<(), openraft::errors::RaftError<Types<R>>> {
         let now = self.leadership();
         if !now.is_us() || now.term != before.term {
@@ -77,9 +76,9 @@ impl<R: Runtime> Raft<R> {
         self.0.core.vote(ask).await.map(|_| ())
     }
 
-    /// `wanted` if it is another voter; without a wish the one that holds the most of the log.
+    /// `wanted` if it is another voter. By default, the most up-to-date voter.
     pub(super) fn successor(&self, wanted: Option<NodeId>) -> Option<NodeId> {
-        // Not one whose vote is being taken away: it would have to hand over again.
+        // Skips a voter that is being demoted, which would have to transfer again.
         let mut others = self.configuration().voter_sets.newest();
         others.remove(&self.0.id);
         if let Some(wanted) = wanted {
@@ -88,11 +87,11 @@ impl<R: Runtime> Raft<R> {
         let metrics = self.0.core.data_metrics();
         let metrics = metrics.borrow_watched();
         let matched = |id: &NodeId| metrics.replication.as_ref().and_then(|all| all.get(id)?.as_ref().map(|at| at.index()));
-        // The first of those that hold as much.
+        // On a tie, the first.
         others.into_iter().rev().max_by_key(matched)
     }
 
-    /// Offers leadership to another server, in the background, because this one has no room for proposals.
+    /// Transfers leadership in the background, because this server's disk is full.
     pub(super) fn offer_place(&self) {
         let now = R::now();
         let last = self.0.offered.load(Ordering::Relaxed);

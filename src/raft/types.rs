@@ -1,4 +1,4 @@
-//! What openraft's type parameters are here.
+//! openraft's type configuration.
 
 use super::async_runtime::RaftRuntime;
 use crate::model::{FormatLevel, NodeId, NodeName};
@@ -11,12 +11,12 @@ use std::marker::PhantomData;
 use std::net::SocketAddr;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-/// A server as the replicated membership knows it, beside its id.
+/// A server's entry in the Raft configuration, besides its ID.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Server {
-    /// Its node name.
+    /// Its node name, for operators.
     pub name: NodeName,
-    /// Where its RPC listens, as other agents reach it.
+    /// Its advertised RPC address.
     pub addr: SocketAddr,
 }
 
@@ -26,8 +26,8 @@ impl fmt::Display for Server {
     }
 }
 
-/// openraft configured for an agent: a server's id is its node's id, terms have one leader each (Raft, section 5.2), an
-/// entry is a [`Stamped`] command and the state's answer a [`Reply`].
+/// openraft's types for an agent: Raft IDs are node IDs, each term has one leader (Raft, section 5.2), an entry is a
+/// [`Stamped`] command, and its result is a [`Reply`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Types<R>(PhantomData<R>);
 
@@ -53,8 +53,7 @@ impl<R: crate::runtime::Runtime> openraft::RaftTypeConfig for Types<R> {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-/// Where the outcome of a proposal goes, and its place among those under way. Nobody waiting for it any more is no
-/// error.
+/// Delivers a proposal's outcome, and holds its in-flight permit. A dropped receiver is ignored.
 pub struct ProposalResponder<T> {
     outcome: oneshot::Sender<T>,
     _place: OwnedSemaphorePermit,
@@ -72,11 +71,11 @@ impl<R: crate::runtime::Runtime, T: Send + 'static> Responder<Types<R>, T> for P
     }
 }
 
-/// A log entry: a command, a membership, or nothing (the first of a term).
+/// A log entry: a command, a membership, or a new leader's no-op.
 pub type LogEntry<R> = alias::EntryOf<Types<R>>;
 /// What a log entry holds.
 pub type Payload<R> = alias::PayloadOf<Types<R>>;
-/// The format level that whoever reads an entry must know.
+/// The format level needed to read an entry.
 pub(super) fn needs<R: crate::runtime::Runtime>(payload: &Payload<R>) -> FormatLevel {
     match payload {
         Payload::<R>::Blank | Payload::<R>::Membership(_) => FormatLevel::FIRST,
@@ -92,11 +91,11 @@ pub type Vote<R> = alias::VoteOf<Types<R>>;
 pub type Membership = openraft::Membership<NodeId, Server>;
 /// A configuration and the entry that set it.
 pub type StoredMembership<R> = alias::StoredMembershipOf<Types<R>>;
-/// What a snapshot covers.
+/// A snapshot's last entry and membership.
 pub type SnapshotMeta<R> = alias::SnapshotMetaOf<Types<R>>;
 
 impl fmt::Display for Stamped {
-    /// For logs: never the values, which may be secret or large.
+    /// Omits the values, which may be secret or large.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "command stamped {}", self.at.as_unix_nanos())
     }

@@ -1,4 +1,4 @@
-//! What a server does for its log by itself: follows who leads, campaigns, sends heartbeats, makes snapshots.
+//! Raft's background tasks: tracking leadership, campaigning, heartbeats and compaction.
 
 use super::handle::Raft;
 use super::leadership::{self, Leadership};
@@ -11,7 +11,7 @@ use openraft::errors::Fatal;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Starts the tasks. They end with openraft.
+/// Spawns the tasks. They end when openraft stops.
 pub(super) async fn start<R: Runtime, P: PeerCalls>(
     raft: &Raft<R>,
     peers: (P, P),
@@ -36,8 +36,8 @@ pub(super) async fn start<R: Runtime, P: PeerCalls>(
 }
 
 impl<R: Runtime> Raft<R> {
-    /// What `look` finds in openraft's state. Its own `with_raft_state` logs an error when the caller has stopped
-    /// waiting, as the handler of a request does whose sender has given up.
+    /// Runs `look` on openraft's core state. Its own `with_raft_state` logs an error if the caller has stopped waiting,
+    /// which happens whenever an RPC is cancelled.
     pub(super) async fn inspect_core<T: Send + 'static>(
         &self,
         look: impl FnOnce(&openraft::RaftState<Types<R>>) -> T + Send + 'static,
@@ -47,7 +47,7 @@ impl<R: Runtime> Raft<R> {
         told.await.map_err(|_| Fatal::Stopped)
     }
 
-    /// Ends the vote fence if this server is the only voter, and says whether it is.
+    /// Lifts the vote fence if this server is the only voter. Returns whether it is.
     pub(super) async fn free_if_alone(&self) -> Result<bool, Fatal<Types<R>>> {
         let id = self.0.id;
         let alone = move |state: &openraft::RaftState<Types<R>>| state.membership_state.effective().voter_ids().eq([id]);

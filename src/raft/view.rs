@@ -1,4 +1,4 @@
-//! The newest applied state, for readers that never wait, and the door for those who do.
+//! Publishes the newest applied state for lock-free reads, and wakes blocking queries.
 
 use super::feed::TouchedNumbers;
 use crate::model::simulation::is_planted;
@@ -13,34 +13,33 @@ use tokio::sync::oneshot;
 /// An immutable state and the last entry it holds.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct View {
-    /// The index of a change that the last entry applied, a command or not, would have made ([`State::index_of`]); 0
-    /// before the first.
+    /// The state index of the last applied entry, command or not ([`State::index_of`]); 0 before the first.
     pub index: Index,
-    /// Where that entry stands in the log. Behind `index` once a state with higher indexes was restored.
+    /// That entry's log index. It is below `index` after restoring a state with higher indexes.
     pub log: Index,
     /// The tables as of that entry.
     pub state: State,
 }
 
-/// As many requests wait as this server holds; the next is answered without waiting, or refused.
+/// This server's limit on waiting blocking queries is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("busy: {limit} requests are waiting, the most this server holds")]
 pub struct TooManyWaiters {
-    /// The bound.
+    /// The limit that was reached.
     pub limit: usize,
 }
 
-/// Where the state machine puts each new view, and where waiters stand.
+/// The current view, and the waiters for the next.
 pub(super) struct PublishedViews {
     view: ArcSwap<View>,
     waiting: Mutex<Watches<oneshot::Sender<Arc<View>>>>,
-    /// Of [`super::TopicFeed`]s, whose owners bound them. Held while a view is put in place.
+    /// The [`super::TopicFeed`]s, which their owners limit. Held while a view is published.
     followers: Mutex<Watches<(Arc<TouchedNumbers>, u64)>>,
     applied: watch::Sender<Index>,
 }
 
 impl PublishedViews {
-    /// Room for `limit` waiters.
+    /// Allows `limit` waiters.
     pub(super) fn new(view: View, limit: usize) -> PublishedViews {
         let applied = watch::channel(view.log).0;
         PublishedViews {
@@ -51,17 +50,16 @@ impl PublishedViews {
         }
     }
 
-    /// The newest view.
     pub(super) fn view(&self) -> Arc<View> {
         self.view.load_full()
     }
 
-    /// Follows [`View::log`].
+    /// Watches [`View::log`].
     pub(super) fn applied(&self) -> watch::Receiver<Index> {
         self.applied.subscribe()
     }
 
-    /// Puts a view in place, then wakes whom `touched` concerns.
+    /// Publishes a view, then wakes the waiters of `touched`.
     pub(super) fn publish(&self, view: View, touched: &Touched) {
         if touched.is_everything() && is_planted("silent-restore") {
             return self.publish(view, &Touched::default());
@@ -70,7 +68,7 @@ impl PublishedViews {
         let before = self.view.swap(view.clone());
         followers.concerned(touched).for_each(|(numbers, number)| numbers.add(*number));
         drop((followers, before));
-        // After the view: whoever registers too late to be found here sees it.
+        // After the swap, so that a waiter that registers too late for this sees the new view.
         let woken = if touched.is_everything() { self.waiting().wake_all() } else { self.waiting().wake(touched) };
         for waiter in woken {
             let _ = waiter.send(view.clone());
@@ -78,14 +76,14 @@ impl PublishedViews {
         self.applied.send(view.log);
     }
 
-    /// Puts a view in place that has little to do with the last: wakes everyone.
+    /// Publishes an unrelated view, such as an installed snapshot, and wakes all waiters.
     pub(super) fn republish(&self, view: View) {
         let mut touched = Touched::default();
         touched.add_everything();
         self.publish(view, &touched);
     }
 
-    /// Registers now. The future gives the next view that touches one of `topics`.
+    /// Registers now. The future yields the next view that touches one of `topics`.
     pub(super) fn next_change(&self, topics: Vec<Topic>) -> Result<impl Future<Output = Arc<View>>, TooManyWaiters> {
         let (waiter, woken) = oneshot::channel();
         let ticket = self.waiting().register(topics, waiter).map_err(|TooManyWatchers { limit, .. }| TooManyWaiters { limit })?;
@@ -100,8 +98,8 @@ impl PublishedViews {
         self.followers.lock().expect("no panic while held")
     }
 
-    /// Waits until one of `topics` is touched by an entry after `after`, the index of the view that the caller has
-    /// looked at. May return early: if anything at all was applied since, the caller looks again.
+    /// Waits until an entry after `after`, the index of the caller's view, touches one of `topics`. It returns at once
+    /// if anything was applied since, and the caller checks again.
     pub(super) async fn changed(&self, topics: Vec<Topic>, after: Index) -> Result<(), TooManyWaiters> {
         let change = self.next_change(topics)?;
         if self.view.load().index <= after {
@@ -110,7 +108,6 @@ impl PublishedViews {
         Ok(())
     }
 
-    /// How many wait for a change.
     pub(super) fn waiters(&self) -> usize {
         self.waiting().len()
     }
@@ -120,7 +117,7 @@ impl PublishedViews {
     }
 }
 
-/// A place among the waiters, given up with the request.
+/// A waiter's registration, removed on drop.
 struct WaiterSlot<'a> {
     published: &'a PublishedViews,
     ticket: WaiterId,

@@ -1,4 +1,4 @@
-//! The task that asks for pre-votes when the election timeout is over, and campaigns when a majority grants them.
+//! The task that requests pre-votes after the election timeout, and campaigns when a quorum grants them.
 
 use super::Candidacy;
 use crate::model::NodeId;
@@ -16,14 +16,14 @@ use openraft::raft::{VoteRequest, VoteResponse};
 use std::sync::Weak;
 use std::time::Duration;
 
-/// How long the answer to a pre-vote counts. Rounds overlap, so this may be far longer than an election timeout.
+/// How long a pre-vote response counts. Rounds overlap, so this may be much longer than an election timeout.
 const PRE_VOTE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// A voter, the timer's round in which it was asked, and whether it would vote.
+/// A voter, the round in which it was asked, and whether it granted the pre-vote.
 type PreVote = (NodeId, u64, bool);
 type PreVotes = FuturesUnordered<BoxFuture<'static, PreVote>>;
 
-/// Runs until the log stops. `peers` are the ways for votes and for entries.
+/// Runs until Raft stops. `peers` are the connections for votes and for entries.
 pub(in crate::raft) async fn campaign_when_due<R: Runtime, P: PeerCalls>(inner: Weak<RaftInner<R>>, peers: (P, P)) -> Option<()> {
     let (mut leadership, mut answers) = (inner.upgrade()?.leadership.clone(), PreVotes::new());
     loop {
@@ -45,11 +45,11 @@ pub(in crate::raft) async fn campaign_when_due<R: Runtime, P: PeerCalls>(inner: 
 }
 
 impl<R: Runtime> Raft<R> {
-    /// Asks for pre-votes if it is time. Returns when to look again.
+    /// Requests pre-votes if the timeout has expired. Returns how long to sleep.
     async fn ask_if_due<P: PeerCalls>(&self, (peers, bulk): &(P, P), answers: &mut PreVotes) -> Result<Duration, Fatal<Types<R>>> {
         let left = self.0.election.lock().await.time_left(R::boot_time());
         if !left.is_zero() {
-            // News of a leader may shorten a timeout that had backed off.
+            // Hearing from a leader may shorten a timeout that had backed off.
             return Ok(left.min(config::lease(&self.0.tuning)));
         }
         let own = self.candidacy().await?;
@@ -59,7 +59,7 @@ impl<R: Runtime> Raft<R> {
         };
         let ask = VoteRequest::<Types<R>>::new(Vote::<R>::new(own.vote.leader_id.term + 1, self.0.id), own.last_log_id);
         for (id, addr) in own.addresses.iter().copied().filter(|(id, _)| *id != self.0.id && own.voters.everyone().contains(id)) {
-            // On a long link the first entry would wait three round trips for this.
+            // On a long link the first append would otherwise wait three round trips for this connection.
             bulk.connect(id, addr);
             let (peers, ask) = (peers.clone(), ask.clone());
             let answer = async move {
@@ -81,7 +81,7 @@ impl<R: Runtime> Raft<R> {
 
     async fn campaign_if_granted(&self, own: &Candidacy<R>) -> Result<(), Fatal<Types<R>>> {
         let mut timer = self.0.election.lock().await;
-        // News of a leader has ended the round, so there is no promise to break.
+        // Hearing from a leader ends the round, so campaigning here breaks no promise.
         if !timer.granted().is_some_and(|granted| own.voters.has_majority(|id| id == self.0.id || granted.contains(&id))) {
             return Ok(());
         }
@@ -89,15 +89,15 @@ impl<R: Runtime> Raft<R> {
         let began = R::boot_time();
         self.0.contacts.campaigns(own.vote.leader_id.term + 1, began);
         self.0.core.trigger().elect(false).await?;
-        // openraft answers when it has synced its own vote.
+        // openraft answers only after it has synced its own vote.
         self.inspect_core(|_| ()).await?;
         timer.voted(began, R::boot_time(), R::random());
         Ok(())
     }
 }
 
-/// A voter that refuses only because it knows a later term counts, too. The real election then teaches the candidate
-/// that term, without which servers with the best logs and low terms could never win.
+/// A voter that refuses only because it knows a later term counts as a grant. The real election then teaches the
+/// candidate that term. Without this, servers with the best logs but low terms could never win.
 fn counts_as_granted<R: Runtime>(ask: &VoteRequest<Types<R>>, reply: &VoteResponse<Types<R>>) -> bool {
     reply.vote_granted || reply.vote.leader_id.term >= ask.vote.leader_id.term && reply.last_log_id <= ask.last_log_id
 }

@@ -1,13 +1,13 @@
-//! Elections: when this server campaigns, and whom it may vote for.
+//! Leader election: when this server campaigns, and when it may vote.
 //!
-//! openraft has one timer for a follower's promise, the election timeout and the time that it waits for a vote. A value
-//! that fails over within a second cannot wait for a distant voter or a slow disk. So openraft's timers are set far out
-//! (`config`), and the promise, the timeout and the pre-vote (Ongaro's dissertation, section 9.6) are kept here. Terms,
-//! votes and the comparison of logs stay with openraft.
+//! openraft uses one timer for a follower's promise not to vote, the election timeout and the vote RPC timeout. A value
+//! that fails over within a second cannot wait for a distant voter or a slow disk. So openraft's timers are set very
+//! long (`config`), and the promise, the timeout and pre-vote (Ongaro's dissertation, section 9.6) are implemented
+//! here. Terms, votes and log comparison stay in openraft.
 //!
-//! The promise is what a leader's lease rests on, so the order of things matters. [`ElectionTimer`] is under a lock. An
-//! append renews the promise under it before openraft sees the append. A vote or a campaign checks the promise under
-//! it, and holds it until openraft has seen the vote. So openraft never gets a vote within a promise after an append.
+//! The leader's lease rests on the promise, so ordering matters. [`ElectionTimer`] is under a lock. An append renews
+//! the promise under that lock before openraft sees it. A vote or campaign checks the promise under the lock, and holds
+//! it until openraft has seen the vote. So openraft never sees a vote within the promise that follows an append.
 
 mod campaign;
 mod timer;
@@ -28,10 +28,10 @@ use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// How long the reply to a heartbeat waits for openraft, which first syncs all earlier entries.
+/// How long a heartbeat's reply waits for openraft, which first syncs all earlier entries.
 const MAX_HEARTBEAT_DELAY: Duration = Duration::from_millis(40);
 
-/// What openraft knows that matters to an election.
+/// The part of openraft's state that an election needs.
 struct Candidacy<R: Runtime> {
     vote: Vote<R>,
     last_log_id: Option<LogId<R>>,
@@ -42,7 +42,7 @@ struct Candidacy<R: Runtime> {
 }
 
 impl<R: Runtime> Raft<R> {
-    /// Promises the leader of `vote` to elect nobody else, unless it is deposed. Returns the timer's epoch.
+    /// Promises the leader of `vote` not to vote for another, unless it is deposed. Returns the timer's epoch.
     pub(super) async fn promise(&self, vote: &Vote<R>) -> Option<u64> {
         if *vote < self.0.core.server_metrics().borrow_watched().vote {
             return None;
@@ -53,8 +53,8 @@ impl<R: Runtime> Raft<R> {
         Some(timer.heard(now, vote))
     }
 
-    /// Hands an append to openraft. A heartbeat does not wait for the disk if all that its reply says is durable
-    /// already.
+    /// Passes an append to openraft. A heartbeat does not wait for the disk if everything that its reply confirms is
+    /// already durable.
     pub(super) async fn follow_append(
         &self,
         append: AppendEntriesRequest<Types<R>>,
@@ -83,7 +83,7 @@ impl<R: Runtime> Raft<R> {
         self.0.election.lock().await.has_confirmed(epoch, last) && self.0.core.server_metrics().borrow_watched().vote == *vote
     }
 
-    /// Answers a request for a vote.
+    /// Handles a vote request.
     pub(super) async fn cast_vote(&self, ask: VoteRequest<Types<R>>) -> Result<VoteResponse<Types<R>>, RaftError<Types<R>>> {
         let mut timer = self.0.election.lock().await;
         if !ask.leadership_transfer && (timer.has_promised(R::boot_time()) || self.hears_quorum()) {
@@ -92,7 +92,7 @@ impl<R: Runtime> Raft<R> {
         }
         timer.forget_leader();
         let began = R::boot_time();
-        // The flag only switches off openraft's own promise, which is far longer than the one checked above.
+        // The flag only disables openraft's own lease check, which is far longer than the promise checked above.
         let reply = self.0.core.vote(VoteRequest { leadership_transfer: true, ..ask }).await?;
         if reply.vote_granted {
             timer.voted(began, R::boot_time(), R::random());
@@ -100,7 +100,7 @@ impl<R: Runtime> Raft<R> {
         Ok(reply)
     }
 
-    /// Says whether this server would vote.
+    /// Handles a pre-vote request.
     pub(super) async fn cast_pre_vote(&self, ask: VoteRequest<Types<R>>) -> Result<VoteResponse<Types<R>>, Fatal<Types<R>>> {
         let own = self.candidacy().await?;
         let is_eligible = !own.leads && ask.last_log_id >= own.last_log_id && ask.vote >= own.vote;
@@ -109,7 +109,7 @@ impl<R: Runtime> Raft<R> {
         Ok(VoteResponse::new(own.vote, own.last_log_id, is_granted))
     }
 
-    /// Asks openraft itself and not its metrics, which lag while it syncs a vote.
+    /// Reads openraft's core state, because its metrics lag while it syncs a vote.
     async fn candidacy(&self) -> Result<Candidacy<R>, Fatal<Types<R>>> {
         let id = self.0.id;
         self.inspect_core(move |state| {
@@ -118,7 +118,7 @@ impl<R: Runtime> Raft<R> {
                 vote: *state.vote_ref(),
                 last_log_id: state.log_ids.last().copied(),
                 leads: state.server_state == ServerState::Leader,
-                // One whose removal is not committed yet may be the only server that can commit it.
+                // A server whose removal is uncommitted may be the only one that can commit it.
                 may_campaign: effective.voter_ids().chain(committed.voter_ids()).any(|voter| voter == id),
                 voters: VoterSets::new(effective.membership().get_joint_config().clone()),
                 addresses: effective.membership().nodes().map(|(id, server)| (*id, server.addr)).collect(),

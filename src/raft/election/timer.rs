@@ -9,21 +9,20 @@ use crate::runtime::Runtime;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How often the time for an election doubles while none brings a leader.
+/// The limit on the exponential backoff of failed elections.
 const MAX_DOUBLINGS: u32 = 5;
-/// The longest `fsync` of a vote that is taken for the disk's usual speed.
+/// A slower `fsync` of a vote counts as an outlier, not as the disk's speed.
 const MAX_USUAL_FSYNC: Duration = Duration::from_secs(1);
 
-/// See the module's documentation.
 pub(in crate::raft) struct ElectionTimer<R: Runtime> {
     tuning: RaftTuning,
-    /// Until when this server votes for nobody.
+    /// Until when this server refuses to vote.
     promised_until: Instant,
-    /// Until when an election in which it has voted is left undisturbed.
+    /// Until when it leaves an election in which it voted undisturbed.
     voting_until: Instant,
     /// Until when it does not campaign.
     abstains_until: Instant,
-    /// When it asks for pre-votes.
+    /// When it requests pre-votes.
     deadline: Instant,
     /// The random part of the timeout.
     spread: Duration,
@@ -31,17 +30,17 @@ pub(in crate::raft) struct ElectionTimer<R: Runtime> {
     elections: u32,
     round: Option<PreVoteRound>,
     rounds: u64,
-    /// Whether it has let another candidate go first since it last heard a leader or voted.
+    /// Whether it has yielded to another candidate since it last heard a leader or voted.
     has_yielded: bool,
     /// The leader that it last heard, unless it may have voted since.
     leader: Option<Vote<R>>,
-    /// Rises when `leader` changes.
+    /// Incremented when `leader` changes.
     epoch: u64,
-    /// How far openraft has told that leader that the log is durable.
+    /// The last entry that openraft has reported to that leader as durable.
     confirmed: Option<Option<LogId<R>>>,
 }
 
-/// The pre-votes since the election timeout was first over.
+/// The pre-votes since the election timeout first expired.
 struct PreVoteRound {
     since: Instant,
     granted: BTreeSet<NodeId>,
@@ -78,22 +77,22 @@ impl<R: Runtime> ElectionTimer<R> {
         (self.deadline, self.round) = (until + self.spread, None);
     }
 
-    /// Begins a whole timeout.
+    /// Resets the election timeout.
     pub(in crate::raft) fn restart(&mut self, now: Instant) {
         self.postpone(self.voting_until.max(now + config::lease(&self.tuning)));
     }
 
-    /// Leaves elections to the others until then.
+    /// Does not campaign before `until`.
     pub(in crate::raft) fn abstain(&mut self, until: Instant) {
         self.abstains_until = until;
     }
 
-    /// Ends the timeout: the only voter waits for nobody.
+    /// Expires the timeout at once, for a sole voter.
     pub(in crate::raft) fn expire(&mut self, now: Instant) {
         self.deadline = now;
     }
 
-    /// A message of the leader of `vote` has arrived. Returns the epoch.
+    /// Records a message from the leader of `vote`. Returns the epoch.
     pub(super) fn heard(&mut self, now: Instant, vote: &Vote<R>) -> u64 {
         if self.leader != Some(*vote) {
             self.forget_leader();
@@ -109,14 +108,14 @@ impl<R: Runtime> ElectionTimer<R> {
         now <= self.promised_until
     }
 
-    /// openraft is about to see something that may change its vote.
+    /// Called before openraft sees something that may change its vote.
     pub(in crate::raft) fn forget_leader(&mut self) {
         (self.leader, self.confirmed) = (None, None);
         self.epoch += 1;
     }
 
-    /// openraft has accepted an append that arrived in `epoch`, and ends at `last`. Returns how much of that leader's
-    /// log this server is known to hold.
+    /// Records that openraft accepted an append from `epoch` that ends at `last`. Returns how much of that leader's log
+    /// this server is known to hold.
     pub(super) fn confirm(&mut self, epoch: u64, last: Option<LogId<R>>) -> Option<LogId<R>> {
         if epoch != self.epoch {
             return last;
@@ -125,13 +124,13 @@ impl<R: Runtime> ElectionTimer<R> {
         self.confirmed.flatten()
     }
 
-    /// Whether openraft would accept a heartbeat that arrived in `epoch` and builds on `last`.
+    /// Whether openraft would accept a heartbeat from `epoch` whose previous entry is `last`.
     pub(super) fn has_confirmed(&self, epoch: u64, last: Option<LogId<R>>) -> bool {
         epoch == self.epoch && self.confirmed >= Some(last)
     }
 
-    /// This server has voted, for itself or another, and its disk took from `began` to `now` for that. The candidate's
-    /// and the voters' disks still have to sync before a leader is heard.
+    /// Records a vote, whose `fsync` took from `began` to `now`. The timeout allows for the further syncs of the
+    /// candidate and the voters before a leader is heard.
     pub(super) fn voted(&mut self, began: Instant, now: Instant, chance: u64) {
         let backoff = config::lease(&self.tuning) * (1 << self.elections.min(MAX_DOUBLINGS));
         self.voting_until = now + backoff + now.since(began).min(MAX_USUAL_FSYNC) * 2;
@@ -140,11 +139,11 @@ impl<R: Runtime> ElectionTimer<R> {
         self.postpone(self.voting_until);
     }
 
-    /// Whether to grant a pre-vote to a candidate whose log and term are good enough.
+    /// Whether to grant a pre-vote to a candidate with a sufficient log and term.
     ///
-    /// On a long link several servers time out before any hears of the others, and would split the vote. So of two
-    /// whose requests cross, the one that is outranked yields. Both rules end soon, because the other may be unable to
-    /// win.
+    /// On a long link several servers time out before they hear of each other, and would split the vote. So when two
+    /// requests cross, the lower-ranked server yields. Both rules expire soon, because the other server may be unable
+    /// to win.
     pub(super) fn grants_pre_vote(&mut self, now: Instant, outranks_asker: bool) -> bool {
         let have_crossed = self.round.as_ref().is_some_and(|round| now.since(round.since) < self.tuning.max_round_trip() * 2);
         if self.has_promised(now) || now < self.voting_until || have_crossed && outranks_asker {
@@ -161,7 +160,7 @@ impl<R: Runtime> ElectionTimer<R> {
         self.deadline.since(now)
     }
 
-    /// If the timeout is over, begins the next one. Returns the round in which to ask for pre-votes, if `may_ask`.
+    /// Restarts the timeout if it has expired. Returns the round in which to request pre-votes, if `may_ask`.
     pub(super) fn time_out(&mut self, now: Instant, may_ask: bool, chance: u64) -> Option<u64> {
         if now < self.deadline {
             return None;
@@ -176,14 +175,14 @@ impl<R: Runtime> ElectionTimer<R> {
         self.round.as_ref().map(|_| self.rounds)
     }
 
-    /// Takes a voter's newest answer. Says whether it is a grant that counts.
+    /// Records a voter's newest response. Returns whether it is a grant in the current round.
     pub(super) fn count(&mut self, round: u64, voter: NodeId, is_granted: bool) -> bool {
         let Some(PreVoteRound { granted, .. }) = self.round.as_mut().filter(|_| round == self.rounds) else { return false };
         granted.remove(&voter);
         is_granted && granted.insert(voter)
     }
 
-    /// Who would vote for this server, while it is asking.
+    /// The voters that have granted a pre-vote, while a round is open.
     pub(super) fn granted(&self) -> Option<&BTreeSet<NodeId>> {
         self.round.as_ref().map(|round| &round.granted)
     }

@@ -1,12 +1,12 @@
-//! Appends to one server, as a stream.
+//! The stream of appends to one follower.
 //!
-//! One request with entries is under way at a time: what is proposed meanwhile goes together in the next, and no
-//! request can overtake one it builds on. A request without entries, by which a follower learns what is committed, does
-//! not hold the next one up: it builds only on what the follower has confirmed, so the two may arrive in any order.
+//! One request with entries is in flight at a time. Later proposals are batched into the next, and no request can
+//! overtake one that it depends on. An empty request, which only carries the commit index, does not block the next: it
+//! depends only on confirmed entries, so the two may arrive in any order.
 //!
-//! openraft takes a reply that confirms an entry as the reply to every request sent so far that ends there, and counts
-//! the newest of them as heard: its sending time extends the leader's lease. So a reply is passed on only once no
-//! request behind it could be mistaken for answered.
+//! openraft treats a reply that confirms an entry as the reply to every request so far that ends there, and extends the
+//! leader's lease from the newest one's send time. So a reply is passed on only when no later request could be mistaken
+//! for answered.
 
 use super::matching::{AppendStep, Matching};
 use super::{Peer, PeerCalls};
@@ -25,25 +25,26 @@ use std::future::Future;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
-/// Entries up to this size are sent along when the follower may not hold what they build on.
+/// Entries up to this size are included even if the follower may lack their predecessor.
 const MAX_PROBE_BYTES: usize = 16 << 10;
-/// Requests under way to one server, those without entries included.
+/// Requests in flight to one follower, including empty ones.
 const UNDER_WAY: usize = 4;
 
-/// How long word of a commit waits for the next entries, which would carry it along.
+/// How long a new commit index waits to be piggybacked on the next entries.
 const COMMIT_LINGER: Duration = Duration::from_millis(1);
-/// It waits only after entries came within that time so often in a row. Followers learn of a lone write at once.
+/// It waits only after entries have arrived within that time this many times in a row. Followers learn of a single
+/// write at once.
 const BUSY_AFTER: u32 = 8;
 
-/// What came of one request.
+/// The result of one request.
 pub(super) type Appended<R> = Result<StreamAppendResult<Types<R>>, RPCError<Types<R>>>;
-/// The replies, in the order of the requests; not every one of them.
+/// The replies in request order. Some may be omitted.
 pub(super) type AppendReplies<'s, R> = BoxStream<'s, Appended<R>>;
 /// A stream being opened.
 pub(super) type Appending<'s, R> = BoxFuture<'s, Result<AppendReplies<'s, R>, RPCError<Types<R>>>>;
 
 impl<R: Runtime, P: PeerCalls> Peer<R, P> {
-    /// Sends what the follower lacks of one request, cut to what fits, and waits for the reply.
+    /// Sends the entries of one request that the follower lacks, up to the batch size, and waits for the reply.
     pub(super) fn append(
         &self,
         mut append: AppendEntriesRequest<Types<R>>,
@@ -67,7 +68,7 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         }
     }
 
-    /// Makes the call. Returns the reply, and where what was sent ends.
+    /// Sends the RPC. Returns the reply and the last entry sent.
     async fn exchange(
         &self,
         mut append: AppendEntriesRequest<Types<R>>,
@@ -107,7 +108,7 @@ enum AppendContent {
     CommitOnly,
 }
 
-/// What follows a reply.
+/// What the stream does after a reply.
 enum AfterReply {
     GoOn,
     Stop,
@@ -117,21 +118,21 @@ type AppendsInFlight<R> = futures_util::future::BoxFuture<'static, (AppendConten
 
 struct AppendStream<'s, R: Runtime, P, S> {
     peer: &'s Peer<R, P>,
-    /// `None` once it has ended, or must not go on.
+    /// `None` once the input has ended or must not continue.
     input: Option<S>,
     under_way: FuturesOrdered<AppendsInFlight<R>>,
-    /// Where each of those ends.
+    /// The last entry of each request in flight.
     ends: VecDeque<Option<LogId<R>>>,
     carrying: bool,
-    /// A request without entries that is sent only if no entries follow soon.
+    /// An empty request that is sent only if no entries follow soon.
     lingering: Option<AppendEntriesRequest<Types<R>>>,
-    /// Until when entries count as following soon, and how often in a row they did.
+    /// The deadline for entries to count as following soon, and how many times in a row they did.
     soon: Instant,
     followed: u32,
 }
 
-/// Sends what `input` gives and yields replies in order: success that a later request will confirm as well is left to
-/// that one. Ends after the first that is no success, or of which only a part fitted.
+/// Sends the requests from `input` and yields the replies in order. A success that a later reply will also confirm is
+/// skipped. The stream ends after the first failure or partially sent request.
 pub(super) fn stream<'s, R, P, S>(peer: &'s Peer<R, P>, input: S) -> impl Stream<Item = Appended<R>> + Send + 's
 where
     R: Runtime,
@@ -175,15 +176,15 @@ where
         }
     }
 
-    /// A client that writes without a pause would otherwise cost each follower two requests for each write.
+    /// Without lingering, a client that writes continuously would cost each follower two requests per write.
     fn send_or_linger(&mut self, request: AppendEntriesRequest<Types<R>>) {
-        // The later request says all that the earlier one did.
+        // The later request supersedes the earlier one.
         let was_lingering = self.lingering.take().is_some();
         if !request.entries.is_empty() {
             self.followed = if was_lingering || R::now() < self.soon { self.followed.saturating_add(1) } else { 0 };
         } else if !was_lingering {
             self.soon = R::now() + COMMIT_LINGER;
-            // The reply to an earlier request would be taken for the reply to this one, which may never be sent.
+            // The reply to an earlier request would be mistaken for the reply to this one, which may never be sent.
             if self.under_way.is_empty() && (self.followed >= BUSY_AFTER || takes_rare_turn("lingering-commit", 4)) {
                 self.lingering = Some(request);
                 return;
@@ -210,7 +211,7 @@ where
         self.ends.push_back(last);
     }
 
-    /// Whether a request behind this reply ends where it confirms.
+    /// Whether a later request in flight ends at the entry that this reply confirms.
     fn is_confirmed_later(&self, reply: &Appended<R>) -> bool {
         matches!(reply, Ok(Ok(matching)) if self.ends.iter().any(|end| end <= matching))
     }
@@ -232,7 +233,7 @@ where
     }
 }
 
-/// The next request; `None` if there is nowhere to take one from, `Some(None)` at the end.
+/// The next request: `None` without an input, `Some(None)` at its end.
 async fn pull<S: Stream + Unpin>(input: Option<&mut S>) -> Option<Option<S::Item>> {
     match input {
         Some(input) => Some(input.next().await),

@@ -1,19 +1,19 @@
-//! How many bytes go into one append or one part of a snapshot.
+//! Adapts the size of appends and snapshot chunks to the link.
 
 use crate::raft::wire::APPEND_BYTES;
 use crate::rpc::transfer_time;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// A second at 1 Mbit/s.
+/// One second at 1 Mbit/s.
 const MIN_BYTES: usize = 128 << 10;
-/// How long a full batch should take. A follower confirms nothing of a batch before it has all of it, and an older
-/// release gives no sign of life meanwhile.
+/// The target duration of a full batch. A follower confirms a batch only when it has all of it, and an older release
+/// sends no keepalive meanwhile.
 const TARGET: Duration = Duration::from_secs(2);
-/// What a call may take beside its transfer: round trips, and the follower's disk.
+/// An RPC's time besides the transfer: round trips and the follower's disk.
 const HANDLING: Duration = Duration::from_secs(10);
 
-/// The size that the link to one server has been seen to carry.
+/// The current batch size for one follower.
 #[derive(Debug)]
 pub(super) struct BatchSize(AtomicUsize);
 
@@ -28,7 +28,7 @@ impl BatchSize {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// A call of `bytes` has succeeded after `took`, or failed. Small ones say little about bandwidth.
+    /// Adapts to an RPC of `bytes` that succeeded after `took`, or failed. Small ones say little about bandwidth.
     pub(super) fn observe(&self, bytes: usize, took: Option<Duration>) {
         let next = match took {
             None => self.bytes() / 2,
@@ -39,7 +39,7 @@ impl BatchSize {
     }
 }
 
-/// The timeout of a call of `bytes`. A dead peer is noticed sooner, by its silence.
+/// The timeout of an RPC of `bytes`. A dead peer is detected sooner, by its silence.
 pub(super) fn timeout_for(bytes: usize) -> Duration {
     HANDLING + transfer_time(bytes)
 }

@@ -1,7 +1,7 @@
-//! A heartbeat to one server.
+//! Heartbeats to one follower.
 //!
-//! openraft sends the next heartbeat only when the last is answered, so over a long link a follower would hear its
-//! leader once in a round trip. Copies fill the gaps. Their replies renew no lease, and only count as contact.
+//! openraft sends the next heartbeat only after the last is answered, so on a long link a follower would hear its
+//! leader only once per round trip. Duplicates fill the gaps. Their replies count as contact but renew no lease.
 
 use super::append::Appended;
 use super::{Peer, PeerCalls};
@@ -13,7 +13,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use std::pin::pin;
 
 impl<R: Runtime, P: PeerCalls> Peer<R, P> {
-    /// Sends a heartbeat, and copies of it until it is answered.
+    /// Sends a heartbeat, and duplicates until it is answered.
     pub(super) async fn heartbeat(&self, request: AppendEntriesRequest<Types<R>>) -> Appended<R> {
         let (term, body) = (request.vote.leader_id.term, wire::request(self.id, &request));
         let send = || {
@@ -32,7 +32,7 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
             if let Ok(reply) = timeout::<R, _>(self.shared.heartbeat_interval, &mut first).await {
                 return reply;
             }
-            // Those of a leader that has stepped down would keep the followers from electing.
+            // Duplicates from a leader that has stepped down would keep the followers from electing.
             let leadership = *self.shared.leadership.borrow();
             if leadership.is_us() && leadership.term == term {
                 drop(R::spawn(send()));

@@ -1,8 +1,8 @@
-//! How much of this leader's log a follower holds.
+//! Finds a follower's match index.
 //!
-//! A new leader's openraft finds that out by bisection, and sends a whole append with each step, mostly of entries that
-//! the follower has. On a long or narrow link nothing would commit for many seconds. So the follower is first asked,
-//! without entries, whether it holds a likely entry, and steps below what it holds are answered here.
+//! On a new leader openraft bisects, and sends a full append at each step, mostly of entries that the follower has. On
+//! a long or narrow link nothing would commit for many seconds. So the follower is first probed with an empty append at
+//! a likely entry, and bisection steps below its match are answered locally.
 
 use crate::raft::types::{LogId, Types};
 use crate::runtime::Runtime;
@@ -10,9 +10,9 @@ use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 
 /// What one follower has confirmed in this term.
 pub(super) struct Matching<R: Runtime> {
-    /// It holds the log up to here.
+    /// The follower's match index.
     held: Option<LogId<R>>,
-    /// openraft has been told so much.
+    /// The match index reported to openraft.
     reported: Option<LogId<R>>,
     has_guessed: bool,
 }
@@ -26,35 +26,34 @@ impl<R: Runtime> Default for Matching<R> {
 /// What to do with an append.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum AppendStep {
-    /// Confirm its `prev_log_id` without a call. openraft takes no such reply for contact, so it renews no lease.
+    /// Confirm its `prev_log_id` without an RPC. openraft does not count such a reply as contact, so it renews no
+    /// lease.
     Confirm,
-    /// Send it, unless it is large: whether the follower holds what it builds on is not known.
+    /// Send it only if it is small, because the follower may lack its predecessor.
     Probe,
-    /// Send it.
     Send,
 }
 
-/// The last entry that a candidate and a voter both hold, if their logs end in one term. One leader wrote both ends
-/// then, so the shorter log is a prefix of the longer.
+/// The last entry common to a candidate and a voter, if both logs end in the same term. One leader then wrote both
+/// tails, so the shorter log is a prefix of the longer.
 pub(super) fn shared_entry<R: Runtime>(ask: &VoteRequest<Types<R>>, reply: &VoteResponse<Types<R>>) -> Option<LogId<R>> {
     let (ours, theirs) = (ask.last_log_id?, reply.last_log_id?);
     (ours.leader_id == theirs.leader_id).then(|| ours.min(theirs))
 }
 
 impl<R: Runtime> Matching<R> {
-    /// The entry to ask about before `append`: the one that the election showed to be in both logs, or the committed
-    /// one.
+    /// The entry to probe before `append`: the common one from the election, or else the last committed one.
     pub(super) fn guess(&self, append: &AppendEntriesRequest<Types<R>>, shared: Option<LogId<R>>) -> Option<LogId<R>> {
         let is_worth_it = !self.has_guessed && !append.entries.is_empty() && append.prev_log_id > self.held;
         [shared, append.leader_commit].into_iter().find(|entry| is_worth_it && *entry > append.prev_log_id).flatten()
     }
 
-    /// The follower has answered the guess.
+    /// Records that the follower has answered the probe.
     pub(super) fn guessed(&mut self) {
         self.has_guessed = true;
     }
 
-    /// Decides on `append`, and takes the entries out of it that the follower holds.
+    /// Decides how to handle `append`, and strips the entries that the follower has.
     pub(super) fn step(&mut self, append: &mut AppendEntriesRequest<Types<R>>) -> AppendStep {
         if append.entries.is_empty() {
             return AppendStep::Send;
@@ -69,13 +68,13 @@ impl<R: Runtime> Matching<R> {
         AppendStep::Send
     }
 
-    /// The follower has accepted an append that ends at `last`. `is_reported`: openraft hears of it.
+    /// Records an accepted append that ends at `last`. `is_reported` says whether openraft gets the reply.
     pub(super) fn accepted(&mut self, last: Option<LogId<R>>, is_reported: bool) {
         self.held = self.held.max(last);
         self.reported = self.reported.max(last.filter(|_| is_reported));
     }
 
-    /// The follower lacks `entry`. If it had confirmed that, it has lost its log.
+    /// Records that the follower lacks `entry`. If it had confirmed that entry, it has lost its log.
     pub(super) fn lacks(&mut self, entry: Option<LogId<R>>) {
         if entry <= self.held {
             (self.held, self.reported) = (None, None);

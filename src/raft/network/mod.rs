@@ -1,4 +1,4 @@
-//! openraft's calls to other servers.
+//! openraft's network layer.
 
 mod append;
 mod batch;
@@ -40,24 +40,24 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Why a server gave no reply.
+/// Why an RPC to a server failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
-    /// It could not be reached; it has seen nothing.
+    /// The request was not delivered.
     #[error("{0}")]
     Unreachable(String),
-    /// No reply came; it may have seen the request.
+    /// There was no reply, and the request may have been delivered.
     #[error("{0}")]
     Silent(String),
-    /// It refused, with this text.
+    /// The server rejected it with this message.
     #[error("{0}")]
     Refused(String),
 }
 
-/// The way to other servers: [`crate::rpc::RpcPool`] in an agent.
+/// The transport to other servers. An agent uses [`crate::rpc::RpcPool`].
 pub trait PeerCalls: Clone + Send + Sync + 'static {
-    /// Calls a procedure of the server `to`, which the configuration says is at `known`, and waits for its reply, at
-    /// most as long as `patience`.
+    /// Sends an RPC to the server `to`, whose address in the Raft configuration is `known`, and waits for the reply
+    /// until the timeout.
     fn call(
         &self,
         to: NodeId,
@@ -67,31 +67,32 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
         time_limit: Duration,
     ) -> impl Future<Output = Result<Bytes, PeerError>> + Send;
 
-    /// The way for heartbeats and votes, on which nothing waits behind entries or snapshots. By default the same.
+    /// A transport for heartbeats and votes, which never queue behind entries or snapshots. Default: the same
+    /// transport.
     fn urgent(&self) -> Self {
         self.clone()
     }
 
-    /// Opens a connection that a call will soon need. By default there is none to open.
+    /// Opens a connection that will soon be needed. Default: nothing.
     fn connect(&self, _id: NodeId, _known: SocketAddr) {}
 }
 
-/// Makes openraft's clients.
+/// openraft's network factory.
 pub(super) struct PeerNetwork<R: Runtime, P>(pub(super) Arc<SharedByPeers<R, P>>);
 
-/// What the ways to all servers have in common.
+/// State shared by the clients of all servers.
 pub(super) struct SharedByPeers<R: Runtime, P> {
     /// For entries and snapshots.
     pub(super) bulk: P,
     /// See [`PeerCalls::urgent`].
     pub(super) urgent: P,
-    /// Where this server's snapshots lie.
+    /// Holds this server's snapshots.
     pub(super) disk: R::Disk,
     pub(super) recent_proof: Arc<RecentProof>,
     pub(super) contacts: Arc<Contacts>,
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) heartbeat_interval: Duration,
-    /// By the term of this server's last campaign and the voter: see [`matching::shared_entry`].
+    /// Keyed by the term of this server's last campaign and the voter. See [`matching::shared_entry`].
     pub(super) shared_entries: Mutex<BTreeMap<(u64, NodeId), LogId<R>>>,
 }
 
@@ -114,7 +115,7 @@ impl<R: Runtime, P: PeerCalls> RaftNetworkFactory<Types<R>> for PeerNetwork<R, P
     }
 }
 
-/// The way to one server.
+/// The client for one server.
 #[derive(Clone)]
 pub(super) struct Peer<R: Runtime, P> {
     id: NodeId,
@@ -140,7 +141,7 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         }
     }
 
-    /// Sends entries or a part of a snapshot, and sizes the next batch by how that went.
+    /// Sends entries or a snapshot chunk, and adapts the batch size to the result.
     fn send_batch<A: DeserializeOwned>(
         &self,
         method: Method,
@@ -170,7 +171,7 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
     }
 }
 
-/// openraft backs off from a server that is unreachable and tries one that was only silent again at once, a few times.
+/// openraft backs off from an unreachable server, and retries a timeout at once, a few times.
 fn rpc_error<R: Runtime>(error: PeerError) -> RPCError<Types<R>> {
     match error {
         PeerError::Unreachable(_) | PeerError::Refused(_) => Unreachable::new(&error).into(),
@@ -229,7 +230,7 @@ impl<R: Runtime, P: PeerCalls> RaftNetworkV2<Types<R>> for Peer<R, P> {
         ask: TransferLeaderRequest<Types<R>>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types<R>>, RPCError<Types<R>>> {
-        // Here, because openraft also hands over by itself, when its leader has lost its vote.
+        // Revoked here, because openraft also transfers leadership by itself when its leader loses its vote.
         self.shared.recent_proof.revoke();
         self.ask(method::TRANSFER, &ask, config::HEARTBEAT_TIMEOUT).await
     }

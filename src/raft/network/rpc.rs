@@ -1,4 +1,4 @@
-//! Other servers by way of [`crate::rpc`].
+//! The Raft transport over [`crate::rpc`].
 
 use super::{PeerCalls, PeerError};
 use crate::model::NodeId;
@@ -9,20 +9,20 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Where a server is now, if that is known better than from the configuration.
+/// Looks up a server's current address, which may be newer than the Raft configuration's.
 pub type AddressBook = Arc<dyn Fn(NodeId) -> Option<SocketAddr> + Send + Sync>;
 
-/// The way to other servers over a pool of connections of its own.
+/// The transport to other servers, on its own connection pool.
 ///
-/// A server is its id and not its address: when all of a cluster come back with new addresses, the configuration still
-/// has the old ones, and to correct it they must first elect.
+/// Servers are identified by ID, not by address. If a whole cluster restarts with new addresses, the configuration
+/// still has the old ones, and can be corrected only after an election.
 pub struct RpcPeers<R: Runtime> {
     pool: RpcPool<R>,
     address_book: AddressBook,
 }
 
 impl<R: Runtime> RpcPeers<R> {
-    /// Calls through a sibling of `pool`, each server where `address_book` finds it, else where the configuration says.
+    /// Uses a sibling of `pool`. Addresses come from `address_book`, or else from the Raft configuration.
     pub fn new(pool: RpcPool<R>, address_book: AddressBook) -> RpcPeers<R> {
         RpcPeers { pool: pool.sibling(), address_book }
     }

@@ -1,4 +1,4 @@
-//! Sending a snapshot in parts, going on where the receiver says it stopped.
+//! Sends a snapshot in chunks, and resumes at the receiver's offset.
 
 use super::{Peer, PeerCalls};
 use crate::model::simulation::{bound, reached};
@@ -13,12 +13,12 @@ use openraft::raft::SnapshotResponse;
 use std::io;
 use std::time::Duration;
 
-/// What the last part may take more than others: the receiver checks and installs all of it.
+/// Extra time for the last chunk, after which the receiver verifies and installs the snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl<R: Runtime, P: PeerCalls> Peer<R, P> {
-    /// Sends all of a snapshot. After an error openraft begins again, with the newest snapshot: if that is the same
-    /// one, it goes on.
+    /// Sends a whole snapshot. After an error openraft retries with the newest one, and the transfer resumes if that is
+    /// the same.
     pub(super) async fn send_snapshot(
         &self,
         vote: Vote<R>,
@@ -26,7 +26,7 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
     ) -> Result<SnapshotResponse<Types<R>>, StreamingError<Types<R>>> {
         let SnapshotFile { name, bytes, sum, .. } = snapshot.snapshot;
         let offer = SnapshotOffer::<R> { last: snapshot.meta.last_log_id, bytes, sum };
-        // It may have been replaced by a newer one and removed meanwhile: not this server's end, only of this attempt.
+        // A newer snapshot may have replaced it meanwhile. That fails this attempt, not the server.
         let file = self.shared.disk.open(&name).map_err(|e| unreadable::<R>(&name, &e))?;
         let mut offset = 0;
         let mut length = 0;

@@ -1,4 +1,4 @@
-//! What `peers.json` says, in Consul's format.
+//! Parses `peers.json`, in Consul's format.
 
 use crate::model::{NodeId, decode_text};
 use crate::raft::types::{Membership, Server};
@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 
-/// Longest file, in bytes.
 const MAX_FILE_BYTES: usize = 64 << 10;
 
 const FORM: &str = r#"[{"id": "ID from the file node-id", "address": "10.0.0.1:8300", "non_voter": false}]"#;
@@ -23,7 +22,7 @@ struct SurvivorEntry {
     non_voter: bool,
 }
 
-/// The servers that are left.
+/// The surviving servers.
 #[derive(Debug)]
 pub(super) struct SurvivorList {
     addresses: BTreeMap<NodeId, SocketAddr>,
@@ -31,7 +30,7 @@ pub(super) struct SurvivorList {
 }
 
 impl SurvivorList {
-    /// Reads the file. The error says what is wrong with it.
+    /// The error says what is wrong with the file.
     pub(super) fn parse(bytes: &[u8]) -> Result<SurvivorList, String> {
         if bytes.len() > MAX_FILE_BYTES {
             return Err(format!("it has {} bytes, and may have {MAX_FILE_BYTES}", bytes.len()));
@@ -54,7 +53,7 @@ impl SurvivorList {
         if list.voters.is_empty() { Err(format!("it must list at least one voter, as in {FORM}")) } else { Ok(list) }
     }
 
-    /// Whether this server has a vote. It is an error that it is not listed.
+    /// Whether this server is a voter. Fails if it is not listed.
     pub(super) fn is_voter(&self, us: NodeId) -> Result<bool, String> {
         match self.addresses.contains_key(&us) {
             true => Ok(self.voters.contains(&us)),
@@ -62,7 +61,7 @@ impl SurvivorList {
         }
     }
 
-    /// The configuration that takes the place of `before`. It decides nothing unless all voters agree.
+    /// The configuration that replaces `before`. Its quorum is all of the listed voters.
     pub(super) fn membership(&self, before: &Membership) -> Result<Membership, String> {
         let mut servers = BTreeMap::new();
         for (id, addr) in &self.addresses {

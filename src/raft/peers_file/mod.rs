@@ -1,13 +1,13 @@
-//! `peers.json`: an operator's word on which servers are left, for a cluster that has lost its majority.
+//! Recovery from a lost quorum with `peers.json`, in which the operator lists the surviving servers.
 //!
-//! Each listed server applies its whole log, committed or not, and keeps the result as a snapshot with the listed
-//! servers for its configuration. Three things keep the servers from drifting apart afterwards:
+//! Each listed server applies its whole log, committed or not, and stores the result as a snapshot whose configuration
+//! is the listed servers. Three rules keep the servers from diverging:
 //!
-//! - The snapshot ends far behind the log, in term and index. Whoever has another history is sent the leader's snapshot
-//!   in place of it, and no index that the lost servers gave out is given out again.
-//! - Of two snapshots, that of the newer log is ahead in both, so the election picks it.
-//! - The first election needs every listed voter: one with a newer log must not arrive when another leads already. The
-//!   configuration says so as a joint one, which the leader ends like any half-made change.
+//! - The snapshot's term and index are far beyond the log's. A server with another history gets the leader's snapshot,
+//!   and no index issued by the lost servers is reused.
+//! - The snapshot of a newer log is ahead in both term and index, so it wins the election.
+//! - The first election needs every listed voter, so that one with a newer log cannot arrive late. This is expressed as
+//!   a joint configuration, which the leader completes like any unfinished change.
 
 mod list;
 #[cfg(test)]
@@ -24,20 +24,20 @@ use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;
 use std::io;
 
-/// The file, in the folder of the log.
+/// In the Raft directory.
 const NAME: &str = "peers.json";
 
-/// More elections than the lost servers have held without the survivors.
+/// More elections than the lost servers can have held without the survivors.
 const TERMS_SKIPPED: u64 = 1_000;
-/// Indexes skipped for each term of the log: more than a log of an older term can be longer than one of a newer term.
+/// Indexes skipped per term: more than a log of an older term can exceed one of a newer term by.
 const INDEXES_SKIPPED: u64 = 1_000_000;
 
-/// A state and what it covers.
+/// A state with its snapshot metadata.
 type CoveredState<R> = (SnapshotMeta<R>, State);
 
-/// Obeys the file if there is one, and removes it then. Returns the newest snapshot, which was `newest`.
+/// Applies the file, if there is one, and deletes it. Takes and returns the newest snapshot.
 ///
-/// A file that is refused changes nothing. After a crash on the way the next start comes to the same result.
+/// An invalid file changes nothing. After a crash midway, the next start reaches the same result.
 pub(super) async fn obey<R: Runtime, L: RaftLogStorage<Types<R>>>(
     id: NodeId,
     log: &mut L,
@@ -90,12 +90,13 @@ async fn replay<R: Runtime, L: RaftLogStorage<Types<R>>>(log: &mut L, newest: Op
     Ok((meta, state))
 }
 
-/// Where the snapshot of a log that ends as `meta` says is to end, and all that it covers.
+/// The last log ID of the recovered snapshot for a log that ends at `meta`, and its metadata.
 fn recovered<R: Runtime>(meta: &SnapshotMeta<R>, listed: &SurvivorList) -> Result<(LogId<R>, SnapshotMeta<R>), String> {
     let last = meta.last_log_id.ok_or("this server has no data to recover; remove the file, and it joins as a new server")?;
     let before = meta.last_membership.membership();
     let membership = listed.membership(before)?;
-    // Only a recovery makes more than two sets. One that is repeated before any election must not get ahead of others.
+    // Only a recovery has more than two voter sets. One repeated before any election must not jump ahead of the other
+    // servers.
     let is_repeated = before.get_joint_config().len() > 2 && *meta.last_membership.log_id() == Some(last);
     let term = last.committed_leader_id().term;
     let end = match is_repeated {
@@ -105,7 +106,7 @@ fn recovered<R: Runtime>(meta: &SnapshotMeta<R>, listed: &SurvivorList) -> Resul
     Ok((end, SnapshotMeta::<R> { last_log_id: Some(end), last_membership: StoredMembership::<R>::new(Some(end), membership) }))
 }
 
-/// Makes the recovered state durable, and lets the log begin behind it.
+/// Persists the recovered state, and restarts the log after it.
 async fn keep<R: Runtime, L: RaftLogStorage<Types<R>>>(
     id: NodeId,
     log: &mut L,
@@ -113,7 +114,7 @@ async fn keep<R: Runtime, L: RaftLogStorage<Types<R>>>(
     end: LogId<R>,
     (meta, state): CoveredState<R>,
 ) -> io::Result<()> {
-    // The vote is first: nothing that a server holds may be of a later term.
+    // The vote comes first: a server must hold nothing from a later term than its vote.
     let voted = log.get_log_reader().await.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
     log.save_vote(&Vote::<R>::new(end.committed_leader_id().term.max(voted + 1), id)).await?;
     snapshots.save(meta, state).await?;

@@ -1,4 +1,4 @@
-//! What a snapshot file looks like.
+//! The snapshot file format.
 //!
 //! ```text
 //! magic     8 bytes   "MUSTSNAP"
@@ -19,26 +19,26 @@ const VERSION: u8 = 1;
 /// Magic, length and checksum.
 const MIN_FILE_BYTES: usize = 16;
 
-/// Why a file is no snapshot that can be used.
+/// Why a snapshot file is unusable.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::raft) enum SnapshotDamage {
-    /// Cut off, or something else.
+    /// It is truncated, or not a snapshot.
     #[error("it is not a snapshot file, or its end is missing")]
     NotASnapshot,
-    /// The bytes changed since they were written.
+    /// The checksum does not match.
     #[error("its checksum is {found:08x}, its content's is {computed:08x}")]
     Checksum {
-        /// What the file says.
+        /// The checksum stored in the file.
         found: u32,
-        /// What its bytes give.
+        /// The checksum of its contents.
         computed: u32,
     },
-    /// Written by another release, or with a bug.
+    /// It cannot be decoded: another release wrote it, or there is a bug.
     #[error(transparent)]
     Codec(#[from] CodecError),
 }
 
-/// Writes the snapshot from the start of `file`; returns its length and checksum. Not durable yet.
+/// Writes the snapshot at the start of `file`, without fsync. Returns its length and checksum.
 pub(super) fn write<R: Runtime>(file: &impl DiskFile, meta: &SnapshotMeta<R>, state: &State) -> io::Result<(u64, u32)> {
     let mut out = Appender { file, offset: 0, sum: crc32fast::Hasher::new() };
     let header = codec::encode(VERSION, &(&meta.last_log_id, &meta.last_membership));
@@ -54,7 +54,7 @@ pub(super) fn write<R: Runtime>(file: &impl DiskFile, meta: &SnapshotMeta<R>, st
     Ok((out.offset, sum))
 }
 
-/// How long a snapshot of `state` is, but for its header, which is short.
+/// The size of a snapshot of `state`, without its short header.
 pub(in crate::raft) fn length_of(state: &State) -> u64 {
     state.sections().map(|section| section.len() as u64).sum()
 }
@@ -74,14 +74,13 @@ impl<F: DiskFile> Appender<'_, F> {
     }
 }
 
-/// A snapshot as read back.
 pub(in crate::raft) struct ParsedSnapshot<R: Runtime> {
     pub(in crate::raft) meta: SnapshotMeta<R>,
     pub(in crate::raft) state: State,
     pub(in crate::raft) sum: u32,
 }
 
-/// Reads what [`write`] wrote, checking all of it.
+/// Parses and verifies the output of [`write`].
 pub(super) fn parse<R: Runtime>(bytes: &[u8]) -> Result<ParsedSnapshot<R>, SnapshotDamage> {
     if bytes.len() < MIN_FILE_BYTES || !bytes.starts_with(MAGIC) {
         return Err(SnapshotDamage::NotASnapshot);

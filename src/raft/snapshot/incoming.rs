@@ -1,5 +1,4 @@
-//! A snapshot on its way in, in parts. What has arrived is kept when the sender falls silent, so that it goes on where
-//! it stopped.
+//! Receives a snapshot in chunks. The received part is kept if the sender stalls, so that the transfer can resume.
 
 use super::file::SnapshotDamage;
 use super::store::{self, DIRECTORY, SnapshotFile, name_of};
@@ -8,39 +7,39 @@ use crate::runtime::{Disk, DiskFile, Runtime};
 use serde::{Deserialize, Serialize};
 use std::io;
 
-/// Where it gathers; removed at start.
+/// The temporary file, removed at startup.
 const NAME: &str = "incoming.tmp";
 
-/// Names one snapshot of one server: two with equal offers have equal bytes.
+/// Identifies one snapshot of one server: equal offers have equal bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub(in crate::raft) struct SnapshotOffer<R: Runtime> {
-    /// The last entry it holds.
+    /// The last entry that it covers.
     pub(in crate::raft) last: Option<LogId<R>>,
-    /// Its length in bytes.
     pub(in crate::raft) bytes: u64,
     /// The checksum at its end.
     pub(in crate::raft) sum: u32,
 }
 
-/// The parts of one snapshot that have arrived.
+/// A partially received snapshot.
 pub(in crate::raft) struct IncomingSnapshot<R: Runtime> {
     offer: SnapshotOffer<R>,
     file: <R::Disk as Disk>::File,
     have: u64,
 }
 
-/// What came of a part.
+/// The result of receiving a chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::raft) enum PartOutcome {
-    /// The part at this offset is wanted next.
+    /// The chunk at this offset is needed next.
     Wants(u64),
-    /// All parts are here.
+    /// The snapshot is complete.
     Whole,
 }
 
 impl<R: Runtime> IncomingSnapshot<R> {
-    /// Begins to gather, dropping whatever was gathered before. `StorageFull` if the disk has no room for all of it.
+    /// Starts a new transfer and discards any earlier one. Fails with `StorageFull` if the whole snapshot would not
+    /// fit.
     pub(in crate::raft) fn begin(disk: &R::Disk, offer: SnapshotOffer<R>) -> io::Result<IncomingSnapshot<R>> {
         let file = disk.create(&format!("{DIRECTORY}/{NAME}"))?;
         if disk.free_bytes()? < offer.bytes {
@@ -49,12 +48,12 @@ impl<R: Runtime> IncomingSnapshot<R> {
         Ok(IncomingSnapshot { offer, file, have: 0 })
     }
 
-    /// Whether this is the snapshot being gathered.
+    /// Whether `offer` is the snapshot being received.
     pub(in crate::raft) fn is(&self, offer: &SnapshotOffer<R>) -> bool {
         self.offer == *offer
     }
 
-    /// Takes a part in. One that is not the next is passed over, and so are bytes beyond the end.
+    /// Writes a chunk. Out-of-order chunks and bytes beyond the end are ignored.
     pub(in crate::raft) fn take(&mut self, offset: u64, part: &[u8]) -> io::Result<PartOutcome> {
         if offset == self.have && part.len() as u64 <= self.offer.bytes - self.have {
             self.file.write_at(offset, part)?;
@@ -63,9 +62,9 @@ impl<R: Runtime> IncomingSnapshot<R> {
         Ok(if self.have == self.offer.bytes { PartOutcome::Whole } else { PartOutcome::Wants(self.have) })
     }
 
-    /// Reads all of it back and checks it. The outer error is the disk's, the inner one the snapshot's.
+    /// Reads the file back and verifies it. The outer error is an I/O error, the inner one corruption.
     pub(in crate::raft) async fn check(self, disk: &R::Disk) -> io::Result<Result<(SnapshotMeta<R>, SnapshotFile), SnapshotDamage>> {
-        // Some file systems notice only now that they are full. Later it would be the end of this server instead of
+        // Some file systems report a full disk only at fsync. Later that would be fatal for the server, not just for
         // this attempt.
         self.file.sync().await?;
         let name = format!("{DIRECTORY}/{NAME}");
@@ -81,7 +80,7 @@ impl<R: Runtime> IncomingSnapshot<R> {
     }
 }
 
-/// Where a snapshot that has arrived belongs.
+/// The file name of a received snapshot.
 pub(in crate::raft) fn final_name<R: Runtime>(meta: &SnapshotMeta<R>) -> String {
     name_of::<R>(meta)
 }

@@ -1,4 +1,4 @@
-//! Snapshots: files that hold the state as of one entry, so that the log before it can go.
+//! Raft snapshots: files with the state as of one entry, so that the log before it can be purged.
 
 mod file;
 mod incoming;

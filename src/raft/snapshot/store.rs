@@ -1,4 +1,4 @@
-//! The folder of the snapshots: written beside and renamed, the newest and the one before kept.
+//! The snapshot directory. Files are written under a temporary name and renamed, and the newest two are kept.
 
 use super::file::{self, ParsedSnapshot, SnapshotDamage};
 use crate::model::codec::CodecError;
@@ -9,26 +9,25 @@ use crate::state::State;
 use std::io;
 use std::sync::Mutex;
 
-/// The folder, below the log's.
+/// Relative to the Raft directory.
 pub(in crate::raft) const DIRECTORY: &str = "snapshots";
 const SUFFIX: &str = ".snapshot";
 const BESIDE: &str = ".tmp";
-/// Put behind the name of a file that cannot be used, so that it is looked at once.
+/// The suffix of an unusable file, so that it is examined only once.
 const BROKEN: &str = ".corrupt";
-/// How many are kept: the newest, and the one before in case the newest cannot be read back while the log still reaches
-/// it.
+/// The previous snapshot is a fallback if the newest is corrupt and the log still reaches back to it.
 const KEPT: usize = 2;
 
-/// A snapshot in its file. What openraft hands around in place of the snapshot's content.
+/// A reference to a snapshot file, which openraft passes around instead of the contents.
 #[derive(Debug, Clone)]
 pub struct SnapshotFile {
-    /// Name below the log's folder.
+    /// The name, relative to the Raft directory.
     pub(in crate::raft) name: String,
     /// Length in bytes.
     pub(in crate::raft) bytes: u64,
-    /// CRC-32 at the file's end: with the last entry and the length, the snapshot's identity.
+    /// The file's CRC-32. With the last entry and the length it identifies the snapshot.
     pub(in crate::raft) sum: u32,
-    /// The state, when it has just been read and checked; boxed, since it is there only on the way in.
+    /// The state, if it has just been read and verified. Boxed, because it is set only during an install.
     pub(in crate::raft) state: Option<Box<State>>,
 }
 
@@ -38,17 +37,17 @@ pub(in crate::raft) struct SnapshotStore<R: Runtime> {
     current: Mutex<Option<(SnapshotMeta<R>, SnapshotFile)>>,
 }
 
-/// What the folder held at start.
+/// The contents of the directory at startup.
 pub(in crate::raft) struct SnapshotRecovery<R: Runtime> {
     /// The newest snapshot that could be read.
     pub(in crate::raft) newest: Option<(SnapshotMeta<R>, State)>,
-    /// The names of those that could not, and why.
+    /// The unreadable snapshots, with the reasons.
     pub(in crate::raft) broken: Vec<(String, SnapshotDamage)>,
 }
 
 impl<R: Runtime> SnapshotStore<R> {
-    /// Opens the folder and reads the newest snapshot that is whole. What was left half-written is removed; what cannot
-    /// be read is set aside under another name and reported.
+    /// Opens the directory and reads the newest intact snapshot. Temporary files are removed, and corrupt ones are
+    /// renamed and reported.
     pub(in crate::raft) async fn open(disk: R::Disk) -> io::Result<(SnapshotStore<R>, SnapshotRecovery<R>)> {
         disk.create_dir(DIRECTORY)?;
         disk.sync_dir("").await?;
@@ -64,7 +63,7 @@ impl<R: Runtime> SnapshotStore<R> {
                         current = Some((parsed.meta.clone(), SnapshotFile { name: path, bytes, sum: parsed.sum, state: None }));
                         recovery.newest = Some((parsed.meta, parsed.state));
                     }
-                    // It is whole, and all there is: a release that reads it must find it where it lies.
+                    // The file is intact and the only copy, so it stays in place for a release that can read it.
                     Err(damage @ SnapshotDamage::Codec(CodecError::NewerVersion { .. })) => return Err(unreadable(&path, &damage)),
                     Err(damage) => {
                         disk.rename(&path, &format!("{path}{BROKEN}"))?;
@@ -73,8 +72,8 @@ impl<R: Runtime> SnapshotStore<R> {
                 }
             }
         }
-        // The process before this one may have died between its rename and the sync. The log is cut behind this
-        // snapshot, so a power loss must not take it away.
+        // The previous process may have died between its rename and the directory sync. The log is purged up to this
+        // snapshot, so it must survive a power loss.
         if current.is_some() && !is_planted("unsynced-snapshot-name") {
             disk.sync_dir(DIRECTORY).await?;
         }
@@ -101,14 +100,14 @@ impl<R: Runtime> SnapshotStore<R> {
             Err(e) => Err(e),
         };
         if kept.is_err() {
-            // On a full disk the part that was written would take up what is left. What cannot be removed is written
-            // over by the next attempt.
+            // On a full disk the partial file would use up the remaining space. If it cannot be removed, the next
+            // attempt overwrites it.
             let _ = self.disk.remove(&beside);
         }
         kept
     }
 
-    /// Takes a file that lies whole under the name `beside` into the store.
+    /// Moves the complete temporary file `beside` into the store.
     pub(in crate::raft) async fn adopt(
         &self,
         beside: &str,
@@ -121,7 +120,7 @@ impl<R: Runtime> SnapshotStore<R> {
         self.disk.sync_dir(DIRECTORY).await?;
         {
             let mut current = self.current.lock().expect("no panic while held");
-            // One built here may be overtaken by one that arrived meanwhile.
+            // A snapshot built here may be older than one received meanwhile.
             if current.as_ref().is_none_or(|(newest, _)| newest.last_log_id <= meta.last_log_id) {
                 *current = Some((meta, snapshot.clone()));
             }
@@ -138,7 +137,6 @@ impl<R: Runtime> SnapshotStore<R> {
         }
     }
 
-    /// The disk the files lie on.
     pub(in crate::raft) fn disk(&self) -> &R::Disk {
         &self.disk
     }
@@ -166,7 +164,7 @@ fn unreadable(name: &str, damage: &SnapshotDamage) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{name}: {damage}"))
 }
 
-/// The outer error is the disk's, the inner one the file's.
+/// The outer error is an I/O error, the inner one corruption.
 async fn read_back<R: Runtime>(disk: &R::Disk, path: &str) -> io::Result<Result<(ParsedSnapshot<R>, u64), SnapshotDamage>> {
     let (disk, path) = (disk.clone(), path.to_owned());
     R::spawn_blocking(move || {
@@ -176,12 +174,12 @@ async fn read_back<R: Runtime>(disk: &R::Disk, path: &str) -> io::Result<Result<
     .await?
 }
 
-/// Reads a file that has just arrived, checking all of it.
+/// Reads and verifies a received file.
 pub(super) async fn check<R: Runtime>(disk: &R::Disk, path: &str) -> io::Result<Result<ParsedSnapshot<R>, SnapshotDamage>> {
     Ok(read_back::<R>(disk, path).await?.map(|(parsed, _)| parsed))
 }
 
-/// Sorts as the snapshots do.
+/// Names sort in snapshot order.
 pub(super) fn name_of<R: Runtime>(meta: &SnapshotMeta<R>) -> String {
     let (index, term) = meta.last_log_id.as_ref().map_or((0, 0), |id: &LogId<R>| (id.index(), id.committed_leader_id().term));
     format!("{DIRECTORY}/{index:020}-{term:020}{SUFFIX}")

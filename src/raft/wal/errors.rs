@@ -1,20 +1,20 @@
-//! How a log can fail to open, and to go on.
+//! Errors of the write-ahead log.
 
 use super::recover::LogDamage;
 use std::io;
 
-/// Why a log did not open.
+/// Why the write-ahead log could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenWalError {
-    /// The disk said no.
+    /// An I/O error.
     #[error("write-ahead log: {what}: {source}")]
     Disk {
-        /// What was being done.
+        /// The operation that failed.
         what: String,
-        /// The disk's account.
+        /// The error from the operating system.
         source: io::Error,
     },
-    /// The log holds what cannot be trusted.
+    /// The log is corrupt.
     #[error(
         "write-ahead log: {0}. Nothing was changed. If this server's data cannot be restored from a copy of its disk, remove it from the \
          cluster, empty its data directory and let it join again: the other servers have what it had"
@@ -22,16 +22,16 @@ pub enum OpenWalError {
     Damaged(#[from] LogDamage),
 }
 
-/// Why a log cannot go on. Once it has failed, everything asked of it fails alike: after a failed write or sync nothing
-/// is known of what the disk holds, and trying again would only seem to succeed.
+/// A fatal error of the write-ahead log, which every later operation returns too. After a failed write or fsync the
+/// disk's contents are unknown, and a retry would only seem to succeed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "write-ahead log: {what}: {why}. Nothing is known of what the disk holds now: the server must stop, and start again from what it finds"
 )]
 pub struct WalError {
-    /// What was being done.
+    /// The operation that failed.
     pub(super) what: String,
-    /// The disk's account.
+    /// The error from the operating system.
     pub(super) why: String,
 }
 

@@ -1,4 +1,4 @@
-//! Group commit: one sync makes all durable that was written before it began.
+//! Group commit: one fsync makes everything durable that was written before it began.
 
 use super::errors::WalError;
 use super::format::file_name;
@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// A larger buffer is given back instead of used again.
+/// A larger buffer is freed instead of reused.
 const KEPT_BUFFER: usize = 1 << 20;
-/// Buffers kept to be used again.
+/// The size of the buffer pool.
 const KEPT_BUFFERS: usize = 4;
 
-/// Syncs what is written, for as long as the log is open and well. What was written before it closed is synced.
+/// The flush loop. It runs until the log fails or closes, and syncs everything written before the close.
 pub(super) async fn flush_until_closed<R: Runtime, D: Disk>(shared: Arc<SharedLog<D>>) {
     let mut syncer = shared.disk.syncer();
     loop {
@@ -34,11 +34,11 @@ enum Flushed {
     End,
 }
 
-/// What one sync is to make durable.
+/// The writes that one fsync covers.
 struct SyncBatch<F> {
     writes: Vec<Unsynced<F>>,
     waiting: Vec<DurabilityNotice>,
-    /// The last sequence among the writes.
+    /// The last sequence number among them.
     written: u64,
 }
 
@@ -68,8 +68,8 @@ async fn flush_once<R: Runtime, D: Disk>(shared: &SharedLog<D>, syncer: &mut imp
         if !shared.is_sync_refused.swap(true, Ordering::AcqRel) {
             tracing::warn!(%error, "no space to make the write-ahead log durable: writes are refused until there is");
         }
-        // The kernel may have dropped all that was not on the disk, and says so only once: everything written until now
-        // is written again.
+        // The kernel may have dropped the dirty pages, and reports that only once. So everything unsynced is written
+        // again.
         shared.refused_syncs.fetch_add(1, Ordering::AcqRel);
         sleep::<R>(FULL_DISK_BACKOFF).await;
         batch.take_all_written(shared);
@@ -95,7 +95,7 @@ async fn flush_once<R: Runtime, D: Disk>(shared: &SharedLog<D>, syncer: &mut imp
 }
 
 impl<F: DiskFile> SyncBatch<F> {
-    /// Takes in what was written meanwhile, and who waits for it.
+    /// Adds the writes made meanwhile, and their waiters.
     fn take_all_written<D: Disk<File = F>>(&mut self, shared: &SharedLog<D>) {
         let mut state = shared.state();
         self.writes.append(&mut state.unsynced);
@@ -103,7 +103,7 @@ impl<F: DiskFile> SyncBatch<F> {
         self.written = state.written;
     }
 
-    /// Syncs each segment once, in order. The error comes with the number of its segment.
+    /// Syncs each segment once, in order. An error comes with its segment's number.
     async fn make_durable<D: Disk<File = F>>(
         &mut self,
         shared: &SharedLog<D>,

@@ -1,4 +1,4 @@
-//! The bytes of a segment file.
+//! The format of a segment file.
 //!
 //! A segment begins with a header of its own in the first [`RECORDS`] bytes, so that no later write touches its
 //! sectors: magic, version, the segment's number, a secret and a checksum. Records follow without gaps, each [`HEADER`]
@@ -15,21 +15,21 @@
 //! | 8 | index |
 //! | 8 | term |
 //!
-//! Between header and records, where the first release (fbae89b) does not look, stand two notes, each in a sector of
-//! its own and with a checksum over secret and number, so that those of an earlier use of the file are void:
+//! Between header and records, where release 0.1.0 does not read, are two notes, each in a sector of its own and with a
+//! checksum over secret and number, so that those of an earlier use of the file are void:
 //!
 //! | at | bytes | note |
 //! |---|---|---|
 //! | 512 | 8 + 4 | the length the file was made with: a shorter one has lost its end |
-//! | 1024 | 4 | records go on in the next segment: one that is missing then, or damaged, held something |
+//! | 1024 | 4 | records go on in the next segment: if that is missing or corrupt, data was lost |
 //!
-//! Integers are little-endian. The secret makes stale records of a recycled segment invalid, and keeps what a client
-//! put into a value from ever looking like a record.
+//! Integers are little-endian. The secret makes stale records of a recycled segment invalid, and keeps a client's value
+//! from ever looking like a record.
 
-/// Where records begin.
+/// The offset of the first record.
 pub const RECORDS: u64 = 4096;
 
-/// Bytes of a record before its body.
+/// The size of a record's header.
 pub const HEADER: usize = 49;
 
 /// Newest segment version this release reads, and the one it writes.
@@ -37,17 +37,17 @@ const VERSION: u32 = 1;
 
 const MAGIC: [u8; 8] = *b"MUSTRWAL";
 
-/// Bytes of the segment's header that mean something.
+/// The used bytes of the segment's header.
 pub const SEGMENT_HEADER: usize = 32;
 
-/// Where a segment says how long it was made.
+/// The offset of the note with the segment's original length.
 const LENGTH_NOTE: u64 = 512;
 
-/// Where a segment says that the next one is in use.
+/// The offset of the note that the next segment is in use.
 pub const NEXT_NOTE: u64 = 1024;
 
-/// What a disk writes at once. A power loss may spoil the whole of it, so what is written at different times stands in
-/// different ones.
+/// A disk's unit of writing. A power loss may corrupt a whole sector, so data written at different times goes into
+/// different sectors.
 const SECTOR: u64 = 512;
 
 const _: () = assert!(SEGMENT_HEADER as u64 <= LENGTH_NOTE && LENGTH_NOTE.is_multiple_of(SECTOR), "the length is noted behind the header");
@@ -56,26 +56,25 @@ const _: () =
 const _: () =
     assert!(NEXT_NOTE + SECTOR <= RECORDS && RECORDS.is_multiple_of(SECTOR), "the first record spoils no note, and none spoils it");
 
-/// What a record says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecordKind {
-    /// First of a segment: `index` of the first entry that is not purged, `term` of the one before it, the vote as
-    /// body.
+    /// A segment's first record: the `index` of the first unpurged entry, the `term` of the one before it, and the vote
+    /// as body.
     Checkpoint,
     /// The vote as body.
     Vote,
     /// A log entry.
     Entry,
-    /// Entries from `index` on are gone.
+    /// Entries from `index` on are removed.
     Truncate,
-    /// Entries up to `index`, of `term`, are gone.
+    /// Entries up to `index`, which is of `term`, are removed.
     Purge,
 }
 
 impl RecordKind {
     const ALL: [RecordKind; 5] = [RecordKind::Checkpoint, RecordKind::Vote, RecordKind::Entry, RecordKind::Truncate, RecordKind::Purge];
 
-    /// Zero is no kind: neither is a field of zeros a record.
+    /// No kind is zero, so zeroed space never parses as a record.
     fn byte(self) -> u8 {
         self as u8 + 1
     }
@@ -88,9 +87,8 @@ impl RecordKind {
 /// A record without its body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordHeader {
-    /// What it says.
     pub kind: RecordKind,
-    /// Its place in the order of all records, from 1.
+    /// Its position among all records, from 1.
     pub sequence: u64,
     /// The last sequence known durable when it was written.
     pub durable: u64,
@@ -102,25 +100,25 @@ pub struct RecordHeader {
     pub term: u64,
 }
 
-/// Which segment, and what its records are sealed with.
+/// A segment's identity, which is mixed into the checksum of each record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentSeal {
     /// The segment's number, from 1.
     pub number: u64,
-    /// Drawn when the segment was made.
+    /// Random, chosen when the segment is created.
     pub secret: u64,
 }
 
-/// Why a segment's header is not one.
+/// Why a segment's header is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
-    /// It is of a newer release.
+    /// A newer release wrote it.
     #[error("version {0} is newer than {VERSION}, the newest this release reads: start the release that wrote it")]
     NewerVersion(u32),
-    /// Too short, another file's, or damaged.
+    /// Truncated, corrupt, or not a segment.
     #[error("the header is damaged")]
     Damaged,
-    /// Its number is not the one in the file's name.
+    /// Its number differs from the one in the file name.
     #[error("the header says segment {0}")]
     Number(u64),
 }
@@ -151,8 +149,7 @@ impl SegmentSeal {
         }
     }
 
-    /// Header and notes of a segment whose file is `length` bytes long and whose next one is not in use: all that comes
-    /// before the records.
+    /// Everything before the records: the header and notes of a file of `length` bytes whose next segment is unused.
     pub fn front(&self, length: u64) -> Vec<u8> {
         let mut out = self.header().to_vec();
         out.resize(LENGTH_NOTE as usize, 0);
@@ -161,7 +158,7 @@ impl SegmentSeal {
         out
     }
 
-    /// What stands at [`LENGTH_NOTE`] of a file that is `length` bytes long.
+    /// The contents of [`LENGTH_NOTE`] for a file of `length` bytes.
     fn length_note(&self, length: u64) -> [u8; 12] {
         let mut note = [0; 12];
         note[..8].copy_from_slice(&length.to_le_bytes());
@@ -169,19 +166,19 @@ impl SegmentSeal {
         note
     }
 
-    /// The length the file was made with; `None` if an earlier release made it.
+    /// The file's original length; `None` if an earlier release created it.
     pub fn noted_length(&self, bytes: &[u8]) -> Option<u64> {
         let note = bytes.get(LENGTH_NOTE as usize..)?.first_chunk::<12>()?;
         let length = u64_at(note, 0);
         (*note == self.length_note(length)).then_some(length)
     }
 
-    /// What stands at [`NEXT_NOTE`] once records go on in the next segment.
+    /// The contents of [`NEXT_NOTE`] once records continue in the next segment.
     pub fn next_note(&self) -> [u8; 4] {
         self.checksum(b"next").to_le_bytes()
     }
 
-    /// Whether records went on in the next segment, as far as this one's release noted it.
+    /// Whether the note says that records continue in the next segment. An earlier release wrote none.
     pub fn has_next_note(&self, bytes: &[u8]) -> bool {
         bytes.get(NEXT_NOTE as usize..).is_some_and(|rest| rest.starts_with(&self.next_note()))
     }
@@ -207,7 +204,7 @@ impl SegmentSeal {
         bytes[..4].copy_from_slice(&sum.to_le_bytes());
     }
 
-    /// The record at the front of `bytes` and the length of its body, if it is whole and this segment's.
+    /// The record at the start of `bytes` and its body's length, if it is complete and belongs to this segment.
     pub fn open(&self, bytes: &[u8]) -> Option<(RecordHeader, usize)> {
         let (record, length) = claim(bytes)?;
         let sealed = bytes.get(4..HEADER + length)?;
@@ -215,10 +212,10 @@ impl SegmentSeal {
     }
 }
 
-/// No log lives long enough for a sequence or an index to reach this; one that claims it is no record.
+/// No real log reaches this sequence number or index, so a record that claims it is invalid.
 const BEYOND: u64 = 1 << 62;
 
-/// What the front of `bytes` claims to be, unproven. Cheap: most bytes that are no record claim nonsense.
+/// Parses a record header without verifying its checksum. This cheaply rejects most bytes that are not a record.
 pub fn claim(bytes: &[u8]) -> Option<(RecordHeader, usize)> {
     if bytes.len() < HEADER {
         return None;
