@@ -1,6 +1,6 @@
-//! The bodies of the calls between servers.
+//! The bodies of Raft's RPCs.
 //!
-//! Each names the server it is meant for: an address may by now belong to another.
+//! Each names its target server, because an address may have been reassigned.
 
 use super::snapshot::SnapshotOffer;
 use super::types::{LogEntry, LogId, Types, Vote, needs};
@@ -12,11 +12,11 @@ use openraft::raft::AppendEntriesRequest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// The newest version of requests: that of the newest entry in them.
+/// A request's version is that of its newest entry.
 const REQUEST_VERSION: u8 = FormatLevel::NEWEST.version();
 /// The newest version of replies.
 const VERSION: u8 = 1;
-/// Longest body of an append with more than one entry. One entry goes whatever its length.
+/// The limit on an append with several entries. A single entry may be larger.
 pub(super) const APPEND_BYTES: usize = 2 << 20;
 
 /// A request to one server.
@@ -26,49 +26,48 @@ struct Addressed<T> {
     request: T,
 }
 
-/// The body of a request to `server` that every release reads.
+/// Encodes a request to `server` that every release can read.
 pub(super) fn request<T: Serialize>(server: NodeId, request: &T) -> Bytes {
     request_at(FormatLevel::FIRST, server, request)
 }
 
-/// The body of a request that needs a format level.
+/// Encodes a request that needs a format level.
 fn request_at<T: Serialize>(needed: FormatLevel, server: NodeId, request: &T) -> Bytes {
     codec::encode(needed.version(), &Addressed { server, request }).into()
 }
 
-/// Why a body was not taken.
+/// Why a body was rejected.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BodyError {
-    /// The bytes cannot be read.
+    /// It cannot be decoded.
     #[error(transparent)]
     Codec(#[from] CodecError),
-    /// Meant for someone else.
+    /// It is addressed to another server.
     #[error("this server is {me}, not {meant}")]
     NotMe {
-        /// The id of this server.
+        /// This server's ID.
         me: NodeId,
-        /// The one it was meant for.
+        /// The addressee's ID.
         meant: NodeId,
     },
 }
 
-/// Reads what [`request`] wrote.
+/// Decodes the output of [`request`].
 pub(super) fn open_request<T: DeserializeOwned>(me: NodeId, what: &'static str, body: &[u8]) -> Result<T, BodyError> {
     let Addressed { server, request } = codec::decode::<Addressed<T>>(what, REQUEST_VERSION, body)?;
     if server == me { Ok(request) } else { Err(BodyError::NotMe { me, meant: server }) }
 }
 
-/// The body of a reply.
 pub(super) fn reply<T: Serialize>(reply: &T) -> Bytes {
     codec::encode(VERSION, reply).into()
 }
 
-/// Reads what [`reply`] wrote.
+/// Decodes the output of [`reply`].
 pub(super) fn open_reply<T: DeserializeOwned>(what: &'static str, body: &[u8]) -> Result<T, CodecError> {
     codec::decode(what, VERSION, body)
 }
 
-/// The body of an append, cut to the entries that fit into `limit` bytes.
+/// Encodes an append, truncated to the entries that fit in `limit` bytes.
 pub(super) fn append<R: Runtime>(server: NodeId, append: &mut AppendEntriesRequest<Types<R>>, limit: usize) -> Bytes {
     loop {
         let needed = append.entries.iter().map(|entry| needs::<R>(&entry.payload)).max().unwrap_or_default();
@@ -81,34 +80,33 @@ pub(super) fn append<R: Runtime>(server: NodeId, append: &mut AppendEntriesReque
     }
 }
 
-/// A part of a snapshot. An empty one asks which part is wanted.
+/// A snapshot chunk. An empty one asks for the offset to resume at.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
 pub(super) struct SnapshotPart<R: Runtime> {
-    /// The leader that sends it.
+    /// The sending leader.
     pub(super) vote: Vote<R>,
-    /// The snapshot that the part belongs to.
+    /// The snapshot that the chunk belongs to.
     pub(super) offer: SnapshotOffer<R>,
-    /// Where in it the part begins, in bytes.
+    /// The chunk's byte offset.
     pub(super) offset: u64,
-    /// CRC-32 of the part.
+    /// The chunk's CRC-32.
     pub(super) sum: u32,
-    /// The bytes of this part.
     #[serde(with = "serde_bytes")]
     pub(super) bytes: Vec<u8>,
 }
 
-/// What came of a part.
+/// The reply to a chunk.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
 pub(super) enum PartReply<R: Runtime> {
-    /// Go on at this offset.
+    /// Continue at this offset.
     Wants(u64),
-    /// The snapshot is in place, or the receiver is past it, or follows a newer leader: its vote tells.
+    /// The snapshot is installed, or the receiver is past it, or follows a newer leader. Its vote shows which.
     Settled(Vote<R>),
 }
 
-/// The last entry of an append, or what precedes it.
+/// An append's last entry, or its previous entry if it is empty.
 pub(super) fn last_of<R: Runtime>(append: &AppendEntriesRequest<Types<R>>) -> Option<LogId<R>> {
     append.entries.last().map(|entry: &LogEntry<R>| entry.log_id).or(append.prev_log_id)
 }

@@ -1,5 +1,4 @@
-//! The calling side's task of one connection: dial, say hello, then carry calls out and replies in until there is a
-//! reason to stop.
+//! The client's task for one connection: dial, handshake, then send requests and receive replies until it ends.
 
 use super::counters::{Counters, count};
 use super::frame::{Frame, FrameKind};
@@ -21,23 +20,22 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Bytes handed to the stream's buffer ahead of what it has taken. What waits longer stays in the queue, where it can
-/// still be given up.
+/// The limit on buffered outgoing bytes. Further requests stay in the queue, where they can still be cancelled.
 const AHEAD: usize = 256 << 10;
 
-/// Round trips from this on are remembered, to explain failures.
+/// Round trips of at least this are remembered, to explain failures.
 const LONG_ROUND_TRIP: Duration = Duration::from_millis(100);
 /// Peers whose round trip is remembered.
 const MAX_ROUND_TRIPS: usize = 64;
 
-/// What every connection of a pool shares.
+/// State shared by all connections of a pool.
 pub(super) struct PoolSide {
     pub(super) hello: Hello,
     pub(super) limits: RpcLimits,
     pub(super) tls: Arc<AgentTls>,
     pub(super) counters: Counters,
     pub(super) round_trips: Mutex<BTreeMap<SocketAddr, Duration>>,
-    /// A peer has told its status.
+    /// Signals that a peer has reported its status.
     pub(super) statuses: watch::Sender<()>,
 }
 
@@ -51,7 +49,6 @@ impl PoolSide {
     }
 }
 
-/// Runs the connection to `peer` from its dial to its end.
 pub(super) async fn run<R: Runtime>(queue: Arc<Queue>, side: Arc<PoolSide>, peer: SocketAddr) {
     let opened = match timeout::<R, _>(side.limits.dial, open::<R>(&side, peer)).await {
         Ok(opened) => opened,
@@ -76,14 +73,14 @@ pub(super) async fn run<R: Runtime>(queue: Arc<Queue>, side: Arc<PoolSide>, peer
     }
 }
 
-/// Connects, in TLS if calls are to be, and meets the peer.
+/// Connects, with TLS if it is configured, and exchanges hellos.
 async fn open<R: Runtime>(side: &PoolSide, peer: SocketAddr) -> Result<FrameStream<MaybeTls<R::TcpStream>>, Cause> {
     let began = R::now();
     let stream = R::tcp_connect(peer).await.map_err(|e| Cause::Dial(e.to_string()))?;
     side.note_round_trip(peer, R::now().since(began));
     let stream = side.tls.call(stream, peer.ip(), side.hello.datacenter.as_str()).await.map_err(Cause::Tls)?;
     let mut wire = FrameStream::new(stream, hello::MAX_HELLO_BYTES);
-    // A server that refuses our certificate says so only after the handshake.
+    // A server that rejects our certificate says so only after the handshake.
     let lost = |e: std::io::Error| match is_of_tls(&e) {
         true => Cause::Tls(handshake_text(&e)),
         false => Cause::Dial(e.to_string()),
@@ -112,17 +109,17 @@ struct ConnectionDriver<'a, R: Runtime, S> {
     side: &'a PoolSide,
     peer: SocketAddr,
     wire: FrameStream<S>,
-    /// Since when the peer has owed us any sign of life. Giving a call up does not end it: the peer answers a cancel,
+    /// Since when the peer has owed us a frame. Cancelling a call does not reset it, because the peer answers a cancel
     /// too.
     owed_since: Option<Instant>,
-    /// Whether this silence has ended the calls that need a responsive peer.
+    /// Whether this silence has already failed the calls that need a responsive peer.
     has_given_up: bool,
-    /// Whether calls are held back until the peer is heard.
+    /// Whether calls are held back until the peer responds.
     is_probing: bool,
     heard: Instant,
-    /// When a call went out on the quiet connection. The peer answers that at once, if only that it is alive.
+    /// When a call was sent on an idle connection. The peer answers at once, if only with a keepalive.
     pinged: Option<Instant>,
-    /// Last time anything was sent or heard.
+    /// The last time anything was sent or received.
     used: Instant,
     clock: Pin<Box<R::Sleep>>,
     armed: Instant,
@@ -159,7 +156,7 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
                 Ok(false) => {}
                 Err(cause) => return Poll::Ready(cause),
             }
-            // Whatever has arrived is heard before silence is judged: this process may have stood still.
+            // Read before checking for silence, because this process may have stalled.
             match self.wire.poll_read(cx) {
                 Poll::Ready(Ok(())) => {
                     if let Err(cause) = self.hear() {
@@ -172,7 +169,7 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
         }
     }
 
-    /// Reads what a peer sent before it closed: replies, and which calls it did not begin.
+    /// Reads what a peer sent before it closed: replies, and which calls it never started.
     fn last_words(&mut self, cx: &mut Context<'_>) -> Option<Cause> {
         while let Poll::Ready(Ok(())) = self.wire.poll_read(cx) {
             if let Err(cause) = self.hear() {
@@ -182,7 +179,7 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
         None
     }
 
-    /// Moves calls to the wire while it has room; whether there were any.
+    /// Moves queued calls to the stream while it has space. Returns whether there were any.
     fn take_calls(&mut self, cx: &mut Context<'_>) -> Result<bool, Cause> {
         let is_full = |wire: &FrameStream<S>| is_at_bound("call-buffer", wire.unwritten(), AHEAD, 64) || wire.is_backlogged();
         let now = R::now();
@@ -193,7 +190,7 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
             && now.since(self.heard) > self.side.limits.unprobed
             && self.queue.has_unsent_patient_call()
         {
-            // Every release answers a cancel with a sign of life, and no call has the id 0.
+            // A ping: every release answers a cancel with a keepalive, and no call has ID 0.
             self.wire.push(&Frame::plain(FrameKind::Cancel, 0, Bytes::new()));
             self.is_probing = true;
             self.owed_since.get_or_insert(now);
@@ -222,12 +219,12 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
         }
     }
 
-    /// Hands out the replies among the bytes read.
+    /// Dispatches the replies among the bytes read.
     fn hear(&mut self) -> Result<(), Cause> {
         self.used = R::now();
         (self.heard, self.is_probing) = (self.used, false);
         if self.has_given_up {
-            // Before the replies: their callers may call again at once.
+            // Before the replies, whose callers may call again at once.
             self.queue.note(|peer| peer.is_unresponsive = false);
         }
         if let Some(sent) = self.pinged.take() {
@@ -273,11 +270,11 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
         Cause::Lost(why)
     }
 
-    /// Sleeps towards whichever end is nearer. The timer is moved forward only when it fires, not by every call.
+    /// Sleeps until the nearest timeout. The timer is reset only when it fires, not on every call.
     fn poll_clock(&mut self, cx: &mut Context<'_>) -> Poll<Cause> {
         let limits = &self.side.limits;
         loop {
-            // To start a large transfer again elsewhere would cost more than to wait.
+            // Restarting a large transfer elsewhere would cost more than waiting.
             let is_patient = self.has_given_up || self.wire.is_receiving() || limits.silence <= limits.unresponsive;
             let allowed = if is_patient { limits.silence } else { limits.unresponsive };
             let end = self.owed_since.map_or(self.used + limits.idle, |since| since + allowed);
@@ -292,7 +289,7 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
             } else if self.owed_since.is_some() && !is_patient {
                 self.has_given_up = true;
                 self.queue.give_up_on_peer();
-                // The cancels have to be sent.
+                // The cancels must be sent.
                 cx.waker().wake_by_ref();
             } else if self.owed_since.is_some() {
                 return Poll::Ready(Cause::Silent);

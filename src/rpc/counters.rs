@@ -1,19 +1,19 @@
-//! What went over the connections and what went wrong, counted for `/v1/agent/metrics`.
+//! RPC counters for `/v1/agent/metrics`.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
-        /// Live counts since the start, of one [`Pool`](super::RpcPool) or one [`serve`](super::serve).
+        /// Live counters of one [`RpcPool`](super::RpcPool) or one [`serve`](super::serve).
         #[derive(Debug, Default)]
         pub struct Counters { $($(#[$doc])* pub(super) $name: AtomicU64),* }
 
-        /// The counts at one time.
+        /// A snapshot of the counters.
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
         pub struct CounterValues { $($(#[$doc])* pub $name: u64),* }
 
         impl Counters {
-            /// The counts now. They are read one by one: under load two of them may be a call apart.
+            /// Reads the counters one by one, so under load they may be slightly inconsistent.
             pub fn tally(&self) -> CounterValues {
                 CounterValues { $($name: self.$name.load(Relaxed)),* }
             }
@@ -22,19 +22,19 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Connections opened or accepted, hello included.
+    /// Connections that completed the hello.
     connected,
-    /// Dials that failed and hellos that were refused or did not come.
+    /// Failed dials, and hellos that were rejected or timed out.
     refused,
-    /// Connections turned away because their address had as many as it may.
+    /// Connections rejected by the per-address limit.
     over_limit,
-    /// Frames that made no sense; each closed its connection.
+    /// Malformed frames. Each closed its connection.
     malformed,
-    /// Connections lost or dropped while calls were under way.
+    /// Connections lost with calls in flight.
     lost,
     /// Requests sent or received.
     requests,
-    /// Requests the caller gave up before their reply.
+    /// Requests that the caller cancelled before the reply.
     abandoned,
 }
 

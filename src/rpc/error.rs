@@ -1,17 +1,17 @@
-//! How a call can fail, sorted by what the caller may do next.
+//! RPC errors, classified by whether the caller may retry.
 
 use std::fmt;
 
-/// A call without a reply.
+/// Why an RPC returned no reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// The peer has not begun to handle it and never will: safe to repeat, here or elsewhere.
+    /// The peer never started it, so it is safe to retry anywhere.
     #[error("not sent: {0}")]
     NotSent(Cause),
-    /// It went out and no reply came: it may or may not have had its effect.
+    /// It was sent but got no reply, and may or may not have taken effect.
     #[error("outcome unknown: {0}")]
     Unknown(Cause),
-    /// The peer's handler answered with this text.
+    /// The peer's handler returned this error.
     #[error("{0}")]
     Refused(String),
 }
@@ -19,30 +19,30 @@ pub enum CallError {
 /// Why a call was not sent or not answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Cause {
-    /// No connection could be made.
+    /// Connecting failed.
     Dial(String),
-    /// The peer did not want us: its own text.
+    /// The peer rejected our hello with this message.
     Hello(String),
-    /// No agreement on TLS: one side does not trust the other's certificate, or has none.
+    /// The TLS handshake failed: one side does not trust the other's certificate, or has none.
     Tls(String),
-    /// The body is longer than a frame may be, in bytes.
+    /// The body exceeds the frame size limit.
     TooLong {
-        /// The body's length.
+        /// The body's length in bytes.
         length: usize,
-        /// The longest body there may be.
+        /// The limit in bytes.
         limit: usize,
     },
-    /// Too many calls, or too many bytes, wait for this peer already.
+    /// Too many calls or bytes are already queued for this peer.
     QueueFull,
-    /// The peer holds as many long waits of ours as it allows.
+    /// The peer's limit on our blocking queries is reached.
     Busy,
-    /// The caller's time was over.
+    /// The call timed out.
     Patience,
-    /// Nothing was heard from the peer for as long as a live one would stay silent.
+    /// The peer sent nothing, not even a keepalive, within the idle timeout.
     Silent,
     /// The connection was lost.
     Lost(String),
-    /// The pool was dropped, or the connection stood idle for so long that it was closed.
+    /// The pool was dropped, or the connection was closed as idle.
     Closed,
 }
 

@@ -1,10 +1,9 @@
 //! The wire format.
 //!
-//! A frame is a header of [`HEADER`] bytes and a body. The header is what bincode makes, with fixed little-endian
-//! integers, of `(length: u32, protocol: u8, kind: u8, method: u16, id: u64, patience:
-//! u32)`: the length counts everything behind itself, the id ties a reply to its request and is never used twice on a
-//! connection, the patience is what is left of the caller's time in milliseconds. Fields that a kind has no use for are
-//! zero.
+//! A frame is a header of [`HEADER`] bytes and a body. The header is the bincode encoding, with fixed little-endian
+//! integers, of `(length: u32, protocol: u8, kind: u8, method: u16, id: u64, patience: u32)`. `length` counts
+//! everything after itself. `id` matches a reply to its request, and is never reused on a connection. `patience` is the
+//! caller's remaining timeout in milliseconds. Unused fields are zero.
 //!
 //! The kinds from [`FrameKind::Part`] on are sent only to a peer whose hello names protocol 2. The header is the same.
 
@@ -12,44 +11,46 @@ use super::Method;
 use bytes::{Buf, Bytes, BytesMut};
 use std::time::Duration;
 
-/// The protocol that every release speaks, and that every header names. Two sides that share none part at the hello.
+/// The protocol that every release speaks, and that every header names. Peers without a common protocol disconnect at
+/// the hello.
 pub(super) const PROTOCOL: u8 = 1;
 
-/// The newest protocol spoken here.
+/// The newest protocol that this release speaks.
 pub(super) const NEWEST_PROTOCOL: u8 = 2;
 
-/// Bytes before the body.
+/// The size of a frame's header.
 pub(super) const HEADER: usize = 20;
 
-/// What the length field does not count: itself.
+/// The size of the length field, which does not count itself.
 const LENGTH: usize = 4;
 
-/// What a frame is.
+/// A frame's type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FrameKind {
-    /// First frame of each side: who speaks.
+    /// Each side's first frame, which identifies it.
     Hello,
-    /// A call.
+    /// The start of a call.
     Request,
-    /// The reply to a call.
+    /// The successful result of a call.
     Reply,
-    /// The handler's refusal of a call, or the refusal of a hello: text.
+    /// An error message for a call or a hello.
     Refusal,
-    /// The caller of this id waits no longer.
+    /// The caller has cancelled this call.
     Cancel,
-    /// No news, but the peer is there and handling.
+    /// A keepalive: the peer is still handling calls.
     Alive,
-    /// The call was not begun: too many of long patience are here already.
+    /// The call was not started, because too many blocking queries are open.
     Busy,
-    /// A piece of a large body. The frame of the same call that follows the pieces has the rest.
+    /// A chunk of a large body. The call's next other frame has the remainder.
     Part,
-    /// A piece of a large body was read.
+    /// Acknowledges a chunk, for flow control.
     PartRead,
     /// The server has lost contact with the leader.
     CutOff,
     /// The server has regained contact with the leader.
     Serving,
-    /// The server's last frame. The body lists the ids of the unanswered calls that it began; it began no others.
+    /// The server's last frame. The body lists the IDs of the unanswered calls that it has started; it started no
+    /// others.
     GoAway,
 }
 
@@ -64,22 +65,22 @@ impl FrameKind {
     }
 }
 
-/// One frame.
+/// A decoded frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Frame {
-    /// What it is.
+    /// The frame's type.
     pub kind: FrameKind,
     /// For a request, its method.
     pub method: Method,
-    /// The call it belongs to.
+    /// The ID of its call.
     pub id: u64,
-    /// For a request, milliseconds the caller will still wait.
+    /// For a request, the caller's remaining timeout in milliseconds.
     pub patience: u32,
-    /// The rest.
+    /// The payload, which is opaque here.
     pub body: Bytes,
 }
 
-/// Why bytes are no frame. The stream cannot be read on from there.
+/// Why a frame is malformed. The stream cannot be read any further.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// A length too small for a header or too large for the limit.
@@ -90,19 +91,19 @@ pub enum FrameError {
         /// The largest allowed.
         limit: usize,
     },
-    /// A handshake of TLS instead of a frame.
+    /// The bytes are a TLS handshake.
     #[error("it speaks TLS, and this agent has no certificate: set cert_file and key_file")]
     Tls,
-    /// Not the protocol agreed on.
+    /// The protocol number is not the negotiated one.
     #[error("frame of protocol {0}, not {PROTOCOL}")]
     Protocol(u8),
-    /// No kind has this number.
+    /// The frame type is unknown.
     #[error("frame kind {0} is unknown")]
     Kind(u8),
 }
 
 impl Frame {
-    /// A frame about call `id` that has only a body.
+    /// A frame for call `id` without a method or timeout.
     pub(super) fn plain(kind: FrameKind, id: u64, body: Bytes) -> Frame {
         Frame { kind, method: Method(0), id, patience: 0, body }
     }
@@ -121,14 +122,14 @@ impl Frame {
     }
 }
 
-/// Milliseconds of `patience`, rounded up so that what is left never looks like nothing.
+/// Milliseconds, rounded up so that a remaining timeout is never zero.
 pub(super) fn millis(patience: Duration) -> u32 {
     u32::try_from(patience.as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX)
 }
 
-/// Takes the next frame off the front of `input`; `Ok(None)` if more bytes are needed. Bodies up to `limit` bytes.
+/// Splits the next frame off `input`, with a body of up to `limit` bytes. `Ok(None)` if more bytes are needed.
 ///
-/// Its body shares `input`'s memory. No length found inside costs memory before the bytes themselves are there.
+/// The body shares `input`'s memory. A length field causes no allocation before its bytes have arrived.
 pub fn read_frame(input: &mut BytesMut, limit: usize) -> Result<Option<Frame>, FrameError> {
     let Some(length) = claimed_length(input, limit)? else { return Ok(None) };
     let Some(&[protocol, kind]) = input.get(4..6) else { return Ok(None) };

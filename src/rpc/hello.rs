@@ -1,33 +1,34 @@
-//! The first frame each side of a connection says.
+//! The hello: the first frame from each side of a connection.
 
 use super::frame::{NEWEST_PROTOCOL, PROTOCOL};
 use crate::model::{Datacenter, NodeName, codec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Version of the hello's own encoding. It outlives protocol versions: two releases must be able to disagree politely.
+/// The version of the hello's own encoding. It outlives protocol versions, so that incompatible releases can still
+/// report that.
 const HELLO_VERSION: u8 = 1;
 
-/// Longest hello in bytes. Before it was heard nobody is given more memory.
+/// Limits the memory that an unidentified peer can use.
 pub(super) const MAX_HELLO_BYTES: usize = 1 << 10;
 
-/// What kind of agent speaks.
+/// The kind of agent at one end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerRole {
     /// Takes part in Raft.
     Server,
-    /// A client agent: it takes no calls.
+    /// A client agent, which accepts no RPCs.
     Client,
 }
 
-/// Who an agent says it is.
+/// The identity that an agent claims.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hello {
     /// Server or client.
     pub role: PeerRole,
-    /// The datacenter that the connection is for. A server calls another one as that one's client agent.
+    /// The datacenter that the connection is for. A server calls another datacenter in the role of a client agent.
     pub datacenter: Datacenter,
-    /// Its name.
+    /// The agent's node name.
     pub node: NodeName,
 }
 
@@ -47,7 +48,7 @@ impl Hello {
         codec::encode(HELLO_VERSION, &HelloBody { oldest: PROTOCOL, newest: NEWEST_PROTOCOL, role, datacenter, node }).into()
     }
 
-    /// Reads `body` and decides whether `self` wants to talk to whoever sent it; the error is the text to refuse with.
+    /// Decodes the peer's hello and checks that it is acceptable. The error is the message to reject it with.
     pub(super) fn meet(&self, body: &[u8]) -> Result<Hello, String> {
         let HelloBody { oldest, newest, role, datacenter, node } =
             codec::decode("rpc hello", HELLO_VERSION, body).map_err(|e| format!("node {}: {e}", self.node))?;

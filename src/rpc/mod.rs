@@ -1,14 +1,12 @@
-//! Floor 4: calls between agents. Frames over one TCP stream a peer, many calls at once.
+//! Layer 4: RPC between agents. Concurrent calls are multiplexed as frames over one TCP connection per peer.
 //!
-//! [`RpcPool`] is the calling side: it opens a connection when one is first needed, shares it between all callers and
-//! throws it away when it has gone quiet. [`serve`] is the answering side: one task a connection, which reads requests,
-//! drives their [`Handler`] futures and writes the replies, so that whatever became ready together leaves in one write.
-//! Neither side spawns a task for a call.
+//! [`RpcPool`] is the client. It opens a connection on first use, shares it between all callers and closes it when it
+//! is idle. [`serve`] is the server. One task per connection reads requests, drives their [`Handler`] futures and
+//! writes the replies, so that replies which are ready together go out in one write. Neither side spawns a task per
+//! call.
 //!
-//! What a [`Method`] means and what its body holds belongs to whoever owns the method. Here a body is opaque bytes with
-//! a length.
-//!
-//! The wire format stands in `frame.rs`; what a connection says first in [`Hello`].
+//! Bodies are opaque bytes here; the module that owns a [`Method`] defines them. The wire format is in `frame.rs`, and
+//! the handshake in [`Hello`].
 
 mod conn;
 mod counters;
@@ -40,41 +38,40 @@ use bytes::Bytes;
 use std::future::Future;
 use std::net::SocketAddr;
 
-/// Which procedure a call is for. Opaque here: numbers are given out by the rooms that own the procedures.
+/// An RPC's method number, assigned by the module that owns it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Method(pub u16);
 
-/// Who makes a call.
+/// The sender of an RPC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Caller {
-    /// The other end of its connection.
+    /// The remote address of its connection.
     pub address: SocketAddr,
-    /// What it is. With `verify_server_hostname`, its certificate says so, too.
+    /// Its role. With `verify_server_hostname`, its certificate proves it.
     pub role: PeerRole,
 }
 
-/// What a server tells its callers about itself.
+/// The status that a server announces to its RPC clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServerStatus {
-    /// It can do their work.
+    /// It can serve their requests.
     Serving,
     /// It has no contact with a leader. Another server may have.
     CutOff,
-    /// Graceful shutdown: [`serve`] tells each caller which calls were begun, closes the connections and returns.
+    /// Graceful shutdown: [`serve`] tells each client which calls were started, closes the connections and returns.
     Closing,
 }
 
-/// Answers calls.
+/// Handles incoming RPCs.
 pub trait Handler: Clone + Send + Sync + 'static {
-    /// Answers one call of `caller`. `Err` reaches the caller as [`CallError::Refused`].
+    /// Handles one RPC. `Err` reaches the caller as [`CallError::Refused`].
     ///
-    /// The future is driven by the connection's own task, between its reads and writes: work that computes for longer
-    /// than about a millisecond between two awaits delays every other call of that peer and belongs in a task of its
-    /// own. It is dropped when the caller gives up, its patience is over or the connection is lost; what must then
-    /// still happen belongs in a task of its own, too.
+    /// The connection's task drives the future between its reads and writes. Computing for more than about 1 ms between
+    /// awaits delays that peer's other calls, so spawn such work. The future is dropped on cancellation, timeout or
+    /// connection loss, so also spawn work that must complete.
     fn handle(&self, caller: Caller, method: Method, body: Bytes) -> impl Future<Output = Result<Bytes, String>> + Send;
 
-    /// Follows this server's status. By default it always serves.
+    /// Watches this server's status. Default: always serving.
     fn status(&self) -> watch::Receiver<ServerStatus> {
         watch::channel(ServerStatus::Serving).1
     }

@@ -1,4 +1,4 @@
-//! The calling side: one connection a peer.
+//! The RPC client, with one connection per peer.
 
 use super::conn::{self, PoolSide};
 use super::counters::{CounterValues, count};
@@ -17,20 +17,19 @@ use std::time::Duration;
 /// How many blocking queries of one connection a server of protocol 1 holds.
 const MAX_WAITING_OF_PROTOCOL_1: usize = 16_000;
 
-/// How long a call waits for its reply. Each names the time that the peer needs to handle it.
+/// A call's timeout policy. The duration is the time that the peer needs to handle it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallTimeout {
-    /// No longer than that, connecting and transfer included.
+    /// A hard limit, including connecting and transfer.
     Fixed(Duration),
-    /// Beyond that while large frames move, and for [`RpcLimits::overtime`] while the peer says that it is handling the
-    /// call.
+    /// Extended while large frames are moving, and by up to [`RpcLimits::overtime`] while the peer sends keepalives.
     WhileAlive(Duration),
-    /// The same, but it ends as soon as the peer is [unresponsive](RpcLimits::unresponsive). For calls that are cheap
-    /// to repeat elsewhere.
+    /// The same, but it fails as soon as the peer is [unresponsive](RpcLimits::unresponsive). For calls that are cheap
+    /// to retry elsewhere.
     WhileResponsive(Duration),
 }
 
-/// Calls to any number of peers. Clones share their connections, which end with the last clone.
+/// A pool of RPC connections. Clones share them, and they close with the last clone.
 pub struct RpcPool<R> {
     shared: Arc<SharedPool>,
     runtime: PhantomData<R>,
@@ -38,8 +37,8 @@ pub struct RpcPool<R> {
 
 struct SharedPool {
     side: Arc<PoolSide>,
-    /// The newest connection of each peer, with the generation of [`AgentTls`] that it is from. Ended ones are cleared
-    /// out when another peer is added.
+    /// The newest connection to each peer, with its [`AgentTls`] generation. Closed ones are removed when a peer is
+    /// added.
     connections: Mutex<BTreeMap<SocketAddr, (u64, Arc<Queue>)>>,
 }
 
@@ -59,7 +58,7 @@ impl<R> Clone for RpcPool<R> {
 }
 
 impl<R: Runtime> RpcPool<R> {
-    /// A pool without connections, whose peers will hear `hello`. `tls` secures them.
+    /// An empty pool that identifies itself as `hello` and uses `tls`.
     pub fn new(hello: Hello, limits: RpcLimits, tls: Arc<AgentTls>) -> RpcPool<R> {
         let (counters, round_trips) = Default::default();
         RpcPool::on(Arc::new(PoolSide { hello, limits, tls, counters, round_trips, statuses: watch::channel(()).0 }))
@@ -69,25 +68,25 @@ impl<R: Runtime> RpcPool<R> {
         RpcPool { shared: Arc::new(SharedPool { side, connections: Mutex::default() }), runtime: PhantomData }
     }
 
-    /// A pool with connections of its own, whose calls never wait behind this one's. Both count together.
+    /// A pool with separate connections, whose calls never queue behind this one's. They share their counters.
     pub fn sibling(&self) -> RpcPool<R> {
         RpcPool::on(self.shared.side.clone())
     }
 
-    /// A pool for the servers of another datacenter, to which this agent is a client agent whatever it is at home.
+    /// A pool for another datacenter's servers, to which this agent acts as a client agent.
     pub fn to_datacenter(&self, datacenter: Datacenter, limits: RpcLimits) -> RpcPool<R> {
         let side = &self.shared.side;
         RpcPool::new(Hello { role: PeerRole::Client, datacenter, node: side.hello.node.clone() }, limits, side.tls.clone())
     }
 
-    /// Calls `method` at `to` and waits up to `patience` for the reply, the time to connect included.
+    /// Calls `method` at `to` and waits up to `time_limit` for the reply, including the time to connect.
     ///
-    /// Calls to one peer leave in the order they were made and are handled and answered in any. Dropping the future
-    /// gives the call up.
+    /// Calls to one peer are sent in order, and may be handled and answered in any order. Dropping the future cancels
+    /// the call.
     ///
     /// # Errors
-    /// [`CallError::NotSent`] is safe to repeat elsewhere, [`CallError::Unknown`] is not, [`CallError::Refused`] is the
-    /// handler's text.
+    /// [`CallError::NotSent`] is safe to retry, [`CallError::Unknown`] is not, and [`CallError::Refused`] is the
+    /// handler's error.
     pub async fn call(&self, to: SocketAddr, method: Method, body: Bytes, time_limit: Duration) -> Result<Bytes, CallError> {
         self.call_with(to, method, body, CallTimeout::Fixed(time_limit)).await
     }
@@ -103,11 +102,11 @@ impl<R: Runtime> RpcPool<R> {
         let mut call = loop {
             let (queue, is_new) = self.connection(to);
             let begun = queue.begin(limits, method, body.clone(), (limit, until));
-            // Only now: a dial that is refused before the call is queued would be made again, without a limit.
+            // Only after queueing: a dial that fails before that would be retried without limit.
             if is_new {
                 drop(R::spawn(conn::run::<R>(queue, self.shared.side.clone(), to)));
             }
-            // A connection can end between being found and being used; its successor is new.
+            // A connection may close between lookup and use. The next iteration opens a new one.
             if let Some(call) = begun? {
                 break call;
             }
@@ -131,7 +130,7 @@ impl<R: Runtime> RpcPool<R> {
         }
     }
 
-    /// Ends the calls that wait for the dial of `to`, as not sent.
+    /// Fails the calls that wait for the dial to `to`, as not sent.
     pub fn abandon_dial(&self, to: SocketAddr) {
         let queue = self.shared.connections.lock().expect("no panic while held").get(&to).map(|(_, queue)| queue.clone());
         queue.inspect(|queue| queue.fail_unless_connected(&Cause::Dial("another server answered first".to_owned())));
@@ -152,12 +151,12 @@ impl<R: Runtime> RpcPool<R> {
         self.condition(peer).is_unresponsive
     }
 
-    /// Whether `peer` is connected, and has said that it has no contact with a leader.
+    /// Whether `peer` is connected and has reported that it has no leader.
     pub fn is_cut_off(&self, peer: SocketAddr) -> bool {
         self.condition(peer).is_cut_off
     }
 
-    /// Changes when a peer says that it has lost or regained contact with a leader.
+    /// Signals when a peer reports that it has lost or regained its leader.
     pub fn watch_statuses(&self) -> watch::Receiver<()> {
         self.shared.side.statuses.subscribe()
     }
@@ -176,23 +175,23 @@ impl<R: Runtime> RpcPool<R> {
         self.shared.connections.lock().expect("no panic while held").get(&peer).map(|(_, queue)| queue.peer()).unwrap_or_default()
     }
 
-    /// Its bounds.
+    /// The pool's limits and timeouts.
     pub fn limits(&self) -> &RpcLimits {
         &self.shared.side.limits
     }
 
-    /// What has happened so far.
+    /// A snapshot of the pool's counters.
     pub fn tally(&self) -> CounterValues {
         self.shared.side.counters.tally()
     }
 
-    /// The calls to a peer, and whether their connection is yet to be started.
+    /// The queue for a peer, and whether its connection has yet to be started.
     fn connection(&self, to: SocketAddr) -> (Arc<Queue>, bool) {
         let mut connections = self.shared.connections.lock().expect("no panic while held");
         let generation = self.shared.side.tls.generation();
         match connections.get(&to) {
             Some((secured, queue)) if !queue.has_ended() && *secured == generation => (queue.clone(), false),
-            // One that is secured as before finishes its calls, and ends when it has had none for a while.
+            // A connection with the old TLS settings finishes its calls, and closes when it is idle.
             Some(_) | None => {
                 connections.retain(|_, (_, queue)| !queue.has_ended());
                 let queue = Arc::new(Queue::new());

@@ -1,4 +1,4 @@
-//! Where callers and the connection's task meet: calls waiting to be sent, calls waiting for a reply.
+//! The queue between callers and a connection's task: unsent calls, and calls that await a reply.
 
 use super::frame::{Frame, FrameKind, millis};
 use super::{CallError, CallTimeout, Cause, Method, RpcLimits};
@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Waker};
 use tokio::sync::oneshot;
 
-/// From this many calls under way on, the task lets every caller that is ready to run queue its call before it writes:
-/// one write for all. Below, a lone call is not delayed.
+/// With this many calls in flight, the task yields before writing, so that other ready callers share one write. Below
+/// that, a call is not delayed.
 const GATHER_FROM: usize = 4;
 
 /// The calls of one connection.
@@ -21,10 +21,10 @@ struct PendingCalls {
     last_id: u64,
     /// Every call without a reply.
     waiting: BTreeMap<u64, Waiter>,
-    /// Those of them that are not on the wire yet, oldest first; those given up meanwhile are still in here.
+    /// The unsent ones, oldest first. Cancelled calls are not removed from here.
     unsent: VecDeque<Unsent>,
     unsent_bytes: usize,
-    /// Sent, then given up: the peer is to be told.
+    /// Calls cancelled after sending, for which the peer gets a cancel frame.
     given_up: Vec<u64>,
     task: Option<Waker>,
     gathering: bool,
@@ -35,15 +35,15 @@ struct PendingCalls {
 /// What the connection's task knows of the peer.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct PeerCondition {
-    /// It has said hello.
+    /// The hello is complete.
     pub(super) is_connected: bool,
-    /// It speaks protocol 2, so it goes on handling a call beyond the call's timeout.
+    /// It speaks protocol 2, and so keeps handling a call beyond its timeout.
     pub(super) is_upgraded: bool,
     /// It owes a reply, and has been silent for [`RpcLimits::unresponsive`].
     pub(super) is_unresponsive: bool,
-    /// It has said that it has no contact with a leader.
+    /// It has reported that it has no leader.
     pub(super) is_cut_off: bool,
-    /// A large frame is on its way, in either direction.
+    /// A large frame is in transit, in either direction.
     pub(super) is_transferring: bool,
 }
 
@@ -60,16 +60,16 @@ struct Unsent {
     until: Instant,
 }
 
-/// What [`Queue::take`] found.
+/// The result of [`Queue::take`].
 pub(super) enum TakenCall {
-    /// Frames were handed over; among them this many requests.
+    /// Frames were passed to the stream.
     Frames {
         /// How many were requests.
         requests: usize,
     },
     /// Nothing waits to be sent.
     Nothing,
-    /// The connection is to end.
+    /// The connection must close.
     End(Cause),
 }
 
@@ -82,7 +82,7 @@ impl Queue {
         self.0.lock().expect("no panic while held")
     }
 
-    /// Queues a call. `Ok(None)`: this connection has ended, use another.
+    /// Queues a call. `Ok(None)` means that this connection has closed.
     pub(super) fn begin(
         self: &Arc<Queue>,
         limits: &RpcLimits,
@@ -113,7 +113,7 @@ impl Queue {
         Ok(Some(Call { queue: self.clone(), id, answer, over: false }))
     }
 
-    /// Hands frames to `send`, which takes their sizes into account and answers whether it has room for more.
+    /// Passes frames to `send`, which returns whether it has space for more.
     pub(super) fn take(&self, cx: &mut Context<'_>, now: Instant, mut send: impl FnMut(&Frame) -> bool) -> TakenCall {
         let mut calls = self.calls();
         if let Some(cause) = &calls.ended {
@@ -143,7 +143,7 @@ impl Queue {
         if requests + cancelled.len() == 0 { TakenCall::Nothing } else { TakenCall::Frames { requests } }
     }
 
-    /// Hands a reply to its caller. A reply nobody waits for is dropped: the caller gave up while it was on its way.
+    /// Delivers a reply to its caller. The reply to a cancelled call is dropped.
     pub(super) fn answer(&self, id: u64, reply: Result<Bytes, CallError>) {
         let waiter = self.calls().waiting.remove(&id);
         if let Some(waiter) = waiter {
@@ -151,20 +151,20 @@ impl Queue {
         }
     }
 
-    /// What is known of the peer; nothing once the connection has ended.
+    /// The peer's condition. It is reset once the connection has closed.
     pub(super) fn peer(&self) -> PeerCondition {
         let calls = self.calls();
         if calls.ended.is_none() { calls.peer } else { PeerCondition::default() }
     }
 
-    /// Notes something about the peer, and says whether a call is without a reply.
+    /// Updates the peer's condition. Returns whether any call awaits a reply.
     pub(super) fn note(&self, change: impl FnOnce(&mut PeerCondition)) -> bool {
         let mut calls = self.calls();
         change(&mut calls.peer);
         !calls.waiting.is_empty()
     }
 
-    /// Whether a call is about to be sent that would wait out a silence.
+    /// Whether an unsent call would keep waiting on a silent peer.
     pub(super) fn has_unsent_patient_call(&self) -> bool {
         let calls = self.calls();
         calls
@@ -174,7 +174,7 @@ impl Queue {
             .any(|waiter| matches!(waiter.timeout, CallTimeout::WhileAlive(_)))
     }
 
-    /// Ends the calls that can go elsewhere.
+    /// Fails the calls that can be retried elsewhere.
     pub(super) fn give_up_on_peer(&self) {
         let mut calls = self.calls();
         calls.peer.is_unresponsive = true;
@@ -184,7 +184,7 @@ impl Queue {
         ended.into_iter().for_each(|(_, waiter)| waiter.fail(&Cause::Silent));
     }
 
-    /// Ends the calls if the peer is still being dialed. The dial goes on.
+    /// Fails the calls if the peer is still being dialed. The dial continues.
     pub(super) fn fail_unless_connected(&self, cause: &Cause) {
         let mut calls = self.calls();
         let waiting = if calls.peer.is_connected { BTreeMap::new() } else { std::mem::take(&mut calls.waiting) };
@@ -192,17 +192,16 @@ impl Queue {
         waiting.into_values().for_each(|waiter| waiter.fail(cause));
     }
 
-    /// Corrects which calls the peer can have begun. The connection has to end after this.
+    /// Marks as unsent the calls that the peer cannot have started. The connection must close afterwards.
     pub(super) fn keep_sent(&self, may_be_begun: impl Fn(u64) -> bool) {
         self.calls().waiting.iter_mut().for_each(|(id, waiter)| waiter.sent &= may_be_begun(*id));
     }
 
-    /// Whether the connection has ended.
     pub(super) fn has_ended(&self) -> bool {
         self.calls().ended.is_some()
     }
 
-    /// Ends the connection if no call is under way.
+    /// Closes the connection if no call is in flight.
     pub(super) fn end_if_unused(&self, cause: Cause) -> bool {
         let mut calls = self.calls();
         if calls.waiting.is_empty() && calls.ended.is_none() {
@@ -211,8 +210,7 @@ impl Queue {
         calls.ended.is_some()
     }
 
-    /// Ends the connection: every caller hears why, and the task stops. The first cause stays. Returns how many calls
-    /// were under way.
+    /// Closes the connection: all calls fail with the first cause, and the task stops. Returns how many were in flight.
     pub(super) fn end(&self, cause: &Cause) -> usize {
         let mut calls = self.calls();
         calls.ended.get_or_insert_with(|| cause.clone());
@@ -227,7 +225,7 @@ impl Queue {
         lost
     }
 
-    /// Forgets call `id`; whether it had been sent, or `None` if it is over.
+    /// Cancels call `id`. Returns whether it was sent, or `None` if it has completed.
     fn give_up(&self, id: u64) -> Option<bool> {
         let mut calls = self.calls();
         let waiter = calls.waiting.remove(&id)?;
@@ -257,14 +255,14 @@ impl Waiter {
 }
 
 impl PendingCalls {
-    /// Every other time while many calls are under way and one of them is unsent.
+    /// True every other time, while many calls are in flight and one is unsent.
     fn waits_to_gather(&mut self) -> bool {
         self.gathering = !self.gathering && !self.unsent.is_empty() && self.waiting.len() >= GATHER_FROM;
         self.gathering
     }
 }
 
-/// A call under way. Dropping it gives the call up: unsent it never leaves, sent the peer is told.
+/// A call in flight. Dropping it cancels the call: an unsent one is discarded, and for a sent one the peer is told.
 pub(super) struct Call {
     queue: Arc<Queue>,
     id: u64,
@@ -280,12 +278,11 @@ impl Call {
         reply.unwrap_or(Err(CallError::Unknown(Cause::Closed)))
     }
 
-    /// What is known of the peer.
     pub(super) fn peer(&self) -> PeerCondition {
         self.queue.peer()
     }
 
-    /// The caller's time is over.
+    /// Fails the call with a timeout.
     pub(super) fn expire(mut self) -> CallError {
         self.over = true;
         match self.queue.give_up(self.id) {

@@ -1,4 +1,4 @@
-//! The answering side: one task a connection drives its reads, its handlers and its writes.
+//! The RPC server. One task per connection drives its reads, handlers and writes.
 
 use super::counters::{Counters, count};
 use super::frame::{Frame, FrameKind};
@@ -18,13 +18,13 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Pause after an accept that failed: out of file descriptors, most likely, and that passes only with time.
+/// Delay after a failed accept, which usually means that file descriptors ran out.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(50);
 
-/// Places of each kind for those who connect when clients have all the descriptors that they may have.
+/// Reserved slots of each kind, for when clients have used up their file descriptors.
 const MAX_KEPT_PLACES: usize = 256;
 
-/// What every connection of a listener shares.
+/// State shared by all connections of a listener.
 struct ListenerSide<H> {
     hello: Hello,
     handler: H,
@@ -35,12 +35,10 @@ struct ListenerSide<H> {
     kept: KeptPlaces,
 }
 
-/// Places for those who connect when clients of all kinds have all the descriptors that they may have. Only servers may
-/// always stay.
+/// Reserved slots for when clients have used up their file descriptors. Only servers are always admitted.
 struct KeptPlaces {
-    /// Of whom nobody knows yet whether it is a server.
+    /// For peers that have not sent their hello yet.
     unknown: Arc<Semaphore>,
-    /// Of client agents.
     client_agents: Arc<Semaphore>,
 }
 
@@ -51,8 +49,8 @@ impl KeptPlaces {
     }
 }
 
-/// Serves every connection of `listener` as the agent `hello`, secured as `tls` says. It returns when the handler's
-/// status is [`ServerStatus::Closing`] and all connections are closed. When it is dropped, its connections are, too.
+/// Serves all connections of `listener` as the agent `hello`, with `tls`. It returns when the handler's status is
+/// [`ServerStatus::Closing`] and all connections have closed. Dropping it closes them.
 pub async fn serve<R: Runtime, H: Handler>(
     listener: R::TcpListener,
     hello: Hello,
@@ -73,7 +71,7 @@ pub async fn serve<R: Runtime, H: Handler>(
 }
 
 async fn accept_all<R: Runtime, H: Handler>(listener: R::TcpListener, side: &Arc<ListenerSide<H>>, tasks: &mut Tasks<R>) {
-    // The accept under way is kept, not repeated, while tasks end.
+    // Kept across iterations, so that a finishing task does not cancel it.
     let mut accept = pin!(listener.accept());
     loop {
         tokio::select! {
@@ -93,7 +91,7 @@ async fn accept_all<R: Runtime, H: Handler>(listener: R::TcpListener, side: &Arc
     }
 }
 
-/// The tasks of a listener's connections, ended with it.
+/// A listener's connection tasks, aborted on drop.
 struct Tasks<R: Runtime>(FuturesUnordered<R::JoinHandle<()>>);
 
 impl<R: Runtime> Drop for Tasks<R> {
@@ -123,16 +121,16 @@ fn admit<R: Runtime, H: Handler>(side: &Arc<ListenerSide<H>>, stream: R::TcpStre
     tasks.0.push(R::spawn(converse::<R, H, _>(place, stream, peer, kept)));
 }
 
-/// What an agent hears that does not speak TLS.
+/// The error for an agent that connects in plaintext.
 const PLAINTEXT: &str = "Non-TLS connection attempted with VerifyIncoming set: this server takes agents with certificates only";
 
-/// What an agent hears that claims to be a server.
+/// The error for an agent that claims to be a server without a server's certificate.
 const NOT_A_SERVERS_CERTIFICATE: &str = "its certificate is not that of a server, which verify_server_hostname asks for";
 
-/// What a client agent hears that should ask another server.
+/// The error for a client agent that should switch to another server.
 const NO_FILES_LEFT: &str = "this server has as many connections as its limit of open files allows";
 
-/// One connection's place among those of its address.
+/// Counts a connection towards its address's limit.
 struct ConnectionSlot<H> {
     side: Arc<ListenerSide<H>>,
     address: IpAddr,
@@ -161,15 +159,14 @@ impl<H> Drop for ConnectionSlot<H> {
     }
 }
 
-/// Says why and closes, without waiting: a fresh stream has room for one frame, and if not there is nothing to be done.
+/// Sends the reason and closes, without waiting. A new stream has buffer space for one frame.
 fn turn_away<S: AsyncRead + AsyncWrite + Unpin>(stream: S, why: String) {
     let mut wire = FrameStream::new(stream, hello::MAX_HELLO_BYTES);
     wire.push(&Frame::plain(FrameKind::Refusal, 0, why.into()));
     let _ = wire.poll_write(&mut Context::from_waker(Waker::noop()));
 }
 
-/// One connection from its first byte to its end. `kept` is the place it has among those who are not known yet, if
-/// there was no other.
+/// Serves one connection to its end. `kept` is its reserved slot, if it needed one.
 async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
     place: ConnectionSlot<H>,
     stream: S,
@@ -207,10 +204,9 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
     tracing::debug!(%peer, %why, "rpc: connection ended");
 }
 
-/// The frames of an agent's connection.
 type AgentFrames<S> = FrameStream<MaybeTls<PeekedStream<S>>>;
 
-/// Secures the connection and meets who made it. A peer in the clear hears why it is refused.
+/// Performs the TLS and hello handshakes. A plaintext peer is told why it is rejected.
 async fn meet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
     side: &ListenerSide<H>,
     stream: S,
@@ -222,8 +218,8 @@ async fn meet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
     Ok((wire, them, place))
 }
 
-/// Hears and answers the hello: who they are, and the place of a client agent that had to be given one that is kept.
-/// The error tells why there will be no conversation.
+/// Reads and answers the hello. Returns the peer's identity, and a client agent's reserved slot if it needed one. The
+/// error is the reason for rejecting it.
 async fn greet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
     side: &ListenerSide<H>,
     wire: &mut FrameStream<S>,

@@ -1,4 +1,4 @@
-//! One accepted connection's conversation: requests in, handlers driven, replies out, all by one task.
+//! Serves one accepted connection. A single task reads requests, drives their handlers and writes the replies.
 
 use super::counters::{Counters, count};
 use super::frame::{Frame, FrameKind};
@@ -17,23 +17,24 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Bytes of replies that may wait to be written. While more do, no handler is driven and nothing is read.
+/// Backpressure: with more bytes of replies queued, no handler is polled and nothing is read.
 const REPLIES: usize = 1 << 20;
 
-/// Replies made before they are written and other tasks have their turn. One change may wake 100,000 handlers, and
-/// neither their caller nor this server's heartbeats can wait for all of them.
+/// Replies built before they are written and the task yields. One change may wake 100,000 handlers, and neither the
+/// client nor this server's heartbeats can wait for all of them.
 const MAX_REPLIES_IN_A_ROW: usize = 128;
 
-/// Bytes of a waiting request that do not count against [`RpcLimits::in_flight_bytes`]: their number is bounded apart.
+/// The bytes of a blocking query that are exempt from [`RpcLimits::in_flight_bytes`], because their number has its own
+/// limit.
 const FREE_WAIT_BYTES: usize = 1 << 10;
 
-/// Between two signs of life. The callers' limits may be lower than this side's.
+/// The keepalive interval. A client's timeouts may be shorter than this server's.
 const MAX_SIGN_INTERVAL: Duration = Duration::from_millis(333);
 
-/// What came of one request.
+/// A request's ID and result.
 type ServedOutcome = (u64, Result<Bytes, String>);
 
-/// A connection past its hello. `B` begins the handling of a request.
+/// A connection after its hello. `B` starts the handler of a request.
 pub(super) struct Serving<'a, R: Runtime, S, B, F> {
     wire: FrameStream<S>,
     begin: B,
@@ -41,16 +42,16 @@ pub(super) struct Serving<'a, R: Runtime, S, B, F> {
     counters: &'a Counters,
     running: FuturesUnordered<Abortable<F>>,
     in_flight: BTreeMap<u64, RequestInProgress>,
-    /// Of the requests in flight: those of long patience, and the bytes of all bodies.
+    /// The number of blocking queries in flight, and the bytes of all bodies.
     waits: usize,
     bytes: usize,
-    /// A cancel was heard: the peer is owed a sign of life although nothing may be in flight.
+    /// A cancel arrived, so a keepalive is due even if nothing is in flight.
     owes_sign: bool,
-    /// Last time a frame was pushed, a frame was heard, and expired requests were looked for.
+    /// The last frame sent, the last frame received, and the last scan for expired requests.
     spoke: Instant,
     heard: Instant,
     swept: Instant,
-    /// Since when the stream has taken none of the bytes that wait.
+    /// Since when the stream has accepted none of the queued bytes.
     blocked: Option<Instant>,
     clock: Pin<Box<R::Sleep>>,
     armed: Instant,
@@ -63,12 +64,12 @@ struct RequestInProgress {
     abort: AbortHandle,
 }
 
-/// How a request counts.
+/// How a request counts towards the limits.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RequestWeight {
-    /// It will soon be done: it may hold up the reading of others.
+    /// It completes soon, so it may delay reading further requests.
     Short,
-    /// It may wait for long: it must not.
+    /// A blocking query, which must not.
     Wait,
 }
 
@@ -101,12 +102,11 @@ where
         }
     }
 
-    /// Requests begun and not done.
     pub(super) fn in_flight(&self) -> usize {
         self.in_flight.len()
     }
 
-    /// Serves, and tells the caller each change of `status`. Returns the reason why the conversation is over.
+    /// Serves requests and reports each change of `status`. Returns the reason why the connection ended.
     pub(super) async fn run(&mut self, mut status: watch::Receiver<ServerStatus>) -> String {
         let mut told = ServerStatus::Serving;
         loop {
@@ -126,7 +126,7 @@ where
         }
     }
 
-    /// Sends the replies that are made, then says which other calls were begun. Whoever waits for this bounds its time.
+    /// Sends the finished replies, then lists the other calls that were started. The caller sets the timeout.
     async fn go_away(&mut self) -> std::io::Result<()> {
         self.running.clear();
         self.wire.set_reading(false);
@@ -139,7 +139,7 @@ where
         Ok(())
     }
 
-    /// Ready with the reason why the conversation is over.
+    /// Ready with the reason why the connection ended.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
         loop {
             let heard = match self.read(cx) {
@@ -168,7 +168,7 @@ where
         }
     }
 
-    /// Drives the handlers that were woken and queues their replies. Says whether more may be ready.
+    /// Polls the woken handlers and queues their replies. Returns whether more may be ready.
     fn drive_handlers(&mut self, cx: &mut Context<'_>) -> bool {
         for _ in 0..MAX_REPLIES_IN_A_ROW {
             if self.is_stuck() {
@@ -176,7 +176,7 @@ where
             }
             match self.running.poll_next_unpin(cx) {
                 Poll::Ready(Some(Ok((id, outcome)))) => self.reply(id, outcome),
-                // An aborted one was accounted for when it was given up.
+                // An aborted handler was accounted for when it was cancelled.
                 Poll::Ready(Some(Err(_))) => {}
                 Poll::Ready(None) | Poll::Pending => return false,
             }
@@ -184,7 +184,7 @@ where
         true
     }
 
-    /// Whether the peer takes its replies too slowly for more of them to be made.
+    /// Whether the peer reads too slowly for more replies to be built.
     fn is_stuck(&self) -> bool {
         is_at_bound("reply-buffer", self.wire.unwritten(), REPLIES, 64) || self.wire.is_backlogged()
     }
@@ -213,7 +213,7 @@ where
         self.wire.push(frame);
     }
 
-    /// Answers a cancel if nothing else is about to be said.
+    /// Answers a cancel with a keepalive, unless another frame is about to be sent.
     fn sign(&mut self) {
         if self.owes_sign {
             self.push(&Frame::plain(FrameKind::Alive, 0, Bytes::new()));
@@ -234,7 +234,7 @@ where
         }
     }
 
-    /// Begins what was read, then reads once more if there is room; whether anything was read.
+    /// Starts the requests already read, then reads once more if there is capacity. Returns whether it read anything.
     fn read(&mut self, cx: &mut Context<'_>) -> Result<bool, String> {
         self.begin_requests()?;
         if !self.has_room() {
@@ -251,7 +251,7 @@ where
         }
     }
 
-    /// The bound is soft by one body: a lone request of any legal size is always taken.
+    /// The limit is soft by one body: a single request of any legal size is always accepted.
     fn has_room(&self) -> bool {
         self.in_flight.len() - self.waits < self.limits.in_flight && self.bytes < self.limits.in_flight_bytes && !self.is_stuck()
     }
@@ -304,7 +304,7 @@ where
         Ok(())
     }
 
-    /// Ends the account of a request and, if it still runs, the request.
+    /// Releases a request's share of the limits, and aborts it if it still runs.
     fn forget(&mut self, id: u64) -> Option<()> {
         let request = self.in_flight.remove(&id)?;
         self.waits -= usize::from(request.weight == RequestWeight::Wait);
@@ -318,8 +318,8 @@ where
         why
     }
 
-    /// Sleeps until the next thing that is due by time alone, then does it or, as an error, says why to end. The timer
-    /// is moved forward only when it fires, not by every request.
+    /// Sleeps until the next timer and handles it. An error is the reason to close. The timer is reset only when it
+    /// fires, not on every request.
     fn poll_clock(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), String>> {
         loop {
             let due = self.due();
@@ -354,7 +354,7 @@ where
         Ok(())
     }
 
-    /// Whether the caller waits for this side: a request that is still arriving counts.
+    /// Whether the client is waiting for this side. A request that is still arriving counts.
     fn is_at_work(&self) -> bool {
         !self.in_flight.is_empty() || self.wire.is_receiving() || self.wire.large_out().unfinished().next().is_some()
     }
@@ -367,7 +367,7 @@ where
         }
     }
 
-    /// Stops the requests whose callers have stopped waiting. It looks at all of them, so not at every sign of life.
+    /// Aborts the requests whose timeouts have expired. It scans all of them, so it runs less often than keepalives.
     fn drop_expired(&mut self, now: Instant) {
         if now.since(self.swept) < self.limits.silence {
             return;

@@ -1,4 +1,4 @@
-//! Frames on a stream: buffers on both ways, as few reads and writes as the frames allow.
+//! A buffered stream of frames, with as few reads and writes as possible.
 
 use super::frame::{self, Frame, FrameError, FrameKind, HEADER};
 use super::limits::MIN_RATE;
@@ -13,27 +13,27 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// Room made for a read when no longer frame is known to come.
+/// The read size, unless a larger frame is expected.
 const READ: usize = 16 << 10;
 
-/// Bodies from this size on are written from where they lie; smaller ones are cheaper to copy next to their headers.
+/// Larger bodies are written without a copy. Smaller ones are cheaper to copy next to their headers.
 const COPY_BELOW: usize = 4 << 10;
 
-/// Bytes of large frames that may wait behind the one that is being sent.
+/// Bytes of large frames that may queue behind the one being sent.
 const MAX_BACKLOG: usize = 8 << 20;
 
-/// The time over which the rate of an incoming frame is measured.
+/// The window over which an incoming frame's rate is measured.
 const RATE_PERIOD: Duration = Duration::from_secs(20);
 
-/// A stream of frames. It is owned by one task, which polls both ways: any stream will do, TLS included.
+/// A stream of frames over any byte stream, including TLS. One task owns it and polls both directions.
 pub(super) struct FrameStream<S> {
     stream: S,
-    /// Longest body.
+    /// The maximum body size.
     limit: usize,
     input: BytesMut,
     output: OutgoingBytes,
     unflushed: bool,
-    /// The clock for sending parts, if the peer speaks protocol 2.
+    /// The clock for sending chunks, if the peer speaks protocol 2.
     clock: Option<fn() -> Instant>,
     large_out: PartSender,
     large_in: PartReceiver,
@@ -49,7 +49,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         FrameStream { stream, limit, input, output, unflushed: false, clock: None, large_out, large_in, is_paced: true, receiving: None }
     }
 
-    /// Speaks protocol 2 from here on.
+    /// Switches to protocol 2.
     pub(super) fn upgrade(&mut self, clock: fn() -> Instant) {
         self.clock = Some(clock);
     }
@@ -59,7 +59,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         self.clock.is_some()
     }
 
-    /// A side that reads nothing for now sees no acknowledgements, so it must not wait for them.
+    /// A side that has paused reading sees no acknowledgements, so it must not wait for them.
     pub(super) fn set_reading(&mut self, is_reading: bool) {
         self.is_paced = is_reading;
         self.receiving = self.receiving.filter(|_| is_reading);
@@ -83,22 +83,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         self.large_out.withdraw(id).inspect(|notice| self.output.push(notice));
     }
 
-    /// The large frames on their way out.
+    /// The sender of large frames.
     pub(super) fn large_out(&self) -> &PartSender {
         &self.large_out
     }
 
-    /// Whether so many large frames wait that no more should be made.
+    /// Whether so many large frames are queued that no more should be built.
     pub(super) fn is_backlogged(&self) -> bool {
         self.large_out.backlog() >= MAX_BACKLOG
     }
 
-    /// Whether a frame has arrived in part.
+    /// Whether a frame is partly received.
     pub(super) fn is_receiving(&self) -> bool {
         !self.input.is_empty() || self.large_in.has_begun()
     }
 
-    /// Fails if a frame arrives below the minimum rate. To be called when all whole frames have been taken.
+    /// Fails if a frame arrives below the minimum rate. Call it after taking all complete frames.
     pub(super) fn check_rate(&mut self, now: Instant) -> Result<(), String> {
         self.receiving = self.is_receiving().then(|| self.receiving.unwrap_or((now, 0)));
         match self.receiving.take_if(|(since, _)| now.since(*since) >= RATE_PERIOD) {
@@ -109,12 +109,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         }
     }
 
-    /// Moves the next part to the output, once that is empty: small frames never wait behind more than one.
+    /// Moves the next chunk to the output once that is empty, so that a small frame never waits behind more than one.
     fn take_part(&mut self) -> bool {
         self.clock.and_then(|clock| self.large_out.next(clock, self.is_paced)).inspect(|part| self.output.push(part)).is_some()
     }
 
-    /// Bytes queued and not yet taken by the stream, without large frames that wait for their turn.
+    /// Bytes queued but not yet written, without the large frames that are still waiting.
     pub(super) fn unwritten(&self) -> usize {
         self.output.remaining()
     }
@@ -135,10 +135,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         Poll::Ready(Ok(()))
     }
 
-    /// Reads once, so that [`next`](FrameStream::next) may find more. The stream's end is an error.
+    /// Reads once, so that [`next`](FrameStream::next) may find more. EOF is an error.
     pub(super) fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let missing = frame::missing(&self.input, self.limit);
-        // A claimed length is believed only as fast as its bytes arrive.
+        // The buffer grows only as fast as bytes arrive, whatever length the header claims.
         self.input.reserve(missing.clamp(READ, READ.max(self.input.len())));
         match ready!(pin!(self.stream.read_buf(&mut self.input)).poll(cx))? {
             0 => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
@@ -149,7 +149,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         }
     }
 
-    /// The next whole frame among the bytes read.
+    /// The next complete frame among the bytes read.
     pub(super) fn next(&mut self) -> Result<Option<Frame>, FrameError> {
         while let Some(frame) = frame::read_frame(&mut self.input, self.limit)? {
             if let (FrameKind::PartRead, Some(clock)) = (frame.kind, self.clock) {
@@ -167,7 +167,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         Ok(None)
     }
 
-    /// Writes one frame and waits until it is out.
+    /// Writes and flushes one frame.
     pub(super) async fn send(&mut self, frame: &Frame) -> io::Result<()> {
         self.push(frame);
         self.flush().await
@@ -178,8 +178,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         std::future::poll_fn(|cx| self.poll_write(cx)).await
     }
 
-    /// Drops what arrives until the peer closes. To close with unread bytes would reset the connection, and the peer
-    /// could lose what it has not read yet.
+    /// Discards input until the peer closes. Closing with unread data would reset the connection, and the peer could
+    /// lose what it has not read yet.
     pub(super) async fn linger(&mut self) {
         while std::future::poll_fn(|cx| self.poll_read(cx)).await.is_ok() {
             self.input.clear();
@@ -197,13 +197,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         }
     }
 
-    /// Ends the writing side in order, as far as the peer lets us.
+    /// Shuts down the write side gracefully, as far as the peer allows.
     pub(super) async fn shutdown(&mut self) {
         let _ = self.stream.shutdown().await;
     }
 }
 
-/// Bytes on their way out: small frames side by side in one buffer, large bodies by reference.
+/// The output queue: small frames packed in one buffer, large bodies by reference.
 #[derive(Default)]
 struct OutgoingBytes {
     whole: VecDeque<Bytes>,

@@ -1,48 +1,48 @@
-//! Programs that the agent runs.
+//! Child processes that the agent runs.
 
 use super::OutputTail;
 use bytes::Bytes;
 use std::time::Duration;
 
-/// A program to be run, in a process group of its own, with what it writes to either output kept together.
+/// A command to run in its own process group. Its stdout and stderr are captured together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProgramSpec {
-    /// The program, looked for in `PATH` if it has no `/`, and its arguments. No shell reads them.
+    /// The program and its arguments, without a shell. A program without `/` is looked up in `PATH`.
     pub args: Vec<String>,
-    /// Variables beside those of the agent.
+    /// Environment variables in addition to the agent's.
     pub env: Vec<(String, String)>,
-    /// What it finds on its standard input.
+    /// The contents of its stdin.
     pub input: Bytes,
-    /// How long it may run. Its whole group is killed then.
+    /// After this its whole process group is killed.
     pub timeout: Duration,
-    /// The most output kept, in bytes: the last.
+    /// How many bytes are kept from the end of its output.
     pub output_limit: usize,
 }
 
-/// The shell that reads command lines: what `SHELL` says, as with Consul, else `/bin/sh`. Accounts of services often
-/// have one there that lets nobody in, and runs nothing either.
+/// The shell for command lines: `SHELL` as in Consul, or else `/bin/sh`. Service accounts often have a no-login shell
+/// there, which runs nothing.
 pub fn shell(variable: Option<String>) -> String {
     let lets_in = |shell: &String| !shell.is_empty() && !matches!(shell.rsplit('/').next(), Some("nologin" | "false" | "true" | "sync"));
     variable.filter(lets_in).unwrap_or_else(|| "/bin/sh".to_owned())
 }
 
-/// What became of a program that was started.
+/// The result of a command that started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProgramOutcome {
-    /// How it ended.
+    /// Its exit status.
     pub ended: ProgramEnd,
-    /// The end of what it wrote.
+    /// The tail of its output.
     pub output: OutputTail,
 }
 
-/// How a program ended.
+/// A command's exit status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProgramEnd {
-    /// By itself, with this code.
+    /// It exited with this code.
     Exited(i32),
-    /// By a signal that was not ours.
+    /// It was killed by this signal, not sent by us.
     Signalled(i32),
-    /// By us, because its time was over.
+    /// We killed it at its timeout.
     TimedOut,
 }
 

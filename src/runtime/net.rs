@@ -1,12 +1,12 @@
-//! Sockets, as little of them as an agent needs.
+//! The socket traits that an agent needs.
 
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// What the system says of an error, as Go prints it: `connection refused`. A stream that ends before its time is Go's
-/// `unexpected EOF`, in TLS (RFC 8446, section 6.1: without a farewell) as in the clear.
+/// An I/O error as Go prints it, such as `connection refused`. A truncated stream is `unexpected EOF`, also in TLS
+/// without `close_notify` (RFC 8446, section 6.1).
 pub fn os_text(cause: &io::Error) -> String {
     if cause.kind() == io::ErrorKind::UnexpectedEof {
         return "unexpected EOF".to_owned();
@@ -23,17 +23,16 @@ pub fn os_text(cause: &io::Error) -> String {
 
 /// A bound UDP socket.
 pub trait UdpSocket: Send + Sync + 'static {
-    /// Where it is bound.
+    /// The bound address, with port 0 resolved.
     fn local_addr(&self) -> io::Result<SocketAddr>;
-    /// Talks to `peer` alone from now on: nobody else is heard, and receiving fails with `ConnectionRefused` when its
-    /// host answered a datagram that nobody listens there (RFC 1122, section 4.1.3.3). Send to `peer` only.
+    /// Connects the socket to `peer`. It then receives only from there, and fails with `ConnectionRefused` after an
+    /// ICMP port unreachable (RFC 1122, section 4.1.3.3). Send only to `peer`.
     fn connect(&self, peer: SocketAddr) -> impl Future<Output = io::Result<()>> + Send;
-    /// Sends one datagram. No error says that it arrived; none is given for a host that is unreachable.
+    /// Sends one datagram. Success does not mean delivery, and an unreachable host is no error.
     fn send_to(&self, bytes: &[u8], to: SocketAddr) -> impl Future<Output = io::Result<()>> + Send;
-    /// Receives one datagram into `buf`, cut off at its end. Not cancel-safe: call it from a task of its own, in a
-    /// loop.
+    /// Receives one datagram into `buf`, truncating it to fit. Not cancel safe: call it in a loop in its own task.
     fn recv_from(&self, buf: &mut [u8]) -> impl Future<Output = io::Result<(usize, SocketAddr)>> + Send;
-    /// Its number among the open files of the process, for [`OpenFiles`](super::OpenFiles).
+    /// The file descriptor's number, for [`OpenFiles`](super::OpenFiles).
     fn descriptor(&self) -> usize {
         0
     }
@@ -41,24 +40,24 @@ pub trait UdpSocket: Send + Sync + 'static {
 
 /// A connected TCP stream.
 pub trait TcpStream: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {
-    /// Our end.
+    /// The address of this end.
     fn local_addr(&self) -> io::Result<SocketAddr>;
-    /// The other end.
+    /// The address of the remote end.
     fn peer_addr(&self) -> io::Result<SocketAddr>;
-    /// Its number among the open files of the process, for [`OpenFiles`](super::OpenFiles).
+    /// The file descriptor's number, for [`OpenFiles`](super::OpenFiles).
     fn descriptor(&self) -> usize {
         0
     }
-    /// Has the other end see an error instead of a clean end once this one is dropped.
+    /// Makes dropping the stream send a reset instead of a clean EOF.
     fn reset_on_close(&self) {}
 }
 
 /// A listening TCP socket.
 pub trait TcpListener: Send + Sync + 'static {
-    /// What it hands out.
+    /// The type of accepted connections.
     type Stream: TcpStream;
-    /// Where it listens.
+    /// The bound address, with port 0 resolved.
     fn local_addr(&self) -> io::Result<SocketAddr>;
-    /// The next connection.
+    /// Waits for the next connection.
     fn accept(&self) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
 }

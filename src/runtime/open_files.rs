@@ -1,14 +1,14 @@
-//! How a process shares out the files it may have open. Sockets are files too.
+//! Reserves file descriptors for the agent itself.
 //!
-//! The operating system gives a new file the lowest number that is free. So clients are kept away from the last numbers
-//! and not counted: with a limit of 1,024, a connection that got number 800 came when 800 files were open, whatever
-//! they are, and a client has to go. Its log, its peers and its checks then always find a number.
+//! The operating system always assigns the lowest free descriptor. So clients need not be counted, only kept away from
+//! the highest numbers: with a limit of 1,024, a connection that got descriptor 800 arrived when 800 files were open,
+//! and is rejected. The Raft log, peers and checks then always find a descriptor.
 
-/// The fewest and the most files that are kept from clients, and the largest share of the limit.
+/// The minimum and maximum of reserved descriptors, and their largest share of the limit.
 const MIN_KEPT: usize = 128;
 const MAX_KEPT: usize = 4_096;
 
-/// How many files a process may have open.
+/// A process's limit on open files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OpenFiles {
     limit: usize,
@@ -18,23 +18,22 @@ impl OpenFiles {
     /// Without a limit, as in the simulator.
     pub const UNLIMITED: OpenFiles = OpenFiles { limit: usize::MAX };
 
-    /// Shares out `limit` file descriptors.
+    /// A limit of `limit` file descriptors.
     pub fn limited_to(limit: usize) -> OpenFiles {
         OpenFiles { limit }
     }
 
-    /// How many are kept for the process itself: a quarter of the limit, within bounds, but never more than half.
+    /// How many are reserved for the process itself: a quarter of the limit, clamped, and never more than half.
     fn kept(self) -> usize {
         (self.limit / 4).clamp(MIN_KEPT, MAX_KEPT).min(self.limit / 2)
     }
 
-    /// Whether a client's socket may have this number.
+    /// Whether a client's socket may keep this descriptor.
     pub fn has_room_for_client(self, descriptor: usize) -> bool {
         descriptor < self.limit - self.kept()
     }
 
-    /// What there are usually up to `usual` of, if that fits into this fraction (8: an eighth) of what is kept; as many
-    /// as fit if not, one at least.
+    /// `usual`, capped at one `fraction`th of the reserved descriptors. At least one.
     pub fn at_most(self, usual: usize, fraction: usize) -> usize {
         usual.min(self.kept() / fraction).max(1)
     }

@@ -1,8 +1,8 @@
 //! Polls a future again at once when it wakes itself.
 //!
-//! tokio takes a task that is woken while it runs for one that yields: it queues the task, and wakes an idle worker
-//! thread to take it over. That is wasted where one part of a future only hands something to another, as `hyper` does
-//! with the body of every request, and with `FuturesUnordered`, which wakes itself whenever it has polled all it holds.
+//! tokio treats a task that is woken while it runs as yielding: it requeues the task and wakes an idle worker to steal
+//! it. That is wasted when one part of a future only hands data to another. `hyper` does so with every request body,
+//! and `FuturesUnordered` whenever it has polled all its futures.
 
 use futures_util::task::AtomicWaker;
 use std::future::Future;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-/// Polls in a row before other tasks have their turn: enough for `hyper` to read a short body.
+/// Consecutive polls before yielding: enough for `hyper` to read a short body.
 const ROUNDS: u8 = 4;
 
 /// The future waits for a wake-up.
@@ -21,13 +21,13 @@ const RUNNING: u8 = 1;
 /// It was woken since its last poll began.
 const WOKEN: u8 = 2;
 
-/// Runs `future`. Other tasks have their turn after a few polls in a row, or as soon as it `wants_to_yield`.
+/// Runs `future`, and yields after a few consecutive polls or as soon as it `wants_to_yield`.
 pub fn absorb_own_wakes<F: Future>(wants_to_yield: impl Fn() -> bool, future: F) -> impl Future<Output = F::Output> {
     let relay = Arc::<WakeRelay>::default();
     Repolled { future, waker: relay.clone().into(), relay, wants_to_yield }
 }
 
-/// Passes a wake-up on to the task, unless the future is about to be polled anyway.
+/// Forwards a wake-up to the task, unless the future is about to be polled anyway.
 #[derive(Default)]
 struct WakeRelay {
     state: AtomicU8,
@@ -63,7 +63,7 @@ impl<F: Future, Y: Fn() -> bool> Future for Repolled<F, Y> {
         let mut this = self.project();
         this.relay.task.register(cx.waker());
         for _ in 0..ROUNDS {
-            // A swap and not a store: the poll has to see what was written before the wake-up.
+            // A swap, not a store, so that the poll sees the writes made before the wake-up.
             this.relay.state.swap(RUNNING, Ordering::AcqRel);
             let polled = this.future.as_mut().poll(&mut Context::from_waker(this.waker));
             if polled.is_ready() || this.relay.state.compare_exchange(RUNNING, IDLE, Ordering::AcqRel, Ordering::Acquire).is_ok() {
@@ -78,8 +78,8 @@ impl<F: Future, Y: Fn() -> bool> Future for Repolled<F, Y> {
     }
 }
 
-/// Wakes its own task as often as is absorbed, and tells whether another task ran meanwhile. It needs a runtime with
-/// one thread.
+/// Wakes its own task as often as is absorbed, and returns whether another task ran meanwhile. It needs a
+/// single-threaded runtime.
 #[cfg(test)]
 pub async fn own_wakes_let_others_run() -> bool {
     let other = <super::tokio::Tokio as super::Runtime>::spawn(async {});
@@ -115,7 +115,8 @@ mod tests {
         }
     }
 
-    /// Polls once a future that wakes itself `times`: whether it ended, and how often its task was woken.
+    /// Polls once a future that wakes itself `times` times. Returns whether it completed, and how often its task was
+    /// woken.
     fn poll_restless(mut times: u8, wants_to_yield: bool) -> (bool, usize) {
         let restless = poll_fn(|cx| {
             let Some(left) = times.checked_sub(1) else { return Poll::Ready(()) };

@@ -1,15 +1,15 @@
-//! Where a process spends its processor time.
+//! CPU profiles.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What looks at the threads of a process found.
+/// The samples of one CPU profile.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CpuSamples {
-    /// The names of the functions on a stack, the innermost first, and how often that stack was found.
+    /// Each sampled stack, as function names from the innermost, with its count.
     pub stacks: BTreeMap<Vec<String>, u64>,
-    /// The processor time that one look stands for.
+    /// The CPU time that one sample represents.
     pub period: Duration,
-    /// For how long the process was watched.
+    /// The duration of the profile.
     pub length: Duration,
 }

@@ -1,7 +1,7 @@
-//! What every side of [`Runtime`] promises, as tests that run on both.
+//! The contract of [`Runtime`], as tests that run on both implementations.
 //!
-//! [`runtime_suite!`](crate::runtime_suite) makes one `#[test]` of each case; production calls it below, the simulator
-//! in its own crate.
+//! [`runtime_suite!`](crate::runtime_suite) generates one `#[test]` per case. Production invokes it below, and the
+//! simulator in its own crate.
 
 #![allow(missing_docs, reason = "the names of the cases say it")]
 
@@ -15,12 +15,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Where a case runs.
+/// The environment of a test case.
 #[derive(Debug, Clone)]
 pub struct Place {
     /// An address of this host.
     pub ip: IpAddr,
-    /// A folder of the case's own.
+    /// A directory for this case alone.
     pub root: PathBuf,
 }
 
@@ -30,8 +30,8 @@ impl Place {
     }
 }
 
-/// Makes a test of every case: `runtime_suite!(Tokio, on_tokio)`, where `on_tokio` runs a closure from a [`Place`] to a
-/// future to its end.
+/// Generates a test for every case: `runtime_suite!(Tokio, on_tokio)`, where `on_tokio` runs the future that a closure
+/// makes from a [`Place`].
 #[macro_export]
 macro_rules! runtime_suite {
     ($runtime:ty, $play:path) => {
@@ -95,7 +95,7 @@ pub async fn sleep_waits_at_least_its_time_on_a_clock_that_never_goes_back<R: Ru
 }
 
 pub async fn sleeps_end_in_the_order_of_their_deadlines<R: Runtime>(_: Place) {
-    // A second apart: tasks that are due together after a stall of the machine run in any order.
+    // A second apart, because tasks that are due together after a host stall run in any order.
     let start = R::now();
     let wake = |nth: u32| async move { (R::sleep_until(start + MOMENT * 50 * nth).await, R::now()).1 };
     let [third, first, second] = [3, 1, 2].map(|nth| R::spawn(wake(nth)));
@@ -104,7 +104,7 @@ pub async fn sleeps_end_in_the_order_of_their_deadlines<R: Runtime>(_: Place) {
 }
 
 pub async fn the_wall_clock_shows_this_century<R: Runtime>(_: Place) {
-    // The two clocks are not read at one moment, so each reading of the wall clock lies between two of the other.
+    // The clocks are not read atomically, so each wall clock reading is bracketed by two monotonic ones.
     let (outer, before, inner) = (R::now(), R::wall(), R::now());
     assert!(before.as_unix_nanos() > 1_577_836_800_000_000_000, "after 2020");
     sleep::<R>(MOMENT).await;
@@ -181,8 +181,8 @@ pub async fn a_connected_socket_hears_its_peer_alone_and_that_nobody_listens<R: 
     let mut buf = [0; 64];
     assert_eq!(a.recv_from(&mut buf).await.expect("receives"), (4, b_at));
     drop(b);
-    // A program that another test of this process starts holds a copy of the socket until it is executed: then nobody
-    // refuses the first ones.
+    // A process that another test forks holds a copy of the socket until its `exec`, so the first datagrams may not be
+    // refused.
     let asking = async {
         loop {
             let _ = a.send_to(b"anybody?", b_at).await;
@@ -226,7 +226,7 @@ pub async fn an_address_in_use_is_refused_until_its_socket_is_dropped<R: Runtime
     assert_eq!(R::udp_bind(udp_at).await.err().map(|e| e.kind()), Some(ErrorKind::AddrInUse));
     assert_eq!(R::tcp_listen(tcp_at).await.err().map(|e| e.kind()), Some(ErrorKind::AddrInUse));
     drop((udp, tcp));
-    // A program that another test of this process starts holds a copy of the sockets until it is executed.
+    // A process that another test forks holds a copy of the sockets until its `exec`.
     let in_time = R::now() + Duration::from_secs(10);
     while R::udp_bind(udp_at).await.is_err() || R::tcp_listen(tcp_at).await.is_err() {
         assert!(R::now() < in_time, "never free again");
@@ -431,10 +431,10 @@ pub async fn an_open_file_outlives_its_name<R: Runtime>(place: Place) {
     assert_eq!(&all, b"abc");
 }
 
-/// A program that both sides have: what it is, how long it takes, its code, what it writes.
+/// A command on both runtimes: its arguments, duration, exit code and output.
 pub type Program = (&'static [&'static str], Duration, i32, &'static [u8]);
 
-/// The programs of the cases. The simulator's side puts them on its hosts.
+/// The commands that the cases run. The simulator installs them on its hosts.
 pub const PROGRAMS: [Program; 3] = [
     (&["sh", "-c", "echo out; echo err >&2; exit 3"], Duration::ZERO, 3, b"out\nerr\n"),
     (&["sh", "-c", "printf begun; sleep 30 & wait"], Duration::from_secs(30), 0, b"begun"),

@@ -1,6 +1,6 @@
-//! The end of a text whose length nobody knows.
+//! A bounded buffer for the tail of a stream.
 
-/// The last bytes of what was written, and how many there were.
+/// The last bytes written, and the total count.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutputTail {
     limit: usize,
@@ -9,8 +9,7 @@ pub struct OutputTail {
 }
 
 impl OutputTail {
-    /// Keeps up to `limit` bytes. Nothing is allocated before something is written, and never more than twice the
-    /// limit.
+    /// Keeps up to `limit` bytes. It allocates on the first write, and never more than twice the limit.
     pub fn new(limit: usize) -> OutputTail {
         OutputTail { limit, kept: Vec::new(), written: 0 }
     }
@@ -20,12 +19,12 @@ impl OutputTail {
         self.limit
     }
 
-    /// Takes the next bytes.
+    /// Appends `bytes`, and drops the oldest beyond the limit.
     pub fn write(&mut self, bytes: &[u8]) {
         self.written = self.written.saturating_add(bytes.len() as u64);
         let bytes = &bytes[bytes.len().saturating_sub(self.limit)..];
         if self.kept.len() + bytes.len() > self.limit.saturating_mul(2) {
-            // Moving at most `limit` bytes for each `limit` bytes written: constant work for each byte.
+            // Moves at most `limit` bytes per `limit` bytes written, so the cost is amortized O(1) per byte.
             let keep = self.limit - bytes.len();
             self.kept.drain(..self.kept.len() - keep);
         }
@@ -47,7 +46,7 @@ impl OutputTail {
         self.written > self.bytes().len() as u64
     }
 
-    /// The last bytes as text; what is not UTF-8 becomes U+FFFD.
+    /// The tail as text. Invalid UTF-8 becomes U+FFFD.
     pub fn text(&self) -> std::borrow::Cow<'_, str> {
         String::from_utf8_lossy(self.bytes())
     }

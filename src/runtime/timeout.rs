@@ -1,4 +1,4 @@
-//! Sleeping and giving up, on the node's own clock.
+//! Sleeps and timeouts on the runtime's clock.
 
 use super::Runtime;
 use std::fmt;
@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// The time was over first.
+/// The timeout expired before the future completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Elapsed;
 
@@ -24,13 +24,13 @@ pub fn sleep<R: Runtime>(duration: Duration) -> R::Sleep {
     R::sleep_until(R::now() + duration)
 }
 
-/// Runs `future` for at most `duration`; it is dropped when the time is over. If both are ready, the future wins.
+/// Runs `future` for at most `duration`, then drops it. If both are ready, the future wins.
 pub fn timeout<R: Runtime, F: Future>(duration: Duration, future: F) -> impl Future<Output = Result<F::Output, Elapsed>> {
     TimeLimited::<R, F> { future, clock: None, duration }
 }
 
 pin_project_lite::pin_project! {
-    /// An `async fn` would hold the future twice, and set a clock also for one that is ready at once.
+    /// An `async fn` would store the future twice, and read the clock even for one that is ready at once.
     struct TimeLimited<R: Runtime, F> {
         #[pin]
         future: F,

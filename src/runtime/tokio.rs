@@ -1,4 +1,4 @@
-//! The production side: tokio, the operating system's clock, sockets and files.
+//! The production runtime: tokio, with the operating system's clocks, sockets and files.
 
 mod command;
 pub mod descendants;
@@ -35,7 +35,7 @@ mod clock {
     use super::{Instant, OnceLock, Timestamp};
     use rustix::time::{ClockId, clock_gettime};
 
-    /// One second before the process first asked, so that times just before now exist.
+    /// The clock's origin: one second before its first use, so that slightly earlier instants exist.
     fn start() -> std::time::Instant {
         static START: OnceLock<std::time::Instant> = OnceLock::new();
         *START.get_or_init(|| {
@@ -48,7 +48,7 @@ mod clock {
         Instant::from_nanos(start().elapsed().as_nanos() as u64)
     }
 
-    /// Counted from the machine's start, so it is the same for all its processes.
+    /// Counted from the host's boot, so it is the same in all its processes.
     pub fn boot_time() -> Instant {
         let time = clock_gettime(ClockId::Boottime);
         let (seconds, nanos) = (u64::try_from(time.tv_sec).unwrap_or(0), u64::try_from(time.tv_nsec).unwrap_or(0));
@@ -65,7 +65,7 @@ mod clock {
     }
 }
 
-/// Processor time of all threads of this process since its start.
+/// The CPU time of all threads of this process since its start.
 pub fn cpu_time() -> Duration {
     Duration::try_from(rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime)).unwrap_or_default()
 }
@@ -102,8 +102,8 @@ impl Runtime for Tokio {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        // tokio compiles its task machinery four times for each type that it is given. Behind `dyn`, all tasks with
-        // the same output share one.
+        // tokio monomorphizes its task machinery four times per future type. Boxing lets all tasks with the same output
+        // share one copy.
         tokio::spawn(Box::pin(task) as BoxFuture<'static, F::Output>)
     }
 
@@ -192,14 +192,14 @@ impl Runtime for Tokio {
 
     async fn trusted_authorities() -> Vec<Vec<u8>> {
         let found = Tokio::spawn_blocking(rustls_native_certs::load_native_certs).await;
-        // A file that cannot be read leaves its authorities out: what they vouch for is refused, by name, at each use.
+        // An unreadable file's CAs are skipped. Certificates that they signed are then rejected with a clear error.
         found.map(|found| found.certs.iter().map(|der| der.to_vec()).collect()).unwrap_or_default()
     }
 
     fn disk(root: &Path) -> io::Result<TokioDisk> {
         let missing: Vec<&Path> = root.ancestors().take_while(|folder| !folder.as_os_str().is_empty() && !folder.exists()).collect();
         std::fs::create_dir_all(root)?;
-        // What is synced in a folder is lost with the folder's own name, so that is made durable first.
+        // Files synced in a directory are lost if its own entry is not durable, so that is synced first.
         for folder in missing {
             let parent = folder.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
             File::open(parent)?.sync_all()?;
@@ -240,14 +240,14 @@ impl TcpListener for tokio::net::TcpListener {
     }
 }
 
-/// A folder of the operating system's.
+/// A directory on the real file system.
 #[derive(Debug, Clone)]
 pub struct TokioDisk {
     root: PathBuf,
     lock: Arc<Mutex<Option<DirectoryLock>>>,
 }
 
-/// Name of the file whose lock marks the folder as taken.
+/// The file whose `flock` marks the directory as in use.
 const LOCK_FILE: &str = ".lock";
 
 impl Disk for TokioDisk {
@@ -259,7 +259,7 @@ impl Disk for TokioDisk {
 
     fn create(&self, name: &str) -> io::Result<Arc<File>> {
         let mut options = OpenOptions::new();
-        // Keys and whatever users store stand in these files: only their owner reads them.
+        // These files hold keys and user data, so only their owner may read them.
         options.read(true).write(true).create(true).truncate(true).mode(0o600);
         opened(|| options.open(self.root.join(name)).map(Arc::new))
     }
@@ -324,7 +324,7 @@ impl Disk for TokioDisk {
     }
 }
 
-/// Grows a file to `size` bytes by writing them.
+/// Extends a file to `size` bytes by writing zeros.
 fn fill_with_zeros(file: &File, size: u64) -> io::Result<()> {
     let zeros = vec![0; 64 * 1024];
     let mut end = file.metadata()?.len();
@@ -351,7 +351,7 @@ impl DiskFile for Arc<File> {
 
     fn allocate(&self, size: u64) -> io::Result<()> {
         match rustix::io::retry_on_intr(|| rustix::fs::fallocate(&**self, FallocateFlags::empty(), 0, size)) {
-            // A file system without it (some network and overlay ones): only what was written has its space.
+            // Some network and overlay file systems lack `fallocate`, so only writing reserves space.
             Err(rustix::io::Errno::OPNOTSUPP) => fill_with_zeros(self, size),
             done => Ok(done?),
         }
@@ -367,13 +367,13 @@ impl DiskFile for Arc<File> {
     }
 }
 
-/// The locked file of a folder.
+/// The lock on a directory, released on drop.
 #[derive(Debug)]
 struct DirectoryLock(File);
 
 impl Drop for DirectoryLock {
     fn drop(&mut self) {
-        // Closing is not enough: a child that is being started has a copy of the descriptor until it runs its program.
+        // Closing is not enough: a forked child holds a copy of the descriptor until its `exec`.
         let _closed_next = rustix::fs::flock(&self.0, FlockOperation::Unlock);
     }
 }

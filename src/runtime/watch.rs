@@ -1,8 +1,8 @@
-//! A value that tasks can wait on, waking them in the order they began to wait.
+//! A deterministic watch channel, which wakes waiters in FIFO order.
 //!
-//! tokio's `watch` spreads its waiters over several lists by a draw from process-wide state, so two runs of one seed
-//! differ; this one does not. Only the newest value is kept: a receiver that is slow sees the last of several changes.
-//! A waiter costs one map entry while it waits; one that gives up takes its entry away.
+//! tokio's `watch` shards its waiters using process-wide randomness, so two runs of one seed would differ. Only the
+//! newest value is kept: a receiver that is slow sees the last of several changes. A waiter costs one map entry while
+//! it waits; a cancelled one removes it.
 //!
 //! ```
 //! use muster::runtime::watch;
@@ -32,7 +32,7 @@ impl fmt::Display for Closed {
 
 impl std::error::Error for Closed {}
 
-/// A watched value and its two ends, which can be cloned. The first receiver has seen `value`.
+/// Creates a channel. Both ends can be cloned, and the receiver has already seen `value`.
 pub fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
     let cell = Arc::new(Cell {
         value: RwLock::new(value),
@@ -44,7 +44,7 @@ pub fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
     (Sender(cell.clone()), Receiver { cell, seen: 0 })
 }
 
-/// Changes the value.
+/// The sending end of a watch channel.
 pub struct Sender<T>(Arc<Cell<T>>);
 
 /// Reads the value and waits for it to change. Each receiver remembers which change it has seen.
@@ -57,7 +57,7 @@ pub struct Receiver<T> {
 pub struct Ref<'a, T>(RwLockReadGuard<'a, T>);
 
 impl<T> Sender<T> {
-    /// Puts `value` in and wakes everyone who waits.
+    /// Replaces the value and wakes all waiters.
     pub fn send(&self, value: T) {
         self.send_if_modified(|current| {
             *current = value;
@@ -65,8 +65,7 @@ impl<T> Sender<T> {
         });
     }
 
-    /// Changes the value in place; receivers are woken only if `modify` says that it did change it. Returns what
-    /// `modify` said.
+    /// Modifies the value in place, and wakes the waiters only if `modify` returns `true`. Returns that result.
     pub fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) -> bool {
         let mut value = self.0.value.write().expect("no panic while held");
         if !modify(&mut value) {
@@ -78,12 +77,12 @@ impl<T> Sender<T> {
         true
     }
 
-    /// The value as it is now.
+    /// Borrows the current value.
     pub fn borrow(&self) -> Ref<'_, T> {
         self.0.borrow()
     }
 
-    /// Another receiver, which has seen the value as it is now.
+    /// A new receiver that has seen the current value.
     pub fn subscribe(&self) -> Receiver<T> {
         self.0.receivers.fetch_add(1, Ordering::Relaxed);
         let seen = self.0.version.load(Ordering::Acquire);
@@ -97,25 +96,25 @@ impl<T> Sender<T> {
 }
 
 impl<T> Receiver<T> {
-    /// The value as it is now.
+    /// Borrows the current value without marking it as seen.
     pub fn borrow(&self) -> Ref<'_, T> {
         self.cell.borrow()
     }
 
-    /// The value as it is now, which counts as seen: [`changed`](Receiver::changed) waits for the next one.
+    /// Borrows the current value and marks it as seen, so that [`changed`](Receiver::changed) waits for the next.
     pub fn borrow_and_update(&mut self) -> Ref<'_, T> {
         let value = self.cell.borrow();
         self.seen = self.cell.version.load(Ordering::Acquire);
         value
     }
 
-    /// Waits until the value is one this receiver has not seen, and marks it seen. [`Closed`] if that will never be.
-    /// Cancel-safe.
+    /// Waits for an unseen value and marks it as seen. Fails with [`Closed`] once all senders are gone. Cancel safe.
     pub fn changed(&mut self) -> Changed<'_, T> {
         Changed { receiver: self, ticket: None }
     }
 
-    /// Waits until `wanted` holds of the value and returns a copy of it; [`Closed`] if that will never be. Cancel-safe.
+    /// Waits until `wanted` is true of the value, and returns a clone. Fails with [`Closed`] once all senders are gone.
+    /// Cancel safe.
     pub async fn wait_for(&mut self, mut wanted: impl FnMut(&T) -> bool) -> Result<T, Closed>
     where
         T: Clone,
@@ -143,7 +142,7 @@ impl<T> Future for Changed<'_, T> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let cell = self.receiver.cell.clone();
-        // Under the lock that a sender takes after its change: it either finds this waiter, or the change is seen here.
+        // A sender takes this lock after its change, so either it finds this waiter or the change is seen here.
         let mut waiting = cell.waiting();
         let version = cell.version.load(Ordering::Acquire);
         if version != self.receiver.seen {
@@ -168,21 +167,21 @@ impl<T> Drop for Changed<'_, T> {
 
 struct Cell<T> {
     value: RwLock<T>,
-    /// Counts changes; moves only under the write lock of `value`.
+    /// Counts changes. It is updated only under the write lock of `value`.
     version: AtomicU64,
     waiting: Mutex<WatchWaiters>,
     senders: AtomicUsize,
     receivers: AtomicUsize,
 }
 
-/// Who waits, by the order in which they began to.
+/// The waiters, in FIFO order.
 struct WatchWaiters {
     next: u64,
     wakers: BTreeMap<u64, Waker>,
 }
 
 impl WatchWaiters {
-    /// Keeps a waiter's place if it still has one.
+    /// Registers a waker, and keeps an existing waiter's position.
     fn admit(&mut self, ticket: Option<u64>, waker: &Waker) -> u64 {
         if let Some(ticket) = ticket
             && let Some(kept) = self.wakers.get_mut(&ticket)
@@ -266,7 +265,7 @@ mod tests {
     use std::sync::{Arc, Mutex};
     use std::task::{Context, Poll, Wake, Waker};
 
-    /// Writes its number down when it is woken.
+    /// A waker that records its number.
     struct Bell(usize, Arc<Mutex<Vec<usize>>>);
 
     impl Wake for Bell {

@@ -1,12 +1,12 @@
-//! Certificates that are not to be looked at.
+//! A verifier that accepts any certificate.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, SignatureScheme};
 
-/// Takes any certificate (`tls_skip_verify`) without reading it: one that webpki cannot read (X.509 version 1) or whose
-/// key ring does not know (RSA of 1024 bits) does as well. So its holder's signature is not verified either.
-/// That loses nothing: whoever stands between could show a certificate of their own.
+/// Implements `tls_skip_verify`. It does not parse the certificate, so X.509 version 1 and 1024-bit RSA work too. It
+/// does not verify the handshake signature either, which loses nothing: a man in the middle could present any
+/// certificate.
 #[derive(Debug)]
 pub struct AcceptAny;
 
@@ -40,7 +40,7 @@ impl ServerCertVerifier for AcceptAny {
         Ok(HandshakeSignatureValid::assertion())
     }
 
-    /// All that a server could sign with: it must not give up because its key fits none.
+    /// Every scheme, so that no server aborts for lack of one that fits its key.
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         vec![
             SignatureScheme::ECDSA_NISTP256_SHA256,
@@ -54,7 +54,7 @@ impl ServerCertVerifier for AcceptAny {
             SignatureScheme::RSA_PKCS1_SHA256,
             SignatureScheme::RSA_PKCS1_SHA384,
             SignatureScheme::RSA_PKCS1_SHA512,
-            // With keys that are for RSA-PSS alone (RFC 8446 section 4.2.3); rustls has no names for them.
+            // For RSA-PSS-only keys (RFC 8446, section 4.2.3). rustls has no names for them.
             SignatureScheme::Unknown(0x0809),
             SignatureScheme::Unknown(0x080a),
             SignatureScheme::Unknown(0x080b),

@@ -1,4 +1,4 @@
-//! What a certificate says of itself: its dates, and what it may be used for.
+//! A certificate's validity period and usage constraints.
 
 use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -13,7 +13,7 @@ pub(super) fn hash_of(certificate: &[u8]) -> CertificateHash {
     ring::digest::digest(&ring::digest::SHA256, certificate).as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
-/// Which side of a connection shows a certificate.
+/// The side of a connection that presents a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TlsRole {
     Server,
@@ -27,7 +27,7 @@ pub(super) struct CertificateLimits {
     pub(super) not_after: x509_parser::time::ASN1Time,
     /// Whether it may sign certificates (RFC 5280, sections 4.2.1.3 and 4.2.1.9).
     pub(super) may_sign: bool,
-    /// How many intermediate CAs may stand below it.
+    /// How many intermediate CAs may follow it.
     pub(super) max_path_length: usize,
     for_servers: bool,
     for_clients: bool,
@@ -39,7 +39,7 @@ impl CertificateLimits {
         let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
         let constraints = parsed.basic_constraints().ok()?.map(|extension| extension.value);
         let usage = parsed.extended_key_usage().ok()?.map(|extension| extension.value);
-        // Version 1 has no extensions to say so, and old roots are of it.
+        // Version 1 has no basic constraints, and old roots use it.
         let is_ca = constraints.map_or(parsed.version() != X509Version::V3, |constraints| constraints.ca);
         Some(CertificateLimits {
             not_before: parsed.validity().not_before,
@@ -63,7 +63,7 @@ impl CertificateLimits {
         }
     }
 
-    /// What is wrong with its dates, in words.
+    /// Why it is not valid at `time`, if it is not.
     pub(super) fn date_fault(&self, time: UnixTime) -> Option<String> {
         Some(match self.check_dates(time).err()? {
             webpki::Error::CertExpired { .. } => format!("has expired on {}", self.not_after),
@@ -79,15 +79,15 @@ impl CertificateLimits {
 
 const POLICIES: &str = "certificatePolicies";
 
-/// The critical extensions that webpki does not know. It refuses them everywhere but on a trust anchor. Policies bind
-/// nobody there, so Go takes them.
+/// The critical extensions that webpki does not know. It rejects them except on a trust anchor. Policies have no effect
+/// there, so Go accepts them.
 fn unknown_critical_extensions(certificate: &X509Certificate<'_>) -> impl Iterator<Item = String> {
     let known = ["2.5.29.15", "2.5.29.17", "2.5.29.19", "2.5.29.30", "2.5.29.31", "2.5.29.37"];
     let critical = certificate.extensions().iter().filter(|extension| extension.critical).map(|extension| extension.oid.to_id_string());
     critical.filter(move |oid| !known.contains(&oid.as_str())).map(|oid| if oid == "2.5.29.32" { POLICIES.to_owned() } else { oid })
 }
 
-/// Why `ca` vouches for nobody, if it is the issuer that `leaf` or one of its intermediates names.
+/// Why `ca` may not issue certificates, if it is the issuer of one in `chain`.
 pub(super) fn why_no_issuer(ca: &[u8], chain: &[CertificateDer<'_>]) -> Option<String> {
     let (_, parsed) = X509Certificate::from_der(ca).ok().filter(|_| CertificateLimits::of(ca).is_some_and(|limits| !limits.may_sign))?;
     chain.iter().find(|one| X509Certificate::from_der(one).is_ok_and(|(_, one)| one.issuer() == parsed.subject()))?;
@@ -102,7 +102,7 @@ pub(super) fn public_key<'a>(certificate: &'a CertificateDer<'_>) -> &'a [u8] {
     X509Certificate::from_der(certificate).map_or(&[], |(_, parsed)| parsed.tbs_certificate.subject_pki.raw)
 }
 
-/// Why webpki cannot read a certificate that an agent would show, and how to reissue it.
+/// Why webpki cannot parse an agent's certificate, and how to reissue it.
 pub(super) fn unreadable(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     Some(match webpki::EndEntityCert::try_from(certificate).err()? {

@@ -1,4 +1,4 @@
-//! The clock that certificates are held against.
+//! The clock for checking certificate validity.
 
 use crate::runtime::Runtime;
 use rustls::pki_types::UnixTime;
@@ -7,16 +7,16 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-/// The node's wall clock.
+/// The runtime's wall clock, for rustls.
 pub struct WallClock<R>(PhantomData<fn() -> R>);
 
 impl<R: Runtime> WallClock<R> {
-    /// This node's.
+    /// Reads the wall clock of `R`.
     pub fn new() -> WallClock<R> {
         WallClock(PhantomData)
     }
 
-    /// What it shows.
+    /// The current time.
     pub fn unix_time() -> UnixTime {
         UnixTime::since_unix_epoch(Duration::from_nanos(R::wall().as_unix_nanos()))
     }

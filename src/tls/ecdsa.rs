@@ -1,5 +1,5 @@
-//! The ECDSA that Go has and ring lacks: SHA-512 on every curve, and the curve P-521. RustCrypto's crates
-//! verify and sign; this file only presents them to rustls.
+//! The ECDSA that Go has and ring lacks: SHA-512 on every curve, and the curve P-521. RustCrypto's crates verify and
+//! sign; this file only adapts them to rustls.
 
 use crate::runtime::Runtime;
 use p521::ecdsa::signature::hazmat::PrehashVerifier;
@@ -20,7 +20,7 @@ static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     let added = |is_wanted: &dyn Fn(&EcdsaVerifier) -> bool| -> Vec<&'static dyn SignatureVerificationAlgorithm> {
         VERIFIERS.iter().filter(|one| is_wanted(one)).map(|one| one as _).collect()
     };
-    // In TLS 1.3 a scheme means the first of its list. In TLS 1.2 it names only the hash.
+    // In TLS 1.3 a scheme means the first algorithm of its list. In TLS 1.2 it names only the hash.
     let schemes = ring.mapping.iter().copied().chain([(SignatureScheme::ECDSA_NISTP521_SHA512, &[][..])]);
     let mapping = schemes.map(|(scheme, of_ring)| (scheme, &*[of_ring, &added(&|one| one.hash.scheme == scheme)].concat().leak()));
     WebPkiSupportedAlgorithms { all: [ring.all, &added(&|_| true)].concat().leak(), mapping: mapping.collect::<Vec<_>>().leak() }
@@ -77,7 +77,8 @@ static VERIFIERS: [EcdsaVerifier; 5] = [
 impl SignatureVerificationAlgorithm for EcdsaVerifier {
     fn verify_signature(&self, public_key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
         let digest = digest::digest(self.hash.digest, message);
-        // The crate wants half a field's length, which SHA-256 lacks on P-521. Leading zeros leave the number as it is.
+        // The crate needs a digest of at least half the field size, which SHA-256 is not on P-521. Leading zeros do not
+        // change its value.
         let padding = if self.curve.id == alg_id::ECDSA_P521 { 64 - digest.as_ref().len() } else { 0 };
         (self.curve.verify)(public_key, &[&[0; 32][..padding], digest.as_ref()].concat(), signature).ok_or(InvalidSignature)
     }

@@ -1,4 +1,4 @@
-//! Certificates and keys as they lie in files. No text here ever holds what a file holds: it may be a key.
+//! Loads certificates and keys from files. No error quotes a file's contents, which may be a key.
 
 use super::certificate::{self, CertificateLimits};
 use super::keys::{KeyFault, signing_key};
@@ -12,29 +12,29 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Reads a file, or all files below a folder in the order of their names.
+/// Reads a file, or all files below a directory in name order.
 pub type ReadFiles = dyn Fn(&Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> + Send + Sync;
 
-/// A file that cannot be used: which one, and why.
+/// An unusable certificate or key file, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TlsFileError {
-    /// A file of authorities.
+    /// A CA file.
     #[error("Error loading from {}: {why}", path.display())]
     Authority {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// The rule that it breaks.
         why: String,
     },
-    /// A certificate or its key.
+    /// A certificate or its private key.
     #[error("Failed to load cert/key pair: {}: {why}", path.display())]
     Identity {
-        /// The file.
+        /// The file at fault.
         path: PathBuf,
         /// The rule that it breaks.
         why: String,
     },
-    /// No certificate can have the name that `verify_server_hostname` asks for.
+    /// The name that `verify_server_hostname` requires is not a valid DNS name.
     #[error(
         "verify_server_hostname cannot work: {0:?} is no DNS name. No part of datacenter or domain may begin or end with '-', and the last may not be a number"
     )]
@@ -42,7 +42,7 @@ pub enum TlsFileError {
 }
 
 impl TlsFileError {
-    /// The same for a file that is in use all the same.
+    /// The path and cause, for a warning about a file that is used anyway.
     pub(super) fn path_and_cause(&self) -> String {
         match self {
             TlsFileError::Authority { path, why } | TlsFileError::Identity { path, why } => format!("{}: {why}", path.display()),
@@ -51,7 +51,7 @@ impl TlsFileError {
     }
 }
 
-/// Text as people save it: with a byte-order mark, or in UTF-16.
+/// Decodes text that has a byte order mark or is UTF-16.
 fn text(bytes: Vec<u8>) -> Result<Vec<u8>, String> {
     decode_text(bytes).map(String::into_bytes).map_err(|_| NO_PEM.to_owned())
 }
@@ -60,13 +60,13 @@ const NO_PEM: &str = "there is no PEM certificate (-----BEGIN CERTIFICATE-----) 
 
 const MALFORMED: &str = "malformed certificate: it is damaged, or no X.509 certificate";
 
-/// All certificates in a text, `None` for each damaged one. What stands between them does not matter.
+/// All PEM certificates in a text, with `None` for each corrupt one. Text between them is ignored.
 fn certificates(bytes: Vec<u8>) -> Result<Vec<Option<CertificateDer<'static>>>, String> {
     let text = text(bytes)?;
     Ok(CertificateDer::pem_slice_iter(&text).map(|one| one.ok().filter(|one| CertificateLimits::of(one).is_some())).collect())
 }
 
-/// The trusted certificates that `files` names. As in Consul, `ca_path` counts only without a `ca_file`.
+/// The CA certificates that `files` names. As in Consul, `ca_path` is used only without `ca_file`.
 pub(super) fn authorities(
     files: &TlsFiles,
     read: &ReadFiles,
@@ -91,7 +91,7 @@ pub(super) fn authorities(
     if found.is_empty() { Err(refused(why_none.to_owned())) } else { Ok(found) }
 }
 
-/// The certificate that this agent shows, with its key, if `files` names one.
+/// This agent's certificate and key, if `files` names one.
 pub(super) fn identity(files: &TlsFiles, read: &ReadFiles, provider: &CryptoProvider) -> Result<Option<Arc<CertifiedKey>>, TlsFileError> {
     let Some((certificate_file, key_file)) = &files.identity else { return Ok(None) };
     let of_certificate = |why: String| TlsFileError::Identity { path: certificate_file.clone(), why };

@@ -1,17 +1,17 @@
-//! What went wrong in a handshake, in the words of Go's `crypto/tls` and `crypto/x509` where they have them.
+//! TLS handshake errors, in the words of Go's `crypto/tls` and `crypto/x509` where they have them.
 
 use crate::runtime::os_text;
 use rustls::{AlertDescription, CertificateError, PeerIncompatible};
 use std::fmt;
 use std::io;
 
-/// Versions that are not spoken here.
+/// The hint for an unsupported protocol version.
 const VERSIONS: &str = "the server speaks neither TLS 1.2 nor TLS 1.3, which are needed here";
 
-/// Cipher suites that are not spoken here: ring has none without forward secrecy, and none with CBC.
+/// The hint for unsupported cipher suites. ring has none without forward secrecy, and none with CBC.
 const SUITES: &str = "the server has none of the cipher suites that are built in here (ECDHE with AES-GCM or ChaCha20-Poly1305), or a certificate with a key that cannot be used here";
 
-/// Whether TLS broke off a connection, and not the network.
+/// Whether the error comes from TLS and not from the network.
 pub fn is_of_tls(cause: &io::Error) -> bool {
     cause.get_ref().is_some_and(|inner| inner.is::<rustls::Error>())
 }
@@ -25,14 +25,14 @@ pub fn handshake_text(cause: &io::Error) -> String {
     }
 }
 
-/// What rustls refuses, in words.
+/// A rustls error as a message for operators.
 pub fn error_text(refused: &rustls::Error) -> String {
     match refused {
         rustls::Error::InvalidMessage(_) => "tls: first record does not look like a TLS handshake".to_owned(),
         rustls::Error::AlertReceived(alert @ AlertDescription::ProtocolVersion) => {
             format!("remote error: tls: {}: {VERSIONS}", words(alert))
         }
-        // Servers say no more than this when they find no suite, or when they miss a certificate of ours.
+        // Servers send only this alert when no cipher suite matches, or when they require a client certificate.
         rustls::Error::AlertReceived(alert @ (AlertDescription::HandshakeFailure | AlertDescription::InsufficientSecurity)) => {
             format!("remote error: tls: {}: {SUITES}, or asks for a client certificate", words(alert))
         }
@@ -52,7 +52,7 @@ pub fn error_text(refused: &rustls::Error) -> String {
     }
 }
 
-/// What webpki calls the certificate of an authority that is shown as a server's.
+/// webpki's name for a CA certificate presented as a server's.
 pub const AUTHORITY: &str = "CaUsedAsEndEntity";
 
 pub(super) fn certificate_text(fault: &CertificateError) -> String {
@@ -97,7 +97,7 @@ fn plain(name: &str) -> &str {
     inner.unwrap_or(name).trim_matches('"')
 }
 
-/// The name that something has in the code, as words: `CertificateUnknown` is `certificate unknown`.
+/// Splits an identifier into words: `CertificateUnknown` becomes `certificate unknown`.
 fn words(name: &impl fmt::Debug) -> String {
     let mut text = String::new();
     for letter in format!("{name:?}").chars().take_while(char::is_ascii_alphanumeric) {

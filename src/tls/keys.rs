@@ -45,7 +45,7 @@ pub(super) fn signing_key(key: &PrivateKeyDer<'_>, public: &[u8], provider: &Cry
     }
 }
 
-/// A key in the one form that `ring` reads; `None` if it is of another kind than the public key.
+/// Converts a key to the one form that `ring` reads. `None` if its type differs from the public key's.
 pub(crate) fn whole_pkcs8(key: &PrivateKeyDer<'_>, public: &SubjectPublicKeyInfoRef<'_>) -> der::Result<Option<Vec<u8>>> {
     let (kind, secret) = match key {
         PrivateKeyDer::Pkcs8(key) => {
@@ -62,7 +62,7 @@ pub(crate) fn whole_pkcs8(key: &PrivateKeyDer<'_>, public: &SubjectPublicKeyInfo
     if kind != ELLIPTIC {
         return PrivateKeyInfoRef::new(public.algorithm, OctetStringRef::new(secret)?).to_der().map(Some);
     }
-    // The public half may be left out of the file, and `ring` wants it.
+    // The file may omit the public key, which `ring` requires.
     let whole = EcPrivateKey { parameters: None, public_key: public.subject_public_key.as_bytes(), ..EcPrivateKey::from_der(secret)? };
     PrivateKeyInfoRef::new(public.algorithm, OctetStringRef::new(&whole.to_der()?)?).to_der().map(Some)
 }

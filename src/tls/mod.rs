@@ -1,11 +1,11 @@
-//! Floor 4: connections in TLS. [`AgentTls`] says how this agent secures its own; health checks and the command line
-//! take the parts that they need.
+//! Layer 4: TLS and mTLS. [`AgentTls`] secures this agent's own connections. Health checks and the CLI use the parts
+//! that they need.
 //!
-//! rustls speaks TLS 1.2 and 1.3 over the Runtime's streams, clock and cryptography
-//! ([`Runtime::crypto`]), so that a simulated handshake repeats byte for byte.
+//! rustls runs TLS 1.2 and 1.3 on the runtime's streams, clock and crypto provider ([`Runtime::crypto`]), so that a
+//! simulated handshake is deterministic.
 //!
-//! On a server's port for other agents both kinds of connections may arrive, so that a cluster can change from one to
-//! the other while it runs. The first two bytes tell which one it is.
+//! A server's RPC port accepts both plaintext and TLS, so that a running cluster can switch. The first two bytes
+//! distinguish them.
 
 mod accept_any;
 mod certificate;
@@ -44,56 +44,56 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-/// How an agent secures its connections. A new setup holds for connections that begin after it.
+/// An agent's reloadable TLS settings. A new setup applies to new connections.
 #[derive(Debug, Default)]
 pub struct AgentTls {
     setup: ArcSwap<TlsSetup>,
     generation: AtomicU64,
 }
 
-/// Why a connection is not taken.
+/// Why an incoming connection is rejected.
 #[derive(Debug)]
 pub enum NotSecured {
-    /// It is in TLS, and this agent has no certificate.
+    /// It uses TLS, and this agent has no certificate.
     NoCertificate,
-    /// The handshake failed, in words.
+    /// The handshake failed with this message.
     Handshake(String),
 }
 
-/// Who a connection may be from.
+/// The roles that a connection's peer may have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerAdmission {
     /// Any agent.
     Everybody,
-    /// A client agent: its certificate does not have the name of servers.
+    /// Only a client agent, because its certificate lacks the server name.
     ClientAgents,
-    /// Nobody: it is in the clear, which is refused here.
+    /// None, because it is plaintext and TLS is required.
     Nobody,
 }
 
 impl AgentTls {
-    /// Secures connections as `setup` says.
+    /// Starts with `setup` as generation 0.
     pub fn new(setup: TlsSetup) -> AgentTls {
         AgentTls { setup: ArcSwap::from_pointee(setup), generation: AtomicU64::new(0) }
     }
 
-    /// The same from now on.
+    /// Applies `setup` to new connections.
     pub fn replace(&self, setup: TlsSetup) {
         self.setup.store(Arc::new(setup));
         self.generation.fetch_add(1, Ordering::Release);
     }
 
-    /// Refuses a setup that would replace working certificates by faulty ones.
+    /// Refuses a setup that would replace working certificates with faulty ones.
     pub fn check_replacement<R: Runtime>(&self, setup: &TlsSetup) -> Result<(), TlsFileError> {
         setup.check_replaces::<R>(&self.setup.load())
     }
 
-    /// Why agents that are set up as this server is now could not call it with `setup`.
+    /// Why agents with this server's current settings could not connect to it under `setup`.
     pub fn refusal_of<R: Runtime>(&self, setup: &TlsSetup) -> Option<String> {
         setup.refusal_by::<R>(&self.setup.load())
     }
 
-    /// Whether `setup` refuses plaintext, which agents that are set up as this one is now still speak.
+    /// Whether `setup` refuses plaintext, which agents with the current settings still use.
     pub fn would_refuse_its_like(&self, setup: &TlsSetup) -> bool {
         let running = self.setup.load();
         setup.refuses_plain && !running.refuses_plain && running.calls.is_none()
@@ -104,24 +104,24 @@ impl AgentTls {
         self.setup.load().outside_dates::<R>()
     }
 
-    /// What health checks trust and show. Nothing without `enable_agent_tls_for_checks`.
+    /// The CAs and client certificate for health checks. Empty without `enable_agent_tls_for_checks`.
     pub fn for_checks(&self) -> CheckCredentials {
         let setup = self.setup.load();
         if setup.is_for_checks { setup.credentials.clone() } else { CheckCredentials::default() }
     }
 
-    /// When the first of the certificates in use expires, if there is one.
+    /// The earliest expiry of the certificates in use, if there are any.
     pub fn expires(&self) -> Option<Timestamp> {
         self.setup.load().expires
     }
 
-    /// How often the setup was replaced: a connection of an older generation may be secured in another way than a new
-    /// one.
+    /// Counts reloads. A connection of an older generation may use other TLS settings than a new one.
     pub fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Agrees with a server at `ip` on how `stream` is secured. The error is in words.
+    /// Performs the client handshake with the server at `ip`, if TLS is configured. The error is a message for
+    /// operators.
     pub async fn call<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S, ip: IpAddr, datacenter: &str) -> Result<MaybeTls<S>, String> {
         let setup = self.setup.load_full();
         let Some(config) = setup.calls.clone() else { return Ok(MaybeTls::Plain(stream)) };
@@ -136,7 +136,7 @@ impl AgentTls {
         secured.map(|stream| MaybeTls::Tls(Box::new(stream.into()))).map_err(|error| handshake_text(&error))
     }
 
-    /// Takes a connection of another agent.
+    /// Accepts an RPC connection from another agent.
     pub async fn accept_agent<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
@@ -161,7 +161,7 @@ impl AgentTls {
         }
     }
 
-    /// Takes a connection to the HTTPS port. One in the clear is not served, but can be told so.
+    /// Accepts a connection on the HTTPS port. A plaintext one is returned too, so that it can get an error response.
     pub async fn accept_client<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> Result<MaybeTls<PeekedStream<S>>, NotSecured> {
         let setup = self.setup.load_full();
         let mut stream = PeekedStream::new(stream);
@@ -187,8 +187,8 @@ async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// Ends a connection whose last word says what is wrong. What the other side has sent is read first: a connection that
-/// is closed on unread bytes is reset, and then the other side never hears that word.
+/// Closes a connection after an error message. It drains the input first, because closing with unread data would reset
+/// the connection and lose the message.
 async fn hang_up<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) {
     let mut rest = [0; 1_024];
     if stream.shutdown().await.is_ok() {
@@ -197,7 +197,7 @@ async fn hang_up<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) {
 }
 
 impl TlsSetup {
-    /// Whether who has this certificate may act as a server. If certificates of servers need no name, anybody may.
+    /// Whether the holder of this certificate may act as a server. Without `verify_server_hostname`, anyone may.
     fn is_server(&self, certificate: Option<&rustls::pki_types::CertificateDer<'_>>) -> bool {
         let Some(name) = &self.server_name else { return true };
         let parsed = certificate.and_then(|certificate| ParsedCertificate::try_from(certificate).ok());

@@ -1,4 +1,4 @@
-//! From the configuration and its files to what rustls needs.
+//! Builds the rustls configurations from the agent's configuration and files.
 
 use super::accept_any::AcceptAny;
 use super::certificate::TlsRole;
@@ -21,41 +21,41 @@ use rustls::{CipherSuite, ClientConfig, ServerConfig, SupportedProtocolVersion};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What an agent shows and asks for, ready for handshakes. The default speaks and takes no TLS.
+/// An agent's loaded TLS configuration. The default neither uses nor accepts TLS.
 #[derive(Debug, Clone, Default)]
 pub struct TlsSetup {
-    /// For other agents that connect in TLS.
+    /// For incoming RPC connections.
     pub(super) rpc: Option<Arc<ServerConfig>>,
     /// For clients of the HTTPS port.
     pub(super) https: Option<Arc<ServerConfig>>,
-    /// For calls to servers, if they are to be in TLS.
+    /// For outgoing RPC connections, if they use TLS.
     pub(super) calls: Option<Arc<ClientConfig>>,
-    /// Agents that connect in the clear are refused.
+    /// Whether plaintext RPC connections are refused.
     pub(super) refuses_plain: bool,
-    /// The name that certificates of servers have, if they need one.
+    /// The name that server certificates must have, if any.
     pub(super) server_name: Option<ServerName<'static>>,
-    /// What this agent trusts and shows between agents.
+    /// The CAs and certificate used between agents.
     pub(super) credentials: CheckCredentials,
     /// `enable_agent_tls_for_checks`.
     pub(super) is_for_checks: bool,
     dated: Vec<DatedFile>,
     own_refusal: Option<OwnRefusal>,
-    /// When the first of its certificates expires.
+    /// The earliest expiry of its certificates.
     pub expires: Option<Timestamp>,
-    /// What the operator should know.
+    /// Warnings to log.
     pub warnings: Vec<String>,
 }
 
-/// What a health check takes from its agent.
+/// The agent's TLS material that health checks may use.
 #[derive(Debug, Clone, Default)]
 pub struct CheckCredentials {
-    /// Trusted in place of the machine's CAs.
+    /// Trusted instead of the host's root CAs.
     pub authorities: Option<Authorities>,
-    /// Shown to a service that asks for a client certificate.
+    /// Presented to a service that asks for a client certificate.
     pub identity: Option<Arc<CertifiedKey>>,
 }
 
-/// One side's certificates, read and checked.
+/// The loaded and validated certificates of one listener.
 struct LoadedFiles {
     trusted: Vec<CertificateDer<'static>>,
     dated: Vec<DatedFile>,
@@ -70,7 +70,8 @@ const BOTH: &[&SupportedProtocolVersion] = &[&rustls::version::TLS13, &rustls::v
 const NEWEST: &[&SupportedProtocolVersion] = &[&rustls::version::TLS13];
 
 impl TlsSetup {
-    /// Reads what `settings` names. The certificate of a `server` needs the servers' name if that is to be verified.
+    /// Loads the files that `settings` names. With `verify_server_hostname`, a `server`'s certificate needs the server
+    /// name.
     pub fn load<R: Runtime>(settings: &TlsSettings, server: bool, read: &ReadFiles) -> Result<TlsSetup, TlsFileError> {
         let mut warnings = Vec::new();
         let rpc = LoadedFiles::read::<R>(&settings.rpc, read, &mut warnings)?;
@@ -89,7 +90,7 @@ impl TlsSetup {
         Ok(TlsSetup {
             expires: ends.min().map(|end| Timestamp::from_unix_nanos(u64::try_from(end).unwrap_or(0).saturating_mul(1_000_000_000))),
             dated,
-            // A certificate that only HTTPS clients see need not suit agents.
+            // A certificate used only for HTTPS need not be valid between agents.
             own_refusal: own_refusal.filter(|_| settings.verify_outgoing || settings.rpc.verify_incoming),
             credentials,
             is_for_checks: settings.for_checks,
@@ -106,17 +107,18 @@ impl TlsSetup {
         })
     }
 
-    /// The files whose certificates are outside their dates now, each with its cause.
+    /// The files whose certificates are expired or not yet valid, each with the reason.
     pub fn outside_dates<R: Runtime>(&self) -> BTreeSet<String> {
         self.dated.iter().filter_map(|file| file.fault(WallClock::<R>::unix_time())).map(|fault| fault.path_and_cause()).collect()
     }
 
-    /// Refuses a certificate that no agent can take, if agents are to see it.
+    /// Refuses a certificate for RPC that no agent would accept.
     pub fn validate(&self) -> Result<(), TlsFileError> {
         self.own_refusal.iter().filter(|refusal| refusal.is_certain).try_for_each(|refusal| Err(refusal.error.clone()))
     }
 
-    /// Why agents that are set up like `running` would not take this server's certificate, although they take its last.
+    /// Why agents configured like `running` would reject this server's new certificate, although they accept its
+    /// current one.
     pub(super) fn refusal_by<R: Runtime>(&self, running: &TlsSetup) -> Option<String> {
         let trusted = running.credentials.authorities.as_ref().filter(|_| running.calls.is_some())?;
         let vouch = |setup: &TlsSetup| {
@@ -128,7 +130,7 @@ impl TlsSetup {
         Some(format!("agents with the CAs in use would refuse its certificate: {why}"))
     }
 
-    /// Refuses to take the place of `running` with a fault that it does not have.
+    /// Refuses to replace `running` if this setup has a fault that it lacks.
     pub(super) fn check_replaces<R: Runtime>(&self, running: &TlsSetup) -> Result<(), TlsFileError> {
         let is_new = |file: &&DatedFile| !running.dated.iter().any(|old| old.has_same_certificates(file));
         let now = WallClock::<R>::unix_time();
@@ -158,12 +160,12 @@ fn check_name(identity: &CertifiedKey, name: &ServerName<'_>) -> Result<(), Stri
     })
 }
 
-/// Whether a client may go on with the session of an earlier connection.
+/// Whether TLS session resumption is allowed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum TlsResumption {
-    /// Each connection shows its certificates.
+    /// Every connection does a full handshake.
     EachNew,
-    /// It saves a round trip and most of the computing.
+    /// Resumption saves a round trip and most of the CPU time.
     Resumed,
 }
 
@@ -191,13 +193,13 @@ impl LoadedFiles {
         Ok(LoadedFiles { trusted, dated, authorities, identity, provider, versions, verify_incoming: files.verify_incoming })
     }
 
-    /// Dates are left to [`TlsSetup::outside_dates`].
+    /// Validity periods are checked by [`TlsSetup::outside_dates`].
     fn own_refusal<R: Runtime>(&self, settings: &TlsSettings, server: bool) -> Option<OwnRefusal> {
         let ((path, _), now) = (settings.rpc.identity.as_ref()?, WallClock::<R>::unix_time());
         let roles = match (server, self.verify_incoming) {
             (true, true) => &[TlsRole::Server, TlsRole::Client][..],
             (true, false) => &[TlsRole::Server],
-            // Whether its servers ask for a certificate is not known here.
+            // A client agent does not know whether its servers require a certificate.
             (false, _) => &[TlsRole::Client],
         };
         let refusal = own_refusal(path, &self.identity.as_ref()?.cert, (self.authorities.as_ref()?, &self.trusted), roles, now)?;
@@ -240,17 +242,17 @@ impl LoadedFiles {
     }
 }
 
-/// Whose certificate a client of HTTPS takes.
+/// Which server certificates an HTTPS client accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServerTrust {
-    /// One for the name by which the server was called, of an authority in the files; of the machine's if they name
-    /// none.
+    /// Those valid for the server's name and signed by a configured CA, or by a root CA of the host if none is
+    /// configured.
     Verified,
-    /// Anybody's.
+    /// Any certificate.
     Anybody,
 }
 
-/// How a client speaks HTTPS that has these files.
+/// The rustls configuration of an HTTPS client with these files.
 pub async fn https_client<R: Runtime>(files: &TlsFiles, trust: ServerTrust, read: &ReadFiles) -> Result<Arc<ClientConfig>, TlsFileError> {
     let loaded = LoadedFiles::read::<R>(files, read, &mut Vec::new())?;
     if let Some(fault) = loaded.dated.iter().find_map(|file| file.fault(WallClock::<R>::unix_time())) {

@@ -1,4 +1,4 @@
-//! Connections that may be in TLS, and whose first bytes may have been looked at.
+//! Streams that may use TLS, and whose first bytes may have been peeked.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -6,41 +6,41 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 
-/// A connection in the clear or in TLS.
+/// A plaintext or TLS stream.
 #[derive(Debug)]
 pub enum MaybeTls<S> {
-    /// In the clear.
+    /// Without encryption.
     Plain(S),
-    /// In TLS.
+    /// After a completed TLS handshake.
     Tls(Box<TlsStream<S>>),
 }
 
-/// How many bytes tell what a client speaks.
+/// How many bytes identify a client's protocol.
 const PEEKED: usize = 2;
 
-/// A record of TLS begins with its type, a handshake, and with the version's first byte (RFC 8446, section 5.1). No
-/// frame of calls between agents and no request of HTTP begins so.
+/// A TLS record starts with the handshake type and the version's first byte (RFC 8446, section 5.1). No RPC frame or
+/// HTTP request starts that way.
 const HANDSHAKE: [u8; PEEKED] = [0x16, 0x03];
 
-/// A stream that reads once more what was looked at before anybody knew what it is.
+/// A stream that replays the bytes which were peeked to detect its protocol.
 #[derive(Debug)]
 pub struct PeekedStream<S> {
     stream: S,
     ahead: [u8; PEEKED],
-    /// What of `ahead` is still to be read: from here to `seen`.
+    /// The unread part of `ahead` runs from here to `seen`.
     read: usize,
     seen: usize,
 }
 
 impl<S> PeekedStream<S> {
-    /// A stream of which nothing was looked at.
+    /// Wraps a stream without peeking yet.
     pub fn new(stream: S) -> PeekedStream<S> {
         PeekedStream { stream, ahead: [0; PEEKED], read: 0, seen: 0 }
     }
 }
 
 impl<S: AsyncRead + Unpin> PeekedStream<S> {
-    /// Waits for the first bytes, and says whether they begin a handshake of TLS.
+    /// Waits for the first bytes, and returns whether they start a TLS handshake.
     pub(super) async fn begins_tls(&mut self) -> io::Result<bool> {
         while self.seen < PEEKED {
             let count = self.stream.read(&mut self.ahead[self.seen..]).await?;
@@ -131,7 +131,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for MaybeTls<S> {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             MaybeTls::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
-            // The other side has to hear the end of TLS before that of the connection; it need not be told twice.
+            // The peer must get `close_notify` before the TCP close, and only once.
             MaybeTls::Tls(stream) => {
                 ready!(Pin::new(stream).poll_shutdown(cx))?;
                 Poll::Ready(Ok(()))

@@ -1,8 +1,8 @@
-//! Whose certificates are trusted, on both sides of a connection.
+//! Certificate verification for both sides of a connection.
 //!
-//! webpki builds chains and verifies them. As in Go's `crypto/x509`, a certificate that stands in `ca_file` is also
-//! trusted itself, whoever signed it: many clusters have a single one, which is `ca_file` and `cert_file` of all
-//! agents. But only a CA's certificate vouches for others.
+//! webpki builds and verifies chains. As in Go's `crypto/x509`, a certificate listed in `ca_file` is itself trusted,
+//! whoever signed it: many clusters use a single one as `ca_file` and `cert_file` of all agents. But only a CA
+//! certificate can issue others.
 
 use super::certificate::{CertificateHash, CertificateLimits, TlsRole, hash_of};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -17,13 +17,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter, VerifiedPath};
 
-/// The certificates that somebody trusts: one at least.
+/// A non-empty set of trusted CA certificates.
 #[derive(Debug, Clone)]
 pub struct Authorities(Arc<TrustStore>);
 
 #[derive(Debug)]
 struct TrustStore {
-    /// Those that may sign, and the limits of each in the same order.
+    /// Those that may sign, and their constraints in the same order.
     anchors: Vec<TrustAnchor<'static>>,
     anchor_limits: Vec<CertificateLimits>,
     all: BTreeMap<CertificateHash, CertificateLimits>,
@@ -31,7 +31,7 @@ struct TrustStore {
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// webpki's own check knows no `anyExtendedKeyUsage`, so [`TrustStore::check_path`] makes it.
+/// webpki does not know `anyExtendedKeyUsage`, so [`TrustStore::check_path`] checks the usage instead.
 struct UsageCheckedLater;
 
 impl ExtendedKeyUsageValidator for UsageCheckedLater {
@@ -41,7 +41,7 @@ impl ExtendedKeyUsageValidator for UsageCheckedLater {
 }
 
 impl Authorities {
-    /// Those among `certificates` that can be read; `None` if there is none.
+    /// Keeps the parsable `certificates`; `None` if there is none.
     pub fn new(certificates: Vec<CertificateDer<'static>>, provider: Arc<CryptoProvider>) -> Option<Authorities> {
         let (anchors, anchor_limits, all, subjects) = Default::default();
         let mut store = TrustStore { anchors, anchor_limits, all, subjects, algorithms: provider.signature_verification_algorithms };
@@ -59,7 +59,7 @@ impl Authorities {
         (!store.all.is_empty()).then(|| Authorities(Arc::new(store)))
     }
 
-    /// Whether they vouch for a certificate in this role, whatever names it has.
+    /// Verifies a certificate for this role, without checking its names.
     pub(super) fn vouch(
         &self,
         certificate: &CertificateDer<'_>,
@@ -82,19 +82,19 @@ impl Authorities {
         verified.map(drop).map_err(|error| refused.take().unwrap_or_else(|| certificate_error(error)))
     }
 
-    /// What servers have to show.
+    /// A verifier for server certificates.
     pub fn for_servers(&self, names: CertificateNames) -> Arc<dyn ServerCertVerifier> {
         Arc::new(ServersCertificate { authorities: self.clone(), names })
     }
 
-    /// What clients have to show.
+    /// A verifier for client certificates (mTLS).
     pub(super) fn for_clients(&self) -> Arc<dyn ClientCertVerifier> {
         Arc::new(ClientsCertificate(self.clone()))
     }
 }
 
 impl TrustStore {
-    /// Holds a chain that webpki has verified against the limits that webpki does not look at.
+    /// Checks a chain that webpki has verified against the constraints that webpki ignores.
     fn check_path(&self, path: &VerifiedPath<'_>, role: TlsRole, now: UnixTime) -> Result<(), CertificateError> {
         let limits_of = |certificate: &[u8]| CertificateLimits::of(certificate).ok_or(CertificateError::BadEncoding);
         limits_of(&path.end_entity().der())?.check_role(role)?;
@@ -102,7 +102,7 @@ impl TrustStore {
             let limits = Some(limits_of(&intermediate.der())?).filter(|limits| limits.may_sign);
             limits.ok_or_else(|| certificate_error(webpki::Error::EndEntityUsedAsCa))?.check_role(role)?;
         }
-        // A renewed CA equals its predecessor as an anchor, and has other dates.
+        // A renewed CA equals its predecessor as an anchor, but has other dates.
         let anchor = self.anchors.iter().position(|anchor| std::ptr::eq(anchor, path.anchor()));
         let limits = &self.anchor_limits[anchor.ok_or(CertificateError::UnknownIssuer)?];
         if path.intermediate_certificates().count() > limits.max_path_length {
@@ -136,9 +136,9 @@ fn certificate_error(error: webpki::Error) -> CertificateError {
 /// Which names a server's certificate needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CertificateNames {
-    /// The one by which it was called.
+    /// The name that was dialed.
     Called,
-    /// Any: agents are reached by address, and without `verify_server_hostname` nobody says which names servers have.
+    /// Any. Agents are dialed by address, and without `verify_server_hostname` servers have no required name.
     Any,
 }
 

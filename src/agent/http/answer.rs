@@ -19,7 +19,7 @@ pub(crate) enum AnswerBody {
 }
 
 /// A body that streams until the client disconnects or the server drains. The connection counts as busy meanwhile.
-pub(super) struct Stream {
+pub(crate) struct Stream {
     parts: Pin<Box<dyn futures_util::Stream<Item = Bytes> + Send>>,
     finish: Pin<Box<dyn Future<Output = ()> + Send>>,
     activity: Arc<ConnectionActivity>,

@@ -1,4 +1,4 @@
-//! Which entries the log holds, and where: the sum of all records so far.
+//! The in-memory index of the log: which entries it holds, and where their records are.
 
 use super::format::{RecordHeader, RecordKind};
 use bytes::Bytes;
@@ -8,39 +8,39 @@ use std::ops::Range;
 /// The index and term of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EntryId {
-    /// Its place in the replicated log.
+    /// The position in the replicated log.
     pub index: u64,
-    /// The term of the leader that made it.
+    /// The term of the leader that created it.
     pub term: u64,
 }
 
-/// Where an entry's record lies.
+/// The location of an entry's record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordLocation {
     /// The entry's term.
     pub term: u64,
     /// The segment's number.
     pub segment: u64,
-    /// Where the record begins in it.
+    /// The record's offset in the segment.
     pub offset: u64,
     /// The record's length, header and body.
     pub length: u32,
 }
 
-/// The log's content.
+/// The log's contents after replaying all records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LiveLog {
     /// The last vote saved.
     pub vote: Option<Bytes>,
     /// The last entry purged.
     pub purged: Option<EntryId>,
-    /// Index of the first of `places`.
+    /// The index of the first of `places`.
     first: u64,
     places: VecDeque<RecordLocation>,
 }
 
 impl LiveLog {
-    /// The entry last in the log; the purged one if there is none.
+    /// The last entry, or the last purged one if the log is empty.
     pub fn last(&self) -> Option<EntryId> {
         match self.places.back() {
             Some(place) => Some(EntryId { index: self.first + self.places.len() as u64 - 1, term: place.term }),
@@ -48,13 +48,13 @@ impl LiveLog {
         }
     }
 
-    /// Indexes present; where the first would be if none is.
+    /// The indexes present. If there are none, an empty range at the next index.
     pub fn range(&self) -> Range<u64> {
         let first = if self.places.is_empty() { self.unpurged() } else { self.first };
         first..first + self.places.len() as u64
     }
 
-    /// Where entry `index` lies.
+    /// The location of entry `index`.
     pub fn place(&self, index: u64) -> Option<RecordLocation> {
         let at = index.checked_sub(self.first)?;
         self.places.get(usize::try_from(at).ok()?).copied()
@@ -71,7 +71,7 @@ impl LiveLog {
         self.places.range(from..).map(|place| u64::from(place.length)).sum()
     }
 
-    /// The last entry that has to go if those up to `end` are to have at most `bytes`; `None` if none has to.
+    /// The last entry to purge so that those up to `end` take at most `bytes`; `None` if they already do.
     pub fn last_to_purge(&self, end: u64, bytes: u64) -> Option<u64> {
         let count = (end + 1).saturating_sub(self.first).min(self.places.len() as u64) as usize;
         let mut sum = 0;
@@ -87,13 +87,13 @@ impl LiveLog {
         self.purged.map_or(0, |purged| purged.index + 1)
     }
 
-    /// What is missing between what was purged and the first entry.
+    /// The gap between the purged entries and the first present one, if any.
     pub fn missing(&self) -> Option<Range<u64>> {
         let missing = self.unpurged()..self.first;
         (!self.places.is_empty() && !missing.is_empty()).then_some(missing)
     }
 
-    /// Takes in one more record; the error says which law it breaks.
+    /// Replays one record. The error names the invariant that it breaks.
     pub fn take(&mut self, record: &RecordHeader, body: &[u8], segment: u64, offset: u64) -> Result<(), &'static str> {
         match record.kind {
             RecordKind::Checkpoint => {
@@ -127,13 +127,13 @@ impl LiveLog {
         Ok(())
     }
 
-    /// Drops entry `index` and what comes after it.
+    /// Drops entry `index` and all later ones.
     pub fn truncate_from(&mut self, index: u64) {
         let keep = index.saturating_sub(self.first).min(self.places.len() as u64);
         self.places.truncate(keep as usize);
     }
 
-    /// Drops what comes up to `last`.
+    /// Drops all entries up to `last`.
     pub fn purge(&mut self, last: EntryId) {
         if last.index < self.unpurged() {
             return;

@@ -1,13 +1,12 @@
-//! The write-ahead log: votes and entries on a disk, in segments of pre-allocated files.
+//! The write-ahead log: votes and entries in preallocated segment files.
 //!
-//! Everything is appended: a vote, an entry, the news that later entries are gone or earlier ones no longer needed. A
-//! batch is one write; batches that come while a sync is under way share the next one (group commit, Hagmann 1987). A
-//! record that was synced is never lost and never changed; one that was not is found whole or not at all, and
-//! `recover.rs` says how the two are told apart.
+//! Everything is appended: votes, entries, truncations and purges. A batch is one write, and batches that arrive during
+//! an fsync share the next one (group commit, Hagmann 1987). A synced record is never lost or changed. An unsynced one
+//! is recovered whole or not at all; `recover.rs` explains how a torn write is distinguished from corruption.
 //!
-//! Segments are numbered. One more than the active one is always ready: named, sealed and durable, so that a full
-//! segment costs the writer nothing, and so that there is room to refuse in when the disk is full. Purging gives whole
-//! segments back, the first of them as the next spare: its blocks are written already, which makes later syncs cheaper.
+//! Segments are numbered. A spare one is always ready, with a durable header, so that rolling over costs the writer
+//! nothing and a full disk can be handled gracefully. Purging frees whole segments, and recycles the first as the next
+//! spare: its blocks are already written, which makes later fsyncs cheaper.
 
 mod errors;
 mod flush;

@@ -1,4 +1,4 @@
-//! Opening a log: read it all, put right what a crash left, go on where it ended.
+//! Opens a log: replays it, repairs the effects of a crash, and resumes at its end.
 
 use super::errors::OpenWalError;
 use super::flush::flush_until_closed;
@@ -14,18 +14,18 @@ use std::io;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-/// Bytes of a segment file, as a rule.
+/// The default size of a segment file.
 pub const SEGMENT_BYTES: u64 = 4 << 20;
 
-/// How a log is laid out.
+/// The log's layout options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
-    /// Bytes of a segment file. A batch that is longer gets a longer segment.
+    /// The size of a segment file. A larger batch gets a larger segment.
     pub segment_bytes: u64,
 }
 
 impl Default for Options {
-    /// Segments of 4 MiB: three of them are always there, and a purge gives back what is older.
+    /// 4 MiB segments. Three always exist, and a purge frees older ones.
     fn default() -> Options {
         Options { segment_bytes: bound("log-segment", SEGMENT_BYTES, 32 << 10) }
     }
@@ -33,7 +33,7 @@ impl Default for Options {
 
 type Segments<F> = BTreeMap<u64, Arc<Segment<F>>>;
 
-/// What was found, and the numbers of stale segments.
+/// The open segments, the recovered log, and the numbers of stale segments.
 type FoundSegments<F> = (Segments<F>, Recovered, Vec<u64>);
 
 fn disk_error(what: &str) -> impl FnOnce(io::Error) -> OpenWalError {
@@ -42,10 +42,10 @@ fn disk_error(what: &str) -> impl FnOnce(io::Error) -> OpenWalError {
 }
 
 impl<R: Runtime, D: Disk> Wal<R, D> {
-    /// Opens the log in folder `wal` of `disk`, or begins one there.
+    /// Opens or creates the log in the directory `wal` of `disk`.
     ///
     /// # Errors
-    /// A damaged log is not opened and not changed: see [`Damage`](super::LogDamage).
+    /// A corrupt log is neither opened nor changed: see [`LogDamage`](super::LogDamage).
     pub async fn open(disk: D, options: Options) -> Result<Wal<R, D>, OpenWalError> {
         disk.create_dir(DIR).map_err(disk_error("creating its directory"))?;
         disk.sync_dir("").await.map_err(disk_error("syncing its parent directory"))?;
@@ -90,8 +90,8 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
     }
 }
 
-/// Reads every segment. Files below a gap in the numbers are stale: segments are given back from the lowest on, and a
-/// power loss may keep some.
+/// Reads every segment. Files below a gap in the numbers are stale: segments are deleted from the lowest up, and a
+/// power loss may undo some deletions.
 fn read_all<D: Disk>(disk: &D, options: &Options) -> Result<FoundSegments<D::File>, OpenWalError> {
     let names = disk.list(DIR).map_err(disk_error("listing its directory"))?;
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| number_of(name)).collect();
@@ -110,7 +110,7 @@ fn read_all<D: Disk>(disk: &D, options: &Options) -> Result<FoundSegments<D::Fil
     Ok((segments, scan.finish()?, numbers))
 }
 
-/// Tells the operator what is cut off: it was never acknowledged, but somebody may look for it.
+/// Logs a torn tail. It was never acknowledged, but an operator may look for it.
 fn report_torn_end(recovered: &Recovered) {
     let Some(end) = recovered.end.filter(|_| recovered.torn || recovered.cut_off.is_some()) else { return };
     reached("torn-log-end", true);
@@ -125,8 +125,7 @@ fn report_torn_end(recovered: &Recovered) {
     );
 }
 
-/// Writes zeros over whatever is behind `offset`, and over no more: on a full disk what was never written may have no
-/// room.
+/// Zeroes the data after `offset`, and no more: on a full disk, blocks that were never written may be unavailable.
 fn wipe_from<F: DiskFile>(offset: u64, segment: &Segment<F>) -> io::Result<()> {
     let mut rest = vec![0; segment.size.saturating_sub(offset) as usize];
     segment.file.read_at(offset, &mut rest)?;
@@ -136,7 +135,7 @@ fn wipe_from<F: DiskFile>(offset: u64, segment: &Segment<F>) -> io::Result<()> {
     segment.file.write_at(offset, &rest)
 }
 
-/// Makes the disk hold what was recovered and nothing else, durably. Returns the spares there are.
+/// Durably makes the disk hold exactly what was recovered. Returns the existing spares.
 async fn put_right<D: Disk>(
     disk: &D,
     segments: &mut Segments<D::File>,
@@ -146,14 +145,14 @@ async fn put_right<D: Disk>(
     report_torn_end(recovered);
     let tidying = disk_error("putting right what a crash left");
     let outcome = async {
-        // First of all: what is removed below may be the segment that this note speaks of.
+        // First, because the segment that this note refers to may be deleted below.
         if let Some(end) = recovered.end.filter(|_| recovered.is_next_noted) {
             let file = &segments[&end.segment].file;
             file.write_at(NEXT_NOTE, &[0; 4])?;
             file.sync().await?;
         }
         let ready = recovered.beyond.iter().take(SPARES).take_while(|beyond| beyond.is_clean).count();
-        // From the highest down, each durably: a gap must mean that what lies below it is stale.
+        // From the highest down, each durably, because a gap must mean that the files below it are stale.
         for beyond in recovered.beyond[ready..].iter().rev() {
             segments.remove(&beyond.number);
             disk.remove(&path(&file_name(beyond.number)))?;
@@ -170,10 +169,10 @@ async fn put_right<D: Disk>(
             wipe_from(end.offset, &segments[&end.segment])?;
         }
         if !is_planted("trusted-page-cache") {
-            // A full copy-on-write file system refuses even this. The server has to start there, to make room.
+            // A full copy-on-write file system refuses even this. The server must still start, to free space.
             write_again(segments, recovered).or_else(|error| if is_no_room(&error) { Ok(()) } else { Err(error) })?;
         }
-        // What was read may not have been synced: the process before this one may have died without a power loss.
+        // The records read may be unsynced, if the previous process died without a power loss.
         for segment in segments.values() {
             segment.file.sync().await?;
         }
@@ -183,10 +182,10 @@ async fn put_right<D: Disk>(
     outcome.await.map_err(tidying)
 }
 
-/// Writes the records again that no later one calls durable.
+/// Rewrites the records that no later record marks as durable.
 ///
-/// After a failed sync Linux keeps the pages in its cache, but marks them as clean. The next process reads records
-/// there that no sync will ever bring to the disk. It would acknowledge them, and a power loss would leave a hole.
+/// After a failed fsync Linux keeps the pages in its cache but marks them clean. The next process then reads records
+/// that no fsync will ever write. It would acknowledge them, and a power loss would leave a hole.
 fn write_again<F: DiskFile>(segments: &Segments<F>, recovered: &Recovered) -> io::Result<()> {
     let Some((first, end)) = recovered.unconfirmed.zip(recovered.end) else { return Ok(()) };
     for (&number, segment) in segments.range(first.segment..=end.segment) {

@@ -1,4 +1,4 @@
-//! Reading entries back, beside the writer.
+//! Reads entries concurrently with the writer.
 
 use super::format::{HEADER, RecordKind, file_name};
 use super::live::{EntryId, RecordLocation};
@@ -16,16 +16,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Notify;
 
-/// An entry read back.
+/// An entry read from the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredEntry {
-    /// Its index and term.
+    /// The entry's index and term.
     pub id: EntryId,
-    /// Its body.
+    /// The encoded payload.
     pub body: Bytes,
 }
 
-/// Reads entries. Clones are cheap.
+/// A read handle to the log, cheap to clone.
 pub struct LogReader<R: Runtime, D: Disk = <R as Runtime>::Disk> {
     shared: Arc<SharedLog<D>>,
     runtime: PhantomData<R>,
@@ -37,7 +37,7 @@ impl<R: Runtime, D: Disk> Clone for LogReader<R, D> {
     }
 }
 
-/// Entries that lie behind one another in a segment.
+/// Consecutive entries in one segment.
 struct EntrySpan<F> {
     segment: Arc<Segment<F>>,
     first: u64,
@@ -60,12 +60,12 @@ impl<R: Runtime, D: Disk> LogReader<R, D> {
         Some(EntryId { index, term: place.term })
     }
 
-    /// The first index that is or would be in the log.
+    /// The log's first index, or the next one if it is empty.
     pub fn first(&self) -> u64 {
         self.shared.state().live.range().start
     }
 
-    /// The last entry; the last purged one if there is none.
+    /// The last entry, or the last purged one if the log is empty.
     pub fn last(&self) -> Option<EntryId> {
         self.shared.state().live.last()
     }
@@ -75,8 +75,7 @@ impl<R: Runtime, D: Disk> LogReader<R, D> {
         self.shared.state().live.vote.clone()
     }
 
-    /// The entries of `range` that are in the log, from its first on and without gaps, until their records add up to
-    /// `bound` bytes; at least one if there is one.
+    /// Consecutive entries from the start of `range`, up to `bound` bytes of records. At least one, if any exists.
     pub async fn read(&self, range: Range<u64>, bound: usize) -> io::Result<Vec<StoredEntry>> {
         let runs = self.runs(range, bound);
         if runs.is_empty() {
@@ -170,7 +169,7 @@ fn read_run<D: Disk>(shared: &SharedLog<D>, run: &EntrySpan<D::File>, entries: &
         let id = EntryId { index, term: place.term };
         match run.segment.seal.open(&record) {
             Some((found, _)) if found.kind == RecordKind::Entry && EntryId { index: found.index, term: found.term } == id => {}
-            // Purged while it was read, and its segment used again.
+            // It was purged during the read, and its segment was recycled.
             Some(_) | None if shared.state().live.place(index) != Some(*place) => return Ok(()),
             Some(_) | None => {
                 let text = format!("{}: the entry {index} at offset {} is damaged", file_name(place.segment), place.offset);

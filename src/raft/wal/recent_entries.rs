@@ -1,18 +1,18 @@
-//! The newest entries, kept in memory as they were appended: almost every read is of these.
+//! An in-memory cache of the newest entries, which serves almost every read.
 
 use crate::model::simulation::is_at_bound;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// Bytes of entries kept, as they were encoded; one entry is kept whatever its size.
+/// The cache's size in encoded bytes. It keeps at least one entry of any size.
 const BYTES: usize = 8 << 20;
-/// Entries kept.
+/// The cache's size in entries.
 const ENTRIES: usize = 16 << 10;
 
 /// The newest entries in order.
 #[derive(Debug)]
 pub(super) struct LogTail<E> {
-    /// Index of the first kept.
+    /// The index of the first cached entry.
     first: u64,
     entries: VecDeque<(E, usize)>,
     bytes: usize,
@@ -25,7 +25,7 @@ impl<E> Default for LogTail<E> {
 }
 
 impl<E: Clone> LogTail<E> {
-    /// Adds entry `index`, which follows the last one; if it does not, what was kept is of no use any more.
+    /// Appends entry `index`. If it does not follow the last one, the cache is cleared first.
     pub(super) fn push(&mut self, index: u64, entry: E, bytes: usize) {
         if index != self.first + self.entries.len() as u64 {
             *self = LogTail { first: index, ..LogTail::default() };
@@ -44,7 +44,7 @@ impl<E: Clone> LogTail<E> {
         }
     }
 
-    /// Drops entry `index` and what comes after it.
+    /// Drops entry `index` and all later ones.
     pub(super) fn truncate_from(&mut self, index: u64) {
         while self.first + self.entries.len() as u64 > index
             && let Some((_, bytes)) = self.entries.pop_back()
@@ -53,15 +53,14 @@ impl<E: Clone> LogTail<E> {
         }
     }
 
-    /// Drops what comes up to `index`.
+    /// Drops all entries up to `index`.
     pub(super) fn purge(&mut self, index: u64) {
         while self.first <= index && !self.entries.is_empty() {
             self.pop_front();
         }
     }
 
-    /// Clones of the entries of `range`, if its first is kept; as many as are there and fit `bound` bytes, at least
-    /// one.
+    /// Clones the entries of `range` that fit in `bound` bytes, at least one. `None` if its first is not cached.
     pub(super) fn read(&self, range: Range<u64>, bound: usize) -> Option<Vec<E>> {
         let skip = usize::try_from(range.start.checked_sub(self.first)?).ok()?;
         if skip >= self.entries.len() {

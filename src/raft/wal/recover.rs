@@ -1,24 +1,20 @@
-//! Reading a log back: what to keep, what was never finished, and what must not be touched.
+//! Recovery: distinguishes the end of the log, a torn write and corruption.
 //!
-//! Records are replayed in sequence order up to the first that is missing or damaged. Whether that is the end of what
-//! was written, a write that a power loss tore, or damage, is decided by what lies behind it:
+//! Records are replayed in sequence up to the first that is missing or invalid. What follows it decides the case:
 //!
-//! - the next segment begins with the sequence expected: the segment before was full, and replay goes on there;
-//! - a valid record behind it says that the missing one was durable: *damage*. Something acknowledged is gone, so the
-//!   server must not start;
-//! - neither: the missing record had not been synced when anything that survived was written. It is the *torn tail*: it
-//!   and whatever survived of the unsynced records behind it was never acknowledged, and is wiped before anything is
-//!   written again.
+//! - The next segment starts with the expected sequence number: the previous one was full, and replay continues there.
+//! - A later valid record marks the missing one as durable: this is *corruption*. An acknowledged write is gone, so the
+//!   server must not start.
+//! - Neither: the missing record was unsynced when all surviving ones were written. This is a *torn tail*. It was never
+//!   acknowledged, and is wiped before the next write.
 //!
-//! So what is recovered is a prefix of what was written, and holds all that was ever synced, truncations included: what
-//! was cut off stays cut off. The one thing this cannot see is damage to the very last synced batch with nothing
-//! written since: it looks torn.
+//! So the recovered log is a prefix of what was written, and includes everything that was synced, also truncations. The
+//! one undetectable case is corruption of the very last synced batch, which looks like a torn tail.
 //!
-//! Files can be cut short or missing as well. Each notes how long it was made, and, before anything in the next one
-//! counts, that records go on there (`format.rs`). So a short file is damage, and so is a missing or unreadable one
-//! behind such a note. Behind a segment without the note whatever is there was never used: a spare that a power loss
-//! caught while it was being made. Of files that the first release made only the least length is known, and what they
-//! say of the next one is nothing.
+//! Files can also be truncated or missing. Each records its original length, and notes that the log continues in the
+//! next one before anything there counts (`format.rs`). So a short file is corruption, and so is a missing or
+//! unreadable one after such a note. After a segment without the note, any file is an unused spare whose creation a
+//! power loss interrupted. Files from release 0.1.0 have neither note, so only their minimum length is known.
 
 use super::format::{HEADER, HeaderError, RECORDS, RecordHeader, RecordKind, SegmentSeal, claim, file_name};
 use super::live::LiveLog;
@@ -26,60 +22,60 @@ use crate::model::simulation::is_planted;
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
-/// Why a log cannot be used. It is left as it is.
+/// The kind of corruption that makes a log unusable. The log is left unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LogDamage {
-    /// A segment does not begin as one.
+    /// A segment's header is invalid.
     #[error("{file}: {error}")]
     Header {
-        /// The file's name.
+        /// The segment's file name.
         file: String,
-        /// What is wrong.
+        /// What is wrong with the header.
         error: HeaderError,
     },
-    /// A record that was durable cannot be read.
+    /// A durable record is unreadable.
     #[error("{file}: record {sequence} at offset {offset} is damaged, and what was written later says that it was durable")]
     Record {
-        /// The file's name.
+        /// The segment's file name.
         file: String,
-        /// Bytes from the file's start.
+        /// The record's offset in the file.
         offset: u64,
-        /// The record's place in the order of all records.
+        /// The record's sequence number.
         sequence: u64,
     },
-    /// A record is whole but cannot be true.
+    /// A record has a valid checksum but breaks an invariant.
     #[error("{file}: record {sequence} at offset {offset} breaks a law of the log: {law}")]
     Law {
-        /// The file's name.
+        /// The segment's file name.
         file: String,
-        /// Bytes from the file's start.
+        /// The record's offset in the file.
         offset: u64,
-        /// The record's place in the order of all records.
+        /// The record's sequence number.
         sequence: u64,
         /// The rule that the record breaks.
         law: &'static str,
     },
-    /// A file has lost its end.
+    /// A segment is truncated.
     #[error("{file}: it ends at offset {length} but was made {made} bytes long: what stood behind that offset is gone")]
     Short {
-        /// The file's name.
+        /// The segment's file name.
         file: String,
-        /// Its length.
+        /// Its current length.
         length: u64,
-        /// The length it had.
+        /// Its original length.
         made: u64,
     },
     /// Entries that were not purged are in no file.
     #[error("{file}: a segment is missing: this one, which held entries up to {last}; the first that is in no file is {first}")]
     Missing {
-        /// The file that is missing, the last if there are several.
+        /// The missing file, or the last of several.
         file: String,
         /// First missing index.
         first: u64,
         /// Last missing index.
         last: u64,
     },
-    /// The file that the log ended in is not there.
+    /// The log's last segment is missing.
     #[error("{file}: a segment is missing: this one, in which the log went on")]
     MissingEnd {
         /// The file that is missing.
@@ -87,62 +83,62 @@ pub enum LogDamage {
     },
 }
 
-/// Where a record begins or would.
+/// The position of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordStart {
     /// The segment's number.
     pub segment: u64,
-    /// Bytes from its start.
+    /// The offset in the segment.
     pub offset: u64,
 }
 
-/// What a log holds.
+/// The result of recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovered {
-    /// Vote and entries.
+    /// The vote and the index of entries.
     pub live: LiveLog,
     /// The first index not known to be committed; at most the one after the last.
     pub committed: u64,
     /// Sequence of the next record.
     pub next_sequence: u64,
-    /// Where it goes; `None` if there is no segment yet.
+    /// The position of the next record; `None` if there is no segment yet.
     pub end: Option<RecordStart>,
-    /// The first record that no later one calls durable.
+    /// The first record that no later one marks as durable.
     pub unconfirmed: Option<RecordStart>,
-    /// Bytes behind the end are left over and must be wiped.
+    /// Whether there is a torn tail to wipe.
     pub torn: bool,
-    /// Indexes of entries that were left over there: written, never durable, never acknowledged.
+    /// The indexes of the entries in the torn tail. They were never durable or acknowledged.
     pub cut_off: Option<RangeInclusive<u64>>,
-    /// The segment of the end says that records go on in the next one, which is not so any more.
+    /// Whether the last segment has a stale note that the log continues in the next.
     pub is_next_noted: bool,
-    /// Segments behind the end's that hold nothing that counts, but perhaps left-over records.
+    /// Segments after the last one. They hold at most torn records.
     pub beyond: Vec<TrailingSegment>,
 }
 
-/// A segment behind the end of the log.
+/// A segment after the end of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TrailingSegment {
-    /// Its number.
+    /// The segment's number.
     pub number: u64,
-    /// Whether no record is in it: a spare, ready to be used.
+    /// Whether it holds no record, and so can be used as a spare.
     pub is_clean: bool,
 }
 
-/// What the segment that was replayed last says of the one behind it.
+/// What the last replayed segment notes about the next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum NextSegment {
-    /// Nothing: the first release made it.
+    /// Nothing, because release 0.1.0 created it.
     Unknown,
     /// It holds nothing that was ever durable.
     Unused,
-    /// Records go on there.
+    /// The log continues there.
     InUse,
 }
 
-/// A log being read, segment by segment in order.
+/// The state of a recovery, which reads the segments in order.
 #[derive(Debug)]
 pub struct LogScan {
-    /// Segments are at least so long, also those that do not say how long they were made.
+    /// The minimum segment length, for those that do not record their own.
     least_length: u64,
     next_segment: NextSegment,
     cut_off: Option<RangeInclusive<u64>>,
@@ -151,16 +147,16 @@ pub struct LogScan {
     /// The sequence expected next.
     next: u64,
     first_segment: Option<u64>,
-    /// Sequence and place of the records that no later one has called durable so far.
+    /// The sequence numbers and positions of the records that no later one has marked as durable yet.
     unconfirmed: VecDeque<(u64, RecordStart)>,
-    /// Where reading stopped for want of the record expected.
+    /// Where the expected record was missing.
     end: Option<RecordStart>,
     torn: bool,
     beyond: Vec<TrailingSegment>,
 }
 
 impl LogScan {
-    /// Of a log whose segments are at least `least_length` bytes long.
+    /// Starts a scan of segments that have at least `least_length` bytes.
     pub fn new(least_length: u64) -> LogScan {
         LogScan {
             least_length,
@@ -177,8 +173,8 @@ impl LogScan {
         }
     }
 
-    /// Takes in segment `number` with content `bytes`: the first, or the one after the last. `None` if it is none yet
-    /// and was never used.
+    /// Replays segment `number`, which is the first or follows the previous one. `None` if it is an unfinished, unused
+    /// spare.
     pub fn segment(&mut self, number: u64, bytes: &[u8]) -> Result<Option<SegmentSeal>, LogDamage> {
         let seal = match self.front(number, bytes) {
             Ok(seal) => seal,
@@ -196,15 +192,15 @@ impl LogScan {
                 self.first_segment = Some(number);
                 self.next = record.sequence;
             }
-            // A later first segment was made durable before the ones before it were dropped. One without a record is a
-            // spare: the log is gone.
+            // A first segment with a higher number was made durable before the earlier ones were deleted. If it has no
+            // record it is a spare, and the log is lost.
             (None, None) if number > 1 && records.iter().all(|&byte| byte == 0) => {
                 return Err(LogDamage::MissingEnd { file: file_name(number - 1) });
             }
             (None, None) if number > 1 => return Err(self.damaged(RecordStart { segment: number, offset: RECORDS })),
             (None, None) => self.first_segment = Some(number),
             (Some(_), Some((record, _))) if record.sequence == self.next => {
-                // The segment before was full. What lies behind its last record is of no account.
+                // The previous segment was full, so the bytes after its last record do not matter.
                 (self.torn, self.cut_off) = (false, None);
                 self.beyond.clear();
             }
@@ -223,7 +219,7 @@ impl LogScan {
         Ok(Some(seal))
     }
 
-    /// Checks what comes before the records, and the file's length.
+    /// Checks the header, the notes and the file's length.
     fn front(&self, number: u64, bytes: &[u8]) -> Result<SegmentSeal, LogDamage> {
         let (file, length) = (file_name(number), bytes.len() as u64);
         if length < self.least_length {
@@ -255,7 +251,7 @@ impl LogScan {
         let rest = bytes.get(offset..).unwrap_or_default();
         self.torn = rest.iter().any(|&byte| byte != 0);
         if self.torn {
-            // What tore may have been the next entry.
+            // The torn record may have been the next entry.
             if let Some((record, _)) = claim(rest).filter(|(record, _)| record.sequence == self.next) {
                 self.note_cut_off(&record);
             }
@@ -271,12 +267,12 @@ impl LogScan {
         }
     }
 
-    /// Looks through `bytes` for records. One that knew the record expected next to be durable is proof of damage;
-    /// whether there are none at all.
+    /// Searches `bytes` for valid records. One that marks the expected record as durable proves corruption. Returns
+    /// whether there are none.
     fn search(&mut self, seal: &SegmentSeal, bytes: &[u8]) -> Result<bool, LogDamage> {
         let mut is_clean = true;
         for at in 0..bytes.len().saturating_sub(HEADER - 1) {
-            // The kind's byte is never zero: most of a segment's rest is.
+            // A record's kind is never zero, and most of the unused space is.
             if bytes[at + 8] == 0 {
                 continue;
             }
@@ -296,7 +292,7 @@ impl LogScan {
         LogDamage::Record { file: file_name(at.segment), offset: at.offset, sequence: self.next }
     }
 
-    /// What all segments together hold.
+    /// Ends the scan and returns the recovered log.
     pub fn finish(self) -> Result<Recovered, LogDamage> {
         if let Some(missing) = self.live.missing() {
             let file = file_name(self.first_segment.map_or(1, |first| first.saturating_sub(1).max(1)));
@@ -313,8 +309,8 @@ impl LogScan {
     }
 }
 
-/// Recovers a log from the contents of its segments, numbered from 1. Never panics, whatever the bytes are: the target
-/// of the fuzzer.
+/// Recovers a log from the contents of its segments, numbered from 1. It is a fuzz target, and never panics on any
+/// input.
 pub fn recover_bytes(segments: &[&[u8]]) -> Result<Recovered, LogDamage> {
     let mut scan = LogScan::new(0);
     for (number, bytes) in (1..).zip(segments) {

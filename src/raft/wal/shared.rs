@@ -1,4 +1,4 @@
-//! What the writer, the readers, the flusher and the keeper of the spares share.
+//! State shared by the writer, the readers, the flusher and the task that prepares spares.
 
 use super::errors::WalError;
 use super::format::{RECORDS, SegmentSeal};
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-/// The folder of the segments, on the log's disk.
+/// The segment directory, relative to the Raft directory.
 pub(super) const DIR: &str = "wal";
 
 /// An open segment.
@@ -21,10 +21,10 @@ pub(super) struct Segment<F> {
     pub(super) size: u64,
 }
 
-/// Hears that everything up to its append is durable, or that it never will be.
+/// Called when everything up to its append is durable, or has failed.
 pub(super) type DurabilityNotice = Box<dyn FnOnce(Result<(), WalError>) + Send>;
 
-/// A write that is not known to be durable. Its bytes are kept: a sync that finds no room may have dropped them.
+/// A write that is not durable yet. Its bytes are kept, because an fsync that fails on a full disk may drop them.
 pub(super) struct Unsynced<F> {
     pub(super) segment: Arc<Segment<F>>,
     pub(super) offset: u64,
@@ -34,7 +34,7 @@ pub(super) struct Unsynced<F> {
 }
 
 impl<F> Unsynced<F> {
-    /// Whether a write at `offset` of `segment` may come next: right behind this one, or in a later segment.
+    /// Whether a write at `offset` of `segment` may come next: directly after this one, or in a later segment.
     pub(super) fn is_followed_by(&self, segment: &Segment<F>, offset: u64) -> bool {
         match segment.seal.number == self.segment.seal.number {
             true => offset == self.offset + self.bytes.len() as u64,
@@ -48,25 +48,25 @@ pub(super) struct SharedLog<D: Disk> {
     pub(super) state: Mutex<LogState<D::File>>,
     /// Last sequence known durable.
     pub(super) durable: AtomicU64,
-    /// A spare is missing and could not be made: the disk is full, or what it has left is kept for a snapshot.
+    /// A spare could not be created: the disk is full, or the rest is reserved for a snapshot.
     pub(super) is_short: AtomicBool,
-    /// The writer waits for a full disk.
+    /// The writer is blocked by a full disk.
     pub(super) is_blocked: AtomicBool,
-    /// The flusher waits for a full disk.
+    /// The flusher is blocked by a full disk.
     pub(super) is_sync_refused: AtomicBool,
-    /// Syncs that found no room. What was written before one of them has to be written again.
+    /// The number of fsyncs that failed on a full disk. Writes from before one must be repeated.
     pub(super) refused_syncs: AtomicU64,
-    /// Bytes of proposals on their way into the log.
+    /// The bytes of the proposals in flight.
     pub(super) under_way: Arc<AtomicU64>,
-    /// A spare was removed to make room for a snapshot, and is not to be made again before that is there.
+    /// A spare was deleted to make space for a snapshot, and must not be recreated until that is written.
     pub(super) is_spare_lent: AtomicBool,
-    /// There is something to sync.
+    /// Wakes the flusher.
     pub(super) to_flush: Notify,
-    /// A spare is to be made, or segments are to be given back.
+    /// Signals that a spare is needed, or that segments can be freed.
     pub(super) to_tidy: Notify,
-    /// There is a spare, or none will come.
+    /// Signals that a spare is ready, or that none will come.
     pub(super) spare_ready: Notify,
-    /// The log went on in another segment, or found no room for one.
+    /// Signals that the log rolled over to a new segment, or had no space for one.
     pub(super) grown: Arc<Notify>,
     /// How long each group commit took.
     pub(super) syncs: SharedMeter,
@@ -76,28 +76,28 @@ pub(super) struct LogState<F> {
     pub(super) live: LiveLog,
     /// Every segment with records, by number.
     pub(super) segments: BTreeMap<u64, Arc<Segment<F>>>,
-    /// The segments behind the newest of those, ready to be used.
+    /// The preallocated segments after those.
     pub(super) spares: VecDeque<Arc<Segment<F>>>,
-    /// The last entry of the newest snapshot and its length. Spares are not made of what the next one needs: only that
-    /// gives the log's own space back.
+    /// The last index and the size of the newest snapshot. Spares must leave space for the next one, because only a
+    /// snapshot frees the log's space.
     pub(super) last_snapshot: Option<(u64, u64)>,
-    /// The writer can go on only in a spare.
+    /// The writer is waiting for a spare.
     pub(super) needs_spare: bool,
     /// Last sequence written.
     pub(super) written: u64,
     /// What was written since the last sync, in order.
     pub(super) unsynced: Vec<Unsynced<F>>,
-    /// Buffers of writes that have become durable, to be used again.
+    /// A pool of buffers from durable writes.
     pub(super) buffers: Vec<Vec<u8>>,
     pub(super) waiting: Vec<DurabilityNotice>,
-    /// Segments below `.0` may go once sequence `.1` is durable.
+    /// Segments below `.0` may be deleted once sequence `.1` is durable.
     pub(super) given_back: Option<(u64, u64)>,
     pub(super) failed: Option<WalError>,
     pub(super) closed: bool,
 }
 
 impl<D: Disk> SharedLog<D> {
-    /// What a log shares that goes on from `state`, all of it durable.
+    /// Starts from `state`, all of which is durable.
     pub(super) fn new(disk: D, state: LogState<D::File>) -> SharedLog<D> {
         SharedLog {
             disk,
@@ -121,12 +121,12 @@ impl<D: Disk> SharedLog<D> {
         self.state.lock().expect("no panic while held")
     }
 
-    /// Whether entries are taken on: see [`Wal::has_room`](super::Wal::has_room).
+    /// Whether new entries are accepted: see [`Wal::has_room`](super::Wal::has_room).
     pub(super) fn has_room(&self) -> bool {
         [&self.is_short, &self.is_blocked, &self.is_sync_refused].iter().all(|flag| !flag.load(Ordering::Acquire))
     }
 
-    /// The log has failed: everyone who waits hears it, now and later.
+    /// Marks the log as failed, and fails all current and future waiters.
     pub(super) fn fail(&self, what: String, source: &io::Error) -> WalError {
         let mut state = self.state();
         let error = state.failed.get_or_insert_with(|| WalError { what, why: source.to_string() }).clone();

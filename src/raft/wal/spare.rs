@@ -1,11 +1,10 @@
-//! Keeps segments ready beyond the active one, and gives purged ones back.
+//! Preallocates spare segments, and frees purged ones.
 //!
-//! A spare is made under another name and gets its own only when header and length are durable: a file with a segment's
-//! name always begins with a good header, so one that does not is damage.
+//! A spare is created under a temporary name, and renamed only when its header and length are durable. So a segment
+//! file with an invalid header is always corruption.
 //!
-//! Two are kept. While both are there entries are taken on. Once the disk has no room for a second one, the first is
-//! what the log lives on: votes, what was under way, and the purge that follows the next snapshot and gives the disk
-//! back.
+//! Two spares are kept, and new entries are accepted while both exist. When the disk has no space for the second, the
+//! first takes votes, entries already in flight, and the purge that frees the disk after the next snapshot.
 
 use super::format::{SegmentSeal, file_name};
 use super::shared::{DIR, Segment, SharedLog, path};
@@ -17,16 +16,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Name of a spare in the making. One that is found at start is left over.
+/// The temporary name of a spare. One found at startup is a leftover.
 pub(super) const IN_THE_MAKING: &str = "spare.tmp";
 
-/// How many are kept ready.
 pub(super) const SPARES: usize = 2;
 
-/// How long to wait before asking a full disk again.
 pub(super) const FULL_DISK_BACKOFF: Duration = Duration::from_millis(500);
 
-/// Makes spares and gives segments back, for as long as the log is open and well.
+/// Creates spares and frees segments, until the log fails or closes.
 pub(super) async fn tidy_until_closed<R: Runtime, D: Disk>(shared: Arc<SharedLog<D>>, segment_bytes: u64) {
     loop {
         let outcome = tidy::<D, R>(&shared, segment_bytes).await;
@@ -43,7 +40,7 @@ pub(super) async fn tidy_until_closed<R: Runtime, D: Disk>(shared: Arc<SharedLog
         match outcome {
             Ok(()) => shared.to_tidy.notified().await,
             Err(_) if is_full => {
-                // Space comes back by itself, or because a purge gives segments back.
+                // Space may be freed externally, or by a purge.
                 tokio::select! {
                     biased;
                     () = shared.to_tidy.notified() => {}
@@ -68,14 +65,14 @@ async fn tidy<D: Disk, R: Runtime>(shared: &SharedLog<D>, segment_bytes: u64) ->
         std::mem::replace(&mut state.segments, kept).into_keys().rev().collect::<Vec<u64>>()
     };
     let mut old = next_spare(shared).and_then(|_| unneeded.pop());
-    // Before anything new is made: these may be what the disk is full of.
+    // Before creating anything, because these may be what fills the disk.
     for number in unneeded {
         shared.disk.remove(&path(&file_name(number)))?;
     }
     while let Some(number) = next_spare(shared) {
         let is_new = old.is_none();
         if let Err(short) = leave_room(shared, segment_bytes, is_new) {
-            // One that is used again takes no more of the disk, but what it has is what the next snapshot lacks.
+            // Recycling takes no extra space, but it keeps space that the next snapshot needs.
             let Some(old) = old.take() else { return Err(short) };
             shared.disk.remove(&path(&file_name(old)))?;
             continue;
@@ -83,8 +80,7 @@ async fn tidy<D: Disk, R: Runtime>(shared: &SharedLog<D>, segment_bytes: u64) ->
         let seal = SegmentSeal { number, secret: R::random() };
         let made = make(&shared.disk, seal, segment_bytes, old.take()).await;
         if made.is_err() {
-            // What it took of a full disk is needed elsewhere. If there is nothing to remove, there was no room for its
-            // name.
+            // Frees the partial file on a full disk. It may not exist, if even creating it failed.
             let _ = shared.disk.remove(&path(IN_THE_MAKING));
         }
         let segment = Arc::new(made?);
@@ -97,38 +93,38 @@ async fn tidy<D: Disk, R: Runtime>(shared: &SharedLog<D>, segment_bytes: u64) ->
     Ok(())
 }
 
-/// Removes the last spare, if it is not the only one, to make room for a snapshot. Whether there was one.
+/// Deletes the last spare, unless it is the only one, to make space for a snapshot. Returns whether it did.
 pub(super) fn lend_spare<D: Disk>(shared: &SharedLog<D>) -> io::Result<bool> {
     let mut state = shared.state();
     if state.spares.len() < SPARES {
         return Ok(false);
     }
     let Some(spare) = state.spares.pop_back() else { return Ok(false) };
-    // Missing again: entries are refused until the snapshot is there.
+    // With a spare missing, entries are refused until the snapshot is written.
     shared.is_spare_lent.store(true, Ordering::Release);
     shared.is_short.store(true, Ordering::Release);
-    // Still under the lock: the next file of this name must not be the one that is removed.
+    // Under the lock, so that a new file of this name cannot be deleted instead.
     shared.disk.remove(&path(&file_name(spare.seal.number)))?;
     shared.to_tidy.notify_one();
     Ok(true)
 }
 
-/// The number of the next spare to be made, if one is missing.
+/// The number of the next spare to create, if one is missing.
 fn next_spare<D: Disk>(shared: &SharedLog<D>) -> Option<u64> {
     let state = shared.state();
     let active = state.segments.keys().next_back().copied().unwrap_or(0);
     (state.spares.len() < SPARES).then_some(active + state.spares.len() as u64 + 1)
 }
 
-/// Refuses to take for a spare what the next snapshot needs, unless the writer cannot go on without. One that `is_new`
-/// takes room of its own.
+/// Refuses a spare that would take the next snapshot's space, unless the writer is blocked without it. One that
+/// `is_new` needs extra space.
 fn leave_room<D: Disk>(shared: &SharedLog<D>, segment_bytes: u64, is_new: bool) -> io::Result<()> {
     let next_snapshot = {
         let state = shared.state();
         if state.needs_spare {
             return Ok(());
         }
-        // No longer than the last one and the log behind it, which grows by a segment until this is asked again.
+        // At most the last snapshot plus the log since, which grows by a segment before the next check.
         state.last_snapshot.map(|(last, bytes)| bytes + state.live.bytes_after(last) + segment_bytes)
     };
     let taken = if is_new { segment_bytes } else { 0 };
@@ -140,13 +136,13 @@ fn leave_room<D: Disk>(shared: &SharedLog<D>, segment_bytes: u64, is_new: bool) 
     }
 }
 
-/// Makes segment `seal.number` of at least `size` bytes, out of segment `old` if one is given.
+/// Creates segment `seal.number` with at least `size` bytes, by recycling `old` if given.
 pub(super) async fn make<D: Disk>(disk: &D, seal: SegmentSeal, size: u64, old: Option<u64>) -> io::Result<Segment<D::File>> {
     let beside = path(IN_THE_MAKING);
     let file = match old {
         Some(old) => {
             disk.rename(&path(&file_name(old)), &beside)?;
-            // The old name must be gone before its content is another's.
+            // The old name must be durably gone before the contents change.
             disk.sync_dir(DIR).await?;
             disk.open(&beside)?
         }

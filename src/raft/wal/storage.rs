@@ -1,4 +1,4 @@
-//! The log as openraft sees it.
+//! Implements openraft's log storage on the write-ahead log.
 
 use super::errors::WalError;
 use super::live::EntryId;
@@ -23,10 +23,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 /// Newest version of a vote's body.
 const VERSION: u8 = 1;
 
-/// Bytes of records an append to a follower is filled with; one entry goes whatever its length.
+/// The byte limit of one read for replication. It returns at least one entry of any size.
 const READ_BYTES: usize = 1 << 20;
 
-/// Entries read at once on their way into the state: what is in memory of a replay, whatever its length.
+/// Entries per read when applying, which limits the memory of a replay.
 const READ_ENTRIES: u64 = 4096;
 
 /// openraft's log storage on a [`Wal`]. The newest entries are read from memory, decoded.
@@ -48,13 +48,13 @@ impl<R: Runtime, D: Disk> Clone for WalReader<R, D> {
 }
 
 impl<R: Runtime, D: Disk> WalStorage<R, D> {
-    /// openraft's view of `wal`.
+    /// Wraps an open log.
     pub fn new(wal: Wal<R, D>) -> WalStorage<R, D> {
         let reader = WalReader { reader: wal.reader(), tail: Arc::default() };
         WalStorage { wal, reader }
     }
 
-    /// What the log says of its disk, at any time.
+    /// A handle to the log's disk space.
     pub fn log_disk(&self) -> Arc<dyn LogDisk> {
         Arc::new(self.wal.reader())
     }
@@ -105,18 +105,16 @@ fn bounds(range: &impl RangeBounds<u64>) -> Range<u64> {
     start..end
 }
 
-/// An entry of a stream, or why there are no more.
 type StreamedEntry<R> = io::Result<LogEntry<R>>;
 
 impl<R: Runtime, D: Disk> WalReader<R, D> {
-    /// Reads the next entries of `left`, as many as one read may hold, and takes them off it. None at the end of the
-    /// log.
+    /// Reads the next batch of entries and removes them from `left`. Empty at the end of the log.
     pub(super) async fn next_part(&self, left: &mut Range<u64>) -> io::Result<Vec<LogEntry<R>>> {
         if left.is_empty() {
             return Ok(Vec::new());
         }
         let part = self.read(left.start..left.end.min(left.start + READ_ENTRIES), READ_BYTES).await?;
-        // A hole must not pass for the end: what comes behind it would never be applied.
+        // A hole must not be mistaken for the end, or later entries would never be applied.
         if part.is_empty() && self.reader.last().is_some_and(|last| last.index >= left.start) {
             let text = format!("entry {} is not in the log any more", left.start);
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));
@@ -125,7 +123,7 @@ impl<R: Runtime, D: Disk> WalReader<R, D> {
         Ok(part)
     }
 
-    /// The entries of `range` that are in the log, a part in memory at a time.
+    /// Streams the entries of `range`, one batch in memory at a time.
     fn stream(self, range: Range<u64>) -> impl Stream<Item = StreamedEntry<R>> + Send {
         let start = range.start.max(self.reader.first());
         let parts = try_unfold((self, start..range.end), |(reader, mut left)| async move {
@@ -191,7 +189,7 @@ impl<R: Runtime, D: Disk> RaftLogStorage<Types<R>> for WalStorage<R, D> {
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId<R>>> {
-        // What was purged says nothing: the snapshot that it was purged for does.
+        // For purged entries the snapshot has the commit index.
         let last = self.wal.committed().checked_sub(1).and_then(|index| self.reader.reader.id(index));
         Ok(last.map(log_id::<R>))
     }

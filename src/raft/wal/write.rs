@@ -1,4 +1,4 @@
-//! Appends votes and entries to the log. It has one owner.
+//! The log's single writer: appends votes and entries.
 
 use super::errors::WalError;
 use super::format::{HEADER, NEXT_NOTE, RECORDS, RecordHeader, RecordKind, file_name};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 
-/// An open log, owned by its only writer. Dropping it closes it: what was appended is still synced.
+/// An open write-ahead log, owned by its only writer. Dropping it closes the log, and pending appends are still synced.
 pub struct Wal<R: Runtime, D: Disk = <R as Runtime>::Disk> {
     pub(super) shared: Arc<SharedLog<D>>,
     pub(super) active: Arc<Segment<D::File>>,
@@ -33,7 +33,7 @@ impl<R: Runtime, D: Disk> Drop for Wal<R, D> {
     }
 }
 
-/// A record about to be written: its body ends in the buffer at `end`.
+/// A record about to be written. Its body ends at `end` in the buffer.
 struct RecordDraft {
     kind: RecordKind,
     id: EntryId,
@@ -41,13 +41,12 @@ struct RecordDraft {
 }
 
 impl<R: Runtime, D: Disk> Wal<R, D> {
-    /// Reads from this log, beside the writer.
+    /// A handle for concurrent reads.
     pub fn reader(&self) -> LogReader<R, D> {
         LogReader::new(self.shared.clone())
     }
 
-    /// Whether there is room for more: the spare segments are ready or in the making. At `false` proposals should be
-    /// refused; appends wait.
+    /// Whether the spare segments are ready or being created. If not, proposals should be refused, and appends wait.
     pub fn has_room(&self) -> bool {
         self.reader().has_room()
     }
@@ -57,7 +56,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         self.shared.state().live.vote.clone()
     }
 
-    /// The last entry; the last purged one if there is none.
+    /// The last entry, or the last purged one if the log is empty.
     pub fn last(&self) -> Option<EntryId> {
         self.shared.state().live.last()
     }
@@ -72,18 +71,18 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         self.committed
     }
 
-    /// Notes that entries below `index` are committed. It is written with whatever is written next, and costs nothing.
+    /// Records that entries below `index` are committed. It is piggybacked on the next write.
     pub fn note_committed(&mut self, index: u64) {
         self.committed = self.committed.max(index);
     }
 
-    /// Appends entries in order, each with its id and a function that writes its body, as one batch. They can be read
-    /// at once; `done` is called when they, and all before them, are durable.
+    /// Appends entries as one batch, each with its ID and a function that writes its body. They are readable at once.
+    /// `done` is called when they and all earlier ones are durable.
     ///
-    /// A full disk is waited out. Any other error is final for this log, and for `done`.
+    /// On a full disk it waits. Any other error is fatal for the log, and is passed to `done`.
     ///
     /// # Panics
-    /// If an entry does not follow the one before.
+    /// If an entry does not follow the previous one.
     pub async fn append<I, F>(&mut self, entries: I, done: DurabilityNotice) -> Result<(), WalError>
     where
         I: IntoIterator<Item = (EntryId, F)>,
@@ -96,7 +95,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         self.write(&drafts, Some(done)).await
     }
 
-    /// Appends like [`append`](Wal::append) and gives what resolves when the entries are durable.
+    /// Like [`append`](Wal::append), and returns a receiver that completes when the entries are durable.
     pub async fn append_bodies(&mut self, entries: &[(EntryId, &[u8])]) -> Result<oneshot::Receiver<Result<(), WalError>>, WalError> {
         let (durable, receiver) = oneshot::channel();
         let done = Box::new(move |outcome| drop(durable.send(outcome)));
@@ -116,14 +115,14 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         receiver.await.unwrap_or_else(|_| closed())
     }
 
-    /// Drops the entries from `index` on. Durable no later than what is appended next.
+    /// Drops the entries from `index` on. That is durable no later than the next append.
     pub async fn truncate_from(&mut self, index: u64) -> Result<(), WalError> {
         let mut drafts = Vec::new();
         self.draft(&mut drafts, RecordKind::Truncate, EntryId { index, term: 0 }, |_| ());
         self.write(&drafts, None).await
     }
 
-    /// Drops the entries up to `last`. Files are given back when that is durable, in the background.
+    /// Drops the entries up to `last`. Their files are freed in the background once that is durable.
     pub async fn purge(&mut self, last: EntryId) -> Result<(), WalError> {
         let mut drafts = Vec::new();
         self.draft(&mut drafts, RecordKind::Purge, last, |_| ());
@@ -131,7 +130,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         let mut state = self.shared.state();
         let below = state.live.first_segment().unwrap_or(self.active.seal.number).min(self.active.seal.number);
         state.given_back = Some((below, self.sequence - 1));
-        // It may be durable by now, and nothing else may be written for long.
+        // It may already be durable, and there may be no further write for a long time.
         self.shared.to_tidy.notify_one();
         Ok(())
     }
@@ -145,8 +144,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         drafts.push(RecordDraft { kind, id, end: self.buffer.len() });
     }
 
-    /// Writes the drafts and leaves them to the flusher: with one write if the active segment has room for them, else
-    /// with one a segment.
+    /// Writes the drafts, with one write per segment, and hands them to the flusher.
     async fn write(&mut self, drafts: &[RecordDraft], done: Option<DurabilityNotice>) -> Result<(), WalError> {
         if drafts.is_empty() {
             return self.publish(&[], self.offset, 0, done);
@@ -173,7 +171,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         Ok(())
     }
 
-    /// Writes the drafts, which are all that is in the buffer, into the active segment.
+    /// Writes the drafts, which fill the buffer, into the active segment.
     async fn write_here(&mut self, drafts: &[RecordDraft], done: Option<DurabilityNotice>) -> Result<(), WalError> {
         let first = self.sequence;
         let durable = self.shared.durable.load(Ordering::Acquire);
@@ -194,15 +192,15 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         self.publish(drafts, offset, refused_syncs, done)
     }
 
-    /// Recovery reads records without a gap from [`RECORDS`] to the end of the file: one that stood elsewhere would be
-    /// lost, or spoil a note.
+    /// Recovery reads contiguous records from [`RECORDS`] to the end of the file. A record elsewhere would be lost, or
+    /// overwrite a note.
     fn assert_fits(&self) {
         let (start, end) = (self.offset, self.offset + self.buffer.len() as u64);
         debug_assert!(start >= RECORDS && end <= self.active.size, "records at {start}..{end} of a segment of {} bytes", self.active.size);
     }
 
-    /// Writes the buffer at `offset`: even within what was allocated some file systems need more room. Returns how many
-    /// syncs had been refused before.
+    /// Writes the buffer at `offset`. Some file systems need more space even within a preallocated file. Returns the
+    /// number of refused syncs before the write.
     async fn put(&mut self, offset: u64) -> Result<u64, WalError> {
         let active = self.active.clone();
         let refused_syncs = self.shared.refused_syncs.load(Ordering::Acquire);
@@ -210,7 +208,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         Ok(refused_syncs)
     }
 
-    /// Does something to a segment, waiting out a full disk.
+    /// Runs an operation on a segment, and retries while the disk is full.
     async fn with_space<T>(&self, what: &str, segment: &Segment<D::File>, attempt: impl Fn() -> io::Result<T>) -> Result<T, WalError> {
         loop {
             self.check()?;
@@ -232,13 +230,13 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         self.shared.state().failed.clone().map_or(Ok(()), Err)
     }
 
-    /// Makes what was written at `offset` known to readers and to the flusher.
+    /// Publishes the records written at `offset` to readers and the flusher.
     fn publish(&mut self, drafts: &[RecordDraft], offset: u64, refused_syncs: u64, done: Option<DurabilityNotice>) -> Result<(), WalError> {
         let mut state = self.shared.state();
         if let Some(error) = state.failed.clone() {
             return Err(error);
         }
-        // Recovery takes the first break in the sequence, and the first gap between records, for the end of the log.
+        // Recovery treats the first gap in sequence numbers or between records as the end of the log.
         debug_assert_eq!(state.written + drafts.len() as u64, self.sequence - 1, "each record has the sequence after the one before");
         debug_assert!(state.unsynced.last().is_none_or(|last| last.is_followed_by(&self.active, offset)), "a gap before offset {offset}");
         let mut start = 0;
@@ -264,8 +262,8 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         Ok(())
     }
 
-    /// Goes over to the spare segment, waiting for it if need be, and begins it with a checkpoint. The first record to
-    /// follow is `length` bytes long. The buffer is kept.
+    /// Rolls over to the spare segment, waiting for it if needed, and starts it with a checkpoint. The next record has
+    /// `length` bytes. The buffer is kept.
     async fn turn_over(&mut self, length: u64) -> Result<(), WalError> {
         reached("log-segment", true);
         let batch = std::mem::take(&mut self.buffer);
@@ -288,8 +286,8 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         Ok(())
     }
 
-    /// Notes in the active segment that records go on in the next one. It is durable before anything there is: segments
-    /// are synced in order.
+    /// Notes in the active segment that the log continues in the next. Segments are synced in order, so the note is
+    /// durable before anything there.
     async fn note_next(&mut self) -> Result<(), WalError> {
         self.buffer.extend_from_slice(&self.active.seal.next_note());
         let refused_syncs = self.put(NEXT_NOTE).await?;
@@ -298,19 +296,19 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         Ok(())
     }
 
-    /// Makes the active segment, still empty, long enough for a record larger than segments usually are.
+    /// Extends the empty active segment for a record that is larger than a segment.
     async fn lengthen(&mut self, size: u64) -> Result<(), WalError> {
         let short = self.active.clone();
         self.with_space("growing", &short, || short.file.allocate(size)).await?;
         let name = path(&file_name(short.seal.number));
-        // Without a free descriptor the error is that of a full disk, and as that it passes.
+        // Running out of descriptors is reported as a full disk, and retried like one.
         let file = self.with_space("opening", &short, || self.shared.disk.open(&name)).await?;
         self.active = Arc::new(Segment { seal: short.seal, file, size });
         self.shared.state().segments.insert(short.seal.number, self.active.clone());
         Ok(())
     }
 
-    /// Writes the first record of the active segment: what the segments before it need not be kept for.
+    /// Writes the active segment's first record, which makes the earlier segments' vote and purge records unnecessary.
     pub(super) async fn write_checkpoint(&mut self, vote: &[u8], purged: Option<EntryId>) -> Result<(), WalError> {
         let mut drafts = Vec::new();
         let unpurged = purged.map_or(EntryId { index: 0, term: 0 }, |last| EntryId { index: last.index + 1, term: last.term });

@@ -1,12 +1,11 @@
-//! Child processes of the operating system's.
+//! Child processes on the real operating system.
 //!
-//! The child gets one pipe for both outputs. Reading end and writing end have flags of their own, so ours does not
-//! block while the child's does. Nothing is asked of std that keeps it from `posix_spawn`: no hook before exec, no
-//! other user, the agent's own `PATH`. glibc and musl make that a `vfork`: its price does not grow with the agent's
-//! memory.
+//! The child gets one pipe for stdout and stderr. Each end has its own flags, so ours is non-blocking while the child's
+//! blocks. Nothing is requested that would keep std from using `posix_spawn`: no pre-exec hook, no other user, no
+//! changed `PATH`. glibc and musl implement that with `vfork`, whose cost does not grow with the agent's memory.
 //!
-//! A program that is ended takes with it what it started, in whatever process group or session. What had been orphaned
-//! before is not found.
+//! Killing a command also kills its descendants in other process groups or sessions. Processes that were already
+//! orphaned are not found.
 
 use super::descendants::descendants;
 use crate::runtime::{OutputTail, ProgramEnd, ProgramOutcome, ProgramSpec, timeout};
@@ -23,31 +22,30 @@ use tokio::net::unix::pipe::Receiver;
 use tokio::process::{Child, ChildStdin};
 use tokio::sync::mpsc;
 
-/// Bytes read at a time.
+/// The read buffer's size.
 const PIECE: usize = 8192;
 
-/// What is read after the program's end, in bytes: at least a full pipe. What a process it left behind goes on writing
-/// is not waited for.
+/// How much is read after the command exits: at least a full pipe. Output from processes that it left behind is not
+/// awaited.
 const AFTER_THE_END: usize = 1 << 20;
 
-/// How long a killed group is waited for. What the kernel cannot end sooner (it hangs in a device) is reaped when it
-/// can.
+/// How long a killed group is awaited. A process stuck in the kernel is reaped later.
 const BURIAL: Duration = Duration::from_secs(1);
 
-/// Runs `command`. Errors are those of starting it. Dropping the future kills the process group; tokio reaps what was
-/// not waited for.
+/// Runs `command`, and fails only if it cannot start. Dropping the future kills the process group, which tokio then
+/// reaps.
 pub async fn run(command: ProgramSpec) -> io::Result<ProgramOutcome> {
     let mut tail = OutputTail::new(command.output_limit);
     let ended = run_into(&command, &mut tail).await?;
     Ok(ProgramOutcome { ended, output: tail })
 }
 
-/// The same, with all output sent on as it comes.
+/// The same, and streams all output.
 pub async fn stream(command: ProgramSpec, mut output: mpsc::Sender<Vec<u8>>) -> io::Result<ProgramEnd> {
     run_into(&command, &mut output).await
 }
 
-/// Takes what a program writes.
+/// Receives a command's output.
 trait OutputSink {
     fn take(&mut self, piece: &[u8]) -> impl Future<Output = ()> + Send;
 }
@@ -60,7 +58,7 @@ impl OutputSink for OutputTail {
 
 impl OutputSink for mpsc::Sender<Vec<u8>> {
     async fn take(&mut self, piece: &[u8]) {
-        // Nobody has to listen.
+        // The receiver may be gone.
         let _ = self.send(piece.to_vec()).await;
     }
 }
@@ -75,7 +73,7 @@ async fn run_into(command: &ProgramSpec, sink: &mut impl OutputSink) -> io::Resu
         Ok(status) => ended_by(status?),
         Err(_) => {
             group.kill();
-            // Reaped or not: the verdict is the same.
+            // The result is the same whether or not it was reaped.
             let _ = timeout::<super::Tokio, _>(BURIAL, group.leader.wait()).await;
             ProgramEnd::TimedOut
         }
@@ -100,15 +98,15 @@ struct ChildGroup {
 }
 
 impl ChildGroup {
-    /// Kills the group, and what the child started in other groups, while its number is still the child's: one that was
-    /// reaped has no number any more.
+    /// Kills the group and the child's descendants in other groups, unless the child was reaped and its PID may be
+    /// reused.
     fn kill(&self) {
         let leader = self.leader.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
         if let Some(leader) = leader {
-            // Looked for first: it is found by its parents, which end now.
+            // Collected first, because they are found through their parents, which are about to die.
             let elsewhere = descendants(leader).into_iter().filter(|process| process.group != leader);
             let elsewhere: Vec<_> = elsewhere.collect();
-            // They can only be gone already.
+            // Fails only if they have already exited.
             let _ = kill_process_group(leader, Signal::KILL);
             for process in elsewhere {
                 let _ = kill_process(process.id, Signal::KILL);
@@ -123,14 +121,14 @@ impl Drop for ChildGroup {
     }
 }
 
-/// Writes the child's input and closes it. A child that does not read, or has gone, is its own business.
+/// Writes the child's stdin and closes it. A child that does not read it is no error.
 async fn feed(stdin: Option<ChildStdin>, input: Bytes) {
     if let Some(mut stdin) = stdin {
         let _ = stdin.write_all(&input).await;
     }
 }
 
-/// Reads what the child writes until it ends. Its outputs may close sooner, or stay open in a process it left behind.
+/// Reads the child's output until it exits. The pipe may close earlier, or stay open in a process that it left behind.
 async fn follow(
     leader: &mut Child,
     feeding: impl Future<Output = ()>,
@@ -153,7 +151,7 @@ async fn follow(
     }
 }
 
-/// Takes what is in the pipe already. The kernel is asked, for tokio may not have heard of it yet.
+/// Reads what is already in the pipe, directly from the kernel, because tokio may not have seen the readiness yet.
 async fn drain(output: &Receiver, sink: &mut impl OutputSink) {
     let mut piece = [0; PIECE];
     let mut left = AFTER_THE_END;

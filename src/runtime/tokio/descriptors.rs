@@ -1,4 +1,4 @@
-//! File descriptors of this process: how many there may be, and a few that are kept for files that must be opened.
+//! This process's limit on file descriptors, and a few spare ones for files that must be opened.
 
 use crate::runtime::OpenFiles;
 use rustix::io::Errno;
@@ -8,24 +8,23 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 use std::sync::Mutex;
 
-/// Open for nothing but to be closed when a file is needed: when the whole machine has run out, others have all that is
-/// free.
+/// Held only to be closed when a file must be opened and no descriptor is free, even system-wide.
 static SPARE: Mutex<Vec<File>> = Mutex::new(Vec::new());
 const MAX_SPARE: usize = 4;
 
-/// The limit as it stands; it can be changed while the process runs.
+/// The current limit, which can change while the process runs.
 pub(super) fn open_files() -> OpenFiles {
     let limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
     limit.map_or(OpenFiles::UNLIMITED, OpenFiles::limited_to)
 }
 
-/// The number of a socket.
+/// A socket's descriptor number.
 pub(super) fn number(socket: &impl AsFd) -> usize {
     usize::try_from(socket.as_fd().as_raw_fd()).unwrap_or(0)
 }
 
-/// Opens a file, if need be with a spare descriptor. Without any it is as if the disk were full (`StorageFull`): it
-/// passes, and whoever waits for room waits for this, too.
+/// Opens a file, with a spare descriptor if needed. Without one it fails with `StorageFull`, so that callers retry as
+/// for a full disk.
 pub(super) fn opened<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
     loop {
         match open() {

@@ -1,4 +1,4 @@
-//! CPU profiles of this process: a timer's signal interrupts whichever thread runs, and its stack is noted.
+//! A sampling CPU profiler: a timer signal interrupts the running thread and records its stack.
 
 use super::{Tokio, cpu_time};
 use crate::runtime::{CpuSamples, Runtime};
@@ -8,13 +8,13 @@ use std::pin::pin;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-/// Looks for each second of processor time; not 100, to be out of step with what is done at round intervals.
+/// Samples per second of CPU time. Not 100, to avoid lockstep with periodic work.
 const RATE: u16 = 99;
-/// A stack is not unwound while its thread is in one of these: it may hold the lock that unwinding takes.
+/// A stack is not unwound inside these libraries, where the thread may hold the lock that unwinding needs.
 const NOT_UNWOUND: [&str; 4] = ["libc.so", "libgcc", "libpthread", "vdso"];
-/// What stands for all time there, which is mostly that of system calls.
+/// The frame for all time spent there, mostly in system calls.
 const UNSEEN: &str = "[libc and kernel]";
-/// What stands for a stack whose functions have no names, as in a binary that was stripped.
+/// The frame for a stack without symbols, as in a stripped binary.
 const UNNAMED: &str = "[no symbols]";
 
 pub(super) async fn sample(length: Duration, enough: impl Future<Output = ()>) -> io::Result<CpuSamples> {
@@ -40,7 +40,7 @@ fn sample_until(length: Duration, told: &Receiver<()>) -> io::Result<CpuSamples>
     let mut stacks: BTreeMap<Vec<String>, u64> = BTreeMap::new();
     for (frames, count) in &report.data {
         let mut stack: Vec<String> = frames.frames.iter().flatten().map(pprof::Symbol::name).collect();
-        // What the profiler itself has put on top.
+        // The profiler's own frames.
         let own = stack.iter().take_while(|name| name.starts_with("backtrace::") || name.contains("pprof::")).count();
         stack.drain(..own);
         *stacks.entry(if stack.is_empty() { vec![UNNAMED.to_owned()] } else { stack }).or_default() += count.unsigned_abs() as u64;

@@ -1,7 +1,7 @@
-//! A thread of its own for the syncs of the log.
+//! A dedicated thread for the log's fsyncs.
 //!
-//! It answers through a pipe, which wakes the one worker thread that waits for sockets. An answer from tokio's pool of
-//! blocking threads wakes two.
+//! It replies through a pipe, which wakes only the worker that polls sockets. A reply from tokio's blocking pool wakes
+//! two.
 
 use crate::runtime::{DiskFile, FileSyncer};
 use rustix::io::Errno;
@@ -11,13 +11,13 @@ use std::sync::{Arc, mpsc};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 
-/// Starts its thread at the first sync. The thread ends when this is dropped.
+/// Starts its thread at the first sync. The thread ends on drop.
 #[derive(Default)]
 pub(super) struct ThreadSyncer(Option<SyncThread>);
 
 struct SyncThread {
     files: mpsc::Sender<Arc<File>>,
-    /// For each file 0 or the number of an error.
+    /// 0 or an errno for each file.
     outcomes: pipe::Receiver,
 }
 
@@ -38,7 +38,7 @@ impl SyncThread {
 
     async fn sync(&mut self, file: &Arc<File>) -> io::Result<()> {
         self.files.send(file.clone()).map_err(|_| io::Error::other("the thread that syncs has ended"))?;
-        // Longer than the answer: a short read tells tokio that the pipe is empty, which saves it a second read.
+        // Larger than the reply: a short read tells tokio that the pipe is empty, which saves a second read.
         let mut answer = [0; 8];
         let length = self.outcomes.read(&mut answer).await?;
         match answer[..length].try_into().map(i32::from_ne_bytes) {
@@ -51,7 +51,7 @@ impl SyncThread {
 
 impl FileSyncer<Arc<File>> for ThreadSyncer {
     async fn sync(&mut self, file: &Arc<File>) -> io::Result<()> {
-        // Taken out meanwhile: if this call is given up, its late answer must not pass for that of the next.
+        // Taken out during the call, so that after a cancellation its late reply is not mistaken for the next one's.
         let Ok(mut thread) = self.0.take().map_or_else(SyncThread::start, Ok) else { return file.sync().await };
         let synced = thread.sync(file).await;
         self.0 = Some(thread);

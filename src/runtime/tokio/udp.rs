@@ -1,4 +1,4 @@
-//! Datagrams.
+//! UDP sockets that share an address.
 
 use crate::runtime::UdpSocket;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
@@ -6,15 +6,15 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-/// How many of this machine's addresses get sockets of their own where all are asked for.
+/// How many of the host's addresses get their own sockets on a wildcard bind.
 const MAX_ADDRESSES: usize = 64;
 
-/// Up to `most` sockets at `addr`. Where that is every address of the machine, each that it has now gets as many of its
-/// own beside: the kernel hands a datagram to the socket with the closest address, and sends the answer from there.
-/// From a socket at every address it would choose the source by the way back, and an asker takes no answer from whom he
-/// did not ask. Addresses that come later are served by the sockets at every address.
+/// Binds up to `most` sockets to `addr`. For a wildcard, each current host address also gets its own sockets: the
+/// kernel delivers a datagram to the most specific one, so the reply has the right source address. A wildcard socket
+/// would pick the source by route, and clients drop replies from an address that they did not query. Addresses added
+/// later are served by the wildcard sockets.
 pub(super) fn bind_shared(addr: SocketAddr, most: usize) -> io::Result<Vec<tokio::net::UdpSocket>> {
-    // Whoever has the address without sharing it is met here; whoever shares it would go unnoticed below.
+    // Detects another process on the address. With `SO_REUSEPORT` below, one that shares it would go unnoticed.
     drop(std::net::UdpSocket::bind(addr)?);
     let first = shared_socket(addr)?;
     let addr = first.local_addr()?;
@@ -35,7 +35,7 @@ pub(super) fn bind_shared(addr: SocketAddr, most: usize) -> io::Result<Vec<tokio
     Ok(sockets)
 }
 
-/// The addresses of this machine that a socket at `all` hears, as far as they are said without an interface.
+/// The host's addresses that the wildcard `all` covers, except those that need an interface scope.
 fn addresses(all: IpAddr) -> BTreeSet<IpAddr> {
     let ips = if_addrs::get_if_addrs().unwrap_or_default().into_iter().map(|interface| interface.ip());
     let said = |ip: &IpAddr| match ip {
@@ -45,8 +45,7 @@ fn addresses(all: IpAddr) -> BTreeSet<IpAddr> {
     ips.filter(said).take(MAX_ADDRESSES).collect()
 }
 
-/// A socket that lets others have its address, among which the kernel spreads the senders (`SO_REUSEPORT` of Linux
-/// 3.9).
+/// A socket with `SO_REUSEPORT` (Linux 3.9), so that the kernel spreads senders over several.
 fn shared_socket(addr: SocketAddr) -> io::Result<tokio::net::UdpSocket> {
     let family = if addr.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
@@ -102,7 +101,7 @@ mod tests {
                 }));
             }
             for ip in addresses {
-                // Hears only whom it asks, from an address to which another way leads back.
+                // A connected socket, whose return route would pick another source address.
                 let asker = tokio::net::UdpSocket::bind("127.0.0.1:0").await.expect("binds");
                 asker.connect((ip, port)).await.expect("this machine has it");
                 asker.send(b"?").await.expect("sent");

@@ -1,4 +1,4 @@
-//! Listening on a Unix socket, whose file outlives a process that is killed.
+//! Listens on a Unix socket, whose file outlives a killed process.
 
 use crate::config::SocketAccess;
 use futures_util::StreamExt;
@@ -9,7 +9,7 @@ use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use tokio::net::{UnixListener, UnixSocket, UnixStream};
 
-/// Connections that wait to be accepted; the kernel lowers it to its own bound.
+/// The accept backlog. The kernel caps it at its own limit.
 const BACKLOG: u32 = 4_096;
 
 struct SocketFile(PathBuf);
@@ -28,7 +28,7 @@ pub(super) async fn listen(path: &Path, access: &SocketAccess) -> io::Result<Box
     let socket = UnixSocket::new_stream()?;
     socket.bind(path)?;
     let file = SocketFile(path.to_owned());
-    // Before it listens, so that nobody gets in under the permissions that it was made with.
+    // Before `listen`, so that no client connects under the default permissions.
     grant(path, access)?;
     let accept = |(file, listener): (SocketFile, UnixListener)| async move {
         let accepted = listener.accept().await.map(|(stream, _)| (super::descriptors::number(&stream), stream));
@@ -48,7 +48,7 @@ fn grant(path: &Path, access: &SocketAccess) -> io::Result<()> {
     access.mode.map_or(Ok(()), |mode| fs::set_permissions(path, Permissions::from_mode(mode)))
 }
 
-/// A static binary cannot ask the name service, so only the files count.
+/// A static binary cannot use NSS, so only the files are read.
 fn number_of(key: &str, name: &str, file: &str) -> io::Result<u32> {
     let listed = || {
         let table = fs::read_to_string(file).ok()?;

@@ -1,4 +1,4 @@
-//! Files that were changed, cut short or removed: refused by name, unless nothing in them ever counted.
+//! Modified, truncated or deleted files are refused by name, unless they never held anything durable.
 
 use super::disk::ModelDisk;
 use super::{OPTIONS, TestWal, append, bodies, id, open, spares};
@@ -65,7 +65,7 @@ fn path(number: u64) -> String {
     format!("wal/{}", file_name(number))
 }
 
-/// A disk whose log ends in segment `last`, behind which two are ready.
+/// A disk whose log ends in segment `last`, followed by two spares.
 async fn log_that_ends_in(last: u64) -> ModelDisk {
     let disk = ModelDisk::new();
     let mut wal = open(&disk).await;
@@ -105,7 +105,7 @@ async fn a_spare_that_a_crash_caught_in_the_making_is_made_anew() {
 
 #[tokio::test]
 async fn a_missing_segment_is_named_wherever_it_was() {
-    // In the middle; the last with records while the spares are still there; that and the spares.
+    // A middle segment; the last with records, with the spares kept; that one and the spares.
     for (removed, missing) in [(&[2][..], 2), (&[1], 1), (&[3], 3), (&[3, 4, 5], 3), (&[2, 3, 4, 5], 2)] {
         let disk = log_that_ends_in(3).await;
         for &number in removed {

@@ -1,4 +1,4 @@
-//! A disk in memory that loses power: of what was not synced any part may survive, torn at any sector or byte.
+//! An in-memory disk with power loss: any part of the unsynced data may survive, torn at any sector or byte.
 
 use crate::runtime::{Disk, DiskFile};
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 const SECTOR: usize = 512;
 
-/// Draws for one case: the same seed draws the same.
+/// A seeded random generator for one case.
 #[derive(Debug, Clone)]
 pub struct Draws(pub u64);
 
@@ -45,7 +45,7 @@ impl Change {
         }
     }
 
-    /// What a power loss leaves of it: all, nothing, a front part, or some of its sectors.
+    /// What survives a power loss: all, nothing, a prefix, or some sectors.
     fn tear(&self, draws: &mut Draws, bytes: &mut Vec<u8>) {
         match (draws.below(4), self) {
             (0, _) => {}
@@ -100,7 +100,7 @@ struct World {
     syncs: usize,
 }
 
-/// The disk as one boot of the machine sees it.
+/// The disk during one boot of the host.
 #[derive(Clone)]
 pub struct ModelDisk {
     world: Arc<Mutex<World>>,
@@ -126,7 +126,7 @@ impl ModelDisk {
         if world.boot == self.boot { Ok(world) } else { Err(io::Error::other("the machine has no power")) }
     }
 
-    /// Cuts the power and boots again. Handles of the boot before are dead.
+    /// Cuts the power and reboots. Earlier handles stop working.
     pub fn lose_power(&self, draws: &mut Draws) -> ModelDisk {
         let mut world = self.raw();
         for content in &mut world.files {
@@ -147,7 +147,7 @@ impl ModelDisk {
         ModelDisk { world: self.world.clone(), boot: world.boot }
     }
 
-    /// Ends the process only: nothing written is lost.
+    /// Kills only the process, so no write is lost.
     pub fn restart(&self) -> ModelDisk {
         let mut world = self.raw();
         world.boot += 1;
@@ -163,7 +163,7 @@ impl ModelDisk {
         world.names.values().map(|&file| world.files[file].current.len()).sum()
     }
 
-    /// From now on syncs of files fail like this, and what they covered never becomes durable by itself.
+    /// Makes file syncs fail with this error. The data that they covered is then never written back.
     pub fn fail_syncs(&self, kind: Option<io::ErrorKind>) {
         self.raw().sync_fails = kind;
     }
@@ -172,13 +172,13 @@ impl ModelDisk {
         self.raw().syncs
     }
 
-    /// Everything, by name.
+    /// All files, by name.
     pub fn contents(&self) -> BTreeMap<String, Vec<u8>> {
         let world = self.raw();
         world.names.iter().map(|(name, &file)| (name.clone(), world.files[file].current.clone())).collect()
     }
 
-    /// Changes bytes behind everyone's back, durably.
+    /// Corrupts a file durably.
     pub fn damage(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
         let mut world = self.raw();
         let file = world.names[name];

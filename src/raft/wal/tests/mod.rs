@@ -1,4 +1,4 @@
-//! The log against a disk that tears, fills up, rots and fails.
+//! The log on a disk that tears writes, fills up, corrupts data and fails.
 
 mod damage;
 mod disk;
@@ -24,7 +24,7 @@ async fn open(disk: &ModelDisk) -> TestWal {
     TestWal::open(disk.clone(), OPTIONS).await.expect("the log is well")
 }
 
-/// Appends entries `from..to` of `term`, each a batch of its own, and waits until they are durable.
+/// Appends entries `from..to` of `term`, one per batch, and waits until they are durable.
 async fn append(wal: &mut TestWal, from: u64, to: u64, term: u64) {
     for index in from..to {
         let body = format!("entry {index} of term {term}");
@@ -39,7 +39,7 @@ async fn bodies(wal: &TestWal) -> Vec<(EntryId, String)> {
     entries.into_iter().map(|entry| (entry.id, String::from_utf8_lossy(&entry.body).into_owned())).collect()
 }
 
-/// Waits until as many segments are ready as are kept ready.
+/// Waits until all spares are ready.
 async fn spares(wal: &TestWal) {
     while wal.shared.state().spares.len() < super::spare::SPARES {
         tokio::task::yield_now().await;

@@ -1,4 +1,4 @@
-//! Random lives of a log on a disk that loses power, against the list of all states it has been in.
+//! A model test: random operations and power losses, checked against every state that the log has been in.
 
 use super::disk::{Draws, ModelDisk};
 use super::{TestWal, bodies, id, open};
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// What a log says it holds.
+/// A log's visible contents.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct State {
     vote: Option<Vec<u8>>,
@@ -25,7 +25,7 @@ impl State {
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// Entries of these lengths as one batch; then so many turns for the flusher.
+    /// Append entries of these lengths as one batch, then yield to the flusher this many times.
     Append(Vec<usize>, u8),
     Vote,
     /// Drop this many of the last entries, then append one of a new term.
@@ -53,7 +53,7 @@ fn step() -> impl Strategy<Value = Step> {
 struct Life {
     disk: ModelDisk,
     wal: TestWal,
-    /// Every state the log has been in since the last start, one a record.
+    /// Every state since the last start, one per record.
     states: Vec<State>,
     /// How many of them are known durable: recovery must find this one or a later.
     acknowledged: Arc<AtomicUsize>,
@@ -139,7 +139,7 @@ impl Life {
         }
     }
 
-    /// Opens the log again and finds the state it is in among those it may be in.
+    /// Reopens the log, and checks that its state is one of the allowed ones.
     async fn come_back(&mut self, disk: ModelDisk) {
         self.disk = disk;
         self.wal = open(&self.disk).await;

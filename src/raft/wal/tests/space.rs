@@ -1,4 +1,4 @@
-//! The log on a disk that is full, or on which its owner's quota is used up.
+//! The log on a full disk or an exhausted quota.
 
 use super::disk::{Draws, ModelDisk};
 use super::{OPTIONS, append, bodies, id, open, spares};
@@ -18,8 +18,8 @@ async fn a_full_disk_stops_the_writer_only_until_there_is_space() {
     disk.set_capacity(Some(disk.used()));
     assert!(wal.has_room());
     let reader = wal.reader();
-    // The spare is used up, then no other can be made and the gauge says so; the writer goes on within the last
-    // segment, then waits.
+    // The spare is used up, no other can be created, and the gauge shows it. The writer fills the last segment, then
+    // waits.
     let filling = timeout::<Tokio, _>(Duration::from_millis(300), append(&mut wal, 1, 100, 1)).await;
     assert!(filling.is_err(), "the disk is full");
     assert!(!reader.has_room());
@@ -58,7 +58,7 @@ async fn a_sync_that_finds_no_room_is_made_good_by_writing_again() {
     }
 }
 
-/// Fills a disk with room for five more segments, and says how many of them the log leaves free.
+/// Fills a disk that has space for five more segments. Returns how many the log leaves free.
 async fn left_free(wanted: impl FnOnce(&dyn LogDisk)) -> u64 {
     let disk = ModelDisk::new();
     let mut wal = open(&disk).await;
@@ -74,7 +74,7 @@ async fn left_free(wanted: impl FnOnce(&dyn LogDisk)) -> u64 {
     }
     let left = disk.free_bytes().unwrap() / OPTIONS.segment_bytes;
     assert!(!wal.reader().is_exhausted(), "one is ready for votes and purges");
-    // What is under way all the same is taken on, at the snapshot's cost.
+    // Entries already in flight are still accepted, at the snapshot's cost.
     append(&mut wal, next, next + 3 + 10 * left, 1).await;
     left
 }

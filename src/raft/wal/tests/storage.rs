@@ -1,4 +1,4 @@
-//! The log through openraft's eyes.
+//! The log through openraft's storage traits.
 
 use super::disk::{Draws, ModelDisk};
 use super::{OPTIONS, TestWal};
