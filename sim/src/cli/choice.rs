@@ -2,11 +2,11 @@
 
 use super::Failure;
 use super::args::Args;
-use crate::fault::Kind;
+use crate::harness::report::DEFAULT_SCENARIO;
 use crate::plan::Plan;
-use crate::planted::Planted;
-use crate::report::DEFAULT_SCENARIO;
-use crate::scenario::{self, Scenario};
+use crate::plan::fault_kind::Kind;
+use crate::plan::planted::Planted;
+use crate::scenarios::{self, Scenario, lookup};
 use std::path::{Path, PathBuf};
 
 /// The scenarios of `--scenario`, with `--plant`, `--only` and `--without`. At least one.
@@ -19,7 +19,7 @@ pub fn scenarios_of(args: &Args) -> Result<Vec<Scenario>, String> {
     }
     // A script makes its faults whatever is asked for.
     let obeys = |it: &Scenario| only.iter().all(|kind| it.kinds().contains(kind)) && (without.is_empty() || it.storm.is_some());
-    let fitting: Vec<Scenario> = scenario::ALL.iter().copied().filter(obeys).collect();
+    let fitting: Vec<Scenario> = scenarios::ALL.iter().copied().filter(obeys).collect();
     let named = match args.text("scenario").unwrap_or(planted.map_or(DEFAULT_SCENARIO, |planted| planted.scenario)) {
         _ if fitting.is_empty() => return Err("no scenario has all the faults of --only".to_owned()),
         "all" => fitting.clone(),
@@ -51,7 +51,7 @@ pub fn plan_of(args: &Args) -> Result<(Plan, Option<PathBuf>), Failure> {
     if let Some(flag) = ["scenario", "only", "without"].into_iter().find(|flag| args.has(flag)) {
         return Err(format!("--{flag} goes with a seed; to change a plan file, edit it").into());
     }
-    let mut plan = Plan::load(Path::new(word)).map_err(Failure::File)?;
+    let mut plan = Plan::load(Path::new(word), lookup).map_err(Failure::File)?;
     if args.has("plant") {
         plan.planted = planted_of(args)?.map(|planted| planted.name);
     }

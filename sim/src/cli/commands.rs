@@ -2,7 +2,7 @@
 
 use super::args::{Args, Flag};
 use super::{
-    Ending, Failure, check, determinism, etcd, gossip, live, planted, rare, regressions, replay, run, shrink, speed, storm, what_if,
+    Ending, Failure, check, determinism, etcd, gossip, live, mass_restart, planted, rare, regressions, replay, run, shrink, speed, what_if,
 };
 
 /// One command.
@@ -216,6 +216,6 @@ pub const COMMANDS: &[Command] = &[
         about: "restart all servers of 10,000 instances on 50 agents, and print what it costs the leader",
         example: "--seeds 0..1",
         flags: &[SEEDS, FORMAT],
-        run: storm::run,
+        run: mass_restart::run,
     },
 ];

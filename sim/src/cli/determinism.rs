@@ -1,11 +1,11 @@
 //! `cargo sim determinism`: does every run repeat?
 
 use super::{Args, Ending, Failure, in_turn, scenarios_of, terminal};
-use crate::parallel;
+use crate::harness::report::{DEFAULT_SCENARIO, Report};
+use crate::harness::run::Viewer;
 use crate::plan::Plan;
-use crate::play::Viewer;
-use crate::report::{DEFAULT_SCENARIO, Report};
-use crate::scenario::{Scenario, play};
+use crate::scenarios::{Scenario, lookup, play};
+use crate::tools::parallel;
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::ops::Range;
@@ -53,7 +53,7 @@ fn compare(name: &str, scenarios: &[Scenario], seeds: &Range<u64>) -> Result<boo
     let (total, mut first, mut again) = (seeds.end - seeds.start, Prints::new(), Prints::new());
     let twice = |seed| {
         let report = in_turn(scenarios, seed).play(seed);
-        let replayed = Plan::parse(&report.plan.to_string()).map(|plan| play(plan, Viewer { requests: true, ..Viewer::default() }));
+        let replayed = Plan::parse(&report.plan.to_string(), lookup).map(|plan| play(plan, Viewer { requests: true, ..Viewer::default() }));
         (print_of(&report), replayed.as_ref().map(print_of).ok())
     };
     let here = || {
@@ -76,7 +76,7 @@ fn compare(name: &str, scenarios: &[Scenario], seeds: &Range<u64>) -> Result<boo
         }
     }
     // One number to compare with another build or machine.
-    let all = crate::trace::digest(format!("{first:?}").as_bytes());
+    let all = crate::record::trace::digest(format!("{first:?}").as_bytes());
     let events: u64 = first.values().map(|(_, events)| events).sum();
     terminal::print(format!("{name}: {total} seeds, {events} events each time, hash of all {all:032x}"));
     Ok(first == again && first == there)

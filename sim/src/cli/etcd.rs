@@ -3,9 +3,9 @@
 use super::choice::out_of;
 use super::run::keep_if_wrong;
 use super::{Args, Ending, Failure, jobs_of, json_of, terminal};
-use crate::etcd::{Bug, Counterpart, RECORD, Runs};
-use crate::parallel;
-use crate::report::Report;
+use crate::harness::report::Report;
+use crate::scenarios::etcd::{Bug, Counterpart, RECORD, Runs};
+use crate::tools::parallel;
 use serde_json::json;
 use std::ops::Range;
 

@@ -1,8 +1,8 @@
 //! `cargo sim gossip`: thousands of gossip machines on one event heap.
 
 use super::{Args, Ending, Failure, jobs_of, json_of, terminal};
-use crate::gossip_heap::{Report, Scenario, scenarios};
-use crate::parallel;
+use crate::scenarios::gossip_scale::{Report, Scenario, scenarios};
+use crate::tools::parallel;
 use serde_json::{Map, Value, json};
 use std::io::{IsTerminal, Write};
 use std::ops::Range;

@@ -8,6 +8,7 @@ mod determinism;
 mod etcd;
 mod gossip;
 mod live;
+mod mass_restart;
 mod planted;
 mod rare;
 mod regressions;
@@ -15,15 +16,14 @@ mod replay;
 mod run;
 mod shrink;
 mod speed;
-mod storm;
 mod tally;
 mod terminal;
 mod what_if;
 
-use crate::fault::Kind;
-use crate::planted::{ALL, Planted};
-use crate::report::invocation;
-use crate::scenario::{self};
+use crate::harness::report::invocation;
+use crate::plan::fault_kind::Kind;
+use crate::plan::planted::{ALL, Planted};
+use crate::scenarios;
 use args::Args;
 use choice::{in_turn, jobs_of, json_of, scenarios_of};
 use commands::{COMMANDS, Command};
@@ -153,10 +153,10 @@ fn usage() -> String {
     }
     text.push_str("\n`agent [--plant FAULT] FLAGS` runs a real agent, perhaps with a planted fault, for `check live`.\n");
     text.push_str("\nScenarios of run, determinism and speed:\n");
-    for scenario in scenario::ALL {
+    for scenario in scenarios::ALL {
         text.push_str(&format!("  {:<16} {}\n", scenario.name, scenario.about));
     }
-    text.push_str(&format!("\nFor speed:\n  {:<16} {}\n", scenario::STEADY.name, scenario::STEADY.about));
+    text.push_str(&format!("\nFor speed:\n  {:<16} {}\n", scenarios::STEADY.name, scenarios::STEADY.about));
     text.push_str("\nKinds of faults for --only and --without:\n");
     Kind::WORDS.chunks(9).for_each(|kinds| text.push_str(&format!("  {}\n", kinds.join(" "))));
     text.push_str("\nFaults to plant:\n");
@@ -164,7 +164,7 @@ fn usage() -> String {
         text.push_str(&format!("  {:<28} {}\n", planted.name, planted.about));
     }
     text.push_str("\nScenarios of gossip:\n");
-    for scenario in crate::gossip_heap::scenarios() {
+    for scenario in crate::scenarios::gossip_scale::scenarios() {
         text.push_str(&format!("  {:<16} {}\n", scenario.name, scenario.goal));
     }
     format!("{text}\n`{} COMMAND -h` shows its flags and an example.\n{EXIT_CODES}", invocation())

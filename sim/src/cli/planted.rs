@@ -4,11 +4,11 @@ use super::args::Args;
 use super::choice::{jobs_of, json_of, out_of, planted_of};
 use super::run::keep_if_wrong;
 use super::{Ending, Failure, terminal};
-use crate::parallel;
-use crate::planted::{ALL, Planted};
-use crate::report::Report;
-use crate::scenario::Scenario;
-use crate::words::Words;
+use crate::harness::report::Report;
+use crate::plan::planted::{ALL, Planted};
+use crate::record::syntax::Words;
+use crate::scenarios::Scenario;
+use crate::tools::parallel;
 use serde_json::json;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/planted.md");
@@ -49,7 +49,7 @@ pub fn run(args: &Args) -> Result<Ending, Failure> {
         let (planted, scenario, mut trial) = (&faults[number as usize], &scenarios[number as usize], FaultTrial::default());
         let note = |seed, mut report: Report| {
             trial.played += 1;
-            if let Some(id) = planted.catch(&report).map(|violation| violation.id) {
+            if let Some(id) = planted.catch(&report.violations).map(|violation| violation.id) {
                 keep_if_wrong(&mut report, &out);
                 trial.by.get_or_insert(id);
                 trial.caught.push(seed);

@@ -4,10 +4,10 @@ use super::args::Args;
 use super::choice::{in_turn, jobs_of, json_of, out_of};
 use super::run::keep_if_wrong;
 use super::{Ending, Failure, terminal};
-use crate::parallel;
-use crate::rare::{PLACES, RUNS, TURNS};
-use crate::report::Report;
-use crate::scenario::Scenario;
+use crate::harness::report::Report;
+use crate::plan::rare::{PLACES, RUNS, TURNS};
+use crate::scenarios::Scenario;
+use crate::tools::parallel;
 use serde_json::json;
 use std::collections::BTreeMap;
 

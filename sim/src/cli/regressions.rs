@@ -4,8 +4,8 @@ use super::args::Args;
 use super::choice::{jobs_of, json_of, out_of};
 use super::run::keep_if_wrong;
 use super::{Ending, Failure, terminal};
-use crate::parallel;
-use crate::regressions::{FOLDER, Outcome, judge, load};
+use crate::tools::parallel;
+use crate::tools::regressions::{FOLDER, Outcome, judge, load};
 use std::path::Path;
 
 /// Plays every kept plan, with and without its repair.

@@ -4,13 +4,13 @@ use super::args::Args;
 use super::check::{page_path, write_page};
 use super::choice::{json_of, plan_of};
 use super::{Ending, Failure, terminal};
-use crate::log::Capture;
+use crate::harness::report::Report;
+use crate::harness::run::Viewer;
 use crate::plan::Plan;
-use crate::play::Viewer;
-use crate::report::Report;
-use crate::scenario::play;
-use crate::words::Words;
-use crate::world::Who;
+use crate::record::Who;
+use crate::record::syntax::Words;
+use crate::scenarios::play;
+use crate::world::log::Capture;
 use std::io::{BufWriter, Write, stderr, stdout};
 use tracing::Level;
 
@@ -42,7 +42,8 @@ pub fn replay(args: &Args) -> Result<Ending, Failure> {
     if let Some(path) = args.text("html") {
         let title = format!("Scenario {}, seed {}: {}", report.plan.scenario, report.plan.seed, report.verdict());
         let text = report.main_violation().map_or_else(|| report.line(), ToString::to_string);
-        crate::drawing::page(&report.footprint, title, text, report.main_violation()).map_or(Ok(()), |page| write_page(path, &page))?;
+        crate::world::timeline::page(report.footprint.drawing.as_ref(), &report.footprint.struck, title, text, report.main_violation())
+            .map_or(Ok(()), |page| write_page(path, &page))?;
     }
     Ok(Ending::of(report.is_right()))
 }
@@ -63,6 +64,6 @@ fn logs_of(args: &Args, plan: &Plan) -> Result<Capture, String> {
 /// Plays a plan, and prints what went wrong first.
 pub fn explain(args: &Args) -> Result<Ending, Failure> {
     let report = play(plan_of(args)?.0, Viewer { requests: true, ..Viewer::default() });
-    terminal::print(crate::explain::explain(&report).join("\n"));
+    terminal::print(crate::tools::explain::explain(&report).join("\n"));
     Ok(Ending::of(report.is_right()))
 }

@@ -3,12 +3,12 @@
 use super::args::Args;
 use super::choice::{jobs_of, json_of, out_of, plan_of};
 use super::{Ending, Failure, terminal};
-use crate::explain::explain;
+use crate::harness::report::Report;
+use crate::harness::run::Viewer;
 use crate::plan::Plan;
-use crate::play::Viewer;
-use crate::report::Report;
-use crate::scenario::play;
-use crate::shrink::{Failing, Shrinker};
+use crate::scenarios::play;
+use crate::tools::explain::explain;
+use crate::tools::shrink::{Failing, Shrinker};
 use serde_json::json;
 use std::time::Duration;
 

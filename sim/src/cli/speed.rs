@@ -1,7 +1,7 @@
 //! `cargo sim speed`.
 
 use super::{Args, Ending, Failure, in_turn, json_of, scenarios_of};
-use crate::runtime::meter::processor_seconds;
+use crate::world::runtime::meter::processor_seconds;
 use serde_json::json;
 
 /// Seeds measured when none are given.

@@ -1,7 +1,7 @@
 //! Sums over runs, for people and as JUnit's XML.
 
-use crate::rare::{PLACES, TURNS};
-use crate::report::Report;
+use crate::harness::report::Report;
+use crate::plan::rare::{PLACES, TURNS};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

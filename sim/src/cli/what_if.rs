@@ -3,8 +3,8 @@
 use super::check::{page_path, write_page};
 use super::choice::{jobs_of, json_of};
 use super::{Args, Ending, Failure, terminal};
-use crate::parallel;
-use crate::what_if::{self, Figures, SHIPPED, Story};
+use crate::tools::parallel;
+use crate::tools::what_if::{self, Figures, SHIPPED, Story};
 use std::path::Path;
 use std::sync::Arc;
 

@@ -1,8 +1,7 @@
 //! R7: a server never drops an entry from the end of its log that it knows to be committed.
 
-use super::disk_log::OnDisk;
-use super::{Record, Violation};
-use crate::world::Who;
+use crate::record::observation::OnDisk;
+use crate::record::{Record, Violation, Who};
 use muster::model::Index;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
 //! R4: a new leader's log holds what was committed before: it does not end before the last entry of older terms that
 //! anybody had applied.
 
-use super::Violation;
-use super::observation::{Applied, RoleChange};
+use crate::record::Violation;
+use crate::record::observation::{Applied, RoleChange};
 use std::collections::BTreeMap;
 
 pub(super) fn violations(roles: &[RoleChange], applied: &[Applied]) -> Vec<Violation> {

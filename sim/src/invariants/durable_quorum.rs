@@ -1,9 +1,10 @@
 //! R6: when an entry is first applied, it is on the disks of a majority of the voters. Servers without a vote do not
 //! count, and nobody counts twice.
 
-use super::disk_log::OnDisk;
-use super::{Record, Violation, state_model};
+use super::state_model;
 use crate::checker::Nanos;
+use crate::record::observation::OnDisk;
+use crate::record::{Record, Violation};
 use muster::model::{Index, NodeId};
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! F6: a vote is on the disk before it is granted, and term and candidate get there together.
 
-use super::disk_log::OnDisk;
-use super::{Record, Violation};
+use crate::record::observation::OnDisk;
+use crate::record::{Record, Violation};
 use std::collections::BTreeMap;
 
 const ID: &str = "F6-vote-is-durable";

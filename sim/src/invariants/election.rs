@@ -1,7 +1,7 @@
 //! R1: a term has at most one leader.
 
-use super::Violation;
-use super::observation::RoleChange;
+use crate::record::Violation;
+use crate::record::observation::RoleChange;
 use std::collections::BTreeMap;
 
 pub(super) fn violations(roles: &[RoleChange]) -> Vec<Violation> {

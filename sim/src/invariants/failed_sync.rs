@@ -1,7 +1,7 @@
 //! F7: after a sync of the log has failed, the process does not go on in that file: what the sync covered is lost.
 
-use super::Violation;
-use super::disk_log::{DiskEvent, OnDisk};
+use crate::record::Violation;
+use crate::record::observation::{DiskEvent, OnDisk};
 use std::collections::BTreeSet;
 
 pub(super) fn violations(events: &[DiskEvent]) -> Option<Violation> {

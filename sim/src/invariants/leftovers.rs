@@ -1,7 +1,8 @@
 //! M3: an agent that has stopped in order listens nowhere.
 
-use crate::runtime::KernelWait;
-use crate::world::{self, Who};
+use crate::record::Who;
+use crate::world;
+use crate::world::runtime::KernelWait;
 use std::time::Duration;
 
 /// The agent's ports. Programs beside it have others.

@@ -1,7 +1,8 @@
 //! B4, K5: the answer to a prefix read is one state of the store, the one at its index.
 
-use super::observation::Listed;
-use super::{Reference, Violation};
+use super::Reference;
+use crate::record::Violation;
+use crate::record::observation::Listed;
 
 pub(super) fn violations(listings: &[Listed], reference: &Reference) -> Vec<Violation> {
     listings.iter().filter_map(|listed| mixed(listed, reference)).collect()

@@ -1,7 +1,7 @@
 //! G7: after the calm every running agent sees every running agent alive, and nobody else.
 
-use super::Violation;
-use super::observation::{Calm, Liveness};
+use crate::record::Violation;
+use crate::record::observation::{Calm, Liveness};
 
 pub(super) fn violations(calm: &Calm) -> Vec<Violation> {
     let mut found = Vec::new();

@@ -1,59 +1,45 @@
 //! What must hold in every run, one promise a file. `docs/simulator.md` says what the letters of the ids stand for.
 //!
-//! Each promise takes plain records ([`observation`]) and returns what breaks it, so each is tested with a few records
+//! Each promise takes plain records ([`crate::record::observation`]) and returns what breaks it, so each is tested with a few records
 //! made by hand, and the simulator only has to hand over what it saw. Linearizability, acknowledged writes and index
 //! honesty of single answers are [`crate::checker`]'s; [`judge`] asks both.
 
 mod blocking;
-mod calm;
 pub mod catalog;
 pub mod changes;
 mod commit_stays;
 mod completeness;
-pub mod disk_log;
 mod durable_quorum;
 mod durable_vote;
 mod election;
 mod failed_sync;
 pub mod federation;
+mod final_state;
 pub mod leftovers;
 mod listing;
+mod liveness;
 pub mod locks;
 mod membership;
 mod monotonic;
 mod new_disk;
-pub mod observation;
 mod one_log;
 mod one_vote;
-pub mod packet_size;
 mod reference;
 mod rows;
-mod seat;
+mod server_observer;
 pub(crate) mod snapshot_equality;
 mod stale;
-mod standing;
 pub mod state_model;
 mod steady_leader;
 mod voter_changes;
 
-pub use observation::Record;
+pub use final_state::End;
 pub use reference::Reference;
-pub use seat::{Records, Seat};
-pub use standing::End;
+pub use server_observer::Seat;
 
-use crate::checker::{self, History, Nanos, Report, Verdict, rounds::Budget};
-use std::fmt;
-
-/// A broken promise.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Violation {
-    /// Which promise, such as `R1-election-safety`.
-    pub id: &'static str,
-    /// One sentence, perhaps with a picture in the lines below.
-    pub says: String,
-    /// When it showed.
-    pub at: Nanos,
-}
+use crate::checker::rounds::Budget;
+use crate::checker::{self, History, Report, Verdict};
+use crate::record::{Record, Violation};
 
 impl Violation {
     /// What the checker holds against a history, unless it found it linearizable.
@@ -66,16 +52,9 @@ impl Violation {
                 let says = format!("the operations on {} are NOT linearizable: no order explains their answers", example.key);
                 ("K1-linearizable", says, stuck.returned().unwrap_or(stuck.invoked))
             }
-            (None, None) => ("K7-decided", format!("the search gave up on {}", report.undecided.first()?), crate::book::now()),
+            (None, None) => ("K7-decided", format!("the search gave up on {}", report.undecided.first()?), crate::world::now()),
         };
         Some(Violation { id, says: says + picture.trim_end(), at })
-    }
-}
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (sentence, picture) = self.says.split_at(self.says.find('\n').unwrap_or(self.says.len()));
-        write!(f, "{}: {sentence} (t={}.{:03} s){picture}", self.id, self.at / 1_000_000_000, self.at / 1_000_000 % 1_000)
     }
 }
 
@@ -120,12 +99,12 @@ pub fn judge(record: &Record, history: &History) -> Judgement {
     violations.extend(listing::violations(&record.listings, &reference));
     violations.extend(blocking::violations(record, &reference));
     if let Some(calm) = &record.calm {
-        violations.extend(calm::violations(calm));
+        violations.extend(liveness::violations(calm));
         violations.extend(membership::violations(calm));
     }
     violations.sort_by_key(|v| v.at);
     let report = checker::check(history, Some(reference.log()), Budget::default());
-    crate::drawing::history(history, &report);
+    crate::world::timeline::history(history, &report);
     Judgement { violations, report }
 }
 

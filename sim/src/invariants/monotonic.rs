@@ -1,9 +1,8 @@
 //! R8: a server's term never goes back; within one process neither do its indexes; and no snapshot is of what is not
 //! applied.
 
-use super::Violation;
-use super::observation::Gauge;
-use crate::world::Who;
+use crate::record::observation::Gauge;
+use crate::record::{Violation, Who};
 use std::collections::BTreeMap;
 
 pub(super) fn violations(gauges: &[Gauge], wipes: &[(u64, Who)]) -> Vec<Violation> {

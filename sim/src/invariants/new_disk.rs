@@ -1,6 +1,6 @@
 //! F8: a server with an empty disk is a new server. Under its old ID it would vote as if it still had its log.
 
-use super::{Record, Violation};
+use crate::record::{Record, Violation};
 
 pub(super) fn violations(record: &Record) -> Option<Violation> {
     let is_as_before = |((who, disk), id): &(&(_, u32), _)| *disk > 0 && record.identities.get(&(*who, disk - 1)) == Some(*id);

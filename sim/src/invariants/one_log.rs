@@ -1,9 +1,8 @@
 //! R3, R5: what is applied at an index, and the state it leads to, is one function of the index: over all servers,
 //! restarts and snapshots.
 
-use super::Violation;
-use super::observation::{Applied, Installed};
-use crate::world::Who;
+use crate::record::observation::{Applied, Installed};
+use crate::record::{Violation, Who};
 use muster::model::Index;
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! R2: a voter grants its vote to one candidate a term, restarts included.
 
-use super::Violation;
-use super::observation::Granted;
+use crate::record::Violation;
+use crate::record::observation::Granted;
 use std::collections::BTreeMap;
 
 pub(super) fn violations(votes: &[Granted]) -> Vec<Violation> {

@@ -1,10 +1,10 @@
 //! The KV store as it must be, by the log: what every key was at every index, and what clients had to be told.
 
-use super::Violation;
-use super::observation::Applied;
 use super::state_model::{self, Board, Expected};
 use crate::checker::witness::{Change, Log, Written};
 use crate::checker::{Found, Nanos};
+use crate::record::Violation;
+use crate::record::observation::Applied;
 use muster::model::{Index, Key};
 use muster::state::{Command, KvCommand};
 use std::collections::BTreeMap;

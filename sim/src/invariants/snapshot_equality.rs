@@ -1,7 +1,8 @@
 //! R11: a snapshot that a server takes over or starts from holds what the log up to its index makes of keys, sessions,
 //! lock-delays, TTLs, tokens, policies and roles.
 
-use super::{Record, Violation, state_model};
+use super::state_model::{self, Board};
+use crate::record::{Record, Violation};
 use muster::state::State;
 
 /// The ACL rows of a state, as text.
@@ -17,7 +18,8 @@ pub(crate) fn violations(record: &Record) -> Vec<Violation> {
     if record.loaded.is_empty() {
         return found;
     }
-    for (at, server, index, rows) in &record.loaded_acls {
+    for (at, server, index, state) in &record.loaded {
+        let rows = acl_rows(state);
         let expected = record.acls.range(..=index).next_back().map_or(&[][..], |(_, rows)| rows);
         let lacking = expected.iter().find(|row| !rows.contains(row)).map(|row| format!("lacks {row}"));
         let how = lacking.or_else(|| rows.iter().find(|row| !expected.contains(row)).map(|row| format!("also has {row}")));
@@ -25,8 +27,8 @@ pub(crate) fn violations(record: &Record) -> Vec<Violation> {
         found.extend(says.map(|says| Violation { id: "R11-snapshot-is-the-log", says, at: *at }));
     }
     state_model::play(&record.applied, |entry, board, _| {
-        for (at, loaded) in record.loaded.iter().filter(|(_, loaded)| loaded.log == entry.index) {
-            let says = board.difference(&loaded.board).map(|how| format!("in {}'s snapshot of index {}, {how}", loaded.server, loaded.log));
+        for (at, server, index, state) in record.loaded.iter().filter(|(_, _, index, _)| *index == entry.index) {
+            let says = board.difference(&Board::of(state)).map(|how| format!("in {server}'s snapshot of index {index}, {how}"));
             found.extend(says.map(|says| Violation { id: "R11-snapshot-is-the-log", says, at: *at }));
         }
     });

@@ -4,9 +4,10 @@
 //! While faults strike the header can mislead without anyone's fault: what the leader sent may have waited in a frozen
 //! server's sockets. A client agent asks one server after the other, so its answers may go back.
 
-use super::observation::{Boot, Record};
-use super::{Reference, Violation};
+use super::Reference;
 use crate::checker::{Action, Found, Headers, History, Mode, Nanos, Operation, Outcome};
+use crate::record::observation::Boot;
+use crate::record::{Record, Violation};
 use muster::model::Index;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! R14: a leader that is left alone stays. A follower that hears nobody and asks for votes all the time unseats nobody.
 
-use super::catalog::excuse::ELECTION;
-use super::{Record, Violation};
-use crate::fault::{Fault, Struck};
+use super::catalog::exemptions::ELECTION;
+use crate::record::fault::{Fault, Struck};
+use crate::record::{Record, Violation};
 use std::collections::BTreeSet;
 
 pub(super) fn violations(record: &Record) -> Option<Violation> {

@@ -1,7 +1,8 @@
 //! R10: majorities before and after a change of voters overlap, and a leader changes nothing before it has an entry of
 //! its own term.
 
-use super::{Record, Violation, state_model};
+use super::state_model;
+use crate::record::{Record, Violation};
 
 pub(super) fn violations(record: &Record) -> Option<Violation> {
     let log = state_model::entries(&record.applied);

@@ -2,8 +2,8 @@
 
 use super::{Api, Run};
 use crate::checker::{Action, Clause, Found, Mode, Operation, Outcome, SessionRules, Verb};
-use crate::draws::Draws;
-use crate::words::words;
+use crate::record::prng::Draws;
+use crate::record::syntax::words;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 use super::servers::Servers;
 use super::{Api, Run, consul, etcd};
-use crate::draws::Draws;
-use crate::words::words;
+use crate::record::prng::Draws;
+use crate::record::syntax::words;
 use futures_util::future::join_all;
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;

@@ -1,10 +1,9 @@
 //! A plan as text: one statement a line. `docs/plans.md` describes it.
 
-use super::{Plan, Program, Step, Strike, rules};
-use crate::planted::Planted;
-use crate::scenario::Scenario;
-use crate::words::{Line, Words};
-use crate::{rare, whole_agent};
+use super::{Plan, Program, Step, Storm, Strike, agent_config, rules};
+use crate::plan::planted::Planted;
+use crate::plan::rare;
+use crate::record::syntax::{Line, Words};
 use std::fmt;
 use std::io::Read;
 use std::path::Path;
@@ -14,6 +13,9 @@ use std::sync::Arc;
 const MAX_BYTES: u64 = 64 << 20;
 /// Statements that a plan has once at most.
 const SINGLE: [&str; 11] = ["scenario", "seed", "plant", "breaks", "latency", "protection", "rare", "servers", "clients", "users", "storm"];
+
+/// Resolves the name of a scenario to its static name and its fault profile, or to an error message.
+pub type FindScenario = fn(&str) -> Result<(&'static str, Option<&'static Storm>), String>;
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -47,14 +49,14 @@ impl fmt::Display for Plan {
 
 impl Plan {
     /// Reads a file. An error names file, line and rule.
-    pub fn load(path: &Path) -> Result<Plan, String> {
+    pub fn load(path: &Path, find: FindScenario) -> Result<Plan, String> {
         let (name, mut bytes) = (path.display(), Vec::new());
         let read = std::fs::File::open(path).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut bytes));
         if read.map_err(|e| format!("{name}: {e}"))? as u64 == MAX_BYTES {
             return Err(format!("{name}: a plan must be smaller than {} MiB", MAX_BYTES >> 20));
         }
         let text = muster::model::decode_text(bytes).map_err(|e| format!("{name}: {e}"))?;
-        Plan::parse(&text).map_err(|(line, rule)| format!("{name}:{line}: {rule}"))
+        Plan::parse(&text, find).map_err(|(line, rule)| format!("{name}:{line}: {rule}"))
     }
 
     /// Writes a file, and the folders above it.
@@ -64,13 +66,13 @@ impl Plan {
     }
 
     /// Reads a text. An error is the number of a line and the rule that it breaks.
-    pub fn parse(text: &str) -> Result<Plan, (usize, String)> {
+    pub fn parse(text: &str, find: FindScenario) -> Result<Plan, (usize, String)> {
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
         let mut lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
         let (first, head) = lines.next().unwrap_or((1, ""));
         let name = without_comment(head).strip_prefix("scenario").ok_or("a plan must begin with `scenario NAME`".to_owned());
-        let scenario = name.and_then(|name| Scenario::find(name.trim())).map_err(|rule| (first, rule))?;
-        let mut plan = Plan::empty(scenario.name, 0);
+        let (scenario, storm) = name.and_then(|name| find(name.trim())).map_err(|rule| (first, rule))?;
+        let mut plan = Plan::empty(scenario, 0);
         let notes = text.lines().map_while(|line| line.strip_prefix('#'));
         plan.notes = notes.map(|note| note.strip_prefix(' ').unwrap_or(note).to_owned()).collect();
         let mut single = std::collections::BTreeMap::from([("scenario", first)]);
@@ -79,9 +81,9 @@ impl Plan {
             if let Some(earlier) = single.insert(word, number).filter(|_| SINGLE.contains(&word)) {
                 return Err((number, format!("`{word}` must stand once, and stands in line {earlier} too")));
             }
-            plan.statement(&scenario, word, rest.trim()).map_err(|rule| (number, rule))?;
+            plan.statement(storm, word, rest.trim()).map_err(|rule| (number, rule))?;
         }
-        if scenario.storm.is_some() && (plan.servers.is_empty() || plan.users.is_empty()) {
+        if storm.is_some() && (plan.servers.is_empty() || plan.users.is_empty()) {
             return Err((first, format!("a plan of {} must name `servers` and `users`, at least one of each", plan.scenario)));
         }
         plan.strikes.sort_by_key(|strike| strike.at);
@@ -89,7 +91,7 @@ impl Plan {
         Ok(plan)
     }
 
-    fn statement(&mut self, scenario: &Scenario, word: &str, rest: &str) -> Result<(), String> {
+    fn statement(&mut self, storm: Option<&Storm>, word: &str, rest: &str) -> Result<(), String> {
         let line = &mut Line::new(without_comment(rest));
         match word {
             "seed" => self.seed = line.read()?,
@@ -99,7 +101,7 @@ impl Plan {
             "protection" => self.protection = line.read()?,
             "rare" => self.rare = line.read::<Vec<Arc<str>>>()?.iter().map(|name| rare::find(name)).collect::<Result<_, _>>()?,
             "set" => return set(&mut self.settings, rest),
-            "set-on" if scenario.storm.is_some() => {
+            "set-on" if storm.is_some() => {
                 let who = rules::agent(self, line.read()?)?;
                 return set(
                     self.agent_settings.entry(who).or_default(),
@@ -108,15 +110,15 @@ impl Plan {
             }
             "servers" | "clients" | "users" | "link" | "set-on" | "drift" | "storm" | "fault" | "program" | "at" => {
                 let script =
-                    || format!("`{word}` cannot stand here: {} has a script that decides nodes, faults and programs", scenario.name);
-                self.statement_of_storm(scenario.storm.ok_or_else(script)?, word, line)?;
+                    || format!("`{word}` cannot stand here: {} has a script that decides nodes, faults and programs", self.scenario);
+                self.statement_of_storm(storm.ok_or_else(script)?, word, line)?;
             }
             _ => return Err(format!("{word:?} must be a statement: {}, set, set-on, link, drift, fault, program, at", SINGLE.join(", "))),
         }
         line.end()
     }
 
-    fn statement_of_storm(&mut self, storm: &super::Storm, word: &str, line: &mut Line<'_>) -> Result<(), String> {
+    fn statement_of_storm(&mut self, storm: &Storm, word: &str, line: &mut Line<'_>) -> Result<(), String> {
         match word {
             "servers" => self.servers = rules::new_machines(self, line.read()?)?,
             "clients" => self.clients = rules::new_machines(self, line.read()?)?,
@@ -162,7 +164,7 @@ fn set(settings: &mut serde_json::Map<String, serde_json::Value>, statement: &st
     let text = statement[key.len()..].trim();
     let value = serde_json::from_str(text).or_else(|_| serde_json::from_str(without_comment(text)));
     settings.insert(key.to_owned(), value.map_err(|_| format!("{text:?} must be a JSON value such as 32 or \"5s\""))?);
-    whole_agent::check_settings(settings)
+    agent_config::check_settings(settings)
 }
 
 fn without_comment(text: &str) -> &str {

@@ -3,21 +3,27 @@
 //! A seed only draws a plan; it is the plan that is played. So a plan that was kept as a file tells the same story
 //! after the draws have changed. What is left to its seed is the timing: single latencies, and the order of tasks.
 
-mod draw;
+pub mod agent_config;
+pub mod catalog;
+pub mod fault_kind;
 mod file;
+mod generate;
+pub mod overrides;
+pub mod planted;
 mod program;
+pub mod rare;
 mod rules;
 mod schedule;
-#[cfg(test)]
-mod tests;
 
-pub use draw::{Stints, Storm};
+pub use file::FindScenario;
+pub use generate::{Stints, Storm};
 pub use program::{Job, Op, Program, SessionEnd, Step};
 pub use schedule::Schedule;
 
-use crate::fault::Fault;
-use crate::words::words;
-use crate::world::{Climate, Link, Who};
+use crate::record::Who;
+use crate::record::fault::Fault;
+use crate::record::syntax::words;
+use crate::world::{Climate, Link};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;

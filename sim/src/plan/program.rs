@@ -1,8 +1,8 @@
 //! The programs of a plan, and their operations.
 
-use crate::invariants::catalog::observed::{Manner, Probe, Staleness, Subject, Which};
-use crate::words::words;
-use crate::world::Who;
+use crate::plan::catalog::{Manner, Probe, Staleness, Subject};
+use crate::record::Who;
+use crate::record::syntax::words;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -184,10 +184,3 @@ pub enum SessionEnd {
 }
 
 words!(SessionEnd, "a session's behavior"; "release" => Release, "delete" => Delete);
-words!(Manner, "a way to answer"; "well" => Well, "busy" => Busy, "broken" => Broken, "mute" => Mute);
-words!(Probe, "a check"; "http" => Http { interval "timeout", timeout }, "ttl" => Ttl(ttl));
-words!(Staleness, "a mode of reading"; "default" => Fresh, "stale" => Stale, "cached" => Cached);
-words!(Which, "a choice of instances"; "all" => All, "passing" => Passing, "tag" => Tagged(tag), "filter" => Filtered(tag));
-words!(Subject, "something to watch";
-    "health" => Health { service, which }, "instances" => Instances { service, which }, "services" => Services, "nodes" => Nodes,
-);

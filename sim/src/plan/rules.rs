@@ -1,10 +1,11 @@
 //! What the statements of a plan must keep to, so that it can be played.
 
 use super::{Job, Op, Plan, Program, Step, Storm, Strike};
-use crate::fault::Fault;
-use crate::invariants::catalog::observed::Probe;
-use crate::words::Words;
-use crate::world::{Link, Who};
+use crate::plan::catalog::Probe;
+use crate::record::Who;
+use crate::record::fault::Fault;
+use crate::record::syntax::Words;
+use crate::world::Link;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 

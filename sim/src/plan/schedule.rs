@@ -1,10 +1,9 @@
 //! A program's way through its operations.
 
 use super::{Plan, Program, Step};
-use crate::book::now;
-use crate::draws::Draws;
-use crate::runtime::KernelWait;
-use crate::world;
+use crate::record::prng::Draws;
+use crate::world::runtime::KernelWait;
+use crate::world::{self, now};
 use std::sync::Arc;
 use std::time::Duration;
 

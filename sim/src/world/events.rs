@@ -3,10 +3,11 @@
 //! madsim's timers cannot be taken back and last a millisecond at least. These can be taken back, and last as long as
 //! they were set for: its `Sleep::reset` takes any time.
 
-use super::{Climate, Who, World, with};
-use crate::runtime::tcp::{self, ConnectionId, Segment, SideOf};
-use crate::runtime::udp;
-use crate::trace::Entry;
+use super::{Climate, World, with};
+use crate::record::Who;
+use crate::record::trace::Entry;
+use crate::world::runtime::tcp::{self, ConnectionId, Segment, SideOf};
+use crate::world::runtime::udp;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::future::Future;

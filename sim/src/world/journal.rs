@@ -1,7 +1,7 @@
 //! What happened in a run, in words: what `replay` prints and `explain` chooses from. It is not hashed.
 
-use super::{SUPERVISOR, World};
-use crate::invariants::Violation;
+use super::World;
+use crate::record::{SUPERVISOR, Violation};
 
 /// What a happening is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! A link between two hosts that keeps its round trip and bandwidth for a whole run, and TCP's slow start on it.
 
-use crate::words::{Line, Words};
+use crate::record::syntax::{Line, Words};
 use std::time::Duration;
 
 /// Linux's initial congestion window: ten segments.

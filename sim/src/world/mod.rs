@@ -9,25 +9,28 @@ mod events;
 mod host;
 mod journal;
 mod link;
-mod weather;
+pub mod log;
+mod network;
+pub mod runtime;
+pub mod timeline;
 
 pub use clock::NodeClock;
 pub use events::{Event, EventKey, drive};
-pub use host::{Host, Power, SUPERVISOR, Who};
+pub use host::{Host, Power};
 pub(crate) use host::{collide, takes};
 pub use journal::{Happening, Topic};
 pub use link::{Congestion, Link};
-pub use weather::{Climate, FIRST_RETRANSMISSION, Traffic, Weather};
+pub use network::{Climate, FIRST_RETRANSMISSION, Weather};
 
-use crate::drawing::Drawing;
-use crate::draws::Draws;
-use crate::fault::Struck;
-use crate::invariants::{Records, Violation};
-use crate::plan::Plan;
-use crate::runtime::disk::Platter;
-use crate::runtime::meter;
-use crate::runtime::tcp::Connections;
-use crate::trace::{Entry, Trace};
+use crate::checker::Nanos;
+use crate::record::fault::Struck;
+use crate::record::prng::Draws;
+use crate::record::trace::{Entry, Trace};
+use crate::record::{Records, SUPERVISOR, Violation, Who};
+use crate::world::runtime::disk::Platter;
+use crate::world::runtime::meter;
+use crate::world::runtime::tcp::Connections;
+use crate::world::timeline::Drawing;
 use events::Events;
 use madsim::task::NodeId;
 use madsim::time::TimeHandle;
@@ -54,8 +57,6 @@ pub struct World {
     pub failures: Vec<Violation>,
     /// What invariants are judged from.
     pub seen: Records,
-    /// What is played.
-    pub plan: Arc<Plan>,
     /// The faults that struck so far.
     pub struck: Vec<Struck>,
     /// What happened so far, in words.
@@ -108,7 +109,6 @@ pub fn begin(seed: u64, text: Option<Box<dyn Write + Send>>) {
         connections: Connections::default(),
         failures: Vec::new(),
         seen: Records::default(),
-        plan: Arc::new(Plan::empty("", seed)),
         struck: Vec::new(),
         journal: Vec::new(),
         tells_requests: false,
@@ -163,6 +163,20 @@ pub fn try_with<T>(f: impl FnOnce(&mut World) -> T) -> Option<T> {
 pub fn me() -> Who {
     let id = madsim::plugin::node();
     with(|w| w.who(id))
+}
+
+/// True time.
+pub fn now() -> Nanos {
+    with(|w| w.now())
+}
+
+/// A line for whoever reads the trace.
+pub fn say(line: std::fmt::Arguments<'_>) {
+    let who = me();
+    with(|w| {
+        let now = w.now();
+        w.trace.line(now, who.0, line);
+    });
 }
 
 /// Puts an event of the running task's host into the trace.
@@ -255,7 +269,8 @@ impl World {
 
 #[cfg(test)]
 mod tests {
-    use super::{Who, World, begin, end, me, with};
+    use super::{World, begin, end, me, with};
+    use crate::record::Who;
     use madsim::runtime::Runtime;
 
     #[test]
@@ -264,8 +279,8 @@ mod tests {
             .spawn(|| {
                 Runtime::with_seed_and_config(1, madsim::Config::default()).block_on(async {
                     begin(1, None);
-                    assert_eq!(me(), super::SUPERVISOR);
-                    with(|w| w.record(Who(1), crate::trace::Entry::plain("test", 1, 2)));
+                    assert_eq!(me(), crate::record::SUPERVISOR);
+                    with(|w| w.record(Who(1), crate::record::trace::Entry::plain("test", 1, 2)));
                 });
                 end()
             })

@@ -1,8 +1,8 @@
 //! B2: a blocking read ends when its wait is over.
 
 use super::{SLACK, longest, ms};
-use crate::invariants::Violation;
-use crate::invariants::observation::Watched;
+use crate::record::Violation;
+use crate::record::observation::Watched;
 
 pub(super) fn violation(watch: &Watched) -> Option<Violation> {
     let bound = watch.invoked + longest(watch) + SLACK;

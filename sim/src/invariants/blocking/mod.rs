@@ -1,14 +1,15 @@
 //! What must hold of blocking reads of keys.
 
 mod deadline;
-mod news;
 mod one_state;
 pub(super) mod restore;
+mod spurious;
 mod wake_up;
 
-use super::observation::Watched;
-use super::{Record, Reference, Violation};
+use super::Reference;
 use crate::checker::Nanos;
+use crate::record::observation::Watched;
+use crate::record::{Record, Violation};
 
 /// What scheduling, forwarding and replication to the answering server may take in a calm cluster.
 const SLACK: Nanos = 1_000_000_000;
@@ -18,7 +19,8 @@ pub(super) fn violations(record: &Record, reference: &Reference) -> Vec<Violatio
     for watch in &record.watches {
         found.extend(one_state::violation(watch, reference));
         found.extend(
-            news::violation(watch).filter(|_| !record.struck.iter().flatten().any(|struck| struck.stops(watch.invoked, watch.returned))),
+            spurious::violation(watch)
+                .filter(|_| !record.struck.iter().flatten().any(|struck| struck.stops(watch.invoked, watch.returned))),
         );
         if watch.invoked >= record.settled_from() {
             found.extend(deadline::violation(watch));

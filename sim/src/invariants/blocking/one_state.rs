@@ -1,7 +1,8 @@
 //! B4: body and index of a blocking read are of one state.
 
-use crate::invariants::observation::Watched;
-use crate::invariants::{Reference, Violation};
+use crate::invariants::Reference;
+use crate::record::Violation;
+use crate::record::observation::Watched;
 
 pub(super) fn violation(watch: &Watched, reference: &Reference) -> Option<Violation> {
     let was = reference.at(&watch.key, watch.headers.index);

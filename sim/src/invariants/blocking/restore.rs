@@ -1,8 +1,9 @@
 //! B8: a restore wakes every blocking query, whatever it waits for.
 
 use super::SLACK;
-use crate::invariants::catalog::excuse::ELECTION;
-use crate::invariants::{Record, Violation, state_model};
+use crate::invariants::catalog::exemptions::ELECTION;
+use crate::invariants::state_model;
+use crate::record::{Record, Violation};
 
 pub(in crate::invariants) fn violations(record: &Record) -> Vec<Violation> {
     let (mut found, mut restores) = (Vec::new(), Vec::new());

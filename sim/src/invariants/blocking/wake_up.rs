@@ -1,8 +1,9 @@
 //! B1: a blocking read is woken by the change that it waits for.
 
 use super::{SLACK, ms};
-use crate::invariants::observation::Watched;
-use crate::invariants::{Reference, Violation};
+use crate::invariants::Reference;
+use crate::record::Violation;
+use crate::record::observation::Watched;
 
 pub(super) fn violation(watch: &Watched, reference: &Reference) -> Option<Violation> {
     let change = reference.changed_after(&watch.key, watch.after)?;

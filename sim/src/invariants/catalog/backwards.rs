@@ -1,13 +1,14 @@
 //! C7: the index that a watcher is told never goes back. Where any server may answer from what it has, it is the same
 //! process of one server that must not; where an agent may answer from what it keeps, the same process of that agent.
 
-use super::observed::{Look, Seen, Staleness};
+use super::observed::{Look, Seen};
 use crate::checker::Nanos;
-use crate::invariants::Violation;
+use crate::plan::catalog::Staleness;
+use crate::record::Violation;
 use std::collections::BTreeMap;
 
 pub(super) fn violations(seen: &Seen) -> Vec<Violation> {
-    let mut last: BTreeMap<(u32, &super::observed::Subject), &Look> = BTreeMap::new();
+    let mut last: BTreeMap<(u32, &crate::plan::catalog::Subject), &Look> = BTreeMap::new();
     let mut found = Vec::new();
     for look in &seen.looks {
         if let Some(before) = last.insert((look.watcher, &look.subject), look)

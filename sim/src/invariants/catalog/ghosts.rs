@@ -2,7 +2,7 @@
 
 use super::history::History;
 use super::observed::{Deed, Seen};
-use crate::invariants::Violation;
+use crate::record::Violation;
 
 pub(super) fn violations(seen: &Seen, history: &History) -> Option<Violation> {
     seen.orders.iter().enumerate().filter(|(_, order)| order.deed == Deed::Deregister).find_map(|(place, order)| {

@@ -2,11 +2,11 @@
 //! anything that happened to others. When an instance stops passing in the catalog there is a reason for it in what it
 //! did or in what befell its agent.
 
-use super::excuse::{Excuses, Strictness};
+use super::exemptions::{Excuses, Strictness};
 use super::history::History;
 use super::observed::Seen;
 use super::truth::Truth;
-use crate::invariants::Violation;
+use crate::record::Violation;
 
 /// How long before the change a fault of the agent or of the network may lie.
 const BEFORE: u64 = 1_000_000_000;

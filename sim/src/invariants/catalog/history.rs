@@ -1,9 +1,10 @@
 //! What the log makes of the catalog, index by index, and when each index was applied where.
 
-use super::observed::{Subject, Written};
+use super::observed::Written;
 use super::reference::{Catalog, Home};
 use crate::checker::Nanos;
-use crate::world::Who;
+use crate::plan::catalog::Subject;
+use crate::record::Who;
 use muster::model::Index;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,12 +1,13 @@
 //! C1: a critical instance leaves every healthy view within its bound: interval + timeout + 1 s (TTL + 1 s; 1 s after
 //! an order), as long as its agent is well and a majority of the servers too. See
-//! [`Probe::verdict_within`](super::observed::Probe::verdict_within) for where it comes from.
+//! [`Probe::verdict_within`](crate::plan::catalog::Probe::verdict_within) for where it comes from.
 
-use super::excuse::{Excuses, Strictness};
+use super::exemptions::{Excuses, Strictness};
 use super::history::History;
-use super::observed::{Look, Seen, Subject, Which};
+use super::observed::{Look, Seen};
 use super::truth::{Bad, Truth};
-use crate::invariants::Violation;
+use crate::plan::catalog::{Subject, Which};
+use crate::record::Violation;
 
 const ID: &str = "C1-critical-leaves";
 

@@ -1,7 +1,7 @@
 //! What must hold of the catalog and of health in every run, one promise a file.
 
 mod backwards;
-pub mod excuse;
+pub mod exemptions;
 mod ghosts;
 mod hidden;
 pub mod history;
@@ -16,8 +16,8 @@ mod wakes;
 
 pub use union::AGREED_WITHIN;
 
-use super::Violation;
-use excuse::Excuses;
+use crate::record::Violation;
+use exemptions::Excuses;
 use history::History;
 use observed::Seen;
 

@@ -4,12 +4,12 @@
 //!
 //! D2: a critical instance is not answered after its bound, see [`super::leaves`].
 
-use super::excuse::{Excuses, Strictness};
+use super::exemptions::{Excuses, Strictness};
 use super::history::History;
 use super::observed::{Naming, Seen};
 use super::truth::Truth;
 use crate::checker::Nanos;
-use crate::invariants::Violation;
+use crate::record::Violation;
 use muster::model::{CheckStatus, Index};
 
 pub(super) fn violations(seen: &Seen, history: &History, excuses: &Excuses<'_>) -> Vec<Violation> {

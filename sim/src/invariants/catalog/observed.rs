@@ -2,14 +2,14 @@
 //! agents. Times are the world's, in nanoseconds.
 
 use crate::checker::Nanos;
-use crate::fault::Struck;
-use crate::invariants::observation::{Boot, Malformed};
-use crate::world::Who;
+use crate::plan::catalog::{Manner, Probe, Staleness, Subject};
+use crate::record::Who;
+use crate::record::fault::Struck;
+use crate::record::observation::{Applied, Boot, Malformed};
 use muster::model::{CheckStatus, Index, NodeId};
 use muster::state::CatalogCommand;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 /// Everything that was seen of the catalog, each list in the order of time.
 #[derive(Debug, Clone, Default)]
@@ -70,47 +70,6 @@ pub struct Instance {
     pub service: Arc<str>,
     /// Its check.
     pub probe: Probe,
-}
-
-/// How an instance is checked.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Probe {
-    /// By HTTP.
-    Http {
-        /// Time between runs.
-        interval: Duration,
-        /// How long a run may take.
-        timeout: Duration,
-    },
-    /// It has to say that it is well.
-    Ttl(Duration),
-}
-
-impl Probe {
-    /// The longest that a verdict may take after the truth has changed.
-    ///
-    /// HTTP: the truth changes right after a run has asked; the next begins an interval after the last, and takes up to
-    /// the timeout to fail. TTL: the whole TTL after the last news.
-    pub fn verdict_within(self) -> Nanos {
-        let longest = match self {
-            Probe::Http { interval, timeout } => interval + timeout,
-            Probe::Ttl(ttl) => ttl,
-        };
-        longest.as_nanos() as Nanos
-    }
-}
-
-/// How an endpoint answers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Manner {
-    /// 200.
-    Well,
-    /// 429.
-    Busy,
-    /// 500.
-    Broken,
-    /// It never answers.
-    Mute,
 }
 
 /// An endpoint answers so from now on. Endpoints begin well.
@@ -200,42 +159,6 @@ pub struct Inside {
     pub status: Option<CheckStatus>,
 }
 
-/// What a read is about.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Subject {
-    /// `health/service`.
-    Health {
-        /// The service.
-        service: Arc<str>,
-        /// Which of its instances.
-        which: Which,
-    },
-    /// `catalog/service`.
-    Instances {
-        /// The service.
-        service: Arc<str>,
-        /// Which of its instances.
-        which: Which,
-    },
-    /// `catalog/services`.
-    Services,
-    /// `catalog/nodes`.
-    Nodes,
-}
-
-/// Which instances are asked for.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Which {
-    /// Instances of any status.
-    All,
-    /// Those that pass (`passing`).
-    Passing,
-    /// Those with a tag (`tag`).
-    Tagged(Arc<str>),
-    /// Those with a tag, by an expression (`filter`).
-    Filtered(Arc<str>),
-}
-
 /// An answered read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Look {
@@ -276,17 +199,6 @@ pub struct Naming {
     pub lines: Vec<String>,
 }
 
-/// Whether a read may be answered from the past.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Staleness {
-    /// It may not.
-    Fresh,
-    /// It may, by any server.
-    Stale,
-    /// It may, by the agent that is asked, from what it keeps (`cached`).
-    Cached,
-}
-
 /// How the catalog came to agree with what the agents have registered, once the faults had stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Union {
@@ -307,4 +219,11 @@ pub struct Member {
     pub agent: Who,
     /// Its id.
     pub id: NodeId,
+}
+
+impl Applied {
+    /// What the judges of the catalog need of it.
+    pub fn to_catalog(&self) -> Written {
+        Written { at: self.at, server: self.server, index: self.index, command: self.catalog().cloned() }
+    }
 }

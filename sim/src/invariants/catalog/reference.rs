@@ -1,6 +1,6 @@
 //! The catalog as it must be: the applied commands played once more on plain maps, apart from the product's own tables.
 
-use super::observed::{Subject, Which};
+use crate::plan::catalog::{Subject, Which};
 use muster::model::{NodeId, ServiceSpec};
 use muster::state::checks::CheckSpec;
 use muster::state::nodes::NodeSpec;

@@ -1,11 +1,9 @@
 use super::judge;
-use super::observed::{
-    Deed, Heartbeat, Inside, Instance, Look, Manner, Naming, Order, Probe, Seen, Staleness, Subject, Told, Turn, Union, Which, Wipe,
-    Written,
-};
-use crate::fault::{Aim, Fault, Struck};
-use crate::invariants::observation::Boot;
-use crate::world::Who;
+use super::observed::{Deed, Heartbeat, Inside, Instance, Look, Naming, Order, Seen, Told, Turn, Union, Wipe, Written};
+use crate::plan::catalog::{Manner, Probe, Staleness, Subject, Which};
+use crate::record::Who;
+use crate::record::fault::{Aim, Fault, Struck};
+use crate::record::observation::Boot;
 use muster::model::{CheckStatus, NodeId, NodeName, ServiceSpec};
 use muster::state::checks::CheckSpec;
 use muster::state::nodes::NodeSpec;
@@ -138,7 +136,7 @@ fn a_bound_is_not_held_while_its_agent_or_the_majority_is_struck_or_an_election_
     let near = |fault| late(struck(fault, 98 * SECOND, 99 * SECOND));
     assert_eq!(near(Fault::Isolate(Aim::At(AGENT))), [""; 0]);
     assert_eq!(near(Fault::Loss(100_000)), [""; 0]);
-    assert_eq!(near(Fault::Crash(Aim::At(Who(1)), crate::nodes::Crash::Power)), [""; 0]);
+    assert_eq!(near(Fault::Crash(Aim::At(Who(1)), crate::record::fault::Crash::Power)), [""; 0]);
     assert_eq!(late(struck(Fault::Blackout(vec![Who(1), Who(2)]), 50 * SECOND, 70 * SECOND)), [""; 0]);
     assert_eq!(late(struck(Fault::Freeze(Aim::At(Who(1))), 50 * SECOND, 70 * SECOND)), ["C1-critical-leaves"]);
     assert_eq!(near(Fault::Isolate(Aim::At(Who(12)))), ["C1-critical-leaves"], "another agent's trouble");
@@ -196,7 +194,7 @@ fn an_instance_that_is_hidden_without_a_reason_is_found() {
     let gone = CatalogCommand::DeregisterNode { node: NodeName::parse("n11").unwrap(), only_id: None };
     assert_eq!(hidden(&command(gone)), ["C2-living-stays"]);
     let fault = |fault, from, to| move |seen: &mut Seen| seen.struck.push(struck(fault, from, to));
-    let crash = |who| Fault::Crash(Aim::At(Who(who)), crate::nodes::Crash::Process);
+    let crash = |who| Fault::Crash(Aim::At(Who(who)), crate::record::fault::Crash::Process);
     assert_eq!(judged(http(), |seen| seen.turns.clear()), ["C2-living-stays"]);
     for (who, expected) in [(1, vec!["C2-living-stays"]), (11, vec![])] {
         let strike = fault(crash(who), 95 * SECOND, 97 * SECOND);

@@ -1,7 +1,8 @@
 //! How an instance really was: what its endpoint answered, what it said of itself, and what was ordered.
 
-use super::observed::{Deed, Heartbeat, Instance, Manner, Order, Probe, Seen, Told};
+use super::observed::{Deed, Heartbeat, Instance, Order, Seen, Told};
 use crate::checker::Nanos;
+use crate::plan::catalog::{Manner, Probe};
 use muster::model::CheckStatus;
 
 /// Clocks of hosts may be a tenth fast or slow at most; checks run by them.

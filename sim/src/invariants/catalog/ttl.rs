@@ -1,11 +1,12 @@
 //! C5: a TTL never expires early, nor later than one turn of its agent's driver: it turns critical its TTL after the
 //! last news, on the agent's own clock.
 
-use super::observed::{Deed, Heartbeat, Inside, Order, Probe, Seen, Told};
+use super::observed::{Deed, Heartbeat, Inside, Order, Seen, Told};
 use super::truth::{Truth, at_least, at_most};
 use crate::checker::Nanos;
-use crate::fault::{Fault, Struck};
-use crate::invariants::Violation;
+use crate::plan::catalog::Probe;
+use crate::record::Violation;
+use crate::record::fault::{Fault, Struck};
 use muster::model::CheckStatus;
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 
 use super::observed::Seen;
 use crate::checker::Nanos;
-use crate::invariants::Violation;
+use crate::record::Violation;
 
 /// An agent that could not sync tries again, and compares everything once in a while; a member that was buried is found
 /// within half a minute.

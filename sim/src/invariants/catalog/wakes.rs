@@ -1,12 +1,12 @@
 //! C6: a blocking query shows one state, never misses a change to what it asked, and is never woken by nothing: what
 //! woke it is a change that its answer could have come from, and no change wakes it twice.
 
-use super::excuse::{Excuses, Strictness};
+use super::exemptions::{Excuses, Strictness};
 use super::history::History;
 use super::observed::{Look, Seen};
 use super::truth::at_least;
 use crate::checker::Nanos;
-use crate::invariants::Violation;
+use crate::record::Violation;
 use muster::model::Index;
 
 /// What scheduling, forwarding and replication to the answering server may take.

@@ -2,9 +2,9 @@
 //! the log makes; and it holds everything that had been applied when it was asked for.
 
 use super::observed::{Freshness, Saved};
-use crate::invariants::Violation;
-use crate::invariants::observation::{Applied, Tables};
 use crate::invariants::state_model;
+use crate::record::Violation;
+use crate::record::observation::{Applied, Tables};
 use std::collections::BTreeSet;
 
 pub(super) fn violations(saved: &[Saved], applied: &[Applied]) -> Vec<Violation> {

@@ -3,7 +3,7 @@
 use super::observed::{Seen, Told};
 use super::past::Past;
 use crate::checker::Nanos;
-use crate::invariants::Violation;
+use crate::record::Violation;
 use std::collections::BTreeMap;
 
 /// An election, everybody finding the new leader, a follower coming back, and reading anew after a gap.

@@ -3,9 +3,9 @@
 
 use super::observed::{Answer, Freshness, Named};
 use crate::checker::Nanos;
-use crate::invariants::Violation;
-use crate::invariants::observation::Applied;
 use crate::invariants::state_model;
+use crate::record::Violation;
+use crate::record::observation::Applied;
 use muster::model::Index;
 
 /// When each index was reached at the latest, and at the earliest: entries that change nothing may count or not.

@@ -4,7 +4,7 @@
 use super::future::Reached;
 use super::observed::{Heard, Told};
 use crate::checker::Nanos;
-use crate::invariants::Violation;
+use crate::record::Violation;
 
 /// How long before he is told at most a follower's place was judged.
 const JUDGED_WITHIN: Nanos = 10_000_000_000;

@@ -1,12 +1,12 @@
 //! What must hold of followed changes, archives and restores in every run, one promise a file.
 
-mod anew;
 mod archive;
 mod arrival;
 mod future;
 mod gap;
 pub mod observed;
 mod past;
+mod reread;
 mod restore;
 mod silence;
 mod stream;
@@ -14,7 +14,8 @@ mod together;
 
 pub use past::Past;
 
-use super::{Violation, standing};
+use super::final_state;
+use crate::record::Violation;
 use future::Reached;
 use observed::Seen;
 
@@ -25,13 +26,13 @@ pub fn judge(seen: &Seen) -> Vec<Violation> {
     let reached = Reached::by(&seen.applied);
     violations.extend(gap::violations(&seen.streams, &reached));
     violations.extend(future::violations(&seen.named, &reached));
-    violations.extend(anew::violations(&seen.anew, &seen.applied));
+    violations.extend(reread::violations(&seen.anew, &seen.applied));
     violations.extend(arrival::violations(seen, &past));
     violations.extend(silence::violations(seen));
     violations.extend(together::violations(&seen.looks, &seen.applied));
     violations.extend(archive::violations(&seen.saved, &seen.applied));
     violations.extend(restore::violations(&seen.restored, &seen.applied));
-    violations.extend(standing::violations(&seen.ends, &seen.applied, seen.end));
+    violations.extend(final_state::violations(&seen.ends, &seen.applied, seen.end));
     let shapes = seen.malformed.iter().map(|m| Violation { id: "A1-answer-shape", says: m.says.clone(), at: m.at });
     violations.extend(shapes);
     violations.sort_by_key(|violation| violation.at);

@@ -2,9 +2,9 @@
 
 use crate::checker::Nanos;
 use crate::invariants::End;
-use crate::invariants::observation::{Applied, Malformed};
 use crate::invariants::state_model::Board;
-use crate::world::Who;
+use crate::record::Who;
+use crate::record::observation::{Applied, Malformed};
 use muster::model::{Index, SessionId};
 use std::collections::BTreeMap;
 

@@ -2,8 +2,8 @@
 
 use super::observed::Shown;
 use crate::checker::Nanos;
-use crate::invariants::observation::Applied;
 use crate::invariants::state_model::{self, Row};
+use crate::record::observation::Applied;
 use muster::model::Index;
 use std::collections::BTreeMap;
 

@@ -3,9 +3,9 @@
 
 use super::observed::{Fate, Restored};
 use crate::checker::Nanos;
-use crate::invariants::Violation;
-use crate::invariants::observation::Applied;
 use crate::invariants::state_model;
+use crate::record::Violation;
+use crate::record::observation::Applied;
 
 const ID: &str = "S2-restore";
 

@@ -5,7 +5,7 @@
 
 use super::observed::{Heard, Told};
 use super::past::Past;
-use crate::invariants::Violation;
+use crate::record::Violation;
 
 pub(super) fn violations(streams: &[Heard], past: &Past) -> Vec<Violation> {
     streams.iter().filter_map(|heard| broken(heard, past)).collect()

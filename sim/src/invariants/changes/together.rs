@@ -6,9 +6,9 @@
 
 use super::observed::Looked;
 use super::past::text;
-use crate::invariants::Violation;
-use crate::invariants::observation::Applied;
 use crate::invariants::state_model::{self, Board};
+use crate::record::Violation;
+use crate::record::observation::Applied;
 use muster::model::Index;
 
 pub(super) fn violations(looks: &[Looked], applied: &[Applied]) -> Vec<Violation> {

@@ -2,11 +2,9 @@
 //! and that index never goes back. Once all is quiet it is the newest.
 
 use super::{BrokenPromise, WanHistory};
-use crate::whole_agent::WholeAgent;
-use crate::world::Who;
+use crate::record::Who;
 use muster::state::State;
 use muster::state::acl::AclRow;
-use std::collections::BTreeMap;
 
 const ID: &str = "X4-acls-are-copies";
 
@@ -26,8 +24,8 @@ pub(super) fn breach(history: &WanHistory) -> Option<BrokenPromise> {
     })
 }
 
-pub(super) fn lag(agents: &BTreeMap<Who, WholeAgent>) -> Option<BrokenPromise> {
-    let mut servers = agents.iter().filter_map(|(who, agent)| Some((who, global_rows(&agent.0.raft()?.view().state))));
+pub(super) fn lag(states: &[(Who, State)]) -> Option<BrokenPromise> {
+    let mut servers = states.iter().map(|(who, state)| (who, global_rows(state)));
     let (first, newest) = servers.next()?;
     servers.find(|(_, rows)| rows.is_empty() || *rows != newest).map(|(who, _)| (ID, format!("{who} has not come to the ACLs of {first}")))
 }

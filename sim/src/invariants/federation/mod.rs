@@ -9,9 +9,8 @@ mod remote_answers;
 
 pub use local_promises::ID as LOCAL;
 
-use crate::federation::datacenter_of;
-use crate::whole_agent::WholeAgent;
-use crate::world::Who;
+use crate::record::Who;
+use muster::gossip::Member;
 use muster::state::State;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -130,6 +129,11 @@ pub fn judge(history: &WanHistory) -> impl Iterator<Item = BrokenPromise> {
 }
 
 /// What is not yet as it has to be once all is quiet.
-pub fn unsettled(agents: &BTreeMap<Who, WholeAgent>) -> Option<BrokenPromise> {
-    pool_converges::breach(agents).or_else(|| acl_copy::lag(agents))
+pub fn unsettled(pools: &[(Who, Vec<Member>)], states: &[(Who, State)]) -> Option<BrokenPromise> {
+    pool_converges::breach(pools).or_else(|| acl_copy::lag(states))
+}
+
+/// Agents 21 to 29 are in dc2.
+pub fn datacenter_of(who: Who) -> u8 {
+    who.0 / 10
 }

@@ -1,7 +1,7 @@
 //! L5: what one transaction writes is seen together or not at all.
 
 use super::observed::{Seen, Tuple};
-use crate::invariants::Violation;
+use crate::record::Violation;
 
 pub(super) fn violations(seen: &Seen) -> Vec<Violation> {
     let torn = seen.tuples.iter().filter(|tuple| !is_whole(tuple));

@@ -3,8 +3,8 @@
 
 use super::Replay;
 use super::observed::Seen;
-use crate::invariants::Violation;
 use crate::invariants::catalog::truth::at_least;
+use crate::record::Violation;
 use muster::state::{Command, SessionCommand};
 
 pub(super) fn violations(seen: &Seen, replay: &Replay) -> Option<Violation> {

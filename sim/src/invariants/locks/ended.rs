@@ -2,7 +2,7 @@
 
 use super::Replay;
 use super::observed::{Seen, Told};
-use crate::invariants::Violation;
+use crate::record::Violation;
 
 pub(super) fn violations(seen: &Seen, replay: &Replay) -> Option<Violation> {
     let renewed = seen.renewals.iter().filter(|renewal| renewal.told == Told::Done).map(|it| (it.session, it.invoked, "renewed"));

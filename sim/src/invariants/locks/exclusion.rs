@@ -5,7 +5,7 @@
 //! write may not.
 
 use super::observed::{Seen, Told};
-use crate::invariants::Violation;
+use crate::record::Violation;
 
 pub(super) fn violations(seen: &Seen) -> Vec<Violation> {
     let mut found = Vec::new();

@@ -5,8 +5,8 @@ use super::Replay;
 use super::observed::{Created, Seen, Told};
 use super::replay::{Cause, Ended};
 use crate::checker::Nanos;
-use crate::invariants::Violation;
 use crate::invariants::catalog::truth::{at_least, at_most};
+use crate::record::Violation;
 
 const SECOND: Nanos = 1_000_000_000;
 /// How much later than its deadline a session may expire: the promise, and a round of the log.

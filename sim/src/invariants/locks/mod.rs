@@ -1,11 +1,11 @@
 //! What must hold of sessions, locks and transactions in every run, one promise a file.
 
 mod atomic;
-mod brief;
 mod delay;
 mod ended;
 mod exclusion;
 mod expiry;
+mod key_ttl;
 pub mod observed;
 mod replay;
 mod replies;
@@ -13,7 +13,8 @@ mod verify;
 
 pub use replay::{Cause, End, Ended, Life, Replay};
 
-use super::{Violation, standing};
+use super::final_state;
+use crate::record::Violation;
 use observed::Seen;
 
 /// Judges everything that was seen of coordination; broken promises by the time they showed.
@@ -26,8 +27,8 @@ pub fn judge(seen: &Seen) -> Vec<Violation> {
     violations.extend(delay::violations(seen, &replay));
     violations.extend(ended::violations(seen, &replay));
     violations.extend(atomic::violations(seen));
-    violations.extend(brief::violations(seen, &replay));
-    violations.extend(standing::violations(&seen.ends, &seen.applied, seen.end));
+    violations.extend(key_ttl::violations(seen, &replay));
+    violations.extend(final_state::violations(&seen.ends, &seen.applied, seen.end));
     let shapes = seen.malformed.iter().map(|m| Violation { id: "A1-answer-shape", says: m.says.clone(), at: m.at });
     violations.extend(shapes);
     violations.sort_by_key(|violation| violation.at);

@@ -1,9 +1,9 @@
 //! What can be seen of locks and sessions from outside, and what the servers' logs say of them.
 
 use crate::checker::Nanos;
-use crate::fault::Struck;
 use crate::invariants::End;
-use crate::invariants::observation::{Applied, Malformed, RoleChange};
+use crate::record::fault::Struck;
+use crate::record::observation::{Applied, Malformed, RoleChange};
 use muster::model::{Index, Key, LockToken, SessionId};
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 //! own tables.
 
 use crate::checker::Nanos;
-use crate::invariants::observation::Applied;
 use crate::invariants::state_model::{self, Board, Expected, Lapsed};
+use crate::record::observation::Applied;
 use muster::model::{Index, Key, LockToken, SessionId};
 use muster::state::{Command, KvCommand, Reply};
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 use super::judge;
 use super::observed::{Created, Fenced, Renewal, Seen, Sign, Taken, Told, Tuple, Verified};
 use crate::checker::Nanos;
-use crate::invariants::observation::{Applied, RoleChange};
-use crate::world::Who;
+use crate::record::Who;
+use crate::record::observation::{Applied, RoleChange};
 use muster::model::{Index, Key, LockToken, NodeName, SessionId};
 use muster::state::sessions::{Behavior, SessionCommand, SessionSpec, SessionTtl};
 use muster::state::timers::{Expiry, Timer};

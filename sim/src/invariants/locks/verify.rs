@@ -2,7 +2,7 @@
 
 use super::Replay;
 use super::observed::Seen;
-use crate::invariants::Violation;
+use crate::record::Violation;
 
 pub(super) fn violations(seen: &Seen, replay: &Replay) -> Vec<Violation> {
     let mut found = Vec::new();

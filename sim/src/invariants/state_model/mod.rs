@@ -7,7 +7,7 @@ mod sessions;
 mod txn;
 
 use crate::checker::Nanos;
-use crate::invariants::observation::Applied;
+use crate::record::observation::Applied;
 use muster::model::{Index, Key, LockToken, SessionId};
 use muster::state::sessions::SessionSpec;
 use muster::state::timers::{Expiry, Timer};

@@ -1,7 +1,7 @@
 //! Another state put in place of this one, in steps.
 
 use super::{Board, Expected, Row};
-use crate::trace::digest;
+use crate::record::trace::digest;
 use muster::model::{Index, Key};
 use muster::state::kv::Entry;
 use muster::state::timers::Timer;

@@ -1,9 +1,9 @@
 //! The board and the product's own tables, given the same random commands.
 
 use super::{Board, play};
-use crate::draws::Draws;
-use crate::invariants::observation::Applied;
-use crate::world::Who;
+use crate::record::Who;
+use crate::record::observation::Applied;
+use crate::record::prng::Draws;
 use muster::model::{Index, Key, NodeName, SessionId, Timestamp};
 use muster::state::nodes::NodeSpec;
 use muster::state::sessions::{Behavior, SessionCommand, SessionSpec, SessionTtl};

@@ -1,12 +1,10 @@
 //! Histories made by hand, among them those of bugs that would lie inside openraft and cannot be planted.
 
 use super::judged;
-use crate::fault::{Fault, Struck};
-use crate::invariants::Record;
-use crate::invariants::disk_log::{DiskEvent, OnDisk};
-use crate::invariants::observation::{Granted, RoleChange};
-use crate::words::Words;
-use crate::world::Who;
+use crate::record::fault::{Fault, Struck};
+use crate::record::observation::{DiskEvent, Granted, OnDisk, RoleChange};
+use crate::record::syntax::Words;
+use crate::record::{Record, Who};
 use muster::model::NodeId;
 use std::collections::BTreeSet;
 
@@ -111,7 +109,7 @@ fn a_deaf_follower_is_no_reason_for_an_election() {
     let elected_under = |fault| {
         judged(|record| {
             let fault = Fault::from_words(fault).unwrap();
-            record.applied.push(crate::invariants::observation::Applied { server: Who(3), ..record.applied[0].clone() });
+            record.applied.push(crate::record::observation::Applied { server: Who(3), ..record.applied[0].clone() });
             record.struck = Some(vec![Struck { hosts: fault.hosts(None), fault, from: 20 * SECOND, to: None }]);
             record.roles = [1, 2].map(|n| RoleChange { at: n * 15 * SECOND, server: Who(n as u8), term: n, last: (1, 8) }).to_vec();
         })

@@ -1,10 +1,10 @@
 mod disks;
 mod rows;
 
-use super::observation::{Applied, Boot, Calm, Gauge, Granted, Installed, Listed, Liveness, RoleChange, Trial, Watched};
-use super::{Record, Reference, Violation, judge};
+use super::{Reference, judge};
 use crate::checker::{Found, Headers, History, Verdict, read_lines};
-use crate::world::Who;
+use crate::record::observation::{Applied, Boot, Calm, Gauge, Granted, Installed, Listed, Liveness, RoleChange, Trial, Watched};
+use crate::record::{Record, Violation, Who};
 use muster::model::NodeId;
 use muster::state::{Command, Condition, KvCommand, Reply};
 use std::collections::{BTreeMap, BTreeSet};

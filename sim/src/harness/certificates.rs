@@ -1,0 +1,30 @@
+//! Certificates of simulated agents. They were made once: an authority's and two that it signed, with Ed25519 keys,
+//! whose signatures are the same each time. A second such set is what a reload changes to; agents trust both.
+
+use crate::world;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The authority that all agents trust.
+pub const AUTHORITY: &str = "/certificates/authority.pem";
+/// The certificate of servers, and its key.
+pub const SERVER: &str = "/certificates/server.pem";
+/// That of client agents.
+pub const CLIENT: &str = "/certificates/client.pem";
+
+/// The file at `path` of any simulated machine.
+pub fn read(path: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
+    let who = world::me();
+    let is_next = world::with(|w| w.host(who).has_next_certificate);
+    let text = match path.to_str() {
+        Some(AUTHORITY) => {
+            concat!(include_str!("../../../tests/tls/agents/authority.pem"), include_str!("../../../tests/tls/agents/next_authority.pem"))
+        }
+        Some(SERVER) if is_next => include_str!("../../../tests/tls/agents/next_server.pem"),
+        Some(CLIENT) if is_next => include_str!("../../../tests/tls/agents/next_client.pem"),
+        Some(SERVER) => include_str!("../../../tests/tls/agents/server.pem"),
+        Some(CLIENT) => include_str!("../../../tests/tls/agents/client.pem"),
+        Some(_) | None => return Err(io::ErrorKind::NotFound.into()),
+    };
+    Ok(vec![(path.to_owned(), text.as_bytes().to_vec())])
+}

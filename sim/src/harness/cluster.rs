@@ -1,0 +1,212 @@
+//! Agents on the machines of a run: started, started again when they die, and looked at.
+
+use crate::harness::fault::Faults;
+use crate::harness::nodes::Nodes;
+use crate::harness::run::current_plan;
+use crate::invariants::leftovers;
+use crate::plan::Plan;
+use crate::record::Who;
+use crate::record::syntax::Words;
+use crate::world::runtime::{KernelWait, Sim};
+use crate::world::{self, Climate, Topic};
+use muster::agent::ShutdownMode;
+use muster::runtime::Runtime;
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+
+/// What part an agent plays.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// It takes part in Raft.
+    Server,
+    /// It forwards to servers.
+    Client,
+}
+
+/// Which agent is to be started.
+#[derive(Debug, Clone)]
+pub struct Member {
+    /// Its host.
+    pub who: Who,
+    /// Its part.
+    pub role: Role,
+    /// Hosts of all servers.
+    pub servers: Vec<Who>,
+    /// Takes the hosts and numbers of processes that end by themselves.
+    exits: mpsc::UnboundedSender<(Who, u64)>,
+}
+
+impl Member {
+    /// Ends the agent's process, as `exit` would.
+    pub fn exit(&self, why: &str) {
+        world::record(crate::record::trace::Entry::with("agent", 0, 0, why.as_bytes()));
+        let process = world::with(|w| {
+            w.tell(Topic::Cluster, format!("{} {why}", self.who));
+            w.host(self.who).process
+        });
+        // Nobody listens once the run is over.
+        let _ = self.exits.send((self.who, process));
+    }
+}
+
+/// An agent that can be simulated.
+pub trait Agent: Clone + Send + Sync + 'static {
+    /// Why it did not start.
+    type Error: Display;
+
+    /// Starts it on the machine of `member`, where this runs.
+    fn start(member: Member) -> impl Future<Output = Result<Self, Self::Error>>;
+
+    /// Completes when it has stopped by itself. It is started again after a pause, as a supervisor of services would.
+    fn stopped(&self) -> impl Future<Output = ()>;
+
+    /// Stops it in order.
+    fn stop(&self, mode: ShutdownMode) -> impl Future<Output = ()>;
+
+    /// The term it leads in, if it leads.
+    fn leads(&self) -> Option<u64>;
+}
+
+/// How long an agent may take to leave, to drain its connections and to stop.
+const STOPS_WITHIN: Duration = Duration::from_secs(45);
+
+/// The agents that run, each with the number of its process.
+type Running<A> = Arc<Mutex<BTreeMap<Who, (u64, A)>>>;
+
+/// What runs beside the agent of a machine.
+pub type Beside = Arc<dyn Fn(Who) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
+
+/// A cluster and its surroundings.
+pub struct Cluster<A> {
+    /// All machines.
+    pub nodes: Arc<Nodes>,
+    /// What can be made to go wrong.
+    pub faults: Faults,
+    running: Running<A>,
+}
+
+impl<A: Agent> Cluster<A> {
+    /// Switches on every machine of `plan` and starts the agents.
+    pub fn start(plan: &Plan) -> Cluster<A> {
+        Cluster::launch(plan, None)
+    }
+
+    /// The same, with a program of our own beside each agent: it lives and dies with the agent's machine.
+    pub fn start_with(plan: &Plan, beside: Beside) -> Cluster<A> {
+        Cluster::launch(plan, Some(beside))
+    }
+
+    fn launch(plan: &Plan, beside: Option<Beside>) -> Cluster<A> {
+        let nodes = Arc::new(Nodes::default());
+        let running = Running::default();
+        let (exits, exited) = mpsc::unbounded_channel();
+        drop(Sim::spawn(start_again(nodes.clone(), exited)));
+        if current_plan().is_scripted() {
+            crate::harness::script::tell(format!("servers {}, client agents {}", plan.servers.words(), plan.clients.words()));
+        }
+        world::with(|w| w.weather.links = plan.links.clone());
+        for (who, settings) in &plan.agent_settings {
+            settings.iter().for_each(|(key, value)| crate::harness::script::configure(*who, key, value.clone()));
+        }
+        for who in plan.agents() {
+            let role = if plan.servers.contains(&who) { Role::Server } else { Role::Client };
+            let member = Member { who, role, servers: plan.servers.clone(), exits: exits.clone() };
+            let (running, beside, all) = (running.clone(), beside.clone(), nodes.clone());
+            nodes.add(who, move || {
+                let (program, member, running, all) =
+                    (beside.as_ref().map(|beside| beside(who)), member.clone(), running.clone(), all.clone());
+                async move {
+                    drop(program.map(Sim::spawn));
+                    live::<A>(member, running, all.signals(who)).await;
+                }
+            });
+        }
+        for who in &plan.users {
+            nodes.add_idle(*who);
+        }
+        for (who, ppm) in &plan.drifts {
+            nodes.drift(*who, *ppm);
+        }
+        let faults = Faults::new(nodes.clone(), Climate { latency: plan.latency.clone(), ..Climate::calm() });
+        Cluster { nodes, faults, running }
+    }
+
+    /// The agent on `who`, if its process lives and has come up.
+    pub fn agent(&self, who: Who) -> Option<A> {
+        self.agents().remove(&who)
+    }
+
+    /// Every agent whose process lives and has come up.
+    pub fn agents(&self) -> BTreeMap<Who, A> {
+        let running = self.running.lock().expect("no panic while held");
+        let alive = |who: &Who, process: u64| world::with(|w| w.host(*who).process == process);
+        running.iter().filter(|(who, (process, _))| alive(who, *process)).map(|(who, (_, agent))| (*who, agent.clone())).collect()
+    }
+
+    /// Who leads in the newest term.
+    pub fn leader(&self) -> Option<Who> {
+        let leaders = self.agents().into_iter().filter_map(|(who, agent)| Some((agent.leads()?, who)));
+        leaders.max().map(|(_, who)| who)
+    }
+
+    /// Lets the faults of `plan` strike and end, and returns when all have.
+    pub async fn storm(&self, plan: &Plan) {
+        let start = world::with(|w| w.now());
+        let mut in_force: BTreeMap<(Duration, usize), crate::harness::fault::InForce> = BTreeMap::new();
+        let mut coming = plan.strikes.iter().enumerate().peekable();
+        loop {
+            let next_strike = coming.peek().map(|(_, strike)| strike.at);
+            let next_end = in_force.keys().next().map(|(end, _)| *end);
+            let Some(at) = next_strike.into_iter().chain(next_end).min() else { break };
+            let passed = Duration::from_nanos(world::with(|w| w.now()) - start);
+            KernelWait::after(at.saturating_sub(passed)).await;
+            if next_end.is_some_and(|end| end <= at) {
+                let (_, over) = in_force.pop_first().expect("there is one that ends");
+                self.faults.heal(over);
+            } else if let Some((number, strike)) = coming.next() {
+                let fault = self.faults.strike(&strike.fault, self.leader());
+                in_force.insert((strike.at + strike.lasts, number), fault);
+            }
+        }
+
+        // A stop that is under way is a fault that has not ended.
+        let is_stopping = |w: &mut world::World| w.hosts.values().any(|host| host.is_stopping);
+        if !crate::harness::script::until(STOPS_WITHIN, || !world::with(is_stopping)).await {
+            world::with(|w| w.fail("R12-liveness", format!("an agent has not stopped {STOPS_WITHIN:?} after the last fault")));
+        }
+        world::with(|w| w.seen.with(|record| record.struck = Some(w.struck.clone())));
+    }
+}
+
+async fn start_again(nodes: Arc<Nodes>, mut exited: mpsc::UnboundedReceiver<(Who, u64)>) {
+    while let Some((who, process)) = exited.recv().await {
+        let nodes = nodes.clone();
+        drop(Sim::spawn(async move { nodes.exited(who, process).await }));
+    }
+}
+
+/// The process of an agent.
+async fn live<A: Agent>(member: Member, running: Running<A>, signal: oneshot::Receiver<ShutdownMode>) {
+    let who = member.who;
+    let agent = match A::start(member.clone()).await {
+        Ok(agent) => agent,
+        Err(e) => return member.exit(&format!("did not start: {e}")),
+    };
+    let process = world::with(|w| w.host(who).process);
+    running.lock().expect("no panic while held").insert(who, (process, agent.clone()));
+    tokio::select! {
+        biased;
+        Ok(mode) = signal => {
+            world::with(|w| w.host(who).is_stopping = true);
+            agent.stop(mode).await;
+            leftovers::judge(who).await;
+        }
+        () = agent.stopped() => {}
+    }
+    member.exit("has stopped");
+}

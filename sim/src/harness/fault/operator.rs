@@ -1,0 +1,36 @@
+//! What operators do to a running cluster. They ask once, and do not mind the answer.
+
+use crate::harness::workload::Connection;
+use crate::record::Who;
+use crate::record::fault::Fault;
+use crate::record::syntax::Words;
+use crate::world;
+use crate::world::runtime::JoinHandle;
+use hyper::Method;
+use serde_json::json;
+use std::time::Duration;
+
+/// Short, so that an operator does not get through long after the faults are over.
+const TIMEOUT: Duration = Duration::from_millis(900);
+
+/// Sends the request of `fault`, if it is an operator's. `who` is whom it strikes.
+pub(super) fn act(fault: &Fault, who: Who) {
+    let mut body = String::new();
+    let (via, method, path) = match *fault {
+        Fault::TransferLeader(via) => (via, Method::POST, "/v1/operator/raft/transfer-leader".to_owned()),
+        Fault::ForceLeave(_, via) => (via, Method::PUT, format!("/v1/agent/force-leave/{who}")),
+        Fault::RemovePeer(_, via) => (via, Method::DELETE, format!("/v1/operator/raft/peer?address={}", who.addr(8300))),
+        Fault::Autopilot(via, time) => {
+            let mut settings = json!({"CleanupDeadServers": true, "LastContactThreshold": "200ms", "MaxTrailingLogs": 250});
+            settings["ServerStabilizationTime"] = time.words().into();
+            body = settings.to_string();
+            (via, Method::PUT, "/v1/operator/autopilot/configuration".to_owned())
+        }
+        Fault::Reload(_) => {
+            world::with(|w| w.host(who).has_next_certificate ^= true);
+            (who, Method::PUT, "/v1/agent/reload".to_owned())
+        }
+        _ => return,
+    };
+    drop(JoinHandle::spawn(async move { drop(Connection::new(via).ask(method, &path, body.into(), TIMEOUT).await) }));
+}

@@ -1,0 +1,20 @@
+//! What scenarios are built from: hosts and agents, clients, fault injection, the recovery phase, and a single run.
+
+mod certificates;
+pub mod cluster;
+#[cfg(test)]
+mod contract_tests;
+pub mod dns;
+pub mod fault;
+pub mod findings;
+pub mod http;
+pub mod nodes;
+pub mod real_agent;
+pub mod recorder;
+pub mod recovery;
+pub mod report;
+pub mod run;
+#[cfg(test)]
+mod runtime_tests;
+pub mod script;
+pub mod workload;

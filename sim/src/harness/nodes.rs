@@ -1,0 +1,263 @@
+//! The machines of a run and what can be done to them.
+
+use crate::harness::fault::{DEATHS, is_under};
+use crate::harness::run::current_plan;
+use crate::record::Who;
+use crate::record::fault::{Crash, Fault};
+use crate::record::trace::Entry;
+use crate::world::runtime::{JoinHandle, KernelWait, tcp};
+use crate::world::{self, Power, Topic};
+use madsim::runtime::Handle;
+use madsim::task::NodeId;
+use muster::agent::ShutdownMode;
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::sync::Mutex;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// What a node is doing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Condition {
+    /// Its process runs.
+    Running,
+    /// Its process stands still; its kernel goes on.
+    Frozen,
+    /// The whole machine stands still.
+    Suspended,
+    /// Its process is gone.
+    Dead,
+}
+
+/// Pause before a process that ended by itself is started again.
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
+
+struct Node {
+    id: NodeId,
+    condition: Condition,
+    /// How its process is asked to stop.
+    signal: Option<oneshot::Sender<ShutdownMode>>,
+    /// How many faults want it to stay stopped.
+    holds: u32,
+}
+
+/// All machines of a run, and the only place that starts, stops and freezes them.
+#[derive(Default)]
+pub struct Nodes {
+    all: Mutex<BTreeMap<Who, Node>>,
+}
+
+impl Nodes {
+    /// Switches on a machine whose process is `main`, run again at every [`restart`](Nodes::restart).
+    pub fn add<F>(&self, who: Who, main: impl Fn() -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = ()> + 'static,
+    {
+        let node = Handle::current().create_node().name(who.to_string()).ip(who.ip()).init(main).build();
+        world::with(|w| w.add_host(who, node.id()));
+        self.lock().insert(who, Node { id: node.id(), condition: Condition::Running, signal: None, holds: 0 });
+    }
+
+    /// Switches on a machine without a process of its own.
+    pub fn add_idle(&self, who: Who) {
+        self.add(who, std::future::pending);
+    }
+
+    /// Starts a task on a machine.
+    pub fn spawn<T: Send + 'static>(&self, who: Who, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+        let node = Handle::current().get_node(self.id(who)).expect("a machine of this run");
+        JoinHandle::spawn_on(&node, task)
+    }
+
+    /// What a machine is doing.
+    pub fn condition(&self, who: Who) -> Condition {
+        self.lock()[&who].condition
+    }
+
+    /// Every machine, in order.
+    pub fn everyone(&self) -> Vec<Who> {
+        self.lock().keys().copied().collect()
+    }
+
+    /// Tells the process on `who` when it is asked to stop.
+    pub fn signals(&self, who: Who) -> oneshot::Receiver<ShutdownMode> {
+        let (signal, signals) = oneshot::channel();
+        self.change(who, |node| node.signal = Some(signal));
+        signals
+    }
+
+    /// Asks a process to stop. It is not started again before [`release`](Nodes::release).
+    pub fn stop(&self, who: Who, mode: ShutdownMode) {
+        self.change(who, |node| node.holds += 1);
+        if let Some(signal) = self.change(who, |node| node.signal.take()) {
+            // One that has died meanwhile needs no signal.
+            let _ = signal.send(mode);
+        }
+    }
+
+    /// Takes a [`stop`](Nodes::stop) back.
+    pub fn release(&self, who: Who) {
+        self.change(who, |node| node.holds -= 1);
+    }
+
+    /// A process has ended by itself. It is started again after a pause, as a supervisor of services would.
+    pub async fn exited(&self, who: Who, process: u64) {
+        let is_at = |process| world::with(|w| w.host(who).process == process);
+        if is_at(process) {
+            self.kill(who, Crash::Process);
+            KernelWait::after(RESTART_PAUSE).await;
+            crate::harness::script::until(Duration::from_secs(86_400), || self.lock()[&who].holds == 0).await;
+            if is_at(process + 1) && !is_under(who, DEATHS) {
+                self.restart(who);
+            }
+        }
+    }
+
+    /// Ends a node's process, or its whole machine. One whose process is dead can still lose power.
+    pub fn crash(&self, who: Who, crash: Crash) {
+        if self.condition(who) != Condition::Dead || crash == Crash::Power && world::with(|w| w.host(who).power == Power::On) {
+            tell_of_script(who, if crash == Crash::Power { "loses power" } else { "is killed" });
+            self.kill(who, crash);
+        }
+    }
+
+    fn kill(&self, who: Who, crash: Crash) {
+        // madsim drops what a paused node had ready while it holds a lock that those drops may need.
+        self.thaw(who);
+        self.wake(who);
+        world::with(|w| {
+            w.record(who, Entry::plain("fault.crash", crash as u64, 0));
+            match crash {
+                Crash::Process => {
+                    tcp::kill_process(w, who);
+                    w.host(who).platter.owner_ends();
+                }
+                Crash::Power => {
+                    w.host(who).power = Power::Off;
+                    tcp::lose_power(w, who);
+                    let torn = w.host(who).platter.lose_power();
+                    w.record(who, Entry::plain("disk.power-loss", torn, 0));
+                }
+            }
+            // From here on nothing that the dying tasks do in their drops reaches a socket or the disk.
+            w.host(who).process += 1;
+        });
+        Handle::current().kill(self.id(who));
+        self.set(who, Condition::Dead);
+    }
+
+    /// Starts a dead node's process again, after its machine if that is off.
+    pub fn restart(&self, who: Who) {
+        if self.condition(who) != Condition::Dead {
+            return;
+        }
+        world::with(|w| {
+            let now = w.now();
+            let host = w.host(who);
+            host.has_met_failure = false;
+            if host.power == Power::Off {
+                host.power = Power::On;
+                host.clock.reboot(now);
+            }
+            if std::mem::take(&mut host.is_stopping) {
+                // A stop lasts until the agent starts again, however short its plan had it.
+                let stop =
+                    w.struck.iter_mut().rfind(|struck| matches!(struck.fault, Fault::Stop(_) | Fault::Leave(_)) && struck.hosts == [who]);
+                stop.into_iter().for_each(|stop| stop.to = stop.to.map(|_| now));
+            }
+            w.record(who, Entry::plain("fault.restart", 0, 0));
+        });
+        tell_of_script(who, "starts");
+        Handle::current().restart(self.id(who));
+        self.set(who, Condition::Running);
+    }
+
+    /// Stops a running node's tasks where they are. Its kernel goes on: it accepts, receives, acknowledges.
+    pub fn freeze(&self, who: Who) {
+        if self.condition(who) == Condition::Running {
+            world::with(|w| w.record(who, Entry::plain("fault.freeze", 0, 0)));
+            Handle::current().pause(self.id(who));
+            self.set(who, Condition::Frozen);
+        }
+    }
+
+    /// Lets a frozen node go on; everything that fell due comes at once.
+    pub fn thaw(&self, who: Who) {
+        if self.condition(who) == Condition::Frozen {
+            world::with(|w| w.record(who, Entry::plain("fault.thaw", 0, 0)));
+            Handle::current().resume(self.id(who));
+            self.set(who, Condition::Running);
+        }
+    }
+
+    /// Suspends a machine whose process runs: its monotonic clock stands still, the time of the others goes on. Nothing
+    /// reaches it meanwhile if whoever calls cuts its network, which is not done here.
+    pub fn suspend(&self, who: Who) {
+        if self.condition(who) == Condition::Running {
+            world::with(|w| {
+                w.record(who, Entry::plain("fault.suspend", 0, 0));
+                let now = w.now();
+                w.host(who).clock.suspend(now);
+            });
+            Handle::current().pause(self.id(who));
+            self.set(who, Condition::Suspended);
+        }
+    }
+
+    /// Wakes a suspended machine: whoever slept on it sleeps on for as long as was left.
+    pub fn wake(&self, who: Who) {
+        if self.condition(who) == Condition::Suspended {
+            world::with(|w| {
+                w.record(who, Entry::plain("fault.wake", 0, 0));
+                let now = w.now();
+                w.host(who).clock.wake(now);
+                w.wake_sleepers(who);
+            });
+            Handle::current().resume(self.id(who));
+            self.set(who, Condition::Running);
+        }
+    }
+
+    /// Lets a machine's clocks run fast by `ppm` parts per million from now on (negative: slow).
+    pub fn drift(&self, who: Who, ppm: i64) {
+        world::with(|w| {
+            w.record(who, Entry::plain("fault.drift", ppm as u64, 0));
+            let now = w.now();
+            w.host(who).clock.set_drift(now, ppm);
+            w.wake_sleepers(who);
+        });
+    }
+
+    /// Sets a machine's wall clock forward or back by `nanos`.
+    pub fn step_wall(&self, who: Who, nanos: i64) {
+        world::with(|w| {
+            w.record(who, Entry::plain("fault.wall-step", nanos as u64, 0));
+            w.host(who).clock.step_wall(nanos);
+        });
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<Who, Node>> {
+        self.all.lock().expect("no panic while held")
+    }
+
+    fn id(&self, who: Who) -> NodeId {
+        self.lock()[&who].id
+    }
+
+    fn change<T>(&self, who: Who, change: impl FnOnce(&mut Node) -> T) -> T {
+        change(self.lock().get_mut(&who).expect("a machine of this run"))
+    }
+
+    fn set(&self, who: Who, condition: Condition) {
+        self.change(who, |node| node.condition = condition);
+    }
+}
+
+/// In other runs the fault has said it.
+fn tell_of_script(who: Who, what: &str) {
+    world::with(|w| {
+        if current_plan().is_scripted() {
+            w.tell(Topic::Script, format!("{who} {what}"));
+        }
+    });
+}

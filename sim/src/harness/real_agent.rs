@@ -1,0 +1,223 @@
+//! The real agent, whole, on a simulated machine.
+
+use crate::harness::certificates;
+use crate::harness::cluster::Cluster;
+use crate::harness::cluster::{Agent, Member, Role};
+use crate::harness::recovery::{Inspected, Standing};
+use crate::harness::run::current_plan;
+use crate::invariants::End;
+use crate::invariants::Seat;
+use crate::invariants::state_model::Board;
+use crate::plan::agent_config::load;
+use crate::record::Who;
+use crate::record::observation::Liveness;
+use crate::record::trace::digest;
+use crate::world;
+use crate::world::runtime::Sim;
+use muster::agent::{AgentHooks, LogStream, ShutdownMode, StartError};
+use muster::api::agent::{HostFacts, HostShape as HostReport, MemoryShape};
+use muster::config::{self, Config, ConfigError};
+use muster::gossip::MemberStatus;
+use muster::raft::Observer;
+use muster::runtime::Runtime;
+use muster::state::State;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Port of the HTTP interface.
+pub const HTTP: u16 = 8500;
+
+/// The token of agents and users in runs with ACLs.
+pub const TOKEN: &str = "simulated-token";
+
+/// The beginning of a user's request, with the token if the run has ACLs.
+pub fn user_request() -> hyper::http::request::Builder {
+    let request = hyper::Request::builder();
+    if world::with(|w| w.with_acls) { request.header("x-consul-token", TOKEN) } else { request }
+}
+
+/// [`muster::agent::Agent`] in a run.
+#[derive(Clone)]
+pub struct WholeAgent(pub muster::agent::Agent<Sim>);
+
+/// Why a whole agent did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum WholeAgentError {
+    /// Its configuration was refused.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// It could not start.
+    #[error(transparent)]
+    Start(#[from] StartError),
+}
+
+impl Agent for WholeAgent {
+    type Error = WholeAgentError;
+
+    async fn start(member: Member) -> Result<WholeAgent, WholeAgentError> {
+        let who = member.who;
+        let (records, dying, reloading) = (world::with(|w| w.seen.clone()), member.clone(), member.clone());
+        let seat = Seat::take(who, &records);
+        let observer = seat.clone();
+        let surroundings = AgentHooks {
+            on_fatal: Arc::new(move |why| fatal(&dying, why)),
+            host: Arc::new(unknown_host),
+            process: muster::agent::ResourceUsage::default,
+            certificates: Arc::new(certificates::read),
+            reread: Arc::new(move || configure(&reloading).map_err(|e| e.to_string())),
+            notify: Arc::new(|_| ()),
+            docker: None,
+            shell: "/bin/sh".to_owned(),
+            log: LogStream::new(),
+            observer: Some(Arc::new(move |id| Arc::new(observer.clone().of_server(id)) as Arc<dyn Observer>)),
+        };
+        let agent = muster::agent::start::<Sim>(configure(&member)?, surroundings).await?;
+        if let Some(raft) = agent.raft() {
+            drop(Sim::spawn(seat.follow(raft.clone())));
+        }
+        Ok(WholeAgent(agent))
+    }
+
+    async fn stopped(&self) {
+        self.0.stopped().await;
+    }
+
+    async fn stop(&self, mode: ShutdownMode) {
+        self.0.shutdown(mode).await;
+    }
+
+    fn leads(&self) -> Option<u64> {
+        let leadership = self.0.raft()?.leadership();
+        leadership.is_us().then_some(leadership.term)
+    }
+}
+
+/// The key of encrypted runs.
+const GOSSIP_KEY: &str = "c2ltdWxhdGVkIGdvc3NpcA==";
+
+/// What an operator would have written for this agent.
+fn configure(member: &Member) -> Result<Config, ConfigError> {
+    let who = member.who;
+    let others: Vec<String> = member.servers.iter().filter(|server| **server != who).map(|server| server.ip().to_string()).collect();
+    let mut text = json!({
+        "node_name": who.to_string(),
+        "data_dir": "/data",
+        "bind_addr": who.ip().to_string(),
+        "client_addr": who.ip().to_string(),
+        "retry_join": others,
+        "retry_interval": "1s",
+        "session_ttl_min": "1s",
+    });
+    if member.role == Role::Server {
+        text["server"] = json!(true);
+        text["bootstrap_expect"] = json!(member.servers.len());
+    }
+    if world::with(|w| w.encrypted) {
+        text["encrypt"] = json!(GOSSIP_KEY);
+    }
+    if world::with(|w| w.in_tls) {
+        let identity = if member.role == Role::Server { certificates::SERVER } else { certificates::CLIENT };
+        text["ca_file"] = json!(certificates::AUTHORITY);
+        (text["cert_file"], text["key_file"]) = (json!(identity), json!(identity));
+        (text["verify_incoming"], text["verify_server_hostname"]) = (json!(true), json!(true));
+    }
+    if world::with(|w| w.with_acls) {
+        let tokens = json!({"initial_management": TOKEN, "agent": TOKEN,  "dns": TOKEN});
+        text["acl"] = json!({"enabled": true, "default_policy": "deny", "tokens": tokens});
+    }
+    let settings = world::with(|w| [current_plan().settings.clone(), w.settings.get(&who).cloned().unwrap_or_default()]);
+    settings.into_iter().flatten().for_each(|(key, value)| text[key] = value);
+    let config = load(who, &text)?;
+    Ok(match world::with(|w| w.tuned.get(&who).cloned()) {
+        Some(users) => tune(config, &users),
+        None => config,
+    })
+}
+
+/// A simulated machine tells nothing of itself.
+fn unknown_host() -> HostReport {
+    let (memory, host) = (MemoryShape::default(), HostFacts::default());
+    HostReport { memory, cpu: Vec::new(), host, disk: None, collection_time: 0, errors: None }
+}
+
+/// The log has failed: the process ends. That is right only if its disk did fail.
+fn fatal(member: &Member, why: &str) {
+    world::with(|w| {
+        if !w.host(member.who).has_met_failure {
+            w.fail("M2-no-errors", format!("{} gave up: {why}", member.who));
+        }
+    });
+    member.exit(&format!("gave up: {why}"));
+}
+
+impl Inspected for WholeAgent {
+    fn standing(&self) -> Option<Standing> {
+        let stats = self.0.raft()?.stats();
+        Some(Standing { term: stats.term, leads: self.leads().is_some(), applied: stats.applied_index })
+    }
+
+    fn state_digest(&self) -> Option<u128> {
+        Some(digest(&self.0.raft()?.view().state.encode()))
+    }
+
+    fn view(&self) -> BTreeMap<Who, Liveness> {
+        let members = self.0.lan().members();
+        let seen = members
+            .iter()
+            .filter_map(|member| Some((Who::behind(member.addr().ip(), crate::record::SUPERVISOR)?, liveness(member.status))));
+        // A member that was renamed is there twice under one address. The living one counts.
+        let mut seen: Vec<(Who, Liveness)> = seen.collect();
+        seen.sort();
+        seen.into_iter().rev().collect()
+    }
+}
+
+fn liveness(status: MemberStatus) -> Liveness {
+    match status {
+        MemberStatus::Alive | MemberStatus::Leaving => Liveness::Alive,
+        MemberStatus::Failed => Liveness::Failed,
+        MemberStatus::Left | MemberStatus::None => Liveness::Left,
+    }
+}
+
+/// The configuration of a simulated agent with the timing, limits and caches of the user's.
+fn tune(simulated: Config, users: &Config) -> Config {
+    let users = users.clone();
+    let dns = config::DnsTuning { domain: simulated.dns.domain.clone(), recursors: Vec::new(), ..users.dns };
+    let acl = config::AclSettings { down_policy: users.acl.down_policy, token_ttl: users.acl.token_ttl, ..simulated.acl.clone() };
+    Config {
+        gossip_lan: users.gossip_lan,
+        raft: users.raft,
+        autopilot: users.autopilot,
+        cache: users.cache,
+        limits: users.limits,
+        sessions: users.sessions,
+        reconnect_timeout: users.reconnect_timeout,
+        rejoin_after_leave: users.rejoin_after_leave,
+        leave_on_terminate: users.leave_on_terminate,
+        leave_drain_time: users.leave_drain_time,
+        rpc_hold_timeout: users.rpc_hold_timeout,
+        discovery_max_stale: users.discovery_max_stale,
+        disable_coordinates: users.disable_coordinates,
+        dns,
+        acl,
+        ..simulated
+    }
+}
+
+/// The state of every running server.
+pub fn final_states(cluster: &Cluster<WholeAgent>) -> Vec<End> {
+    let end = |(server, agent): (Who, WholeAgent)| {
+        let view = agent.0.raft()?.view();
+        Some(End { server, log: view.log, board: Board::of(&view.state) })
+    };
+    cluster.agents().into_iter().filter_map(end).collect()
+}
+
+/// The state of whoever leads in the newest term.
+pub fn leader_state(cluster: &Cluster<WholeAgent>) -> Option<State> {
+    let mut leaders: Vec<(u64, WholeAgent)> = cluster.agents().into_values().filter_map(|agent| Some((agent.leads()?, agent))).collect();
+    leaders.sort_by_key(|(term, _)| *term);
+    Some(leaders.pop()?.1.0.raft()?.view().state.clone())
+}

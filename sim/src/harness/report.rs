@@ -1,0 +1,137 @@
+//! What a run comes to, for people and for programs.
+
+use crate::harness::findings::Findings;
+use crate::harness::run::{Footprint, Played};
+use crate::plan::Plan;
+use crate::plan::planted::Planted;
+use crate::record::Violation;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+/// The scenario that is played when none is named.
+pub const DEFAULT_SCENARIO: &str = "chaos";
+/// Violations that people are shown. Later ones mostly follow from the first.
+const SHOWN: usize = 5;
+
+/// How commands begin: `cargo sim` in a checkout, else with the name under which the simulator is installed.
+pub fn invocation() -> &'static str {
+    if std::env::args_os().next().is_some_and(|program| Path::new(&program).ends_with("muster-sim")) { "muster-sim" } else { "cargo sim" }
+}
+
+/// A judged run.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Report {
+    /// What was played, without the operations that were overdue.
+    pub plan: Plan,
+    /// The file that has the plan, if one has.
+    pub file: Option<PathBuf>,
+    /// What was found wrong, in the order of time. Empty: nothing.
+    pub violations: Vec<Violation>,
+    /// Whether a viewer broke it off, so that most promises were not judged.
+    pub is_broken_off: bool,
+    /// What was counted: requests acknowledged, read, unknown, ...
+    pub counts: BTreeMap<&'static str, u64>,
+    /// What it left behind.
+    pub footprint: Footprint,
+}
+
+impl Report {
+    /// Puts together what was found and what was left behind. A panic and an error in a log are violations.
+    pub fn new(mut plan: Plan, played: Played<Option<Findings>>) -> Report {
+        let Played { value, footprint } = played;
+        let is_broken_off = value == Ok(None);
+        let panic = |says| vec![Violation { id: "M1-no-panic", says, at: footprint.lasted.as_nanos() as u64 }];
+        let findings = value.map_or_else(|says| Findings { violations: panic(says), ..Findings::default() }, Option::unwrap_or_default);
+        let mut violations = [footprint.failures.clone(), findings.violations].concat();
+        violations.sort_by_key(|violation| violation.at);
+        footprint.left_out.iter().rev().for_each(|(program, step)| drop(plan.programs[*program].steps.remove(*step)));
+        Report { plan, file: None, violations, is_broken_off, counts: findings.counts, footprint }
+    }
+
+    /// Whether nothing was found wrong.
+    pub fn is_right(&self) -> bool {
+        self.violations.is_empty()
+    }
+
+    /// The first violation of the invariant `id`.
+    pub fn breaks(&self, id: &str) -> Option<&Violation> {
+        self.violations.iter().find(|violation| violation.id == id)
+    }
+
+    /// The violation that the run is about: the first one, unless its plan or its planted fault names an invariant.
+    pub fn main_violation(&self) -> Option<&Violation> {
+        let named = self.plan.breaks.as_ref().and_then(|id| self.breaks(id));
+        named.or_else(|| Planted::find(self.plan.planted?).ok()?.catch(&self.violations)).or(self.violations.first())
+    }
+
+    /// What its plan file is called, without the ending.
+    pub fn name(&self) -> String {
+        let planted = self.plan.planted.map(|name| format!("-{name}")).unwrap_or_default();
+        format!("{}{planted}-{}", self.plan.scenario, self.plan.seed)
+    }
+
+    /// How commands are told this run.
+    fn arguments(&self) -> String {
+        let plant = self.plan.planted.map(|name| format!(" --plant {name}")).unwrap_or_default();
+        let by_seed = || format!("{} --scenario {}{plant}", self.plan.seed, self.plan.scenario);
+        self.file.as_ref().map_or_else(by_seed, |file| format!("{}{plant}", file.display()))
+    }
+
+    /// How many faults of each kind struck.
+    pub fn faults(&self) -> BTreeMap<&'static str, u64> {
+        let mut faults = BTreeMap::new();
+        self.footprint.struck.iter().for_each(|struck| *faults.entry(struck.fault.word()).or_default() += 1);
+        faults
+    }
+
+    /// What it comes to, in a word.
+    pub fn verdict(&self) -> &'static str {
+        match (self.is_right(), self.is_broken_off) {
+            (false, _) => "WRONG",
+            (true, true) => "unfinished",
+            (true, false) => "right",
+        }
+    }
+
+    /// One line for people.
+    pub fn line(&self) -> String {
+        let counts: Vec<String> = self.counts.iter().map(|(name, n)| format!("{name}={n}")).collect();
+        let Footprint { hash, events, lasted, .. } = &self.footprint;
+        let (verdict, seconds) = (self.verdict(), lasted.as_secs_f64());
+        format!("seed {:>5} {verdict} {seconds:.1} s, {events} events, hash {hash:032x} {}", self.plan.seed, counts.join(" "))
+    }
+
+    /// The first violations, and the commands that tell more.
+    pub fn explanation(&self) -> String {
+        let mut lines: Vec<String> = self.violations.iter().take(SHOWN).map(|it| format!("  seed {}: {it}\n", self.plan.seed)).collect();
+        lines.extend((self.violations.len() > SHOWN).then(|| format!("  and {} more\n", self.violations.len() - SHOWN)));
+        format!(
+            "{}  repeat: {sim} replay {run}\n  next:   {sim} shrink {run}\n",
+            lines.concat(),
+            sim = invocation(),
+            run = self.arguments()
+        )
+    }
+
+    /// One JSON object for programs.
+    pub fn json(&self) -> serde_json::Value {
+        json!({
+            "seed": self.plan.seed,
+            "scenario": self.plan.scenario,
+            "planted": self.plan.planted,
+            "verdict": self.verdict().to_lowercase(),
+            "invariant": self.main_violation().map(|violation| violation.id),
+            "violations": self.violations.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            "virtual_seconds": self.footprint.lasted.as_secs_f64(),
+            "events": self.footprint.events,
+            "trace_hash": format!("{:032x}", self.footprint.hash),
+            "counts": self.counts,
+            "kinds": self.footprint.by_kind,
+            "faults": self.faults(),
+            "rare": self.footprint.reached,
+            "plan": self.file.as_ref().map(|file| file.display().to_string()),
+            "repeat": format!("{} replay {} --trace", invocation(), self.arguments()),
+        })
+    }
+}

@@ -1,0 +1,55 @@
+//! What a seed decides about the users.
+
+use crate::plan::{Job, Op, Plan, Stints};
+use crate::record::prng::Draws;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Under what all keys of a run begin, so that prefix reads see all of them.
+pub const PREFIX: &str = "w/";
+/// More on one key than this, and the search for a legal order may not end.
+const MAX_USERS: u64 = 10;
+
+/// Draws users that work `until` then. One run in four leaves some operations out, so that the others meet more often.
+/// In one of eight all are idle for a while, and then begin together.
+pub fn draw_users(plan: &mut Plan, until: Duration) {
+    let mut draws = Draws::new(plan.seed, "work", 0);
+    let stints = Stints { think: 15..*draws.pick(&[100, 200, 400]), until };
+    let kept = if draws.chance(250_000) { draws.bits() | 0b11 } else { u64::MAX };
+    let (keys, patience) = (draws.within(1..7), draws.millis(2_000..12_000));
+    for _ in 0..draws.within(3..MAX_USERS + 1) {
+        plan.draw_program(Job::User(patience), &stints, |draws| draw_op(draws, keys, kept));
+    }
+    if draws.chance(125_000) {
+        let (idle, burst) = (until / 8..until * 3 / 4, until * 3 / 4 + Duration::from_secs(2));
+        for program in &mut plan.programs {
+            program.steps.retain(|step| !idle.contains(&step.at));
+            program.steps.iter_mut().filter(|step| (idle.end..burst).contains(&step.at)).for_each(|step| step.at = idle.end);
+        }
+    }
+}
+
+/// Draws five users that together ask 100 times a second, and never block.
+pub fn draw_steady_users(plan: &mut Plan, until: Duration) {
+    for _ in 0..5 {
+        plan.draw_program(Job::User(Duration::from_secs(5)), &Stints { think: 25..76, until }, |draws| draw_op(draws, 6, 0x1ff));
+    }
+}
+
+/// One of the operations whose bit is set in `kept`.
+fn draw_op(draws: &mut Draws, keys: u64, kept: u64) -> Op {
+    let key: Arc<str> = format!("{PREFIX}{}", draws.below(keys)).into();
+    let mix = [
+        (24, Op::Put(key.clone())),
+        (22, Op::Get(key.clone())),
+        (14, Op::Cas(key.clone())),
+        (10, Op::GetConsistent(key.clone())),
+        (12, Op::GetStale(key.clone())),
+        (4, Op::Delete(key.clone())),
+        (4, Op::DeleteCas(key.clone())),
+        (4, Op::List),
+        (2, Op::Keys),
+        (4, Op::Watch(key, draws.millis(200..3_000))),
+    ];
+    draws.weighted((0..).zip(mix).filter(|(bit, _)| kept >> bit & 1 == 1).map(|(_, choice)| choice))
+}

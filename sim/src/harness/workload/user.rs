@@ -1,0 +1,55 @@
+//! One program: it asks what its plan says, and remembers the versions it saw.
+
+use super::client::{Asking, Listing, Went};
+use super::{Connection, Recorder};
+use crate::checker::{Action, Mode};
+use crate::plan::{Job, Op, Schedule};
+use muster::model::Index;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// How often it names another version than the one it saw, in a million conditional requests.
+const MISTAKEN: u32 = 200_000;
+
+/// The life of a user. `keys` are those of all users.
+pub async fn live(mut schedule: Schedule, keys: Vec<Arc<str>>, recorder: Recorder) {
+    let Job::User(patience) = schedule.program().job else { unreachable!("plans are checked for their kinds of programs") };
+    let client = schedule.program().number;
+    let mut asking = Asking { client, connection: Connection::new(schedule.plan.servers[0]), recorder, patience };
+    // The last `ModifyIndex` (0: absent) and `X-Consul-Index` seen of each key.
+    let mut seen: BTreeMap<Arc<str>, (Index, Index)> = BTreeMap::new();
+    let mut asked = 0;
+    while let Some((step, mut draws)) = schedule.next().await {
+        asking.connection.turn_to(step.agent);
+        asked += 1;
+        let Some(key) = step.op.keys().first() else {
+            asking.list(&keys, if step.op == Op::List { Listing::Entries } else { Listing::Keys }).await;
+            continue;
+        };
+        let (version, index) = seen.get(key).copied().unwrap_or((0, 1));
+        let expect = if draws.chance(MISTAKEN) { version / 2 } else { version };
+        let went = match step.op {
+            Op::Watch(_, wait) => asking.watch(key, index, wait).await,
+            _ => asking.single(key, action(&step.op, format!("{client}-{asked}").into(), expect)).await,
+        };
+        if let Went::Answered(found, headers) = went
+            && headers.index > 0
+        {
+            seen.insert(key.clone(), (found.map_or(0, |found| found.modify), headers.index));
+        }
+    }
+}
+
+/// The request of an operation on one key, with the value to write and the version to expect if it needs them.
+pub fn action(op: &Op, value: Arc<str>, expect: Index) -> Action {
+    match op {
+        Op::Put(_) => Action::Put { value },
+        Op::Cas(_) => Action::Cas { value, expect },
+        Op::Get(_) => Action::Get { mode: Mode::Default },
+        Op::GetConsistent(_) => Action::Get { mode: Mode::Consistent },
+        Op::GetStale(_) => Action::Get { mode: Mode::Stale },
+        Op::Delete(_) => Action::Delete,
+        Op::DeleteCas(_) => Action::DeleteCas { expect: expect.max(1) },
+        _ => unreachable!("plans are checked for the operations of their programs"),
+    }
+}

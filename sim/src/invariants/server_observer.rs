@@ -1,0 +1,181 @@
+//! The observer's seat in a simulated server: what happens inside it becomes records.
+
+use super::rows::Rows;
+use super::snapshot_equality::acl_rows;
+use crate::checker::Nanos;
+use crate::record::observation::{Applied, Boot, Gauge, Granted, Installed, RoleChange, Tables};
+use crate::record::trace::digest;
+use crate::record::{Records, Who};
+use crate::world::runtime::Sim;
+use crate::world::{self, Archives, Topic};
+use muster::model::{Index, NodeId, codec};
+use muster::raft::{AppliedEntry, Observer, Raft, RaftRole};
+use muster::runtime::timeout;
+use muster::state::{CatalogCommand, Command, KvCommand, State};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// The seat in one process of one server.
+#[derive(Debug, Clone)]
+pub struct Seat {
+    who: Who,
+    process: u64,
+    disk: u32,
+    records: Records,
+    /// As of the last entry.
+    rows: Arc<Mutex<Rows>>,
+}
+
+/// A larger catalog is there to be measured: to judge its rows after each entry would take most of the time.
+const MAX_INSTANCES: usize = 500;
+
+/// Every so many entries the whole state is digested. The same ones on every server, so that digests meet.
+const DIGEST_EVERY: Index = 8;
+/// How often a server's progress is read when nothing happens.
+const GLANCE: Duration = Duration::from_millis(500);
+
+impl Seat {
+    /// A seat in the process that runs on `who` now. Take one at every start of an agent: it writes the start down.
+    pub fn take(who: Who, records: &Records) -> Seat {
+        let (process, at) = world::with(|w| (w.host(who).process, w.now()));
+        records.with(|r| r.boots.push(Boot { at, agent: who }));
+        Seat { who, process, disk: world::with(|w| w.host(who).disk), records: records.clone(), rows: Arc::default() }
+    }
+
+    /// Writes down that it is the seat of the server `id`.
+    pub fn of_server(self, id: NodeId) -> Seat {
+        self.records.with(|r| r.identities.insert((self.who, self.disk), id));
+        self
+    }
+
+    fn judge_rows(&self, index: Index, command: &Command, state: &State) {
+        let agent = match command {
+            _ if state.services().len() > MAX_INSTANCES => return,
+            Command::Kv(KvCommand::Put { .. } | KvCommand::Delete { .. }) => return,
+            Command::Ordered { order, command: CatalogCommand::Register { node, .. } } => Some((order.node, node.name.as_str())),
+            Command::Ordered {
+                order,
+                command: CatalogCommand::DeregisterService { node, .. } | CatalogCommand::DeregisterCheck { node, .. },
+            } => Some((order.node, node.as_str())),
+            _ => None,
+        };
+        let (rows, mut before) = (Rows::of(state), self.rows.lock().expect("no panic while held"));
+        for (id, says) in rows.violations(&before, agent) {
+            world::try_with(|w| w.fail(id, format!("at index {index} {says}")));
+        }
+        if world::try_with(|w| w.tells_requests) == Some(true) {
+            for session in before.sessions.keys().filter(|session| !rows.sessions.contains_key(session)) {
+                let text = format!("session {session} ends at index {index}");
+                // Every server applies it.
+                world::with(|w| w.journal.iter().all(|told| told.text != text).then(|| w.tell(Topic::Cluster, text)));
+            }
+        }
+        *before = rows;
+    }
+
+    /// Follows a server's role and progress until it stops. To be spawned on its machine.
+    pub async fn follow(self, raft: Raft<Sim>) {
+        let mut leadership = raft.watch_leadership();
+        let mut led = 0;
+        loop {
+            let now = *leadership.borrow_and_update();
+            if now.role == RaftRole::Stopped {
+                return;
+            }
+            self.glance(&raft, &mut led);
+            if let Ok(Err(_)) = timeout::<Sim, _>(GLANCE, leadership.changed()).await {
+                return;
+            }
+        }
+    }
+
+    fn glance(&self, raft: &Raft<Sim>, led: &mut u64) {
+        let (stats, at) = (raft.stats(), now());
+        if stats.term == 0 {
+            return; // not read from the disk yet, or nothing there
+        }
+        world::with(|w| crate::world::timeline::role(w, self.who, stats.role, stats.term));
+        let gauge = Gauge {
+            at,
+            server: self.who,
+            process: self.process,
+            term: stats.term,
+            snapshot: stats.snapshot_index,
+            applied: stats.applied_index,
+            committed: stats.commit_index,
+        };
+        let leads = stats.role == RaftRole::Leader && *led != stats.term;
+        if leads {
+            world::with(|w| w.tell(Topic::Cluster, format!("{} leads term {}", self.who, stats.term)));
+        }
+        let last = (stats.last_log_term, stats.last_log_index);
+        self.records.with(|r| {
+            r.gauges.push(gauge);
+            if leads {
+                *led = stats.term;
+                r.roles.push(RoleChange { at, server: self.who, term: stats.term, last });
+            }
+        });
+    }
+}
+
+impl Observer for Seat {
+    fn applied(&self, entry: AppliedEntry<'_>) {
+        let at = world::try_with(|w| w.now()).unwrap_or_default();
+        self.records.with(|r| r.states.iter_mut().for_each(|states| states.push((self.who, at, entry.index, entry.state.clone()))));
+        let command = entry.command.map_or(0, |stamped| digest(&codec::encode(1, stamped)));
+        let changes = entry.command.filter(|stamped| !matches!(stamped.command, Command::Nothing));
+        changes.into_iter().for_each(|stamped| self.judge_rows(entry.index, &stamped.command, entry.state));
+        if changes.is_some_and(|stamped| matches!(stamped.command, Command::Acl(_) | Command::Restore(_))) {
+            self.records.with(|r| _ = r.acls.entry(entry.index).or_insert_with(|| acl_rows(entry.state)));
+        }
+        let whole = changes.map(|stamped| Arc::new(stamped.command.clone()));
+        let state = entry.index.is_multiple_of(DIGEST_EVERY).then(|| {
+            entry.state.check_invariants();
+            digest(&entry.state.encode())
+        });
+        let (at, server, process) = (now(), self.who, self.process);
+        let tables = world::try_with(|w| w.archives).is_some_and(|archives| archives == Archives::Judged).then(|| tables(entry.state));
+        let (index, term, reply) = (entry.index, entry.term, entry.reply.clone());
+        let applied = Applied { at, server, process, index, term, command, state, tables, whole, reply };
+        if let Some(catalog) = applied.catalog() {
+            say(server, format_args!("applied {index} {catalog:?}"));
+        }
+        self.records.with(|r| r.applied.push(applied));
+    }
+
+    fn configured(&self, index: Index, voters: &[BTreeSet<NodeId>]) {
+        self.records.with(|r| r.voters.insert(index, voters.to_vec()));
+    }
+
+    fn installed(&self, term: u64, index: Index, state: &State) {
+        *self.rows.lock().expect("no panic while held") = Rows::of(state);
+        world::try_with(|w| w.tell(Topic::Cluster, format!("{} loads a snapshot of index {index}", self.who)));
+        self.records.with(|r| r.loaded.push((now(), self.who, index, state.clone())));
+        let installed = Installed { at: now(), server: self.who, process: self.process, index, term, state: digest(&state.encode()) };
+        self.records.with(|r| r.installed.push(installed));
+    }
+
+    fn voted(&self, term: u64, candidate: NodeId) {
+        world::try_with(|w| w.tell(Topic::Vote, format!("{} grants its vote in term {term}", self.who)));
+        self.records.with(|r| r.votes.push(Granted { at: now(), voter: self.who, disk: self.disk, term, candidate }));
+    }
+}
+
+fn tables(state: &State) -> Tables {
+    Tables { last_change: state.last_change(), digest: digest(&state.archived().collect::<Vec<_>>().concat()) }
+}
+
+/// A line for whoever reads the trace.
+fn say(who: Who, line: std::fmt::Arguments<'_>) {
+    world::try_with(|w| {
+        let now = w.now();
+        w.trace.line(now, who.0, line);
+    });
+}
+
+/// True time; 0 when the world has ended and only drops are left.
+fn now() -> Nanos {
+    world::try_with(|w| w.now()).unwrap_or(0)
+}

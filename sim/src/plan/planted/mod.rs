@@ -1,0 +1,97 @@
+//! Faults planted on purpose, and what must notice them: a checker that never fires is worth nothing.
+
+mod table;
+
+pub use table::ALL;
+use table::HARMLESS;
+
+use crate::plan::fault_kind::Kind;
+use crate::plan::overrides::Slant;
+use crate::record::Violation;
+
+/// A planted fault.
+#[derive(Debug, Clone, Copy)]
+pub struct Planted {
+    /// What `--plant` calls it.
+    pub name: &'static str,
+    /// What the code calls it: its name, unless it is another one in a second scenario.
+    pub switch: &'static str,
+    /// What is wrong then.
+    pub about: &'static str,
+    /// The scenario that gives it an occasion.
+    pub scenario: &'static str,
+    /// What makes such occasions more likely.
+    pub slant: Option<Slant>,
+    /// Promises of which at least one is seen broken in a run that is caught.
+    pub caught_by: &'static [&'static str],
+    /// Within so many seeds, from 0, a run has to notice it. Zero: drawn plans give it an occasion too seldom, and only
+    /// its plan in `sim/regressions/` does.
+    pub seeds: u64,
+}
+
+const fn planted(name: &'static str, scenario: &'static str, caught_by: &'static [&'static str], seeds: u64) -> Planted {
+    Planted { name, switch: name, about: "", scenario, slant: None, caught_by, seeds }
+}
+
+impl Planted {
+    const fn about(self, about: &'static str) -> Planted {
+        Planted { about, ..self }
+    }
+
+    const fn slanted(self, slant: Slant) -> Planted {
+        Planted { slant: Some(slant), ..self }
+    }
+
+    const fn only(self, kinds: &'static [Kind]) -> Planted {
+        self.slanted(Slant::only(kinds))
+    }
+
+    const fn by_switch(self, switch: &'static str) -> Planted {
+        Planted { switch, ..self }
+    }
+
+    /// The planted fault called `name`.
+    pub fn find(name: &str) -> Result<&'static Planted, String> {
+        let names = || ALL.iter().map(|planted| planted.name).collect::<Vec<_>>().join(", ");
+        ALL.iter()
+            .chain(HARMLESS)
+            .find(|planted| planted.name == name)
+            .ok_or_else(|| format!("there is no fault {name:?} to plant; there are {}", names()))
+    }
+
+    /// The first violation of a run by one of the promises that must notice this fault.
+    pub fn catch<'a>(&self, violations: &'a [Violation]) -> Option<&'a Violation> {
+        violations.iter().find(|violation| self.caught_by.contains(&violation.id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ALL, HARMLESS};
+    use crate::plan::rare::{PLACES, TURNS};
+    use std::collections::BTreeSet;
+    use std::path::Path;
+
+    fn sources(path: &Path) -> String {
+        match std::fs::read_dir(path) {
+            Ok(entries) => entries.map(|entry| sources(&entry.unwrap().path())).collect(),
+            Err(_) => std::fs::read_to_string(path).unwrap_or_default(),
+        }
+    }
+
+    #[test]
+    fn the_tables_have_every_name_that_the_product_asks_for() {
+        let product = sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../src"));
+        let names = |calls: &[&str]| -> BTreeSet<&str> {
+            let asked = calls.iter().flat_map(|call| product.split(&format!("{call}(\"")).skip(1).collect::<Vec<_>>());
+            asked.filter_map(|rest| rest.split('"').next()).collect()
+        };
+        let unlisted = &names(&["is_planted", "is_planted_every"]) - &ALL.iter().chain(HARMLESS).map(|planted| planted.switch).collect();
+        assert_eq!(unlisted, BTreeSet::new());
+        assert_eq!(names(&[" bound", "is_at_bound", "takes_rare_turn"]), TURNS.iter().map(|(name, _)| *name).collect());
+        assert_eq!(
+            names(&[" reached", "!reached", "is_at_bound", "takes_rare_turn"]),
+            TURNS.iter().chain(PLACES).map(|(name, _)| *name).collect()
+        );
+    }
+}

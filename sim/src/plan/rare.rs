@@ -1,0 +1,55 @@
+//! Rare places of the product, and the turns that bring runs there on purpose, as FoundationDB's BUGGIFY does.
+
+use crate::record::prng::Draws;
+use std::ops::Range;
+
+/// Places that a run can make likely, mostly by a small bound: the name, and what happens there.
+pub const TURNS: &[(&str, &str)] = &[
+    ("append-bytes", "a follower gets the log in several appends"),
+    ("apply-batch", "committed entries are applied in several batches"),
+    ("call-buffer", "calls wait for room on their connection"),
+    ("catalog-writes", "anti-entropy waits for a write before it sends the next"),
+    ("change-history", "the history of changes forgets its oldest"),
+    ("expiry-batch", "an entry of expiries is full"),
+    ("large-delete", "a prefix is deleted as a whole, and its rows are cleared later"),
+    ("late-sync", "the log is synced late"),
+    ("late-watch", "a blocking query is held up between its look and its wait"),
+    ("lingering-commit", "word of a commit waits for the next entries"),
+    ("log-cache", "entries leave the log's cache, and have to be read from the disk"),
+    ("log-segment", "the log goes on in another segment"),
+    ("long-answer", "an answer is written apart from its connection's task"),
+    ("reply-buffer", "replies wait for room on their connection"),
+    ("restore-piece", "an archive is restored in several entries"),
+    ("reused-proof", "a default read uses the proof of an earlier one"),
+    ("shared-answer", "a list is made once for all who ask, and offered to other agents"),
+    ("snapshot-part", "a snapshot is sent in several parts"),
+    ("snapshot-section", "a table takes several sections of a snapshot"),
+    ("stream-batch", "a follower of changes gets them in several batches"),
+    ("unsettled-leader", "a leader turns a write away once"),
+    ("view-batch", "a subscription's changes take several answers"),
+    ("view-count", "a client agent has as many copies as it may keep"),
+    ("view-names", "a subscription's request is full"),
+];
+
+/// Places that have no turn of their own: faults or other turns lead there.
+pub const PLACES: &[(&str, &str)] = &[
+    ("log-truncated", "a follower drops entries that its leader does not have"),
+    ("snapshot-installed", "a follower takes over its leader's snapshot"),
+    ("superseded-write", "a late write of an agent is refused"),
+    ("torn-log-end", "a start finds the end of the log torn"),
+    ("updated-answer", "a list is made out of an earlier one and what changed since"),
+];
+
+/// The runs that together have to reach every place: `cargo sim -- rare`. It stops as soon as they have.
+pub const RUNS: (&[&str], Range<u64>) = (&["catalog", "changes", "locks", "chaos"], 0..200);
+
+/// The turns of a seed: each in one run of four.
+pub fn draw(seed: u64) -> Vec<&'static str> {
+    TURNS.iter().map(|(name, _)| *name).filter(|name| Draws::new(seed, name, 0).chance(250_000)).collect()
+}
+
+/// The turn called `name`.
+pub fn find(name: &str) -> Result<&'static str, String> {
+    let names: Vec<&str> = TURNS.iter().map(|(name, _)| *name).collect();
+    names.iter().copied().find(|known| *known == name).ok_or_else(|| format!("{name:?} must be a rare turn: {}", names.join(", ")))
+}

@@ -1,0 +1,13 @@
+//! Plain values that all layers share: host IDs, faults, observations, violations, the trace and the random streams.
+
+pub mod fault;
+mod host_id;
+pub mod observation;
+pub mod prng;
+pub mod syntax;
+pub mod trace;
+mod violation;
+
+pub use host_id::{SUPERVISOR, Who};
+pub use observation::{Record, Records};
+pub use violation::Violation;

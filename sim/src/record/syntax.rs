@@ -1,0 +1,203 @@
+//! Values as the words of a plan file. What is written reads back as the same value.
+
+use crate::record::Who;
+use muster::model::duration;
+use std::ops::Range;
+use std::str::SplitWhitespace;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The longest time that a plan may name.
+const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
+
+/// What is left of a line.
+pub struct Line<'a> {
+    words: SplitWhitespace<'a>,
+    /// The machines that were read from it so far.
+    pub hosts: Vec<Who>,
+}
+
+impl<'a> Line<'a> {
+    /// All of `text`.
+    pub fn new(text: &'a str) -> Line<'a> {
+        Line { words: text.split_whitespace(), hosts: Vec::new() }
+    }
+
+    /// The next word, which is to be `what`.
+    pub fn word(&mut self, what: &str) -> Result<&'a str, String> {
+        self.words.next().ok_or_else(|| format!("the line ends where {what} must follow"))
+    }
+
+    /// The next value.
+    pub fn read<T: Words>(&mut self) -> Result<T, String> {
+        T::read(self)
+    }
+
+    /// Passes a word that has to stand here.
+    pub fn expect(&mut self, wanted: &str) -> Result<(), String> {
+        let word = self.word(&format!("{wanted:?}"))?;
+        if word == wanted { Ok(()) } else { Err(format!("{word:?} must be {wanted:?}")) }
+    }
+
+    /// Nothing may follow.
+    pub fn end(&mut self) -> Result<(), String> {
+        self.words.next().map_or(Ok(()), |word| Err(format!("{word:?} is one word too many")))
+    }
+
+    /// A value that is part of a word.
+    pub fn part<T: Words>(&mut self, text: &str) -> Result<T, String> {
+        let mut part = Line::new(text);
+        let value = part.read()?;
+        self.hosts.append(&mut part.hosts);
+        Ok(value)
+    }
+}
+
+/// A value of a plan file.
+pub trait Words: Sized {
+    /// As it is written.
+    fn words(&self) -> String;
+
+    /// Reads it. An error names the word and the rule.
+    fn read(line: &mut Line<'_>) -> Result<Self, String>;
+
+    /// Reads it from a text that holds nothing else.
+    fn from_words(text: &str) -> Result<Self, String> {
+        let mut line = Line::new(text);
+        let value = line.read()?;
+        line.end().map(|()| value)
+    }
+
+    /// The machines that it names.
+    fn named_hosts(&self) -> Vec<Who> {
+        let text = self.words();
+        let mut line = Line::new(&text);
+        Self::read(&mut line).map(|_| line.hosts).unwrap_or_default()
+    }
+}
+
+/// [`Words`] for an enum: a word for the variant, then its fields, each perhaps followed by a fixed word.
+/// `"loss" => Loss(share "ppm")` reads and writes `loss 5000 ppm`.
+macro_rules! words {
+    ($type:ty, $what:literal; $($word:literal => $variant:ident
+        $(($($field:ident $($unit:literal)?),+))? $({$($named:ident $($then:literal)?),+})?),+ $(,)?) => {
+        impl $type {
+            /// The words of all variants.
+            pub const WORDS: &'static [&'static str] = &[$($word),+];
+
+            /// The word of this variant.
+            pub fn word(&self) -> &'static str {
+                match self { $(Self::$variant { .. } => $word),+ }
+            }
+        }
+
+        impl $crate::record::syntax::Words for $type {
+            fn words(&self) -> String {
+                match self {
+                    $(Self::$variant $(($($field),+))? $({$($named),+})? => [
+                        $word.to_owned(),
+                        $($($crate::record::syntax::Words::words($field), $($unit.to_owned(),)?)+)?
+                        $($($crate::record::syntax::Words::words($named), $($then.to_owned(),)?)+)?
+                    ].join(" ")),+
+                }
+            }
+
+            fn read(line: &mut $crate::record::syntax::Line<'_>) -> Result<Self, String> {
+                match line.word($what)? {
+                    $($word => {
+                        $($(let $field = line.read()?; $(line.expect($unit)?;)?)+)?
+                        $($(let $named = line.read()?; $(line.expect($then)?;)?)+)?
+                        Ok(Self::$variant $(($($field),+))? $({$($named),+})?)
+                    })+
+                    other => Err(format!("{other:?} must be {}: {}", $what, Self::WORDS.join(", "))),
+                }
+            }
+        }
+    };
+}
+pub(crate) use words;
+
+macro_rules! numbers {
+    ($($type:ty),+) => {$(
+        impl Words for $type {
+            fn words(&self) -> String {
+                self.to_string()
+            }
+
+            fn read(line: &mut Line<'_>) -> Result<Self, String> {
+                let word = line.word("a number")?;
+                word.parse().map_err(|_| format!("{word:?} must be a whole number from {} to {}", Self::MIN, Self::MAX))
+            }
+        }
+    )+};
+}
+numbers!(u8, u16, u32, u64, i64);
+
+impl Words for Duration {
+    fn words(&self) -> String {
+        duration::format(*self).replace('µ', "u")
+    }
+
+    fn read(line: &mut Line<'_>) -> Result<Duration, String> {
+        let word = line.word("a time")?;
+        let time = duration::parse(word).ok().filter(|time| *time <= MAX_DURATION);
+        time.ok_or_else(|| format!("{word:?} must be a time such as 250ms, 1.5s or 5m, and at most 24h"))
+    }
+}
+
+impl Words for Range<Duration> {
+    fn words(&self) -> String {
+        format!("{}..{}", self.start.words(), self.end.words())
+    }
+
+    fn read(line: &mut Line<'_>) -> Result<Self, String> {
+        let word = line.word("a range of times")?;
+        let rule = || format!("{word:?} must be a range of times such as 1ms..5ms, the shorter one first");
+        let (from, to) = word.split_once("..").ok_or_else(rule)?;
+        Some(line.part(from)?..line.part(to)?).filter(|range: &Self| range.start <= range.end).ok_or_else(rule)
+    }
+}
+
+impl Words for Who {
+    fn words(&self) -> String {
+        self.to_string()
+    }
+
+    fn read(line: &mut Line<'_>) -> Result<Who, String> {
+        let word = line.word("a node")?;
+        let number = word.strip_prefix("node").or_else(|| word.strip_prefix('n')).and_then(|number| number.parse().ok());
+        let who = number.filter(|number| (1..=250).contains(number)).map(Who);
+        line.hosts.extend(who);
+        who.ok_or_else(|| format!("{word:?} must be a node from n1 to n250"))
+    }
+}
+
+/// A name that can stand in a URL as it is. `""` is the empty one.
+impl Words for Arc<str> {
+    fn words(&self) -> String {
+        if self.is_empty() { "\"\"".to_owned() } else { self.to_string() }
+    }
+
+    fn read(line: &mut Line<'_>) -> Result<Self, String> {
+        match line.word("a name")? {
+            "\"\"" => Ok("".into()),
+            word if word.chars().all(|c| c.is_ascii_alphanumeric() || "-_/".contains(c)) => Ok(word.into()),
+            word => Err(format!("{word:?} must be a name of letters, digits, -, _ and /")),
+        }
+    }
+}
+
+/// One word: `n1,n2,n3`, or `none`.
+impl<T: Words> Words for Vec<T> {
+    fn words(&self) -> String {
+        if self.is_empty() { "none".to_owned() } else { self.iter().map(T::words).collect::<Vec<_>>().join(",") }
+    }
+
+    fn read(line: &mut Line<'_>) -> Result<Self, String> {
+        match line.word("a list")? {
+            "none" => Ok(Vec::new()),
+            list if list.split(',').any(str::is_empty) => Err(format!("{list:?} must be a list with commas and without blanks")),
+            list => list.split(',').map(|text| line.part(text)).collect(),
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! A program that waits for a key that nobody writes: only a restore has news for it.
+
+use super::plan::until;
+use crate::harness::workload::Connection;
+use crate::plan::Plan;
+use crate::record::Who;
+use crate::world::runtime::KernelWait;
+use crate::world::{self, now};
+use bytes::Bytes;
+use hyper::Method;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The life of a waiter at `agent`.
+pub async fn wait(agent: Who, plan: Arc<Plan>) {
+    let (mut connection, mut index) = (Connection::new(agent), "0".to_owned());
+    while Duration::from_nanos(now()) < until(&plan) {
+        let (invoked, path) = (now(), format!("/v1/kv/unwritten?index={index}&wait=10s"));
+        let reply = connection.ask(Method::GET, &path, Bytes::new(), Duration::from_secs(18)).await;
+        if let Some(next) = reply.ok().and_then(|reply| Some(reply.headers.get("x-consul-index")?.to_str().ok()?.to_owned())) {
+            index = next;
+            world::with(|w| w.seen.with(|record| record.waits.push(invoked..w.now())));
+        }
+        KernelWait::after(Duration::from_millis(200)).await;
+    }
+}

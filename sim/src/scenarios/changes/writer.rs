@@ -1,0 +1,165 @@
+//! A program that changes keys in every way there is: alone, under a condition, several in a transaction, all at once,
+//! and for a time.
+
+use super::plan::{BRIEF, PREFIX, RARE};
+use super::recorder::{Book, now};
+use crate::checker::{Action, Found, Mode, Nanos, Operation, Outcome};
+use crate::harness::workload::txn::{self, Came};
+use crate::harness::workload::{Asking, Connection, Recorder, Went, action};
+use crate::invariants::changes::observed::Looked;
+use crate::plan::{Op, Schedule};
+use crate::record::observation::Malformed;
+use crate::record::prng::Draws;
+use crate::record::syntax::Words;
+use bytes::Bytes;
+use hyper::Method;
+use muster::model::Index;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long an answer is waited for: a write waits for a leader for 7 s.
+const TIMEOUT: Duration = Duration::from_secs(9);
+
+struct Writer {
+    draws: Draws,
+    /// Those of all writers.
+    keys: Vec<Arc<str>>,
+    book: Book,
+    asking: Asking,
+    /// The last `ModifyIndex` seen of each key, 0 for one that was absent.
+    versions: BTreeMap<Arc<str>, Index>,
+    written: u64,
+}
+
+/// The life of a writer.
+pub async fn write(mut schedule: Schedule, keys: Vec<Arc<str>>, book: Book, recorder: Recorder) {
+    let connection = Connection::new(schedule.plan.servers[0]);
+    let asking = Asking { client: schedule.program().number, connection, recorder, patience: TIMEOUT };
+    let mut writer = Writer { draws: schedule.draws(), keys, book, asking, versions: BTreeMap::new(), written: 0 };
+    while let Some((step, draws)) = schedule.next().await {
+        writer.draws = draws;
+        writer.asking.connection.turn_to(step.agent);
+        writer.act(step.op).await;
+    }
+}
+
+impl Writer {
+    async fn act(&mut self, op: Op) {
+        match op {
+            Op::WriteTogether(keys) => self.together(keys).await,
+            Op::ReadTogether(keys) => self.look(keys).await,
+            Op::Clear => self.clear().await,
+            Op::PutBrief(key, ttl) => self.unrecorded(format!("{BRIEF}{key}?ttl={}", ttl.words())).await,
+            Op::PutRare => self.unrecorded(format!("{RARE}0")).await,
+            single => {
+                let key = single.keys()[0].clone();
+                let action = action(&single, self.next_value(), self.versions.get(&key).copied().unwrap_or(0));
+                self.single(key, action).await;
+            }
+        }
+    }
+
+    /// Never written before and never again.
+    fn next_value(&mut self) -> Arc<str> {
+        self.written += 1;
+        format!("{}-{}", self.asking.client, self.written).into()
+    }
+
+    async fn single(&mut self, key: Arc<str>, action: Action) {
+        if let Went::Answered(found, headers) = self.asking.single(&key, action).await
+            && headers.index > 0
+        {
+            self.versions.insert(key, found.map_or(0, |found| found.modify));
+        }
+    }
+
+    async fn together(&mut self, keys: Vec<Arc<str>>) {
+        let condition = self.draws.chance(400_000);
+        let actions: Vec<(Arc<str>, Action)> = keys
+            .into_iter()
+            .enumerate()
+            .map(|(place, key)| {
+                let value = self.next_value();
+                let expect = self.versions.get(&key).copied().unwrap_or(0);
+                let action = match place {
+                    0 if condition => Action::Cas { value, expect },
+                    1 if self.draws.chance(200_000) => Action::Delete,
+                    _ => Action::Put { value },
+                };
+                (key, action)
+            })
+            .collect();
+        let operations = actions.iter().filter_map(|(key, action)| match action {
+            Action::Put { value } => Some(txn::set(key, value)),
+            Action::Cas { value, expect } => Some(txn::cas(key, value, *expect)),
+            Action::Delete => Some(txn::delete(key)),
+            Action::Get { .. } | Action::DeleteCas { .. } | Action::Transaction(_) => None,
+        });
+        let (invoked, operations) = (now(), operations.collect());
+        let came = txn::ask(&mut self.asking.connection, operations, TIMEOUT).await;
+        for (key, action) in actions {
+            let refused = Outcome::Wrote { at: now(), took: false };
+            let outcome = match &came {
+                Came::Done(_) => Outcome::Wrote { at: now(), took: true },
+                // The one condition did not hold, and nothing else was done.
+                Came::Refused if matches!(action, Action::Cas { .. }) => refused,
+                Came::Refused | Came::NotSent => Outcome::Failed,
+                Came::Unknown | Came::Garbled(_) => Outcome::Unknown,
+            };
+            self.record(invoked, key, action, outcome);
+        }
+        self.check_shape(&came);
+    }
+
+    async fn look(&mut self, keys: Vec<Arc<str>>) {
+        let (invoked, operations) = (now(), keys.iter().map(|key| txn::show(key)).collect());
+        let came = txn::ask(&mut self.asking.connection, operations, TIMEOUT).await;
+        if let Came::Done(rows) = &came {
+            let row = |(key, found): &(String, Option<Found>)| (key.clone(), found.as_ref().map(|f| (f.value.to_string(), f.modify)));
+            self.book.looked(Looked { invoked, returned: now(), rows: rows.iter().map(row).collect() });
+            for (key, (named, found)) in keys.into_iter().zip(rows) {
+                if *named != *key {
+                    self.garbled(format!("a transaction shows {named} in place of {key}"));
+                }
+                self.versions.insert(key.clone(), found.as_ref().map_or(0, |found| found.modify));
+                let outcome = Outcome::Read { at: now(), found: found.clone(), headers: Default::default() };
+                self.record(invoked, key, Action::Get { mode: Mode::Default }, outcome);
+            }
+        }
+        self.check_shape(&came);
+    }
+
+    /// Whether there was an answer; one that makes no sense is written down.
+    fn check_shape(&mut self, came: &Came) {
+        if let Came::Garbled(says) = came {
+            self.garbled(says.clone());
+        }
+    }
+
+    async fn clear(&mut self) {
+        let invoked = now();
+        let path = format!("/v1/kv/{PREFIX}?recurse");
+        let replied = self.asking.connection.ask(Method::DELETE, &path, Bytes::new(), TIMEOUT).await;
+        let done = replied.is_ok_and(|reply| reply.status == 200);
+        for key in self.keys.clone() {
+            let outcome = if done { Outcome::Wrote { at: now(), took: true } } else { Outcome::Unknown };
+            self.record(invoked, key, Action::Delete, outcome);
+        }
+    }
+
+    /// Writes a key that no account is kept of.
+    async fn unrecorded(&mut self, to: String) {
+        let (value, path) = (self.next_value(), format!("/v1/kv/{to}"));
+        drop(self.asking.connection.ask(Method::PUT, &path, Bytes::copy_from_slice(value.as_bytes()), TIMEOUT).await);
+    }
+
+    fn record(&self, invoked: Nanos, key: Arc<str>, action: Action, outcome: Outcome) {
+        let asked = self.asking.connection.to().to_string().into();
+        self.asking.recorder.operation(Operation { client: self.asking.client, asked, key, action, invoked, outcome });
+    }
+
+    fn garbled(&self, says: String) {
+        self.asking.recorder.malformed(Malformed { at: now(), says });
+    }
+}

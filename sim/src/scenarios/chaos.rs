@@ -1,0 +1,152 @@
+//! The scenario of every seed: users work while faults strike, then the faults stop, and everything that was seen is
+//! judged.
+
+use crate::checker::{Action, Mode, Operation, Outcome, Verdict};
+use crate::harness::cluster::Cluster;
+use crate::harness::findings::Findings;
+use crate::harness::nodes::Nodes;
+use crate::harness::real_agent::WholeAgent;
+use crate::harness::recovery::settle;
+use crate::harness::script::until;
+use crate::harness::workload::{self, Recorder};
+use crate::invariants::{self, Judgement};
+use crate::plan::fault_kind::Kind;
+use crate::plan::{Plan, Storm};
+use crate::record::Violation;
+use crate::record::observation::Trial;
+use crate::record::prng::Draws;
+use crate::scenarios::joining::is_one_cluster;
+use crate::world;
+use crate::world::runtime::disk::Honesty;
+use muster::model::simulation::is_planted;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Of the links between agents. The scenario `networks` has longer and narrower ones.
+const MAX_ROUND_TRIP: Duration = Duration::from_millis(150);
+
+/// What its plans are like. Users go on after the faults: promises about time are only held against a cluster that has
+/// had time to settle.
+pub const STORM: Storm = Storm {
+    lasts: Duration::from_secs(45),
+    afterwards: Duration::from_secs(8),
+    clients: 0,
+    pause: 500..5_000,
+    kinds: &[Kind::COMMON, Kind::SELDOM, Kind::ROUGH],
+    jobs: &["user"],
+    prefix: workload::PREFIX,
+    finish: |plan, _| {
+        let mut draws = Draws::new(plan.seed, "surroundings", 0);
+        if draws.chance(250_000) {
+            plan.draw_agent_settings();
+        }
+        if draws.chance(200_000) {
+            plan.draw_links(MAX_ROUND_TRIP, false);
+        }
+        workload::draw_users(plan, plan.storm + STORM.afterwards);
+    },
+};
+
+/// The same while agents leave, are removed, renamed and wiped.
+pub const TURNOVER: Storm = Storm { lasts: Duration::from_secs(25), clients: 1, kinds: &[Kind::MEMBERSHIP, Kind::COMMON], ..STORM };
+
+/// What the simulator's speed is measured by: three servers and a steady load, nothing else.
+pub const STEADY: Storm = Storm {
+    kinds: &[],
+    finish: |plan, _| {
+        let (servers, users) = (plan.servers[..3].to_vec(), plan.users.clone());
+        *plan = Plan { servers, users, storm: plan.storm, ..Plan::empty(plan.scenario, plan.seed) };
+        workload::draw_steady_users(plan, plan.storm + STORM.afterwards);
+    },
+    ..STORM
+};
+
+/// How long a server may take to get its vote back: a dead member's name is free after a minute, and autopilot watches
+/// a new server for a while.
+const SEATED_WITHIN: Duration = Duration::from_secs(120);
+
+/// Plays a plan.
+pub async fn chaos(plan: Arc<Plan>) -> Findings {
+    let cluster = Cluster::<WholeAgent>::start(&plan);
+    for who in plan.agents().into_iter().filter(|_| is_planted("lying-fsync")) {
+        world::with(|w| w.host(who).platter.hardware.honesty = Honesty::Lying);
+    }
+    let recorder = Recorder::new();
+    let users = workload::start(&cluster.nodes, &plan, &recorder);
+    cluster.storm(&plan).await;
+    let has_turnover = plan.strikes.iter().any(|strike| strike.fault.takes_a_seat());
+    if has_turnover && !is_whole_again(&cluster, &plan).await {
+        world::with(|w| {
+            w.fail("J4-everyone-comes-back", format!("{SEATED_WITHIN:?} after the faults an agent or a vote is still missing"))
+        });
+    }
+    let calm = settle(&cluster, &plan, || prove(&cluster.nodes, &plan, &recorder)).await;
+    for user in users {
+        user.await.expect("users' machines have no faults");
+    }
+    let mut record = world::with(|w| w.seen.take());
+    record.calm = Some(calm);
+    let history = recorder.take().into_record(&mut record);
+    let judgement = invariants::judge(&record, &history);
+
+    let mut counts = counts(&history.operations, &record.roles.len(), &plan);
+    counts.insert("operations", history.operations.len() as u64);
+    counts.insert("undecided-keys", judgement.report.undecided.len() as u64);
+    Findings { violations: violations(&judgement), counts }
+}
+
+/// The trials, made from a user's machine.
+async fn prove(nodes: &Nodes, plan: &Plan, recorder: &Recorder) -> Vec<Trial> {
+    let (agents, recorder) = (plan.agents(), recorder.clone());
+    let trying = nodes.spawn(plan.users[0], async move { workload::trials(&agents, &recorder).await });
+    trying.await.expect("users' machines have no faults")
+}
+
+async fn is_whole_again(cluster: &Cluster<WholeAgent>, plan: &Plan) -> bool {
+    // What an operator asked last may still wait for a leader.
+    crate::world::runtime::KernelWait::after(Duration::from_secs(8)).await;
+    until(SEATED_WITHIN, || is_one_cluster(cluster, &plan.servers) && crate::harness::recovery::sees_everyone(cluster, plan)).await
+}
+
+fn violations(judgement: &Judgement) -> Vec<Violation> {
+    // The order in which the servers applied the writes was verified against every answer and against real time. That
+    // is a legal order, which is what the search looks for: if it gives up, only the second opinion is missing.
+    let counts = judgement.report.verdict() != Verdict::Unknown;
+    judgement.violations.iter().cloned().chain(Violation::of_history(&judgement.report).filter(|_| counts)).collect()
+}
+
+fn counts(operations: &[Operation], leaders: &usize, plan: &Plan) -> BTreeMap<&'static str, u64> {
+    let count = |wanted: fn(&Operation) -> bool| operations.iter().filter(|operation| wanted(operation)).count() as u64;
+    BTreeMap::from([
+        ("acknowledged", count(|o| matches!(o.outcome, Outcome::Wrote { .. }))),
+        ("read", count(|o| matches!(o.outcome, Outcome::Read { .. }) && !is_stale(o))),
+        ("stale", count(|o| matches!(o.outcome, Outcome::Read { .. }) && is_stale(o))),
+        ("unknown", count(|o| o.action.writes() && o.outcome == Outcome::Unknown)),
+        ("elections", *leaders as u64),
+        ("faults", plan.strikes.len() as u64),
+    ])
+}
+
+fn is_stale(operation: &Operation) -> bool {
+    matches!(operation.action, Action::Get { mode: Mode::Stale })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::violations;
+    use crate::checker::Report;
+    use crate::harness::run::play;
+    use crate::invariants::Judgement;
+    use crate::record::Violation;
+
+    #[test]
+    fn a_search_that_gives_up_counts_only_where_the_log_was_not_verified() {
+        let played = play(0, None, || async {
+            let report = Report { operations: 1, keys: 1, steps: 1, broken: None, counterexample: None, undecided: vec!["w/0".into()] };
+            let alone = Violation::of_history(&report).map(|violation| violation.id);
+            (alone, violations(&Judgement { violations: Vec::new(), report }))
+        });
+        assert_eq!(played.value, Ok((Some("K7-decided"), Vec::new())));
+    }
+}

@@ -1,0 +1,171 @@
+//! Containers that register themselves with a whole agent, while agent and engine come to harm. Once all is quiet,
+//! what is registered has to be the services of the containers that run, and nothing else.
+
+mod engine;
+
+use crate::harness::cluster::Cluster;
+use crate::harness::findings::Findings;
+use crate::harness::http::Session;
+use crate::harness::nodes::Condition;
+use crate::harness::real_agent::{HTTP, WholeAgent};
+use crate::harness::script::{configure, plan, tell};
+use crate::record::fault::Crash;
+use crate::record::prng::Draws;
+use crate::record::{Violation, Who};
+use crate::world::runtime::KernelWait;
+use crate::world::{self, now};
+use bytes::Bytes;
+use engine::{Engine, SOCKET};
+use hyper::Method;
+use muster::config::ContainerRules;
+use muster::logic::registrar::{Container, HostScripts, RegistrarOptions, docker_check_id, services_of};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const AGENT: Who = Who(1);
+/// Containers at most.
+const CONTAINERS: u64 = 8;
+/// How long things happen.
+const STORM: Duration = Duration::from_secs(90);
+/// How long after that it may take: an answer that never comes is waited for 30 s, and a comparison is due every 60 s.
+const TIMEOUT: Duration = Duration::from_secs(180);
+
+/// What is registered: by ID the fingerprint of the registration, and how the check stands that says what Docker says.
+type Registrations = BTreeMap<String, (String, Option<String>)>;
+
+/// Lets containers, engine and agent come and go, then compares.
+pub async fn containers() -> Findings {
+    let mut draws = Draws::new(world::with(|w| w.seed), "containers", 0);
+    configure(AGENT, "docker", json!({"enabled": true, "socket": SOCKET}));
+    let cluster = Cluster::<WholeAgent>::start(&plan(&[AGENT], &[], &[]));
+    let engine = Engine::new(AGENT, Draws::new(world::with(|w| w.seed), "engine", 0));
+    engine.start();
+    let (end, mut changes) = (now() + STORM.as_nanos() as u64, 0);
+    while now() < end {
+        KernelWait::after(draws.duration(&(Duration::from_millis(1)..Duration::from_millis(1500)))).await;
+        match draws.below(40) {
+            0 => crash_or_restart(&cluster, &mut draws),
+            1 => engine.stop(),
+            2 | 3 => engine.start(),
+            4 => engine.cut(),
+            _ => {
+                change(&engine, &mut draws);
+                changes += 1;
+            }
+        }
+    }
+    engine.calm();
+    engine.start();
+    cluster.nodes.restart(AGENT);
+    last_blow(&cluster, &engine, &mut draws).await;
+    let (began, mut session) = (now(), Session::new(AGENT.addr(HTTP)));
+    let mut registered = None;
+    let mut violations = Vec::new();
+    loop {
+        let expected = cluster.agent(AGENT).map(|agent| expected(&engine, &agent));
+        if expected.is_some() && registered == expected {
+            break;
+        }
+        if now() > began + TIMEOUT.as_nanos() as u64 {
+            let says = format!("registered are {registered:?}, and what runs is {expected:?}");
+            violations.push(Violation { id: "D1-what-runs", says, at: now() });
+            break;
+        }
+        KernelWait::after(Duration::from_millis(500)).await;
+        registered = ask(&mut session).await;
+    }
+    let running = registered.map_or(0, |registered| registered.len() as u64);
+    Findings { violations, counts: BTreeMap::from([("changes", changes), ("registered", running)]) }
+}
+
+/// In half of the runs, one of two cases that a later change of the container would hide.
+async fn last_blow(cluster: &Cluster<WholeAgent>, engine: &Engine, draws: &mut Draws) {
+    if draws.chance(500_000) {
+        return;
+    }
+    KernelWait::after(Duration::from_secs(65)).await;
+    if draws.chance(500_000) {
+        tell("more healthy containers start".to_owned());
+        for id in (CONTAINERS..2 * CONTAINERS).map(|number| format!("{number:064x}")) {
+            engine.change(&id, Some(container(&id, json!({"Running": true, "Health": {"Status": "healthy"}}), draws)));
+        }
+        KernelWait::after(draws.millis(1..500)).await;
+        cluster.nodes.crash(AGENT, Crash::Power);
+        return cluster.nodes.restart(AGENT);
+    }
+    tell("all containers get another port, and soon their old one back without an event".to_owned());
+    let before = engine.containers();
+    for (id, mut container) in before.clone() {
+        container["NetworkSettings"]["Ports"]["80/tcp"][0]["HostPort"] = json!("9000");
+        engine.change(&id, Some(container));
+    }
+    KernelWait::after(draws.millis(1..2_000)).await;
+    before.into_iter().for_each(|(id, container)| engine.change_silently(&id, container));
+}
+
+fn crash_or_restart(cluster: &Cluster<WholeAgent>, draws: &mut Draws) {
+    match cluster.nodes.condition(AGENT) {
+        Condition::Dead => cluster.nodes.restart(AGENT),
+        _ => cluster.nodes.crash(AGENT, if draws.chance(300_000) { Crash::Power } else { Crash::Process }),
+    }
+}
+
+/// A container starts, changes or ends.
+fn change(engine: &Engine, draws: &mut Draws) {
+    let id = format!("{:064x}", draws.below(CONTAINERS));
+    let state = match draws.below(7) {
+        0 => return engine.change(&id, None),
+        1 => json!({"Running": false, "ExitCode": 1}),
+        2 => json!({"Running": true, "Paused": true}),
+        3 => json!({"Running": true, "Health": {"Status": "unhealthy", "Log": [{"Output": "no"}]}}),
+        4 => json!({"Running": true, "Health": {"Status": "healthy"}}),
+        _ => json!({"Running": true}),
+    };
+    engine.change(&id, Some(container(&id, state, draws)));
+}
+
+fn container(id: &str, state: Value, draws: &mut Draws) -> Value {
+    json!({
+        "Id": id,
+        "Name": format!("/c{}-{}", &id[62..], draws.below(2)),
+        "State": state,
+        "Config": {"Image": "web", "Env": [format!("SERVICE_ZONE={}", &id[62..])], "Labels": null},
+        "HostConfig": {"NetworkMode": "default"},
+        "NetworkSettings": {"Ports": {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": (8000 + draws.below(3)).to_string()}]}},
+    })
+}
+
+fn expected(engine: &Engine, agent: &WholeAgent) -> Registrations {
+    let options = RegistrarOptions {
+        rules: ContainerRules::default(),
+        host: AGENT.to_string(),
+        host_address: AGENT.ip(),
+        registrar: agent.0.node_id().to_string(),
+        scripts: HostScripts::Refused,
+    };
+    let containers = engine.containers().into_values().map(|container| serde_json::from_value::<Container>(container).expect("is one"));
+    let services = containers.filter(Container::is_up).flat_map(|container| services_of(&container, None, &options));
+    let shown = services.map(|service| {
+        let says = service.docker_says.as_ref().map(|says| says.status.as_str().to_owned());
+        (service.definition.spec.id.clone(), (service.signature().to_owned(), says))
+    });
+    shown.collect()
+}
+
+/// What the agent says is registered; `None` if it does not.
+async fn ask(session: &mut Session) -> Option<Registrations> {
+    let services = json_of(session, "/v1/agent/services").await?;
+    let checks = json_of(session, "/v1/agent/checks").await?;
+    let shown = services.as_object()?.iter().map(|(id, service)| {
+        let signature = service["Meta"]["docker-registration"].as_str().unwrap_or_default().to_owned();
+        let says = checks[docker_check_id(id)]["Status"].as_str().map(str::to_owned);
+        (id.clone(), (signature, says))
+    });
+    Some(shown.collect())
+}
+
+async fn json_of(session: &mut Session, path: &str) -> Option<Value> {
+    let answer = session.ask(Method::GET, path, Bytes::new(), Duration::from_secs(10)).await.ok()?;
+    serde_json::from_slice(&answer.body).ok()
+}

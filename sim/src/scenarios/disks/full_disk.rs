@@ -1,0 +1,103 @@
+//! One or three servers on small disks, and somebody who writes large values over a few keys. Ten times as much is
+//! written as a disk holds of log, so a server has to give its log up again and again, while it is killed and its
+//! machine loses power. What was acknowledged must be there, and writes must come back by themselves.
+
+use super::{USER, ask, now, plan, until};
+use crate::harness::cluster::Cluster;
+use crate::harness::findings::Findings;
+use crate::harness::real_agent::WholeAgent;
+use crate::record::fault::Crash;
+use crate::record::prng::Draws;
+use crate::record::{Violation, Who};
+use crate::world;
+use crate::world::runtime::KernelWait;
+use bytes::Bytes;
+use hyper::Method;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Bytes of a value.
+const VALUE: usize = 400_000;
+/// Keys written over and over.
+const KEYS: u64 = 3;
+/// Writes that have to be acknowledged.
+const WRITES: u64 = 220;
+/// How long a user waits for an answer.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// How long writes may be refused at a stretch, with a crash in it.
+const COMES_BACK_WITHIN: Duration = Duration::from_secs(45);
+
+/// Numbers of the writes of one key.
+#[derive(Debug, Clone, Copy, Default)]
+struct Written {
+    acknowledged: u64,
+    tried: u64,
+}
+
+/// Plays the run of this world's seed.
+pub async fn full_disk() -> Findings {
+    let mut draws = Draws::new(world::with(|w| w.seed), "full-disk", 0);
+    let servers = *draws.pick(&[1, 3]);
+    let cluster = Cluster::<WholeAgent>::start(&plan(servers));
+    for n in 1..=servers {
+        world::with(|w| w.host(Who(n)).platter.hardware.capacity = draws.within(36 << 20..64 << 20));
+    }
+    let (mut keys, mut violations) = (BTreeMap::<u64, Written>::new(), Vec::new());
+    let (mut acknowledged, mut refused, mut crashes) = (0, 0, 0);
+    let mut last_acknowledged = now();
+    while acknowledged < WRITES {
+        if now() - last_acknowledged > COMES_BACK_WITHIN.as_nanos() as u64 {
+            let says = format!("no write was acknowledged for {COMES_BACK_WITHIN:?} after {acknowledged} of them, {refused} were refused");
+            violations.push(Violation { id: "F1-writes-come-back", says, at: now() });
+            return Findings {
+                violations,
+                counts: BTreeMap::from([("acknowledged", acknowledged), ("refused", refused), ("crashes", crashes)]),
+            };
+        }
+        if draws.chance(30_000) {
+            let who = Who(draws.within(1..u64::from(servers) + 1) as u8);
+            cluster.nodes.crash(who, *draws.pick(&[Crash::Process, Crash::Power]));
+            KernelWait::after(draws.duration(&(Duration::ZERO..Duration::from_secs(2)))).await;
+            cluster.nodes.restart(who);
+            crashes += 1;
+        }
+        let (key, to) = (draws.below(KEYS), Who(draws.within(1..u64::from(servers) + 1) as u8));
+        let written = keys.entry(key).or_default();
+        written.tried += 1;
+        let mut value = written.tried.to_be_bytes().to_vec();
+        value.resize(VALUE, b'x');
+        match ask(&cluster, to, Method::PUT, &format!("/v1/kv/{key}"), value.into(), TIMEOUT).await {
+            Some(answer) if answer.status == 200 => {
+                written.acknowledged = written.tried;
+                acknowledged += 1;
+                last_acknowledged = now();
+            }
+            Some(_) | None => {
+                refused += 1;
+                KernelWait::after(Duration::from_millis(200)).await;
+            }
+        }
+    }
+    until(COMES_BACK_WITHIN, || cluster.leader().is_some()).await;
+    for (key, written) in keys {
+        violations.extend(lost(&cluster, key, written).await);
+    }
+    Findings { violations, counts: BTreeMap::from([("acknowledged", acknowledged), ("refused", refused), ("crashes", crashes)]) }
+}
+
+/// Reads a key back: it must hold the last value acknowledged, or one that was tried later.
+async fn lost(cluster: &Cluster<WholeAgent>, key: u64, written: Written) -> Option<Violation> {
+    let end = now() + COMES_BACK_WITHIN.as_nanos() as u64;
+    while now() < end {
+        let answer = ask(cluster, Who(1), Method::GET, &format!("/v1/kv/{key}?raw"), Bytes::new(), TIMEOUT).await;
+        let Some(answer) = answer.filter(|answer| matches!(answer.status, 200 | 404)) else {
+            KernelWait::after(Duration::from_millis(500)).await;
+            continue;
+        };
+        let found = answer.body.first_chunk::<8>().map_or(0, |number| u64::from_be_bytes(*number));
+        let is_kept = (written.acknowledged..=written.tried).contains(&found);
+        let says = format!("key {key} holds write {found}, but {} was acknowledged to {USER}", written.acknowledged);
+        return (!is_kept).then(|| Violation { id: "F4-acknowledged-is-kept", says, at: now() });
+    }
+    Some(Violation { id: "F5-reads-go-on", says: format!("key {key} could not be read"), at: now() })
+}

@@ -1,0 +1,35 @@
+//! What happens to a server's log on its disk: it fills the disk, it is cut short, a snapshot replaces it just before a
+//! power loss.
+
+mod cut_log;
+mod full_disk;
+mod replaced_log;
+
+pub use cut_log::{cut_log, rotten_log};
+pub use full_disk::full_disk;
+pub use replaced_log::replaced_log;
+
+use crate::harness::cluster::Cluster;
+use crate::harness::http::{Answer, Session};
+use crate::harness::real_agent::WholeAgent;
+use crate::harness::script::until;
+use crate::plan::Plan;
+use crate::record::Who;
+use crate::world::now;
+use bytes::Bytes;
+use hyper::Method;
+use std::time::Duration;
+
+/// Where users are.
+const USER: Who = Who(101);
+
+fn plan(servers: u8) -> Plan {
+    crate::harness::script::plan(&(1..=servers).map(Who).collect::<Vec<_>>(), &[], &[USER])
+}
+
+/// A user asks an agent; `None` without an answer in time.
+async fn ask(cluster: &Cluster<WholeAgent>, to: Who, method: Method, path: &str, body: Bytes, patience: Duration) -> Option<Answer> {
+    let path = path.to_owned();
+    let asking = cluster.nodes.spawn(USER, async move { Session::new(to.addr(8500)).ask(method, &path, body, patience).await.ok() });
+    asking.await.expect("users' machines have no faults")
+}

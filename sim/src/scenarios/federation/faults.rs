@@ -1,0 +1,124 @@
+//! What happens to the links and to whole datacenters.
+
+use super::{DATACENTERS, SPARES, servers_of, ways};
+use crate::harness::cluster::{Agent, Cluster};
+use crate::harness::real_agent::WholeAgent;
+use crate::harness::script::tell;
+use crate::invariants::federation::{WanHistory, WanTrouble};
+use crate::record::Who;
+use crate::record::fault::Crash;
+use crate::record::prng::Draws;
+use crate::world::runtime::KernelWait;
+use crate::world::{self, now};
+use std::sync::Mutex;
+use std::time::Duration;
+
+/// One run's fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WanFault {
+    /// A datacenter is cut off from both others.
+    FullCut,
+    /// What one datacenter sends to another is lost.
+    OneWayCut,
+    /// Two datacenters reach only the third.
+    MissingSide,
+    /// A link comes and goes every few seconds.
+    Flapping,
+    /// The leader of a datacenter is frozen, later all its servers.
+    Frozen,
+    /// The primary is cut off for so many minutes, until gossip has forgotten it.
+    PrimaryGone(u64),
+    /// All servers of dc2 start again at other addresses.
+    Moved,
+    /// Leaders on both sides die while ACLs are copied.
+    NewLeaders,
+}
+
+struct Saboteur<'a> {
+    cluster: &'a Cluster<WholeAgent>,
+    history: &'a Mutex<WanHistory>,
+}
+
+impl WanFault {
+    pub(super) const BY_SEED: [WanFault; 8] = [
+        WanFault::Frozen,
+        WanFault::Flapping,
+        WanFault::FullCut,
+        WanFault::OneWayCut,
+        WanFault::MissingSide,
+        WanFault::Moved,
+        WanFault::NewLeaders,
+        WanFault::PrimaryGone(4),
+    ];
+
+    pub(super) async fn strike_and_heal(self, cluster: &Cluster<WholeAgent>, history: &Mutex<WanHistory>, draws: &mut Draws) {
+        let (saboteur, one) = (Saboteur { cluster, history }, *draws.pick(&DATACENTERS));
+        let (other, lasts) = (one % 3 + 1, draws.millis(5_000..60_000));
+        match self {
+            WanFault::FullCut => saboteur.cut(&all_ways_of(one), lasts).await,
+            WanFault::OneWayCut => saboteur.cut(&[(one, other)], lasts).await,
+            WanFault::MissingSide => saboteur.cut(&[(one, other), (other, one)], lasts).await,
+            WanFault::PrimaryGone(minutes) => saboteur.cut(&all_ways_of(1), Duration::from_secs(minutes * 60)).await,
+            WanFault::Flapping => {
+                for _ in 0..8 {
+                    saboteur.cut(&[(one, other), (other, one)], draws.millis(200..2_500)).await;
+                    KernelWait::after(draws.millis(500..3_000)).await;
+                }
+            }
+            WanFault::Frozen => {
+                saboteur.freeze(WanTrouble::OneFrozen(one), saboteur.leader_of(one).as_slice(), Duration::from_secs(3)).await;
+                KernelWait::after(Duration::from_secs(3)).await;
+                saboteur.freeze(WanTrouble::Away(one), &servers_of(one), lasts / 3).await;
+            }
+            WanFault::Moved => saboteur.move_second(lasts / 3).await,
+            WanFault::NewLeaders => {
+                for datacenter in [2, 1, 3, 2] {
+                    let Some(leader) = saboteur.leader_of(datacenter) else { continue };
+                    cluster.nodes.crash(leader, *draws.pick(&[Crash::Process, Crash::Power]));
+                    saboteur.during(&[WanTrouble::Election(datacenter)], draws.millis(2_000..5_000)).await;
+                    cluster.nodes.restart(leader);
+                }
+            }
+        }
+    }
+}
+
+fn all_ways_of(one: u8) -> Vec<(u8, u8)> {
+    DATACENTERS.into_iter().filter(|other| *other != one).flat_map(|other| [(one, other), (other, one)]).collect()
+}
+
+impl Saboteur<'_> {
+    async fn during(&self, troubles: &[WanTrouble], lasts: Duration) {
+        tell(format!("{troubles:?} for {lasts:?}"));
+        let time = now()..now() + lasts.as_nanos() as u64;
+        self.history.lock().expect("no panic while held").troubles.extend(troubles.iter().map(|trouble| (*trouble, time.clone())));
+        KernelWait::after(lasts).await;
+    }
+
+    async fn cut(&self, links: &[(u8, u8)], lasts: Duration) {
+        let all = || links.iter().flat_map(|(from, to)| ways(*from, *to));
+        world::with(|w| all().for_each(|(from, to)| w.weather.cut(from, to)));
+        self.during(&links.iter().map(|(from, to)| WanTrouble::Cut(*from, *to)).collect::<Vec<_>>(), lasts).await;
+        world::with(|w| all().for_each(|(from, to)| w.weather.mend(from, to)));
+    }
+
+    async fn freeze(&self, trouble: WanTrouble, servers: &[Who], lasts: Duration) {
+        servers.iter().for_each(|who| self.cluster.nodes.freeze(*who));
+        self.during(&[trouble], lasts).await;
+        servers.iter().for_each(|who| self.cluster.nodes.thaw(*who));
+    }
+
+    async fn move_second(&self, lasts: Duration) {
+        servers_of(2).into_iter().for_each(|who| self.cluster.nodes.crash(who, Crash::Process));
+        self.during(&[WanTrouble::Away(2)], lasts).await;
+        for (old, new) in servers_of(2).into_iter().zip(SPARES) {
+            world::with(|w| w.host(new).platter = w.host(old).platter.clone());
+            self.cluster.nodes.restart(new);
+        }
+        self.during(&[WanTrouble::Election(2)], Duration::from_secs(15)).await;
+    }
+
+    fn leader_of(&self, datacenter: u8) -> Option<Who> {
+        servers_of(datacenter).into_iter().find(|who| self.cluster.agent(*who).is_some_and(|agent| agent.leads().is_some()))
+    }
+}

@@ -1,0 +1,56 @@
+//! G12: a question to all members brings one answer of each at most, and none after its end.
+
+use super::{SECOND, SUBJECT};
+use crate::scenarios::gossip_scale::world::World;
+use muster::gossip::{GossipInput, GossipOutput, QuestionReply, QuestionSpec};
+use std::collections::BTreeSet;
+
+const MEMBERS: usize = 8;
+
+pub(super) fn play(seed: u64) -> Result<(), String> {
+    let mut world = World::formed(seed, MEMBERS);
+    world.link.duplicates = 0.5;
+    let (payload, scope) = Default::default();
+    let ask = QuestionSpec { name: "load".to_owned(), payload, scope, patience: Some(3 * SECOND), relays: 2, until: 100 };
+    world.input(SUBJECT, GossipInput::Ask { ticket: 1, id: seed.into(), ask });
+    world.run_for(SECOND);
+    let asked =
+        world.replies.iter().find_map(|reply| if let GossipOutput::Asked(question) = reply { Some(question.clone()) } else { None });
+    let question = asked.ok_or("nobody has heard the question")?;
+    for member in 0..MEMBERS {
+        world.input(member, GossipInput::Say { question: question.clone(), word: QuestionReply::Answer("1".into()) });
+        world.run_for(SECOND / 2);
+    }
+    judge(&world.replies)
+}
+
+fn judge(replies: &[GossipOutput]) -> Result<(), String> {
+    let (mut answered, mut is_over) = (BTreeSet::new(), false);
+    for reply in replies {
+        match reply {
+            GossipOutput::Said { by, .. } if is_over => return Err(format!("the answer of {by} came after the question's end")),
+            GossipOutput::Said { by, word: QuestionReply::Answer(_), .. } if !answered.insert(by) => {
+                return Err(format!("the answer of {by} came twice"));
+            }
+            GossipOutput::Finished { .. } => is_over = true,
+            _ => {}
+        }
+    }
+    if is_over && !answered.is_empty() { Ok(()) } else { Err("the question had no answer, or no end".to_owned()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::judge;
+    use crate::scenarios::gossip_scale::world::name_of;
+    use muster::gossip::{GossipOutput, QuestionReply, QuestionResult};
+
+    #[test]
+    fn a_second_and_a_late_answer_are_wrong() {
+        let said = |by| GossipOutput::Said { ticket: 1, by: name_of(by), word: QuestionReply::Answer("1".into()) };
+        let end = || GossipOutput::Finished { ticket: 1, tally: QuestionResult { members: 2, silent: Vec::new() } };
+        assert_eq!(judge(&[said(0), said(1), end()]), Ok(()));
+        assert!(judge(&[said(0), said(0), end()]).unwrap_err().contains("twice"));
+        assert!(judge(&[said(0), end(), said(1)]).unwrap_err().contains("after"));
+    }
+}

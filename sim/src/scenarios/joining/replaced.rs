@@ -1,0 +1,131 @@
+//! Nodes that come back anew, and others that claim a living one's name.
+
+use super::is_one_cluster;
+use crate::harness::cluster::Cluster;
+use crate::harness::findings::Findings;
+use crate::harness::real_agent::WholeAgent;
+use crate::harness::recovery::Inspected;
+use crate::harness::script::{configure, cut, insist, mend, plan, tell, until};
+use crate::record::fault::Crash;
+use crate::record::observation::Liveness;
+use crate::record::prng::Draws;
+use crate::record::{Violation, Who};
+use crate::world::runtime::KernelWait;
+use crate::world::{self, now};
+use hyper::Method;
+use muster::model::CheckStatus;
+use muster::state::checks::SERF_HEALTH;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The agents at first, and the machines on which others take their places: a server's, then those of client agents.
+const SERVERS: [Who; 3] = [Who(1), Who(2), Who(3)];
+const CLIENTS: [Who; 2] = [Who(11), Who(12)];
+const NEW_SERVER: Who = Who(4);
+const NEW_CLIENTS: [Who; 3] = [Who(21), Who(22), Who(23)];
+
+/// How long the whole may take to come together.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// A node whose predecessor is known to be dead serves within this time.
+const SERVES_WITHIN: Duration = Duration::from_secs(10);
+/// How long a member is cut off while its name is claimed: it counts as failed for most of that, but nobody knows that
+/// it is dead.
+const CUT: Duration = Duration::from_secs(25);
+
+/// Whoever plays a part in the run.
+struct Stage {
+    cluster: Cluster<WholeAgent>,
+    violations: Vec<Violation>,
+}
+
+/// Kills and replaces client agents and a server, and has the name of a member claimed that is only cut off.
+pub async fn replaced() -> Findings {
+    let mut draws = Draws::new(world::with(|w| w.seed), "replaced", 0);
+    let servers = [&SERVERS[..], &[NEW_SERVER]].concat();
+    servers.iter().for_each(|who| configure(*who, "bootstrap_expect", json!(SERVERS.len())));
+    let cluster = Cluster::<WholeAgent>::start(&plan(&servers, &[&CLIENTS[..], &NEW_CLIENTS].concat(), &[]));
+    // Nothing has run yet: the new machines start when their time comes.
+    [NEW_SERVER].iter().chain(&NEW_CLIENTS).for_each(|who| cluster.nodes.crash(*who, Crash::Process));
+    let mut stage = Stage { cluster, violations: Vec::new() };
+    let up = until(TIMEOUT, || is_one_cluster(&stage.cluster, &SERVERS) && CLIENTS.iter().all(|who| stage.serves(*who, *who))).await;
+    if !up {
+        stage.broken("J2-replaced-in-time", "the cluster did not come up".to_owned());
+        return Findings { violations: stage.violations, counts: BTreeMap::new() };
+    }
+    // One after the other under the same name.
+    stage.replace(CLIENTS[0], CLIENTS[0], NEW_CLIENTS[0], &mut draws).await;
+    stage.replace(CLIENTS[0], NEW_CLIENTS[0], NEW_CLIENTS[1], &mut draws).await;
+    stage.claim_of_the_living(CLIENTS[1], NEW_CLIENTS[2], &mut draws).await;
+    let dead = *draws.pick(&SERVERS);
+    stage.replace(dead, dead, NEW_SERVER, &mut draws).await;
+    let left: Vec<Who> = SERVERS.iter().copied().filter(|who| *who != dead).chain([NEW_SERVER]).collect();
+    if !until(TIMEOUT, || is_one_cluster(&stage.cluster, &left)).await {
+        stage.broken("J2-replaced-in-time", format!("{NEW_SERVER} has not taken the seat of {dead}"));
+    }
+    Findings { violations: stage.violations, counts: BTreeMap::from([("replaced", 3), ("claimed", 1)]) }
+}
+
+impl Stage {
+    fn broken(&mut self, id: &'static str, says: String) {
+        self.violations.push(Violation { id, says, at: now() });
+    }
+
+    /// Whether everybody knows the member called `name` at `place` and nowhere else, and the catalog lists it there as
+    /// healthy.
+    fn serves(&self, name: Who, place: Who) -> bool {
+        let agents = self.cluster.agents();
+        let known = agents.values().all(|agent| agent.view().get(&place) == Some(&Liveness::Alive));
+        let listed = self.cluster.leader().and_then(|leader| agents.get(&leader)?.0.raft().map(|raft| raft.view())).is_some_and(|view| {
+            let at = view.state.nodes().get(&name.to_string()).map(|node| node.spec.address.clone());
+            let health = view.state.checks().get(&name.to_string(), SERF_HEALTH).map(|check| check.status().clone());
+            at == Some(place.ip().to_string()) && health.is_some_and(|status| status == CheckStatus::Passing)
+        });
+        known && listed
+    }
+
+    /// The agent called `name` on `old` is killed, and a new one with an empty disk starts on `new` under its name.
+    async fn replace(&mut self, name: Who, old: Who, new: Who, draws: &mut Draws) {
+        configure(new, "node_name", json!(name.to_string()));
+        self.cluster.nodes.crash(old, Crash::Process);
+        KernelWait::after(Duration::from_millis(draws.within(20..3_000))).await;
+        self.cluster.nodes.restart(new);
+        if !until(SERVES_WITHIN, || self.serves(name, new)).await {
+            self.broken("J2-replaced-in-time", format!("{name} is dead on {old}, and not served from {new} after {SERVES_WITHIN:?}"));
+        }
+    }
+
+    /// `living` is cut off, and another node claims its name meanwhile: it has to keep it.
+    async fn claim_of_the_living(&mut self, living: Who, claimant: Who, draws: &mut Draws) {
+        let others: Vec<Who> = self.cluster.nodes.everyone().into_iter().filter(|who| *who != living).collect();
+        cut(living, &others);
+        KernelWait::after(Duration::from_millis(draws.within(20..3_000))).await;
+        let follows_member = draws.chance(500_000);
+        if follows_member {
+            self.cluster.nodes.restart(claimant);
+            until(SERVES_WITHIN, || self.cluster.agent(SERVERS[0]).is_some_and(|agent| agent.view().contains_key(&claimant))).await;
+            self.cluster.nodes.crash(claimant, Crash::Process);
+            world::with(|w| w.exchange_disk(claimant));
+        }
+        tell(format!("{claimant} gets an empty disk and the name of {living}"));
+        configure(claimant, "node_name", json!(living.to_string()));
+        self.cluster.nodes.restart(claimant);
+        // At the address of a member that has just died it hears gossip, and learns of servers although it is refused.
+        for server in SERVERS.into_iter().filter(|_| follows_member) {
+            KernelWait::after(Duration::from_millis(200)).await;
+            drop(insist(server, Method::PUT, "/v1/agent/tags", &json!({"Set": {"zone": "b"}})).await);
+        }
+        KernelWait::after(CUT).await;
+        let mut agents = self.cluster.agents().into_iter().filter(|(who, _)| *who != claimant);
+        if let Some((by, _)) = agents.find(|(_, agent)| agent.view().get(&claimant) == Some(&Liveness::Alive)) {
+            self.broken("J3-living-keep-their-names", format!("{living} is cut off, and to {by} its name is {claimant}'s"));
+        }
+        mend(living, &others);
+        // It goes on claiming for a while.
+        KernelWait::after(Duration::from_millis(draws.within(0..10_000))).await;
+        self.cluster.nodes.crash(claimant, Crash::Process);
+        if !until(TIMEOUT, || self.serves(living, living)).await {
+            self.broken("J3-living-keep-their-names", format!("{living} was cut off for {CUT:?}, and has not got its name back"));
+        }
+    }
+}

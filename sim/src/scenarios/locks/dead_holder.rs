@@ -1,0 +1,186 @@
+//! The scenario of a machine that dies with locks: sessions that stand on the health of their node end with it,
+//! whatever other checks their programs named, and whoever waits for such a lock gets it with the first request after
+//! waking. No other session ends.
+
+use crate::harness::cluster::Cluster;
+use crate::harness::findings::Findings;
+use crate::harness::real_agent::WholeAgent;
+use crate::harness::workload::{Connection, Reply};
+use crate::record::fault::Crash;
+use crate::record::prng::Draws;
+use crate::record::{Violation, Who};
+use crate::world::now;
+use crate::world::runtime::{KernelWait, Sim};
+use hyper::Method;
+use muster::runtime::sleep;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long an answer is waited for that does not wait for news.
+const TIMEOUT: Duration = Duration::from_secs(9);
+/// How often a program tries to get its session and its lock, and the pause between: the cluster has to form first.
+const ATTEMPTS: u32 = 80;
+const PAUSE: Duration = Duration::from_millis(500);
+/// How long a machine may be dead before its locks are free: its death has to be found out, and believed.
+const WITHIN: Duration = Duration::from_secs(40);
+
+/// Whether a session ends when its node dies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Ends {
+    WithItsNode,
+    Never,
+}
+
+/// The ways to ask for a session's checks. `own` is a check that its program keeps passing.
+const ASKED: &[(&str, Ends)] = &[
+    (r#"{"LockDelay":"1ms"}"#, Ends::WithItsNode),
+    (r#"{"LockDelay":"1ms","Checks":["own"]}"#, Ends::WithItsNode),
+    (r#"{"LockDelay":"1ms","Checks":["own"],"NodeChecks":["serfHealth"]}"#, Ends::WithItsNode),
+    (r#"{"LockDelay":"1ms","Checks":null}"#, Ends::Never),
+    (r#"{"LockDelay":"1ms","NodeChecks":["own"]}"#, Ends::Never),
+];
+
+/// What came of waiting for a lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Waited {
+    /// The holder kept it all the time.
+    InVain,
+    /// It became free, and the first request got it.
+    Got,
+    /// It became free, and the first request was refused.
+    Refused,
+    /// Nobody knows: a request was not answered.
+    Unknown,
+}
+
+/// Plays the run of this world's seed.
+pub async fn dead_holder() -> Findings {
+    let plan = crate::harness::script::drawn_plan();
+    let cluster = Cluster::<WholeAgent>::start(&plan);
+    let mut draws = Draws::new(plan.seed, "dead-holder", 0);
+    let doomed = *draws.pick(&plan.clients);
+    let mut holders = Vec::new();
+    for (number, (asked, ends)) in ASKED.iter().enumerate() {
+        let machine = if draws.chance(750_000) { doomed } else { *draws.pick(&plan.clients) };
+        let due = if machine == doomed { *ends } else { Ends::Never };
+        let holding = cluster.nodes.spawn(plan.users[0], hold(machine, number, asked));
+        holders.push((*asked, due, holding));
+    }
+    let (mut taken, mut violations) = (Vec::new(), Vec::new());
+    for (asked, due, holding) in holders {
+        match holding.await.expect("users' machines have no faults") {
+            Some(held) => taken.push((asked, due, held)),
+            None => violations.push(Violation {
+                id: "L8-dead-node-lets-go",
+                says: format!("there was no lock to be had with {asked}"),
+                at: now(),
+            }),
+        }
+    }
+    // Only once all are taken: how long is waited counts from here.
+    let mut waiting = Vec::new();
+    for (asked, due, held) in taken {
+        let server = *draws.pick(&plan.servers);
+        waiting.push((asked, due, cluster.nodes.spawn(plan.users[1], wait(server, held))));
+    }
+    KernelWait::after(Duration::from_secs(3)).await;
+    cluster.nodes.crash(doomed, Crash::Power);
+    let mut counts = BTreeMap::from([("free", 0), ("kept", 0), ("unknown", 0)]);
+    for (asked, due, waiting) in waiting {
+        let waited = waiting.await.expect("users' machines have no faults");
+        violations.extend(judge(asked, due, waited, now()));
+        let what = match waited {
+            Waited::Got | Waited::Refused => "free",
+            Waited::InVain => "kept",
+            Waited::Unknown => "unknown",
+        };
+        *counts.entry(what).or_default() += 1;
+    }
+    Findings { violations, counts }
+}
+
+fn judge(asked: &str, due: Ends, waited: Waited, at: u64) -> Option<Violation> {
+    let (id, says) = match (due, waited) {
+        (_, Waited::Unknown) | (Ends::WithItsNode, Waited::Got) | (Ends::Never, Waited::InVain) => return None,
+        (Ends::WithItsNode, Waited::InVain) => ("L8-dead-node-lets-go", "keeps its lock although its machine is dead"),
+        (Ends::WithItsNode, Waited::Refused) => ("L9-first-try", "lost its lock, and who was woken by that was refused it"),
+        (Ends::Never, Waited::Got | Waited::Refused) => ("L8-dead-node-lets-go", "lost its lock although nothing it stands on failed"),
+    };
+    Some(Violation { id, says: format!("the session of {asked} {says}"), at })
+}
+
+/// A lock that somebody has.
+struct Held {
+    key: String,
+    /// When it was taken.
+    index: u64,
+}
+
+/// Takes a lock with a session of `machine`.
+async fn hold(machine: Who, number: usize, asked: &'static str) -> Option<Held> {
+    let mut agent = Connection::new(machine);
+    let own = json!({"Name": "own", "TTL": "1h", "Status": "passing"}).to_string();
+    for attempt in 0..ATTEMPTS {
+        sleep::<Sim>(PAUSE).await;
+        if ask(&mut agent, Method::PUT, "/v1/agent/check/register", &own).await.is_none() {
+            continue;
+        }
+        let Some(session) = create(&mut agent, asked).await else { continue };
+        // An attempt without an answer may have taken its key for good.
+        let key = format!("held/{number}-{attempt}");
+        if take(&mut agent, &key, &session).await == Some(true) {
+            let index = index(&ask(&mut agent, Method::GET, &format!("/v1/kv/{key}"), "").await?)?;
+            return Some(Held { key, index });
+        }
+    }
+    None
+}
+
+/// Waits until the lock is free, and asks for it at once.
+async fn wait(server: Who, held: Held) -> Waited {
+    let mut agent = Connection::new(server);
+    let Some(session) = create(&mut agent, r#"{"Checks":null,"LockDelay":"1ms"}"#).await else { return Waited::Unknown };
+    let path = format!("/v1/kv/{}?index={}&wait={}s", held.key, held.index, WITHIN.as_secs());
+    let Ok(woken) = agent.ask(Method::GET, &path, "".into(), WITHIN * 2).await else { return Waited::Unknown };
+    if index(&woken).is_none_or(|index| index <= held.index) {
+        return Waited::InVain;
+    }
+    match take(&mut agent, &held.key, &session).await {
+        Some(true) => Waited::Got,
+        Some(false) => Waited::Refused,
+        None => Waited::Unknown,
+    }
+}
+
+async fn create(agent: &mut Connection, asked: &str) -> Option<String> {
+    let made = ask(agent, Method::PUT, "/v1/session/create", asked).await?;
+    serde_json::from_slice::<Value>(&made.body).ok()?["ID"].as_str().map(str::to_owned)
+}
+
+async fn take(agent: &mut Connection, key: &str, session: &str) -> Option<bool> {
+    let took = ask(agent, Method::PUT, &format!("/v1/kv/{key}?acquire={session}"), "x").await?;
+    Some(took.body.trim_ascii() == b"true")
+}
+
+async fn ask(agent: &mut Connection, method: Method, path: &str, body: &str) -> Option<Reply> {
+    agent.ask(method, path, body.to_owned().into(), TIMEOUT).await.ok().filter(|reply| reply.status == 200)
+}
+
+fn index(reply: &Reply) -> Option<u64> {
+    reply.headers.get("x-consul-index")?.to_str().ok()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Ends, Waited, judge};
+
+    #[test]
+    fn a_dead_machine_that_keeps_a_lock_is_blamed_and_so_is_a_refusal_after_waking() {
+        let of = |due, waited| judge("{}", due, waited, 0).map(|violation| violation.id);
+        assert_eq!([of(Ends::WithItsNode, Waited::Got), of(Ends::Never, Waited::InVain), of(Ends::Never, Waited::Unknown)], [None; 3]);
+        assert_eq!(of(Ends::WithItsNode, Waited::InVain), Some("L8-dead-node-lets-go"));
+        assert_eq!(of(Ends::Never, Waited::Got), Some("L8-dead-node-lets-go"));
+        assert_eq!(of(Ends::WithItsNode, Waited::Refused), Some("L9-first-try"));
+    }
+}

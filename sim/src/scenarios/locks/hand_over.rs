@@ -1,0 +1,111 @@
+//! The scenario of a `muster lock` that is killed: its guard releases the lock, also while a server restarts, and a
+//! waiter has it long before TTL or lock-delay could be over. All requests are made by the product's code. The
+//! simulator has no processes, so that the command has ended by then is left to `tests/process/`.
+
+use crate::harness::cluster::Cluster;
+use crate::harness::findings::Findings;
+use crate::harness::real_agent::WholeAgent;
+use crate::harness::workload::Connection;
+use crate::plan::Plan;
+use crate::record::fault::Crash;
+use crate::record::prng::Draws;
+use crate::record::{Violation, Who};
+use crate::world::now;
+use crate::world::runtime::{KernelWait, Sim};
+use muster::cli::{AgentTransport, HttpRequest, HttpResponse, LockContender};
+use muster::runtime::sleep;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use std::{fmt, io};
+
+/// Both are longer than a hand-over may take: only a release can make it in time.
+const TTL: Duration = Duration::from_secs(3600);
+const LOCK_DELAY: Duration = Duration::from_secs(60);
+/// How long a contender waits for the lock.
+const TIMEOUT: Duration = Duration::from_secs(50);
+/// How long a hand-over may take without faults, and while a server restarts.
+const CALM: Duration = Duration::from_secs(5);
+const TROUBLED: Duration = Duration::from_secs(40);
+/// How often a session is asked for: the cluster has to form first.
+const ATTEMPTS: u32 = 80;
+
+/// The way to the agent of a simulated machine.
+#[derive(Clone)]
+struct SimTransport(Who);
+
+impl fmt::Display for SimTransport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.0)
+    }
+}
+
+impl AgentTransport for SimTransport {
+    type Runtime = Sim;
+
+    async fn send(&self, request: HttpRequest, patience: Duration) -> io::Result<HttpResponse> {
+        let method = request.method.parse().map_err(io::Error::other)?;
+        let reply = Connection::new(self.0).ask(method, &request.target, request.body.into(), patience).await;
+        let reply = reply.map_err(|silence| io::Error::other(format!("{silence:?}")))?;
+        let index = reply.headers.get("x-consul-index").and_then(|index| index.to_str().ok()?.parse().ok());
+        Ok(HttpResponse { status: reply.status, index, body: reply.body.to_vec(), ..HttpResponse::default() })
+    }
+}
+
+/// Plays the run of this world's seed.
+pub async fn hand_over() -> Findings {
+    let plan = crate::harness::script::drawn_plan();
+    let cluster = Cluster::<WholeAgent>::start(&plan);
+    let mut draws = Draws::new(plan.seed, "hand-over", 0);
+    let (mut violations, mut counts) = (Vec::new(), BTreeMap::new());
+    for (prefix, restarted) in [("calm", None), ("restart", Some(*draws.pick(&plan.servers)))] {
+        match round(&cluster, &plan, &mut draws, prefix, restarted).await {
+            Ok(()) => *counts.entry("hand-overs").or_default() += 1,
+            Err(why) => violations.push(Violation { id: "L10-quick-hand-over", says: format!("{prefix}: {why}"), at: now() }),
+        }
+    }
+    Findings { violations, counts }
+}
+
+/// Fills a mutex or a semaphore, has one more wait, and kills a holder.
+async fn round(
+    cluster: &Cluster<WholeAgent>,
+    plan: &Plan,
+    draws: &mut Draws,
+    prefix: &'static str,
+    restarted: Option<Who>,
+) -> Result<(), String> {
+    const SOUND: &str = "users' machines have no faults";
+    let (nodes, user, limit) = (&cluster.nodes, plan.users[0], *draws.pick(&[1, 1, 2, 3]));
+    let mut holders = Vec::new();
+    for _ in 0..limit {
+        let holder = nodes.spawn(user, contender(*draws.pick(&plan.clients), prefix, limit)).await.expect(SOUND)?;
+        let held = nodes.spawn(user, async move { holder.acquire(TIMEOUT).await.then_some(holder) });
+        holders.push(held.await.expect(SOUND).ok_or("a free lock was not to be had")?);
+    }
+    let waiter = nodes.spawn(user, contender(*draws.pick(&plan.clients), prefix, limit)).await.expect(SOUND)?;
+    let waiting = nodes.spawn(user, async move { waiter.acquire(TIMEOUT).await.then(now) });
+    KernelWait::after(Duration::from_millis(*draws.pick(&[1, 20, 3000]))).await;
+    let (killed, guard) = (now(), nodes.spawn(user, holders.remove(0).abandon()));
+    if let Some(server) = restarted {
+        // Before, between or after the guard's requests.
+        KernelWait::after(Duration::from_millis(*draws.pick(&[0, 1, 3, 10, 30]))).await;
+        nodes.crash(server, Crash::Process);
+        KernelWait::after(Duration::from_secs(2)).await;
+        nodes.restart(server);
+    }
+    guard.await.expect(SOUND).map_err(|why| format!("the guard gave up: {why}"))?;
+    let taken = waiting.await.expect(SOUND).ok_or("the waiter never got the lock")?;
+    let took = Duration::from_nanos(taken.checked_sub(killed).ok_or("the waiter got the lock while it was held")?);
+    let allowed = if restarted.is_some() { TROUBLED } else { CALM };
+    if took <= allowed { Ok(()) } else { Err(format!("the hand-over took {took:?}, more than {allowed:?}")) }
+}
+
+async fn contender(agent: Who, prefix: &'static str, limit: u64) -> Result<LockContender<SimTransport>, String> {
+    for _ in 0..ATTEMPTS {
+        if let Ok(contender) = LockContender::create(SimTransport(agent), prefix, limit, TTL, LOCK_DELAY).await {
+            return Ok(contender);
+        }
+        sleep::<Sim>(Duration::from_millis(500)).await;
+    }
+    Err("no session was to be had".to_owned())
+}

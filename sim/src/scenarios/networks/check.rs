@@ -1,0 +1,151 @@
+//! N1 to N3: requests succeed in time, blocking queries hear of changes, and followers catch up.
+
+use crate::checker::Nanos;
+use crate::harness::cluster::Cluster;
+use crate::harness::real_agent::WholeAgent;
+use crate::harness::recovery::Inspected;
+use crate::harness::script::until;
+use crate::plan::Plan;
+use crate::record::{Violation, Who};
+use crate::scenarios::joining::is_one_cluster;
+use crate::world::now;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+pub(super) const AVAILABLE: &str = "N1-available";
+const WATCH_SURVIVES: &str = "N2-watch-survives";
+pub(super) const CATCHES_UP: &str = "N3-follower-catches-up";
+
+const SECOND: Nanos = 1_000_000_000;
+/// How long a request may take, apart from its transfer.
+const SERVED_WITHIN: Nanos = 10 * SECOND;
+/// How long agents may take to leave a server. A write that went to it until then may have an unknown outcome.
+const NOTICED_WITHIN: Nanos = 3 * SECOND;
+/// A value passes a client agent, two servers and the leader, which sends it to a follower.
+const HOPS: u64 = 4;
+/// Round trips until a connection's window holds a large value.
+const SLOW_START: u64 = 6;
+
+/// What a request was for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// It is never sent twice.
+    Write,
+    /// A read or a renewal.
+    Repeatable,
+    /// A blocking query. Its time is from the change that it waited for to its answer.
+    Watch,
+}
+
+/// A request that is over.
+#[derive(Debug, Clone)]
+pub(super) struct Served {
+    pub(super) agent: Who,
+    pub(super) what: String,
+    pub(super) purpose: Purpose,
+    pub(super) time: Range<Nanos>,
+    /// Of a large value or answer; otherwise 0.
+    pub(super) bytes: u64,
+    pub(super) error: Option<String>,
+}
+
+/// What the programs of a run have asked, and when faults disrupted them.
+pub(super) struct Ledger {
+    /// Of the slowest link, in bytes a second.
+    bandwidth: u64,
+    /// Of the longest link.
+    round_trip: Nanos,
+    entries: Mutex<LedgerEntries>,
+}
+
+#[derive(Default)]
+pub(super) struct LedgerEntries {
+    served: Vec<Served>,
+    disruptions: Vec<Nanos>,
+    /// When each value of the watched key was acknowledged.
+    pub(super) changes: BTreeMap<u64, Nanos>,
+    is_closed: bool,
+}
+
+impl Ledger {
+    pub(super) fn new(plan: &Plan) -> Ledger {
+        let bandwidth = plan.links.values().map(|link| link.bandwidth.into()).min().expect("the scenario draws links");
+        let round_trip = plan.links.values().map(|link| link.round_trip.as_nanos() as Nanos).max().unwrap_or_default();
+        Ledger { bandwidth, round_trip, entries: Mutex::default() }
+    }
+
+    pub(super) fn entries(&self) -> MutexGuard<'_, LedgerEntries> {
+        self.entries.lock().expect("no panic while held")
+    }
+
+    pub(super) fn note(&self, served: Served) {
+        self.entries().served.push(served);
+    }
+
+    /// Faults begin or end. The end counts too, because a server that returns may bring a higher term.
+    pub(super) fn note_disruption(&self) {
+        self.entries().disruptions.push(now());
+    }
+
+    /// Tells the programs to end.
+    pub(super) fn close(&self) {
+        self.entries().is_closed = true;
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.entries().is_closed
+    }
+
+    fn transfer(&self, bytes: u64) -> Nanos {
+        if bytes == 0 { 0 } else { bytes * SECOND / self.bandwidth + SLOW_START * self.round_trip }
+    }
+
+    pub(super) fn counts(&self) -> BTreeMap<&'static str, u64> {
+        let entries = self.entries();
+        let count = |wanted: fn(&Served) -> bool| entries.served.iter().filter(|it| wanted(it)).count() as u64;
+        BTreeMap::from([
+            ("requests", count(|_| true)),
+            ("large", count(|it| it.bytes > 0)),
+            ("watches", count(|it| it.purpose == Purpose::Watch)),
+            ("unknown", count(|it| it.error.is_some())),
+        ])
+    }
+
+    /// The first request that failed or was late.
+    pub(super) fn violations(&self) -> Option<Violation> {
+        let entries = self.entries();
+        let overlap = |a: &Range<Nanos>, b: &Range<Nanos>| a.start <= b.end && b.start <= a.end;
+        entries.served.iter().find_map(|it| {
+            // The log is one queue, so a request also waits for the large values of others.
+            let beside = entries.served.iter().filter(|other| overlap(&other.time, &it.time));
+            let allowed = SERVED_WITHIN + beside.map(|other| HOPS * self.transfer(other.bytes)).sum::<Nanos>();
+            let was_in_flight = entries.disruptions.iter().any(|at| overlap(&(*at..*at + NOTICED_WITHIN), &it.time));
+            let (took, what) = (it.time.end - it.time.start, format!("{} through {}", it.what, it.agent));
+            let says = match &it.error {
+                Some(_) if it.purpose == Purpose::Write && was_in_flight => return None,
+                Some(error) => format!("{what} failed after {} ms: {error}", took / 1_000_000),
+                None if took > allowed => format!("{what} took {} ms, and may take {} ms", took / 1_000_000, allowed / 1_000_000),
+                None => return None,
+            };
+            Some(Violation { id: if it.purpose == Purpose::Watch { WATCH_SURVIVES } else { AVAILABLE }, says, at: it.time.end })
+        })
+    }
+}
+
+/// Waits until every server has applied what any had when the faults ended.
+pub(super) async fn catch_up(cluster: &Cluster<WholeAgent>, plan: &Plan, ledger: &Ledger) -> Result<(), String> {
+    let applied = |who: &Who| cluster.agent(*who).and_then(|agent| agent.standing()).map_or(0, |standing| standing.applied);
+    let goal = plan.servers.iter().map(applied).max().unwrap_or_default();
+    // A snapshot holds every large value, and the log behind it may hold them again.
+    let writes: u64 = ledger.entries().served.iter().filter(|it| it.purpose == Purpose::Write).map(|it| it.bytes).sum();
+    let within = Duration::from_nanos(3 * SERVED_WITHIN + HOPS * ledger.transfer(writes));
+    match until(within, || plan.servers.iter().all(|who| applied(who) >= goal) && is_one_cluster(cluster, &plan.servers)).await {
+        true => Ok(()),
+        false => {
+            let all: Vec<u64> = plan.servers.iter().map(applied).collect();
+            Err(format!("{within:?} after the faults the servers have applied {all:?} of {goal}, or follow different leaders"))
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Availability while faults last, on links and disks at the supported limits.
+//!
+//! Each round picks a core, a majority of servers that reach each other, and leaves faults outside it in force. Every
+//! client agent reaches a server of the core, so its requests have to succeed in time. The idea is that of
+//! TigerBeetle's liveness mode.
+
+mod check;
+mod faults;
+mod users;
+
+use crate::checker::rounds::Budget;
+use crate::checker::{self, Verdict};
+use crate::harness::cluster::Cluster;
+use crate::harness::findings::Findings;
+use crate::harness::real_agent::WholeAgent;
+use crate::harness::script::{insist, plan, tell, until};
+use crate::harness::workload::Recorder;
+use crate::plan::Plan;
+use crate::record::prng::Draws;
+use crate::record::{Violation, Who};
+use crate::scenarios::joining::is_one_cluster;
+use crate::world::runtime::KernelWait;
+use crate::world::{self, now};
+use check::Ledger;
+use hyper::Method;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const CLIENTS: [Who; 2] = [Who(11), Who(12)];
+const USERS: [Who; 2] = [Who(101), Who(102)];
+const ROUNDS: u64 = 3;
+/// How long a round's faults last. Longer than `rpc_hold_timeout`, so that blocking queries grow old.
+const FAULTS_LAST: Duration = Duration::from_secs(25);
+const FORMS_WITHIN: Duration = Duration::from_secs(120);
+
+/// Plays one run.
+pub async fn networks() -> Findings {
+    let (plan, fsync) = draw();
+    let cluster = Cluster::<WholeAgent>::start(&plan);
+    let set_disks = || plan.servers.iter().for_each(|who| world::with(|w| w.host(*who).platter.hardware.sync_time = fsync / 2..fsync));
+    set_disks();
+    if !until(FORMS_WITHIN, || is_one_cluster(&cluster, &plan.servers)).await {
+        let says = format!("the servers formed no cluster within {FORMS_WITHIN:?}");
+        return Findings { violations: vec![Violation { id: check::AVAILABLE, says, at: now() }], counts: BTreeMap::new() };
+    }
+    for (agent, user) in CLIENTS.into_iter().zip(USERS) {
+        let first = cluster.nodes.spawn(user, async move { insist(agent, Method::PUT, users::WATCHED, &json!(0)).await });
+        if let Err(says) = first.await.expect("users have no faults") {
+            return Findings { violations: vec![Violation { id: check::AVAILABLE, says, at: now() }], counts: BTreeMap::new() };
+        }
+    }
+
+    let (ledger, recorder) = (Arc::new(Ledger::new(&plan)), Recorder::new());
+    let programs = users::start(&cluster.nodes, plan.seed, &ledger, &recorder);
+    for round in 0..ROUNDS {
+        KernelWait::after(Duration::from_secs(3)).await;
+        faults::round(&cluster, &plan, &ledger, Draws::new(plan.seed, "round", round), &set_disks).await;
+        if let Err(says) = check::catch_up(&cluster, &plan, &ledger).await {
+            world::with(|w| w.fail(check::CATCHES_UP, says));
+            break;
+        }
+    }
+    ledger.close();
+    for program in programs {
+        program.await.expect("users have no faults");
+    }
+
+    let history = recorder.take().history;
+    let report = checker::check(&history, None, Budget::default());
+    crate::world::timeline::history(&history, &report);
+    let illegal = Violation::of_history(&report).filter(|_| report.verdict() == Verdict::Illegal);
+    Findings { violations: illegal.into_iter().chain(ledger.violations()).collect(), counts: ledger.counts() }
+}
+
+/// Machines, links and settings, and how long an `fsync` takes at most.
+fn draw() -> (Plan, Duration) {
+    let mut plan = plan(&[], &CLIENTS, &USERS);
+    let mut draws = Draws::new(plan.seed, "networks", 0);
+    plan.servers = (1..=*draws.pick(&[3, 3, 5])).map(Who).collect();
+    let (round_trip, fsync) = *draws.pick(&[(2, 4), (150, 4), (500, 4), (2, 500), (150, 500)]);
+    let fsync = Duration::from_millis(fsync);
+    plan.draw_links(Duration::from_millis(round_trip), draws.chance(500_000));
+    plan.draw_agent_settings();
+    let slowest = plan.links.values().map(|link| link.bandwidth).min().unwrap_or_default();
+    tell(format!("round trips up to {round_trip} ms, bandwidth down to {slowest} B/s, fsync up to {fsync:?}"));
+    (plan, fsync)
+}

@@ -1,0 +1,152 @@
+//! The programs: small writes now and then, reads, renewals, large values, long answers and old blocking queries.
+
+use super::check::{Ledger, Purpose, Served};
+use super::{CLIENTS, USERS};
+use crate::checker::{Action, Mode};
+use crate::harness::nodes::Nodes;
+use crate::harness::script::insist;
+use crate::harness::workload::{Asking, Connection, Recorder, Reply, Went};
+use crate::record::Who;
+use crate::record::prng::Draws;
+use crate::world::now;
+use crate::world::runtime::{JoinHandle, KernelWait};
+use bytes::Bytes;
+use hyper::Method;
+use serde_json::json;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(super) const WATCHED: &str = "/v1/kv/watched";
+const LARGE_BYTES: usize = 400_000;
+/// Large values under one prefix: together they are a long answer.
+const LARGE_KEYS: u64 = 3;
+/// The judge has the bounds. A program only must not wait for ever.
+const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Starts the programs of both client agents. They end when the ledger is closed.
+pub(super) fn start(nodes: &Nodes, seed: u64, ledger: &Arc<Ledger>, recorder: &Recorder) -> Vec<JoinHandle<()>> {
+    let mut programs = Vec::new();
+    let mut number = 0;
+    for (agent, machine) in CLIENTS.into_iter().zip(USERS) {
+        let mut user = || {
+            number += 1;
+            let asking = Asking { client: number, connection: Connection::new(agent), recorder: recorder.clone(), patience: TIMEOUT };
+            NetworkUser { agent, asking, ledger: ledger.clone(), draws: Draws::new(seed, "networks-user", number.into()) }
+        };
+        programs.push(nodes.spawn(machine, user().write_small()));
+        programs.push(nodes.spawn(machine, user().read_small()));
+        programs.push(nodes.spawn(machine, user().renew()));
+        programs.push(nodes.spawn(machine, user().watch("")));
+        programs.push(nodes.spawn(machine, user().watch("&stale")));
+        programs.push(match agent == CLIENTS[0] {
+            true => nodes.spawn(machine, user().move_large()),
+            false => nodes.spawn(machine, user().change_watched()),
+        });
+    }
+    programs
+}
+
+struct NetworkUser {
+    agent: Who,
+    asking: Asking,
+    ledger: Arc<Ledger>,
+    draws: Draws,
+}
+
+impl NetworkUser {
+    /// Pauses, and says whether the run goes on.
+    async fn pause(&mut self, millis: Range<u64>) -> bool {
+        KernelWait::after(self.draws.millis(millis)).await;
+        !self.ledger.is_closed()
+    }
+
+    async fn send(&mut self, method: Method, path: &str, body: Bytes) -> Result<Reply, String> {
+        match self.asking.connection.ask(method, path, body, TIMEOUT).await {
+            Ok(reply) if matches!(reply.status, 200 | 404) => Ok(reply),
+            Ok(reply) => Err(format!("{} {}", reply.status, String::from_utf8_lossy(&reply.body))),
+            Err(silence) => Err(format!("{silence:?}")),
+        }
+    }
+
+    /// Makes a request for the ledger, and says whether it succeeded.
+    async fn ask(&mut self, purpose: Purpose, (method, path): (Method, &str), body: Bytes, bytes: usize) -> bool {
+        let (began, what) = (now(), format!("{method} {path}"));
+        let error = self.send(method, path, body).await.err();
+        let succeeded = error.is_none();
+        self.ledger.note(Served { agent: self.agent, what, purpose, time: began..now(), bytes: bytes as u64, error });
+        succeeded
+    }
+
+    /// Makes a request for the ledger and for the linearizability checker.
+    async fn record(&mut self, purpose: Purpose, action: Action) {
+        let (began, what) = (now(), format!("{action:?}"));
+        let error = (self.asking.single(&"small".into(), action).await == Went::Badly).then(|| "replay it to see the answer".to_owned());
+        self.ledger.note(Served { agent: self.agent, what, purpose, time: began..now(), bytes: 0, error });
+    }
+
+    /// With pauses in which a leader's lease runs out unless heartbeats renew it.
+    async fn write_small(mut self) {
+        while self.pause(200..4_000).await {
+            let value = format!("{}-{}", self.agent, now()).into();
+            self.record(Purpose::Write, Action::Put { value }).await;
+        }
+    }
+
+    async fn read_small(mut self) {
+        while self.pause(100..2_000).await {
+            let mode = *self.draws.pick(&[Mode::Default, Mode::Default, Mode::Consistent]);
+            self.record(Purpose::Repeatable, Action::Get { mode }).await;
+        }
+    }
+
+    async fn renew(mut self) {
+        let created = insist(self.agent, Method::PUT, "/v1/session/create", &json!({"TTL": "60s", "Checks": []})).await;
+        let path = format!("/v1/session/renew/{}", created.unwrap_or_default()["ID"].as_str().unwrap_or("not-created"));
+        while self.pause(1_000..5_000).await {
+            self.ask(Purpose::Repeatable, (Method::PUT, &path), Bytes::new(), 0).await;
+        }
+    }
+
+    async fn move_large(mut self) {
+        while self.pause(5_000..25_000).await {
+            if self.draws.chance(300_000) {
+                self.ask(Purpose::Repeatable, (Method::GET, "/v1/kv/large/?recurse"), Bytes::new(), LARGE_BYTES * LARGE_KEYS as usize)
+                    .await;
+                continue;
+            }
+            // Snapshots are compressed.
+            let value: Vec<u8> = (0..LARGE_BYTES / 8).flat_map(|_| self.draws.bits().to_le_bytes()).collect();
+            let path = format!("/v1/kv/large/{}", self.draws.below(LARGE_KEYS));
+            self.ask(Purpose::Write, (Method::PUT, &path), value.into(), LARGE_BYTES).await;
+        }
+    }
+
+    /// Counts up, and once more after the end, so that every blocking query returns.
+    async fn change_watched(mut self) {
+        for value in 1_u64.. {
+            let goes_on = self.pause(8_000..20_000).await;
+            if self.ask(Purpose::Write, (Method::PUT, WATCHED), value.to_string().into(), 0).await {
+                self.ledger.entries().changes.insert(value, now());
+            }
+            if !goes_on {
+                return;
+            }
+        }
+    }
+
+    async fn watch(mut self, mode: &str) {
+        let (mut index, mut seen) = (0, 0);
+        while !self.ledger.is_closed() {
+            let path = format!("{WATCHED}?raw&index={index}&wait=2m{mode}");
+            let asked = now();
+            let answer = self.send(Method::GET, &path, Bytes::new()).await;
+            let changed = self.ledger.entries().changes.range(seen + 1..).next().map_or(now(), |(_, at)| asked.max(*at));
+            let (what, error) = (format!("GET {path}"), answer.as_ref().err().cloned());
+            self.ledger.note(Served { agent: self.agent, what, purpose: Purpose::Watch, time: changed..now(), bytes: 0, error });
+            let Ok(reply) = answer else { return };
+            let number = |bytes: &[u8]| String::from_utf8_lossy(bytes).parse().unwrap_or(0);
+            (index, seen) = (number(reply.headers["x-consul-index"].as_bytes()), seen.max(number(&reply.body)));
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! All servers, or a majority, die for most of a minute. Meanwhile an instance on a surviving agent fails, recovers and
+//! fails again: DNS, HTTP and a stream of that agent must follow. When the servers are back, the instance must not
+//! reappear, and a watch must hear of a new value at once.
+
+use crate::harness::cluster::Cluster;
+use crate::harness::dns::{self, DNS, Over};
+use crate::harness::findings::Findings;
+use crate::harness::real_agent::WholeAgent;
+use crate::harness::script::{configure, plan};
+use crate::harness::workload::{Connection, Feed, More};
+use crate::record::fault::Crash;
+use crate::record::prng::Draws;
+use crate::record::{Violation, Who};
+use crate::world::now;
+use crate::world::runtime::KernelWait;
+use hyper::Method;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const CLIENT: Who = Who(11);
+const USER: Who = Who(101);
+const SERVERS: [Who; 3] = [Who(1), Who(2), Who(3)];
+const PASSING: &str = "/v1/health/service/web?passing&cached";
+/// How long a verdict, or a watch's news, may take.
+const SOON: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+type Step<T> = Result<T, (&'static str, String)>;
+
+/// Plays one run.
+pub async fn outage() -> Findings {
+    let plan = plan(&SERVERS, &[CLIENT], &[USER]);
+    let mut draws = Draws::new(plan.seed, "outage", 0);
+    let (agent, dying) = *draws.pick(&[(CLIENT, &SERVERS[..]), (CLIENT, &SERVERS[1..]), (SERVERS[0], &SERVERS[1..])]);
+    // The handler writes what it was told into another key.
+    let token = crate::harness::real_agent::TOKEN;
+    let handler = json!({"path": format!("http://{}/v1/kv/told?token={token}", agent.addr(8500)), "method": "PUT"});
+    configure(
+        agent,
+        "watches",
+        json!([{"type": "key", "key": "k", "token": token, "handler_type": "http", "http_handler_config": handler}]),
+    );
+    let cluster = Cluster::<WholeAgent>::start(&plan);
+    let user = OutageUser { agent, draws: Draws::new(plan.seed, "resolver", 0), feed: None, streamed: String::new() };
+    let played = async {
+        let user = cluster.nodes.spawn(USER, user.before()).await.expect("users have no faults")?;
+        let crash = *draws.pick(&[Crash::Process, Crash::Power]);
+        dying.iter().for_each(|who| cluster.nodes.crash(*who, crash));
+        let user = cluster.nodes.spawn(USER, user.during(dying.len())).await.expect("users have no faults")?;
+        KernelWait::after(draws.duration(&(Duration::from_secs(10)..Duration::from_secs(40)))).await;
+        dying.iter().for_each(|who| cluster.nodes.restart(*who));
+        cluster.nodes.spawn(USER, user.after()).await.expect("users have no faults")
+    };
+    let violation =
+        played.await.err().map(|(id, says)| Violation { id, says: format!("at {agent} with {} dead: {says}", dying.len()), at: now() });
+    Findings { violations: violation.into_iter().collect(), counts: BTreeMap::from([("dead-servers", dying.len() as u64)]) }
+}
+
+struct OutageUser {
+    agent: Who,
+    draws: Draws,
+    feed: Option<Feed>,
+    streamed: String,
+}
+
+impl OutageUser {
+    async fn before(mut self) -> Step<OutageUser> {
+        let web = json!({"Name": "web", "Port": 80, "Check": {"TTL": "1h", "Status": "passing"}}).to_string();
+        self.until(Method::PUT, "/v1/kv/k", "true", TIMEOUT).await?;
+        self.ask(Method::PUT, "/v1/agent/service/register", &web).await;
+        self.until(Method::GET, PASSING, "web", TIMEOUT).await?;
+        self.feed = Connection::follow(self.agent, &format!("{PASSING}&stream"), &[], SOON).await.ok();
+        // Gossip settles, so that restarted servers remember their pool.
+        KernelWait::after(Duration::from_secs(5)).await;
+        self.expect_shown(true).await.map(|()| self)
+    }
+
+    async fn during(mut self, dead: usize) -> Step<OutageUser> {
+        let changes = [
+            "check/fail/service:web",
+            "check/pass/service:web",
+            "maintenance?enable=true",
+            "maintenance?enable=false",
+            "check/fail/service:web",
+        ];
+        for (change, is_shown) in changes.into_iter().zip([false, true].into_iter().cycle()) {
+            self.ask(Method::PUT, &format!("/v1/agent/{change}"), "").await;
+            KernelWait::after(SOON).await;
+            self.expect_shown(is_shown).await?;
+        }
+        if dead < SERVERS.len() {
+            let explained = "No cluster leader: 1 of 3 servers answers, 2 are needed";
+            self.until(Method::GET, "/v1/kv/k", explained, Duration::from_secs(20)).await?;
+        }
+        Ok(self)
+    }
+
+    async fn after(mut self) -> Step<()> {
+        let shown_before = self.streamed.matches("\"Instances\":[{").count();
+        self.until(Method::PUT, "/v1/kv/k?flags=77", "true", TIMEOUT).await?;
+        self.until(Method::GET, "/v1/kv/told?raw", "\"Flags\": 77", SOON).await?;
+        for _ in 0..100 {
+            self.expect_shown(false).await?;
+            KernelWait::after(Duration::from_millis(200)).await;
+        }
+        let reappeared = self.streamed.matches("\"Instances\":[{").count() > shown_before;
+        if reappeared { Err(("O1-own-checks-count", "the failed instance reappeared in the stream".to_owned())) } else { Ok(()) }
+    }
+
+    async fn ask(&mut self, method: Method, path: &str, body: &str) -> String {
+        let reply = Connection::new(self.agent).ask(method, path, body.to_owned().into(), TIMEOUT).await;
+        reply.map(|reply| String::from_utf8_lossy(&reply.body).into_owned()).unwrap_or_default()
+    }
+
+    async fn until(&mut self, method: Method, path: &str, wanted: &str, patience: Duration) -> Step<()> {
+        let end = now() + patience.as_nanos() as u64;
+        loop {
+            match self.ask(method.clone(), path, "").await {
+                answer if answer.contains(wanted) => return Ok(()),
+                answer if now() > end => return Err(("O2-told-in-time", format!("{path} lacks {wanted:?} after {patience:?}: {answer}"))),
+                _ => KernelWait::after(Duration::from_millis(100)).await,
+            }
+        }
+    }
+
+    async fn expect_shown(&mut self, expected: bool) -> Step<()> {
+        let named = dns::ask(self.agent.addr(DNS), "web.service.consul", Over::Udp, &mut self.draws, SOON).await;
+        let in_dns = named.ok().flatten().filter(|named| matches!(named.rcode, 0 | 3)).map(|named| !named.targets.is_empty());
+        let in_http = self.ask(Method::GET, PASSING, "").await.strip_prefix('[').map(|list| list != "]");
+        while let Some(feed) = &mut self.feed
+            && let More::Bytes(bytes) = feed.more(Duration::from_millis(10)).await
+        {
+            self.streamed.push_str(&String::from_utf8_lossy(&bytes));
+        }
+        let in_stream = self.streamed.rsplit_once("\"Instances\":[").map(|(_, list)| list.starts_with('{'));
+        match [in_dns, in_http, in_stream] {
+            shown if shown == [Some(expected); 3] => Ok(()),
+            shown => Err(("O1-own-checks-count", format!("DNS, HTTP and the stream show the instance: {shown:?}, expected {expected}"))),
+        }
+    }
+}

@@ -1,0 +1,126 @@
+use crate::harness::run::Viewer;
+use crate::plan::fault_kind::Kind;
+use crate::plan::overrides::Slant;
+use crate::plan::{Job, Op, Plan};
+use crate::record::fault::Fault;
+use crate::record::syntax::Words;
+use crate::scenarios::{self, Scenario, lookup, play};
+use proptest::prelude::{any, proptest};
+use std::collections::BTreeSet;
+
+const SMALL: &str = "# Why it is kept.
+scenario chaos
+seed 3
+servers n1,n2,n3
+users n101
+storm 3s
+fault 2s for 1s freeze n2   # until the storm is over
+program 1 on n101 user 5s patience
+  at 1.5s n1 put w/0
+  at 2.1s n2 get w/0
+  at 2.2s n1 delete w/0
+  at 3.5s n3 get w/0
+";
+
+fn chaos(seed: u64, slant: Slant) -> Plan {
+    Scenario::find("chaos").unwrap().under("chaos", "", slant).plan(seed)
+}
+
+#[test]
+fn drawn_plans_read_back_as_they_are_and_use_every_word() {
+    let mut used = BTreeSet::new();
+    let of_kinds = Kind::WORDS.iter().flat_map(|word| {
+        let slant = Slant::only(vec![Kind::from_words(word).unwrap()].leak());
+        (0..3).map(move |seed| Plan { programs: Vec::new(), ..chaos(seed, slant) })
+    });
+    for plan in scenarios::ALL.iter().flat_map(|scenario| (0..6).map(|seed| scenario.plan(seed))).chain(of_kinds) {
+        assert_eq!(Plan::parse(&plan.to_string(), lookup).as_ref(), Ok(&plan));
+        used.extend(plan.strikes.iter().map(|strike| strike.fault.word()));
+        used.extend(plan.programs.iter().map(|program| program.job.word()).chain(plan.steps().map(|step| step.op.word())));
+    }
+    let unused: Vec<&str> = [Fault::WORDS, Job::WORDS, Op::WORDS].concat().into_iter().filter(|word| !used.contains(word)).collect();
+    assert_eq!(unused, [""; 0]);
+}
+
+#[test]
+fn the_manual_has_every_word() {
+    let page = include_str!("../../../docs/plans.md");
+    let is_missing = |word: &&str| !page.contains(&format!("`{word}`")) && !page.contains(&format!("`{word} "));
+    assert_eq!([Fault::WORDS, Job::WORDS, Op::WORDS, Kind::WORDS].concat().into_iter().filter(is_missing).collect::<Vec<_>>(), [""; 0]);
+    let example = page.split("```").nth(1).unwrap().trim_start_matches("text");
+    assert_eq!(play(Plan::parse(example, lookup).unwrap(), Viewer::default()).main_violation().unwrap().id, "K2-real-time-order");
+}
+
+#[test]
+fn without_one_kind_of_fault_everything_else_stays_where_it_was() {
+    let slant = Slant::only(&[Kind::Freeze, Kind::Partition, Kind::Loss]);
+    for seed in 0..5 {
+        let mut all = chaos(seed, slant);
+        assert!(all.strikes.extract_if(.., |strike| matches!(strike.fault, Fault::Freeze(_))).count() > 0);
+        assert_eq!(chaos(seed, Slant { without: &[Kind::Freeze], ..slant }), all);
+    }
+}
+
+#[test]
+fn a_plan_with_a_wiped_server_takes_no_other_vote() {
+    for plan in (0..30).map(|seed| chaos(seed, Slant::only(&[Kind::Wipe, Kind::Leave]))) {
+        let of_servers: Vec<_> = plan.strikes.iter().filter(|strike| plan.servers.contains(&strike.fault.hosts(None)[0])).collect();
+        assert!(of_servers.len() == 1 || of_servers.iter().all(|strike| strike.fault.word() == "leave"), "{plan}");
+    }
+}
+
+#[test]
+fn an_overdue_operation_is_left_out_and_the_plan_without_it_plays_the_same() {
+    let first = play(Plan::parse(SMALL, lookup).unwrap(), Viewer::default());
+    assert_eq!(first.violations, []);
+    assert_eq!(first.plan.steps().map(|step| step.op.word()).collect::<Vec<_>>(), ["put", "get", "get"]);
+    let watched = play(first.plan.clone(), Viewer::of_all(Some(Box::new(std::io::sink()))));
+    assert_eq!(watched.footprint.hash, first.footprint.hash);
+    let edited = play(Plan::parse(&SMALL.replace("3.5s", "3.6s"), lookup).unwrap(), Viewer::default());
+    assert_ne!(edited.footprint.hash, first.footprint.hash);
+}
+
+#[test]
+fn a_mistake_is_told_with_its_line_and_its_rule() {
+    let cases = [
+        ("scenario chaos", "", 3, "must begin with `scenario NAME`"),
+        ("scenario chaos", "scenario promise", 4, "has a script"),
+        ("seed 3", "seed -3", 3, "\"-3\" must be a whole number"),
+        ("seed 3", "sead 3", 3, "\"sead\" must be a statement"),
+        ("seed 3", "storm 1s", 6, "stands in line 3 too"),
+        ("seed 3", "plant weeds", 3, "no fault \"weeds\" to plant"),
+        ("seed 3", "set raft_trailing_logs \"x\"", 3, "raft_trailing_logs"),
+        ("seed 3", "latency 5ms..1ms", 3, "the shorter one first"),
+        ("n1,n2,n3", "n1, n2", 4, "without blanks"),
+        ("users n101", "users n3", 5, "n3 must be named once"),
+        ("freeze n2", "freeze n4", 7, "n4 must be one of the agents"),
+        ("freeze n2", "freeze", 7, "where a node must follow"),
+        ("freeze n2", "freeze n2 n3", 7, "one word too many"),
+        ("freeze n2", "loss 1000001 ppm", 7, "from 0 to 1000000"),
+        ("for 1s", "for 2s", 7, "a longer `storm`"),
+        ("user 5s patience", "keeper", 8, "must be a program of chaos"),
+        ("put w/0", "save", 9, "must be an operation of a user"),
+        ("put w/0", "put x", 9, "right below \"w/\""),
+    ];
+    for (right, wrong, line, rule) in cases {
+        let told = Plan::parse(&SMALL.replace(right, wrong), lookup).unwrap_err();
+        assert!(told.0 == line && told.1.contains(rule), "{wrong}: {told:?}");
+    }
+    assert_eq!(Plan::parse(&SMALL.replace('\n', "\r\n"), lookup), Plan::parse(SMALL, lookup));
+}
+
+proptest! {
+    #[test]
+    fn no_edit_makes_the_reader_panic(at in 0..SMALL.len(), text in "[ -~\n\u{e9}]{0,8}", number in any::<u64>()) {
+        for edit in [text, number.to_string()] {
+            if let Ok(plan) = Plan::parse(&format!("{}{edit}{}", &SMALL[..at], &SMALL[at + 1..]), lookup) {
+                assert_eq!(Plan::parse(&plan.to_string(), lookup).map(|again| again.programs), Ok(plan.programs));
+            }
+        }
+    }
+}
+
+#[test]
+fn every_planted_fault_names_a_scenario() {
+    assert!(crate::plan::planted::ALL.iter().all(|planted| Scenario::find(planted.scenario).is_ok()));
+}

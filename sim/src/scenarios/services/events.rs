@@ -1,0 +1,52 @@
+//! G11: an agent is told of each event once, also if it is killed in between; and what it fires after its restart is
+//! later, in logical time, than all that it had heard.
+
+use super::{draws, wait};
+use crate::harness::cluster::Cluster;
+use crate::harness::findings::Findings;
+use crate::harness::real_agent::WholeAgent;
+use crate::harness::script::{insist, plan};
+use crate::record::Who;
+use crate::record::fault::Crash;
+use hyper::Method;
+use serde_json::Value;
+
+const SERVER: Who = Who(1);
+const CLIENTS: [Who; 2] = [Who(11), Who(12)];
+const ROUNDS: u64 = 3;
+
+/// Fires events, and kills a client agent again and again.
+pub async fn events() -> Findings {
+    Findings::of_script("G11-events-once", play().await)
+}
+
+async fn play() -> Result<u64, String> {
+    let (cluster, mut draws) = (Cluster::<WholeAgent>::start(&plan(&[SERVER], &CLIENTS, &[])), draws());
+    let (victim, mut latest) = (CLIENTS[0], 0);
+    for round in 0..ROUNDS {
+        wait(draws.within(3..6)).await;
+        let mut fired = Vec::new();
+        for (number, agent) in [victim, SERVER, *draws.pick(&CLIENTS)].into_iter().enumerate() {
+            fired.push(format!("deploy-{round}-{number}"));
+            insist(agent, Method::PUT, &format!("/v1/event/fire/{}", fired[number]), &Value::Null).await?;
+        }
+        wait(3).await;
+        // The list is in memory: it has what this process was told.
+        let list = insist(victim, Method::GET, "/v1/event/list", &Value::Null).await?;
+        let events = list.as_array().map_or(&[][..], Vec::as_slice);
+        let mut heard: Vec<&str> = events.iter().filter_map(|event| event["Name"].as_str()).collect();
+        heard.sort_unstable();
+        if heard != fired {
+            return Err(format!("since its start {victim} was told of {}, and new are {}", heard.join(", "), fired.join(", ")));
+        }
+        let times = events.iter().map(|event| event["LTime"].as_u64().unwrap_or(0));
+        if let Some(time) = times.clone().find(|time| *time <= latest) {
+            return Err(format!("an event has the logical time {time}, after {victim} had heard one of {latest}"));
+        }
+        latest = times.max().unwrap_or(latest);
+        cluster.nodes.crash(victim, Crash::Process);
+        wait(draws.below(3)).await;
+        cluster.nodes.restart(victim);
+    }
+    Ok(ROUNDS)
+}

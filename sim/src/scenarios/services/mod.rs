@@ -1,0 +1,23 @@
+//! Scripts about what an agent does for programs beside the catalog: checks, DNS and events.
+
+mod events;
+mod recursors;
+mod stale_dns;
+mod thresholds;
+
+pub use events::events;
+pub use recursors::recursors;
+pub use stale_dns::stale_dns;
+pub use thresholds::thresholds;
+
+use crate::record::prng::Draws;
+use crate::world::runtime::KernelWait;
+use std::time::Duration;
+
+fn draws() -> Draws {
+    Draws::new(crate::world::with(|w| w.seed), "script", 0)
+}
+
+async fn wait(seconds: u64) {
+    KernelWait::after(Duration::from_secs(seconds)).await;
+}

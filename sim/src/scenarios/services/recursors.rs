@@ -1,0 +1,75 @@
+//! D4: whatever its first recursor does, an agent passes on nothing but the answer to the question, which its second
+//! recursor knows.
+
+use super::{draws, wait};
+use crate::harness::cluster::Cluster;
+use crate::harness::dns::{self, DNS, Named, Over};
+use crate::harness::findings::Findings;
+use crate::harness::real_agent::WholeAgent;
+use crate::harness::script::{configure, plan};
+use crate::record::Who;
+use crate::world::runtime::Sim;
+use muster::runtime::{Runtime, UdpSocket};
+use serde_json::json;
+use std::time::Duration;
+
+const AGENT: Who = Who(1);
+const FAULTY: Who = Who(101);
+const SOUND: Who = Who(102);
+/// What the faulty recursor does, by the first label of the name that is asked for.
+const FAULTS: [&str; 5] = ["silent", "wrong-id", "stale", "truncated", "garbled"];
+/// The port in a true answer, and in a false one.
+const TRUE_PORT: u16 = 80;
+const FALSE_PORT: u16 = 666;
+
+/// Asks for outside names, with each fault of the recursor.
+pub async fn recursors() -> Findings {
+    Findings::of_script("D4-recursors", play().await)
+}
+
+async fn play() -> Result<u64, String> {
+    configure(AGENT, "recursors", json!([FAULTY.ip(), SOUND.ip()]));
+    let (cluster, mut draws) = (Cluster::<WholeAgent>::start(&plan(&[AGENT], &[], &[FAULTY, SOUND])), draws());
+    drop([FAULTY, SOUND].map(|who| cluster.nodes.spawn(who, serve(who))));
+    wait(1).await;
+    for fault in FAULTS.iter().cycle().skip(draws.below(5) as usize).take(FAULTS.len()) {
+        let answer = dns::ask(AGENT.addr(DNS), &format!("{fault}.example.com"), Over::Udp, &mut draws, Duration::from_secs(6)).await?;
+        if !answer.as_ref().is_some_and(is_true) {
+            return Err(format!("behind a recursor whose answer is {fault}, the agent's is {answer:?}"));
+        }
+    }
+    let asked = crate::world::with(|w| w.journal.iter().filter(|happening| happening.text.starts_with("the recursor")).count());
+    if asked >= FAULTS.len() { Ok(asked as u64) } else { Err(format!("the first recursor was asked {asked} times only")) }
+}
+
+/// An empty answer that says it is cut short is true as well: the client asks again over TCP.
+fn is_true(named: &Named) -> bool {
+    named.rcode == 0 && named.targets.iter().map(|(_, port)| *port).eq((!named.truncated).then_some(TRUE_PORT))
+}
+
+async fn serve(who: Who) -> std::io::Result<()> {
+    let (socket, mut query) = (Sim::udp_bind(who.addr(53)).await?, [0; 512]);
+    loop {
+        let (_, from) = socket.recv_from(&mut query).await?;
+        let fault = FAULTS.into_iter().find(|fault| who == FAULTY && query[13..].to_ascii_lowercase().starts_with(fault.as_bytes()));
+        fault.iter().for_each(|fault| crate::harness::script::tell(format!("the recursor's answer is {fault}")));
+        // Header, name, type and class; then one SRV record whose owner and target point to that name.
+        let end = 12 + query[12..].iter().position(|byte| *byte == 0).unwrap_or(0) + 5;
+        let [high, low] = if fault.is_some() { FALSE_PORT } else { TRUE_PORT }.to_be_bytes();
+        let record = [0xc0, 12, 0, 33, 0, 1, 0, 0, 0, 0, 0, 8, 0, 1, 0, 1, high, low, 0xc0, 12];
+        let mut reply = [&query[..2], &[0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0], &query[12..end], &record].concat();
+        match fault {
+            Some("silent") => continue,
+            Some("wrong-id") => reply[0] ^= 1,
+            // The answer to an earlier question, whose ID has come round again.
+            Some("stale") => reply[13] = b'x',
+            Some("truncated") => {
+                (reply[2], reply[7]) = (0x83, 0);
+                reply.truncate(end);
+            }
+            Some(_) => reply.truncate(end - 3),
+            None => {}
+        }
+        socket.send_to(&reply, from).await?;
+    }
+}

@@ -1,0 +1,213 @@
+//! Who votes must follow who is there, so that of three voters any one may die.
+//!
+//! Two cases in which it once did not. A leader dies between the two steps of a change of voters: unless the next one
+//! takes the second, the old and the new voters count for ever. And a server fails, another one comes in its place,
+//! half a minute later a second one fails: unless the first has lost its vote by then, two of four are left.
+
+use crate::checker::Action;
+use crate::harness::cluster::Cluster;
+use crate::harness::findings::Findings;
+use crate::harness::real_agent::WholeAgent;
+use crate::harness::recovery::Inspected;
+use crate::harness::workload::{Asking, Connection, Recorder, Went};
+use crate::record::fault::Crash;
+use crate::record::observation::Liveness;
+use crate::record::{Violation, Who};
+use crate::world::runtime::{KernelWait, Sim};
+use crate::world::{self, now};
+use muster::model::NodeId;
+use muster::raft::ChangeError;
+use muster::runtime::sleep;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// How often a case is brought about in a run.
+const ROUNDS: usize = 2;
+/// How long anything is waited for.
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// Time between looks.
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
+/// Time between looks at what a leader has just begun: less than the network takes.
+const LOOK_CLOSELY: Duration = Duration::from_micros(50);
+/// How long the cluster has until the next server dies.
+const UNTIL_THE_NEXT: Duration = Duration::from_secs(30);
+/// How long writes may stand still after a death.
+const FAILOVER: Duration = Duration::from_secs(20);
+/// The machine whose program writes.
+const WRITER: Who = Who(101);
+
+/// A leader dies between the two steps of a change of voters and comes back; then a server dies that the old and the
+/// new voters both need.
+pub async fn half_made_change() -> Findings {
+    let mut trial = Trial::begin(3);
+    for _ in 0..ROUNDS {
+        if !trial.until(LOOK_AGAIN, Trial::everyone_votes).await {
+            break;
+        }
+        let Some(leader) = trial.cluster.leader() else { break };
+        let [outvoted, staying] = trial.others(leader)[..] else { break };
+        let Some(id) = trial.id(outvoted) else { break };
+        let agent = trial.cluster.agent(leader).expect("it leads");
+        let removing = async move {
+            let raft = agent.0.raft().expect("a server");
+            // A leader that was just elected commits the configuration that it found before it changes it.
+            while matches!(raft.remove_server(id).await, Err(ChangeError::InProgress { .. })) {
+                sleep::<Sim>(LOOK_AGAIN).await;
+            }
+        };
+        drop(trial.cluster.nodes.spawn(leader, removing));
+        // The new voters are the leader and this one, so it cannot be done before this one has answered.
+        let begun = trial.until(LOOK_CLOSELY, |trial| trial.voter_sets(staying) == Some(2)).await;
+        trial.cluster.nodes.crash(leader, Crash::Process);
+        trial.cluster.nodes.restart(leader);
+        trial.cases += u64::from(begun);
+        KernelWait::after(UNTIL_THE_NEXT).await;
+        if !trial.survives(staying).await {
+            break;
+        }
+    }
+    trial.end()
+}
+
+/// A voter dies while a spare server comes in its place, then another voter; what died comes back as the next spare.
+pub async fn second_death() -> Findings {
+    let mut trial = Trial::begin(4);
+    let formed = trial.until(LOOK_AGAIN, Trial::everyone_votes).await;
+    let mut spare = Who(4);
+    trial.cluster.nodes.crash(spare, Crash::Power);
+    for round in 0..ROUNDS {
+        if !formed || !trial.until(LOOK_AGAIN, Trial::everyone_votes).await {
+            break;
+        }
+        let Some(leader) = trial.cluster.leader() else { break };
+        let [one, other] = trial.others(leader)[..] else { break };
+        let (first, second) = if round % 2 == 0 { (one, other) } else { (leader, one) };
+        trial.cluster.nodes.crash(first, Crash::Power);
+        trial.cluster.nodes.restart(spare);
+        trial.cases += 1;
+        KernelWait::after(UNTIL_THE_NEXT).await;
+        if !trial.survives(second).await {
+            break;
+        }
+        spare = first;
+    }
+    trial.end()
+}
+
+/// A cluster of servers and a program that writes.
+struct Trial {
+    cluster: Cluster<WholeAgent>,
+    recorder: Recorder,
+    /// How often the case came about.
+    cases: u64,
+    written: u64,
+    violations: Vec<Violation>,
+}
+
+impl Trial {
+    fn begin(servers: u8) -> Trial {
+        let plan = crate::harness::script::plan(&(1..=servers).map(Who).collect::<Vec<_>>(), &[], &[WRITER]);
+        Trial { cluster: Cluster::start(&plan), recorder: Recorder::new(), cases: 0, written: 0, violations: Vec::new() }
+    }
+
+    async fn until(&self, pause: Duration, is_so: impl Fn(&Trial) -> bool) -> bool {
+        let end = now() + TIMEOUT.as_nanos() as u64;
+        while !is_so(self) {
+            if now() > end {
+                return false;
+            }
+            KernelWait::after(pause).await;
+        }
+        true
+    }
+
+    fn id(&self, who: Who) -> Option<NodeId> {
+        Some(self.cluster.agent(who)?.0.raft()?.id())
+    }
+
+    /// The servers that run beside this one.
+    fn others(&self, who: Who) -> Vec<Who> {
+        self.cluster.agents().into_keys().filter(|other| *other != who).collect()
+    }
+
+    /// How many sets of voters count, as a server sees it.
+    fn voter_sets(&self, who: Who) -> Option<usize> {
+        let configuration = self.cluster.agent(who)?.0.raft()?.configuration();
+        Some(if configuration.voter_sets.is_joint() { 2 } else { 1 })
+    }
+
+    /// Whether the servers that run, and no others, vote and know each other.
+    fn everyone_votes(&self) -> bool {
+        let agents = self.cluster.agents();
+        let running: BTreeSet<NodeId> = agents.keys().filter_map(|who| self.id(*who)).collect();
+        let agrees = |agent: &WholeAgent| {
+            let alive = agent.view().values().filter(|liveness| **liveness == Liveness::Alive).count();
+            let voters = agent.0.raft().map(|raft| raft.configuration().voter_sets.everyone());
+            alive == running.len() && voters.as_ref() == Some(&running)
+        };
+        running.len() >= 3 && agents.values().all(agrees) && self.cluster.leader().is_some()
+    }
+
+    /// One of the voters dies, and is started again after a write has gone through, or has not in time.
+    async fn survives(&mut self, dies: Who) -> bool {
+        let died = now();
+        self.cluster.nodes.crash(dies, Crash::Power);
+        let goes_on = self.writes_go_on(died + FAILOVER.as_nanos() as u64).await;
+        if !goes_on {
+            let living: Vec<String> = self.cluster.agents().into_keys().map(|who| who.to_string()).collect();
+            let says = format!("no write for {} s after {dies} died, although {} live", FAILOVER.as_secs(), living.join(" and "));
+            self.violations.push(Violation { id: "R13-one-may-die", says, at: died });
+        }
+        self.cluster.nodes.restart(dies);
+        goes_on
+    }
+
+    async fn writes_go_on(&mut self, until: u64) -> bool {
+        while now() < until {
+            for to in self.cluster.agents().into_keys() {
+                self.written += 1;
+                let value = self.written.to_string();
+                let (connection, recorder) = (Connection::new(to), self.recorder.clone());
+                let mut asking = Asking { client: 1, connection, recorder, patience: Duration::from_secs(2) };
+                let put = async move { asking.single(&"voters".into(), Action::Put { value: value.into() }).await };
+                if matches!(self.cluster.nodes.spawn(WRITER, put).await, Ok(Went::Answered(..))) {
+                    return true;
+                }
+            }
+            KernelWait::after(LOOK_AGAIN).await;
+        }
+        false
+    }
+
+    fn end(self) -> Findings {
+        let mut violations = self.violations;
+        violations.extend(crate::invariants::judge(&world::with(|w| w.seen.take()), &Default::default()).violations);
+        Findings { violations, counts: BTreeMap::from([("cases", self.cases), ("writes", self.written)]) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::plan::planted::Planted;
+    use crate::scenarios::Scenario;
+
+    /// A run is right, and with the fault it is wrong for the reason named.
+    fn is_noticed(planted: &str) {
+        let planted = Planted::find(planted).expect("it is listed");
+        let scenario = Scenario::named(planted.scenario).expect("it is listed");
+        let right = scenario.play(1);
+        assert!(right.is_right() && right.counts["cases"] > 0, "{:?} {:?}", right.violations, right.counts);
+        let wrong = scenario.planting(planted).play(1);
+        assert!(planted.catch(&wrong.violations).is_some(), "{:?}", wrong.violations);
+    }
+
+    #[test]
+    fn a_change_of_voters_that_nobody_finishes_is_noticed() {
+        is_noticed("half-made-change");
+    }
+
+    #[test]
+    fn a_replaced_server_that_keeps_its_vote_is_noticed() {
+        is_noticed("votes-of-the-replaced");
+    }
+}

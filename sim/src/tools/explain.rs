@@ -1,0 +1,125 @@
+//! The first wrong event of a run and what came before it, on one screen.
+
+use crate::harness::report::Report;
+use crate::plan::Plan;
+use crate::plan::planted::Planted;
+use crate::record::Violation;
+use crate::record::syntax::Words;
+use crate::world::Topic;
+use std::path::Path;
+use std::time::Duration;
+
+/// The longest explanation.
+pub const MAX_LINES: usize = 20;
+const WIDTH: usize = 116;
+/// Lines of the violation's own sentence.
+const SENTENCE_LINES: usize = 3;
+
+/// Explains a run in at most [`MAX_LINES`] lines. It names requests only if the run kept them.
+pub fn explain(report: &Report) -> Vec<String> {
+    let plan = &report.plan;
+    let mut lines = vec![format!("Scenario {}, seed {}: {}.", plan.scenario, plan.seed, plan.size())];
+    if let Some(planted) = plan.planted.and_then(|name| Planted::find(name).ok()) {
+        lines.extend(wrap(&format!("Planted: {}.", planted.about), 2));
+    }
+    if let Some(id) = plan.breaks.as_ref().filter(|id| report.breaks(id).is_none()) {
+        lines.push(shorten(&format!("The plan says that it breaks {id}, and it does not.")));
+    }
+    let Some(violation) = report.main_violation() else {
+        lines.push("Nothing is wrong in this run.".to_owned());
+        return lines;
+    };
+    let sentence = violation.says.lines().next().unwrap_or_default();
+    lines.extend(wrap(&format!("Wrong at {} s, by {}: {sentence}.", seconds(violation.at), violation.id), SENTENCE_LINES));
+    if let Some(first) = report.violations.first().filter(|first| first.at < violation.at) {
+        lines.extend(wrap(&format!("Wrong before that, at {} s, by {}: {}", seconds(first.at), first.id, first.says), 1));
+    }
+    let (chosen, all) = causes(report, violation, MAX_LINES - lines.len() - 1);
+    match chosen.len() {
+        0 => {}
+        shown if shown < all => lines.push(format!("What led to it, {shown} of {all} events (`replay` shows all):")),
+        _ => lines.push("What led to it:".to_owned()),
+    }
+    lines.extend(chosen.iter().map(|(at, text)| shorten(&format!("{:>8} s  {text}", seconds(*at)))));
+    lines
+}
+
+/// At most `room` events before the violation, in the order of time, and how many there were.
+///
+/// Faults, events of the cluster and requests take turns. Of each, those come first that share a node, a key or a value
+/// with the violation or are still in force, and among these the latest.
+fn causes(report: &Report, violation: &Violation, room: usize) -> (Vec<(u64, String)>, usize) {
+    let named: Vec<&str> = names(violation.says.lines().next().unwrap_or_default()).collect();
+    let shares = |text: &str| names(text).filter(|name| named.iter().any(|it| name == it || name.ends_with(&format!("/{it}")))).count();
+    let mut faults = Vec::new();
+    for struck in report.footprint.struck.iter().filter(|struck| struck.from <= violation.at) {
+        let lasted = struck.to.filter(|to| *to <= violation.at).map(|to| Duration::from_millis((to - struck.from + 500_000) / 1_000_000));
+        let end = lasted.map_or_else(|| "still in force".to_owned(), |lasted| format!("for {}", lasted.words()));
+        let text = format!("fault: {}, {end}", struck.fault.words());
+        faults.push((usize::from(lasted.is_none()) + shares(&text).min(1), struck.from, text));
+    }
+    let of = |topic: Topic| {
+        let before = report.footprint.journal.iter().filter(move |happening| happening.topic == topic && happening.at <= violation.at);
+        before
+            .map(move |happening| (if topic == Topic::Request { shares(&happening.text) } else { 0 }, happening.at, happening.text.clone()))
+    };
+    faults.extend(of(Topic::Script));
+    // No request leads to a wrong vote.
+    let details = if violation.id.contains("vote") || violation.id.contains("election") { Topic::Vote } else { Topic::Request };
+    let mut groups = [faults, of(Topic::Cluster).collect(), of(details).collect()];
+    groups.iter_mut().for_each(|group| group.sort_by_key(|(weight, at, _)| (*weight, *at)));
+    let all = groups.iter().map(Vec::len).sum::<usize>();
+    let turns = [0, 2, 1, 0, 2].into_iter().cycle().filter_map(|group| groups[group].pop());
+    let mut chosen: Vec<(u64, String)> = turns.take(room.min(all)).map(|(_, at, text)| (at, text)).collect();
+    // Events of one moment were taken last first.
+    chosen.reverse();
+    chosen.sort_by_key(|(at, _)| *at);
+    (chosen, all)
+}
+
+/// The words that may be nodes, keys, values, IDs or indexes: `n3`, `w/1`, `4-17`.
+fn names(text: &str) -> impl Iterator<Item = &str> {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"/-".contains(c));
+    let is_name =
+        |(before, word): &(&str, &str)| word.contains(|c: char| c.is_ascii_digit()) && (*before == "index" || word.parse::<u64>().is_err());
+    [""].into_iter().chain(words.clone()).zip(words).filter(is_name).map(|(_, word)| word)
+}
+
+fn seconds(nanos: u64) -> String {
+    format!("{}.{:03}", nanos / 1_000_000_000, nanos / 1_000_000 % 1_000)
+}
+
+fn shorten(line: &str) -> String {
+    let mut line = line.replace(char::is_control, " ");
+    // The first eight digits of an ID tell it from the others.
+    let is_id = |bytes: &[u8]| {
+        bytes.iter().enumerate().all(|(at, b)| if matches!(at, 8 | 13 | 18 | 23) { *b == b'-' } else { b.is_ascii_hexdigit() })
+    };
+    while let Some(at) = line.as_bytes().windows(36).position(is_id) {
+        line.replace_range(at + 8..at + 36, "");
+    }
+    if line.chars().count() <= WIDTH { line } else { line.chars().take(WIDTH - 3).chain("...".chars()).collect() }
+}
+
+fn wrap(text: &str, most: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split_whitespace() {
+        let is_last = lines.len() == most;
+        match lines.last_mut() {
+            Some(line) if is_last || line.len() + word.len() < WIDTH => *line += &format!(" {word}"),
+            Some(_) => lines.push(format!("  {word}")),
+            None => lines.push(word.to_owned()),
+        }
+    }
+    lines.iter().map(|line| shorten(line)).collect()
+}
+
+impl Report {
+    /// Writes the plan to `path`, with an explanation at its top.
+    pub fn keep(&mut self, path: &Path) -> Result<(), String> {
+        let breaks = self.main_violation().map(|violation| violation.id.to_owned());
+        Plan { notes: explain(self), breaks, ..self.plan.clone() }.save(path)?;
+        self.file = Some(path.to_owned());
+        Ok(())
+    }
+}

@@ -1,0 +1,8 @@
+//! Tools on top of the scenarios: parallel runs, shrinking, explanations, regression plans and measurements.
+
+pub mod explain;
+pub mod mass_restart;
+pub mod parallel;
+pub mod regressions;
+pub mod shrink;
+pub mod what_if;

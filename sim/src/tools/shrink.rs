@@ -1,0 +1,246 @@
+//! Makes a plan smaller while it breaks the same invariant (delta debugging: Zeller and Hildebrandt, 2002).
+//!
+//! Any change of a plan changes its timing, so a smaller one may pass by luck. That is why all steps are tried again
+//! for as long as one of them gains something, and then under other seeds.
+
+use crate::plan::{Plan, Step};
+use crate::record::Who;
+use crate::record::fault::Fault;
+use crate::record::syntax::Words;
+use crate::scenarios::{Scenario, lookup};
+use crate::tools::parallel;
+use std::ops::Range;
+use std::time::Duration;
+
+const SECOND: Duration = Duration::from_secs(1);
+/// How long a new cluster is left alone when times are shortened.
+const START: Duration = Duration::from_secs(2);
+/// Rounds without gain after which it ends.
+const IDLE_ROUNDS: u64 = 2;
+/// The same while the plan has more operations than anybody wants to read.
+const IDLE_ROUNDS_IF_LONG: u64 = 20;
+const READABLE: usize = 20;
+
+/// A plan that breaks the invariant.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Failing {
+    /// The plan as it was played.
+    pub plan: Plan,
+    /// When it broke the invariant.
+    pub at: Duration,
+}
+
+/// A search for a smaller plan.
+pub struct Shrinker<'a> {
+    /// The smallest so far.
+    pub best: Failing,
+    /// Plays a plan; `None` unless it breaks the invariant.
+    pub fails: &'a (dyn Fn(Plan) -> Option<Failing> + Sync),
+    /// Shown the smallest plan before each try; ends the search with `false`.
+    pub goes_on: &'a dyn Fn(&Plan) -> bool,
+    /// Plans that are tried at once. The result does not depend on it.
+    pub jobs: usize,
+    /// Rounds in a row that gained nothing.
+    pub idle_rounds: u64,
+}
+
+impl Shrinker<'_> {
+    /// Shrinks until nothing more is gained, or it is told to end.
+    pub fn shrink(mut self) -> Failing {
+        let patience = |plan: &Plan| if plan.steps().count() > READABLE { IDLE_ROUNDS_IF_LONG } else { IDLE_ROUNDS };
+        while self.idle_rounds < patience(&self.best.plan) && (self.goes_on)(&self.best.plan) {
+            let before = self.best.plan.clone();
+            self.round();
+            self.idle_rounds = if self.best.plan == before { self.idle_rounds + 1 } else { 0 };
+        }
+        self.best
+    }
+
+    /// What makes runs cheaper comes first.
+    fn round(&mut self) {
+        let at = self.best.at;
+        self.take_first([SECOND / 100, 3 * SECOND].map(|more| move |plan: &mut Plan| end_at(plan, at + more)));
+        self.take_first([1, 2, 4, 8].map(|seconds| move |plan: &mut Plan| keep_steps(plan, |step| step.at + seconds * SECOND >= at)));
+        let of_one_key = |key| move |plan: &mut Plan| keep_steps(plan, |step| step.op.keys().is_empty() || step.op.keys().contains(&key));
+        self.take_first(self.best.plan.keys().into_iter().map(of_one_key));
+        self.thin(|plan| plan.programs.len(), |plan, part| drop(plan.programs.drain(part)), 4);
+        self.thin(|plan| plan.steps().count(), drop_steps, 4);
+        self.thin(|plan| plan.strikes.len(), |plan, part| drop(plan.strikes.drain(part)), usize::MAX);
+        self.close_gaps();
+        self.thin(|plan| plan.programs.len(), |plan, part| drop(plan.programs.drain(part)), usize::MAX);
+        self.thin(|plan| plan.steps().count(), drop_steps, 32);
+        self.thin(|plan| plan.clients.len(), |plan, part| drop_agents(plan.clients[part].to_vec(), plan), usize::MAX);
+        // Two at a time, and not below three beside faults: fewer servers are unavailable for reasons of their own.
+        let spare = |plan: &Plan| if plan.servers.len() >= 5 || plan.strikes.is_empty() { plan.servers.len().saturating_sub(1) } else { 0 };
+        let pairs = (0..spare(&self.best.plan)).rev();
+        self.take_first(pairs.map(|first| move |plan: &mut Plan| drop_agents(plan.servers[first..first + 2].to_vec(), plan)));
+        self.thin(|plan| plan.protection.len(), |plan, part| drop(plan.protection.drain(part)), usize::MAX);
+        self.thin(|plan| plan.rare.len(), |plan, part| drop(plan.rare.drain(part)), usize::MAX);
+        self.take_first([|plan: &mut Plan| plan.drifts.clear()]);
+        self.take_first([|plan: &mut Plan| plan.links.clear()]);
+        self.take_first([|plan: &mut Plan| plan.settings.clear()]);
+        self.take_first([|plan: &mut Plan| plan.agent_settings.clear()]);
+        self.take_first([one_user_machine]);
+        for number in 0..self.best.plan.strikes.len() {
+            let shorter = |by: u128| {
+                move |plan: &mut Plan| {
+                    let lasts = &mut plan.strikes[number].lasts;
+                    *lasts = Duration::from_millis((lasts.as_millis() / by).max(100) as u64).min(*lasts);
+                }
+            };
+            self.take_first([8, 2].map(shorter));
+        }
+    }
+
+    /// Takes away all of a list, then halves, quarters and so on, until the list has `most_parts`.
+    fn thin(&mut self, count: fn(&Plan) -> usize, remove: fn(&mut Plan, Range<usize>), most_parts: usize) {
+        let mut size = count(&self.best.plan);
+        while size > 0 && count(&self.best.plan).div_ceil(size) <= most_parts {
+            let mut from = 0;
+            loop {
+                let all = count(&self.best.plan);
+                let parts = (from..all).step_by(size).map(|first| move |plan: &mut Plan| remove(plan, first..all.min(first + size)));
+                let Some(taken) = self.take_first(parts) else { break };
+                from += taken * size;
+            }
+            size = if size == 1 { 0 } else { size.div_ceil(2) };
+        }
+    }
+
+    /// Shortens the stretches in which nothing begins or ends, the latest first.
+    fn close_gaps(&mut self) {
+        let plan = &self.best.plan;
+        let faults = plan.strikes.iter().flat_map(|strike| [strike.at, strike.at + strike.lasts]);
+        let mut times: Vec<Duration> = faults.chain(plan.steps().map(|step| step.at)).chain([START]).collect();
+        times.sort_unstable();
+        for gap in times.windows(2).rev().filter(|gap| gap[1] - gap[0] > 2 * SECOND) {
+            let seconds = (gap[1] - gap[0]).as_secs();
+            self.take_first([seconds - 1, seconds / 2].map(|by| move |plan: &mut Plan| advance(plan, gap[1], Duration::from_secs(by))));
+        }
+    }
+
+    /// Keeps the first of these changes after which the plan still fails, and says which one it was.
+    fn take_first<C: FnOnce(&mut Plan)>(&mut self, changes: impl IntoIterator<Item = C>) -> Option<usize> {
+        let changed = |(number, change): (usize, C)| {
+            let mut plan = self.best.plan.clone();
+            change(&mut plan);
+            fit_storm(&mut plan);
+            let is_sound = plan != self.best.plan && Plan::parse(&plan.to_string(), lookup).is_ok();
+            is_sound.then(|| (number, Plan { seed: plan.seed.wrapping_add(self.idle_rounds), ..plan }))
+        };
+        let plans: Vec<(usize, Plan)> =
+            changes.into_iter().enumerate().take_while(|_| (self.goes_on)(&self.best.plan)).filter_map(changed).collect();
+        let (fails, mut found) = (self.fails, None);
+        let keep = |place: u64, failing: Option<Failing>| {
+            found = failing.map(|failing| (plans[place as usize].0, failing));
+            found.is_none() && (self.goes_on)(&self.best.plan)
+        };
+        parallel::each(0..plans.len() as u64, self.jobs, |place| fails(plans[place as usize].1.clone()), keep);
+        let (number, best) = found?;
+        (self.best, self.idle_rounds) = (best, 0);
+        Some(number)
+    }
+}
+
+/// Nothing begins after `end`, and faults are over soon after it.
+fn end_at(plan: &mut Plan, end: Duration) {
+    let over = Duration::from_secs(end.as_secs() + 1);
+    plan.strikes.retain(|strike| strike.at <= end);
+    plan.strikes.iter_mut().for_each(|strike| strike.lasts = strike.lasts.min(over - strike.at));
+    keep_steps(plan, |step| step.at <= end);
+}
+
+fn keep_steps(plan: &mut Plan, is_kept: impl Fn(&Step) -> bool) {
+    plan.programs.iter_mut().for_each(|program| program.steps.retain(&is_kept));
+}
+
+/// The storm is as short as its faults and operations allow.
+fn fit_storm(plan: &mut Plan) {
+    let afterwards =
+        Scenario::find(plan.scenario).ok().and_then(|scenario| scenario.storm).map_or(Duration::ZERO, |storm| storm.afterwards);
+    // Half of the time afterwards stays free: the last operation may take long.
+    let steps = plan.steps().map(|step| step.at.saturating_sub(afterwards / 2));
+    plan.storm = plan.strikes.iter().map(|strike| strike.at + strike.lasts).chain(steps).max().unwrap_or_default().min(plan.storm);
+}
+
+/// Takes out a part of all operations, counted in the order of time.
+fn drop_steps(plan: &mut Plan, part: Range<usize>) {
+    let places =
+        plan.programs.iter().enumerate().flat_map(|(of, program)| (0..).zip(&program.steps).map(move |(n, step)| (step.at, of, n)));
+    let mut places: Vec<(Duration, usize, usize)> = places.collect();
+    places.sort_unstable();
+    places[part].iter().rev().for_each(|(_, of, n)| drop(plan.programs[*of].steps.remove(*n)));
+}
+
+/// Faults and programs of these agents go with them. Operations turn to a server that stays.
+fn drop_agents(gone: Vec<Who>, plan: &mut Plan) {
+    let stays = |who: &Who| !gone.contains(who);
+    plan.servers.retain(stays);
+    plan.clients.retain(stays);
+    plan.drifts.retain(|(who, _)| stays(who));
+    plan.links.retain(|(one, other), _| stays(one) && stays(other));
+    plan.agent_settings.retain(|who, _| stays(who));
+    for strike in &mut plan.strikes {
+        if let Fault::Split(hosts) | Fault::Blackout(hosts) | Fault::Minority(_, hosts) = &mut strike.fault {
+            hosts.retain(stays);
+        }
+    }
+    plan.strikes.retain(|strike| strike.fault.named_hosts().iter().all(stays));
+    plan.programs.retain(|program| program.job.named_hosts().iter().all(stays));
+    for step in plan.programs.iter_mut().flat_map(|program| &mut program.steps).filter(|step| !stays(&step.agent)) {
+        step.agent = plan.servers.first().copied().unwrap_or(step.agent);
+    }
+}
+
+fn one_user_machine(plan: &mut Plan) {
+    let gone = plan.users.split_off(plan.users.len().min(1));
+    plan.drifts.retain(|(who, _)| !gone.contains(who));
+    plan.programs.iter_mut().for_each(|program| program.machine = plan.users[0]);
+}
+
+/// Everything from `from` on happens earlier.
+fn advance(plan: &mut Plan, from: Duration, by: Duration) {
+    let moved = |at: Duration| if at >= from { at - by } else { at };
+    for strike in &mut plan.strikes {
+        (strike.at, strike.lasts) = (moved(strike.at), moved(strike.at + strike.lasts) - moved(strike.at));
+    }
+    plan.programs.iter_mut().flat_map(|program| &mut program.steps).for_each(|step| step.at = moved(step.at));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Failing, SECOND, Shrinker};
+    use crate::plan::fault_kind::Kind;
+    use crate::plan::overrides::Slant;
+    use crate::plan::{Op, Plan};
+    use crate::record::fault::Fault;
+
+    /// A bug that needs a put, a freeze and a get, in this order.
+    fn fails(plan: Plan) -> Option<Failing> {
+        let put = plan.steps().filter(|step| matches!(step.op, Op::Put(_))).map(|step| step.at).min()?;
+        let freeze = plan.strikes.iter().find(|strike| matches!(strike.fault, Fault::Freeze(_)) && strike.at > put)?.at;
+        let at = plan.steps().filter(|step| matches!(step.op, Op::Get(_)) && step.at > freeze).map(|step| step.at).max()?;
+        Some(Failing { plan, at })
+    }
+
+    fn shrunk(seed: u64, jobs: usize, goes_on: &dyn Fn(&Plan) -> bool) -> Plan {
+        let plan = Plan::draw("chaos", seed, Some(&crate::scenarios::chaos::STORM), &Slant::only(&[Kind::Freeze, Kind::Partition]));
+        Shrinker { best: fails(plan).unwrap(), fails: &fails, goes_on, jobs, idle_rounds: 0 }.shrink().plan
+    }
+
+    #[test]
+    fn only_what_the_bug_needs_is_left_however_many_plans_are_tried_at_once() {
+        for seed in 0..3 {
+            let plan = shrunk(seed, 1, &|_| true);
+            assert_eq!((plan.strikes.len(), plan.steps().count(), plan.servers.len(), plan.users.len()), (1, 2, 3, 1), "{plan}");
+            assert!(plan.storm < 7 * SECOND && plan.clients.len() <= 1 && plan.rare.is_empty(), "{plan}");
+            assert_eq!(plan, shrunk(seed, 3, &|_| true));
+        }
+    }
+
+    #[test]
+    fn a_search_that_is_ended_keeps_what_it_has_gained() {
+        let plan = shrunk(0, 2, &|plan| plan.steps().count() > 200);
+        assert!((3..=200).contains(&plan.steps().count()) && fails(plan).is_some());
+    }
+}

@@ -1,0 +1,289 @@
+//! A scenario file, read and checked. `docs/what-if.md` lists its keys.
+
+use super::faults::Event;
+use super::probes::Request;
+use super::tuning;
+use crate::record::Who;
+use crate::record::syntax::Words;
+use muster::config::{Config, ConfigSource, SourceFormat};
+use serde::{Deserialize, Deserializer};
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use toml::Spanned;
+
+const MAX_ZONES: usize = 20;
+const MAX_SERVERS: usize = 9;
+const MAX_AGENTS: usize = 100;
+const MAX_RUN_TIME: Duration = Duration::from_secs(3_600);
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// A value that is written as in a plan file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InWords<T>(pub T);
+
+impl<'de, T: Words> Deserialize<'de> for InWords<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<InWords<T>, D::Error> {
+        T::from_words(&String::deserialize(from)?).map(InWords).map_err(serde::de::Error::custom)
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RawStory {
+    #[serde(default)]
+    about: String,
+    seeds: Option<u64>,
+    duration: InWords<Duration>,
+    #[serde(default)]
+    network: RawNetwork,
+    zone: Vec<Spanned<RawZone>>,
+    #[serde(default)]
+    link: Vec<Spanned<RawLink>>,
+    #[serde(default)]
+    config: RawConfig,
+    #[serde(default)]
+    workload: RawWorkload,
+    #[serde(default)]
+    fault: Vec<Spanned<RawFault>>,
+    #[serde(default)]
+    expect: Expected,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RawNetwork {
+    within_zone: Option<InWords<Range<Duration>>>,
+    between_zones: Option<InWords<Range<Duration>>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RawZone {
+    name: String,
+    #[serde(default)]
+    servers: u8,
+    #[serde(default)]
+    clients: u8,
+    #[serde(default)]
+    config: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RawLink {
+    zones: [String; 2],
+    latency: InWords<Range<Duration>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct RawConfig {
+    all: Vec<String>,
+    servers: Vec<String>,
+    clients: Vec<String>,
+    hcl: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RawWorkload {
+    requests: Option<Vec<Request>>,
+    every: Option<InWords<Duration>>,
+    timeout: Option<InWords<Duration>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RawFault {
+    at: InWords<Duration>,
+    #[serde(rename = "for")]
+    lasts: InWords<Duration>,
+    what: String,
+}
+
+/// What has to hold in the runs.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Expected {
+    /// The longest time without a leader.
+    pub new_leader: Option<InWords<Duration>>,
+    /// The most elections.
+    pub elections: Option<u64>,
+    /// The most false alarms.
+    pub false_alarms: Option<u64>,
+    /// The zones that the next two are about; none: all.
+    pub zones: Vec<String>,
+    /// The longest time without an answer.
+    pub unavailable: BTreeMap<Request, InWords<Duration>>,
+    /// How far an answer may be out of date.
+    pub stale: BTreeMap<Request, InWords<Duration>>,
+    /// In how many of a hundred seeds each of these has to hold; all unless given.
+    pub percent_of_seeds: Option<u8>,
+}
+
+/// One agent of a story.
+#[derive(Debug)]
+pub struct Placed {
+    /// Its machine.
+    pub who: Who,
+    /// Such as `a-server-1`.
+    pub name: String,
+    /// Its zone's number.
+    pub zone: usize,
+    /// Whether it takes part in Raft.
+    pub is_server: bool,
+    /// What the user's files make of it.
+    pub config: Arc<Config>,
+}
+
+/// A cluster, what happens to it, and what is expected of it.
+#[derive(Debug)]
+pub struct Story {
+    /// The question that it answers.
+    pub about: String,
+    /// How many seeds are played.
+    pub seeds: u64,
+    /// How long a run lasts, from when the cluster serves.
+    pub duration: Duration,
+    /// The names of the zones.
+    pub zones: Vec<String>,
+    /// All agents.
+    pub agents: Vec<Placed>,
+    /// One-way latency within a zone.
+    pub within_zone: Range<Duration>,
+    /// One-way latency from one zone to another.
+    pub links: BTreeMap<(usize, usize), Range<Duration>>,
+    /// What the programs of each zone ask.
+    pub requests: Vec<Request>,
+    /// How often they ask it.
+    pub every: Duration,
+    /// How long they wait for an answer.
+    pub timeout: Duration,
+    /// The faults.
+    pub events: Vec<Event>,
+    /// What has to hold.
+    pub expected: Expected,
+}
+
+/// Reads a small text file, in UTF-8 or as Windows saves it.
+pub fn read_text(path: &Path) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    let read = std::fs::File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
+    let text = match read {
+        Err(e) => Err(e.to_string()),
+        Ok(length) if length as u64 > MAX_FILE_BYTES => Err("must not be larger than 1 MiB".to_owned()),
+        Ok(_) => muster::model::decode_text(bytes).map_err(|e| e.to_string()),
+    };
+    text.map_err(|reason| format!("{}: {reason}", path.display()))
+}
+
+impl Story {
+    /// Reads a scenario. The configuration files that it names are looked for in `folder`.
+    pub fn parse(text: &str, folder: &Path) -> Result<Story, String> {
+        let at = |span: Range<usize>, rule: &str| format!("line {}: {rule}", text[..span.start].matches('\n').count() + 1);
+        let raw: RawStory = toml::from_str(text).map_err(|e| at(e.span().unwrap_or(0..0), e.message()))?;
+        let time = |given: &Option<InWords<Duration>>, usual| given.as_ref().map_or(Duration::from_millis(usual), |time| time.0);
+        let latency = |given: &Option<InWords<Range<Duration>>>, from, to| {
+            given.as_ref().map_or(Duration::from_micros(from)..Duration::from_micros(to), |latency| latency.0.clone())
+        };
+        let mut story = Story {
+            about: raw.about.clone(),
+            seeds: raw.seeds.unwrap_or(20),
+            duration: raw.duration.0,
+            zones: Vec::new(),
+            agents: Vec::new(),
+            within_zone: latency(&raw.network.within_zone, 100, 400),
+            links: BTreeMap::new(),
+            requests: Request::ALL.into_iter().filter(|it| raw.workload.requests.as_ref().is_none_or(|asked| asked.contains(it))).collect(),
+            every: time(&raw.workload.every, 200),
+            timeout: time(&raw.workload.timeout, 2_000),
+            events: Vec::new(),
+            expected: raw.expect,
+        };
+        for zone in &raw.zone {
+            story.check_zone(zone.get_ref()).map_err(|rule| at(zone.span(), &rule))?;
+            story
+                .add_zone(zone.get_ref(), &raw.config, folder)
+                .map_err(|rule| format!("config of zone {}: {rule}", zone.get_ref().name))?;
+        }
+        let pairs = (0..story.zones.len()).flat_map(|a| (0..raw.zone.len()).filter(move |b| *b != a).map(move |b| (a, b)));
+        story.links = pairs.map(|pair| (pair, latency(&raw.network.between_zones, 500, 1_500))).collect();
+        for link in &raw.link {
+            let [a, b] = link.get_ref().zones.each_ref().map(|name| story.zone(name).map_err(|rule| at(link.span(), &rule)));
+            let (a, b) = (a?, b?);
+            story.links.extend([(a, b), (b, a)].map(|pair| (pair, link.get_ref().latency.0.clone())));
+        }
+        for fault in &raw.fault {
+            let RawFault { at: begin, lasts, what } = fault.get_ref();
+            story.events.push(Event::parse(begin.0..begin.0 + lasts.0, what, &story).map_err(|rule| at(fault.span(), &rule))?);
+        }
+        story.check().map(|()| story)
+    }
+
+    /// The machine of a zone's programs.
+    pub fn programs_of(zone: usize) -> Who {
+        Who((MAX_AGENTS + 1 + zone) as u8)
+    }
+
+    /// The number of a zone.
+    pub fn zone(&self, name: &str) -> Result<usize, String> {
+        self.zones.iter().position(|zone| zone == name).ok_or_else(|| format!("{name:?} must be a zone: {}", self.zones.join(", ")))
+    }
+
+    /// The machines of a zone, with that of its programs.
+    pub fn machines(&self, zone: usize) -> impl Iterator<Item = Who> {
+        self.agents.iter().filter(move |agent| agent.zone == zone).map(|agent| agent.who).chain([Story::programs_of(zone)])
+    }
+
+    fn check_zone(&self, raw: &RawZone) -> Result<(), String> {
+        let (name, count) = (&raw.name, usize::from(raw.servers) + usize::from(raw.clients));
+        let is_word = (1..=30).contains(&name.len()) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+        if !is_word || self.zones.contains(name) || super::faults::GROUPS.contains(&name.as_str()) {
+            return Err(format!("name {name:?} must be up to 30 letters, digits and dashes, and be no other zone's or group's"));
+        } else if count == 0 || self.agents.len() + count > MAX_AGENTS || self.zones.len() == MAX_ZONES {
+            return Err(format!("zone {name} must have a server or a client; there are at most {MAX_ZONES} zones and {MAX_AGENTS} agents"));
+        }
+        Ok(())
+    }
+
+    fn add_zone(&mut self, raw: &RawZone, config: &RawConfig, folder: &Path) -> Result<(), String> {
+        let name = &raw.name;
+        for (is_server, count, role, own) in
+            [(true, raw.servers, "server", &config.servers), (false, raw.clients, "client", &config.clients)]
+        {
+            let files = config.all.iter().chain(own).chain(&raw.config).map(|name| tuning::sources(&folder.join(name)));
+            let inline = ConfigSource { name: "config.hcl".to_owned(), format: SourceFormat::Hcl, text: config.hcl.clone() };
+            let files = [files.collect::<Result<Vec<_>, _>>()?.concat(), vec![inline]].concat();
+            for number in 1..=count {
+                let (who, config) = (Who(self.agents.len() as u8 + 1), Arc::new(tuning::load(files.clone(), is_server)?));
+                self.agents.push(Placed { who, name: format!("{name}-{role}-{number}"), zone: self.zones.len(), is_server, config });
+            }
+        }
+        self.zones.push(name.clone());
+        Ok(())
+    }
+
+    fn check(&self) -> Result<(), String> {
+        let (servers, expected) = (self.agents.iter().filter(|agent| agent.is_server).count(), &self.expected);
+        let asked = |request: &Request| self.requests.contains(request);
+        let rules = [
+            ((1..=MAX_SERVERS).contains(&servers), format!("the zones have {servers} servers, and must have 1 to {MAX_SERVERS}")),
+            (self.seeds > 0, "seeds must be above 0".to_owned()),
+            (!self.duration.is_zero() && self.duration <= MAX_RUN_TIME, "duration must be above 0s and at most 1h".to_owned()),
+            (self.every >= Duration::from_millis(10), "workload.every must be at least 10ms".to_owned()),
+            (!self.timeout.is_zero() && self.timeout <= MAX_RUN_TIME, "workload.timeout must be above 0s and at most 1h".to_owned()),
+            (expected.percent_of_seeds.is_none_or(|it| (1..=100).contains(&it)), "expect.percent_of_seeds must be 1 to 100".to_owned()),
+            (expected.unavailable.keys().chain(expected.stale.keys()).all(asked), "expect must name only workload.requests".to_owned()),
+            (
+                expected.false_alarms.is_none() || asked(&Request::Health),
+                "expect.false_alarms needs health in workload.requests".to_owned(),
+            ),
+        ];
+        rules.into_iter().try_for_each(|(holds, rule)| if holds { Ok(()) } else { Err(rule) })?;
+        expected.zones.iter().try_for_each(|name| self.zone(name).map(drop).map_err(|rule| format!("expect.zones: {rule}")))
+    }
+}

@@ -1,0 +1,133 @@
+//! `play`: what happens to a cluster like the user's when something goes wrong, measured as its programs feel it.
+//!
+//! A [`Story`] is read from a file. Each seed plays it once; [`Figures`] sums the runs up.
+
+mod faults;
+mod file;
+mod measure;
+mod probes;
+mod stats;
+#[cfg(test)]
+mod tests;
+mod tuning;
+
+pub use file::{Story, read_text};
+pub use stats::Figures;
+
+use crate::checker::page::Page;
+use crate::checker::rounds::Budget;
+use crate::checker::{self, Nanos, Verdict};
+use crate::harness::cluster::Cluster;
+use crate::harness::fault::is_under;
+use crate::harness::real_agent::WholeAgent;
+use crate::harness::run::{Viewer, play_for, set_plan};
+use crate::harness::script::{configure, insist};
+use crate::harness::workload::Recorder;
+use crate::plan::Plan;
+use crate::record::{Violation, Who};
+use crate::scenarios::joining;
+use crate::world::runtime::KernelWait;
+use crate::world::{self, now, timeline};
+use hyper::Method;
+use measure::Measured;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The scenarios that come with the program, by name.
+pub const SHIPPED: [(&str, &str); 7] = [
+    ("zone-cut", include_str!("../../../scenarios/zone-cut.toml")),
+    ("leader-crash", include_str!("../../../scenarios/leader-crash.toml")),
+    ("rolling-restart", include_str!("../../../scenarios/rolling-restart.toml")),
+    ("lossy-network", include_str!("../../../scenarios/lossy-network.toml")),
+    ("slow-disk", include_str!("../../../scenarios/slow-disk.toml")),
+    ("two-zones", include_str!("../../../scenarios/two-zones.toml")),
+    ("three-regions", include_str!("../../../scenarios/three-regions.toml")),
+];
+
+/// How often the leader is looked for.
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const FORMS_WITHIN: Duration = Duration::from_secs(120);
+
+/// Plays one seed. An error says why nothing could be measured.
+pub fn play(story: &Arc<Story>, seed: u64, is_drawn: bool) -> (Result<Measured, String>, Option<Page>) {
+    let shared = story.clone();
+    let played = play_for(seed, Viewer { draws: is_drawn, ..Viewer::default() }, move || run(shared, seed));
+    let mut measured = played.value.and_then(|measured| measured);
+    measured.iter_mut().for_each(|measured| measured.violations.extend(played.footprint.failures.iter().cloned()));
+    let violation = measured.as_ref().ok().and_then(|measured| measured.violations.first());
+    let text = violation.map_or_else(|| story.about.clone(), ToString::to_string);
+    let page = timeline::page(played.footprint.drawing.as_ref(), &played.footprint.struck, format!("Seed {seed}"), text, violation);
+    (measured, page)
+}
+
+async fn run(story: Arc<Story>, seed: u64) -> Result<Measured, String> {
+    let hosts = |is_server| story.agents.iter().filter(|agent| agent.is_server == is_server).map(|agent| agent.who).collect();
+    let users = (0..story.zones.len()).map(Story::programs_of).collect();
+    let plan = Plan { servers: hosts(true), clients: hosts(false), users, latency: story.within_zone.clone(), ..Plan::empty("play", seed) };
+    story.zones.iter().enumerate().for_each(|(zone, name)| timeline::name(Story::programs_of(zone), format!("{name}-programs")));
+    for agent in &story.agents {
+        timeline::name(agent.who, agent.name.clone());
+        configure(agent.who, "node_name", agent.name.as_str().into());
+        world::with(|w| {
+            w.encrypted |= agent.config.encryption.key.is_some();
+            w.in_tls |= agent.config.tls.verify_outgoing;
+            w.with_acls |= agent.config.acl.enabled;
+            w.tuned.insert(agent.who, agent.config.clone());
+        });
+    }
+    set_plan(Arc::new(plan.clone()));
+    let cluster = Cluster::<WholeAgent>::start(&plan);
+    faults::lay_links(&story, &[]);
+    let is_formed = crate::harness::script::until(FORMS_WITHIN, || joining::is_one_cluster(&cluster, &plan.servers)).await;
+    let registering = cluster.nodes.spawn(plan.users[0], register(story.clone()));
+    if !is_formed {
+        return Err(format!("the servers formed no cluster within {FORMS_WITHIN:?}; are their links too slow for the timeouts of Raft?"));
+    }
+    registering.await.map_err(|e| e.to_string())??;
+
+    let (begin, recorder) = (now(), Recorder::new());
+    let end = begin + story.duration.as_nanos() as Nanos;
+    let probes = probes::start(&story, &cluster.nodes, &recorder, end);
+    let ((), leaders) = tokio::join!(biased; faults::strike(&story, &cluster), follow_leaders(&cluster, &plan.servers, end));
+    let mut samples = Vec::new();
+    for probe in probes {
+        samples.push(probe.await.map_err(|e| e.to_string())?);
+    }
+    let history = recorder.take().history;
+    let report = checker::check(&history, None, Budget::default());
+    timeline::history(&history, &report);
+    let violations = Violation::of_history(&report).filter(|_| report.verdict() == Verdict::Illegal).into_iter().collect();
+    Ok(Measured { violations, ..measure::measure(begin..end, &leaders, &samples, &cluster.faults.struck()) })
+}
+
+/// Gives every agent an instance of `web`, and waits until all are healthy.
+async fn register(story: Arc<Story>) -> Result<(), String> {
+    for agent in &story.agents {
+        insist(agent.who, Method::PUT, "/v1/agent/service/register", &json!({"Name": "web", "Port": probes::port_of(agent.who)})).await?;
+    }
+    for _ in 0..FORMS_WITHIN.as_secs() {
+        let healthy = insist(story.agents[0].who, Method::GET, probes::HEALTH, &Value::Null).await?;
+        if healthy.as_array().is_some_and(|instances| instances.len() == story.agents.len()) {
+            return Ok(());
+        }
+        KernelWait::after(Duration::from_secs(1)).await;
+    }
+    Err(format!("not every agent was healthy within {FORMS_WITHIN:?}, before any fault"))
+}
+
+/// Every change of who leads, until `end`. A server that is frozen, or cut off from the majority, leads nobody.
+async fn follow_leaders(cluster: &Cluster<WholeAgent>, servers: &[Who], end: Nanos) -> Vec<(Nanos, Option<Who>)> {
+    let mut changes: Vec<(Nanos, Option<Who>)> = Vec::new();
+    while now() < end {
+        let works = |who: Who| cluster.agent(who).is_some() && !is_under(who, &["freeze"]);
+        let hears = |leader: Who, other: Who| works(other) && world::with(|w| w.reaches(leader, other) && w.reaches(other, leader));
+        let leader =
+            cluster.leader().filter(|it| works(*it) && servers.iter().filter(|other| hears(*it, **other)).count() > servers.len() / 2);
+        if changes.last().is_none_or(|(_, last)| *last != leader) {
+            changes.push((now(), leader));
+        }
+        KernelWait::after(LOOK_AGAIN).await;
+    }
+    changes
+}

@@ -1,0 +1,138 @@
+//! The programs of each zone: one for each kind of request, which asks an agent of its zone again and again.
+
+use super::file::Story;
+use crate::checker::{Action, Mode, Nanos};
+use crate::harness::dns::{self, DNS, Over};
+use crate::harness::nodes::Nodes;
+use crate::harness::workload::{Asking, Connection, Recorder, Went};
+use crate::record::Who;
+use crate::record::prng::Draws;
+use crate::world::runtime::{JoinHandle, KernelWait};
+use crate::world::{self, now};
+use hyper::Method;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The healthy instances of the service that every agent has.
+pub const HEALTH: &str = "/v1/health/service/web?passing";
+const FIRST_PORT: u16 = 20_000;
+const NXDOMAIN: u8 = 3;
+
+/// A kind of request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Request {
+    /// A put of the zone's own key.
+    Write,
+    /// A default read of any zone's key.
+    Read,
+    /// The same with `?consistent`.
+    ConsistentRead,
+    /// The same with `?stale`.
+    StaleRead,
+    /// The healthy instances, over HTTP.
+    Health,
+    /// The same over DNS.
+    Dns,
+}
+
+impl Request {
+    /// All kinds.
+    pub const ALL: [Request; 6] =
+        [Request::Write, Request::Read, Request::ConsistentRead, Request::StaleRead, Request::Health, Request::Dns];
+
+    /// What files and tables call it.
+    pub fn name(self) -> String {
+        serde_json::to_value(self).ok().and_then(|name| name.as_str().map(str::to_owned)).unwrap_or_default()
+    }
+}
+
+/// What an answer showed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Shown {
+    /// The key of this zone has, or has got, the value of its writer's nth request; `None`: it has none.
+    Value(usize, Option<usize>),
+    /// The instances of these agents are healthy.
+    Instances(BTreeSet<Who>),
+}
+
+/// One request.
+#[derive(Debug, Clone)]
+pub struct Sample {
+    /// When it was sent.
+    pub from: Nanos,
+    /// When it was answered or given up.
+    pub to: Nanos,
+    /// Its answer.
+    pub shown: Option<Shown>,
+}
+
+/// All requests of one program.
+#[derive(Debug, Clone)]
+pub struct Probe {
+    /// Its zone's number.
+    pub zone: usize,
+    /// What it asks.
+    pub request: Request,
+    /// Its requests in their order.
+    pub samples: Vec<Sample>,
+}
+
+/// The port of an agent's instance, by which answers are read.
+pub fn port_of(agent: Who) -> u16 {
+    FIRST_PORT + u16::from(agent.0)
+}
+
+/// Starts all programs. They ask until `end`.
+pub fn start(story: &Arc<Story>, nodes: &Nodes, recorder: &Recorder, end: Nanos) -> Vec<JoinHandle<Probe>> {
+    let all = (0..story.zones.len())
+        .flat_map(|zone| story.requests.iter().map(move |request| Probe { zone, request: *request, samples: Vec::new() }));
+    (1..)
+        .zip(all)
+        .map(|(client, it)| nodes.spawn(Story::programs_of(it.zone), ask_until(it, client, story.clone(), recorder.clone(), end)))
+        .collect()
+}
+
+async fn ask_until(mut probe: Probe, client: u32, story: Arc<Story>, recorder: Recorder, end: Nanos) -> Probe {
+    // Programs run beside a client agent, if their zone has one.
+    let agent = story.agents.iter().filter(|it| it.zone == probe.zone).min_by_key(|it| it.is_server).expect("a zone has an agent").who;
+    let mut asking = Asking { client, connection: Connection::new(agent), recorder, patience: story.timeout };
+    let mut draws = Draws::new(world::with(|w| w.seed), "probe", client.into());
+    KernelWait::after(draws.duration(&(Duration::ZERO..story.every))).await;
+    while now() < end {
+        let (from, pause) = (now(), KernelWait::after(story.every));
+        let shown = ask(&probe, &story, &mut asking, &mut draws).await;
+        probe.samples.push(Sample { from, to: now(), shown });
+        pause.await;
+    }
+    probe
+}
+
+async fn ask(probe: &Probe, story: &Story, asking: &mut Asking, draws: &mut Draws) -> Option<Shown> {
+    let key = |zone: usize| Arc::from(format!("zone/{}", story.zones[zone]));
+    let instances = |ports: Vec<u16>| Shown::Instances(ports.into_iter().map(|port| Who(port.wrapping_sub(FIRST_PORT) as u8)).collect());
+    let mode = match probe.request {
+        Request::Read => Mode::Default,
+        Request::ConsistentRead => Mode::Consistent,
+        Request::StaleRead => Mode::Stale,
+        Request::Write => {
+            let went = asking.single(&key(probe.zone), Action::Put { value: probe.samples.len().to_string().into() }).await;
+            return (went != Went::Badly).then_some(Shown::Value(probe.zone, Some(probe.samples.len())));
+        }
+        Request::Health => {
+            let reply = asking.connection.ask(Method::GET, HEALTH, Default::default(), story.timeout).await.ok()?;
+            let rows: Vec<Value> = serde_json::from_slice(&reply.body).ok().filter(|_| reply.status == 200)?;
+            return Some(instances(rows.iter().filter_map(|row| row["Service"]["Port"].as_u64()?.try_into().ok()).collect()));
+        }
+        Request::Dns => {
+            let named = dns::ask(asking.connection.to().addr(DNS), "web.service.consul", Over::Udp, draws, story.timeout).await.ok()??;
+            return matches!(named.rcode, 0 | NXDOMAIN).then(|| instances(named.targets.into_iter().map(|(_, port)| port).collect()));
+        }
+    };
+    let zone = draws.below(story.zones.len() as u64) as usize;
+    let Went::Answered(found, _) = asking.single(&key(zone), Action::Get { mode }).await else { return None };
+    Some(Shown::Value(zone, found.and_then(|found| found.value.parse().ok())))
+}

@@ -1,0 +1,101 @@
+//! What the nodes log: part of the printed trace, and a failure of the run if it is an error.
+
+use crate::record::Who;
+use crate::world;
+use madsim::runtime::Handle;
+use muster::model::simulation::is_planted;
+use std::collections::BTreeMap;
+use std::fmt::{self, Write};
+use tracing::field::{Field, Visit};
+use tracing::level_filters::LevelFilter;
+use tracing::span::{Attributes, Id, Record};
+use tracing::subscriber::Interest;
+use tracing::{Event, Level, Metadata, Subscriber};
+
+/// A subscriber for the thread of one run: down to which level each node's log is printed. `None` stands for all
+/// other nodes. Errors always are.
+#[derive(Debug, Clone, Default)]
+pub struct Capture(pub BTreeMap<Option<Who>, Level>);
+
+/// Crates whose logs say nothing about the agents: the simulator's own executor, and HTTP's wire details.
+const NOT_OURS: [&str; 4] = ["madsim", "hyper", "tokio", "mio"];
+
+impl Capture {
+    fn wants(&self, metadata: &Metadata<'_>) -> bool {
+        let origin = metadata.target().split("::").next().unwrap_or_default();
+        metadata.is_event() && *metadata.level() <= self.level() && !NOT_OURS.contains(&origin)
+    }
+
+    fn level(&self) -> Level {
+        let least = if WARNINGS.iter().any(|(planted, _)| is_planted(planted)) { Level::WARN } else { Level::ERROR };
+        self.0.values().copied().fold(least, Level::max)
+    }
+}
+
+/// Planted faults that turn a warning into an error, and how the warning begins.
+const WARNINGS: [(&str, &str); 2] =
+    [("torn-state-is-error", "how a check stood cannot be read"), ("unwritten-state-is-error", "how checks stand could not be written")];
+
+impl Subscriber for Capture {
+    fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
+        // Other runs in other threads may want other levels, so the answer may not be remembered for all.
+        if metadata.is_event() { Interest::sometimes() } else { Interest::never() }
+    }
+
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        self.wants(metadata)
+    }
+
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        // Other threads ask this too, so it cannot depend on what is planted here.
+        Some(LevelFilter::from_level(self.0.values().copied().fold(Level::WARN, Level::max)))
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        // What a node's memory held is dropped with the runtime, when no task runs and nobody reads the trace any more.
+        if Handle::try_current().is_err() || world::try_with(|_| ()).is_none() {
+            return;
+        }
+        let who = world::me();
+        let metadata = event.metadata();
+        let mut text = Text(format!("{} {}:", metadata.level(), metadata.target()));
+        event.record(&mut text);
+        world::with(|w| {
+            let now = w.now();
+            if *metadata.level() <= *self.0.get(&Some(who)).or(self.0.get(&None)).unwrap_or(&Level::ERROR) {
+                w.trace.print(now, who.0, format_args!("log {}", text.0));
+            }
+            let is_raised = WARNINGS.iter().any(|(planted, begin)| is_planted(planted) && text.0.contains(begin));
+            let host = w.host(who);
+            // An agent's log leaves echoed errors out.
+            let is_excused = host.has_met_failure || metadata.target().starts_with(muster::agent::ECHOED_ERRORS);
+            if (*metadata.level() == Level::ERROR || is_raised) && !is_excused {
+                w.fail("M2-no-errors", format!("{who} logged {}", text.0));
+            }
+        });
+    }
+
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        Id::from_u64(1)
+    }
+
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+
+    fn enter(&self, _: &Id) {}
+
+    fn exit(&self, _: &Id) {}
+}
+
+struct Text(String);
+
+impl Visit for Text {
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        let done = match field.name() {
+            "message" => write!(self.0, " {value:?}"),
+            name => write!(self.0, " {name}={value:?}"),
+        };
+        done.expect("a string takes what is written");
+    }
+}

@@ -1,0 +1,232 @@
+//! One machine's disk: its files, its capacity, its faults.
+
+use super::inode::{Honesty, Inode, InodeId};
+use super::names::Names;
+use crate::record::prng::Draws;
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::time::Duration;
+
+/// How the disk behaves. Chances are in parts per million of the operations.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Hardware {
+    /// Bytes it holds.
+    pub capacity: u64,
+    /// Time a sync takes.
+    pub sync_time: Range<Duration>,
+    /// Writes, creations and renames that fail with EIO.
+    pub write_errors: u32,
+    /// Syncs that fail with EIO, after which what they covered never becomes durable.
+    pub sync_errors: u32,
+    /// Whether every change fails with EROFS.
+    pub is_read_only: bool,
+    /// Whether syncs hang.
+    pub is_stalled: bool,
+    /// Whether a sync does what it says.
+    pub honesty: Honesty,
+}
+
+impl Default for Hardware {
+    fn default() -> Hardware {
+        Hardware {
+            capacity: 1 << 40,
+            sync_time: Duration::from_millis(1)..Duration::from_millis(4),
+            write_errors: 0,
+            sync_errors: 0,
+            is_read_only: false,
+            is_stalled: false,
+            honesty: Honesty::Honest,
+        }
+    }
+}
+
+/// A disk.
+#[derive(Clone)]
+pub struct Platter {
+    /// How it behaves now.
+    pub hardware: Hardware,
+    /// Names of files.
+    pub(super) names: Names,
+    inodes: BTreeMap<InodeId, Inode>,
+    next_inode: InodeId,
+    mounts: u64,
+    /// Locked folders and the mount that has each.
+    locks: BTreeMap<String, u64>,
+    pub(super) draws: Draws,
+}
+
+impl Platter {
+    /// An empty disk.
+    pub fn new(draws: Draws) -> Platter {
+        Platter {
+            hardware: Hardware::default(),
+            names: Names::default(),
+            inodes: BTreeMap::new(),
+            next_inode: 1,
+            mounts: 0,
+            locks: BTreeMap::new(),
+            draws,
+        }
+    }
+
+    /// Bytes in use. A file without name or handle takes none, as on ext4 and XFS, although a power loss may bring it
+    /// back until its folder is synced.
+    pub fn used_bytes(&self) -> u64 {
+        let named = self.names.named();
+        self.inodes.iter().filter(|(id, inode)| inode.handles > 0 || named.contains(id)).map(|(_, inode)| inode.space()).sum()
+    }
+
+    /// Bytes that can still be written.
+    pub fn free_bytes(&self) -> u64 {
+        self.hardware.capacity.saturating_sub(self.used_bytes())
+    }
+
+    /// The process is gone: its handles and locks with it.
+    pub fn owner_ends(&mut self) {
+        self.locks.clear();
+        self.inodes.values_mut().for_each(|inode| inode.handles = 0);
+        self.sweep();
+    }
+
+    /// Power is lost: of what was not synced, anything may be left. The number of files in which a write was torn.
+    pub fn lose_power(&mut self) -> u64 {
+        let mut torn = 0;
+        for inode in self.inodes.values_mut() {
+            torn += u64::from(inode.lose_power(&mut self.draws));
+        }
+        self.names.lose_power(&mut self.draws);
+        self.owner_ends();
+        torn
+    }
+
+    /// The files in `folder`, sorted, without their path.
+    pub fn files_in(&self, folder: &str) -> Vec<String> {
+        self.names.files_in(folder)
+    }
+
+    /// The whole content of a file.
+    pub fn content(&self, path: &str) -> io::Result<Vec<u8>> {
+        let inode = self.inode(self.names.file(path)?)?;
+        let mut bytes = vec![0; inode.visible.size() as usize];
+        inode.visible.read(0, &mut bytes)?;
+        Ok(bytes)
+    }
+
+    /// Somebody cuts a file short behind its owner's back, for good.
+    pub fn cut_short(&mut self, path: &str, size: u64) -> io::Result<()> {
+        let id = self.names.file(path)?;
+        let inode = self.inode_mut(id)?;
+        inode.set_size(size);
+        inode.settle(inode.written());
+        Ok(())
+    }
+
+    /// Bytes of a file change behind its owner's back, for good.
+    pub fn damage(&mut self, path: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let inode = self.inode_mut(self.names.file(path)?)?;
+        inode.write(offset, bytes);
+        inode.settle(inode.written());
+        Ok(())
+    }
+
+    pub(super) fn inode(&self, id: InodeId) -> io::Result<&Inode> {
+        self.inodes.get(&id).ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    pub(super) fn inode_mut(&mut self, id: InodeId) -> io::Result<&mut Inode> {
+        self.inodes.get_mut(&id).ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    pub(super) fn open(&mut self, path: &str) -> io::Result<InodeId> {
+        let id = self.names.file(path)?;
+        self.inode_mut(id)?.handles += 1;
+        Ok(id)
+    }
+
+    pub(super) fn create(&mut self, path: &str) -> io::Result<InodeId> {
+        match self.names.file(path) {
+            Ok(id) => {
+                let inode = self.inode_mut(id)?;
+                inode.set_size(0);
+                inode.handles += 1;
+                Ok(id)
+            }
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {
+                let id = self.next_inode;
+                self.names.create(path, id)?;
+                self.next_inode += 1;
+                let mut inode = Inode::default();
+                inode.handles = 1;
+                self.inodes.insert(id, inode);
+                Ok(id)
+            }
+            Err(e) => Err(e),
+        }
+    }
+
+    pub(super) fn close(&mut self, id: InodeId) {
+        if let Some(inode) = self.inodes.get_mut(&id) {
+            inode.handles -= 1;
+        }
+        self.release(Some(id));
+    }
+
+    /// Frees a file that has neither name nor handle.
+    pub(super) fn release(&mut self, id: Option<InodeId>) {
+        let Some(id) = id else { return };
+        if self.inodes.get(&id).is_some_and(|inode| inode.handles == 0) && !self.names.hold(id) {
+            self.inodes.remove(&id);
+        }
+    }
+
+    /// Makes the first `covered` changes of names in `folder` durable, and frees the files whose last name went with
+    /// them.
+    pub(super) fn settle_names(&mut self, folder: &str, covered: u64) {
+        self.names.settle(folder, covered);
+        self.sweep();
+    }
+
+    fn sweep(&mut self) {
+        let names = &self.names;
+        self.inodes.retain(|id, inode| inode.handles > 0 || names.hold(*id));
+    }
+
+    /// Makes room for a file of `size` bytes; `StorageFull` if there is none.
+    pub(super) fn claim(&mut self, id: InodeId, size: u64) -> io::Result<()> {
+        let grows_by = size.saturating_sub(self.inode(id)?.space());
+        if grows_by > 0 && grows_by > self.free_bytes() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+    }
+
+    /// Number of a new mount.
+    pub(super) fn mount(&mut self) -> u64 {
+        self.mounts += 1;
+        self.mounts
+    }
+
+    pub(super) fn lock(&mut self, path: &str, mount: u64) -> io::Result<()> {
+        if self.locks.contains_key(path) {
+            return Err(io::ErrorKind::AddrInUse.into());
+        }
+        self.locks.insert(path.to_owned(), mount);
+        Ok(())
+    }
+
+    pub(super) fn unlock(&mut self, path: &str, mount: u64) {
+        if self.locks.get(path) == Some(&mount) {
+            self.locks.remove(path);
+        }
+    }
+
+    pub(super) fn sync_time(&mut self) -> Duration {
+        self.draws.duration(&self.hardware.sync_time)
+    }
+
+    pub(super) fn fails_write(&mut self) -> bool {
+        self.draws.chance(self.hardware.write_errors)
+    }
+
+    pub(super) fn fails_sync(&mut self) -> bool {
+        self.draws.chance(self.hardware.sync_errors)
+    }
+}

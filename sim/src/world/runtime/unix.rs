@@ -1,0 +1,31 @@
+//! Unix sockets: a scenario listens on a host's, whose processes connect.
+
+use crate::record::Who;
+use crate::world;
+use std::io;
+use std::path::{Path, PathBuf};
+use tokio::io::DuplexStream;
+use tokio::sync::mpsc;
+
+/// A stream to a Unix socket. It ends with either process.
+pub type UnixStream = DuplexStream;
+
+/// Bytes on their way.
+const BUFFER: usize = 64 * 1024;
+
+/// What comes in at a Unix socket.
+pub type Incoming = mpsc::UnboundedReceiver<UnixStream>;
+
+/// Listens at a path of a host from now on, in place of whoever did before. Dropping it closes the socket.
+pub fn listen(who: Who, path: &Path) -> Incoming {
+    let (accepted, incoming) = mpsc::unbounded_channel();
+    world::with(|w| w.host(who).unix_sockets.insert(PathBuf::from(path), accepted));
+    incoming
+}
+
+pub(super) fn connect(who: Who, path: &Path) -> io::Result<UnixStream> {
+    let listener = world::with(|w| w.host(who).unix_sockets.get(path).cloned()).ok_or(io::ErrorKind::ConnectionRefused)?;
+    let (near, far) = tokio::io::duplex(BUFFER);
+    listener.send(far).map_err(|_| io::ErrorKind::ConnectionRefused)?;
+    Ok(near)
+}
