@@ -1,6 +1,6 @@
 //! Flags: `--name value`, `--name=value` or `--name`, with one dash or two.
 
-use crate::record::syntax::Words;
+use crate::record::syntax::PlanSyntax;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::str::FromStr;
@@ -64,7 +64,7 @@ impl Args {
     }
 
     /// A flag's value, written as in a plan file.
-    pub fn value<T: Words>(&self, name: &str) -> Result<Option<T>, String> {
+    pub fn value<T: PlanSyntax>(&self, name: &str) -> Result<Option<T>, String> {
         self.text(name).map(T::from_words).transpose().map_err(|rule| format!("--{name}: {rule}"))
     }
 
@@ -74,7 +74,7 @@ impl Args {
     }
 
     /// The values of such a flag.
-    pub fn list<T: Words>(&self, name: &str) -> Result<Vec<T>, String> {
+    pub fn list<T: PlanSyntax>(&self, name: &str) -> Result<Vec<T>, String> {
         self.items(name).map(|text| T::from_words(text).map_err(|rule| format!("--{name}: {rule}"))).collect()
     }
 

@@ -1,6 +1,6 @@
 //! `check` and `check history`: judge recorded histories.
 
-use super::{Args, Ending, Failure, json_of, terminal};
+use super::{Args, Exit, Failure, json_of, terminal};
 use crate::checker::page::Page;
 use crate::checker::rounds::Budget;
 use crate::checker::{FailedCas, Recording, Verdict};
@@ -8,34 +8,34 @@ use serde_json::json;
 use std::path::Path;
 
 /// Judges each file; the worst verdict is the ending, and the first file that has it gets the page.
-pub fn run(args: &Args) -> Result<Ending, Failure> {
+pub fn run(args: &Args) -> Result<Exit, Failure> {
     if args.words.is_empty() {
         return Err("which file?".into());
     }
     let failed_cas = if args.one_of("failed-cas", &["refused", "ignored"])? == "refused" { FailedCas::Refused } else { FailedCas::Ignored };
-    let mut judge = Judge::new(args)?;
+    let mut check = HistoryChecker::new(args)?;
     for name in &args.words {
-        judge.judge(name, &Recording::load(Path::new(name), failed_cas).map_err(|e| Failure::File(e.to_string()))?)?;
+        check.check(name, &Recording::load(Path::new(name), failed_cas).map_err(|e| Failure::File(e.to_string()))?)?;
     }
-    Ok(judge.ending())
+    Ok(check.ending())
 }
 
 /// Gives verdicts as the flags ask for them.
-pub struct Judge<'a> {
+pub struct HistoryChecker<'a> {
     json: bool,
     html: Option<&'a str>,
     budget: Option<Budget>,
     worst: Option<Verdict>,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> HistoryChecker<'a> {
     /// By `--format`, `--html` and `--budget`.
-    pub fn new(args: &'a Args) -> Result<Judge<'a>, String> {
-        Ok(Judge { json: json_of(args)?, html: page_path(args)?, budget: args.number("budget")?.map(Budget::of), worst: None })
+    pub fn new(args: &'a Args) -> Result<HistoryChecker<'a>, String> {
+        Ok(HistoryChecker { json: json_of(args)?, html: page_path(args)?, budget: args.number("budget")?.map(Budget::of), worst: None })
     }
 
     /// Judges the recording in the file `name`, and prints the verdict.
-    pub fn judge(&mut self, name: &str, recording: &Recording) -> Result<(), Failure> {
+    pub fn check(&mut self, name: &str, recording: &Recording) -> Result<(), Failure> {
         let budget = self.budget.unwrap_or(Budget::for_recording(recording.history.operations.len()));
         terminal::progress(&[format!("judging {} operations of {name}", recording.history.operations.len())]);
         let report = recording.check(budget);
@@ -63,11 +63,11 @@ impl<'a> Judge<'a> {
     }
 
     /// The worst verdict so far.
-    pub fn ending(&self) -> Ending {
+    pub fn ending(&self) -> Exit {
         match self.worst {
-            Some(Verdict::Illegal) => Ending::Violation,
-            Some(Verdict::Unknown) => Ending::Undecided,
-            Some(Verdict::Linearizable) | None => Ending::Fine,
+            Some(Verdict::Illegal) => Exit::Violation,
+            Some(Verdict::Unknown) => Exit::Undecided,
+            Some(Verdict::Linearizable) | None => Exit::Success,
         }
     }
 }

@@ -4,7 +4,7 @@ use super::Failure;
 use super::args::Args;
 use crate::harness::report::DEFAULT_SCENARIO;
 use crate::plan::Plan;
-use crate::plan::fault_kind::Kind;
+use crate::plan::fault_kind::FaultKind;
 use crate::plan::planted::Planted;
 use crate::scenarios::{self, Scenario, lookup};
 use std::path::{Path, PathBuf};
@@ -12,13 +12,13 @@ use std::path::{Path, PathBuf};
 /// The scenarios of `--scenario`, with `--plant`, `--only` and `--without`. At least one.
 pub fn scenarios_of(args: &Args) -> Result<Vec<Scenario>, String> {
     let planted = planted_of(args)?;
-    let kinds = |flag| args.list::<Kind>(flag).map(|kinds| &*kinds.leak());
+    let kinds = |flag| args.list::<FaultKind>(flag).map(|kinds| &*kinds.leak());
     let (only, without) = (kinds("only")?, kinds("without")?);
     if let Some(kind) = only.iter().find(|kind| without.contains(kind)) {
         return Err(format!("--only and --without both name {}", kind.word()));
     }
     // A script makes its faults whatever is asked for.
-    let obeys = |it: &Scenario| only.iter().all(|kind| it.kinds().contains(kind)) && (without.is_empty() || it.storm.is_some());
+    let obeys = |it: &Scenario| only.iter().all(|kind| it.kinds().contains(kind)) && (without.is_empty() || it.profile.is_some());
     let fitting: Vec<Scenario> = scenarios::ALL.iter().copied().filter(obeys).collect();
     let named = match args.text("scenario").unwrap_or(planted.map_or(DEFAULT_SCENARIO, |planted| planted.scenario)) {
         _ if fitting.is_empty() => return Err("no scenario has all the faults of --only".to_owned()),
@@ -29,12 +29,12 @@ pub fn scenarios_of(args: &Args) -> Result<Vec<Scenario>, String> {
         let names: Vec<&str> = fitting.iter().map(|scenario| scenario.name).collect();
         return Err(format!("these faults cannot be chosen in {}; give --scenario one of {}", other.name, names.join(", ")));
     }
-    let slanted = |scenario: Scenario| {
+    let with_overrides = |scenario: Scenario| {
         let mut scenario = planted.map_or(scenario, |planted| scenario.planting(planted));
-        (scenario.slant.kinds, scenario.slant.without) = (if only.is_empty() { scenario.slant.kinds } else { only }, without);
+        (scenario.overrides.kinds, scenario.overrides.without) = (if only.is_empty() { scenario.overrides.kinds } else { only }, without);
         scenario
     };
-    Ok(named.into_iter().map(slanted).collect())
+    Ok(named.into_iter().map(with_overrides).collect())
 }
 
 /// Several scenarios take turns by the seed.

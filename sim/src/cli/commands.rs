@@ -2,7 +2,7 @@
 
 use super::args::{Args, Flag};
 use super::{
-    Ending, Failure, check, determinism, etcd, gossip, live, mass_restart, planted, rare, regressions, replay, run, shrink, speed, what_if,
+    Exit, Failure, check, determinism, etcd, gossip, live, mass_restart, planted, rare, regressions, replay, run, shrink, speed, what_if,
 };
 
 /// One command.
@@ -14,7 +14,7 @@ pub struct Command {
     /// What follows its name in an example.
     pub example: &'static str,
     pub flags: &'static [Flag],
-    pub run: fn(&Args) -> Result<Ending, Failure>,
+    pub run: fn(&Args) -> Result<Exit, Failure>,
 }
 
 const SEEDS: Flag = Flag { name: "seeds", value: "A..B", about: "the seeds, B not among them" };

@@ -1,10 +1,10 @@
 //! `cargo sim determinism`: does every run repeat?
 
-use super::{Args, Ending, Failure, in_turn, scenarios_of, terminal};
+use super::{Args, Exit, Failure, in_turn, scenarios_of, terminal};
 use crate::harness::report::{DEFAULT_SCENARIO, Report};
-use crate::harness::run::Viewer;
+use crate::harness::run::ViewOptions;
 use crate::plan::Plan;
-use crate::scenarios::{Scenario, lookup, play};
+use crate::scenarios::{Scenario, lookup, simulate};
 use crate::tools::parallel;
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -13,7 +13,7 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
 /// Seeds compared when none are given.
-const SOME: Range<u64> = 0..20;
+const DEFAULT_SEEDS: Range<u64> = 0..20;
 
 /// Runs at once in the parallel comparison.
 const AT_ONCE: usize = 4;
@@ -26,34 +26,35 @@ fn print_of(report: &Report) -> (String, u64) {
 }
 
 /// Prints the trace hashes of seeds, a line each.
-pub fn footprints(args: &Args) -> Result<Ending, Failure> {
+pub fn footprints(args: &Args) -> Result<Exit, Failure> {
     let scenarios = scenarios_of(args)?;
-    for seed in args.seeds("seeds")?.unwrap_or(SOME).take_while(|_| terminal::goes_on()) {
-        let (hash, events) = print_of(&in_turn(&scenarios, seed).play(seed));
+    for seed in args.seeds("seeds")?.unwrap_or(DEFAULT_SEEDS).take_while(|_| terminal::goes_on()) {
+        let (hash, events) = print_of(&in_turn(&scenarios, seed).simulate(seed));
         terminal::print(format!("{seed} {hash} {events}"));
     }
-    Ok(Ending::Fine)
+    Ok(Exit::Success)
 }
 
 /// Scenarios of whole agents, which are compared when none is named.
 const WHOLE: [&str; 4] = [DEFAULT_SCENARIO, "catalog", "locks", "changes"];
 
 /// Plays every seed twice in this process and once in another one, and compares.
-pub fn run(args: &Args) -> Result<Ending, Failure> {
-    let seeds = args.seeds("seeds")?.unwrap_or(SOME);
+pub fn run(args: &Args) -> Result<Exit, Failure> {
+    let seeds = args.seeds("seeds")?.unwrap_or(DEFAULT_SEEDS);
     let mut repeats = true;
     for name in args.text("scenario").map_or(WHOLE.to_vec(), |name| vec![name]) {
         let scenarios = if args.has("scenario") { scenarios_of(args)? } else { vec![Scenario::find(name)?] };
         repeats &= compare(name, &scenarios, &seeds)?;
     }
-    Ok(if repeats { Ending::Fine } else { Ending::Nondeterminism })
+    Ok(if repeats { Exit::Success } else { Exit::Nondeterminism })
 }
 
 fn compare(name: &str, scenarios: &[Scenario], seeds: &Range<u64>) -> Result<bool, String> {
     let (total, mut first, mut again) = (seeds.end - seeds.start, Prints::new(), Prints::new());
     let twice = |seed| {
-        let report = in_turn(scenarios, seed).play(seed);
-        let replayed = Plan::parse(&report.plan.to_string(), lookup).map(|plan| play(plan, Viewer { requests: true, ..Viewer::default() }));
+        let report = in_turn(scenarios, seed).simulate(seed);
+        let replayed = Plan::parse(&report.plan.to_string(), lookup)
+            .map(|plan| simulate(plan, ViewOptions { requests: true, ..ViewOptions::default() }));
         (print_of(&report), replayed.as_ref().map(print_of).ok())
     };
     let here = || {
@@ -100,9 +101,9 @@ fn parse_print(line: &str) -> Option<(u64, (String, u64))> {
 
 /// Text that two owners can reach: the trace of a run writes it, the comparison reads it.
 #[derive(Clone, Default)]
-struct Page(Arc<Mutex<Vec<u8>>>);
+struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 
-impl Write for Page {
+impl Write for SharedBuffer {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         self.0.lock().expect("no panic while held").extend_from_slice(bytes);
         Ok(bytes.len())
@@ -114,8 +115,8 @@ impl Write for Page {
 }
 
 fn text_of(scenario: Scenario, seed: u64) -> String {
-    let page = Page::default();
-    play(scenario.plan(seed), Viewer::of_all(Some(Box::new(page.clone()))));
+    let page = SharedBuffer::default();
+    simulate(scenario.plan(seed), ViewOptions::of_all(Some(Box::new(page.clone()))));
     let text = page.0.lock().expect("no panic while held");
     String::from_utf8_lossy(&text).into_owned()
 }

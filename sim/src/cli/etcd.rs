@@ -1,8 +1,8 @@
 //! `cargo sim etcd`: etcd's record, bug by bug.
 
 use super::choice::out_of;
-use super::run::keep_if_wrong;
-use super::{Args, Ending, Failure, jobs_of, json_of, terminal};
+use super::run::keep_if_failed;
+use super::{Args, Exit, Failure, jobs_of, json_of, terminal};
 use crate::harness::report::Report;
 use crate::scenarios::etcd::{Bug, Counterpart, RECORD, Runs};
 use crate::tools::parallel;
@@ -10,22 +10,22 @@ use serde_json::json;
 use std::ops::Range;
 
 /// Seeds played of each when none are given.
-const SOME: Range<u64> = 0..3;
+const DEFAULT_SEEDS: Range<u64> = 0..3;
 
 /// Plays what stands against each bug, and prints a table of it.
-pub fn run(args: &Args) -> Result<Ending, Failure> {
+pub fn run(args: &Args) -> Result<Exit, Failure> {
     let (jobs, json) = (jobs_of(args)?, json_of(args)?);
-    let seeds = args.seeds("seeds")?.unwrap_or(SOME);
-    let mut ending = Ending::Fine;
+    let seeds = args.seeds("seeds")?.unwrap_or(DEFAULT_SEEDS);
+    let mut ending = Exit::Success;
     for bug in RECORD {
         let mut wrong = match &bug.counterpart {
-            Counterpart::Runs(runs) => play(runs, seeds.clone(), jobs),
+            Counterpart::Runs(runs) => simulate(runs, seeds.clone(), jobs),
             Counterpart::None(_) => Vec::new(),
         };
         if !wrong.is_empty() {
-            ending = Ending::Violation;
+            ending = Exit::Violation;
         }
-        wrong.iter_mut().for_each(|report| keep_if_wrong(report, &out_of(args)));
+        wrong.iter_mut().for_each(|report| keep_if_failed(report, &out_of(args)));
         match json {
             true => terminal::print(object(bug, &seeds, &wrong)),
             false => print!("{}", lines(bug, &seeds, &wrong)),
@@ -35,14 +35,14 @@ pub fn run(args: &Args) -> Result<Ending, Failure> {
 }
 
 /// The runs that are wrong.
-fn play(runs: &Runs, seeds: Range<u64>, jobs: usize) -> Vec<Report> {
+fn simulate(runs: &Runs, seeds: Range<u64>, jobs: usize) -> Vec<Report> {
     let (scenario, mut wrong) = (runs.scenario(), Vec::new());
     parallel::each(
         seeds,
         jobs,
-        |seed| scenario.play(seed),
+        |seed| scenario.simulate(seed),
         |_, report| {
-            if !report.is_right() {
+            if !report.has_passed() {
                 wrong.push(report);
             }
             true
@@ -56,9 +56,9 @@ fn lines(bug: &Bug, seeds: &Range<u64>, wrong: &[Report]) -> String {
     let (verdict, against) = match counterpart {
         Counterpart::None(why) => ("none".to_owned(), (*why).to_owned()),
         Counterpart::Runs(runs) => {
-            let (played, judges) = (seeds.end - seeds.start, runs.judged_by.join(", "));
-            let verdict = if wrong.is_empty() { format!("{played} right") } else { format!("{} WRONG", wrong.len()) };
-            (verdict, format!("{}, by {judges}", runs.about))
+            let (simulated, checks) = (seeds.end - seeds.start, runs.checked_by.join(", "));
+            let verdict = if wrong.is_empty() { format!("{simulated} right") } else { format!("{} WRONG", wrong.len()) };
+            (verdict, format!("{}, by {checks}", runs.about))
         }
     };
     let mut text = format!("#{number:<6} {verdict:<10} {what}\n                   {against}\n");
@@ -76,7 +76,7 @@ fn object(bug: &Bug, seeds: &Range<u64>, wrong: &[Report]) -> serde_json::Value 
             "etcd": bug.number,
             "what": bug.what,
             "scenario": runs.name,
-            "judged_by": runs.judged_by,
+            "judged_by": runs.checked_by,
             "played": seeds.end - seeds.start,
             "wrong": seeds_wrong,
         }),

@@ -1,22 +1,22 @@
 //! `cargo sim gossip`: thousands of gossip machines on one event heap.
 
-use super::{Args, Ending, Failure, jobs_of, json_of, terminal};
-use crate::scenarios::gossip_scale::{Report, Scenario, scenarios};
+use super::{Args, Exit, Failure, jobs_of, json_of, terminal};
+use crate::scenarios::gossip_scale::{GossipReport, GossipScenario, scenarios};
 use crate::tools::parallel;
 use serde_json::{Map, Value, json};
 use std::io::{IsTerminal, Write};
 use std::ops::Range;
 
 /// Seeds played when none are given.
-const SOME: Range<u64> = 0..5;
+const DEFAULT_SEEDS: Range<u64> = 0..5;
 
 /// Plays one scenario, or all of them, and judges the goal.
-pub fn run(args: &Args) -> Result<Ending, Failure> {
-    let seeds = args.seeds("seeds")?.unwrap_or(SOME);
+pub fn run(args: &Args) -> Result<Exit, Failure> {
+    let seeds = args.seeds("seeds")?.unwrap_or(DEFAULT_SEEDS);
     let (jobs, json) = (jobs_of(args)?, json_of(args)?);
-    let mut ending = Ending::Fine;
+    let mut ending = Exit::Success;
     for scenario in chosen(args.text("scenario"))? {
-        let report = play(scenario, seeds.clone(), jobs, json);
+        let report = simulate(scenario, seeds.clone(), jobs, json);
         if json {
             report.samples.iter().for_each(|sample| terminal::print(sample_json(&report.scenario, sample.seed, &sample.values)));
             terminal::print(json!({"scenario": scenario.name, "reached": report.verdict.reached, "summary": report.verdict.summary}));
@@ -24,24 +24,24 @@ pub fn run(args: &Args) -> Result<Ending, Failure> {
             println!("{report}");
         }
         if !report.verdict.reached {
-            ending = Ending::Violation;
+            ending = Exit::Violation;
         }
     }
     Ok(ending)
 }
 
-fn chosen(name: Option<&str>) -> Result<&'static [Scenario], String> {
+fn chosen(name: Option<&str>) -> Result<&'static [GossipScenario], String> {
     let Some(name) = name else { return Ok(scenarios()) };
     let at = scenarios().iter().position(|scenario| scenario.name == name);
     let names: Vec<&str> = scenarios().iter().map(|scenario| scenario.name).collect();
     at.map(|at| &scenarios()[at..=at]).ok_or_else(|| format!("there is no gossip scenario {name:?}; there are {}", names.join(", ")))
 }
 
-fn play(scenario: &Scenario, seeds: Range<u64>, jobs: usize, json: bool) -> Report {
+fn simulate(scenario: &GossipScenario, seeds: Range<u64>, jobs: usize, json: bool) -> GossipReport {
     let looked_at = !json && std::io::stderr().is_terminal();
     let total = seeds.end - seeds.start;
     let mut samples = Vec::new();
-    parallel::each(seeds, jobs, scenario.play, |_, sample| {
+    parallel::each(seeds, jobs, scenario.simulate, |_, sample| {
         samples.push(sample);
         if looked_at {
             eprint!("\r{}: {} of {total} seeds ", scenario.name, samples.len());
@@ -52,11 +52,11 @@ fn play(scenario: &Scenario, seeds: Range<u64>, jobs: usize, json: bool) -> Repo
     if looked_at {
         eprint!("\r{:60}\r", "");
     }
-    let verdict = (scenario.judge)(&samples);
-    Report { scenario: *scenario, samples, verdict }
+    let verdict = (scenario.check)(&samples);
+    GossipReport { scenario: *scenario, samples, verdict }
 }
 
-fn sample_json(scenario: &Scenario, seed: u64, values: &[f64]) -> Value {
+fn sample_json(scenario: &GossipScenario, seed: u64, values: &[f64]) -> Value {
     let mut object = Map::new();
     object.insert("scenario".to_owned(), json!(scenario.name));
     object.insert("seed".to_owned(), json!(seed));

@@ -1,10 +1,10 @@
 //! `check live`: records what clients of a running cluster are told, and judges it.
 
-use super::check::Judge;
+use super::check::HistoryChecker;
 use super::choice::planted_of;
-use super::{Args, Ending, Failure, terminal};
+use super::{Args, Exit, Failure, terminal};
 use crate::checker::{Outcome, Recording};
-use crate::live::{self, Access, Api, Endpoint, GivenServer, Harm, Launch, News, Settings, Target, Workload};
+use crate::live::{self, Access, Api, Endpoint, GivenServer, Launch, LiveFault, Settings, StatusLine, Target, Workload};
 use muster::config::TlsFiles;
 use muster::runtime::Runtime;
 use muster::runtime::tokio::Tokio;
@@ -16,13 +16,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// Runs the check, keeps its history and judges it.
-pub fn run(args: &Args) -> Result<Ending, Failure> {
-    let (seed, mut judge) = (terminal::fresh_seed(), Judge::new(args)?);
+pub fn run(args: &Args) -> Result<Exit, Failure> {
+    let (seed, mut check) = (terminal::fresh_seed(), HistoryChecker::new(args)?);
     let api = if args.has("etcd") { Api::Etcd } else { Api::Consul };
-    let harms: Vec<Harm> = args.list("nemesis")?;
+    let harms: Vec<LiveFault> = args.list("nemesis")?;
     let target = if args.has("start") { own(args, api, &harms, seed)? } else { running(args, api, &harms)? };
     let settings = settings(args, api, harms, &target, seed)?;
-    if settings.harms.contains(&Harm::Partition) {
+    if settings.harms.contains(&LiveFault::Partition) {
         live::enter_own_network().map_err(Failure::File)?;
     }
     // A file that cannot be written is found before the run, and an older one is kept until there is a new history.
@@ -35,19 +35,19 @@ pub fn run(args: &Args) -> Result<Ending, Failure> {
         Failure::File(reason)
     })?;
     let kept = File::create(&path).map(BufWriter::new).and_then(|mut file| recording.write(&mut file).and_then(|()| file.flush()));
-    tell(News::Remark(&summary(&recording)));
+    tell(StatusLine::Remark(&summary(&recording)));
     if recording.history.operations.iter().all(|operation| operation.returned().is_none()) {
         return Err(Failure::File("no request was answered, so there is nothing to judge".to_owned()));
     }
-    judge.judge(&path, &recording)?;
+    check.check(&path, &recording)?;
     kept.map_err(unwritable)?;
-    Ok(judge.ending())
+    Ok(check.ending())
 }
 
-fn tell(news: News<'_>) {
+fn tell(news: StatusLine<'_>) {
     match news {
-        News::Progress(line) => terminal::progress(&[line.to_owned()]),
-        News::Remark(line) => terminal::complain(line),
+        StatusLine::Progress(line) => terminal::progress(&[line.to_owned()]),
+        StatusLine::Remark(line) => terminal::complain(line),
     }
 }
 
@@ -67,11 +67,11 @@ fn count(args: &Args, flag: &str, usual: u32, allowed: RangeInclusive<u32>) -> R
     }
 }
 
-fn own(args: &Args, api: Api, harms: &[Harm], seed: u64) -> Result<Target, String> {
+fn own(args: &Args, api: Api, harms: &[LiveFault], seed: u64) -> Result<Target, String> {
     if let Some(flag) = ["http", "pid"].into_iter().find(|flag| args.has(flag)) {
         return Err(format!("--{flag} names a cluster that runs, --start makes a new one; give one of them"));
     }
-    let are_apart = harms.contains(&Harm::Partition);
+    let are_apart = harms.contains(&LiveFault::Partition);
     let count = count(args, "start", 3, if are_apart { 2..=9 } else { 1..=9 })? as u8;
     let planted = planted_of(args)?.map(|planted| planted.name);
     let program = match (args.text("binary"), api) {
@@ -82,13 +82,13 @@ fn own(args: &Args, api: Api, harms: &[Harm], seed: u64) -> Result<Target, Strin
     Ok(Target::Own(Launch { count, program, planted, are_apart, seed }))
 }
 
-fn running(args: &Args, api: Api, harms: &[Harm]) -> Result<Target, Failure> {
+fn running(args: &Args, api: Api, harms: &[LiveFault]) -> Result<Target, Failure> {
     let port = if api == Api::Etcd { 2379 } else { 8500 };
     let endpoints: Vec<Endpoint> = args.items("http").map(|text| Endpoint::parse(text, port)).collect::<Result<_, _>>()?;
     let refusal = match ["binary", "plant"].into_iter().find(|flag| args.has(flag)) {
         _ if endpoints.is_empty() => "which cluster? Name its agents with --http, or let --start 3 make one".to_owned(),
         Some(flag) => format!("--{flag} goes with --start"),
-        None if harms.contains(&Harm::Partition) => {
+        None if harms.contains(&LiveFault::Partition) => {
             "--nemesis partition is refused with --http: it would change the network of a cluster that this command did not start. \
              Give --start 3 instead"
                 .to_owned()
@@ -107,7 +107,7 @@ fn running(args: &Args, api: Api, harms: &[Harm]) -> Result<Target, Failure> {
     Err(refusal.into())
 }
 
-fn settings(args: &Args, api: Api, harms: Vec<Harm>, target: &Target, seed: u64) -> Result<Settings, String> {
+fn settings(args: &Args, api: Api, harms: Vec<LiveFault>, target: &Target, seed: u64) -> Result<Settings, String> {
     let workload = args.value("workload")?.unwrap_or(Workload::Keys);
     if api == Api::Etcd && workload != Workload::Keys {
         return Err(format!("--workload {} needs Consul's API; with --etcd it must be keys", workload.word()));
@@ -131,7 +131,7 @@ fn settings(args: &Args, api: Api, harms: Vec<Harm>, target: &Target, seed: u64)
     let tls = endpoints.iter().any(|it| it.is_secure).then(tls).transpose().map_err(|e| e.to_string())?;
     Ok(Settings {
         api,
-        access: Access { token, tls, patience: time("timeout", 2)? },
+        access: Access { token, tls, timeout: time("timeout", 2)? },
         workload,
         clients: count(args, "clients", (2 * agents).clamp(12, 200), 1..=200)?,
         prefix: format!("{}/{seed}/", prefix.trim_matches('/')).trim_start_matches('/').to_owned(),

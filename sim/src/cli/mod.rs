@@ -21,7 +21,7 @@ mod terminal;
 mod what_if;
 
 use crate::harness::report::invocation;
-use crate::plan::fault_kind::Kind;
+use crate::plan::fault_kind::FaultKind;
 use crate::plan::planted::{ALL, Planted};
 use crate::scenarios;
 use args::Args;
@@ -31,9 +31,9 @@ use std::process::ExitCode;
 
 /// How a command ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ending {
+pub enum Exit {
     /// Nothing was found wrong.
-    Fine,
+    Success,
     /// A run was wrong.
     Violation,
     /// The command line was not understood.
@@ -44,9 +44,9 @@ pub enum Ending {
     Undecided,
 }
 
-impl Ending {
-    fn of(is_right: bool) -> Ending {
-        if is_right { Ending::Fine } else { Ending::Violation }
+impl Exit {
+    fn of(has_passed: bool) -> Exit {
+        if has_passed { Exit::Success } else { Exit::Violation }
     }
 }
 
@@ -69,14 +69,14 @@ const HELP: [&str; 3] = ["--help", "-h", "-help"];
 const EXIT_CODES: &str =
     "Exit codes: 0 all is right, 1 a run is wrong, 2 bad flags or a bad file, 3 a run did not repeat, 6 a history is undecided";
 
-impl From<Ending> for ExitCode {
-    fn from(ending: Ending) -> ExitCode {
+impl From<Exit> for ExitCode {
+    fn from(ending: Exit) -> ExitCode {
         ExitCode::from(match ending {
-            Ending::Fine => 0,
-            Ending::Violation => 1,
-            Ending::Usage => 2,
-            Ending::Nondeterminism => 3,
-            Ending::Undecided => 6,
+            Exit::Success => 0,
+            Exit::Violation => 1,
+            Exit::Usage => 2,
+            Exit::Nondeterminism => 3,
+            Exit::Undecided => 6,
         })
     }
 }
@@ -93,22 +93,22 @@ pub fn main(given: Vec<String>, muster: fn(&[String]) -> ExitCode) -> ExitCode {
     }
     let Some((name, rest)) = given.split_first() else {
         terminal::complain(usage());
-        return Ending::Usage.into();
+        return Exit::Usage.into();
     };
     if name == "help" || HELP.contains(&name.as_str()) {
         terminal::print(find(rest).map_or_else(usage, |(command, _)| usage_of(command)));
-        return Ending::Fine.into();
+        return Exit::Success.into();
     }
     if name == "agent" {
         return agent(rest, muster);
     }
     let Some((command, rest)) = find(given) else {
         terminal::complain(format!("unknown command {name:?}\n\n{}", usage()));
-        return Ending::Usage.into();
+        return Exit::Usage.into();
     };
     if rest.iter().any(|word| HELP.contains(&word.as_str())) {
         terminal::print(usage_of(command));
-        return Ending::Fine.into();
+        return Exit::Success.into();
     }
     let ended = Args::parse(rest, command.flags).map_err(Failure::Usage).and_then(|args| {
         let unwanted = args.words.first().filter(|_| command.words.is_empty());
@@ -119,7 +119,7 @@ pub fn main(given: Vec<String>, muster: fn(&[String]) -> ExitCode) -> ExitCode {
         Err(Failure::Usage(what)) => terminal::complain(format!("{}: {what}\n\n{}", command.name, usage_of(command))),
         Err(Failure::File(what)) => terminal::complain(what),
     }
-    Ending::Usage.into()
+    Exit::Usage.into()
 }
 
 /// The command that the first words name, and the words after them. A history may be called `history` or `live`.
@@ -138,7 +138,7 @@ fn agent(mut rest: &[String], muster: fn(&[String]) -> ExitCode) -> ExitCode {
             Ok(planted) => muster::model::simulation::plant_everywhere(planted.switch),
             Err(rule) => {
                 terminal::complain(format!("agent: {rule}"));
-                return Ending::Usage.into();
+                return Exit::Usage.into();
             }
         }
         rest = others;
@@ -158,7 +158,7 @@ fn usage() -> String {
     }
     text.push_str(&format!("\nFor speed:\n  {:<16} {}\n", scenarios::STEADY.name, scenarios::STEADY.about));
     text.push_str("\nKinds of faults for --only and --without:\n");
-    Kind::WORDS.chunks(9).for_each(|kinds| text.push_str(&format!("  {}\n", kinds.join(" "))));
+    FaultKind::WORDS.chunks(9).for_each(|kinds| text.push_str(&format!("  {}\n", kinds.join(" "))));
     text.push_str("\nFaults to plant:\n");
     for planted in ALL {
         text.push_str(&format!("  {:<28} {}\n", planted.name, planted.about));

@@ -2,11 +2,11 @@
 
 use super::args::Args;
 use super::choice::{jobs_of, json_of, out_of, planted_of};
-use super::run::keep_if_wrong;
-use super::{Ending, Failure, terminal};
+use super::run::keep_if_failed;
+use super::{Exit, Failure, terminal};
 use crate::harness::report::Report;
 use crate::plan::planted::{ALL, Planted};
-use crate::record::syntax::Words;
+use crate::record::syntax::PlanSyntax;
 use crate::scenarios::Scenario;
 use crate::tools::parallel;
 use serde_json::json;
@@ -29,13 +29,13 @@ A *kept plan* stands where drawn plans bring the case about too seldom: `cargo s
 struct FaultTrial {
     /// The seeds that noticed it.
     caught: Vec<u64>,
-    played: u64,
+    simulated: u64,
     /// The invariant that did so first.
     by: Option<&'static str>,
 }
 
 /// Plays every planted fault, or the one asked for, until it is noticed. With `--seeds` it plays all of those.
-pub fn run(args: &Args) -> Result<Ending, Failure> {
+pub fn run(args: &Args) -> Result<Exit, Failure> {
     let (jobs, json, seeds, one) = (jobs_of(args)?, json_of(args)?, args.seeds("seeds")?, planted_of(args)?);
     let (mut page, mut are_all_caught) = (HEAD.to_owned(), true);
     terminal::catch_interrupt();
@@ -48,54 +48,54 @@ pub fn run(args: &Args) -> Result<Ending, Failure> {
     let try_fault = |number: u64| {
         let (planted, scenario, mut trial) = (&faults[number as usize], &scenarios[number as usize], FaultTrial::default());
         let note = |seed, mut report: Report| {
-            trial.played += 1;
+            trial.simulated += 1;
             if let Some(id) = planted.catch(&report.violations).map(|violation| violation.id) {
-                keep_if_wrong(&mut report, &out);
+                keep_if_failed(&mut report, &out);
                 trial.by.get_or_insert(id);
                 trial.caught.push(seed);
             }
-            terminal::progress(&[format!("{}: {} runs", planted.name, trial.played)]);
+            terminal::progress(&[format!("{}: {} runs", planted.name, trial.simulated)]);
             terminal::goes_on() && (trial.caught.is_empty() || seeds.is_some())
         };
         let given = seeds.clone().filter(|_| planted.seeds > 0 || one.is_some());
-        parallel::each(given.unwrap_or(0..planted.seeds), jobs_for_seeds, |seed| scenario.play(seed), note);
+        parallel::each(given.unwrap_or(0..planted.seeds), jobs_for_seeds, |seed| scenario.simulate(seed), note);
         trial
     };
-    parallel::each(0..faults.len() as u64, jobs_for_faults, try_fault, |number, FaultTrial { caught, played, by }| {
+    parallel::each(0..faults.len() as u64, jobs_for_faults, try_fault, |number, FaultTrial { caught, simulated, by }| {
         if !terminal::goes_on() {
             return false;
         }
-        let (planted, enough) = (&faults[number as usize], played == 0 || !caught.is_empty());
+        let (planted, enough) = (&faults[number as usize], simulated == 0 || !caught.is_empty());
         are_all_caught &= enough;
-        page += &row(planted, by, played);
+        page += &row(planted, by, simulated);
         let name = planted.name;
         terminal::print(match by {
             _ if json => {
-                json!({"planted": name, "played": played, "caught": caught, "needed": played.min(1), "enough": enough}).to_string()
+                json!({"planted": name, "played": simulated, "caught": caught, "needed": simulated.min(1), "enough": enough}).to_string()
             }
-            Some(by) => format!("{name}: caught in {} of {played} runs by {by}; seeds {caught:?}", caught.len()),
+            Some(by) => format!("{name}: caught in {} of {simulated} runs by {by}; seeds {caught:?}", caught.len()),
             None if enough => format!("{name}: has a kept plan, which `regressions` plays"),
-            None => format!("{name}: MISSED in {played} runs"),
+            None => format!("{name}: MISSED in {simulated} runs"),
         });
         true
     });
     if !terminal::goes_on() {
         terminal::progress(&[]);
-        return Ok(Ending::of(are_all_caught));
+        return Ok(Exit::of(are_all_caught));
     }
     if one.is_none() && seeds.is_none() {
         let path = args.text("page").unwrap_or(PAGE);
         std::fs::write(path, page).map_err(|e| Failure::File(format!("cannot write {path}: {e}; --page names another file")))?;
         eprintln!("the table is in {path}");
     }
-    Ok(Ending::of(are_all_caught))
+    Ok(Exit::of(are_all_caught))
 }
 
-fn row(planted: &Planted, by: Option<&str>, played: u64) -> String {
-    let kinds = planted.slant.map(|slant| format!(": {}", slant.kinds.to_vec().words().replace(',', ", "))).unwrap_or_default();
+fn row(planted: &Planted, by: Option<&str>, simulated: u64) -> String {
+    let kinds = planted.overrides.map(|overrides| format!(": {}", overrides.kinds.to_vec().words().replace(',', ", "))).unwrap_or_default();
     let seeds = match by {
-        Some(_) => format!("{played} | {}", planted.seeds),
-        None if played == 0 => "kept plan |".to_owned(),
+        Some(_) => format!("{simulated} | {}", planted.seeds),
+        None if simulated == 0 => "kept plan |".to_owned(),
         None => format!("**missed** | {}", planted.seeds),
     };
     format!("| `{}` | {} | {}{kinds} | {} | {seeds} |\n", planted.name, planted.about, planted.scenario, by.unwrap_or(planted.caught_by[0]))

@@ -2,8 +2,8 @@
 
 use super::args::Args;
 use super::choice::{in_turn, jobs_of, json_of, out_of};
-use super::run::keep_if_wrong;
-use super::{Ending, Failure, terminal};
+use super::run::keep_if_failed;
+use super::{Exit, Failure, terminal};
 use crate::harness::report::Report;
 use crate::plan::rare::{PLACES, RUNS, TURNS};
 use crate::scenarios::Scenario;
@@ -12,26 +12,26 @@ use serde_json::json;
 use std::collections::BTreeMap;
 
 /// Plays the fixed seeds until each place was reached, and prints by which.
-pub fn run(args: &Args) -> Result<Ending, Failure> {
+pub fn run(args: &Args) -> Result<Exit, Failure> {
     let scenarios = RUNS.0.iter().copied().map(Scenario::find).collect::<Result<Vec<_>, _>>()?;
     let (places, json) = ([TURNS, PLACES].concat(), json_of(args)?);
-    let (mut first, mut is_right) = (BTreeMap::new(), true);
+    let (mut first, mut has_passed) = (BTreeMap::new(), true);
     let note = |seed, mut report: Report| {
         report.footprint.reached.keys().for_each(|place| _ = first.entry(*place).or_insert((report.plan.scenario, seed)));
-        keep_if_wrong(&mut report, &out_of(args));
-        if !report.is_right() {
-            is_right = false;
+        keep_if_failed(&mut report, &out_of(args));
+        if !report.has_passed() {
+            has_passed = false;
             terminal::print(if json { report.json().to_string() } else { format!("{}\n{}", report.line(), report.explanation()) });
         }
         terminal::progress(&[format!("seed {seed}: {} of {} rare places", first.len(), places.len())]);
         first.len() < places.len()
     };
-    parallel::each(args.seeds("seeds")?.unwrap_or(RUNS.1), jobs_of(args)?, |seed| in_turn(&scenarios, seed).play(seed), note);
+    parallel::each(args.seeds("seeds")?.unwrap_or(RUNS.1), jobs_of(args)?, |seed| in_turn(&scenarios, seed).simulate(seed), note);
     for (place, about) in &places {
         let (scenario, seed) = first.get(place).copied().unzip();
         let by = first.get(place).map_or_else(|| "NOT REACHED".to_owned(), |(scenario, seed)| format!("{scenario} {seed}"));
         let object = json!({"place": place, "about": about, "scenario": scenario, "seed": seed});
         terminal::print(if json { object.to_string() } else { format!("{place:<19} {by:<12} {about}") });
     }
-    Ok(Ending::of(is_right && first.len() == places.len()))
+    Ok(Exit::of(has_passed && first.len() == places.len()))
 }

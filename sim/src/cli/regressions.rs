@@ -2,43 +2,43 @@
 
 use super::args::Args;
 use super::choice::{jobs_of, json_of, out_of};
-use super::run::keep_if_wrong;
-use super::{Ending, Failure, terminal};
+use super::run::keep_if_failed;
+use super::{Exit, Failure, terminal};
 use crate::tools::parallel;
-use crate::tools::regressions::{FOLDER, Outcome, judge, load};
+use crate::tools::regressions::{DIRECTORY, RegressionResult, check, load};
 use std::path::Path;
 
 /// Plays every kept plan, with and without its repair.
-pub fn run(args: &Args) -> Result<Ending, Failure> {
-    let plans = load(Path::new(args.text("from").unwrap_or(FOLDER))).map_err(Failure::File)?;
+pub fn run(args: &Args) -> Result<Exit, Failure> {
+    let plans = load(Path::new(args.text("from").unwrap_or(DIRECTORY))).map_err(Failure::File)?;
     let (jobs, json, out) = (jobs_of(args)?, json_of(args)?, out_of(args));
-    let (mut played, mut wrong, mut blunt) = (0, 0, 0);
+    let (mut simulated, mut wrong, mut blunt) = (0, 0, 0);
     terminal::catch_interrupt();
-    let report = |number: u64, Outcome { mut repaired, bites }| {
+    let report = |number: u64, RegressionResult { mut repaired, bites }| {
         if !terminal::goes_on() {
             return false;
         }
         let (file, plan) = (plans[number as usize].0.display(), &plans[number as usize].1);
-        keep_if_wrong(&mut repaired, &out);
-        (played, wrong, blunt) = (played + 1, wrong + u64::from(!repaired.is_right()), blunt + u64::from(bites == Some(false)));
+        keep_if_failed(&mut repaired, &out);
+        (simulated, wrong, blunt) = (simulated + 1, wrong + u64::from(!repaired.has_passed()), blunt + u64::from(bites == Some(false)));
         if json {
             let mut object = repaired.json();
             (object["regression"], object["fails_without_repair"]) = (file.to_string().into(), bites.into());
             terminal::print(object);
-        } else if !repaired.is_right() {
+        } else if !repaired.has_passed() {
             terminal::print(format!("{file}: {}\n{}", repaired.line(), repaired.explanation()));
         } else if let (Some(false), Some(planted)) = (bites, plan.planted) {
             terminal::print(format!("{file}: NO LONGER FAILS without its repair; find another run: cargo sim run --plant {planted}"));
         } else if repaired.plan.seed != plan.seed {
             terminal::print(format!("{file}: its timing has changed; with `seed {}` it fails at the first try", repaired.plan.seed));
         }
-        terminal::progress(&[format!("{played} of {} plans", plans.len())]);
+        terminal::progress(&[format!("{simulated} of {} plans", plans.len())]);
         true
     };
-    parallel::each(0..plans.len() as u64, jobs, |number| judge(&plans[number as usize].1, terminal::goes_on), report);
+    parallel::each(0..plans.len() as u64, jobs, |number| check(&plans[number as usize].1, terminal::goes_on), report);
     terminal::progress(&[]);
     if !json {
-        terminal::print(format!("{played} regression seeds, {wrong} wrong, {blunt} that no longer fail without their repair"));
+        terminal::print(format!("{simulated} regression seeds, {wrong} wrong, {blunt} that no longer fail without their repair"));
     }
-    Ok(Ending::of(wrong + blunt == 0))
+    Ok(Exit::of(wrong + blunt == 0))
 }

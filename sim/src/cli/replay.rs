@@ -3,25 +3,25 @@
 use super::args::Args;
 use super::check::{page_path, write_page};
 use super::choice::{json_of, plan_of};
-use super::{Ending, Failure, terminal};
+use super::{Exit, Failure, terminal};
 use crate::harness::report::Report;
-use crate::harness::run::Viewer;
+use crate::harness::run::ViewOptions;
 use crate::plan::Plan;
-use crate::record::Who;
-use crate::record::syntax::Words;
-use crate::scenarios::play;
+use crate::record::HostId;
+use crate::record::syntax::PlanSyntax;
+use crate::scenarios::simulate;
 use crate::world::log::Capture;
 use std::io::{BufWriter, Write, stderr, stdout};
 use tracing::Level;
 
 /// Prints a plan without playing it.
-pub fn plan(args: &Args) -> Result<Ending, Failure> {
+pub fn plan(args: &Args) -> Result<Exit, Failure> {
     terminal::print(plan_of(args)?.0.to_string().trim_end());
-    Ok(Ending::Fine)
+    Ok(Exit::Success)
 }
 
 /// Plays a plan, and prints what happens.
-pub fn replay(args: &Args) -> Result<Ending, Failure> {
+pub fn replay(args: &Args) -> Result<Exit, Failure> {
     let ((plan, file), json) = (plan_of(args)?, json_of(args)?);
     let (traces, mut logs) = (args.has("trace"), logs_of(args, &plan)?);
     let text: Option<Box<dyn Write + Send>> = match json {
@@ -32,9 +32,10 @@ pub fn replay(args: &Args) -> Result<Ending, Failure> {
     if traces && logs.0.is_empty() {
         logs.0.insert(None, Level::DEBUG);
     }
-    let viewer = Viewer { requests: text.is_some(), text, traces, logs, draws: page_path(args)?.is_some(), until: args.value("until")? };
-    let report = Report { file, ..play(plan, viewer) };
-    match (json, report.is_right()) {
+    let options =
+        ViewOptions { requests: text.is_some(), text, traces, logs, timeline: page_path(args)?.is_some(), until: args.value("until")? };
+    let report = Report { file, ..simulate(plan, options) };
+    match (json, report.has_passed()) {
         (true, _) => terminal::print(report.json()),
         (false, true) => terminal::print(report.line()),
         (false, false) => terminal::print(format!("{}\n{}", report.line(), report.explanation().trim_end())),
@@ -42,28 +43,28 @@ pub fn replay(args: &Args) -> Result<Ending, Failure> {
     if let Some(path) = args.text("html") {
         let title = format!("Scenario {}, seed {}: {}", report.plan.scenario, report.plan.seed, report.verdict());
         let text = report.main_violation().map_or_else(|| report.line(), ToString::to_string);
-        crate::world::timeline::page(report.footprint.drawing.as_ref(), &report.footprint.struck, title, text, report.main_violation())
+        crate::world::timeline::page(report.footprint.timeline.as_ref(), &report.footprint.injected, title, text, report.main_violation())
             .map_or(Ok(()), |page| write_page(path, &page))?;
     }
-    Ok(Ending::of(report.is_right()))
+    Ok(Exit::of(report.has_passed()))
 }
 
 /// `node3=debug,n1=info`; a level alone is that of all other nodes.
 fn logs_of(args: &Args, plan: &Plan) -> Result<Capture, String> {
     let read = |text: &str| {
         let (node, level) = text.split_once('=').unwrap_or(("all", text));
-        let who = (node != "all").then(|| Who::from_words(node)).transpose()?;
-        if let Some(who) = who.filter(|who| !plan.is_scripted() && !plan.agents().contains(who)) {
-            return Err(format!("{who} must be an agent of this plan: {}", plan.agents().words()));
+        let host = (node != "all").then(|| HostId::from_words(node)).transpose()?;
+        if let Some(host) = host.filter(|host| !plan.is_scripted() && !plan.agents().contains(host)) {
+            return Err(format!("{host} must be an agent of this plan: {}", plan.agents().words()));
         }
-        Ok((who, level.parse().map_err(|_| format!("{level:?} must be error, warn, info, debug or trace"))?))
+        Ok((host, level.parse().map_err(|_| format!("{level:?} must be error, warn, info, debug or trace"))?))
     };
     args.items("log").map(read).collect::<Result<_, _>>().map(Capture).map_err(|rule| format!("--log: {rule}"))
 }
 
 /// Plays a plan, and prints what went wrong first.
-pub fn explain(args: &Args) -> Result<Ending, Failure> {
-    let report = play(plan_of(args)?.0, Viewer { requests: true, ..Viewer::default() });
+pub fn explain(args: &Args) -> Result<Exit, Failure> {
+    let report = simulate(plan_of(args)?.0, ViewOptions { requests: true, ..ViewOptions::default() });
     terminal::print(crate::tools::explain::explain(&report).join("\n"));
-    Ok(Ending::of(report.is_right()))
+    Ok(Exit::of(report.has_passed()))
 }

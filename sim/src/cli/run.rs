@@ -3,48 +3,48 @@
 use super::args::Args;
 use super::choice::{in_turn, jobs_of, out_of, scenarios_of};
 use super::tally::{Tally, junit_case};
-use super::{Ending, Failure, terminal};
+use super::{Exit, Failure, terminal};
 use crate::harness::report::Report;
-use crate::harness::run::Viewer;
-use crate::scenarios::play;
+use crate::harness::run::ViewOptions;
+use crate::scenarios::simulate;
 use crate::tools::parallel;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
 /// Runs of each scenario when neither seeds nor a time are given.
-const SOME: u64 = 20;
+const DEFAULT_SEEDS: u64 = 20;
 
 /// Plays seeds and reports them, or prints the trace of one.
-pub fn run(args: &Args) -> Result<Ending, Failure> {
+pub fn run(args: &Args) -> Result<Exit, Failure> {
     let (scenarios, limit, out) = (scenarios_of(args)?, args.value::<Duration>("for")?, out_of(args));
     let (format, jobs) = (args.one_of("format", &["human", "json", "junit"])?, jobs_of(args)?);
     let given = seeds_of(args)?;
     if args.has("trace") {
         let seed = given.filter(|seeds| seeds.end - seeds.start == 1).ok_or("--trace needs one seed")?.start;
         let text = std::io::BufWriter::with_capacity(1 << 16, std::io::stdout());
-        let mut report = play(in_turn(&scenarios, seed).plan(seed), Viewer::of_all(Some(Box::new(text))));
-        keep_if_wrong(&mut report, &out);
-        eprint!("{}\n{}", report.line(), if report.is_right() { String::new() } else { report.explanation() });
-        return Ok(Ending::of(report.is_right()));
+        let mut report = simulate(in_turn(&scenarios, seed).plan(seed), ViewOptions::of_all(Some(Box::new(text))));
+        keep_if_failed(&mut report, &out);
+        eprint!("{}\n{}", report.line(), if report.has_passed() { String::new() } else { report.explanation() });
+        return Ok(Exit::of(report.has_passed()));
     }
     terminal::catch_interrupt();
-    let seeds = given.unwrap_or_else(|| fresh_seeds(limit.is_none().then_some(SOME * scenarios.len() as u64), format));
+    let seeds = given.unwrap_or_else(|| fresh_seeds(limit.is_none().then_some(DEFAULT_SEEDS * scenarios.len() as u64), format));
     let (mut tally, mut cases, passed) = (Tally::default(), String::new(), terminal::stopwatch());
     let report = |_, mut report: Report| {
-        keep_if_wrong(&mut report, &out);
+        keep_if_failed(&mut report, &out);
         tally.add(&report);
         match format {
             "json" => terminal::print(report.json()),
             "junit" => cases += &junit_case(&report),
-            _ if report.is_right() => {}
+            _ if report.has_passed() => {}
             _ => terminal::print(format!("{}\n{}", report.line(), report.explanation())),
         }
         let of_time = limit.map_or(0.0, |limit| passed().div_duration_f64(limit));
         terminal::progress(&tally.progress(of_time.max(tally.done as f64 / (seeds.end - seeds.start) as f64), passed()));
         terminal::goes_on() && of_time < 1.0
     };
-    parallel::each(seeds.clone(), jobs, |seed| in_turn(&scenarios, seed).play(seed), report);
+    parallel::each(seeds.clone(), jobs, |seed| in_turn(&scenarios, seed).simulate(seed), report);
     let name = args.text("scenario").unwrap_or(scenarios[0].name);
     match format {
         "json" => terminal::progress(&[]),
@@ -55,7 +55,7 @@ pub fn run(args: &Args) -> Result<Ending, Failure> {
         let why = if terminal::goes_on() { "the time is over" } else { "interrupted" };
         remark(format, &format!("{why}: played --seeds {}..{}", seeds.start, seeds.start + tally.done));
     }
-    Ok(Ending::of(tally.wrong.is_empty()))
+    Ok(Exit::of(tally.wrong.is_empty()))
 }
 
 fn seeds_of(args: &Args) -> Result<Option<Range<u64>>, Failure> {
@@ -77,10 +77,10 @@ fn remark(format: &str, line: &str) {
     if format == "human" { terminal::print(line) } else { eprintln!("{line}") }
 }
 
-/// Leaves the plan of a wrong run in `folder`. The run is reported even if that fails.
-pub fn keep_if_wrong(report: &mut Report, folder: &Path) {
-    if !report.is_right()
-        && let Err(why) = report.keep(&folder.join(format!("{}.plan", report.name())))
+/// Leaves the plan of a wrong run in `directory`. The run is reported even if that fails.
+pub fn keep_if_failed(report: &mut Report, directory: &Path) {
+    if !report.has_passed()
+        && let Err(why) = report.keep(&directory.join(format!("{}.plan", report.name())))
     {
         eprintln!("{why}; --out names another folder");
     }

@@ -2,11 +2,11 @@
 
 use super::args::Args;
 use super::choice::{jobs_of, json_of, out_of, plan_of};
-use super::{Ending, Failure, terminal};
+use super::{Exit, Failure, terminal};
 use crate::harness::report::Report;
-use crate::harness::run::Viewer;
+use crate::harness::run::ViewOptions;
 use crate::plan::Plan;
-use crate::scenarios::play;
+use crate::scenarios::simulate;
 use crate::tools::explain::explain;
 use crate::tools::shrink::{Failing, Shrinker};
 use serde_json::json;
@@ -16,29 +16,31 @@ use std::time::Duration;
 const USUAL_LIMIT: Duration = Duration::from_secs(50);
 
 /// Shrinks a wrong run, and writes the smallest plan that it finds.
-pub fn run(args: &Args) -> Result<Ending, Failure> {
+pub fn run(args: &Args) -> Result<Exit, Failure> {
     let ((plan, file), jobs, json) = (plan_of(args)?, jobs_of(args)?, json_of(args)?);
     let (limit, passed) = (args.value("for")?.unwrap_or(USUAL_LIMIT), terminal::stopwatch());
     terminal::catch_interrupt();
-    let first = play(plan, Viewer::default());
+    let first = simulate(plan, ViewOptions::default());
     let Some(id) = first.main_violation().map(|violation| violation.id) else {
         terminal::print(if json { first.json().to_string() } else { format!("{}\nNothing is wrong, so nothing is shrunk.", first.line()) });
-        return Ok(Ending::Fine);
+        return Ok(Exit::Success);
     };
     let failing = |report: Report| Some(Failing { at: Duration::from_nanos(report.breaks(id)?.at), plan: report.plan });
     let goes_on = |plan: &Plan| {
         terminal::progress(&[format!("{id}, {} s: {}", passed().as_secs(), plan.size())]);
         terminal::goes_on() && passed() < limit
     };
-    let (best, fails) = (failing(first.clone()).expect("it is what this run breaks"), |plan| failing(play(plan, Viewer::default())));
+    let (best, fails) =
+        (failing(first.clone()).expect("it is what this run breaks"), |plan| failing(simulate(plan, ViewOptions::default())));
     let small = Shrinker { best, fails: &fails, goes_on: &goes_on, jobs, idle_rounds: 0 }.shrink().plan;
     let is_finished = goes_on(&small);
-    let mut report = play(Plan { breaks: Some(id.to_owned()), ..small }, Viewer { requests: true, ..Viewer::default() });
+    let mut report = simulate(Plan { breaks: Some(id.to_owned()), ..small }, ViewOptions { requests: true, ..ViewOptions::default() });
     let name = file.and_then(|file| Some(file.file_stem()?.to_string_lossy().into_owned())).unwrap_or_else(|| first.name());
     let path = out_of(args).join(format!("{name}-shrunk.plan"));
     report.keep(&path).map_err(|why| Failure::File(format!("{why}; --out names another folder")))?;
     if json {
-        let size = |plan: &Plan| json!({"agents": plan.agents().len(), "faults": plan.strikes.len(), "operations": plan.steps().count()});
+        let size =
+            |plan: &Plan| json!({"agents": plan.agents().len(), "faults": plan.scheduled_faults.len(), "operations": plan.steps().count()});
         let mut object = report.json();
         object["shrunk"] =
             json!({"from": size(&first.plan), "to": size(&report.plan), "seconds": passed().as_secs_f64(), "finished": is_finished});
@@ -48,5 +50,5 @@ pub fn run(args: &Args) -> Result<Ending, Failure> {
         let more = if is_finished { "" } else { "; shrink that file to go on" };
         terminal::print(format!("written to {} after {} s{more}", path.display(), passed().as_secs()));
     }
-    Ok(Ending::Violation)
+    Ok(Exit::Violation)
 }

@@ -31,7 +31,7 @@ impl Tally {
         add(&mut self.counts, &report.counts);
         add(&mut self.faults, &report.faults());
         add(&mut self.reached, &report.footprint.reached);
-        self.wrong.extend((!report.is_right()).then_some(report.plan.seed));
+        self.wrong.extend((!report.has_passed()).then_some(report.plan.seed));
     }
 
     /// A bar that is filled to `share`, and the sums so far.
@@ -70,7 +70,7 @@ impl Tally {
 /// One run in JUnit's XML.
 pub fn junit_case(report: &Report) -> String {
     let failure = report.main_violation().map(|violation| {
-        let message = escape(violation.says.lines().next().unwrap_or_default());
+        let message = escape(violation.message.lines().next().unwrap_or_default());
         format!(r#"<failure type="{}" message="{message}">{}</failure>"#, violation.id, escape(&report.explanation()))
     });
     format!(

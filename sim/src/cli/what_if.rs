@@ -2,14 +2,14 @@
 
 use super::check::{page_path, write_page};
 use super::choice::{jobs_of, json_of};
-use super::{Args, Ending, Failure, terminal};
+use super::{Args, Exit, Failure, terminal};
 use crate::tools::parallel;
-use crate::tools::what_if::{self, Figures, SHIPPED, Story};
+use crate::tools::what_if::{self, SHIPPED, Story, StoryStats};
 use std::path::Path;
 use std::sync::Arc;
 
 /// Plays a file or a shipped scenario, and prints the distributions.
-pub fn run(args: &Args) -> Result<Ending, Failure> {
+pub fn run(args: &Args) -> Result<Exit, Failure> {
     let names = || SHIPPED.map(|(name, _)| name).join(", ");
     let [word] = &args.words[..] else { return Err(format!("name one file, or one of {}", names()).into()) };
     let text = match SHIPPED.iter().find(|(name, _)| name == word && !Path::new(word).is_file()) {
@@ -18,16 +18,16 @@ pub fn run(args: &Args) -> Result<Ending, Failure> {
     };
     if args.has("print") {
         terminal::print(text.trim_end());
-        return Ok(Ending::Fine);
+        return Ok(Exit::Success);
     }
     let story = Story::parse(&text, Path::new(word).parent().unwrap_or(Path::new("")));
     let story = Arc::new(story.map_err(|rule| Failure::File(format!("{word}: {rule}")))?);
     let (json, seeds) = (json_of(args)?, args.seeds("seeds")?.unwrap_or(0..story.seeds));
-    let (mut figures, mut page) = (Figures::new(&story), None);
+    let (mut figures, mut page) = (StoryStats::new(&story), None);
     let html = page_path(args)?;
     terminal::catch_interrupt();
-    let play = |seed| what_if::play(&story, seed, html.is_some() && seed == seeds.start);
-    parallel::each(seeds.clone(), jobs_of(args)?, play, |seed, (measured, drawn)| {
+    let simulate = |seed| what_if::simulate(&story, seed, html.is_some() && seed == seeds.start);
+    parallel::each(seeds.clone(), jobs_of(args)?, simulate, |seed, (measured, drawn)| {
         page = page.take().or(drawn);
         figures.add(seed, measured);
         terminal::progress(&[format!("{} of {} seeds", seed + 1 - seeds.start, seeds.end - seeds.start)]);
@@ -37,5 +37,5 @@ pub fn run(args: &Args) -> Result<Ending, Failure> {
     if let Some((path, page)) = html.zip(page) {
         write_page(path, &page)?;
     }
-    Ok(Ending::of(figures.is_as_expected()))
+    Ok(Exit::of(figures.is_as_expected()))
 }

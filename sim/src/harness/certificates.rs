@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The authority that all agents trust.
-pub const AUTHORITY: &str = "/certificates/authority.pem";
+pub const CA: &str = "/certificates/authority.pem";
 /// The certificate of servers, and its key.
 pub const SERVER: &str = "/certificates/server.pem";
 /// That of client agents.
@@ -14,10 +14,10 @@ pub const CLIENT: &str = "/certificates/client.pem";
 
 /// The file at `path` of any simulated machine.
 pub fn read(path: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
-    let who = world::me();
-    let is_next = world::with(|w| w.host(who).has_next_certificate);
+    let host = world::me();
+    let is_next = world::with(|w| w.host(host).has_next_certificate);
     let text = match path.to_str() {
-        Some(AUTHORITY) => {
+        Some(CA) => {
             concat!(include_str!("../../../tests/tls/agents/authority.pem"), include_str!("../../../tests/tls/agents/next_authority.pem"))
         }
         Some(SERVER) if is_next => include_str!("../../../tests/tls/agents/next_server.pem"),

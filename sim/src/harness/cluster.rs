@@ -5,10 +5,10 @@ use crate::harness::nodes::Nodes;
 use crate::harness::run::current_plan;
 use crate::invariants::leftovers;
 use crate::plan::Plan;
-use crate::record::Who;
-use crate::record::syntax::Words;
+use crate::record::HostId;
+use crate::record::syntax::PlanSyntax;
 use crate::world::runtime::{KernelWait, Sim};
-use crate::world::{self, Climate, Topic};
+use crate::world::{self, NetworkConfig, Topic};
 use muster::agent::ShutdownMode;
 use muster::runtime::Runtime;
 use std::collections::BTreeMap;
@@ -32,13 +32,13 @@ pub enum Role {
 #[derive(Debug, Clone)]
 pub struct Member {
     /// Its host.
-    pub who: Who,
+    pub host: HostId,
     /// Its part.
     pub role: Role,
     /// Hosts of all servers.
-    pub servers: Vec<Who>,
+    pub servers: Vec<HostId>,
     /// Takes the hosts and numbers of processes that end by themselves.
-    exits: mpsc::UnboundedSender<(Who, u64)>,
+    exits: mpsc::UnboundedSender<(HostId, u64)>,
 }
 
 impl Member {
@@ -46,11 +46,11 @@ impl Member {
     pub fn exit(&self, why: &str) {
         world::record(crate::record::trace::Entry::with("agent", 0, 0, why.as_bytes()));
         let process = world::with(|w| {
-            w.tell(Topic::Cluster, format!("{} {why}", self.who));
-            w.host(self.who).process
+            w.note(Topic::Cluster, format!("{} {why}", self.host));
+            w.host(self.host).process
         });
         // Nobody listens once the run is over.
-        let _ = self.exits.send((self.who, process));
+        let _ = self.exits.send((self.host, process));
     }
 }
 
@@ -76,10 +76,10 @@ pub trait Agent: Clone + Send + Sync + 'static {
 const STOPS_WITHIN: Duration = Duration::from_secs(45);
 
 /// The agents that run, each with the number of its process.
-type Running<A> = Arc<Mutex<BTreeMap<Who, (u64, A)>>>;
+type RunningAgents<A> = Arc<Mutex<BTreeMap<HostId, (u64, A)>>>;
 
 /// What runs beside the agent of a machine.
-pub type Beside = Arc<dyn Fn(Who) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
+pub type Sidecar = Arc<dyn Fn(HostId) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
 
 /// A cluster and its surroundings.
 pub struct Cluster<A> {
@@ -87,7 +87,7 @@ pub struct Cluster<A> {
     pub nodes: Arc<Nodes>,
     /// What can be made to go wrong.
     pub faults: Faults,
-    running: Running<A>,
+    running: RunningAgents<A>,
 }
 
 impl<A: Agent> Cluster<A> {
@@ -97,80 +97,80 @@ impl<A: Agent> Cluster<A> {
     }
 
     /// The same, with a program of our own beside each agent: it lives and dies with the agent's machine.
-    pub fn start_with(plan: &Plan, beside: Beside) -> Cluster<A> {
-        Cluster::launch(plan, Some(beside))
+    pub fn start_with(plan: &Plan, sidecar: Sidecar) -> Cluster<A> {
+        Cluster::launch(plan, Some(sidecar))
     }
 
-    fn launch(plan: &Plan, beside: Option<Beside>) -> Cluster<A> {
+    fn launch(plan: &Plan, sidecar: Option<Sidecar>) -> Cluster<A> {
         let nodes = Arc::new(Nodes::default());
-        let running = Running::default();
+        let running = RunningAgents::default();
         let (exits, exited) = mpsc::unbounded_channel();
         drop(Sim::spawn(start_again(nodes.clone(), exited)));
         if current_plan().is_scripted() {
-            crate::harness::script::tell(format!("servers {}, client agents {}", plan.servers.words(), plan.clients.words()));
+            crate::harness::script::note(format!("servers {}, client agents {}", plan.servers.words(), plan.clients.words()));
         }
-        world::with(|w| w.weather.links = plan.links.clone());
-        for (who, settings) in &plan.agent_settings {
-            settings.iter().for_each(|(key, value)| crate::harness::script::configure(*who, key, value.clone()));
+        world::with(|w| w.network.links = plan.links.clone());
+        for (host, settings) in &plan.agent_settings {
+            settings.iter().for_each(|(key, value)| crate::harness::script::configure(*host, key, value.clone()));
         }
-        for who in plan.agents() {
-            let role = if plan.servers.contains(&who) { Role::Server } else { Role::Client };
-            let member = Member { who, role, servers: plan.servers.clone(), exits: exits.clone() };
-            let (running, beside, all) = (running.clone(), beside.clone(), nodes.clone());
-            nodes.add(who, move || {
+        for host in plan.agents() {
+            let role = if plan.servers.contains(&host) { Role::Server } else { Role::Client };
+            let member = Member { host, role, servers: plan.servers.clone(), exits: exits.clone() };
+            let (running, sidecar, all) = (running.clone(), sidecar.clone(), nodes.clone());
+            nodes.add(host, move || {
                 let (program, member, running, all) =
-                    (beside.as_ref().map(|beside| beside(who)), member.clone(), running.clone(), all.clone());
+                    (sidecar.as_ref().map(|sidecar| sidecar(host)), member.clone(), running.clone(), all.clone());
                 async move {
                     drop(program.map(Sim::spawn));
-                    live::<A>(member, running, all.signals(who)).await;
+                    live::<A>(member, running, all.signals(host)).await;
                 }
             });
         }
-        for who in &plan.users {
-            nodes.add_idle(*who);
+        for host in &plan.users {
+            nodes.add_idle(*host);
         }
-        for (who, ppm) in &plan.drifts {
-            nodes.drift(*who, *ppm);
+        for (host, ppm) in &plan.drifts {
+            nodes.drift(*host, *ppm);
         }
-        let faults = Faults::new(nodes.clone(), Climate { latency: plan.latency.clone(), ..Climate::calm() });
+        let faults = Faults::new(nodes.clone(), NetworkConfig { latency: plan.latency.clone(), ..NetworkConfig::healthy() });
         Cluster { nodes, faults, running }
     }
 
-    /// The agent on `who`, if its process lives and has come up.
-    pub fn agent(&self, who: Who) -> Option<A> {
-        self.agents().remove(&who)
+    /// The agent on `host`, if its process lives and has come up.
+    pub fn agent(&self, host: HostId) -> Option<A> {
+        self.agents().remove(&host)
     }
 
     /// Every agent whose process lives and has come up.
-    pub fn agents(&self) -> BTreeMap<Who, A> {
+    pub fn agents(&self) -> BTreeMap<HostId, A> {
         let running = self.running.lock().expect("no panic while held");
-        let alive = |who: &Who, process: u64| world::with(|w| w.host(*who).process == process);
-        running.iter().filter(|(who, (process, _))| alive(who, *process)).map(|(who, (_, agent))| (*who, agent.clone())).collect()
+        let alive = |host: &HostId, process: u64| world::with(|w| w.host(*host).process == process);
+        running.iter().filter(|(host, (process, _))| alive(host, *process)).map(|(host, (_, agent))| (*host, agent.clone())).collect()
     }
 
     /// Who leads in the newest term.
-    pub fn leader(&self) -> Option<Who> {
-        let leaders = self.agents().into_iter().filter_map(|(who, agent)| Some((agent.leads()?, who)));
-        leaders.max().map(|(_, who)| who)
+    pub fn leader(&self) -> Option<HostId> {
+        let leaders = self.agents().into_iter().filter_map(|(host, agent)| Some((agent.leads()?, host)));
+        leaders.max().map(|(_, host)| host)
     }
 
     /// Lets the faults of `plan` strike and end, and returns when all have.
-    pub async fn storm(&self, plan: &Plan) {
+    pub async fn inject_faults(&self, plan: &Plan) {
         let start = world::with(|w| w.now());
-        let mut in_force: BTreeMap<(Duration, usize), crate::harness::fault::InForce> = BTreeMap::new();
-        let mut coming = plan.strikes.iter().enumerate().peekable();
+        let mut active: BTreeMap<(Duration, usize), crate::harness::fault::ActiveFault> = BTreeMap::new();
+        let mut coming = plan.scheduled_faults.iter().enumerate().peekable();
         loop {
-            let next_strike = coming.peek().map(|(_, strike)| strike.at);
-            let next_end = in_force.keys().next().map(|(end, _)| *end);
-            let Some(at) = next_strike.into_iter().chain(next_end).min() else { break };
+            let next_fault = coming.peek().map(|(_, scheduled)| scheduled.at);
+            let next_end = active.keys().next().map(|(end, _)| *end);
+            let Some(at) = next_fault.into_iter().chain(next_end).min() else { break };
             let passed = Duration::from_nanos(world::with(|w| w.now()) - start);
             KernelWait::after(at.saturating_sub(passed)).await;
             if next_end.is_some_and(|end| end <= at) {
-                let (_, over) = in_force.pop_first().expect("there is one that ends");
+                let (_, over) = active.pop_first().expect("there is one that ends");
                 self.faults.heal(over);
-            } else if let Some((number, strike)) = coming.next() {
-                let fault = self.faults.strike(&strike.fault, self.leader());
-                in_force.insert((strike.at + strike.lasts, number), fault);
+            } else if let Some((number, scheduled)) = coming.next() {
+                let fault = self.faults.inject(&scheduled.fault, self.leader());
+                active.insert((scheduled.at + scheduled.lasts, number), fault);
             }
         }
 
@@ -179,32 +179,32 @@ impl<A: Agent> Cluster<A> {
         if !crate::harness::script::until(STOPS_WITHIN, || !world::with(is_stopping)).await {
             world::with(|w| w.fail("R12-liveness", format!("an agent has not stopped {STOPS_WITHIN:?} after the last fault")));
         }
-        world::with(|w| w.seen.with(|record| record.struck = Some(w.struck.clone())));
+        world::with(|w| w.seen.with(|record| record.injected = Some(w.injected.clone())));
     }
 }
 
-async fn start_again(nodes: Arc<Nodes>, mut exited: mpsc::UnboundedReceiver<(Who, u64)>) {
-    while let Some((who, process)) = exited.recv().await {
+async fn start_again(nodes: Arc<Nodes>, mut exited: mpsc::UnboundedReceiver<(HostId, u64)>) {
+    while let Some((host, process)) = exited.recv().await {
         let nodes = nodes.clone();
-        drop(Sim::spawn(async move { nodes.exited(who, process).await }));
+        drop(Sim::spawn(async move { nodes.exited(host, process).await }));
     }
 }
 
 /// The process of an agent.
-async fn live<A: Agent>(member: Member, running: Running<A>, signal: oneshot::Receiver<ShutdownMode>) {
-    let who = member.who;
+async fn live<A: Agent>(member: Member, running: RunningAgents<A>, signal: oneshot::Receiver<ShutdownMode>) {
+    let host = member.host;
     let agent = match A::start(member.clone()).await {
         Ok(agent) => agent,
         Err(e) => return member.exit(&format!("did not start: {e}")),
     };
-    let process = world::with(|w| w.host(who).process);
-    running.lock().expect("no panic while held").insert(who, (process, agent.clone()));
+    let process = world::with(|w| w.host(host).process);
+    running.lock().expect("no panic while held").insert(host, (process, agent.clone()));
     tokio::select! {
         biased;
         Ok(mode) = signal => {
-            world::with(|w| w.host(who).is_stopping = true);
+            world::with(|w| w.host(host).is_stopping = true);
             agent.stop(mode).await;
-            leftovers::judge(who).await;
+            leftovers::check(host).await;
         }
         () = agent.stopped() => {}
     }

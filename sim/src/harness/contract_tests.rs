@@ -1,35 +1,35 @@
 //! The Runtime's own suite on this side, and openraft's on the adapter over it.
 
 use crate::harness::nodes::Nodes;
-use crate::harness::run::play;
+use crate::harness::run::simulate;
 use crate::invariants::leftovers;
+use crate::record::HostId;
 use crate::record::SUPERVISOR;
-use crate::record::Who;
 use crate::world;
 use crate::world::runtime::packet_size;
-use crate::world::runtime::{Program, Sim};
+use crate::world::runtime::{FakeProgram, Sim};
 use muster::raft::RaftRuntime;
 use muster::runtime::Runtime;
 use muster::runtime::suite::{self, Place};
 use std::collections::BTreeMap;
 use std::pin::Pin;
 
-fn programs() -> BTreeMap<Vec<String>, Program> {
+fn programs() -> BTreeMap<Vec<String>, FakeProgram> {
     let named = |args: &[&str]| args.iter().map(|arg| (*arg).to_owned()).collect();
-    let program = |&(args, takes, exit, output): &suite::Program| (named(args), Program { takes, exit, output: output.to_vec() });
+    let program = |&(args, takes, exit, output): &suite::Program| (named(args), FakeProgram { takes, exit, output: output.to_vec() });
     suite::PROGRAMS.iter().map(program).collect()
 }
 
 fn on_a_node(case: impl FnOnce(Place) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + 'static) {
-    let played = play(1, None, || async {
+    let simulated = simulate(1, None, || async {
         let nodes = Nodes::default();
-        nodes.add_idle(Who(1));
-        world::with(|w| w.host(Who(1)).programs = programs());
-        let running = nodes.spawn(Who(1), case(Place { ip: Who(1).ip(), root: "/data/case".into() }));
+        nodes.add_idle(HostId(1));
+        world::with(|w| w.host(HostId(1)).programs = programs());
+        let running = nodes.spawn(HostId(1), case(Place { ip: HostId(1).ip(), root: "/data/case".into() }));
         running.await.expect("the node lives");
     });
-    assert_eq!(played.value, Ok(()));
-    assert_eq!(played.footprint.failures, []);
+    assert_eq!(simulated.value, Ok(()));
+    assert_eq!(simulated.footprint.failures, []);
 }
 
 muster::runtime_suite!(Sim, on_a_node);
@@ -44,14 +44,14 @@ fn openrafts_own_suite_passes() {
 #[test]
 fn a_large_datagram_in_clear_and_a_socket_that_outlives_its_agent_are_noticed() {
     assert!(packet_size::violation(1_400).is_none());
-    let played = play(1, None, || async {
+    let simulated = simulate(1, None, || async {
         world::with(|w| w.encrypted = true);
         let socket = Sim::udp_bind(SUPERVISOR.addr(8301)).await.unwrap();
         muster::runtime::UdpSocket::send_to(&socket, &[0; 1_401], SUPERVISOR.addr(8301)).await.unwrap();
-        leftovers::judge(SUPERVISOR).await;
+        leftovers::check(SUPERVISOR).await;
     });
     assert_eq!(
-        played.footprint.failures.iter().map(|it| it.id).collect::<Vec<_>>(),
+        simulated.footprint.failures.iter().map(|it| it.id).collect::<Vec<_>>(),
         ["G9-never-in-clear", "G10-packets-fit", "M3-nothing-left"]
     );
 }

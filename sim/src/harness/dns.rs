@@ -1,10 +1,10 @@
 //! A DNS client for the users of a run: asks for SRV records over UDP or TCP and reads them with a parser of its own,
 //! so that a fault of the agent's writer shows.
 
-use crate::record::prng::Draws;
+use crate::record::prng::Prng;
 use crate::world;
 use crate::world::runtime::Sim;
-use muster::runtime::{Runtime, UdpSocket, timeout};
+use muster::runtime::{self, Runtime, UdpSocket};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const UDP_SIZE: u16 = 4096;
 
 /// How a question travels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Over {
+pub enum DnsTransport {
     /// One datagram each way.
     Udp,
     /// A connection of its own.
@@ -29,7 +29,7 @@ pub enum Over {
 
 /// A reply, as far as users of SRV records read it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Named {
+pub struct SrvResponse {
     /// The code.
     pub rcode: u8,
     /// Whether it is cut short.
@@ -38,18 +38,18 @@ pub struct Named {
     pub targets: Vec<(String, u16)>,
 }
 
-/// Asks `at` for the SRV records of `name`. `None`: there is no answer within `patience`. An error: there is one that
+/// Asks `at` for the SRV records of `name`. `None`: there is no answer within `timeout`. An error: there is one that
 /// makes no sense.
-pub async fn ask(at: SocketAddr, name: &str, over: Over, draws: &mut Draws, patience: Duration) -> Result<Option<Named>, String> {
-    let id = draws.below(65_536) as u16;
+pub async fn ask(at: SocketAddr, name: &str, over: DnsTransport, rng: &mut Prng, timeout: Duration) -> Result<Option<SrvResponse>, String> {
+    let id = rng.below(65_536) as u16;
     let query = question(id, name);
     let exchange = async {
         match over {
-            Over::Udp => over_udp(at, &query).await,
-            Over::Tcp => over_tcp(at, &query).await,
+            DnsTransport::Udp => over_udp(at, &query).await,
+            DnsTransport::Tcp => over_tcp(at, &query).await,
         }
     };
-    match timeout::<Sim, _>(patience, exchange).await {
+    match runtime::timeout::<Sim, _>(timeout, exchange).await {
         Ok(Ok(reply)) => read(&reply, id, name).map(Some).ok_or_else(|| format!("{at} answered {name} with {}", reply.escape_ascii())),
         Ok(Err(_)) | Err(_) => Ok(None),
     }
@@ -94,7 +94,7 @@ fn number(bytes: &[u8], at: usize) -> Option<u16> {
 }
 
 /// The whole of a reply to a question of ours: every record of every section must be there, and nothing behind them.
-fn read(reply: &[u8], id: u16, name: &str) -> Option<Named> {
+fn read(reply: &[u8], id: u16, name: &str) -> Option<SrvResponse> {
     let flags = number(reply, 2)?;
     if number(reply, 0)? != id || flags & 0x8000 == 0 || number(reply, 4)? != 1 {
         return None;
@@ -119,7 +119,7 @@ fn read(reply: &[u8], id: u16, name: &str) -> Option<Named> {
         }
     }
     targets.sort();
-    (at == reply.len()).then_some(Named { rcode: (flags & 0xf) as u8, truncated: flags & 0x0200 != 0, targets })
+    (at == reply.len()).then_some(SrvResponse { rcode: (flags & 0xf) as u8, truncated: flags & 0x0200 != 0, targets })
 }
 
 /// A name, and where what follows it begins.
@@ -150,7 +150,7 @@ fn read_name(bytes: &[u8], mut at: usize) -> Option<(String, usize)> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Named, question, read};
+    use super::{SrvResponse, question, read};
 
     fn reply() -> Vec<u8> {
         let mut reply = question(7, "web.service.consul");
@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn targets_and_ports_are_read_through_pointers() {
         let named = read(&reply(), 7, "web.service.consul").unwrap();
-        assert_eq!(named, Named { rcode: 0, truncated: false, targets: vec![("n1.service.consul".to_owned(), 9_000)] });
+        assert_eq!(named, SrvResponse { rcode: 0, truncated: false, targets: vec![("n1.service.consul".to_owned(), 9_000)] });
     }
 
     #[test]

@@ -19,7 +19,7 @@ impl Findings {
     pub fn of_script(id: &'static str, ending: Result<u64, String>) -> Findings {
         match ending {
             Ok(cases) => Findings { violations: Vec::new(), counts: BTreeMap::from([("cases", cases)]) },
-            Err(says) => Findings { violations: vec![Violation { id, says, at: now() }], counts: BTreeMap::new() },
+            Err(message) => Findings { violations: vec![Violation { id, message, at: now() }], counts: BTreeMap::new() },
         }
     }
 }

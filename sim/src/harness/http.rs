@@ -8,7 +8,7 @@ use hyper::Method;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::HeaderMap;
 use hyper_util::rt::TokioIo;
-use muster::runtime::{Runtime, timeout};
+use muster::runtime::{self, Runtime};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -52,9 +52,9 @@ impl Session {
         Session { addr, open: None }
     }
 
-    /// Makes a request and waits for its whole answer for at most `patience` on the asking machine's clock.
-    pub async fn ask(&mut self, method: Method, path: &str, body: Bytes, patience: Duration) -> Result<Answer, NoAnswer> {
-        let asked = timeout::<Sim, _>(patience, self.exchange(method, path, body)).await;
+    /// Makes a request and waits for its whole answer for at most `timeout` on the asking machine's clock.
+    pub async fn ask(&mut self, method: Method, path: &str, body: Bytes, timeout: Duration) -> Result<Answer, NoAnswer> {
+        let asked = runtime::timeout::<Sim, _>(timeout, self.exchange(method, path, body)).await;
         // A late answer must not be taken for that of the next request.
         let answer = asked.unwrap_or(Err(NoAnswer::Unknown));
         if answer.is_err() {

@@ -2,7 +2,7 @@
 
 use crate::harness::fault::{DEATHS, is_under};
 use crate::harness::run::current_plan;
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::fault::{Crash, Fault};
 use crate::record::trace::Entry;
 use crate::world::runtime::{JoinHandle, KernelWait, tcp};
@@ -44,220 +44,222 @@ struct Node {
 /// All machines of a run, and the only place that starts, stops and freezes them.
 #[derive(Default)]
 pub struct Nodes {
-    all: Mutex<BTreeMap<Who, Node>>,
+    all: Mutex<BTreeMap<HostId, Node>>,
 }
 
 impl Nodes {
     /// Switches on a machine whose process is `main`, run again at every [`restart`](Nodes::restart).
-    pub fn add<F>(&self, who: Who, main: impl Fn() -> F + Send + Sync + 'static)
+    pub fn add<F>(&self, host: HostId, main: impl Fn() -> F + Send + Sync + 'static)
     where
         F: Future<Output = ()> + 'static,
     {
-        let node = Handle::current().create_node().name(who.to_string()).ip(who.ip()).init(main).build();
-        world::with(|w| w.add_host(who, node.id()));
-        self.lock().insert(who, Node { id: node.id(), condition: Condition::Running, signal: None, holds: 0 });
+        let node = Handle::current().create_node().name(host.to_string()).ip(host.ip()).init(main).build();
+        world::with(|w| w.add_host(host, node.id()));
+        self.lock().insert(host, Node { id: node.id(), condition: Condition::Running, signal: None, holds: 0 });
     }
 
     /// Switches on a machine without a process of its own.
-    pub fn add_idle(&self, who: Who) {
-        self.add(who, std::future::pending);
+    pub fn add_idle(&self, host: HostId) {
+        self.add(host, std::future::pending);
     }
 
     /// Starts a task on a machine.
-    pub fn spawn<T: Send + 'static>(&self, who: Who, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-        let node = Handle::current().get_node(self.id(who)).expect("a machine of this run");
+    pub fn spawn<T: Send + 'static>(&self, host: HostId, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+        let node = Handle::current().get_node(self.id(host)).expect("a machine of this run");
         JoinHandle::spawn_on(&node, task)
     }
 
     /// What a machine is doing.
-    pub fn condition(&self, who: Who) -> Condition {
-        self.lock()[&who].condition
+    pub fn condition(&self, host: HostId) -> Condition {
+        self.lock()[&host].condition
     }
 
     /// Every machine, in order.
-    pub fn everyone(&self) -> Vec<Who> {
+    pub fn everyone(&self) -> Vec<HostId> {
         self.lock().keys().copied().collect()
     }
 
-    /// Tells the process on `who` when it is asked to stop.
-    pub fn signals(&self, who: Who) -> oneshot::Receiver<ShutdownMode> {
+    /// Tells the process on `host` when it is asked to stop.
+    pub fn signals(&self, host: HostId) -> oneshot::Receiver<ShutdownMode> {
         let (signal, signals) = oneshot::channel();
-        self.change(who, |node| node.signal = Some(signal));
+        self.change(host, |node| node.signal = Some(signal));
         signals
     }
 
     /// Asks a process to stop. It is not started again before [`release`](Nodes::release).
-    pub fn stop(&self, who: Who, mode: ShutdownMode) {
-        self.change(who, |node| node.holds += 1);
-        if let Some(signal) = self.change(who, |node| node.signal.take()) {
+    pub fn stop(&self, host: HostId, mode: ShutdownMode) {
+        self.change(host, |node| node.holds += 1);
+        if let Some(signal) = self.change(host, |node| node.signal.take()) {
             // One that has died meanwhile needs no signal.
             let _ = signal.send(mode);
         }
     }
 
     /// Takes a [`stop`](Nodes::stop) back.
-    pub fn release(&self, who: Who) {
-        self.change(who, |node| node.holds -= 1);
+    pub fn release(&self, host: HostId) {
+        self.change(host, |node| node.holds -= 1);
     }
 
     /// A process has ended by itself. It is started again after a pause, as a supervisor of services would.
-    pub async fn exited(&self, who: Who, process: u64) {
-        let is_at = |process| world::with(|w| w.host(who).process == process);
+    pub async fn exited(&self, host: HostId, process: u64) {
+        let is_at = |process| world::with(|w| w.host(host).process == process);
         if is_at(process) {
-            self.kill(who, Crash::Process);
+            self.kill(host, Crash::Process);
             KernelWait::after(RESTART_PAUSE).await;
-            crate::harness::script::until(Duration::from_secs(86_400), || self.lock()[&who].holds == 0).await;
-            if is_at(process + 1) && !is_under(who, DEATHS) {
-                self.restart(who);
+            crate::harness::script::until(Duration::from_secs(86_400), || self.lock()[&host].holds == 0).await;
+            if is_at(process + 1) && !is_under(host, DEATHS) {
+                self.restart(host);
             }
         }
     }
 
     /// Ends a node's process, or its whole machine. One whose process is dead can still lose power.
-    pub fn crash(&self, who: Who, crash: Crash) {
-        if self.condition(who) != Condition::Dead || crash == Crash::Power && world::with(|w| w.host(who).power == Power::On) {
-            tell_of_script(who, if crash == Crash::Power { "loses power" } else { "is killed" });
-            self.kill(who, crash);
+    pub fn crash(&self, host: HostId, crash: Crash) {
+        if self.condition(host) != Condition::Dead || crash == Crash::Power && world::with(|w| w.host(host).power == Power::On) {
+            note_if_scripted(host, if crash == Crash::Power { "loses power" } else { "is killed" });
+            self.kill(host, crash);
         }
     }
 
-    fn kill(&self, who: Who, crash: Crash) {
+    fn kill(&self, host: HostId, crash: Crash) {
         // madsim drops what a paused node had ready while it holds a lock that those drops may need.
-        self.thaw(who);
-        self.wake(who);
+        self.thaw(host);
+        self.wake(host);
         world::with(|w| {
-            w.record(who, Entry::plain("fault.crash", crash as u64, 0));
+            w.record(host, Entry::plain("fault.crash", crash as u64, 0));
             match crash {
                 Crash::Process => {
-                    tcp::kill_process(w, who);
-                    w.host(who).platter.owner_ends();
+                    tcp::kill_process(w, host);
+                    w.host(host).disk_state.owner_ends();
                 }
                 Crash::Power => {
-                    w.host(who).power = Power::Off;
-                    tcp::lose_power(w, who);
-                    let torn = w.host(who).platter.lose_power();
-                    w.record(who, Entry::plain("disk.power-loss", torn, 0));
+                    w.host(host).power = Power::Off;
+                    tcp::lose_power(w, host);
+                    let torn = w.host(host).disk_state.lose_power();
+                    w.record(host, Entry::plain("disk.power-loss", torn, 0));
                 }
             }
             // From here on nothing that the dying tasks do in their drops reaches a socket or the disk.
-            w.host(who).process += 1;
+            w.host(host).process += 1;
         });
-        Handle::current().kill(self.id(who));
-        self.set(who, Condition::Dead);
+        Handle::current().kill(self.id(host));
+        self.set(host, Condition::Dead);
     }
 
     /// Starts a dead node's process again, after its machine if that is off.
-    pub fn restart(&self, who: Who) {
-        if self.condition(who) != Condition::Dead {
+    pub fn restart(&self, host: HostId) {
+        if self.condition(host) != Condition::Dead {
             return;
         }
         world::with(|w| {
             let now = w.now();
-            let host = w.host(who);
-            host.has_met_failure = false;
-            if host.power == Power::Off {
-                host.power = Power::On;
-                host.clock.reboot(now);
+            let state = w.host(host);
+            state.has_met_failure = false;
+            if state.power == Power::Off {
+                state.power = Power::On;
+                state.clock.reboot(now);
             }
-            if std::mem::take(&mut host.is_stopping) {
+            if std::mem::take(&mut state.is_stopping) {
                 // A stop lasts until the agent starts again, however short its plan had it.
-                let stop =
-                    w.struck.iter_mut().rfind(|struck| matches!(struck.fault, Fault::Stop(_) | Fault::Leave(_)) && struck.hosts == [who]);
+                let stop = w
+                    .injected
+                    .iter_mut()
+                    .rfind(|injected| matches!(injected.fault, Fault::Stop(_) | Fault::Leave(_)) && injected.hosts == [host]);
                 stop.into_iter().for_each(|stop| stop.to = stop.to.map(|_| now));
             }
-            w.record(who, Entry::plain("fault.restart", 0, 0));
+            w.record(host, Entry::plain("fault.restart", 0, 0));
         });
-        tell_of_script(who, "starts");
-        Handle::current().restart(self.id(who));
-        self.set(who, Condition::Running);
+        note_if_scripted(host, "starts");
+        Handle::current().restart(self.id(host));
+        self.set(host, Condition::Running);
     }
 
     /// Stops a running node's tasks where they are. Its kernel goes on: it accepts, receives, acknowledges.
-    pub fn freeze(&self, who: Who) {
-        if self.condition(who) == Condition::Running {
-            world::with(|w| w.record(who, Entry::plain("fault.freeze", 0, 0)));
-            Handle::current().pause(self.id(who));
-            self.set(who, Condition::Frozen);
+    pub fn freeze(&self, host: HostId) {
+        if self.condition(host) == Condition::Running {
+            world::with(|w| w.record(host, Entry::plain("fault.freeze", 0, 0)));
+            Handle::current().pause(self.id(host));
+            self.set(host, Condition::Frozen);
         }
     }
 
     /// Lets a frozen node go on; everything that fell due comes at once.
-    pub fn thaw(&self, who: Who) {
-        if self.condition(who) == Condition::Frozen {
-            world::with(|w| w.record(who, Entry::plain("fault.thaw", 0, 0)));
-            Handle::current().resume(self.id(who));
-            self.set(who, Condition::Running);
+    pub fn thaw(&self, host: HostId) {
+        if self.condition(host) == Condition::Frozen {
+            world::with(|w| w.record(host, Entry::plain("fault.thaw", 0, 0)));
+            Handle::current().resume(self.id(host));
+            self.set(host, Condition::Running);
         }
     }
 
     /// Suspends a machine whose process runs: its monotonic clock stands still, the time of the others goes on. Nothing
     /// reaches it meanwhile if whoever calls cuts its network, which is not done here.
-    pub fn suspend(&self, who: Who) {
-        if self.condition(who) == Condition::Running {
+    pub fn suspend(&self, host: HostId) {
+        if self.condition(host) == Condition::Running {
             world::with(|w| {
-                w.record(who, Entry::plain("fault.suspend", 0, 0));
+                w.record(host, Entry::plain("fault.suspend", 0, 0));
                 let now = w.now();
-                w.host(who).clock.suspend(now);
+                w.host(host).clock.suspend(now);
             });
-            Handle::current().pause(self.id(who));
-            self.set(who, Condition::Suspended);
+            Handle::current().pause(self.id(host));
+            self.set(host, Condition::Suspended);
         }
     }
 
     /// Wakes a suspended machine: whoever slept on it sleeps on for as long as was left.
-    pub fn wake(&self, who: Who) {
-        if self.condition(who) == Condition::Suspended {
+    pub fn wake(&self, host: HostId) {
+        if self.condition(host) == Condition::Suspended {
             world::with(|w| {
-                w.record(who, Entry::plain("fault.wake", 0, 0));
+                w.record(host, Entry::plain("fault.wake", 0, 0));
                 let now = w.now();
-                w.host(who).clock.wake(now);
-                w.wake_sleepers(who);
+                w.host(host).clock.wake(now);
+                w.wake_sleepers(host);
             });
-            Handle::current().resume(self.id(who));
-            self.set(who, Condition::Running);
+            Handle::current().resume(self.id(host));
+            self.set(host, Condition::Running);
         }
     }
 
     /// Lets a machine's clocks run fast by `ppm` parts per million from now on (negative: slow).
-    pub fn drift(&self, who: Who, ppm: i64) {
+    pub fn drift(&self, host: HostId, ppm: i64) {
         world::with(|w| {
-            w.record(who, Entry::plain("fault.drift", ppm as u64, 0));
+            w.record(host, Entry::plain("fault.drift", ppm as u64, 0));
             let now = w.now();
-            w.host(who).clock.set_drift(now, ppm);
-            w.wake_sleepers(who);
+            w.host(host).clock.set_drift(now, ppm);
+            w.wake_sleepers(host);
         });
     }
 
     /// Sets a machine's wall clock forward or back by `nanos`.
-    pub fn step_wall(&self, who: Who, nanos: i64) {
+    pub fn step_wall(&self, host: HostId, nanos: i64) {
         world::with(|w| {
-            w.record(who, Entry::plain("fault.wall-step", nanos as u64, 0));
-            w.host(who).clock.step_wall(nanos);
+            w.record(host, Entry::plain("fault.wall-step", nanos as u64, 0));
+            w.host(host).clock.step_wall(nanos);
         });
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<Who, Node>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<HostId, Node>> {
         self.all.lock().expect("no panic while held")
     }
 
-    fn id(&self, who: Who) -> NodeId {
-        self.lock()[&who].id
+    fn id(&self, host: HostId) -> NodeId {
+        self.lock()[&host].id
     }
 
-    fn change<T>(&self, who: Who, change: impl FnOnce(&mut Node) -> T) -> T {
-        change(self.lock().get_mut(&who).expect("a machine of this run"))
+    fn change<T>(&self, host: HostId, change: impl FnOnce(&mut Node) -> T) -> T {
+        change(self.lock().get_mut(&host).expect("a machine of this run"))
     }
 
-    fn set(&self, who: Who, condition: Condition) {
-        self.change(who, |node| node.condition = condition);
+    fn set(&self, host: HostId, condition: Condition) {
+        self.change(host, |node| node.condition = condition);
     }
 }
 
 /// In other runs the fault has said it.
-fn tell_of_script(who: Who, what: &str) {
+fn note_if_scripted(host: HostId, what: &str) {
     world::with(|w| {
         if current_plan().is_scripted() {
-            w.tell(Topic::Script, format!("{who} {what}"));
+            w.note(Topic::Script, format!("{host} {what}"));
         }
     });
 }

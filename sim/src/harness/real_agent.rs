@@ -3,13 +3,13 @@
 use crate::harness::certificates;
 use crate::harness::cluster::Cluster;
 use crate::harness::cluster::{Agent, Member, Role};
-use crate::harness::recovery::{Inspected, Standing};
+use crate::harness::recovery::{Inspected, RaftStatus};
 use crate::harness::run::current_plan;
-use crate::invariants::End;
-use crate::invariants::Seat;
-use crate::invariants::state_model::Board;
+use crate::invariants::FinalState;
+use crate::invariants::ServerObserver;
+use crate::invariants::state_model::StateModel;
 use crate::plan::agent_config::load;
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::observation::Liveness;
 use crate::record::trace::digest;
 use crate::world;
@@ -39,11 +39,11 @@ pub fn user_request() -> hyper::http::request::Builder {
 
 /// [`muster::agent::Agent`] in a run.
 #[derive(Clone)]
-pub struct WholeAgent(pub muster::agent::Agent<Sim>);
+pub struct RealAgent(pub muster::agent::Agent<Sim>);
 
 /// Why a whole agent did not start.
 #[derive(Debug, thiserror::Error)]
-pub enum WholeAgentError {
+pub enum RealAgentError {
     /// Its configuration was refused.
     #[error(transparent)]
     Config(#[from] ConfigError),
@@ -52,14 +52,14 @@ pub enum WholeAgentError {
     Start(#[from] StartError),
 }
 
-impl Agent for WholeAgent {
-    type Error = WholeAgentError;
+impl Agent for RealAgent {
+    type Error = RealAgentError;
 
-    async fn start(member: Member) -> Result<WholeAgent, WholeAgentError> {
-        let who = member.who;
+    async fn start(member: Member) -> Result<RealAgent, RealAgentError> {
+        let host = member.host;
         let (records, dying, reloading) = (world::with(|w| w.seen.clone()), member.clone(), member.clone());
-        let seat = Seat::take(who, &records);
-        let observer = seat.clone();
+        let observer = ServerObserver::take(host, &records);
+        let hook = observer.clone();
         let surroundings = AgentHooks {
             on_fatal: Arc::new(move |why| fatal(&dying, why)),
             host: Arc::new(unknown_host),
@@ -70,13 +70,13 @@ impl Agent for WholeAgent {
             docker: None,
             shell: "/bin/sh".to_owned(),
             log: LogStream::new(),
-            observer: Some(Arc::new(move |id| Arc::new(observer.clone().of_server(id)) as Arc<dyn Observer>)),
+            observer: Some(Arc::new(move |id| Arc::new(hook.clone().of_server(id)) as Arc<dyn Observer>)),
         };
         let agent = muster::agent::start::<Sim>(configure(&member)?, surroundings).await?;
         if let Some(raft) = agent.raft() {
-            drop(Sim::spawn(seat.follow(raft.clone())));
+            drop(Sim::spawn(observer.follow(raft.clone())));
         }
-        Ok(WholeAgent(agent))
+        Ok(RealAgent(agent))
     }
 
     async fn stopped(&self) {
@@ -98,13 +98,13 @@ const GOSSIP_KEY: &str = "c2ltdWxhdGVkIGdvc3NpcA==";
 
 /// What an operator would have written for this agent.
 fn configure(member: &Member) -> Result<Config, ConfigError> {
-    let who = member.who;
-    let others: Vec<String> = member.servers.iter().filter(|server| **server != who).map(|server| server.ip().to_string()).collect();
+    let host = member.host;
+    let others: Vec<String> = member.servers.iter().filter(|server| **server != host).map(|server| server.ip().to_string()).collect();
     let mut text = json!({
-        "node_name": who.to_string(),
+        "node_name": host.to_string(),
         "data_dir": "/data",
-        "bind_addr": who.ip().to_string(),
-        "client_addr": who.ip().to_string(),
+        "bind_addr": host.ip().to_string(),
+        "client_addr": host.ip().to_string(),
         "retry_join": others,
         "retry_interval": "1s",
         "session_ttl_min": "1s",
@@ -118,7 +118,7 @@ fn configure(member: &Member) -> Result<Config, ConfigError> {
     }
     if world::with(|w| w.in_tls) {
         let identity = if member.role == Role::Server { certificates::SERVER } else { certificates::CLIENT };
-        text["ca_file"] = json!(certificates::AUTHORITY);
+        text["ca_file"] = json!(certificates::CA);
         (text["cert_file"], text["key_file"]) = (json!(identity), json!(identity));
         (text["verify_incoming"], text["verify_server_hostname"]) = (json!(true), json!(true));
     }
@@ -126,10 +126,10 @@ fn configure(member: &Member) -> Result<Config, ConfigError> {
         let tokens = json!({"initial_management": TOKEN, "agent": TOKEN,  "dns": TOKEN});
         text["acl"] = json!({"enabled": true, "default_policy": "deny", "tokens": tokens});
     }
-    let settings = world::with(|w| [current_plan().settings.clone(), w.settings.get(&who).cloned().unwrap_or_default()]);
+    let settings = world::with(|w| [current_plan().settings.clone(), w.settings.get(&host).cloned().unwrap_or_default()]);
     settings.into_iter().flatten().for_each(|(key, value)| text[key] = value);
-    let config = load(who, &text)?;
-    Ok(match world::with(|w| w.tuned.get(&who).cloned()) {
+    let config = load(host, &text)?;
+    Ok(match world::with(|w| w.tuned.get(&host).cloned()) {
         Some(users) => tune(config, &users),
         None => config,
     })
@@ -144,30 +144,30 @@ fn unknown_host() -> HostReport {
 /// The log has failed: the process ends. That is right only if its disk did fail.
 fn fatal(member: &Member, why: &str) {
     world::with(|w| {
-        if !w.host(member.who).has_met_failure {
-            w.fail("M2-no-errors", format!("{} gave up: {why}", member.who));
+        if !w.host(member.host).has_met_failure {
+            w.fail("M2-no-errors", format!("{} gave up: {why}", member.host));
         }
     });
     member.exit(&format!("gave up: {why}"));
 }
 
-impl Inspected for WholeAgent {
-    fn standing(&self) -> Option<Standing> {
+impl Inspected for RealAgent {
+    fn raft_status(&self) -> Option<RaftStatus> {
         let stats = self.0.raft()?.stats();
-        Some(Standing { term: stats.term, leads: self.leads().is_some(), applied: stats.applied_index })
+        Some(RaftStatus { term: stats.term, leads: self.leads().is_some(), applied: stats.applied_index })
     }
 
     fn state_digest(&self) -> Option<u128> {
         Some(digest(&self.0.raft()?.view().state.encode()))
     }
 
-    fn view(&self) -> BTreeMap<Who, Liveness> {
+    fn view(&self) -> BTreeMap<HostId, Liveness> {
         let members = self.0.lan().members();
         let seen = members
             .iter()
-            .filter_map(|member| Some((Who::behind(member.addr().ip(), crate::record::SUPERVISOR)?, liveness(member.status))));
+            .filter_map(|member| Some((HostId::behind(member.addr().ip(), crate::record::SUPERVISOR)?, liveness(member.status))));
         // A member that was renamed is there twice under one address. The living one counts.
-        let mut seen: Vec<(Who, Liveness)> = seen.collect();
+        let mut seen: Vec<(HostId, Liveness)> = seen.collect();
         seen.sort();
         seen.into_iter().rev().collect()
     }
@@ -207,17 +207,17 @@ fn tune(simulated: Config, users: &Config) -> Config {
 }
 
 /// The state of every running server.
-pub fn final_states(cluster: &Cluster<WholeAgent>) -> Vec<End> {
-    let end = |(server, agent): (Who, WholeAgent)| {
+pub fn final_states(cluster: &Cluster<RealAgent>) -> Vec<FinalState> {
+    let end = |(server, agent): (HostId, RealAgent)| {
         let view = agent.0.raft()?.view();
-        Some(End { server, log: view.log, board: Board::of(&view.state) })
+        Some(FinalState { server, log: view.log, model: StateModel::of(&view.state) })
     };
     cluster.agents().into_iter().filter_map(end).collect()
 }
 
 /// The state of whoever leads in the newest term.
-pub fn leader_state(cluster: &Cluster<WholeAgent>) -> Option<State> {
-    let mut leaders: Vec<(u64, WholeAgent)> = cluster.agents().into_values().filter_map(|agent| Some((agent.leads()?, agent))).collect();
+pub fn leader_state(cluster: &Cluster<RealAgent>) -> Option<State> {
+    let mut leaders: Vec<(u64, RealAgent)> = cluster.agents().into_values().filter_map(|agent| Some((agent.leads()?, agent))).collect();
     leaders.sort_by_key(|(term, _)| *term);
     Some(leaders.pop()?.1.0.raft()?.view().state.clone())
 }

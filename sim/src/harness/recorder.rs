@@ -7,29 +7,29 @@ use std::time::Duration;
 
 /// A handle to the book of a run, one for every program.
 #[derive(Debug)]
-pub struct Book<P> {
-    pages: Arc<Mutex<P>>,
+pub struct Recorder<T> {
+    recording: Arc<Mutex<T>>,
     /// When the run's clock began.
     start: Nanos,
 }
 
-impl<P> Clone for Book<P> {
-    fn clone(&self) -> Book<P> {
-        Book { pages: self.pages.clone(), start: self.start }
+impl<T> Clone for Recorder<T> {
+    fn clone(&self) -> Recorder<T> {
+        Recorder { recording: self.recording.clone(), start: self.start }
     }
 }
 
 /// A book for a run that starts now.
-impl<P: Default> Default for Book<P> {
-    fn default() -> Book<P> {
-        Book::begin(P::default())
+impl<T: Default> Default for Recorder<T> {
+    fn default() -> Recorder<T> {
+        Recorder::begin(T::default())
     }
 }
 
-impl<P> Book<P> {
+impl<T> Recorder<T> {
     /// A book for a run that starts now.
-    pub fn begin(pages: P) -> Book<P> {
-        Book { pages: Arc::new(Mutex::new(pages)), start: now() }
+    pub fn begin(recording: T) -> Recorder<T> {
+        Recorder { recording: Arc::new(Mutex::new(recording)), start: now() }
     }
 
     /// Time since the run's start.
@@ -38,7 +38,7 @@ impl<P> Book<P> {
     }
 
     /// Its pages.
-    pub(crate) fn lock(&self) -> MutexGuard<'_, P> {
-        self.pages.lock().expect("no panic while held")
+    pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
+        self.recording.lock().expect("no panic while held")
     }
 }

@@ -2,8 +2,8 @@
 
 use crate::harness::cluster::{Agent, Cluster};
 use crate::plan::Plan;
-use crate::record::Who;
-use crate::record::observation::{Calm, Liveness, Trial};
+use crate::record::HostId;
+use crate::record::observation::{Liveness, Recovery, Trial};
 use crate::world::now;
 use crate::world::runtime::KernelWait;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use std::future::Future;
 use std::time::Duration;
 
 /// Time between looks.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long anything is waited for: longer than any invariant allows, so that a violation says how late it was.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Ten times the longest election timeout.
@@ -19,7 +19,7 @@ const ELECTION_BOUND: Duration = Duration::from_millis(4_000);
 
 /// What a server shows of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Standing {
+pub struct RaftStatus {
     /// Its newest term.
     pub term: u64,
     /// Whether it leads.
@@ -31,29 +31,29 @@ pub struct Standing {
 /// An agent whose inside can be looked at.
 pub trait Inspected: Agent {
     /// How its log stands, if it is a server.
-    fn standing(&self) -> Option<Standing>;
+    fn raft_status(&self) -> Option<RaftStatus>;
 
     /// Digest of its state.
     fn state_digest(&self) -> Option<u128>;
 
     /// What it thinks of every agent it knows.
-    fn view(&self) -> BTreeMap<Who, Liveness>;
+    fn view(&self) -> BTreeMap<HostId, Liveness>;
 }
 
-/// Waits until `is_so`, and says when; `None` if it never is.
-async fn until(is_so: impl Fn() -> bool) -> Option<u64> {
+/// Waits until `condition`, and says when; `None` if it never is.
+async fn until(condition: impl Fn() -> bool) -> Option<u64> {
     let end = now() + TIMEOUT.as_nanos() as u64;
-    while !is_so() {
+    while !condition() {
         if now() > end {
             return None;
         }
-        KernelWait::after(LOOK_AGAIN).await;
+        KernelWait::after(POLL_INTERVAL).await;
     }
     Some(now())
 }
 
 /// Watches the cluster come together. `prove` then makes the requests that show that it serves.
-pub async fn settle<A: Inspected, F>(cluster: &Cluster<A>, plan: &Plan, prove: impl FnOnce() -> F) -> Calm
+pub async fn settle<A: Inspected, F>(cluster: &Cluster<A>, plan: &Plan, prove: impl FnOnce() -> F) -> Recovery
 where
     F: Future<Output = Vec<Trial>>,
 {
@@ -64,40 +64,40 @@ where
     // Everyone sees everyone, or the last look tells who does not.
     until(|| sees_everyone(cluster, plan)).await;
     let agents = cluster.agents();
-    Calm {
+    Recovery {
         from,
         election_bound: ELECTION_BOUND.as_nanos() as u64,
         one_leader,
         equal_states,
         trials,
         running: agents.keys().copied().collect(),
-        views: agents.into_iter().map(|(who, agent)| (who, agent.view())).collect(),
+        views: agents.into_iter().map(|(host, agent)| (host, agent.view())).collect(),
     }
 }
 
 fn servers<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) -> Option<Vec<A>> {
-    plan.servers.iter().map(|who| cluster.agent(*who)).collect()
+    plan.servers.iter().map(|host| cluster.agent(*host)).collect()
 }
 
 fn has_one_leader<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) -> bool {
     let Some(servers) = servers(cluster, plan) else { return false };
-    let Some(all): Option<Vec<Standing>> = servers.iter().map(A::standing).collect() else { return false };
-    let terms: BTreeSet<u64> = all.iter().map(|standing| standing.term).collect();
-    terms.len() == 1 && all.iter().filter(|standing| standing.leads).count() == 1
+    let Some(all): Option<Vec<RaftStatus>> = servers.iter().map(A::raft_status).collect() else { return false };
+    let terms: BTreeSet<u64> = all.iter().map(|status| status.term).collect();
+    terms.len() == 1 && all.iter().filter(|status| status.leads).count() == 1
 }
 
 fn states_are_equal<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) -> bool {
     let Some(servers) = servers(cluster, plan) else { return false };
-    let applied: BTreeSet<Option<u64>> = servers.iter().map(|server| Some(server.standing()?.applied)).collect();
+    let applied: BTreeSet<Option<u64>> = servers.iter().map(|server| Some(server.raft_status()?.applied)).collect();
     applied.len() == 1 && servers.iter().map(A::state_digest).collect::<BTreeSet<_>>().len() == 1
 }
 
 /// Whether every agent runs, and takes all others for alive.
 pub fn sees_everyone<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) -> bool {
     let agents = cluster.agents();
-    let everyone: BTreeSet<Who> = plan.agents().into_iter().collect();
-    let alive = |agent: &A| -> BTreeSet<Who> {
-        agent.view().into_iter().filter(|(_, liveness)| *liveness == Liveness::Alive).map(|(who, _)| who).collect()
+    let everyone: BTreeSet<HostId> = plan.agents().into_iter().collect();
+    let alive = |agent: &A| -> BTreeSet<HostId> {
+        agent.view().into_iter().filter(|(_, liveness)| *liveness == Liveness::Alive).map(|(host, _)| host).collect()
     };
     agents.len() == everyone.len() && agents.values().all(|agent| alive(agent) == everyone)
 }

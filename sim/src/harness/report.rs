@@ -1,7 +1,7 @@
 //! What a run comes to, for people and for programs.
 
 use crate::harness::findings::Findings;
-use crate::harness::run::{Footprint, Played};
+use crate::harness::run::{FinishedRun, Footprint};
 use crate::plan::Plan;
 use crate::plan::planted::Planted;
 use crate::record::Violation;
@@ -29,7 +29,7 @@ pub struct Report {
     /// What was found wrong, in the order of time. Empty: nothing.
     pub violations: Vec<Violation>,
     /// Whether a viewer broke it off, so that most promises were not judged.
-    pub is_broken_off: bool,
+    pub is_truncated: bool,
     /// What was counted: requests acknowledged, read, unknown, ...
     pub counts: BTreeMap<&'static str, u64>,
     /// What it left behind.
@@ -38,19 +38,20 @@ pub struct Report {
 
 impl Report {
     /// Puts together what was found and what was left behind. A panic and an error in a log are violations.
-    pub fn new(mut plan: Plan, played: Played<Option<Findings>>) -> Report {
-        let Played { value, footprint } = played;
-        let is_broken_off = value == Ok(None);
-        let panic = |says| vec![Violation { id: "M1-no-panic", says, at: footprint.lasted.as_nanos() as u64 }];
-        let findings = value.map_or_else(|says| Findings { violations: panic(says), ..Findings::default() }, Option::unwrap_or_default);
+    pub fn new(mut plan: Plan, simulated: FinishedRun<Option<Findings>>) -> Report {
+        let FinishedRun { value, footprint } = simulated;
+        let is_truncated = value == Ok(None);
+        let panic = |message| vec![Violation { id: "M1-no-panic", message, at: footprint.lasted.as_nanos() as u64 }];
+        let findings =
+            value.map_or_else(|message| Findings { violations: panic(message), ..Findings::default() }, Option::unwrap_or_default);
         let mut violations = [footprint.failures.clone(), findings.violations].concat();
         violations.sort_by_key(|violation| violation.at);
         footprint.left_out.iter().rev().for_each(|(program, step)| drop(plan.programs[*program].steps.remove(*step)));
-        Report { plan, file: None, violations, is_broken_off, counts: findings.counts, footprint }
+        Report { plan, file: None, violations, is_truncated, counts: findings.counts, footprint }
     }
 
     /// Whether nothing was found wrong.
-    pub fn is_right(&self) -> bool {
+    pub fn has_passed(&self) -> bool {
         self.violations.is_empty()
     }
 
@@ -81,13 +82,13 @@ impl Report {
     /// How many faults of each kind struck.
     pub fn faults(&self) -> BTreeMap<&'static str, u64> {
         let mut faults = BTreeMap::new();
-        self.footprint.struck.iter().for_each(|struck| *faults.entry(struck.fault.word()).or_default() += 1);
+        self.footprint.injected.iter().for_each(|injected| *faults.entry(injected.fault.word()).or_default() += 1);
         faults
     }
 
     /// What it comes to, in a word.
     pub fn verdict(&self) -> &'static str {
-        match (self.is_right(), self.is_broken_off) {
+        match (self.has_passed(), self.is_truncated) {
             (false, _) => "WRONG",
             (true, true) => "unfinished",
             (true, false) => "right",

@@ -2,11 +2,11 @@
 
 use crate::plan::Plan;
 use crate::record::Violation;
-use crate::record::fault::Struck;
+use crate::record::fault::InjectedFault;
 use crate::record::trace::Trace;
 use crate::world::log::Capture;
-use crate::world::timeline::Drawing;
-use crate::world::{self, Happening, World};
+use crate::world::timeline::Timeline;
+use crate::world::{self, JournalEntry, World};
 use madsim::runtime::{Handle, Runtime};
 use madsim::task::NodeId;
 use muster::model::simulation::switches;
@@ -33,20 +33,20 @@ pub struct Footprint {
     /// Invariants that were found broken while it ran.
     pub failures: Vec<Violation>,
     /// The faults that struck.
-    pub struck: Vec<Struck>,
+    pub injected: Vec<InjectedFault>,
     /// What happened, in words.
-    pub journal: Vec<Happening>,
+    pub journal: Vec<JournalEntry>,
     /// How often each rare place of the product was reached.
     pub reached: BTreeMap<&'static str, u64>,
     /// Operations that were overdue: the place of the program in the plan, and theirs in it.
     pub left_out: BTreeSet<(usize, usize)>,
     /// What a page of it shows, if the viewer asked for one.
-    pub drawing: Option<Drawing>,
+    pub timeline: Option<Timeline>,
 }
 
 /// What somebody wants to see of a run. None of it changes the run.
 #[derive(Default)]
-pub struct Viewer {
+pub struct ViewOptions {
     /// Where lines go.
     pub text: Option<Box<dyn Write + Send>>,
     /// Whether every event is printed.
@@ -56,22 +56,22 @@ pub struct Viewer {
     /// Whether the journal has the requests of programs.
     pub requests: bool,
     /// Whether what a page shows is kept.
-    pub draws: bool,
+    pub timeline: bool,
     /// When the run is broken off.
     pub until: Option<Duration>,
 }
 
-impl Viewer {
+impl ViewOptions {
     /// Everything, if there is a `text` to write it to.
-    pub fn of_all(text: Option<Box<dyn Write + Send>>) -> Viewer {
+    pub fn of_all(text: Option<Box<dyn Write + Send>>) -> ViewOptions {
         let logs = Capture(text.iter().map(|_| (None, tracing::Level::DEBUG)).collect());
-        Viewer { traces: text.is_some(), requests: text.is_some(), logs, text, ..Viewer::default() }
+        ViewOptions { traces: text.is_some(), requests: text.is_some(), logs, text, ..ViewOptions::default() }
     }
 }
 
 /// A run that is over.
 #[derive(Debug)]
-pub struct Played<T> {
+pub struct FinishedRun<T> {
     /// What it returned, or what it panicked with.
     pub value: Result<T, String>,
     /// What it left behind.
@@ -92,16 +92,16 @@ thread_local! {
 ///
 /// # Panics
 /// If the operating system gives no thread.
-pub fn play<T, F>(seed: u64, text: Option<Box<dyn Write + Send>>, scenario: impl FnOnce() -> F + Send + 'static) -> Played<T>
+pub fn simulate<T, F>(seed: u64, text: Option<Box<dyn Write + Send>>, scenario: impl FnOnce() -> F + Send + 'static) -> FinishedRun<T>
 where
     T: Send + 'static,
     F: Future<Output = T>,
 {
-    play_for(seed, Viewer::of_all(text), scenario)
+    simulate_with(seed, ViewOptions::of_all(text), scenario)
 }
 
 /// [`play`] for a viewer.
-pub fn play_for<T, F>(seed: u64, viewer: Viewer, scenario: impl FnOnce() -> F + Send + 'static) -> Played<T>
+pub fn simulate_with<T, F>(seed: u64, options: ViewOptions, scenario: impl FnOnce() -> F + Send + 'static) -> FinishedRun<T>
 where
     T: Send + 'static,
     F: Future<Output = T>,
@@ -116,7 +116,7 @@ where
         }));
     });
     let thread = std::thread::Builder::new().name(format!("{THREAD}{seed}")).stack_size(STACK_BYTES);
-    let running = thread.spawn(move || play_here(seed, viewer, scenario)).expect("the operating system gives threads");
+    let running = thread.spawn(move || simulate_on_this_thread(seed, options, scenario)).expect("the operating system gives threads");
     running.join().expect("panics are caught within")
 }
 
@@ -153,18 +153,18 @@ fn message(payload: &dyn Any) -> &str {
     text.or_else(|| payload.downcast_ref::<String>().map(String::as_str)).unwrap_or("of unknown kind")
 }
 
-fn play_here<T, F>(seed: u64, viewer: Viewer, scenario: impl FnOnce() -> F) -> Played<T>
+fn simulate_on_this_thread<T, F>(seed: u64, options: ViewOptions, scenario: impl FnOnce() -> F) -> FinishedRun<T>
 where
     F: Future<Output = T>,
 {
-    let played = tracing::subscriber::with_default(viewer.logs, || {
+    let simulated = tracing::subscriber::with_default(options.logs, || {
         let runtime = Runtime::with_seed_and_config(seed, madsim::Config::default());
         let value = catch_unwind(AssertUnwindSafe(|| {
             runtime.block_on(async {
-                world::begin(seed, viewer.text);
+                world::begin(seed, options.text);
                 set_plan(Arc::new(Plan::empty("", seed)));
-                world::with(|w| (w.trace.is_full, w.tells_requests) = (viewer.traces, viewer.requests));
-                world::with(|w| w.drawing = viewer.draws.then(Drawing::default));
+                world::with(|w| (w.trace.is_full, w.journals_requests) = (options.traces, options.requests));
+                world::with(|w| w.timeline = options.timeline.then(Timeline::default));
                 scenario().await
             })
         }));
@@ -173,10 +173,10 @@ where
         clear(runtime, nodes);
         drop(world::end());
         let value = value.map_err(|payload| PANIC.take().unwrap_or_else(|| message(&*payload).to_owned()));
-        Played { value, footprint }
+        FinishedRun { value, footprint }
     });
     drop(PANIC.take());
-    played
+    simulated
 }
 
 /// Drops what still runs. Tasks that wait for one another hold one another: they would outlive their runtime, some
@@ -198,19 +198,19 @@ fn footprint(world: &World) -> Footprint {
         by_kind: world.trace.by_kind().clone(),
         lasted: Duration::from_nanos(world.now()),
         failures: world.failures.clone(),
-        struck: world.struck.clone(),
+        injected: world.injected.clone(),
         journal: world.journal.clone(),
         reached: switches(|run| run.reached.clone()),
         left_out: world.left_out.clone(),
-        drawing: world.drawing.clone(),
+        timeline: world.timeline.clone(),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::play;
+    use super::simulate;
     use crate::harness::nodes::Nodes;
-    use crate::record::Who;
+    use crate::record::HostId;
     use crate::world;
     use std::sync::Arc;
     use tokio::sync::Notify;
@@ -219,18 +219,18 @@ mod tests {
     fn a_task_that_waits_for_ever_is_gone_when_its_run_is_over() {
         let held = Arc::new(());
         let theirs = held.clone();
-        let played = play(1, None, || async move {
+        let simulated = simulate(1, None, || async move {
             let nodes = Nodes::default();
-            nodes.add_idle(Who(1));
+            nodes.add_idle(HostId(1));
             let bell = Arc::new(Notify::new());
             // The bell holds who waits for it, who holds the bell.
-            drop(nodes.spawn(Who(1), async move {
+            drop(nodes.spawn(HostId(1), async move {
                 bell.notified().await;
                 drop((bell, theirs));
             }));
             muster::runtime::sleep::<crate::world::runtime::Sim>(std::time::Duration::from_secs(1)).await;
         });
-        assert!(played.value.is_ok(), "{:?}", played.value);
+        assert!(simulated.value.is_ok(), "{:?}", simulated.value);
         assert_eq!(Arc::strong_count(&held), 1);
     }
 
@@ -247,14 +247,14 @@ mod tests {
     #[test]
     fn what_lies_in_a_nodes_memory_goes_while_there_is_a_world() {
         for text in [None, Some(Box::new(std::io::sink()) as Box<dyn std::io::Write + Send>)] {
-            let played = play(1, text, || async move {
+            let simulated = simulate(1, text, || async move {
                 let kept = Farewell;
-                Nodes::default().add(Who(1), move || {
+                Nodes::default().add(HostId(1), move || {
                     let _kept = &kept;
                     std::future::pending()
                 });
             });
-            assert!(played.value.is_ok(), "{:?}", played.value);
+            assert!(simulated.value.is_ok(), "{:?}", simulated.value);
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Each thing the simulator adds to a plain network and disk, shown to take effect.
 
 use crate::harness::nodes::Nodes;
-use crate::harness::run::play;
-use crate::record::Who;
+use crate::harness::run::simulate;
+use crate::record::HostId;
 use crate::record::fault::Crash;
 use crate::world::runtime::{KernelWait, Sim};
-use crate::world::{self, Climate, Power};
+use crate::world::{self, NetworkConfig, Power};
 use muster::runtime::{Disk, DiskFile, Runtime, TcpListener, UdpSocket, sleep, timeout};
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-const A: Who = Who(1);
-const B: Who = Who(2);
+const A: HostId = HostId(1);
+const B: HostId = HostId(2);
 const PORT: u16 = 7000;
 
 fn secs(n: u64) -> Duration {
@@ -26,29 +26,29 @@ fn on_two<F>(scenario: impl FnOnce(Arc<Nodes>) -> F + Send + 'static)
 where
     F: Future<Output = ()>,
 {
-    let played = play(5, None, || async {
+    let simulated = simulate(5, None, || async {
         let nodes = Arc::new(Nodes::default());
         nodes.add_idle(A);
         nodes.add_idle(B);
         scenario(nodes).await;
     });
-    assert_eq!(played.value, Ok(()));
+    assert_eq!(simulated.value, Ok(()));
 }
 
 fn world_time() -> Duration {
     Duration::from_nanos(world::with(|w| w.now()))
 }
 
-fn change(f: impl FnOnce(&mut Climate)) {
-    world::with(|w| f(&mut w.weather.climate));
+fn change(f: impl FnOnce(&mut NetworkConfig)) {
+    world::with(|w| f(&mut w.network.config));
 }
 
 fn cut_both() {
-    world::with(|w| (w.weather.cut(A, B), w.weather.cut(B, A)));
+    world::with(|w| (w.network.cut(A, B), w.network.cut(B, A)));
 }
 
 fn mend_both() {
-    world::with(|w| (w.weather.mend(A, B), w.weather.mend(B, A)));
+    world::with(|w| (w.network.heal(A, B), w.network.heal(B, A)));
 }
 
 /// Sends `n` numbered datagrams from A to B, one a millisecond; those that arrived, in order.
@@ -108,11 +108,11 @@ fn datagrams_are_lost_and_a_one_way_cut_loses_all_of_that_way() {
         assert!((100..180).contains(&heard), "{heard}");
     });
     on_two(|nodes| async move {
-        world::with(|w| w.weather.cut(B, A));
+        world::with(|w| w.network.cut(B, A));
         assert_eq!(numbers_through(&nodes, 50).await.len(), 50);
     });
     on_two(|nodes| async move {
-        world::with(|w| w.weather.cut(A, B));
+        world::with(|w| w.network.cut(A, B));
         assert_eq!(numbers_through(&nodes, 50).await.len(), 0);
     });
 }
@@ -346,12 +346,12 @@ fn a_full_disk_refuses_writes_until_space_returns_and_keeps_what_was_allocated()
             let disk = Sim::disk(Path::new("/data")).unwrap();
             let file = disk.create("log").unwrap();
             file.allocate(4096).unwrap();
-            world::with(|w| w.host(A).platter.hardware.capacity = 4096);
+            world::with(|w| w.host(A).disk_state.hardware.capacity = 4096);
             assert_eq!(disk.free_bytes().unwrap(), 0);
             file.write_at(0, &[1; 4096]).expect("was allocated");
             assert_eq!(file.write_at(4096, &[1]).map_err(|e| e.kind()), Err(ErrorKind::StorageFull));
             assert_eq!(file.allocate(8192).map_err(|e| e.kind()), Err(ErrorKind::StorageFull));
-            world::with(|w| w.host(A).platter.hardware.capacity = 8192);
+            world::with(|w| w.host(A).disk_state.hardware.capacity = 8192);
             file.write_at(4096, &[1]).expect("there is space again");
         });
         writing.await.unwrap();
@@ -364,10 +364,10 @@ fn errors_of_a_disk_reach_who_writes_and_syncs() {
         let writing = nodes.spawn(A, async {
             let disk = Sim::disk(Path::new("/data")).unwrap();
             let file = disk.create("log").unwrap();
-            world::with(|w| w.host(A).platter.hardware.sync_errors = 1_000_000);
+            world::with(|w| w.host(A).disk_state.hardware.sync_errors = 1_000_000);
             file.write_at(0, b"abc").unwrap();
             assert_eq!(file.sync().await.map_err(|e| e.raw_os_error()), Err(Some(5)));
-            world::with(|w| w.host(A).platter.hardware.write_errors = 1_000_000);
+            world::with(|w| w.host(A).disk_state.hardware.write_errors = 1_000_000);
             assert_eq!(file.write_at(0, b"abc").map_err(|e| e.raw_os_error()), Err(Some(5)));
         });
         writing.await.unwrap();

@@ -3,8 +3,8 @@
 use crate::harness::run::current_plan;
 use crate::harness::workload::Connection;
 use crate::plan::Plan;
-use crate::record::Who;
-use crate::record::syntax::Words;
+use crate::record::HostId;
+use crate::record::syntax::PlanSyntax;
 use crate::world::runtime::KernelWait;
 use crate::world::{self, Topic, now};
 use hyper::Method;
@@ -12,66 +12,66 @@ use serde_json::Value;
 use std::time::Duration;
 
 /// Time between looks.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The plan of this run, with the script's machines.
-pub fn plan(servers: &[Who], clients: &[Who], users: &[Who]) -> Plan {
+pub fn plan(servers: &[HostId], clients: &[HostId], users: &[HostId]) -> Plan {
     Plan { servers: servers.to_vec(), clients: clients.to_vec(), users: users.to_vec(), ..Plan::clone(&current_plan()) }
 }
 
 /// The same with machines that the seed draws, among them two client agents and two users at least.
-pub fn drawn_plan() -> Plan {
+pub fn generated_plan() -> Plan {
     let mut plan = plan(&[], &[], &[]);
     let latency = plan.latency.clone();
-    plan.draw_nodes(None, 2);
+    plan.generate_nodes(None, 2);
     Plan { latency, ..plan }
 }
 
-/// Writes a setting into the configuration that the agent of `who` starts with.
-pub fn configure(who: Who, key: &str, value: Value) {
-    world::with(|w| w.settings.entry(who).or_default().insert(key.to_owned(), value));
+/// Writes a setting into the configuration that the agent of `host` starts with.
+pub fn configure(host: HostId, key: &str, value: Value) {
+    world::with(|w| w.settings.entry(host).or_default().insert(key.to_owned(), value));
 }
 
-/// Waits until it is so, at most for `patience`; says whether it came to be.
-pub async fn until(patience: Duration, is_so: impl Fn() -> bool) -> bool {
-    let end = now() + patience.as_nanos() as u64;
-    while !is_so() {
+/// Waits until it is so, at most for `timeout`; says whether it came to be.
+pub async fn until(timeout: Duration, condition: impl Fn() -> bool) -> bool {
+    let end = now() + timeout.as_nanos() as u64;
+    while !condition() {
         if now() > end {
             return false;
         }
-        KernelWait::after(LOOK_AGAIN).await;
+        KernelWait::after(POLL_INTERVAL).await;
     }
     true
 }
 
 /// Cuts both ways between one host and others.
-pub fn cut(one: Who, others: &[Who]) {
-    relink(one, others, world::Weather::cut, "is cut off from");
+pub fn cut(one: HostId, others: &[HostId]) {
+    relink(one, others, world::Network::cut, "is cut off from");
 }
 
 /// Takes a [`cut`] back.
-pub fn mend(one: Who, others: &[Who]) {
-    relink(one, others, world::Weather::mend, "is connected again to");
+pub fn heal(one: HostId, others: &[HostId]) {
+    relink(one, others, world::Network::heal, "is connected again to");
 }
 
-fn relink(one: Who, others: &[Who], change: fn(&mut world::Weather, Who, Who), verb: &str) {
-    let others: Vec<Who> = others.iter().copied().filter(|other| *other != one).collect();
+fn relink(one: HostId, others: &[HostId], change: fn(&mut world::Network, HostId, HostId), verb: &str) {
+    let others: Vec<HostId> = others.iter().copied().filter(|other| *other != one).collect();
     world::with(|w| {
-        w.tell(Topic::Script, format!("{one} {verb} {}", others.words()));
+        w.note(Topic::Script, format!("{one} {verb} {}", others.words()));
         for other in others {
-            change(&mut w.weather, one, other);
-            change(&mut w.weather, other, one);
+            change(&mut w.network, one, other);
+            change(&mut w.network, other, one);
         }
     });
 }
 
 /// Tells what the script does.
-pub fn tell(text: String) {
-    world::with(|w| w.tell(Topic::Script, text));
+pub fn note(text: String) {
+    world::with(|w| w.note(Topic::Script, text));
 }
 
 /// Asks an agent for up to half a minute until it answers 200, and returns the JSON of that answer.
-pub async fn insist(agent: Who, method: Method, path: &str, body: &Value) -> Result<Value, String> {
+pub async fn insist(agent: HostId, method: Method, path: &str, body: &Value) -> Result<Value, String> {
     let end = now() + 30_000_000_000;
     loop {
         match Connection::new(agent).ask(method.clone(), path, body.to_string().into(), Duration::from_secs(10)).await {

@@ -1,12 +1,12 @@
 //! R7: a server never drops an entry from the end of its log that it knows to be committed.
 
 use crate::record::observation::OnDisk;
-use crate::record::{Record, Violation, Who};
+use crate::record::{HostId, Record, Violation};
 use muster::model::Index;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn violations(record: &Record) -> Option<Violation> {
-    let mut logs: BTreeMap<(Who, u32), (BTreeMap<Index, u64>, BTreeSet<OnDisk>)> = BTreeMap::new();
+    let mut logs: BTreeMap<(HostId, u32), (BTreeMap<Index, u64>, BTreeSet<OnDisk>)> = BTreeMap::new();
     for event in &record.disks {
         let (log, seen) = logs.entry((event.server, event.disk)).or_default();
         let dropped = match event.what {
@@ -23,8 +23,8 @@ pub(super) fn violations(record: &Record) -> Option<Violation> {
         let covered = covered.map(|snapshot| snapshot.index).max().unwrap_or(0);
         let mut applied = record.applied.iter().filter(|entry| entry.server == event.server && entry.at < event.at);
         if let Some(entry) = applied.find(|entry| entry.index > covered && dropped.get(&entry.index) == Some(&entry.term)) {
-            let says = format!("{} dropped index {} from its log after it had applied it", event.server, entry.index);
-            return Some(Violation { id: "R7-commit-stays", says, at: event.at });
+            let message = format!("{} dropped index {} from its log after it had applied it", event.server, entry.index);
+            return Some(Violation { id: "R7-commit-stays", message, at: event.at });
         }
     }
     None

@@ -24,11 +24,11 @@ pub(super) fn violations(roles: &[RoleChange], applied: &[Applied]) -> Vec<Viola
         if let Some((_, entry)) = newest.range(..change.term).next_back()
             && (change.last.1 < entry.index || change.last.0 < entry.term)
         {
-            let says = format!(
+            let message = format!(
                 "{} leads term {} with a log that ends at {} of term {}, but {} had applied {} of term {}",
                 change.server, change.term, change.last.1, change.last.0, entry.server, entry.index, entry.term
             );
-            found.push(Violation { id: "R4-leader-completeness", says, at: change.at });
+            found.push(Violation { id: "R4-leader-completeness", message, at: change.at });
         }
     }
     found

@@ -21,7 +21,7 @@ pub(super) fn violations(record: &Record) -> Option<Violation> {
         let sets = if *since == entry.index { &sets[..] } else { &sets[sets.len() - 1..] };
         let has = |id: &&NodeId| durable.get(&(entry.index, entry.term, **id)).is_some_and(|at| *at <= entry.at);
         let (held, voters) = sets.iter().map(|set| (set.iter().filter(has).count(), set.len())).find(|(held, all)| held * 2 <= *all)?;
-        let says = format!("{} applied index {} while it was on the disks of {held} of {voters} voters", entry.server, entry.index);
-        Some(Violation { id: "R6-durable-quorum", says, at: entry.at })
+        let message = format!("{} applied index {} while it was on the disks of {held} of {voters} voters", entry.server, entry.index);
+        Some(Violation { id: "R6-durable-quorum", message, at: entry.at })
     })
 }

@@ -12,8 +12,8 @@ pub(super) fn violations(record: &Record) -> Vec<Violation> {
     for vote in record.votes.iter().filter(|vote| record.identities.contains_key(&(vote.voter, vote.disk))) {
         let wanted = (vote.voter, vote.disk, OnDisk::Vote(vote.term, vote.candidate));
         if !votes.iter().any(|event| (event.server, event.disk, event.what) == wanted && event.at <= vote.at) {
-            let says = format!("{} granted its vote in term {} before it was on its disk", vote.voter, vote.term);
-            found.push(Violation { id: ID, says, at: vote.at });
+            let message = format!("{} granted its vote in term {} before it was on its disk", vote.voter, vote.term);
+            found.push(Violation { id: ID, message, at: vote.at });
         }
     }
     // Two writes would first pair the new term with the old candidate.
@@ -21,8 +21,8 @@ pub(super) fn violations(record: &Record) -> Vec<Violation> {
     for event in &votes {
         let OnDisk::Vote(term, candidate) = event.what else { continue };
         if *first.entry((event.server, event.disk, term)).or_insert(candidate) != candidate {
-            let says = format!("the disk of {} had term {term} with one candidate, and then with another", event.server);
-            found.push(Violation { id: ID, says, at: event.at });
+            let message = format!("the disk of {} had term {term} with one candidate, and then with another", event.server);
+            found.push(Violation { id: ID, message, at: event.at });
         }
     }
     found

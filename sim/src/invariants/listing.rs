@@ -13,10 +13,10 @@ fn mixed(listed: &Listed, reference: &Reference) -> Option<Violation> {
     let same = was.len() == listed.keys.len()
         && was.iter().zip(&listed.keys).all(|((key, entry), (shown, found))| key == shown && found.as_ref().is_none_or(|f| f == entry));
     (!same).then(|| {
-        let says = format!(
+        let message = format!(
             "reading {}* shows {:?} under X-Consul-Index {}, where it was {was:?}",
             listed.prefix, listed.keys, listed.headers.index
         );
-        Violation { id: "B4-one-snapshot", says, at: listed.returned }
+        Violation { id: "B4-one-snapshot", message, at: listed.returned }
     })
 }

@@ -1,29 +1,29 @@
 //! G7: after the calm every running agent sees every running agent alive, and nobody else.
 
 use crate::record::Violation;
-use crate::record::observation::{Calm, Liveness};
+use crate::record::observation::{Liveness, Recovery};
 
-pub(super) fn violations(calm: &Calm) -> Vec<Violation> {
+pub(super) fn violations(recovery: &Recovery) -> Vec<Violation> {
     let mut found = Vec::new();
-    for viewer in &calm.running {
-        let Some(view) = calm.views.get(viewer) else {
-            found.push(violation(calm, format!("{viewer} runs but has no view of the members")));
+    for options in &recovery.running {
+        let Some(view) = recovery.views.get(options) else {
+            found.push(violation(recovery, format!("{options} runs but has no view of the members")));
             continue;
         };
-        for other in &calm.running {
+        for other in &recovery.running {
             if view.get(other) != Some(&Liveness::Alive) {
-                found.push(violation(calm, format!("{viewer} sees {other} as {:?}, which runs", view.get(other))));
+                found.push(violation(recovery, format!("{options} sees {other} as {:?}, which runs", view.get(other))));
             }
         }
         for (other, liveness) in view {
-            if *liveness == Liveness::Alive && !calm.running.contains(other) {
-                found.push(violation(calm, format!("{viewer} sees {other} alive, which does not run")));
+            if *liveness == Liveness::Alive && !recovery.running.contains(other) {
+                found.push(violation(recovery, format!("{options} sees {other} alive, which does not run")));
             }
         }
     }
     found
 }
 
-fn violation(calm: &Calm, says: String) -> Violation {
-    Violation { id: "G7-membership-converges", says, at: calm.from }
+fn violation(recovery: &Recovery, message: String) -> Violation {
+    Violation { id: "G7-membership-converges", message, at: recovery.from }
 }

@@ -2,7 +2,7 @@
 //!
 //! Each promise takes plain records ([`crate::record::observation`]) and returns what breaks it, so each is tested with a few records
 //! made by hand, and the simulator only has to hand over what it saw. Linearizability, acknowledged writes and index
-//! honesty of single answers are [`crate::checker`]'s; [`judge`] asks both.
+//! honesty of single answers are [`crate::checker`]'s; [`check`] asks both.
 
 mod blocking;
 pub mod catalog;
@@ -33,9 +33,9 @@ pub mod state_model;
 mod steady_leader;
 mod voter_changes;
 
-pub use final_state::End;
+pub use final_state::FinalState;
 pub use reference::Reference;
-pub use server_observer::Seat;
+pub use server_observer::ServerObserver;
 
 use crate::checker::rounds::Budget;
 use crate::checker::{self, History, Report, Verdict};
@@ -45,29 +45,29 @@ impl Violation {
     /// What the checker holds against a history, unless it found it linearizable.
     pub fn of_history(report: &Report) -> Option<Violation> {
         let picture = report.counterexample.as_ref().map(|example| format!("\n{example}")).unwrap_or_default();
-        let (id, says, at) = match (&report.broken, &report.counterexample) {
+        let (id, message, at) = match (&report.broken, &report.counterexample) {
             (Some(broken), _) => (broken.law.id(), broken.says.clone(), broken.at),
             (None, Some(example)) => {
                 let stuck = &example.parts[example.stuck].operation;
-                let says = format!("the operations on {} are NOT linearizable: no order explains their answers", example.key);
-                ("K1-linearizable", says, stuck.returned().unwrap_or(stuck.invoked))
+                let message = format!("the operations on {} are NOT linearizable: no order explains their answers", example.key);
+                ("K1-linearizable", message, stuck.returned().unwrap_or(stuck.invoked))
             }
             (None, None) => ("K7-decided", format!("the search gave up on {}", report.undecided.first()?), crate::world::now()),
         };
-        Some(Violation { id, says: says + picture.trim_end(), at })
+        Some(Violation { id, message: message + picture.trim_end(), at })
     }
 }
 
 /// A whole run, judged.
 #[derive(Debug)]
-pub struct Judgement {
+pub struct CheckResult {
     /// Broken promises, by the time they showed.
     pub violations: Vec<Violation>,
     /// The checker's report on the clients' history.
     pub report: Report,
 }
 
-impl Judgement {
+impl CheckResult {
     /// Whether nothing is broken and everything was decided.
     pub fn verdict(&self) -> Verdict {
         if self.violations.is_empty() { self.report.verdict() } else { Verdict::Illegal }
@@ -75,7 +75,7 @@ impl Judgement {
 }
 
 /// Judges everything that was seen of a run.
-pub fn judge(record: &Record, history: &History) -> Judgement {
+pub fn check(record: &Record, history: &History) -> CheckResult {
     let reference = Reference::of(&record.applied);
     let mut violations = Vec::new();
     violations.extend(election::violations(&record.roles));
@@ -94,18 +94,18 @@ pub fn judge(record: &Record, history: &History) -> Judgement {
     violations.extend(new_disk::violations(record));
     violations.extend(blocking::restore::violations(record));
     violations.extend(stale::violations(history, record, &reference));
-    let shapes = record.malformed.iter().map(|m| Violation { id: "A1-answer-shape", says: m.says.clone(), at: m.at });
+    let shapes = record.malformed.iter().map(|m| Violation { id: "A1-answer-shape", message: m.message.clone(), at: m.at });
     violations.extend(shapes);
     violations.extend(listing::violations(&record.listings, &reference));
     violations.extend(blocking::violations(record, &reference));
-    if let Some(calm) = &record.calm {
-        violations.extend(liveness::violations(calm));
-        violations.extend(membership::violations(calm));
+    if let Some(recovery) = &record.recovery {
+        violations.extend(liveness::violations(recovery));
+        violations.extend(membership::violations(recovery));
     }
     violations.sort_by_key(|v| v.at);
     let report = checker::check(history, Some(reference.log()), Budget::default());
     crate::world::timeline::history(history, &report);
-    Judgement { violations, report }
+    CheckResult { violations, report }
 }
 
 #[cfg(test)]

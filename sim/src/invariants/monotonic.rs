@@ -2,19 +2,19 @@
 //! applied.
 
 use crate::record::observation::Gauge;
-use crate::record::{Violation, Who};
+use crate::record::{HostId, Violation};
 use std::collections::BTreeMap;
 
-pub(super) fn violations(gauges: &[Gauge], wipes: &[(u64, Who)]) -> Vec<Violation> {
-    let mut last: BTreeMap<Who, Gauge> = BTreeMap::new();
+pub(super) fn violations(gauges: &[Gauge], wipes: &[(u64, HostId)]) -> Vec<Violation> {
+    let mut last: BTreeMap<HostId, Gauge> = BTreeMap::new();
     let mut found = Vec::new();
     // A server that has just started does not know its term for a moment.
     for gauge in gauges.iter().filter(|gauge| gauge.term > 0) {
-        let is_same_disk = |before: &Gauge| !wipes.iter().any(|(at, who)| *who == gauge.server && (before.at..=gauge.at).contains(at));
+        let is_same_disk = |before: &Gauge| !wipes.iter().any(|(at, host)| *host == gauge.server && (before.at..=gauge.at).contains(at));
         let before = last.insert(gauge.server, *gauge).filter(is_same_disk);
         if let Some(rule) = broken_rule(before.as_ref(), gauge) {
-            let says = format!("{} {rule}: {gauge:?} after {before:?}", gauge.server);
-            found.push(Violation { id: "R8-monotonic", says, at: gauge.at });
+            let message = format!("{} {rule}: {gauge:?} after {before:?}", gauge.server);
+            found.push(Violation { id: "R8-monotonic", message, at: gauge.at });
         }
     }
     found

@@ -2,13 +2,13 @@
 //! restarts and snapshots.
 
 use crate::record::observation::{Applied, Installed};
-use crate::record::{Violation, Who};
+use crate::record::{HostId, Violation};
 use muster::model::Index;
 use std::collections::BTreeMap;
 
 /// The first account of an index, and whose it was.
 struct First {
-    server: Who,
+    server: HostId,
     term: u64,
     command: Option<u128>,
     state: Option<u128>,
@@ -20,13 +20,13 @@ pub(super) fn violations(applied: &[Applied], installed: &[Installed]) -> Vec<Vi
     for entry in applied {
         let first = First { server: entry.server, term: entry.term, command: Some(entry.command), state: entry.state };
         if let Some((id, what)) = compare(&mut log, entry.index, first) {
-            found.push(Violation { id, says: what, at: entry.at });
+            found.push(Violation { id, message: what, at: entry.at });
         }
     }
     for snapshot in installed {
         let first = First { server: snapshot.server, term: snapshot.term, command: None, state: Some(snapshot.state) };
         if let Some((id, what)) = compare(&mut log, snapshot.index, first) {
-            found.push(Violation { id, says: what, at: snapshot.at });
+            found.push(Violation { id, message: what, at: snapshot.at });
         }
     }
     found.extend(gaps(applied, installed));
@@ -55,7 +55,7 @@ fn compare(log: &mut BTreeMap<Index, First>, index: Index, now: First) -> Option
 
 /// A process applies entry after entry, unless a snapshot brings it further.
 fn gaps(applied: &[Applied], installed: &[Installed]) -> Vec<Violation> {
-    let mut last: BTreeMap<(Who, u64), Index> = BTreeMap::new();
+    let mut last: BTreeMap<(HostId, u64), Index> = BTreeMap::new();
     let mut found = Vec::new();
     for entry in applied {
         let before = last.insert((entry.server, entry.process), entry.index);
@@ -63,8 +63,8 @@ fn gaps(applied: &[Applied], installed: &[Installed]) -> Vec<Violation> {
         let brought = |s: &Installed| (s.server, s.process, s.index + 1) == (entry.server, entry.process, entry.index) && s.at <= entry.at;
         let jumped = || installed.iter().any(brought);
         if !next && !jumped() {
-            let says = format!("{} applied {} after {}", entry.server, entry.index, before.unwrap_or_default());
-            found.push(Violation { id: "R8-monotonic", says, at: entry.at });
+            let message = format!("{} applied {} after {}", entry.server, entry.index, before.unwrap_or_default());
+            found.push(Violation { id: "R8-monotonic", message, at: entry.at });
         }
     }
     found

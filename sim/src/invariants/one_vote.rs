@@ -10,8 +10,8 @@ pub(super) fn violations(votes: &[Granted]) -> Vec<Violation> {
     for vote in votes {
         let first = granted.entry((vote.voter, vote.disk, vote.term)).or_insert(vote.candidate);
         if *first != vote.candidate {
-            let says = format!("{} voted for {} and for {} in term {}", vote.voter, first, vote.candidate, vote.term);
-            found.push(Violation { id: "R2-one-vote", says, at: vote.at });
+            let message = format!("{} voted for {} and for {} in term {}", vote.voter, first, vote.candidate, vote.term);
+            found.push(Violation { id: "R2-one-vote", message, at: vote.at });
         }
     }
     found

@@ -1,6 +1,6 @@
 //! The KV store as it must be, by the log: what every key was at every index, and what clients had to be told.
 
-use super::state_model::{self, Board, Expected};
+use super::state_model::{self, Expected, StateModel};
 use crate::checker::witness::{Change, Log, Written};
 use crate::checker::{Found, Nanos};
 use crate::record::Violation;
@@ -22,7 +22,7 @@ impl Reference {
     /// them).
     pub fn of(applied: &[Applied]) -> Reference {
         let (mut written, mut replies) = (Vec::new(), BTreeMap::new());
-        state_model::play(applied, |entry, after, expected| {
+        state_model::replay_log(applied, |entry, after, expected| {
             let Some(command) = &entry.whole else { return };
             let index = after.index_of(entry.index);
             written.extend(after.touched().iter().map(|key| changed(index, key, after)));
@@ -32,7 +32,7 @@ impl Reference {
                 change,
                 took: false,
             }));
-            if let Some(expected) = expected.filter(|_| is_judged(command)) {
+            if let Some(expected) = expected.filter(|_| is_checked(command)) {
                 replies.insert(entry.index, expected);
             }
         });
@@ -73,8 +73,8 @@ impl Reference {
             let Some(expected) = self.replies.get(&entry.index) else { continue };
             if !expected.is(&entry.reply) {
                 let (server, reply, index) = (entry.server, &entry.reply, entry.index);
-                let says = format!("{server} answered {reply:?} at {index}, the reference {expected:?}: {:?}", entry.whole);
-                found.push(Violation { id: "K4-index-honesty", says, at: entry.at });
+                let message = format!("{server} answered {reply:?} at {index}, the reference {expected:?}: {:?}", entry.whole);
+                found.push(Violation { id: "K4-index-honesty", message, at: entry.at });
             }
         }
         found
@@ -82,7 +82,7 @@ impl Reference {
 }
 
 /// What a command made of a key.
-fn changed(index: Index, key: &Key, after: &Board) -> Written {
+fn changed(index: Index, key: &Key, after: &StateModel) -> Written {
     let change = after.row(key).map_or(Change::Delete, |row| Change::Put(text(&row.value)));
     Written { index, key: text(key), change, took: true }
 }
@@ -107,7 +107,7 @@ fn asked(command: &Command) -> impl Iterator<Item = (&Key, Change)> {
 }
 
 /// Whether what a client is told of it is judged here. Locks have a judge of their own ([`super::locks`]).
-fn is_judged(command: &Command) -> bool {
+fn is_checked(command: &Command) -> bool {
     match command {
         Command::Kv(KvCommand::Put { .. } | KvCommand::PutFor { .. } | KvCommand::Delete { .. } | KvCommand::DeleteTree { .. }) => true,
         Command::Txn(_) | Command::Restore(_) => true,

@@ -5,7 +5,7 @@ use super::snapshot_equality::acl_rows;
 use crate::checker::Nanos;
 use crate::record::observation::{Applied, Boot, Gauge, Granted, Installed, RoleChange, Tables};
 use crate::record::trace::digest;
-use crate::record::{Records, Who};
+use crate::record::{HostId, Records};
 use crate::world::runtime::Sim;
 use crate::world::{self, Archives, Topic};
 use muster::model::{Index, NodeId, codec};
@@ -18,8 +18,8 @@ use std::time::Duration;
 
 /// The seat in one process of one server.
 #[derive(Debug, Clone)]
-pub struct Seat {
-    who: Who,
+pub struct ServerObserver {
+    host: HostId,
     process: u64,
     disk: u32,
     records: Records,
@@ -33,23 +33,23 @@ const MAX_INSTANCES: usize = 500;
 /// Every so many entries the whole state is digested. The same ones on every server, so that digests meet.
 const DIGEST_EVERY: Index = 8;
 /// How often a server's progress is read when nothing happens.
-const GLANCE: Duration = Duration::from_millis(500);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
-impl Seat {
-    /// A seat in the process that runs on `who` now. Take one at every start of an agent: it writes the start down.
-    pub fn take(who: Who, records: &Records) -> Seat {
-        let (process, at) = world::with(|w| (w.host(who).process, w.now()));
-        records.with(|r| r.boots.push(Boot { at, agent: who }));
-        Seat { who, process, disk: world::with(|w| w.host(who).disk), records: records.clone(), rows: Arc::default() }
+impl ServerObserver {
+    /// A seat in the process that runs on `host` now. Take one at every start of an agent: it writes the start down.
+    pub fn take(host: HostId, records: &Records) -> ServerObserver {
+        let (process, at) = world::with(|w| (w.host(host).process, w.now()));
+        records.with(|r| r.boots.push(Boot { at, agent: host }));
+        ServerObserver { host, process, disk: world::with(|w| w.host(host).disk), records: records.clone(), rows: Arc::default() }
     }
 
     /// Writes down that it is the seat of the server `id`.
-    pub fn of_server(self, id: NodeId) -> Seat {
-        self.records.with(|r| r.identities.insert((self.who, self.disk), id));
+    pub fn of_server(self, id: NodeId) -> ServerObserver {
+        self.records.with(|r| r.identities.insert((self.host, self.disk), id));
         self
     }
 
-    fn judge_rows(&self, index: Index, command: &Command, state: &State) {
+    fn check_rows(&self, index: Index, command: &Command, state: &State) {
         let agent = match command {
             _ if state.services().len() > MAX_INSTANCES => return,
             Command::Kv(KvCommand::Put { .. } | KvCommand::Delete { .. }) => return,
@@ -61,14 +61,14 @@ impl Seat {
             _ => None,
         };
         let (rows, mut before) = (Rows::of(state), self.rows.lock().expect("no panic while held"));
-        for (id, says) in rows.violations(&before, agent) {
-            world::try_with(|w| w.fail(id, format!("at index {index} {says}")));
+        for (id, message) in rows.violations(&before, agent) {
+            world::try_with(|w| w.fail(id, format!("at index {index} {message}")));
         }
-        if world::try_with(|w| w.tells_requests) == Some(true) {
+        if world::try_with(|w| w.journals_requests) == Some(true) {
             for session in before.sessions.keys().filter(|session| !rows.sessions.contains_key(session)) {
                 let text = format!("session {session} ends at index {index}");
                 // Every server applies it.
-                world::with(|w| w.journal.iter().all(|told| told.text != text).then(|| w.tell(Topic::Cluster, text)));
+                world::with(|w| w.journal.iter().all(|told| told.text != text).then(|| w.note(Topic::Cluster, text)));
             }
         }
         *before = rows;
@@ -83,22 +83,22 @@ impl Seat {
             if now.role == RaftRole::Stopped {
                 return;
             }
-            self.glance(&raft, &mut led);
-            if let Ok(Err(_)) = timeout::<Sim, _>(GLANCE, leadership.changed()).await {
+            self.sample(&raft, &mut led);
+            if let Ok(Err(_)) = timeout::<Sim, _>(SAMPLE_INTERVAL, leadership.changed()).await {
                 return;
             }
         }
     }
 
-    fn glance(&self, raft: &Raft<Sim>, led: &mut u64) {
+    fn sample(&self, raft: &Raft<Sim>, led: &mut u64) {
         let (stats, at) = (raft.stats(), now());
         if stats.term == 0 {
             return; // not read from the disk yet, or nothing there
         }
-        world::with(|w| crate::world::timeline::role(w, self.who, stats.role, stats.term));
+        world::with(|w| crate::world::timeline::role(w, self.host, stats.role, stats.term));
         let gauge = Gauge {
             at,
-            server: self.who,
+            server: self.host,
             process: self.process,
             term: stats.term,
             snapshot: stats.snapshot_index,
@@ -107,26 +107,26 @@ impl Seat {
         };
         let leads = stats.role == RaftRole::Leader && *led != stats.term;
         if leads {
-            world::with(|w| w.tell(Topic::Cluster, format!("{} leads term {}", self.who, stats.term)));
+            world::with(|w| w.note(Topic::Cluster, format!("{} leads term {}", self.host, stats.term)));
         }
         let last = (stats.last_log_term, stats.last_log_index);
         self.records.with(|r| {
             r.gauges.push(gauge);
             if leads {
                 *led = stats.term;
-                r.roles.push(RoleChange { at, server: self.who, term: stats.term, last });
+                r.roles.push(RoleChange { at, server: self.host, term: stats.term, last });
             }
         });
     }
 }
 
-impl Observer for Seat {
+impl Observer for ServerObserver {
     fn applied(&self, entry: AppliedEntry<'_>) {
         let at = world::try_with(|w| w.now()).unwrap_or_default();
-        self.records.with(|r| r.states.iter_mut().for_each(|states| states.push((self.who, at, entry.index, entry.state.clone()))));
+        self.records.with(|r| r.states.iter_mut().for_each(|states| states.push((self.host, at, entry.index, entry.state.clone()))));
         let command = entry.command.map_or(0, |stamped| digest(&codec::encode(1, stamped)));
         let changes = entry.command.filter(|stamped| !matches!(stamped.command, Command::Nothing));
-        changes.into_iter().for_each(|stamped| self.judge_rows(entry.index, &stamped.command, entry.state));
+        changes.into_iter().for_each(|stamped| self.check_rows(entry.index, &stamped.command, entry.state));
         if changes.is_some_and(|stamped| matches!(stamped.command, Command::Acl(_) | Command::Restore(_))) {
             self.records.with(|r| _ = r.acls.entry(entry.index).or_insert_with(|| acl_rows(entry.state)));
         }
@@ -135,12 +135,12 @@ impl Observer for Seat {
             entry.state.check_invariants();
             digest(&entry.state.encode())
         });
-        let (at, server, process) = (now(), self.who, self.process);
-        let tables = world::try_with(|w| w.archives).is_some_and(|archives| archives == Archives::Judged).then(|| tables(entry.state));
+        let (at, server, process) = (now(), self.host, self.process);
+        let tables = world::try_with(|w| w.archives).is_some_and(|archives| archives == Archives::Checked).then(|| tables(entry.state));
         let (index, term, reply) = (entry.index, entry.term, entry.reply.clone());
         let applied = Applied { at, server, process, index, term, command, state, tables, whole, reply };
         if let Some(catalog) = applied.catalog() {
-            say(server, format_args!("applied {index} {catalog:?}"));
+            trace_line(server, format_args!("applied {index} {catalog:?}"));
         }
         self.records.with(|r| r.applied.push(applied));
     }
@@ -151,15 +151,15 @@ impl Observer for Seat {
 
     fn installed(&self, term: u64, index: Index, state: &State) {
         *self.rows.lock().expect("no panic while held") = Rows::of(state);
-        world::try_with(|w| w.tell(Topic::Cluster, format!("{} loads a snapshot of index {index}", self.who)));
-        self.records.with(|r| r.loaded.push((now(), self.who, index, state.clone())));
-        let installed = Installed { at: now(), server: self.who, process: self.process, index, term, state: digest(&state.encode()) };
+        world::try_with(|w| w.note(Topic::Cluster, format!("{} loads a snapshot of index {index}", self.host)));
+        self.records.with(|r| r.loaded.push((now(), self.host, index, state.clone())));
+        let installed = Installed { at: now(), server: self.host, process: self.process, index, term, state: digest(&state.encode()) };
         self.records.with(|r| r.installed.push(installed));
     }
 
     fn voted(&self, term: u64, candidate: NodeId) {
-        world::try_with(|w| w.tell(Topic::Vote, format!("{} grants its vote in term {term}", self.who)));
-        self.records.with(|r| r.votes.push(Granted { at: now(), voter: self.who, disk: self.disk, term, candidate }));
+        world::try_with(|w| w.note(Topic::Vote, format!("{} grants its vote in term {term}", self.host)));
+        self.records.with(|r| r.votes.push(Granted { at: now(), voter: self.host, disk: self.disk, term, candidate }));
     }
 }
 
@@ -168,10 +168,10 @@ fn tables(state: &State) -> Tables {
 }
 
 /// A line for whoever reads the trace.
-fn say(who: Who, line: std::fmt::Arguments<'_>) {
+fn trace_line(host: HostId, line: std::fmt::Arguments<'_>) {
     world::try_with(|w| {
         let now = w.now();
-        w.trace.line(now, who.0, line);
+        w.trace.line(now, host.0, line);
     });
 }
 

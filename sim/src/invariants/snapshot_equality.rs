@@ -1,7 +1,7 @@
 //! R11: a snapshot that a server takes over or starts from holds what the log up to its index makes of keys, sessions,
 //! lock-delays, TTLs, tokens, policies and roles.
 
-use super::state_model::{self, Board};
+use super::state_model::{self, StateModel};
 use crate::record::{Record, Violation};
 use muster::state::State;
 
@@ -23,13 +23,13 @@ pub(crate) fn violations(record: &Record) -> Vec<Violation> {
         let expected = record.acls.range(..=index).next_back().map_or(&[][..], |(_, rows)| rows);
         let lacking = expected.iter().find(|row| !rows.contains(row)).map(|row| format!("lacks {row}"));
         let how = lacking.or_else(|| rows.iter().find(|row| !expected.contains(row)).map(|row| format!("also has {row}")));
-        let says = how.map(|how| format!("{server}'s snapshot of index {index} {how}"));
-        found.extend(says.map(|says| Violation { id: "R11-snapshot-is-the-log", says, at: *at }));
+        let message = how.map(|how| format!("{server}'s snapshot of index {index} {how}"));
+        found.extend(message.map(|message| Violation { id: "R11-snapshot-is-the-log", message, at: *at }));
     }
-    state_model::play(&record.applied, |entry, board, _| {
+    state_model::replay_log(&record.applied, |entry, model, _| {
         for (at, server, index, state) in record.loaded.iter().filter(|(_, _, index, _)| *index == entry.index) {
-            let says = board.difference(&Board::of(state)).map(|how| format!("in {server}'s snapshot of index {index}, {how}"));
-            found.extend(says.map(|says| Violation { id: "R11-snapshot-is-the-log", says, at: *at }));
+            let message = model.difference(&StateModel::of(state)).map(|how| format!("in {server}'s snapshot of index {index}, {how}"));
+            found.extend(message.map(|message| Violation { id: "R11-snapshot-is-the-log", message, at: *at }));
         }
     });
     found

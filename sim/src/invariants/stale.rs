@@ -50,11 +50,11 @@ fn stale_read(operation: &Operation) -> Option<StaleRead<'_>> {
 fn unreal(read: &StaleRead<'_>, reference: &Reference) -> Option<Violation> {
     let was = reference.at(&read.operation.key, read.headers.index);
     (was.as_ref() != read.found).then(|| {
-        let says = format!(
+        let message = format!(
             "a stale read of {} at {} shows {:?} under X-Consul-Index {}, where it was {was:?}",
             read.operation.key, read.operation.asked, read.found, read.headers.index
         );
-        Violation { id: "K3-stale-honesty", says, at: read.at }
+        Violation { id: "K3-stale-honesty", message, at: read.at }
     })
 }
 
@@ -66,22 +66,22 @@ fn older_than_told(read: &StaleRead<'_>, reference: &Reference) -> Option<Violat
     let told = read.operation.invoked.checked_sub(age)?;
     let missed = reference.changed_after(&read.operation.key, read.headers.index)?;
     (reference.first_applied(missed)? < told).then(|| {
-        let says = format!(
+        let message = format!(
             "a stale read of {} at {} says that it is {} ms old, but misses index {missed}",
             read.operation.key,
             read.operation.asked,
             read.headers.last_contact_ms.unwrap_or_default()
         );
-        Violation { id: "K3-stale-honesty", says, at: read.at }
+        Violation { id: "K3-stale-honesty", message, at: read.at }
     })
 }
 
 /// Agent, key and number of the agent's process.
-type Line<'a> = (&'a Arc<str>, &'a Arc<str>, usize);
+type ReadStream<'a> = (&'a Arc<str>, &'a Arc<str>, usize);
 
 fn backwards(reads: &[StaleRead<'_>], boots: &[Boot]) -> Vec<Violation> {
     // The answers so far, of which only those before a request count.
-    let mut answered: BTreeMap<Line<'_>, Vec<(Nanos, Index)>> = BTreeMap::new();
+    let mut answered: BTreeMap<ReadStream<'_>, Vec<(Nanos, Index)>> = BTreeMap::new();
     let mut found = Vec::new();
     for read in reads {
         let process = |at: Nanos| boots.iter().filter(|b| b.agent.to_string() == *read.operation.asked && b.at <= at).count();
@@ -92,11 +92,11 @@ fn backwards(reads: &[StaleRead<'_>], boots: &[Boot]) -> Vec<Violation> {
         let earlier = answered.entry((&read.operation.asked, &read.operation.key, after)).or_default();
         let floor = earlier.iter().filter(|(at, _)| *at < read.operation.invoked).map(|(_, index)| *index).max().unwrap_or(0);
         if read.headers.index < floor {
-            let says = format!(
+            let message = format!(
                 "a stale read of {} at {} went back from index {floor} to {}",
                 read.operation.key, read.operation.asked, read.headers.index
             );
-            found.push(Violation { id: "K3-stale-order", says, at: read.at });
+            found.push(Violation { id: "K3-stale-order", message, at: read.at });
         }
         earlier.push((read.at, read.headers.index));
     }

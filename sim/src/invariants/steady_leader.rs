@@ -1,22 +1,22 @@
 //! R14: a leader that is left alone stays. A follower that hears nobody and asks for votes all the time unseats nobody.
 
 use super::catalog::exemptions::ELECTION;
-use crate::record::fault::{Fault, Struck};
+use crate::record::fault::{Fault, InjectedFault};
 use crate::record::{Record, Violation};
 use std::collections::BTreeSet;
 
 pub(super) fn violations(record: &Record) -> Option<Violation> {
-    let struck = record.struck.as_ref()?;
+    let injected = record.injected.as_ref()?;
     record.roles.windows(2).filter(|pair| pair[1].at > ELECTION).find_map(|pair| {
         let (old, new) = (pair[0], pair[1]);
-        let near: Vec<&Struck> = struck.iter().filter(|struck| struck.disturbs(new.at - ELECTION, new.at)).collect();
-        let hosts: BTreeSet<_> = near.iter().flat_map(|struck| &struck.hosts).collect();
-        let is_one_deaf = near.iter().all(|struck| matches!(struck.fault, Fault::Deafen(_))) && hosts.len() <= 1;
+        let near: Vec<&InjectedFault> = injected.iter().filter(|injected| injected.disturbs(new.at - ELECTION, new.at)).collect();
+        let hosts: BTreeSet<_> = near.iter().flat_map(|injected| &injected.hosts).collect();
+        let is_one_deaf = near.iter().all(|injected| matches!(injected.fault, Fault::Deafen(_))) && hosts.len() <= 1;
         // A server that has left or was removed may be missed for long.
-        let is_whole = !struck.iter().any(|struck| struck.fault.takes_a_seat()) && record.servers().len() >= 3;
+        let is_whole = !injected.iter().any(|injected| injected.fault.removes_voter()) && record.servers().len() >= 3;
         (is_one_deaf && is_whole && !hosts.contains(&old.server)).then(|| {
-            let says = format!("{} was elected for term {}, although nothing troubled the leader {}", new.server, new.term, old.server);
-            Violation { id: "R14-leader-stays", says, at: new.at }
+            let message = format!("{} was elected for term {}, although nothing troubled the leader {}", new.server, new.term, old.server);
+            Violation { id: "R14-leader-stays", message, at: new.at }
         })
     })
 }

@@ -1,8 +1,8 @@
 //! What the clients ask. Each stays with one agent, so that one that is cut off keeps its clients.
 
-use super::{Api, Run};
+use super::{Api, LiveRun};
 use crate::checker::{Action, Clause, Found, Mode, Operation, Outcome, SessionRules, Verb};
-use crate::record::prng::Draws;
+use crate::record::prng::Prng;
 use crate::record::syntax::words;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,9 +25,9 @@ words!(Workload, "a workload"; "keys" => Keys, "transactions" => Transactions, "
 const BACK_OFF: Duration = Duration::from_millis(250);
 
 struct Client<'a> {
-    run: &'a Run<'a>,
+    run: &'a LiveRun<'a>,
     number: u32,
-    draws: Draws,
+    rng: Prng,
     written: u64,
     /// What it last read of each key that was there.
     seen: BTreeMap<Arc<str>, Found>,
@@ -39,9 +39,9 @@ struct Client<'a> {
 }
 
 /// The life of one client.
-pub async fn work(run: &Run<'_>, number: u32) {
-    let draws = Draws::new(run.settings.seed, "client", number.into());
-    let mut client = Client { run, number, draws, written: 0, seen: BTreeMap::new(), session: None, locked: None, gives_up: false };
+pub async fn work(run: &LiveRun<'_>, number: u32) {
+    let rng = Prng::new(run.settings.seed, "client", number.into());
+    let mut client = Client { run, number, rng, written: 0, seen: BTreeMap::new(), session: None, locked: None, gives_up: false };
     let mut connection = run.connect(number as usize);
     // All wake at the same moments, so that their requests overlap however fast the cluster is.
     let period = u64::from(run.settings.clients) * 1_000_000_000 / u64::from(run.settings.rate);
@@ -60,7 +60,7 @@ pub async fn work(run: &Run<'_>, number: u32) {
 
 impl Client<'_> {
     fn key(&mut self) -> Arc<str> {
-        self.run.key(self.draws.below(self.run.settings.keys.into()))
+        self.run.key(self.rng.below(self.run.settings.keys.into()))
     }
 
     /// A value that nobody else writes.
@@ -76,9 +76,9 @@ impl Client<'_> {
         let action = match settings.workload {
             Workload::Locks if only_reads => Action::on_key(&key, [Verb::Read(None), Verb::ReadHolder(None)]),
             Workload::Locks => return self.lock(key),
-            Workload::Transactions if self.draws.chance(400_000) => self.transaction(&key, only_reads),
-            _ if only_reads || self.draws.chance(350_000) => {
-                Action::Get { mode: self.draws.weighted([(2, Mode::Default), (1, Mode::Consistent), (1, Mode::Stale)]) }
+            Workload::Transactions if self.rng.chance(400_000) => self.transaction(&key, only_reads),
+            _ if only_reads || self.rng.chance(350_000) => {
+                Action::Get { mode: self.rng.weighted([(2, Mode::Default), (1, Mode::Consistent), (1, Mode::Stale)]) }
             }
             Workload::Keys | Workload::Transactions => self.write(&key),
         };
@@ -87,7 +87,7 @@ impl Client<'_> {
 
     fn write(&mut self, key: &Arc<str>) -> Action {
         let (value, seen) = (self.value(), self.seen.get(key));
-        match (self.draws.below(10), seen, self.run.settings.api) {
+        match (self.rng.below(10), seen, self.run.settings.api) {
             (0, ..) => Action::Delete,
             (1, Some(seen), Api::Consul) => Action::DeleteCas { expect: seen.modify },
             (1 | 2, Some(seen), Api::Etcd) => Action::on_key(key, [Verb::CheckValue(Some(seen.value.clone())), Verb::Put(value)]),
@@ -98,22 +98,22 @@ impl Client<'_> {
 
     fn transaction(&mut self, key: &Arc<str>, only_reads: bool) -> Action {
         let keys = [Some(key.clone()), Some(self.key()).filter(|other| other != key)].into_iter().flatten();
-        if only_reads || self.draws.chance(300_000) {
+        if only_reads || self.rng.chance(300_000) {
             return Action::Transaction(keys.map(|key| Clause { key, verb: Verb::Read(None) }).collect());
         }
         let check = Clause { key: key.clone(), verb: Verb::CheckIndex(self.seen.get(key).map_or(0, |seen| seen.modify)) };
-        let (check, value) = (self.draws.chance(500_000).then_some(check), self.value());
+        let (check, value) = (self.rng.chance(500_000).then_some(check), self.value());
         Action::Transaction(check.into_iter().chain(keys.map(|key| Clause { key, verb: Verb::Put(value.clone()) })).collect())
     }
 
     fn lock(&mut self, key: Arc<str>) -> (Arc<str>, Action) {
-        self.gives_up |= self.draws.chance(3_000);
+        self.gives_up |= self.rng.chance(3_000);
         let (key, verbs) = match (self.session.clone(), self.locked.take()) {
             // A session also ends with its node, which autopilot may remove.
             (None, _) => ("(new)".into(), vec![Verb::CreateSession(SessionRules { expires: true, deletes: false })]),
             (Some(id), _) if self.gives_up => (id, vec![Verb::DestroySession]),
             (Some(id), Some(held)) => (held, vec![Verb::Release(id), Verb::Put(self.value())]),
-            (Some(id), None) if self.draws.chance(100_000) => (key, vec![Verb::Release(id), Verb::Put(self.value())]),
+            (Some(id), None) if self.rng.chance(100_000) => (key, vec![Verb::Release(id), Verb::Put(self.value())]),
             (Some(id), None) => (key, vec![Verb::Acquire(id), Verb::Put(self.value())]),
         };
         (key.clone(), Action::on_key(&key, verbs))

@@ -1,7 +1,7 @@
 //! Requests in Consul's HTTP API. Fields that are not needed may be missing, or be more: it may be anybody's server.
 
-use super::http::{Connection, in_short};
-use super::{Answer, NoAnswer};
+use super::http::{LiveConnection, in_short};
+use super::{LiveResponse, RequestError};
 use crate::checker::{Action, Clause, Found, Headers, Mode, Verb};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 const SESSION: &str = r#"{"Name":"muster-sim check live","TTL":"600s","LockDelay":"1ms","Checks":[],"NodeChecks":[]}"#;
 
 /// Sends one request. A transaction comes back with what it has read, a new session with its ID.
-pub async fn ask(connection: &mut Connection, key: &Arc<str>, action: Action) -> Result<(Action, Answer), NoAnswer> {
+pub async fn ask(connection: &mut LiveConnection, key: &Arc<str>, action: Action) -> Result<(Action, LiveResponse), RequestError> {
     let answer = match &action {
         Action::Put { value } => write(connection, Method::PUT, &format!("kv/{key}"), value).await?,
         Action::Cas { value, expect } => write(connection, Method::PUT, &format!("kv/{key}?cas={expect}"), value).await?,
@@ -22,7 +22,7 @@ pub async fn ask(connection: &mut Connection, key: &Arc<str>, action: Action) ->
         Action::DeleteCas { expect } => write(connection, Method::DELETE, &format!("kv/{key}?cas={expect}"), "").await?,
         Action::Get { mode } => {
             let (row, index) = read(connection, key, *mode).await?;
-            Answer::Found(row.as_ref().map(entry).transpose()?, Headers { index, ..Headers::default() })
+            LiveResponse::Found(row.as_ref().map(entry).transpose()?, Headers { index, ..Headers::default() })
         }
         Action::Transaction(clauses) => match &clauses.iter().map(|clause| &clause.verb).collect::<Vec<_>>()[..] {
             [Verb::Acquire(id), Verb::Put(value)] => write(connection, Method::PUT, &format!("kv/{key}?acquire={id}"), value).await?,
@@ -30,14 +30,14 @@ pub async fn ask(connection: &mut Connection, key: &Arc<str>, action: Action) ->
             [Verb::DestroySession] => write(connection, Method::PUT, &format!("session/destroy/{key}"), "").await?,
             [create @ Verb::CreateSession(_)] => {
                 let made = document(&send(connection, Method::PUT, "session/create", SESSION, &[200]).await?)?;
-                let id = made["ID"].as_str().ok_or_else(|| NoAnswer::unknown("a new session has no ID"))?;
-                return Ok((Action::on_key(&id.into(), [Verb::clone(create)]), Answer::Took(true)));
+                let id = made["ID"].as_str().ok_or_else(|| RequestError::unknown("a new session has no ID"))?;
+                return Ok((Action::on_key(&id.into(), [Verb::clone(create)]), LiveResponse::Took(true)));
             }
             [Verb::Read(_), Verb::ReadHolder(_)] => {
                 let (row, _) = read(connection, key, Mode::Default).await?;
                 let holder = row.as_ref().and_then(|row| row["Session"].as_str()).filter(|id| !id.is_empty()).map(Arc::from);
                 let verbs = [Verb::Read(row.as_ref().map(entry).transpose()?), Verb::ReadHolder(holder)];
-                return Ok((Action::on_key(key, verbs), Answer::Took(true)));
+                return Ok((Action::on_key(key, verbs), LiveResponse::Took(true)));
             }
             _ => return transaction(connection, clauses).await,
         },
@@ -46,34 +46,40 @@ pub async fn ask(connection: &mut Connection, key: &Arc<str>, action: Action) ->
 }
 
 /// Whether the agent says that it leads.
-pub async fn leads(connection: &mut Connection) -> bool {
+pub async fn leads(connection: &mut LiveConnection) -> bool {
     let leader = send(connection, Method::GET, "status/leader", "", &[200]).await;
     leader.is_ok_and(|leader| leader.body().starts_with(format!("\"{}:", connection.host()).as_bytes()))
 }
 
-async fn send(connection: &mut Connection, method: Method, path: &str, body: &str, good: &[u16]) -> Result<Response<Bytes>, NoAnswer> {
+async fn send(
+    connection: &mut LiveConnection,
+    method: Method,
+    path: &str,
+    body: &str,
+    good: &[u16],
+) -> Result<Response<Bytes>, RequestError> {
     let answer = connection.ask(method, &format!("/v1/{path}"), "x-consul-token", body.to_owned()).await?;
     match answer.status().as_u16() {
         status if good.contains(&status) => Ok(answer),
-        400 | 401 | 403 | 404 | 405 | 413 => Err(NoAnswer::failed(in_short(&answer))),
-        _ => Err(NoAnswer::unknown(in_short(&answer))),
+        400 | 401 | 403 | 404 | 405 | 413 => Err(RequestError::failed(in_short(&answer))),
+        _ => Err(RequestError::unknown(in_short(&answer))),
     }
 }
 
-fn document(answer: &Response<Bytes>) -> Result<Value, NoAnswer> {
-    serde_json::from_slice(answer.body()).map_err(|_| NoAnswer::unknown(format!("no JSON: {}", in_short(answer))))
+fn document(answer: &Response<Bytes>) -> Result<Value, RequestError> {
+    serde_json::from_slice(answer.body()).map_err(|_| RequestError::unknown(format!("no JSON: {}", in_short(answer))))
 }
 
-async fn write(connection: &mut Connection, method: Method, path: &str, body: &str) -> Result<Answer, NoAnswer> {
+async fn write(connection: &mut LiveConnection, method: Method, path: &str, body: &str) -> Result<LiveResponse, RequestError> {
     let answer = send(connection, method, path, body, &[200]).await?;
     document(&answer)?
         .as_bool()
-        .map(Answer::Took)
-        .ok_or_else(|| NoAnswer::unknown(format!("neither true nor false: {}", in_short(&answer))))
+        .map(LiveResponse::Took)
+        .ok_or_else(|| RequestError::unknown(format!("neither true nor false: {}", in_short(&answer))))
 }
 
 /// The row of a key, and the index of the answer.
-async fn read(connection: &mut Connection, key: &str, mode: Mode) -> Result<(Option<Value>, u64), NoAnswer> {
+async fn read(connection: &mut LiveConnection, key: &str, mode: Mode) -> Result<(Option<Value>, u64), RequestError> {
     let mode = match mode {
         Mode::Default => "",
         Mode::Consistent => "?consistent",
@@ -83,21 +89,21 @@ async fn read(connection: &mut Connection, key: &str, mode: Mode) -> Result<(Opt
     let index = answer.headers().get("x-consul-index").and_then(|index| index.to_str().ok()?.parse().ok());
     match (answer.status().as_u16(), index) {
         // That of a proxy in between says nothing about the key.
-        (404, None) => Err(NoAnswer::failed("404 without X-Consul-Index")),
+        (404, None) => Err(RequestError::failed("404 without X-Consul-Index")),
         (404, Some(index)) => Ok((None, index)),
         _ => Ok((Some(document(&answer)?[0].clone()), index.unwrap_or(0))),
     }
 }
 
-fn entry(row: &Value) -> Result<Found, NoAnswer> {
+fn entry(row: &Value) -> Result<Found, RequestError> {
     let value = STANDARD.decode(row["Value"].as_str().unwrap_or_default()).ok().filter(|_| row.is_object());
-    let value = value.ok_or_else(|| NoAnswer::unknown(format!("no entry: {row}")))?;
+    let value = value.ok_or_else(|| RequestError::unknown(format!("no entry: {row}")))?;
     let [modify, create] = ["ModifyIndex", "CreateIndex"].map(|field| row[field].as_u64().unwrap_or(0));
     Ok(Found { value: String::from_utf8_lossy(&value).into(), modify, create })
 }
 
 /// A transaction that either only reads, or checks one key first and then writes.
-async fn transaction(connection: &mut Connection, clauses: &[Clause]) -> Result<(Action, Answer), NoAnswer> {
+async fn transaction(connection: &mut LiveConnection, clauses: &[Clause]) -> Result<(Action, LiveResponse), RequestError> {
     let part = |Clause { key, verb }: &Clause| match verb {
         Verb::Put(value) => json!({"KV": {"Verb": "set", "Key": key, "Value": STANDARD.encode(&**value)}}),
         Verb::CheckIndex(0) => json!({"KV": {"Verb": "check-not-exists", "Key": key}}),
@@ -110,12 +116,12 @@ async fn transaction(connection: &mut Connection, clauses: &[Clause]) -> Result<
     let (results, took) = (document(&answer)?, answer.status() == 200);
     let is_check_failed = matches!(clauses[0].verb, Verb::CheckIndex(_)) && results["Errors"][0]["OpIndex"] == 0;
     if !took && !is_check_failed {
-        return Err(NoAnswer::failed(in_short(&answer)));
+        return Err(RequestError::failed(in_short(&answer)));
     }
     let told = |clause: &Clause| {
         let Verb::Read(_) = clause.verb else { return Ok(clause.clone()) };
         let row = results["Results"].as_array().into_iter().flatten().map(|result| &result["KV"]).find(|row| row["Key"] == *clause.key);
         Ok(Clause { key: clause.key.clone(), verb: Verb::Read(row.map(entry).transpose()?) })
     };
-    Ok((Action::Transaction(clauses.iter().map(told).collect::<Result<_, NoAnswer>>()?), Answer::Took(took)))
+    Ok((Action::Transaction(clauses.iter().map(told).collect::<Result<_, RequestError>>()?), LiveResponse::Took(took)))
 }

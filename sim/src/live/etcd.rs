@@ -1,7 +1,7 @@
 //! Requests in the JSON gateway of etcd 3. Its revisions are the indexes; a serializable read is a stale one.
 
-use super::http::{Connection, in_short};
-use super::{Answer, NoAnswer};
+use super::http::{LiveConnection, in_short};
+use super::{LiveResponse, RequestError};
 use crate::checker::{Action, Clause, Found, Headers, Mode, Verb};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -9,12 +9,12 @@ use hyper::Method;
 use serde_json::{Value, json};
 
 /// Sends one request.
-pub async fn ask(connection: &mut Connection, key: &str, action: &Action) -> Result<Answer, NoAnswer> {
+pub async fn ask(connection: &mut LiveConnection, key: &str, action: &Action) -> Result<LiveResponse, RequestError> {
     let key = STANDARD.encode(key);
     let put = |value: &str| json!({"key": key, "value": STANDARD.encode(value)});
     let (compare, value) = match (action, action.clauses()) {
-        (Action::Put { value }, _) => return send(connection, "kv/put", put(value)).await.map(|_| Answer::Took(true)),
-        (Action::Delete, _) => return send(connection, "kv/deleterange", json!({"key": key})).await.map(|_| Answer::Took(true)),
+        (Action::Put { value }, _) => return send(connection, "kv/put", put(value)).await.map(|_| LiveResponse::Took(true)),
+        (Action::Delete, _) => return send(connection, "kv/deleterange", json!({"key": key})).await.map(|_| LiveResponse::Took(true)),
         (Action::Get { mode }, _) => {
             return found(&send(connection, "kv/range", json!({"key": key, "serializable": *mode == Mode::Stale})).await?);
         }
@@ -25,26 +25,26 @@ pub async fn ask(connection: &mut Connection, key: &str, action: &Action) -> Res
         _ => unreachable!("no client asks etcd for {action:?}"),
     };
     let answer = send(connection, "kv/txn", json!({"compare": [compare], "success": [{"request_put": put(value)}]})).await?;
-    Ok(Answer::Took(answer["succeeded"] == true))
+    Ok(LiveResponse::Took(answer["succeeded"] == true))
 }
 
 /// Whether the server says that it leads.
-pub async fn leads(connection: &mut Connection) -> bool {
+pub async fn leads(connection: &mut LiveConnection) -> bool {
     send(connection, "maintenance/status", json!({})).await.is_ok_and(|status| status["leader"] == status["header"]["member_id"])
 }
 
 /// An error of etcd does not tell whether a write was proposed before it.
-async fn send(connection: &mut Connection, path: &str, body: Value) -> Result<Value, NoAnswer> {
+async fn send(connection: &mut LiveConnection, path: &str, body: Value) -> Result<Value, RequestError> {
     let answer = connection.ask(Method::POST, &format!("/v3/{path}"), "authorization", body.to_string()).await?;
     let document = serde_json::from_slice::<Value>(answer.body()).ok().filter(|it| answer.status() == 200 && it["header"].is_object());
-    document.ok_or_else(|| NoAnswer::unknown(in_short(&answer)))
+    document.ok_or_else(|| RequestError::unknown(in_short(&answer)))
 }
 
-fn found(answer: &Value) -> Result<Answer, NoAnswer> {
+fn found(answer: &Value) -> Result<LiveResponse, RequestError> {
     // The gateway writes 64-bit numbers as strings.
     let number = |value: &Value| value.as_str().and_then(|text| text.parse().ok()).unwrap_or(0);
     let entry = |row: &Value| {
-        let value = STANDARD.decode(row["value"].as_str().unwrap_or_default()).map_err(NoAnswer::unknown)?;
+        let value = STANDARD.decode(row["value"].as_str().unwrap_or_default()).map_err(RequestError::unknown)?;
         Ok(Found {
             value: String::from_utf8_lossy(&value).into(),
             modify: number(&row["mod_revision"]),
@@ -52,5 +52,5 @@ fn found(answer: &Value) -> Result<Answer, NoAnswer> {
         })
     };
     let headers = Headers { index: number(&answer["header"]["revision"]), ..Headers::default() };
-    Ok(Answer::Found(answer["kvs"].get(0).map(entry).transpose()?, headers))
+    Ok(LiveResponse::Found(answer["kvs"].get(0).map(entry).transpose()?, headers))
 }

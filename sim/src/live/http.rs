@@ -1,6 +1,6 @@
 //! One client's connection to one agent. A request is never sent twice.
 
-use super::NoAnswer;
+use super::RequestError;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::{SendRequest, handshake};
@@ -13,7 +13,7 @@ use rustls::pki_types::ServerName;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time;
 use tokio_rustls::TlsConnector;
 
 const MAX_ANSWER_BYTES: usize = 1 << 20;
@@ -53,20 +53,20 @@ pub struct Access {
     /// Certificates, if an endpoint speaks HTTPS.
     pub tls: Option<Arc<ClientConfig>>,
     /// How long an answer is waited for.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 /// A connection that is made when it is needed.
-pub struct Connection {
+pub struct LiveConnection {
     to: Endpoint,
     access: Access,
     open: Option<SendRequest<Full<Bytes>>>,
 }
 
-impl Connection {
+impl LiveConnection {
     /// One to be made to `to`.
-    pub fn new(to: Endpoint, access: Access) -> Connection {
-        Connection { to, access, open: None }
+    pub fn new(to: Endpoint, access: Access) -> LiveConnection {
+        LiveConnection { to, access, open: None }
     }
 
     /// What the history calls the agent.
@@ -80,42 +80,43 @@ impl Connection {
     }
 
     /// Sends a request with the token in the header `token_in`. Without an answer the connection is closed.
-    pub async fn ask(&mut self, method: Method, path: &str, token_in: &'static str, body: String) -> Result<Response<Bytes>, NoAnswer> {
-        let patience = self.access.patience;
+    pub async fn ask(&mut self, method: Method, path: &str, token_in: &'static str, body: String) -> Result<Response<Bytes>, RequestError> {
+        let timeout = self.access.timeout;
         let mut request = Request::builder().method(method).uri(path).header("host", format!("{}:{}", self.to.host, self.to.port));
         if let Some(token) = &self.access.token {
             request = request.header(token_in, token);
         }
-        let request = request.body(Full::from(body)).map_err(NoAnswer::failed)?;
+        let request = request.body(Full::from(body)).map_err(RequestError::failed)?;
         let mut http = match self.open.take().filter(|http| !http.is_closed()) {
             Some(http) => http,
-            None => {
-                timeout(patience, self.connect()).await.map_err(|_| NoAnswer::failed(format!("no connection within {patience:?}")))??
-            }
+            None => time::timeout(timeout, self.connect())
+                .await
+                .map_err(|_| RequestError::failed(format!("no connection within {timeout:?}")))??,
         };
         let exchange = async {
-            http.ready().await.map_err(NoAnswer::failed)?;
-            let (head, body) = http.send_request(request).await.map_err(NoAnswer::unknown)?.into_parts();
-            Ok(Response::from_parts(head, Limited::new(body, MAX_ANSWER_BYTES).collect().await.map_err(NoAnswer::unknown)?.to_bytes()))
+            http.ready().await.map_err(RequestError::failed)?;
+            let (head, body) = http.send_request(request).await.map_err(RequestError::unknown)?.into_parts();
+            Ok(Response::from_parts(head, Limited::new(body, MAX_ANSWER_BYTES).collect().await.map_err(RequestError::unknown)?.to_bytes()))
         };
-        let answer = timeout(patience, exchange).await.map_err(|_| NoAnswer::unknown(format!("no answer within {patience:?}")))??;
+        let answer =
+            time::timeout(timeout, exchange).await.map_err(|_| RequestError::unknown(format!("no answer within {timeout:?}")))??;
         self.open = Some(http);
         Ok(answer)
     }
 
-    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, NoAnswer> {
+    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, RequestError> {
         let host = self.to.host.trim_matches(['[', ']']);
-        let stream = TcpStream::connect((host, self.to.port)).await.map_err(NoAnswer::failed)?;
-        stream.set_nodelay(true).map_err(NoAnswer::failed)?;
+        let stream = TcpStream::connect((host, self.to.port)).await.map_err(RequestError::failed)?;
+        stream.set_nodelay(true).map_err(RequestError::failed)?;
         let stream = match self.access.tls.clone().filter(|_| self.to.is_secure) {
             None => MaybeTls::Plain(stream),
             Some(config) => {
-                let name = ServerName::try_from(host.to_owned()).map_err(NoAnswer::failed)?;
+                let name = ServerName::try_from(host.to_owned()).map_err(RequestError::failed)?;
                 let secured = TlsConnector::from(config).connect(name, stream).await;
-                MaybeTls::Tls(Box::new(secured.map_err(|e| NoAnswer::failed(muster::tls::handshake_text(&e)))?.into()))
+                MaybeTls::Tls(Box::new(secured.map_err(|e| RequestError::failed(muster::tls::handshake_text(&e)))?.into()))
             }
         };
-        let (http, connection) = handshake(TokioIo::new(stream)).await.map_err(NoAnswer::failed)?;
+        let (http, connection) = handshake(TokioIo::new(stream)).await.map_err(RequestError::failed)?;
         drop(tokio::spawn(connection));
         Ok(http)
     }

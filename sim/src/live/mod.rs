@@ -13,13 +13,13 @@ mod servers;
 
 pub use clients::Workload;
 pub use http::{Access, Endpoint};
-pub use nemesis::{GivenServer, Harm};
+pub use nemesis::{GivenServer, LiveFault};
 pub use network::enter_own_network;
 pub use servers::Launch;
 
 use crate::checker::{Action, FaultSpan, Mode, Nanos, Operation, Outcome, Recording, Verb};
 use futures_util::future::join_all;
-use http::Connection;
+use http::LiveConnection;
 use nemesis::Victims;
 use servers::Servers;
 use std::cell::{Cell, RefCell};
@@ -39,7 +39,7 @@ pub enum Api {
 
 impl Api {
     /// Sends one request. A transaction comes back with what it has read.
-    async fn ask(self, connection: &mut Connection, key: &Arc<str>, action: Action) -> Result<(Action, Answer), NoAnswer> {
+    async fn ask(self, connection: &mut LiveConnection, key: &Arc<str>, action: Action) -> Result<(Action, LiveResponse), RequestError> {
         match self {
             Api::Consul => consul::ask(connection, key, action).await,
             Api::Etcd => etcd::ask(connection, key, &action).await.map(|answer| (action, answer)),
@@ -48,7 +48,7 @@ impl Api {
 }
 
 /// What a request was answered.
-enum Answer {
+enum LiveResponse {
     /// Whether a write or a transaction took effect.
     Took(bool),
     /// What a read found.
@@ -57,19 +57,19 @@ enum Answer {
 
 /// Why a request was not answered.
 #[derive(Debug)]
-struct NoAnswer {
+struct RequestError {
     /// Whether it may have had an effect all the same.
     is_unknown: bool,
     reason: String,
 }
 
-impl NoAnswer {
-    fn unknown(reason: impl ToString) -> NoAnswer {
-        NoAnswer { is_unknown: true, reason: reason.to_string() }
+impl RequestError {
+    fn unknown(reason: impl ToString) -> RequestError {
+        RequestError { is_unknown: true, reason: reason.to_string() }
     }
 
-    fn failed(reason: impl ToString) -> NoAnswer {
-        NoAnswer { is_unknown: false, reason: reason.to_string() }
+    fn failed(reason: impl ToString) -> RequestError {
+        RequestError { is_unknown: false, reason: reason.to_string() }
     }
 }
 
@@ -100,7 +100,7 @@ pub struct Settings {
     /// How long they work.
     pub duration: Duration,
     /// What the nemesis does, in turn.
-    pub harms: Vec<Harm>,
+    pub harms: Vec<LiveFault>,
     /// Decides what is asked and who is harmed, though not the timing.
     pub seed: u64,
 }
@@ -114,7 +114,7 @@ const FORMS_WITHIN: Duration = Duration::from_secs(60);
 const TICK: Duration = Duration::from_millis(50);
 
 /// What clients, nemesis and overseer share.
-struct Run<'a> {
+struct LiveRun<'a> {
     settings: &'a Settings,
     endpoints: Vec<Endpoint>,
     began: Instant,
@@ -123,11 +123,11 @@ struct Run<'a> {
     answers: Cell<(Nanos, u64)>,
     last_failure: RefCell<String>,
     is_over: Cell<bool>,
-    tell: &'a dyn Fn(News<'_>),
+    tell: &'a dyn Fn(StatusLine<'_>),
 }
 
 /// What the person who waits is told.
-pub enum News<'a> {
+pub enum StatusLine<'a> {
     /// Something happened.
     Remark(&'a str),
     /// How far it is.
@@ -135,7 +135,7 @@ pub enum News<'a> {
 }
 
 /// Runs the check. An error means that no client has begun; whatever goes wrong later ends the run with a remark.
-pub fn record(settings: &Settings, target: Target, tell: &dyn Fn(News<'_>)) -> Result<Recording, String> {
+pub fn record(settings: &Settings, target: Target, tell: &dyn Fn(StatusLine<'_>)) -> Result<Recording, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
     runtime.block_on(async {
         // From here on no signal ends the process, which would leave servers paused or running.
@@ -147,7 +147,7 @@ pub fn record(settings: &Settings, target: Target, tell: &dyn Fn(News<'_>)) -> R
             Target::Own(launch) => Servers::start(launch, settings.api).map(|own| (own.endpoints(), Victims::Own(own)))?,
         };
         let (recording, answers, last_failure, is_over) = Default::default();
-        let mut run = Run { settings, endpoints, began: Instant::now(), recording, answers, last_failure, is_over, tell };
+        let mut run = LiveRun { settings, endpoints, began: Instant::now(), recording, answers, last_failure, is_over, tell };
         tokio::select! {
             biased;
             _ = &mut interrupted => return Err("interrupted before any client began".to_owned()),
@@ -155,7 +155,7 @@ pub fn record(settings: &Settings, target: Target, tell: &dyn Fn(News<'_>)) -> R
         }
         run.began = Instant::now();
         let clients = join_all((0..settings.clients).map(|client| clients::work(&run, client)));
-        tokio::join!(biased; run.oversee(interrupted), nemesis::strike(&run, &mut victims), clients);
+        tokio::join!(biased; run.oversee(interrupted), nemesis::inject(&run, &mut victims), clients);
         if !run.last_failure.borrow().is_empty() {
             run.remark(&format!("the last request without an answer: {}", run.last_failure.borrow()));
         }
@@ -166,17 +166,17 @@ pub fn record(settings: &Settings, target: Target, tell: &dyn Fn(News<'_>)) -> R
     })
 }
 
-impl Run<'_> {
+impl LiveRun<'_> {
     fn now(&self) -> Nanos {
         self.began.elapsed().as_nanos() as Nanos
     }
 
     fn remark(&self, text: &str) {
-        (self.tell)(News::Remark(text));
+        (self.tell)(StatusLine::Remark(text));
     }
 
-    fn connect(&self, to: usize) -> Connection {
-        Connection::new(self.endpoints[to % self.endpoints.len()].clone(), self.settings.access.clone())
+    fn connect(&self, to: usize) -> LiveConnection {
+        LiveConnection::new(self.endpoints[to % self.endpoints.len()].clone(), self.settings.access.clone())
     }
 
     fn key(&self, number: u64) -> Arc<str> {
@@ -193,14 +193,14 @@ impl Run<'_> {
     }
 
     /// Sends a request and records it. Returns it as it was recorded.
-    async fn perform(&self, client: u32, connection: &mut Connection, key: Arc<str>, action: Action) -> Operation {
+    async fn perform(&self, client: u32, connection: &mut LiveConnection, key: Arc<str>, action: Action) -> Operation {
         let invoked = self.now();
         let answered = self.settings.api.ask(connection, &key, action.clone()).await;
         let at = self.now();
         let (action, outcome) = match answered {
-            Ok((action, Answer::Took(took))) => (action, Outcome::Wrote { at, took }),
-            Ok((action, Answer::Found(found, headers))) => (action, Outcome::Read { at, found, headers }),
-            Err(NoAnswer { is_unknown, reason }) => {
+            Ok((action, LiveResponse::Took(took))) => (action, Outcome::Wrote { at, took }),
+            Ok((action, LiveResponse::Found(found, headers))) => (action, Outcome::Read { at, found, headers }),
+            Err(RequestError { is_unknown, reason }) => {
                 self.last_failure.replace(format!("{}: {reason}", connection.name()));
                 let outcome = if is_unknown && action.writes() { Outcome::Unknown } else { Outcome::Failed };
                 (action, outcome)
@@ -222,7 +222,7 @@ impl Run<'_> {
     }
 
     /// Asks for each permission that the workload needs.
-    async fn try_out(&self, connection: &mut Connection, key: &Arc<str>) -> Result<(), NoAnswer> {
+    async fn try_out(&self, connection: &mut LiveConnection, key: &Arc<str>) -> Result<(), RequestError> {
         let api = self.settings.api;
         api.ask(connection, key, Action::Delete).await?;
         api.ask(connection, key, Action::Get { mode: Mode::Consistent }).await?;
@@ -265,7 +265,7 @@ impl Run<'_> {
         while !self.is_over.get() && self.began.elapsed() < self.settings.duration {
             let ((answered_at, answers), operations) = (self.answers.get(), self.recording.borrow().history.operations.len());
             let (passed, all) = (self.began.elapsed().as_secs(), self.settings.duration.as_secs());
-            (self.tell)(News::Progress(&format!("{passed} of {all} s, {operations} requests, {answers} answers to judge")));
+            (self.tell)(StatusLine::Progress(&format!("{passed} of {all} s, {operations} requests, {answers} answers to judge")));
             let reason = tokio::select! {
                 biased;
                 _ = &mut interrupted => "interrupted".to_owned(),

@@ -1,8 +1,8 @@
 //! Faults of real processes: one at a time, with a pause between them.
 
 use super::servers::Servers;
-use super::{Api, Run, consul, etcd};
-use crate::record::prng::Draws;
+use super::{Api, LiveRun, consul, etcd};
+use crate::record::prng::Prng;
 use crate::record::syntax::words;
 use futures_util::future::join_all;
 use rustix::fd::OwnedFd;
@@ -12,7 +12,7 @@ use std::ops::Range;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Harm {
+pub enum LiveFault {
     /// `kill -9`, and a new start if the server is our own.
     Kill,
     /// `kill -STOP`, and then `kill -CONT`.
@@ -21,7 +21,7 @@ pub enum Harm {
     Partition,
 }
 
-words!(Harm, "a nemesis"; "kill" => Kill, "pause" => Pause, "partition" => Partition);
+words!(LiveFault, "a nemesis"; "kill" => Kill, "pause" => Pause, "partition" => Partition);
 
 const CALM_MS: Range<u64> = 1_500..4_000;
 const FAULT_MS: Range<u64> = 3_000..6_000;
@@ -81,17 +81,17 @@ impl Victims {
 }
 
 /// Lets the faults strike in turn until the run is over. A fault that cannot be made ends the run.
-pub async fn strike(run: &Run<'_>, victims: &mut Victims) {
-    let mut draws = Draws::new(run.settings.seed, "nemesis", 0);
+pub async fn inject(run: &LiveRun<'_>, victims: &mut Victims) {
+    let mut rng = Prng::new(run.settings.seed, "nemesis", 0);
     for (turn, harm) in run.settings.harms.iter().cycle().enumerate() {
-        if !run.pause(draws.millis(CALM_MS)).await {
+        if !run.pause(rng.millis(CALM_MS)).await {
             return;
         }
-        let struck = match victims {
-            Victims::Own(servers) => strike_own(run, servers, *harm, turn, &mut draws).await,
-            Victims::Given { processes, killed } => strike_given(run, processes, killed, *harm, &mut draws).await,
+        let injected = match victims {
+            Victims::Own(servers) => strike_own(run, servers, *harm, turn, &mut rng).await,
+            Victims::Given { processes, killed } => strike_given(run, processes, killed, *harm, &mut rng).await,
         };
-        if let Err(reason) = struck {
+        if let Err(reason) = injected {
             run.remark(&format!("{reason}: the history so far is judged"));
             return run.is_over.set(true);
         }
@@ -99,13 +99,13 @@ pub async fn strike(run: &Run<'_>, victims: &mut Victims) {
 }
 
 /// Lets a fault that has struck last.
-async fn last(run: &Run<'_>, fault: String, draws: &mut Draws) {
+async fn last(run: &LiveRun<'_>, fault: String, rng: &mut Prng) {
     run.begin_fault(fault);
-    run.pause(draws.millis(FAULT_MS)).await;
+    run.pause(rng.millis(FAULT_MS)).await;
     run.recording.borrow_mut().faults.last_mut().expect("it was begun").to = Some(run.now());
 }
 
-async fn strike_own(run: &Run<'_>, servers: &mut Servers, harm: Harm, turn: usize, draws: &mut Draws) -> Result<(), String> {
+async fn strike_own(run: &LiveRun<'_>, servers: &mut Servers, harm: LiveFault, turn: usize, rng: &mut Prng) -> Result<(), String> {
     servers.all_run()?;
     let count = run.endpoints.len();
     let leads = join_all((0..count).map(|at| async move {
@@ -115,39 +115,39 @@ async fn strike_own(run: &Run<'_>, servers: &mut Servers, harm: Harm, turn: usiz
         }
     }));
     let leader = leads.await.iter().position(|leads| *leads);
-    let first = leader.filter(|_| turn == 0 || draws.chance(500_000)).unwrap_or_else(|| draws.below(count as u64) as usize);
-    let minority: Vec<usize> = (first..=first + draws.below((count as u64 - 1).max(2) / 2) as usize).map(|at| at % count).collect();
+    let first = leader.filter(|_| turn == 0 || rng.chance(500_000)).unwrap_or_else(|| rng.below(count as u64) as usize);
+    let minority: Vec<usize> = (first..=first + rng.below((count as u64 - 1).max(2) / 2) as usize).map(|at| at % count).collect();
     let name = |at: &usize| format!("{}{}", run.endpoints[*at].name, if Some(*at) == leader { " (leader)" } else { "" });
     servers.harm(harm, &minority)?;
-    last(run, format!("{} {}", harm.word(), minority.iter().map(name).collect::<Vec<_>>().join(", ")), draws).await;
+    last(run, format!("{} {}", harm.word(), minority.iter().map(name).collect::<Vec<_>>().join(", ")), rng).await;
     servers.heal(harm, &minority)
 }
 
 async fn strike_given(
-    run: &Run<'_>,
+    run: &LiveRun<'_>,
     processes: &mut Vec<GivenServer>,
     killed: &mut usize,
-    harm: Harm,
-    draws: &mut Draws,
+    harm: LiveFault,
+    rng: &mut Prng,
 ) -> Result<(), String> {
     // Nobody here can start them again, so a majority is left alive.
-    if processes.is_empty() || (harm == Harm::Kill && *killed >= (run.endpoints.len() - 1).max(2) / 2) {
+    if processes.is_empty() || (harm == LiveFault::Kill && *killed >= (run.endpoints.len() - 1).max(2) / 2) {
         return Ok(());
     }
-    let at = draws.below(processes.len() as u64) as usize;
+    let at = rng.below(processes.len() as u64) as usize;
     let fault = format!("{} process {}", harm.word(), processes[at].id);
     match harm {
-        Harm::Kill => {
+        LiveFault::Kill => {
             processes.remove(at).signal(Signal::KILL)?;
             *killed += 1;
             run.begin_fault(format!("{fault}, which this check does not start again"));
             Ok(())
         }
-        Harm::Pause => {
+        LiveFault::Pause => {
             processes[at].signal(Signal::STOP)?;
-            last(run, fault, draws).await;
+            last(run, fault, rng).await;
             processes[at].signal(Signal::CONT)
         }
-        Harm::Partition => unreachable!("it is refused for a cluster that runs already"),
+        LiveFault::Partition => unreachable!("it is refused for a cluster that runs already"),
     }
 }

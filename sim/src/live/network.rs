@@ -35,15 +35,15 @@ pub fn enter_own_network() -> Result<(), String> {
 }
 
 /// The namespaces of the servers.
-pub struct Network {
+pub struct Namespaces {
     /// A process in each that keeps it while its server is dead. It ends when its input is closed.
     keepers: Vec<Child>,
 }
 
-impl Network {
+impl Namespaces {
     /// Makes one for each of `count` servers. Call [`enter_own_network`] first.
-    pub fn new(count: u8) -> Result<Network, String> {
-        let mut network = Network { keepers: Vec::new() };
+    pub fn new(count: u8) -> Result<Namespaces, String> {
+        let mut network = Namespaces { keepers: Vec::new() };
         network.ip(None, "link set lo up\nlink add name hub type bridge\naddr add 10.77.0.254/24 dev hub\nlink set dev hub up")?;
         for at in 0..count.into() {
             let mut keeper = Command::new("unshare");
@@ -55,7 +55,7 @@ impl Network {
             network.keepers.push(keeper);
             network
                 .ip(None, &format!("link add name port{at} type veth peer name eth0 netns {id}\nlink set dev port{at} master hub up"))?;
-            network.ip(Some(at), &format!("link set lo up\naddr add {}/24 dev eth0\nlink set dev eth0 up", Network::address(at)))?;
+            network.ip(Some(at), &format!("link set lo up\naddr add {}/24 dev eth0\nlink set dev eth0 up", Namespaces::address(at)))?;
         }
         Ok(network)
     }
@@ -76,7 +76,7 @@ impl Network {
     }
 
     /// Takes a [`cut`](Network::cut) back.
-    pub fn mend(&self, side: &[usize]) -> Result<(), String> {
+    pub fn heal(&self, side: &[usize]) -> Result<(), String> {
         self.for_other_side(side, |peer| format!("neigh del {peer} dev eth0\n"))
     }
 
@@ -84,7 +84,7 @@ impl Network {
         let all = || 0..self.keepers.len();
         all().try_for_each(|at| {
             let others = all().filter(|other| side.contains(other) != side.contains(&at));
-            self.ip(Some(at), &others.map(Network::address).map(&line).collect::<String>())
+            self.ip(Some(at), &others.map(Namespaces::address).map(&line).collect::<String>())
         })
     }
 

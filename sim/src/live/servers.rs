@@ -1,7 +1,7 @@
 //! Servers that are started for one check: on loopback addresses of their own, or each in a network namespace.
 
-use super::network::Network;
-use super::{Api, Endpoint, Harm};
+use super::network::Namespaces;
+use super::{Api, Endpoint, LiveFault};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, DirBuilder, File};
 use std::net::Ipv4Addr;
@@ -28,18 +28,21 @@ pub struct Launch {
 pub struct Servers {
     launch: Launch,
     api: Api,
-    folder: PathBuf,
-    network: Option<Network>,
+    directory: PathBuf,
+    network: Option<Namespaces>,
     running: Vec<Child>,
 }
 
 impl Servers {
     /// Starts them, without waiting for a cluster.
     pub fn start(launch: Launch, api: Api) -> Result<Servers, String> {
-        let network = launch.are_apart.then(|| Network::new(launch.count)).transpose()?;
-        let folder = std::env::temp_dir().join(format!("muster-check-{}-{}", std::process::id(), launch.seed));
-        DirBuilder::new().mode(0o700).create(&folder).map_err(|e| format!("{}: {e}; set TMPDIR to another folder", folder.display()))?;
-        let mut servers = Servers { launch, api, folder, network, running: Vec::new() };
+        let network = launch.are_apart.then(|| Namespaces::new(launch.count)).transpose()?;
+        let directory = std::env::temp_dir().join(format!("muster-check-{}-{}", std::process::id(), launch.seed));
+        DirBuilder::new()
+            .mode(0o700)
+            .create(&directory)
+            .map_err(|e| format!("{}: {e}; set TMPDIR to another folder", directory.display()))?;
+        let mut servers = Servers { launch, api, directory, network, running: Vec::new() };
         for at in 0..servers.launch.count.into() {
             let child = servers.spawn(at)?;
             servers.running.push(child);
@@ -70,21 +73,21 @@ impl Servers {
     }
 
     /// Lets a fault strike these servers.
-    pub fn harm(&mut self, harm: Harm, some: &[usize]) -> Result<(), String> {
+    pub fn harm(&mut self, harm: LiveFault, some: &[usize]) -> Result<(), String> {
         match harm {
-            Harm::Kill => some.iter().try_for_each(|at| self.running[*at].kill().and_then(|()| self.running[*at].wait().map(drop))),
-            Harm::Pause => self.signal(some, Signal::STOP),
-            Harm::Partition => return self.network.as_ref().expect("they were started apart").cut(some),
+            LiveFault::Kill => some.iter().try_for_each(|at| self.running[*at].kill().and_then(|()| self.running[*at].wait().map(drop))),
+            LiveFault::Pause => self.signal(some, Signal::STOP),
+            LiveFault::Partition => return self.network.as_ref().expect("they were started apart").cut(some),
         }
         .map_err(|e| format!("{}: {e}", harm.word()))
     }
 
     /// Ends a fault.
-    pub fn heal(&mut self, harm: Harm, some: &[usize]) -> Result<(), String> {
+    pub fn heal(&mut self, harm: LiveFault, some: &[usize]) -> Result<(), String> {
         match harm {
-            Harm::Kill => some.iter().try_for_each(|at| self.spawn(*at).map(|child| self.running[*at] = child)),
-            Harm::Pause => self.signal(some, Signal::CONT).map_err(|e| format!("pause: {e}")),
-            Harm::Partition => self.network.as_ref().expect("they were started apart").mend(some),
+            LiveFault::Kill => some.iter().try_for_each(|at| self.spawn(*at).map(|child| self.running[*at] = child)),
+            LiveFault::Pause => self.signal(some, Signal::CONT).map_err(|e| format!("pause: {e}")),
+            LiveFault::Partition => self.network.as_ref().expect("they were started apart").heal(some),
         }
     }
 
@@ -95,11 +98,11 @@ impl Servers {
     fn address(&self, at: usize) -> Ipv4Addr {
         // By the process ID, so that checks at the same time do not meet.
         let [.., high, low] = std::process::id().to_be_bytes();
-        if self.network.is_some() { Network::address(at) } else { Ipv4Addr::new(127, high | 0x80, low, 201 + at as u8) }
+        if self.network.is_some() { Namespaces::address(at) } else { Ipv4Addr::new(127, high | 0x80, low, 201 + at as u8) }
     }
 
     fn log(&self, at: usize) -> PathBuf {
-        self.folder.join(format!("{}.log", name(at)))
+        self.directory.join(format!("{}.log", name(at)))
     }
 
     fn spawn(&self, at: usize) -> Result<Child, String> {
@@ -127,7 +130,7 @@ impl Servers {
                 format!("--name={name} {urls} {peer_urls} --initial-cluster={}", peers.join(","))
             }
         };
-        words.split_whitespace().map(str::to_owned).chain([format!("--data-dir={}", self.folder.join(name).display())]).collect()
+        words.split_whitespace().map(str::to_owned).chain([format!("--data-dir={}", self.directory.join(name).display())]).collect()
     }
 }
 
@@ -141,6 +144,6 @@ impl Drop for Servers {
         for child in &mut self.running {
             let _ = child.kill().and_then(|()| child.wait());
         }
-        let _ = fs::remove_dir_all(&self.folder);
+        let _ = fs::remove_dir_all(&self.directory);
     }
 }

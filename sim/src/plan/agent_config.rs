@@ -1,6 +1,6 @@
 //! Loads the configuration of a simulated agent.
 
-use crate::record::Who;
+use crate::record::HostId;
 use muster::config::{self, Config, ConfigError, ConfigSource, Host, HostAddress, SourceFormat, Sources};
 use serde_json::{Map, Value, json};
 
@@ -8,24 +8,24 @@ use serde_json::{Map, Value, json};
 pub fn check_settings(settings: &Map<String, Value>) -> Result<(), String> {
     let mut text = json!({"data_dir": "/data"});
     settings.iter().for_each(|(key, value)| text[key] = value.clone());
-    load(Who(1), &text).map(drop).map_err(|e| format!("agents refuse this setting: {e}"))
+    load(HostId(1), &text).map(drop).map_err(|e| format!("agents refuse this setting: {e}"))
 }
 
 /// Loads `text` as the only configuration file on the host.
-pub fn load(who: Who, text: &Value) -> Result<Config, ConfigError> {
+pub fn load(host: HostId, text: &Value) -> Result<Config, ConfigError> {
     let file = ConfigSource { name: "agent.json".to_owned(), format: SourceFormat::Json, text: text.to_string() };
-    config::load(&Sources { files: vec![file], ..Sources::default() }, &host_of(who))
+    config::load(&Sources { files: vec![file], ..Sources::default() }, &host_of(host))
 }
 
 /// What an agent finds out about its simulated machine.
-pub fn host_of(who: Who) -> Host {
+pub fn host_of(host: HostId) -> Host {
     let addresses = vec![HostAddress {
         interface: "eth0".to_owned(),
-        ip: who.ip(),
+        ip: host.ip(),
         prefix: 24,
         is_up: true,
         on_default_route: true,
         interface_flags: None,
     }];
-    Host { name: who.to_string(), addresses, ..Host::default() }
+    Host { name: host.to_string(), addresses, ..Host::default() }
 }

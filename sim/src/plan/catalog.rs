@@ -35,7 +35,7 @@ impl Probe {
 
 /// How an endpoint answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Manner {
+pub enum EndpointBehavior {
     /// 200.
     Well,
     /// 429.
@@ -54,14 +54,14 @@ pub enum Subject {
         /// The service.
         service: Arc<str>,
         /// Which of its instances.
-        which: Which,
+        which: InstanceFilter,
     },
     /// `catalog/service`.
     Instances {
         /// The service.
         service: Arc<str>,
         /// Which of its instances.
-        which: Which,
+        which: InstanceFilter,
     },
     /// `catalog/services`.
     Services,
@@ -71,7 +71,7 @@ pub enum Subject {
 
 /// Which instances are asked for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Which {
+pub enum InstanceFilter {
     /// Instances of any status.
     All,
     /// Those that pass (`passing`).
@@ -93,10 +93,10 @@ pub enum Staleness {
     Cached,
 }
 
-words!(Manner, "a way to answer"; "well" => Well, "busy" => Busy, "broken" => Broken, "mute" => Mute);
+words!(EndpointBehavior, "a way to answer"; "well" => Well, "busy" => Busy, "broken" => Broken, "mute" => Mute);
 words!(Probe, "a check"; "http" => Http { interval "timeout", timeout }, "ttl" => Ttl(ttl));
 words!(Staleness, "a mode of reading"; "default" => Fresh, "stale" => Stale, "cached" => Cached);
-words!(Which, "a choice of instances"; "all" => All, "passing" => Passing, "tag" => Tagged(tag), "filter" => Filtered(tag));
+words!(InstanceFilter, "a choice of instances"; "all" => All, "passing" => Passing, "tag" => Tagged(tag), "filter" => Filtered(tag));
 words!(Subject, "something to watch";
     "health" => Health { service, which }, "instances" => Instances { service, which }, "services" => Services, "nodes" => Nodes,
 );

@@ -1,16 +1,16 @@
 //! Kinds of faults, and how a seed draws one of each.
 
-use crate::plan::{Plan, Strike};
-use crate::record::Who;
-use crate::record::fault::{Aim, Crash, Crowd, Fault, Traffic};
-use crate::record::prng::Draws;
+use crate::plan::{Plan, ScheduledFault};
+use crate::record::HostId;
+use crate::record::fault::{Crash, Crowd, Fault, FaultTarget, Traffic};
+use crate::record::prng::Prng;
 use crate::record::syntax::words;
 use std::ops::Range;
 use std::time::Duration;
 
 /// What `--only` and `--without` choose among. Some kinds are patterns of several [`Fault`]s.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum FaultKind {
     /// One host, a random side or one link is cut off.
     Partition,
     /// A host is deaf or mute.
@@ -95,7 +95,7 @@ pub enum Kind {
     Autopilot,
 }
 
-words!(Kind, "a kind of fault";
+words!(FaultKind, "a kind of fault";
     "partition" => Partition, "one-way" => OneWay, "loss" => Loss, "duplication" => Duplication, "reordering" => Reordering,
     "delay" => Delay, "process-crash" => ProcessCrash, "power-loss" => PowerLoss, "freeze" => Freeze, "clock" => Clock,
     "disk-full" => DiskFull, "bridge" => Bridge, "ring" => Ring, "minority" => Minority, "protocol" => Protocol,
@@ -112,210 +112,224 @@ const DOWN: Range<u64> = 100..6_000;
 const SPELL: Range<u64> = 2_000..15_000;
 const MOMENT: Range<u64> = 1..2;
 
-impl Kind {
+impl FaultKind {
     /// What happens to every cluster.
-    pub const COMMON: &[Kind] = &[
-        Kind::Partition,
-        Kind::OneWay,
-        Kind::Loss,
-        Kind::Duplication,
-        Kind::Reordering,
-        Kind::Delay,
-        Kind::ProcessCrash,
-        Kind::PowerLoss,
-        Kind::Freeze,
-        Kind::Clock,
-        Kind::DiskFull,
+    pub const COMMON: &[FaultKind] = &[
+        FaultKind::Partition,
+        FaultKind::OneWay,
+        FaultKind::Loss,
+        FaultKind::Duplication,
+        FaultKind::Reordering,
+        FaultKind::Delay,
+        FaultKind::ProcessCrash,
+        FaultKind::PowerLoss,
+        FaultKind::Freeze,
+        FaultKind::Clock,
+        FaultKind::DiskFull,
     ];
     /// What happens more seldom.
-    pub const SELDOM: &[Kind] = &[
-        Kind::Bridge,
-        Kind::Ring,
-        Kind::Minority,
-        Kind::Protocol,
-        Kind::Flapping,
-        Kind::Clog,
-        Kind::Swizzle,
-        Kind::Echo,
-        Kind::Corruption,
-        Kind::Jitter,
-        Kind::Bandwidth,
-        Kind::Reset,
-        Kind::Suspension,
-        Kind::Stop,
-        Kind::LongFreeze,
-        Kind::SlowCpu,
-        Kind::Descriptors,
-        Kind::LateStart,
-        Kind::CrashLoop,
-        Kind::DiskErrors,
-        Kind::SlowDisk,
-        Kind::Transfer,
-        Kind::Reload,
+    pub const SELDOM: &[FaultKind] = &[
+        FaultKind::Bridge,
+        FaultKind::Ring,
+        FaultKind::Minority,
+        FaultKind::Protocol,
+        FaultKind::Flapping,
+        FaultKind::Clog,
+        FaultKind::Swizzle,
+        FaultKind::Echo,
+        FaultKind::Corruption,
+        FaultKind::Jitter,
+        FaultKind::Bandwidth,
+        FaultKind::Reset,
+        FaultKind::Suspension,
+        FaultKind::Stop,
+        FaultKind::LongFreeze,
+        FaultKind::SlowCpu,
+        FaultKind::Descriptors,
+        FaultKind::LateStart,
+        FaultKind::CrashLoop,
+        FaultKind::DiskErrors,
+        FaultKind::SlowDisk,
+        FaultKind::Transfer,
+        FaultKind::Reload,
     ];
     /// What only the judges of keys can bear: the others measure times, or account for all that is in the state.
-    pub const ROUGH: &[Kind] = &[Kind::HighDrift, Kind::Crowd];
+    pub const ROUGH: &[FaultKind] = &[FaultKind::HighDrift, FaultKind::Crowd];
     /// What changes who belongs to the cluster.
-    pub const MEMBERSHIP: &[Kind] = &[Kind::Leave, Kind::Wipe, Kind::Rename, Kind::Removal, Kind::Autopilot];
+    pub const MEMBERSHIP: &[FaultKind] = &[FaultKind::Leave, FaultKind::Wipe, FaultKind::Rename, FaultKind::Removal, FaultKind::Autopilot];
 
     /// A fault of this kind among the machines of `plan`, which begins `at`.
-    pub fn draw(self, plan: &Plan, at: Duration, draws: &mut Draws) -> Vec<Strike> {
-        let (server, agent) = (*draws.pick(&plan.servers), *draws.pick(&plan.agents()));
-        let aim = if draws.chance(500_000) { Aim::AtLeaderOr(server) } else { Aim::At(agent) };
-        let mut dice = Dice { plan, at, draws, server, agent, aim };
+    pub fn generate(self, plan: &Plan, at: Duration, rng: &mut Prng) -> Vec<ScheduledFault> {
+        let (server, agent) = (*rng.pick(&plan.servers), *rng.pick(&plan.agents()));
+        let target = if rng.chance(500_000) { FaultTarget::AtLeaderOr(server) } else { FaultTarget::At(agent) };
+        let mut dice = FaultGenerator { plan, at, rng, server, agent, target };
         match self {
-            Kind::Bridge | Kind::Ring => dice.unlinked(self),
-            Kind::Flapping => dice.repeated(Fault::Isolate(aim), 100..3_000),
-            Kind::CrashLoop => dice.repeated(Fault::Crash(Aim::At(agent), Crash::Process), 2..400),
-            Kind::Swizzle => dice.swizzle(),
-            Kind::PowerLoss if dice.draws.chance(400_000) => dice.loss_of_unsynced(),
-            Kind::LateStart => {
-                vec![Strike { at: Duration::ZERO, lasts: draws.millis(DOWN), fault: Fault::Crash(Aim::At(agent), Crash::Power) }]
+            FaultKind::Bridge | FaultKind::Ring => dice.unlinked(self),
+            FaultKind::Flapping => dice.repeated(Fault::Isolate(target), 100..3_000),
+            FaultKind::CrashLoop => dice.repeated(Fault::Crash(FaultTarget::At(agent), Crash::Process), 2..400),
+            FaultKind::Swizzle => dice.swizzle(),
+            FaultKind::PowerLoss if dice.rng.chance(400_000) => dice.loss_of_unsynced(),
+            FaultKind::LateStart => {
+                vec![ScheduledFault {
+                    at: Duration::ZERO,
+                    lasts: rng.millis(DOWN),
+                    fault: Fault::Crash(FaultTarget::At(agent), Crash::Power),
+                }]
             }
             _ => {
                 let (lasts, choices) = dice.of_network(self).or_else(|| dice.of_hosts(self)).expect("each kind is drawn somewhere");
-                let fault = (!choices.is_empty()).then(|| draws.pick(&choices).clone());
-                fault.map(|fault| Strike { at, lasts: draws.millis(lasts), fault }).into_iter().collect()
+                let fault = (!choices.is_empty()).then(|| rng.pick(&choices).clone());
+                fault.map(|fault| ScheduledFault { at, lasts: rng.millis(lasts), fault }).into_iter().collect()
             }
         }
     }
 }
 
 /// The draws of one fault, and whom it may strike.
-struct Dice<'a> {
+struct FaultGenerator<'a> {
     plan: &'a Plan,
     at: Duration,
-    draws: &'a mut Draws,
-    server: Who,
-    agent: Who,
-    aim: Aim,
+    rng: &'a mut Prng,
+    server: HostId,
+    agent: HostId,
+    target: FaultTarget,
 }
 
 /// How long it may last, and the faults to pick one from.
 type Choices = Option<(Range<u64>, Vec<Fault>)>;
 
-impl Dice<'_> {
+impl FaultGenerator<'_> {
     fn number(&mut self, range: Range<u64>) -> u32 {
-        self.draws.within(range) as u32
+        self.rng.within(range) as u32
     }
 
     fn signed(&mut self, most: u64) -> i64 {
-        self.draws.below(2 * most) as i64 - most as i64
+        self.rng.below(2 * most) as i64 - most as i64
     }
 
-    fn of_network(&mut self, kind: Kind) -> Choices {
-        let Dice { server, agent, aim, .. } = *self;
+    fn of_network(&mut self, kind: FaultKind) -> Choices {
+        let FaultGenerator { server, agent, target, .. } = *self;
         Some(match kind {
-            Kind::Partition => {
-                let other = self.shuffled(self.plan.agents()).into_iter().find(|who| *who != server).unwrap_or(server);
-                (CUT, vec![Fault::Isolate(aim), Fault::Isolate(aim), Fault::Split(self.side()), Fault::Unlink(server, other)])
+            FaultKind::Partition => {
+                let other = self.shuffled(self.plan.agents()).into_iter().find(|host| *host != server).unwrap_or(server);
+                (CUT, vec![Fault::Isolate(target), Fault::Isolate(target), Fault::Split(self.side()), Fault::Unlink(server, other)])
             }
-            Kind::Minority => {
+            FaultKind::Minority => {
                 let servers = self.shuffled(self.plan.servers.clone()).into_iter().take(self.plan.servers.len().saturating_sub(3) / 2);
-                (CUT, vec![Fault::Minority(Aim::AtLeaderOr(server), servers.chain(self.plan.clients.first().copied()).collect())])
+                (CUT, vec![Fault::Minority(FaultTarget::AtLeaderOr(server), servers.chain(self.plan.clients.first().copied()).collect())])
             }
-            Kind::OneWay => (CUT, vec![Fault::Deafen(aim), Fault::Mute(aim)]),
-            Kind::Protocol => {
+            FaultKind::OneWay => (CUT, vec![Fault::Deafen(target), Fault::Mute(target)]),
+            FaultKind::Protocol => {
                 let all = [Traffic::Udp, Traffic::Syn, Traffic::Port(8300), Traffic::Port(8300), Traffic::Port(8500)];
-                (CUT, all.map(|traffic| Fault::Block(aim, traffic)).to_vec())
+                (CUT, all.map(|traffic| Fault::Block(target, traffic)).to_vec())
             }
-            Kind::Clog => (CUT, vec![Fault::ClogIn(aim), Fault::ClogOut(aim), Fault::ClogLink(agent, Aim::AtLeaderOr(server))]),
-            Kind::Loss => (SPELL, vec![Fault::Loss(self.number(5_000..300_000))]),
-            Kind::Duplication => (SPELL, vec![Fault::Duplicate(self.number(5_000..500_000))]),
-            Kind::Echo => (SPELL, vec![Fault::Echo(self.number(5_000..500_000))]),
-            Kind::Reordering => (SPELL, vec![Fault::Reorder(self.number(5_000..300_000))]),
-            Kind::Corruption => (SPELL, vec![Fault::Corrupt(self.number(5_000..200_000))]),
-            Kind::Delay => {
-                let from = self.draws.millis(5..60);
-                (CUT, vec![Fault::Slow(from..from + self.draws.millis(5..150))])
+            FaultKind::Clog => {
+                (CUT, vec![Fault::ClogIn(target), Fault::ClogOut(target), Fault::ClogLink(agent, FaultTarget::AtLeaderOr(server))])
             }
-            Kind::Jitter => (CUT, vec![Fault::Jitter(self.draws.millis(2..60)), Fault::HeavyTail(self.draws.millis(200..1_500))]),
-            Kind::Bandwidth => (SPELL, vec![Fault::Bandwidth(self.number(20_000..500_000))]),
-            Kind::Reset => (MOMENT, vec![Fault::Reset(aim), Fault::HalfOpen(aim)]),
+            FaultKind::Loss => (SPELL, vec![Fault::Loss(self.number(5_000..300_000))]),
+            FaultKind::Duplication => (SPELL, vec![Fault::Duplicate(self.number(5_000..500_000))]),
+            FaultKind::Echo => (SPELL, vec![Fault::Echo(self.number(5_000..500_000))]),
+            FaultKind::Reordering => (SPELL, vec![Fault::Reorder(self.number(5_000..300_000))]),
+            FaultKind::Corruption => (SPELL, vec![Fault::Corrupt(self.number(5_000..200_000))]),
+            FaultKind::Delay => {
+                let from = self.rng.millis(5..60);
+                (CUT, vec![Fault::Slow(from..from + self.rng.millis(5..150))])
+            }
+            FaultKind::Jitter => (CUT, vec![Fault::Jitter(self.rng.millis(2..60)), Fault::HeavyTail(self.rng.millis(200..1_500))]),
+            FaultKind::Bandwidth => (SPELL, vec![Fault::Bandwidth(self.number(20_000..500_000))]),
+            FaultKind::Reset => (MOMENT, vec![Fault::Reset(target), Fault::HalfOpen(target)]),
             _ => return None,
         })
     }
 
-    fn of_hosts(&mut self, kind: Kind) -> Choices {
-        let Dice { server, agent, aim, .. } = *self;
+    fn of_hosts(&mut self, kind: FaultKind) -> Choices {
+        let FaultGenerator { server, agent, target, .. } = *self;
         Some(match kind {
-            Kind::ProcessCrash => (DOWN, vec![Fault::Crash(aim, Crash::Process)]),
-            Kind::PowerLoss if self.draws.chance(150_000) => (DOWN, vec![Fault::Blackout(self.plan.servers.clone())]),
-            Kind::PowerLoss => (DOWN, vec![Fault::Crash(aim, Crash::Power)]),
-            Kind::Stop => (DOWN, vec![Fault::Stop(aim)]),
-            Kind::Leave => (SPELL, vec![Fault::Leave(aim)]),
-            Kind::Wipe => (DOWN, vec![Fault::Wipe(aim)]),
-            Kind::Rename => (DOWN, self.plan.clients.iter().copied().map(Fault::Rename).collect()),
-            Kind::Freeze => (100..5_000, vec![Fault::Freeze(aim)]),
-            Kind::LongFreeze => (5_000..60_000, vec![Fault::Freeze(aim)]),
-            Kind::Suspension => (100..5_000, vec![Fault::Suspend(aim)]),
-            Kind::SlowCpu => (SPELL, vec![Fault::SlowCpu(aim, self.number(2..101))]),
-            Kind::Descriptors => (CUT, vec![Fault::NoDescriptors(aim)]),
-            Kind::Clock if self.draws.chance(200_000) => (SPELL, vec![Fault::WallRate(aim, -12), Fault::WallRate(aim, -1_000_000)]),
-            Kind::Clock => (SPELL, vec![Fault::Drift(agent, self.signed(30_000)), Fault::WallStep(aim, self.signed(3_600_000))]),
-            Kind::HighDrift => (SPELL, vec![Fault::Drift(server, 50_000), Fault::Drift(server, -50_000)]),
-            Kind::DiskFull => (SPELL, vec![Fault::FillDisk(aim, 0), Fault::FillDisk(aim, self.draws.below(64 * 1024))]),
-            Kind::DiskErrors => {
-                let share = self.number(10_000..300_000);
-                (DOWN, vec![Fault::SyncErrors(aim, share), Fault::WriteErrors(aim, share), Fault::ReadOnly(aim)])
+            FaultKind::ProcessCrash => (DOWN, vec![Fault::Crash(target, Crash::Process)]),
+            FaultKind::PowerLoss if self.rng.chance(150_000) => (DOWN, vec![Fault::Blackout(self.plan.servers.clone())]),
+            FaultKind::PowerLoss => (DOWN, vec![Fault::Crash(target, Crash::Power)]),
+            FaultKind::Stop => (DOWN, vec![Fault::Stop(target)]),
+            FaultKind::Leave => (SPELL, vec![Fault::Leave(target)]),
+            FaultKind::Wipe => (DOWN, vec![Fault::Wipe(target)]),
+            FaultKind::Rename => (DOWN, self.plan.clients.iter().copied().map(Fault::Rename).collect()),
+            FaultKind::Freeze => (100..5_000, vec![Fault::Freeze(target)]),
+            FaultKind::LongFreeze => (5_000..60_000, vec![Fault::Freeze(target)]),
+            FaultKind::Suspension => (100..5_000, vec![Fault::Suspend(target)]),
+            FaultKind::SlowCpu => (SPELL, vec![Fault::SlowCpu(target, self.number(2..101))]),
+            FaultKind::Descriptors => (CUT, vec![Fault::NoDescriptors(target)]),
+            FaultKind::Clock if self.rng.chance(200_000) => {
+                (SPELL, vec![Fault::WallRate(target, -12), Fault::WallRate(target, -1_000_000)])
             }
-            Kind::SlowDisk if self.draws.chance(300_000) => (1_000..30_000, vec![Fault::StallDisk(aim)]),
-            Kind::SlowDisk => (SPELL, vec![Fault::SlowDisk(aim, self.draws.millis(20..1_000))]),
-            Kind::Transfer => (MOMENT, vec![Fault::TransferLeader(agent)]),
-            Kind::Reload => (MOMENT, vec![Fault::Reload(aim)]),
-            Kind::Removal => (MOMENT, vec![Fault::ForceLeave(agent, server), Fault::RemovePeer(server, agent)]),
-            Kind::Autopilot => (MOMENT, vec![Fault::Autopilot(agent, self.draws.millis(1_000..15_000))]),
-            Kind::Crowd => (500..3_000, Crowd::ALL.map(|crowd| Fault::Crowd(self.number(1..crowd.most_drawn()), crowd, aim)).to_vec()),
+            FaultKind::Clock => (SPELL, vec![Fault::Drift(agent, self.signed(30_000)), Fault::WallStep(target, self.signed(3_600_000))]),
+            FaultKind::HighDrift => (SPELL, vec![Fault::Drift(server, 50_000), Fault::Drift(server, -50_000)]),
+            FaultKind::DiskFull => (SPELL, vec![Fault::FillDisk(target, 0), Fault::FillDisk(target, self.rng.below(64 * 1024))]),
+            FaultKind::DiskErrors => {
+                let share = self.number(10_000..300_000);
+                (DOWN, vec![Fault::SyncErrors(target, share), Fault::WriteErrors(target, share), Fault::ReadOnly(target)])
+            }
+            FaultKind::SlowDisk if self.rng.chance(300_000) => (1_000..30_000, vec![Fault::StallDisk(target)]),
+            FaultKind::SlowDisk => (SPELL, vec![Fault::SlowDisk(target, self.rng.millis(20..1_000))]),
+            FaultKind::Transfer => (MOMENT, vec![Fault::TransferLeader(agent)]),
+            FaultKind::Reload => (MOMENT, vec![Fault::Reload(target)]),
+            FaultKind::Removal => (MOMENT, vec![Fault::ForceLeave(agent, server), Fault::RemovePeer(server, agent)]),
+            FaultKind::Autopilot => (MOMENT, vec![Fault::Autopilot(agent, self.rng.millis(1_000..15_000))]),
+            FaultKind::Crowd => {
+                (500..3_000, Crowd::ALL.map(|crowd| Fault::Crowd(self.number(1..crowd.max_generated()), crowd, target)).to_vec())
+            }
             _ => return None,
         })
     }
 
-    fn shuffled(&mut self, mut hosts: Vec<Who>) -> Vec<Who> {
-        hosts.sort_by_cached_key(|_| self.draws.bits());
+    fn shuffled(&mut self, mut hosts: Vec<HostId>) -> Vec<HostId> {
+        hosts.sort_by_cached_key(|_| self.rng.bits());
         hosts
     }
 
     /// A random part of the agents, neither none nor all of them.
-    fn side(&mut self) -> Vec<Who> {
+    fn side(&mut self) -> Vec<HostId> {
         let agents = self.plan.agents();
-        let side: Vec<Who> = agents.iter().copied().filter(|_| self.draws.chance(500_000)).collect();
+        let side: Vec<HostId> = agents.iter().copied().filter(|_| self.rng.chance(500_000)).collect();
         if side.is_empty() || side.len() == agents.len() { vec![self.agent] } else { side }
     }
 
     /// A bridge or a ring. A ring of three would cut nothing, so it is left open.
-    fn unlinked(&mut self, kind: Kind) -> Vec<Strike> {
-        let (servers, lasts) = (self.shuffled(self.plan.servers.clone()), self.draws.millis(CUT));
+    fn unlinked(&mut self, kind: FaultKind) -> Vec<ScheduledFault> {
+        let (servers, lasts) = (self.shuffled(self.plan.servers.clone()), self.rng.millis(CUT));
         let count = servers.len();
         let is_cut = |(a, b): &(usize, usize)| match kind {
-            Kind::Ring if count > 3 => b - a > 1 && b - a < count - 1,
+            FaultKind::Ring if count > 3 => b - a > 1 && b - a < count - 1,
             _ => *a < count / 2 && *b > count / 2,
         };
         let pairs = (0..count).flat_map(|b| (0..b).map(move |a| (a, b))).filter(is_cut);
-        pairs.map(|(a, b)| Strike { at: self.at, lasts, fault: Fault::Unlink(servers[a], servers[b]) }).collect()
+        pairs.map(|(a, b)| ScheduledFault { at: self.at, lasts, fault: Fault::Unlink(servers[a], servers[b]) }).collect()
     }
 
-    fn repeated(&mut self, fault: Fault, phase: Range<u64>) -> Vec<Strike> {
-        let times = self.draws.within(3..8);
+    fn repeated(&mut self, fault: Fault, phase: Range<u64>) -> Vec<ScheduledFault> {
+        let times = self.rng.within(3..8);
         let once = |_| {
-            let strike = Strike { at: self.at, lasts: self.draws.millis(phase.clone()), fault: fault.clone() };
-            self.at += strike.lasts + self.draws.millis(phase.clone());
-            strike
+            let scheduled = ScheduledFault { at: self.at, lasts: self.rng.millis(phase.clone()), fault: fault.clone() };
+            self.at += scheduled.lasts + self.rng.millis(phase.clone());
+            scheduled
         };
         (0..times).map(once).collect()
     }
 
     /// A sync takes a few milliseconds, so a power loss seldom finds anything to tear. Here the disk hangs before it.
-    fn loss_of_unsynced(&mut self) -> Vec<Strike> {
-        let (at, hangs) = (self.at, self.draws.millis(100..1_500));
-        let stall = Strike { at, lasts: hangs + Duration::from_millis(1), fault: Fault::StallDisk(self.aim) };
-        vec![stall, Strike { at: at + hangs, lasts: self.draws.millis(DOWN), fault: Fault::Crash(self.aim, Crash::Power) }]
+    fn loss_of_unsynced(&mut self) -> Vec<ScheduledFault> {
+        let (at, hangs) = (self.at, self.rng.millis(100..1_500));
+        let stall = ScheduledFault { at, lasts: hangs + Duration::from_millis(1), fault: Fault::StallDisk(self.target) };
+        vec![stall, ScheduledFault { at: at + hangs, lasts: self.rng.millis(DOWN), fault: Fault::Crash(self.target, Crash::Power) }]
     }
 
-    fn swizzle(&mut self) -> Vec<Strike> {
+    fn swizzle(&mut self) -> Vec<ScheduledFault> {
         let side = self.side();
-        let clog = |who| {
-            let (from, to) = (self.draws.millis(0..3_000), self.draws.millis(3_000..6_000));
-            [Fault::ClogIn, Fault::ClogOut].map(|way| Strike { at: self.at + from, lasts: to - from, fault: way(Aim::At(who)) })
+        let clog = |host| {
+            let (from, to) = (self.rng.millis(0..3_000), self.rng.millis(3_000..6_000));
+            [Fault::ClogIn, Fault::ClogOut].map(|way| ScheduledFault {
+                at: self.at + from,
+                lasts: to - from,
+                fault: way(FaultTarget::At(host)),
+            })
         };
         side.into_iter().flat_map(clog).collect()
     }

@@ -1,9 +1,9 @@
 //! A plan as text: one statement a line. `docs/plans.md` describes it.
 
-use super::{Plan, Program, Step, Storm, Strike, agent_config, rules};
+use super::{FaultProfile, Plan, Program, ScheduledFault, Step, agent_config, rules};
 use crate::plan::planted::Planted;
 use crate::plan::rare;
-use crate::record::syntax::{Line, Words};
+use crate::record::syntax::{Line, PlanSyntax};
 use std::fmt;
 use std::io::Read;
 use std::path::Path;
@@ -15,7 +15,7 @@ const MAX_BYTES: u64 = 64 << 20;
 const SINGLE: [&str; 11] = ["scenario", "seed", "plant", "breaks", "latency", "protection", "rare", "servers", "clients", "users", "storm"];
 
 /// Resolves the name of a scenario to its static name and its fault profile, or to an error message.
-pub type FindScenario = fn(&str) -> Result<(&'static str, Option<&'static Storm>), String>;
+pub type FindScenario = fn(&str) -> Result<(&'static str, Option<&'static FaultProfile>), String>;
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -31,12 +31,12 @@ impl fmt::Display for Plan {
         }
         writeln!(f, "\nservers {}\nclients {}\nusers {}", self.servers.words(), self.clients.words(), self.users.words())?;
         self.links.iter().try_for_each(|((one, other), link)| writeln!(f, "link {one} {other} {}", link.words()))?;
-        for (who, settings) in &self.agent_settings {
-            settings.iter().try_for_each(|(key, value)| writeln!(f, "set-on {who} {key} {value}"))?;
+        for (host, settings) in &self.agent_settings {
+            settings.iter().try_for_each(|(key, value)| writeln!(f, "set-on {host} {key} {value}"))?;
         }
-        self.drifts.iter().try_for_each(|(who, ppm)| writeln!(f, "drift {who} {ppm} ppm"))?;
+        self.drifts.iter().try_for_each(|(host, ppm)| writeln!(f, "drift {host} {ppm} ppm"))?;
         writeln!(f, "\nstorm {}", self.storm.words())?;
-        for Strike { at, lasts, fault } in &self.strikes {
+        for ScheduledFault { at, lasts, fault } in &self.scheduled_faults {
             writeln!(f, "fault {} for {} {}", at.words(), lasts.words(), fault.words())?;
         }
         for Program { number, machine, job, steps } in &self.programs {
@@ -61,8 +61,8 @@ impl Plan {
 
     /// Writes a file, and the folders above it.
     pub fn save(&self, path: &Path) -> Result<(), String> {
-        let folder = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-        folder.and_then(|()| std::fs::write(path, self.to_string())).map_err(|e| format!("cannot write {}: {e}", path.display()))
+        let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+        directory.and_then(|()| std::fs::write(path, self.to_string())).map_err(|e| format!("cannot write {}: {e}", path.display()))
     }
 
     /// Reads a text. An error is the number of a line and the rule that it breaks.
@@ -71,7 +71,7 @@ impl Plan {
         let mut lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
         let (first, head) = lines.next().unwrap_or((1, ""));
         let name = without_comment(head).strip_prefix("scenario").ok_or("a plan must begin with `scenario NAME`".to_owned());
-        let (scenario, storm) = name.and_then(|name| find(name.trim())).map_err(|rule| (first, rule))?;
+        let (scenario, profile) = name.and_then(|name| find(name.trim())).map_err(|rule| (first, rule))?;
         let mut plan = Plan::empty(scenario, 0);
         let notes = text.lines().map_while(|line| line.strip_prefix('#'));
         plan.notes = notes.map(|note| note.strip_prefix(' ').unwrap_or(note).to_owned()).collect();
@@ -81,17 +81,17 @@ impl Plan {
             if let Some(earlier) = single.insert(word, number).filter(|_| SINGLE.contains(&word)) {
                 return Err((number, format!("`{word}` must stand once, and stands in line {earlier} too")));
             }
-            plan.statement(storm, word, rest.trim()).map_err(|rule| (number, rule))?;
+            plan.statement(profile, word, rest.trim()).map_err(|rule| (number, rule))?;
         }
-        if storm.is_some() && (plan.servers.is_empty() || plan.users.is_empty()) {
+        if profile.is_some() && (plan.servers.is_empty() || plan.users.is_empty()) {
             return Err((first, format!("a plan of {} must name `servers` and `users`, at least one of each", plan.scenario)));
         }
-        plan.strikes.sort_by_key(|strike| strike.at);
+        plan.scheduled_faults.sort_by_key(|scheduled| scheduled.at);
         plan.programs.iter_mut().for_each(|program| program.steps.sort_by_key(|step| step.at));
         Ok(plan)
     }
 
-    fn statement(&mut self, storm: Option<&Storm>, word: &str, rest: &str) -> Result<(), String> {
+    fn statement(&mut self, profile: Option<&FaultProfile>, word: &str, rest: &str) -> Result<(), String> {
         let line = &mut Line::new(without_comment(rest));
         match word {
             "seed" => self.seed = line.read()?,
@@ -101,24 +101,24 @@ impl Plan {
             "protection" => self.protection = line.read()?,
             "rare" => self.rare = line.read::<Vec<Arc<str>>>()?.iter().map(|name| rare::find(name)).collect::<Result<_, _>>()?,
             "set" => return set(&mut self.settings, rest),
-            "set-on" if storm.is_some() => {
-                let who = rules::agent(self, line.read()?)?;
+            "set-on" if profile.is_some() => {
+                let host = rules::agent(self, line.read()?)?;
                 return set(
-                    self.agent_settings.entry(who).or_default(),
+                    self.agent_settings.entry(host).or_default(),
                     rest.split_once(char::is_whitespace).map_or("", |(_, rest)| rest.trim()),
                 );
             }
             "servers" | "clients" | "users" | "link" | "set-on" | "drift" | "storm" | "fault" | "program" | "at" => {
                 let script =
                     || format!("`{word}` cannot stand here: {} has a script that decides nodes, faults and programs", self.scenario);
-                self.statement_of_storm(storm.ok_or_else(script)?, word, line)?;
+                self.statement_of_profile(profile.ok_or_else(script)?, word, line)?;
             }
             _ => return Err(format!("{word:?} must be a statement: {}, set, set-on, link, drift, fault, program, at", SINGLE.join(", "))),
         }
         line.end()
     }
 
-    fn statement_of_storm(&mut self, storm: &Storm, word: &str, line: &mut Line<'_>) -> Result<(), String> {
+    fn statement_of_profile(&mut self, profile: &FaultProfile, word: &str, line: &mut Line<'_>) -> Result<(), String> {
         match word {
             "servers" => self.servers = rules::new_machines(self, line.read()?)?,
             "clients" => self.clients = rules::new_machines(self, line.read()?)?,
@@ -132,25 +132,26 @@ impl Plan {
                 self.links.insert((one.min(other), one.max(other)), rules::link(line.read()?)?);
             }
             "drift" => {
-                let (who, ppm, ()) = (line.read()?, line.read()?, line.expect("ppm")?);
-                rules::drift(self, who, ppm)?;
-                self.drifts.push((who, ppm));
+                let (host, ppm, ()) = (line.read()?, line.read()?, line.expect("ppm")?);
+                rules::drift(self, host, ppm)?;
+                self.drifts.push((host, ppm));
             }
             "fault" => {
-                let strike = Strike { at: line.read()?, lasts: line.expect("for").and_then(|()| line.read())?, fault: line.read()? };
-                rules::strike(self, storm, &strike)?;
-                self.strikes.push(strike);
+                let scheduled =
+                    ScheduledFault { at: line.read()?, lasts: line.expect("for").and_then(|()| line.read())?, fault: line.read()? };
+                rules::scheduled_fault(self, profile, &scheduled)?;
+                self.scheduled_faults.push(scheduled);
             }
             "program" => {
                 let (number, (), machine) = (line.read()?, line.expect("on")?, line.read()?);
                 let program = Program { number, machine, job: line.read()?, steps: Vec::new() };
-                rules::program(self, storm, &program)?;
+                rules::program(self, profile, &program)?;
                 self.programs.push(program);
             }
             _ => {
                 let step = Step { at: line.read()?, agent: line.read()?, op: line.read()? };
                 let last = self.programs.len().checked_sub(1).ok_or("an operation must stand below a `program`")?;
-                rules::step(self, storm, &self.programs[last].job, &step)?;
+                rules::step(self, profile, &self.programs[last].job, &step)?;
                 self.programs[last].steps.push(step);
             }
         }

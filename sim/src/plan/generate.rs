@@ -1,13 +1,13 @@
 //! How a seed becomes a plan.
 
-use super::{Job, Op, Plan, Program, Protection, Step, Strike};
-use crate::plan::fault_kind::Kind;
-use crate::plan::overrides::{Logs, Slant};
+use super::{Job, Op, Plan, Program, Protection, ScheduledFault, Step};
+use crate::plan::fault_kind::FaultKind;
+use crate::plan::overrides::{Logs, ScenarioOverrides};
 use crate::plan::rare;
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::fault::Fault;
-use crate::record::prng::Draws;
-use crate::world::Link;
+use crate::record::prng::Prng;
+use crate::world::LinkConfig;
 use serde_json::json;
 use std::ops::Range;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const SETTLING: Duration = Duration::from_secs(3);
 
 /// What the plans of a scenario with drawn faults are like.
 #[derive(Debug)]
-pub struct Storm {
+pub struct FaultProfile {
     /// How long faults strike.
     pub lasts: Duration,
     /// How long work goes on after that.
@@ -31,110 +31,113 @@ pub struct Storm {
     /// Pause of a lane between two of its faults, in milliseconds.
     pub pause: Range<u64>,
     /// The kinds of faults that its judges know, in groups. Those of the first group are the most likely.
-    pub kinds: &'static [&'static [Kind]],
+    pub kinds: &'static [&'static [FaultKind]],
     /// Its kinds of programs.
     pub jobs: &'static [&'static str],
     /// What the keys of its operations begin with.
     pub prefix: &'static str,
     /// Draws the programs, and whatever else is the scenario's own.
-    pub finish: fn(&mut Plan, &Slant),
+    pub finish: fn(&mut Plan, &ScenarioOverrides),
 }
 
 impl Plan {
     /// The plan of `seed`. Without a storm, all but the agents' settings is left to the scenario's script.
-    pub fn draw(scenario: &'static str, seed: u64, storm: Option<&Storm>, slant: &Slant) -> Plan {
+    pub fn generate(scenario: &'static str, seed: u64, profile: Option<&FaultProfile>, overrides: &ScenarioOverrides) -> Plan {
         let mut plan = Plan::empty(scenario, seed);
-        let is_on = |what: &Protection| Draws::new(seed, what.word(), 0).chance(500_000);
+        let is_on = |what: &Protection| Prng::new(seed, what.word(), 0).chance(500_000);
         plan.protection = [Protection::GossipKey, Protection::Tls, Protection::Acls].into_iter().filter(is_on).collect();
-        plan.draw_logs(slant.logs);
-        if let Some(storm) = storm {
-            plan.storm = storm.lasts;
-            plan.rare = rare::draw(seed);
-            plan.draw_nodes(slant.servers, storm.clients);
-            plan.draw_faults(storm, slant);
-            (storm.finish)(&mut plan, slant);
+        plan.generate_logs(overrides.logs);
+        if let Some(profile) = profile {
+            plan.storm = profile.lasts;
+            plan.rare = rare::generate(seed);
+            plan.generate_nodes(overrides.servers, profile.clients);
+            plan.generate_faults(profile, overrides);
+            (profile.finish)(&mut plan, overrides);
         }
         plan
     }
 
-    fn draw_logs(&mut self, logs: Logs) {
+    fn generate_logs(&mut self, logs: Logs) {
         let settings = [
             ("raft_snapshot_threshold", [json!(32), json!(200), json!(16_384)], json!(16)),
             ("raft_snapshot_interval", [json!("500ms"), json!("3s"), json!("30s")], json!("500ms")),
             ("raft_trailing_logs", [json!(8), json!(100), json!(10_240)], json!(4)),
         ];
         for (key, drawn, short) in settings {
-            let value = if logs == Logs::Short { short } else { Draws::new(self.seed, key, 0).pick(&drawn).clone() };
+            let value = if logs == Logs::Short { short } else { Prng::new(self.seed, key, 0).pick(&drawn).clone() };
             self.settings.insert(key.to_owned(), value);
         }
     }
 
     /// Draws machines, and the latency between them.
-    pub fn draw_nodes(&mut self, servers: Option<u8>, fewest_clients: u8) {
-        let mut draws = Draws::new(self.seed, "shape", 0);
-        self.servers = (1..=servers.unwrap_or(*draws.pick(&[3, 3, 5]))).map(Who).collect();
-        self.clients = (0..draws.within(fewest_clients.into()..6) as u8).map(|n| Who(FIRST_CLIENT + n)).collect();
-        self.users = (0..draws.within(2..6) as u8).map(|n| Who(FIRST_USER + n)).collect();
-        self.latency = Duration::from_micros(100)..Duration::from_micros(draws.within(500..5_000));
+    pub fn generate_nodes(&mut self, servers: Option<u8>, min_clients: u8) {
+        let mut rng = Prng::new(self.seed, "shape", 0);
+        self.servers = (1..=servers.unwrap_or(*rng.pick(&[3, 3, 5]))).map(HostId).collect();
+        self.clients = (0..rng.within(min_clients.into()..6) as u8).map(|n| HostId(FIRST_CLIENT + n)).collect();
+        self.users = (0..rng.within(2..6) as u8).map(|n| HostId(FIRST_USER + n)).collect();
+        self.latency = Duration::from_micros(100)..Duration::from_micros(rng.within(500..5_000));
     }
 
     /// Draws a link between each two agents. Half of them are at the limit, since that is where deadlines break.
-    pub fn draw_links(&mut self, max_round_trip: Duration, are_narrow: bool) {
+    pub fn generate_links(&mut self, max_round_trip: Duration, are_narrow: bool) {
         let agents = self.agents();
         for (one, other) in agents.iter().flat_map(|one| agents.iter().filter(move |other| one < other).map(move |other| (*one, *other))) {
-            let mut draws = Draws::new(self.seed, "link", u64::from(one.0) << 8 | u64::from(other.0));
+            let mut rng = Prng::new(self.seed, "link", u64::from(one.0) << 8 | u64::from(other.0));
             let limit = max_round_trip.as_millis() as u64;
-            let round_trip = if draws.chance(500_000) { max_round_trip } else { draws.millis(0..limit.max(1)) };
-            let megabits = if are_narrow { *draws.pick(&[1, 1, 2, 5, 10, 100]) } else { 1_000 };
-            let link = Link { round_trip, bandwidth: megabits * Link::MIN_BANDWIDTH, queue: draws.millis(50..1_000) };
+            let round_trip = if rng.chance(500_000) { max_round_trip } else { rng.millis(0..limit.max(1)) };
+            let megabits = if are_narrow { *rng.pick(&[1, 1, 2, 5, 10, 100]) } else { 1_000 };
+            let link = LinkConfig { round_trip, bandwidth: megabits * LinkConfig::MIN_BANDWIDTH, queue: rng.millis(50..1_000) };
             self.links.insert((one, other), link);
         }
     }
 
     /// Draws for each agent apart the settings on which a safety argument or a deadline rests.
-    pub fn draw_agent_settings(&mut self) {
-        for who in self.agents() {
-            let mut draws = Draws::new(self.seed, "agent-settings", who.0.into());
-            let performance = json!({"raft_multiplier": draws.pick(&[1, 5, 6, 10]), "rpc_hold_timeout": draws.pick(&["7s", "7s", "9s"])});
-            let max_query_time = json!(draws.pick(&["10m", "10m", "30s"]));
+    pub fn generate_agent_settings(&mut self) {
+        for host in self.agents() {
+            let mut rng = Prng::new(self.seed, "agent-settings", host.0.into());
+            let performance = json!({"raft_multiplier": rng.pick(&[1, 5, 6, 10]), "rpc_hold_timeout": rng.pick(&["7s", "7s", "9s"])});
+            let max_query_time = json!(rng.pick(&["10m", "10m", "30s"]));
             let settings = [("performance".to_owned(), performance), ("max_query_time".to_owned(), max_query_time)];
-            self.agent_settings.insert(who, settings.into_iter().collect());
+            self.agent_settings.insert(host, settings.into_iter().collect());
         }
     }
 
     /// Two lanes of faults, each with pauses, so that some overlap and the cluster breathes now and then.
-    fn draw_faults(&mut self, storm: &Storm, slant: &Slant) {
-        let kinds = if slant.kinds.is_empty() { draw_kinds(self.seed, storm.kinds) } else { slant.kinds.to_vec() };
-        if kinds.contains(&Kind::Clock) && !slant.without.contains(&Kind::Clock) {
+    fn generate_faults(&mut self, profile: &FaultProfile, overrides: &ScenarioOverrides) {
+        let kinds = if overrides.kinds.is_empty() { generate_kinds(self.seed, profile.kinds) } else { overrides.kinds.to_vec() };
+        if kinds.contains(&FaultKind::Clock) && !overrides.without.contains(&FaultKind::Clock) {
             // Up to 1 % fast or slow: inside the 5 % that leases allow for.
-            let drift = |who: Who| (who, Draws::new(self.seed, "drift", who.0.into()).below(20_000) as i64 - 10_000);
+            let drift = |host: HostId| (host, Prng::new(self.seed, "drift", host.0.into()).below(20_000) as i64 - 10_000);
             self.drifts = self.agents().into_iter().chain(self.users.iter().copied()).map(drift).collect();
         }
         for lane in (0..2).filter(|_| !kinds.is_empty()) {
-            let lane = Draws::new(self.seed, "faults", lane);
+            let lane = Prng::new(self.seed, "faults", lane);
             let (mut at, mut number) = (SETTLING + lane.of(0).millis(0..2_000), 0);
             while at < self.storm {
                 number += 1;
-                let mut draws = lane.of(number);
-                let kind = *draws.pick(&kinds);
-                let strikes = kind.draw(self, at, &mut draws);
-                at = strikes.iter().map(|strike| strike.at + strike.lasts).fold(at, Duration::max) + draws.millis(storm.pause.clone());
+                let mut rng = lane.of(number);
+                let kind = *rng.pick(&kinds);
+                let scheduled_faults = kind.generate(self, at, &mut rng);
+                at = scheduled_faults.iter().map(|scheduled| scheduled.at + scheduled.lasts).fold(at, Duration::max)
+                    + rng.millis(profile.pause.clone());
                 // What is left out keeps its place in the lane, so that the other faults stay where they were.
-                for strike in strikes.into_iter().filter(|strike| strike.at < storm.lasts && !slant.without.contains(&kind)) {
-                    self.add_if_survivable(Strike { lasts: strike.lasts.min(self.storm - strike.at), ..strike });
+                for scheduled in
+                    scheduled_faults.into_iter().filter(|scheduled| scheduled.at < profile.lasts && !overrides.without.contains(&kind))
+                {
+                    self.add_if_survivable(ScheduledFault { lasts: scheduled.lasts.min(self.storm - scheduled.at), ..scheduled });
                 }
             }
         }
-        self.strikes.sort_by_key(|strike| strike.at);
+        self.scheduled_faults.sort_by_key(|scheduled| scheduled.at);
     }
 
     /// A cluster that loses one server's disk, and another server's disk or vote, may lose its majority for good.
-    fn add_if_survivable(&mut self, strike: Strike) {
-        let takes_server = |fault: &Fault| fault.takes_a_seat() && fault.hosts(None).iter().any(|who| self.servers.contains(who));
+    fn add_if_survivable(&mut self, scheduled: ScheduledFault) {
+        let takes_server = |fault: &Fault| fault.removes_voter() && fault.hosts(None).iter().any(|host| self.servers.contains(host));
         let wipes = |fault: &Fault| matches!(fault, Fault::Wipe(_));
-        let clashes = |other: &Strike| takes_server(&other.fault) && (wipes(&other.fault) || wipes(&strike.fault));
-        if !takes_server(&strike.fault) || !self.strikes.iter().any(clashes) {
-            self.strikes.push(strike);
+        let clashes = |other: &ScheduledFault| takes_server(&other.fault) && (wipes(&other.fault) || wipes(&scheduled.fault));
+        if !takes_server(&scheduled.fault) || !self.scheduled_faults.iter().any(clashes) {
+            self.scheduled_faults.push(scheduled);
         }
     }
 
@@ -145,26 +148,26 @@ impl Plan {
     }
 
     /// Adds a program whose operations `op` draws one by one.
-    pub fn draw_program(&mut self, job: Job, stints: &Stints, mut op: impl FnMut(&mut Draws) -> Op) {
-        let (agents, all) = (self.agents(), Draws::new(self.seed, "operations", self.programs.len() as u64));
+    pub fn generate_program(&mut self, job: Job, pacing: &Pacing, mut op: impl FnMut(&mut Prng) -> Op) {
+        let (agents, all) = (self.agents(), Prng::new(self.seed, "operations", self.programs.len() as u64));
         let (mut steps, mut at, mut agent, mut moves_at) = (Vec::new(), Duration::ZERO, agents[0], Duration::ZERO);
         loop {
-            let mut draws = all.of(steps.len() as u64);
-            at += draws.millis(stints.think.clone());
-            if at >= stints.until {
+            let mut rng = all.of(steps.len() as u64);
+            at += rng.millis(pacing.think.clone());
+            if at >= pacing.until {
                 return self.add_program(job, steps);
             }
             if at >= moves_at {
-                (agent, moves_at) = (*draws.pick(&agents), at + draws.millis(200..4_000));
+                (agent, moves_at) = (*rng.pick(&agents), at + rng.millis(200..4_000));
             }
-            steps.push(Step { at, agent, op: op(&mut draws) });
+            steps.push(Step { at, agent, op: op(&mut rng) });
         }
     }
 }
 
 /// The pace of a program that stays with one agent for a few seconds, and then goes to another.
 #[derive(Debug, Clone)]
-pub struct Stints {
+pub struct Pacing {
     /// Time between two operations, in milliseconds.
     pub think: Range<u64>,
     /// When it stops.
@@ -173,12 +176,12 @@ pub struct Stints {
 
 /// One seed in ten is without faults, and one in ten has one kind. The others have a random part of the kinds, since
 /// faults hide one another (swarm testing).
-fn draw_kinds(seed: u64, groups: &[&[Kind]]) -> Vec<Kind> {
-    let (mut draws, all) = (Draws::new(seed, "kinds", 0), groups.concat());
-    let is_on = |kind: &Kind| Draws::new(seed, kind.word(), 0).chance(if groups[0].contains(kind) { 500_000 } else { 150_000 });
-    match draws.below(10) {
+fn generate_kinds(seed: u64, groups: &[&[FaultKind]]) -> Vec<FaultKind> {
+    let (mut rng, all) = (Prng::new(seed, "kinds", 0), groups.concat());
+    let is_on = |kind: &FaultKind| Prng::new(seed, kind.word(), 0).chance(if groups[0].contains(kind) { 500_000 } else { 150_000 });
+    match rng.below(10) {
         0 => Vec::new(),
-        1 if !all.is_empty() => vec![*draws.pick(&all)],
+        1 if !all.is_empty() => vec![*rng.pick(&all)],
         _ => all.into_iter().filter(is_on).collect(),
     }
 }

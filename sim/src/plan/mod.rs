@@ -16,21 +16,21 @@ mod rules;
 mod schedule;
 
 pub use file::FindScenario;
-pub use generate::{Stints, Storm};
+pub use generate::{FaultProfile, Pacing};
 pub use program::{Job, Op, Program, SessionEnd, Step};
 pub use schedule::Schedule;
 
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::fault::Fault;
 use crate::record::syntax::words;
-use crate::world::{Climate, Link};
+use crate::world::{LinkConfig, NetworkConfig};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
 /// A fault and its time, counted from the start of the run.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Strike {
+pub struct ScheduledFault {
     /// When it begins.
     pub at: Duration,
     /// How long it lasts.
@@ -66,29 +66,29 @@ pub struct Plan {
     /// The invariant that it is known to break.
     pub breaks: Option<String>,
     /// Server agents. None if the scenario has a script, which sets up its own.
-    pub servers: Vec<Who>,
+    pub servers: Vec<HostId>,
     /// Client agents.
-    pub clients: Vec<Who>,
+    pub clients: Vec<HostId>,
     /// Machines whose programs use the cluster.
-    pub users: Vec<Who>,
+    pub users: Vec<HostId>,
     /// One-way latency without faults.
     pub latency: Range<Duration>,
     /// The links that are not those of a LAN, by their hosts, the lower first.
-    pub links: BTreeMap<(Who, Who), Link>,
+    pub links: BTreeMap<(HostId, HostId), LinkConfig>,
     /// Clock drift of machines, in parts per million.
-    pub drifts: Vec<(Who, i64)>,
+    pub drifts: Vec<(HostId, i64)>,
     /// What guards the cluster.
     pub protection: Vec<Protection>,
     /// Keys of every agent's configuration.
     pub settings: serde_json::Map<String, serde_json::Value>,
     /// Keys that single agents have instead, as during a rolling change.
-    pub agent_settings: BTreeMap<Who, serde_json::Map<String, serde_json::Value>>,
+    pub agent_settings: BTreeMap<HostId, serde_json::Map<String, serde_json::Value>>,
     /// The rare turns of the product that are made likely.
     pub rare: Vec<&'static str>,
     /// How long faults may strike. Work goes on for a while after it.
     pub storm: Duration,
     /// The faults, by their begin.
-    pub strikes: Vec<Strike>,
+    pub scheduled_faults: Vec<ScheduledFault>,
     /// Who uses the cluster, and how.
     pub programs: Vec<Program>,
 }
@@ -105,7 +105,7 @@ impl Plan {
             servers: Vec::new(),
             clients: Vec::new(),
             users: Vec::new(),
-            latency: Climate::calm().latency,
+            latency: NetworkConfig::healthy().latency,
             links: BTreeMap::new(),
             drifts: Vec::new(),
             protection: Vec::new(),
@@ -113,13 +113,13 @@ impl Plan {
             agent_settings: BTreeMap::new(),
             rare: Vec::new(),
             storm: Duration::ZERO,
-            strikes: Vec::new(),
+            scheduled_faults: Vec::new(),
             programs: Vec::new(),
         }
     }
 
     /// Every agent's machine.
-    pub fn agents(&self) -> Vec<Who> {
+    pub fn agents(&self) -> Vec<HostId> {
         self.servers.iter().chain(&self.clients).copied().collect()
     }
 
@@ -144,7 +144,7 @@ impl Plan {
         if self.is_scripted() {
             return "nodes, faults and operations are those of its script".to_owned();
         }
-        let (agents, faults, programs) = (self.agents().len(), self.strikes.len(), self.programs.len());
+        let (agents, faults, programs) = (self.agents().len(), self.scheduled_faults.len(), self.programs.len());
         format!("agents {agents}, faults {faults}, programs {programs}, operations {}", self.steps().count())
     }
 }

@@ -1,16 +1,16 @@
 //! What a scenario asks of its runs beyond what their seeds draw.
 
-use crate::plan::fault_kind::Kind;
+use crate::plan::fault_kind::FaultKind;
 
 /// A slant, the same in all runs of a scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Slant {
+pub struct ScenarioOverrides {
     /// How many servers there are; `None`: as drawn.
     pub servers: Option<u8>,
     /// The kinds of faults; none: as drawn.
-    pub kinds: &'static [Kind],
+    pub kinds: &'static [FaultKind],
     /// Kinds that are drawn, and then left out.
-    pub without: &'static [Kind],
+    pub without: &'static [FaultKind],
     /// How servers handle their logs.
     pub logs: Logs,
 }
@@ -25,12 +25,12 @@ pub enum Logs {
     Short,
 }
 
-impl Slant {
+impl ScenarioOverrides {
     /// All as drawn.
-    pub const NONE: Slant = Slant { servers: None, kinds: &[], without: &[], logs: Logs::Drawn };
+    pub const NONE: ScenarioOverrides = ScenarioOverrides { servers: None, kinds: &[], without: &[], logs: Logs::Drawn };
 
     /// Only these kinds of faults.
-    pub const fn only(kinds: &'static [Kind]) -> Slant {
-        Slant { kinds, ..Slant::NONE }
+    pub const fn only(kinds: &'static [FaultKind]) -> ScenarioOverrides {
+        ScenarioOverrides { kinds, ..ScenarioOverrides::NONE }
     }
 }

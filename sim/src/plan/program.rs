@@ -1,7 +1,7 @@
 //! The programs of a plan, and their operations.
 
-use crate::plan::catalog::{Manner, Probe, Staleness, Subject};
-use crate::record::Who;
+use crate::plan::catalog::{EndpointBehavior, Probe, Staleness, Subject};
+use crate::record::HostId;
 use crate::record::syntax::words;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ pub struct Program {
     /// From 1. It keeps its number, and with it its draws, when others are taken out.
     pub number: u32,
     /// Where it runs.
-    pub machine: Who,
+    pub machine: HostId,
     /// What kind of program it is.
     pub job: Job,
     /// What it does, in the order of time.
@@ -25,7 +25,7 @@ pub struct Step {
     /// When it is due, counted from the start of the run.
     pub at: Duration,
     /// The agent that is asked.
-    pub agent: Who,
+    pub agent: HostId,
     /// What is done.
     pub op: Op,
 }
@@ -40,7 +40,7 @@ pub enum Job {
     /// Follows the changes below a prefix.
     Follower(Arc<str>),
     /// Waits at this agent for a key that nobody writes.
-    Waiter(Who),
+    Waiter(HostId),
     /// Saves and restores archives.
     Keeper,
     /// Takes locks and works under them.
@@ -50,17 +50,17 @@ pub enum Job {
     /// Keeps a key with this TTL alive.
     Beacon(Duration),
     /// An instance: its ID, its service, its agent and its check.
-    Instance(Arc<str>, Arc<str>, Who, Probe),
+    Instance(Arc<str>, Arc<str>, HostId, Probe),
     /// Writes external nodes to the catalog.
     Meddler,
     /// Watches the catalog at an agent, by blocking queries that wait so long. With zero it polls.
-    Watcher(Subject, Who, Staleness, Duration),
+    Watcher(Subject, HostId, Staleness, Duration),
     /// Finds instances by DNS at this agent.
-    Resolver(Who),
+    Resolver(HostId),
 }
 
 words!(Job, "a kind of program";
-    "user" => User(patience "patience"), "writer" => Writer, "follower" => Follower(prefix), "waiter" => Waiter(agent),
+    "user" => User(timeout "patience"), "writer" => Writer, "follower" => Follower(prefix), "waiter" => Waiter(agent),
     "keeper" => Keeper, "contender" => Contender, "tuple" => Tuple, "beacon" => Beacon(ttl "ttl"),
     "instance" => Instance(id "of", service "at", agent, probe), "meddler" => Meddler,
     "watcher" => Watcher(subject "at", agent, staleness, wait "wait"), "resolver" => Resolver(agent),
@@ -139,7 +139,7 @@ pub enum Op {
     /// Puts it back.
     MaintenanceOff,
     /// Its endpoint answers in this manner for so long. One with a TTL falls silent.
-    Fail(Manner, Duration),
+    Fail(EndpointBehavior, Duration),
     /// Somebody takes it out of the catalog, past its agent.
     RemoveFromCatalog,
     /// Writes the external node of this number, with a passing check.
@@ -158,7 +158,7 @@ words!(Op, "an operation";
     "save" => Save, "save-stale" => SaveStale, "restore" => Restore, "restore-damaged" => RestoreDamaged,
     "lock" => Lock(lock "ttl", ttl "lock-delay", delay, end), "keep-alive" => KeepAlive,
     "register" => Register(tag), "deregister" => Deregister, "maintenance-on" => MaintenanceOn, "maintenance-off" => MaintenanceOff,
-    "fail" => Fail(manner "for", lasts), "remove-from-catalog" => RemoveFromCatalog,
+    "fail" => Fail(behavior "for", lasts), "remove-from-catalog" => RemoveFromCatalog,
     "external-passing" => ExternalPassing(node), "external-critical" => ExternalCritical(node), "external-gone" => ExternalGone(node),
 );
 

@@ -1,6 +1,6 @@
 //! Rare places of the product, and the turns that bring runs there on purpose, as FoundationDB's BUGGIFY does.
 
-use crate::record::prng::Draws;
+use crate::record::prng::Prng;
 use std::ops::Range;
 
 /// Places that a run can make likely, mostly by a small bound: the name, and what happens there.
@@ -44,8 +44,8 @@ pub const PLACES: &[(&str, &str)] = &[
 pub const RUNS: (&[&str], Range<u64>) = (&["catalog", "changes", "locks", "chaos"], 0..200);
 
 /// The turns of a seed: each in one run of four.
-pub fn draw(seed: u64) -> Vec<&'static str> {
-    TURNS.iter().map(|(name, _)| *name).filter(|name| Draws::new(seed, name, 0).chance(250_000)).collect()
+pub fn generate(seed: u64) -> Vec<&'static str> {
+    TURNS.iter().map(|(name, _)| *name).filter(|name| Prng::new(seed, name, 0).chance(250_000)).collect()
 }
 
 /// The turn called `name`.

@@ -1,61 +1,61 @@
 //! What the statements of a plan must keep to, so that it can be played.
 
-use super::{Job, Op, Plan, Program, Step, Storm, Strike};
+use super::{FaultProfile, Job, Op, Plan, Program, ScheduledFault, Step};
 use crate::plan::catalog::Probe;
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::fault::Fault;
-use crate::record::syntax::Words;
-use crate::world::Link;
+use crate::record::syntax::PlanSyntax;
+use crate::world::LinkConfig;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 const DRIFT: RangeInclusive<i64> = -500_000..=500_000;
 const SECOND: Duration = Duration::from_secs(1);
 
-fn within<T: Words + PartialOrd>(what: &str, value: T, range: RangeInclusive<T>) -> Result<(), String> {
+fn within<T: PlanSyntax + PartialOrd>(what: &str, value: T, range: RangeInclusive<T>) -> Result<(), String> {
     let rule = || format!("{what} is {} and must be from {} to {}", value.words(), range.start().words(), range.end().words());
     range.contains(&value).then_some(()).ok_or_else(rule)
 }
 
-fn among(what: &str, named: &[Who], known: &[Who]) -> Result<(), String> {
-    let stranger = named.iter().find(|who| !known.contains(who));
-    stranger.map_or(Ok(()), |who| Err(format!("{who} must be one of the {what} named above: {}", known.to_vec().words())))
+fn among(what: &str, named: &[HostId], known: &[HostId]) -> Result<(), String> {
+    let stranger = named.iter().find(|host| !known.contains(host));
+    stranger.map_or(Ok(()), |host| Err(format!("{host} must be one of the {what} named above: {}", known.to_vec().words())))
 }
 
-fn machines(plan: &Plan) -> Vec<Who> {
+fn machines(plan: &Plan) -> Vec<HostId> {
     [plan.agents(), plan.users.clone()].concat()
 }
 
-pub(super) fn new_machines(plan: &Plan, new: Vec<Who>) -> Result<Vec<Who>, String> {
+pub(super) fn new_machines(plan: &Plan, new: Vec<HostId>) -> Result<Vec<HostId>, String> {
     let all = [machines(plan), new.clone()].concat();
-    match new.iter().find(|who| all.iter().filter(|other| other == who).count() > 1) {
-        Some(who) => Err(format!("{who} must be named once among servers, clients and users")),
+    match new.iter().find(|host| all.iter().filter(|other| other == host).count() > 1) {
+        Some(host) => Err(format!("{host} must be named once among servers, clients and users")),
         None => Ok(new),
     }
 }
 
-pub(super) fn agent(plan: &Plan, who: Who) -> Result<Who, String> {
-    among("agents", &[who], &plan.agents()).map(|()| who)
+pub(super) fn agent(plan: &Plan, host: HostId) -> Result<HostId, String> {
+    among("agents", &[host], &plan.agents()).map(|()| host)
 }
 
-pub(super) fn link(link: Link) -> Result<Link, String> {
+pub(super) fn link(link: LinkConfig) -> Result<LinkConfig, String> {
     within("the round trip", link.round_trip, Duration::ZERO..=60 * SECOND)?;
     within("the queue", link.queue, Duration::ZERO..=60 * SECOND)?;
     within("the bandwidth", link.bandwidth, 1_000..=u32::MAX).map(|()| link)
 }
 
-pub(super) fn drift(plan: &Plan, who: Who, ppm: i64) -> Result<(), String> {
-    among("machines", &[who], &machines(plan))?;
+pub(super) fn drift(plan: &Plan, host: HostId, ppm: i64) -> Result<(), String> {
+    among("machines", &[host], &machines(plan))?;
     within("the drift", ppm, DRIFT)
 }
 
-pub(super) fn strike(plan: &Plan, storm: &Storm, strike: &Strike) -> Result<(), String> {
-    if (strike.fault.takes_a_seat() || matches!(strike.fault, Fault::Crowd(..))) && storm.jobs != ["user"] {
-        return Err(format!("{:?} must stand in chaos or turnover: {} cannot judge it", strike.fault.word(), plan.scenario));
+pub(super) fn scheduled_fault(plan: &Plan, profile: &FaultProfile, scheduled_fault: &ScheduledFault) -> Result<(), String> {
+    if (scheduled_fault.fault.removes_voter() || matches!(scheduled_fault.fault, Fault::Crowd(..))) && profile.jobs != ["user"] {
+        return Err(format!("{:?} must stand in chaos or turnover: {} cannot judge it", scheduled_fault.fault.word(), plan.scenario));
     }
-    among("agents", &strike.fault.named_hosts(), &plan.agents())?;
-    within("the end of the fault", strike.at + strike.lasts, Duration::ZERO..=plan.storm).map_err(longer_storm)?;
-    match strike.fault {
+    among("agents", &scheduled_fault.fault.named_hosts(), &plan.agents())?;
+    within("the end of the fault", scheduled_fault.at + scheduled_fault.lasts, Duration::ZERO..=plan.storm).map_err(longer_storm)?;
+    match scheduled_fault.fault {
         Fault::Loss(ppm) | Fault::Duplicate(ppm) | Fault::Reorder(ppm) | Fault::Echo(ppm) | Fault::Corrupt(ppm) => {
             within("the share", ppm, 0..=1_000_000)
         }
@@ -74,7 +74,7 @@ fn longer_storm(rule: String) -> String {
     format!("{rule}; a longer `storm` above allows more")
 }
 
-pub(super) fn program(plan: &Plan, storm: &Storm, program: &Program) -> Result<(), String> {
+pub(super) fn program(plan: &Plan, profile: &FaultProfile, program: &Program) -> Result<(), String> {
     let Program { number, machine, job, .. } = program;
     within("the number", *number, 1..=10_000)?;
     among("users", &[*machine], &plan.users)?;
@@ -82,8 +82,8 @@ pub(super) fn program(plan: &Plan, storm: &Storm, program: &Program) -> Result<(
     if plan.programs.iter().any(|other| other.number == *number) {
         return Err(format!("each program must have a number of its own, and {number} is taken"));
     }
-    if !storm.jobs.contains(&job.word()) {
-        return Err(format!("{:?} must be a program of {}, which has: {}", job.word(), plan.scenario, list(storm.jobs)));
+    if !profile.jobs.contains(&job.word()) {
+        return Err(format!("{:?} must be a program of {}, which has: {}", job.word(), plan.scenario, list(profile.jobs)));
     }
     match job {
         Job::Beacon(ttl) | Job::Instance(.., Probe::Ttl(ttl)) => within("the TTL", *ttl, SECOND..=15 * SECOND),
@@ -96,8 +96,8 @@ fn list(words: &[&str]) -> String {
     if words.is_empty() { "none".to_owned() } else { words.join(", ") }
 }
 
-pub(super) fn step(plan: &Plan, storm: &Storm, job: &Job, step: &Step) -> Result<(), String> {
-    within("the time", step.at, Duration::ZERO..=plan.storm + storm.afterwards).map_err(longer_storm)?;
+pub(super) fn step(plan: &Plan, profile: &FaultProfile, job: &Job, step: &Step) -> Result<(), String> {
+    within("the time", step.at, Duration::ZERO..=plan.storm + profile.afterwards).map_err(longer_storm)?;
     if !job.ops().contains(&step.op.word()) {
         return Err(format!("{:?} must be an operation of a {}, which has: {}", step.op.word(), job.word(), list(job.ops())));
     }
@@ -107,8 +107,8 @@ pub(super) fn step(plan: &Plan, storm: &Storm, job: &Job, step: &Step) -> Result
         }
         _ => among("agents", &[step.agent], &plan.agents())?,
     }
-    if let Some(key) = step.op.keys().iter().find(|key| key.strip_prefix(storm.prefix).is_none_or(|rest| rest.contains('/'))) {
-        return Err(format!("key {key:?} must lie right below {:?}, where {} looks", storm.prefix, plan.scenario));
+    if let Some(key) = step.op.keys().iter().find(|key| key.strip_prefix(profile.prefix).is_none_or(|rest| rest.contains('/'))) {
+        return Err(format!("key {key:?} must lie right below {:?}, where {} looks", profile.prefix, plan.scenario));
     }
     match step.op {
         Op::Lock(_, ttl, ..) | Op::PutBrief(_, ttl) => within("the TTL", ttl, SECOND..=8 * SECOND),

@@ -1,7 +1,7 @@
 //! A program's way through its operations.
 
 use super::{Plan, Program, Step};
-use crate::record::prng::Draws;
+use crate::record::prng::Prng;
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use std::sync::Arc;
@@ -30,12 +30,12 @@ impl Schedule {
     }
 
     /// The program's own draws.
-    pub fn draws(&self) -> Draws {
-        Draws::new(self.plan.seed, "program", self.program().number.into())
+    pub fn rng(&self) -> Prng {
+        Prng::new(self.plan.seed, "program", self.program().number.into())
     }
 
     /// Waits for the next operation. Its draws do not depend on which operations came before.
-    pub async fn next(&mut self) -> Option<(Step, Draws)> {
+    pub async fn next(&mut self) -> Option<(Step, Prng)> {
         loop {
             let (step, passed) = (self.program().steps.get(self.next)?.clone(), Duration::from_nanos(now()));
             self.next += 1;
@@ -46,8 +46,8 @@ impl Schedule {
             }
             KernelWait::after(step.at.saturating_sub(passed)).await;
             // By the fraction of the second, so that it keeps its draws when a plan is moved by whole seconds.
-            let draws = self.draws().of(step.at.subsec_nanos().into());
-            return Some((step, draws));
+            let rng = self.rng().of(step.at.subsec_nanos().into());
+            return Some((step, rng));
         }
     }
 }

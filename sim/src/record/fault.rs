@@ -1,36 +1,36 @@
 //! The faults that can be injected, and the record of one that was.
 
-use crate::record::Who;
-use crate::record::syntax::{Line, Words, words};
+use crate::record::HostId;
+use crate::record::syntax::{Line, PlanSyntax, words};
 use std::ops::Range;
 use std::time::Duration;
 
 /// Whom a fault strikes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Aim {
+pub enum FaultTarget {
     /// One host.
-    At(Who),
+    At(HostId),
     /// Whoever leads when it strikes; this host if nobody does.
-    AtLeaderOr(Who),
+    AtLeaderOr(HostId),
 }
 
 const LEADER_OR: &str = "leader-or-";
 
-impl Words for Aim {
+impl PlanSyntax for FaultTarget {
     fn words(&self) -> String {
         match self {
-            Aim::At(who) => who.words(),
-            Aim::AtLeaderOr(who) => format!("{LEADER_OR}{who}"),
+            FaultTarget::At(host) => host.words(),
+            FaultTarget::AtLeaderOr(host) => format!("{LEADER_OR}{host}"),
         }
     }
 
-    fn read(line: &mut Line<'_>) -> Result<Aim, String> {
+    fn read(line: &mut Line<'_>) -> Result<FaultTarget, String> {
         let word = line.word("a node")?;
-        let aim = match word.strip_prefix(LEADER_OR) {
-            Some(other) => line.part(other).map(Aim::AtLeaderOr),
-            None => line.part(word).map(Aim::At),
+        let target = match word.strip_prefix(LEADER_OR) {
+            Some(other) => line.part(other).map(FaultTarget::AtLeaderOr),
+            None => line.part(word).map(FaultTarget::At),
         };
-        aim.map_err(|_| format!("{word:?} must be a node such as n3, or {LEADER_OR}n3"))
+        target.map_err(|_| format!("{word:?} must be a node such as n3, or {LEADER_OR}n3"))
     }
 }
 
@@ -38,25 +38,25 @@ impl Words for Aim {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Fault {
     /// Nothing gets from or to the host.
-    Isolate(Aim),
+    Isolate(FaultTarget),
     /// The hosts reach one another, and the others one another, and no one of these any of those.
-    Split(Vec<Who>),
+    Split(Vec<HostId>),
     /// A split with the first host and these others on one side.
-    Minority(Aim, Vec<Who>),
+    Minority(FaultTarget, Vec<HostId>),
     /// What others send does not reach the host; what it sends gets through.
-    Deafen(Aim),
+    Deafen(FaultTarget),
     /// What the host sends does not get through; it hears all.
-    Mute(Aim),
+    Mute(FaultTarget),
     /// Two hosts do not reach each other; everyone else reaches both.
-    Unlink(Who, Who),
+    Unlink(HostId, HostId),
     /// One kind of traffic gets neither from nor to the host.
-    Block(Aim, Traffic),
+    Block(FaultTarget, Traffic),
     /// What is sent to the host is held, and arrives all at once in the end.
-    ClogIn(Aim),
+    ClogIn(FaultTarget),
     /// The same for what it sends.
-    ClogOut(Aim),
+    ClogOut(FaultTarget),
     /// The same for what the first host sends to the second.
-    ClogLink(Who, Aim),
+    ClogLink(HostId, FaultTarget),
     /// A share of what is sent is lost.
     Loss(u32),
     /// A share of the datagrams arrives twice.
@@ -76,96 +76,96 @@ pub enum Fault {
     /// Each link carries so many bytes a second, and drops datagrams when its queue is long.
     Bandwidth(u32),
     /// The host's connections are reset at both ends, with whatever is under way.
-    Reset(Aim),
+    Reset(FaultTarget),
     /// They are reset at its own end only, as when a NAT forgets them.
-    HalfOpen(Aim),
+    HalfOpen(FaultTarget),
     /// The node dies and comes back.
-    Crash(Aim, Crash),
+    Crash(FaultTarget, Crash),
     /// All of these lose power at once, and come back.
-    Blackout(Vec<Who>),
+    Blackout(Vec<HostId>),
     /// The agent is stopped in order, and started again.
-    Stop(Aim),
+    Stop(FaultTarget),
     /// It leaves the cluster, and is started again.
-    Leave(Aim),
+    Leave(FaultTarget),
     /// It dies and comes back with an empty disk: the same name, a new ID. Without a leader it keeps its disk.
-    Wipe(Aim),
+    Wipe(FaultTarget),
     /// It dies and comes back with its disk under another name.
-    Rename(Who),
+    Rename(HostId),
     /// The node stands still, and goes on.
-    Freeze(Aim),
+    Freeze(FaultTarget),
     /// The process gets one part in so many of the time, as under a quota.
-    SlowCpu(Aim, u32),
+    SlowCpu(FaultTarget, u32),
     /// The process can open no connection and create no file.
-    NoDescriptors(Aim),
+    NoDescriptors(FaultTarget),
     /// The machine is suspended, and wakes: nothing reaches it meanwhile, and its monotonic clock stands still.
-    Suspend(Aim),
+    Suspend(FaultTarget),
     /// The host's clocks run fast (negative: slow).
-    Drift(Who, i64),
+    Drift(HostId, i64),
     /// The host's wall clock is set forward or back by milliseconds; it stays so.
-    WallStep(Aim, i64),
+    WallStep(FaultTarget, i64),
     /// Its wall clock alone runs fast or slow: -12 smears a leap second, -1,000,000 stands still.
-    WallRate(Aim, i64),
+    WallRate(FaultTarget, i64),
     /// The host's disk has this many bytes left.
-    FillDisk(Aim, u64),
+    FillDisk(FaultTarget, u64),
     /// A share of its syncs fails, and what they covered never gets to the disk.
-    SyncErrors(Aim, u32),
+    SyncErrors(FaultTarget, u32),
     /// A share of its writes fails.
-    WriteErrors(Aim, u32),
+    WriteErrors(FaultTarget, u32),
     /// Its file system is read-only.
-    ReadOnly(Aim),
+    ReadOnly(FaultTarget),
     /// Its syncs take up to this long.
-    SlowDisk(Aim, Duration),
+    SlowDisk(FaultTarget, Duration),
     /// None of its syncs returns.
-    StallDisk(Aim),
+    StallDisk(FaultTarget),
     /// An operator asks this agent for another leader.
-    TransferLeader(Who),
+    TransferLeader(HostId),
     /// An operator has it read its configuration again. With TLS it finds another certificate.
-    Reload(Aim),
+    Reload(FaultTarget),
     /// An operator forces the first to leave, through the second.
-    ForceLeave(Who, Who),
+    ForceLeave(HostId, HostId),
     /// An operator takes the first out of Raft's configuration, through the second.
-    RemovePeer(Who, Who),
+    RemovePeer(HostId, HostId),
     /// An operator sets, through this agent, how long autopilot lets a new server prove itself.
-    Autopilot(Who, Duration),
+    Autopilot(HostId, Duration),
     /// So many rude clients fall upon an agent.
-    Crowd(u32, Crowd, Aim),
+    Crowd(u32, Crowd, FaultTarget),
 }
 
 words!(Fault, "a fault";
-    "isolate" => Isolate(aim), "split" => Split(side), "minority" => Minority(aim "with", others), "deafen" => Deafen(aim),
-    "mute" => Mute(aim), "unlink" => Unlink(one, other), "block" => Block(aim, traffic), "clog-in" => ClogIn(aim),
-    "clog-out" => ClogOut(aim), "clog-link" => ClogLink(from "to", to), "loss" => Loss(share "ppm"),
+    "isolate" => Isolate(target), "split" => Split(side), "minority" => Minority(target "with", others), "deafen" => Deafen(target),
+    "mute" => Mute(target), "unlink" => Unlink(one, other), "block" => Block(target, traffic), "clog-in" => ClogIn(target),
+    "clog-out" => ClogOut(target), "clog-link" => ClogLink(from "to", to), "loss" => Loss(share "ppm"),
     "duplicate" => Duplicate(share "ppm"), "echo" => Echo(share "ppm"), "reorder" => Reorder(share "ppm"),
     "corrupt" => Corrupt(share "ppm"), "delay" => Slow(latency), "jitter" => Jitter(mean), "heavy-tail" => HeavyTail(longest),
-    "bandwidth" => Bandwidth(rate "bytes/s"), "reset" => Reset(aim), "half-open" => HalfOpen(aim), "crash" => Crash(aim, how),
-    "blackout" => Blackout(all), "stop" => Stop(aim), "leave" => Leave(aim), "wipe" => Wipe(aim), "rename" => Rename(who),
-    "freeze" => Freeze(aim), "slow-cpu" => SlowCpu(aim, factor "times"), "no-descriptors" => NoDescriptors(aim),
-    "suspend" => Suspend(aim), "drift" => Drift(who, rate "ppm"), "wall-step" => WallStep(aim, step "ms"),
-    "wall-rate" => WallRate(aim, rate "ppm"), "fill-disk" => FillDisk(aim, left "bytes-left"),
-    "sync-errors" => SyncErrors(aim, share "ppm"), "write-errors" => WriteErrors(aim, share "ppm"), "read-only" => ReadOnly(aim),
-    "slow-disk" => SlowDisk(aim, longest), "stall-disk" => StallDisk(aim), "transfer-leader" => TransferLeader(via),
-    "reload" => Reload(aim), "force-leave" => ForceLeave(who "via", via), "remove-peer" => RemovePeer(who "via", via),
-    "autopilot" => Autopilot(via, time "stabilization"), "crowd" => Crowd(size, crowd "at", aim),
+    "bandwidth" => Bandwidth(rate "bytes/s"), "reset" => Reset(target), "half-open" => HalfOpen(target), "crash" => Crash(target, how),
+    "blackout" => Blackout(all), "stop" => Stop(target), "leave" => Leave(target), "wipe" => Wipe(target), "rename" => Rename(host),
+    "freeze" => Freeze(target), "slow-cpu" => SlowCpu(target, factor "times"), "no-descriptors" => NoDescriptors(target),
+    "suspend" => Suspend(target), "drift" => Drift(host, rate "ppm"), "wall-step" => WallStep(target, step "ms"),
+    "wall-rate" => WallRate(target, rate "ppm"), "fill-disk" => FillDisk(target, left "bytes-left"),
+    "sync-errors" => SyncErrors(target, share "ppm"), "write-errors" => WriteErrors(target, share "ppm"), "read-only" => ReadOnly(target),
+    "slow-disk" => SlowDisk(target, longest), "stall-disk" => StallDisk(target), "transfer-leader" => TransferLeader(via),
+    "reload" => Reload(target), "force-leave" => ForceLeave(host "via", via), "remove-peer" => RemovePeer(host "via", via),
+    "autopilot" => Autopilot(via, time "stabilization"), "crowd" => Crowd(size, crowd "at", target),
 );
 words!(Crash, "a way to crash"; "process" => Process, "power" => Power);
 words!(Traffic, "a kind of traffic"; "udp" => Udp, "syn" => Syn, "port" => Port(port));
 
 impl Fault {
     /// The same fault, aimed at the very host that it strikes while `leader` leads.
-    pub fn aimed(&self, leader: Option<Who>) -> Fault {
+    pub fn resolved(&self, leader: Option<HostId>) -> Fault {
         let host = |word: &str| match (word.strip_prefix(LEADER_OR), leader) {
             (Some(_), Some(leader)) => leader.words(),
             (other, _) => other.unwrap_or(word).to_owned(),
         };
-        Fault::from_words(&self.words().split(' ').map(host).collect::<Vec<_>>().join(" ")).expect("a host is an aim")
+        Fault::from_words(&self.words().split(' ').map(host).collect::<Vec<_>>().join(" ")).expect("a host is a target")
     }
 
     /// The hosts it strikes while `leader` leads; empty if it is the network of all.
-    pub fn hosts(&self, leader: Option<Who>) -> Vec<Who> {
+    pub fn hosts(&self, leader: Option<HostId>) -> Vec<HostId> {
         match self {
             Fault::TransferLeader(via) => vec![leader.unwrap_or(*via)],
-            Fault::ForceLeave(who, _) | Fault::RemovePeer(who, _) => vec![*who],
-            _ => self.aimed(leader).named_hosts(),
+            Fault::ForceLeave(host, _) | Fault::RemovePeer(host, _) => vec![*host],
+            _ => self.resolved(leader).named_hosts(),
         }
     }
 
@@ -176,25 +176,25 @@ impl Fault {
     }
 
     /// Whether a server that it strikes has to earn its vote again.
-    pub fn takes_a_seat(&self) -> bool {
+    pub fn removes_voter(&self) -> bool {
         matches!(self, Fault::Wipe(_) | Fault::Leave(_) | Fault::ForceLeave(..) | Fault::RemovePeer(..) | Fault::Rename(_))
     }
 }
 
 /// A fault that struck, and whom: what judges excuse.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Struck {
+pub struct InjectedFault {
     /// What it was.
     pub fault: Fault,
     /// The hosts it struck. Empty: the network of all.
-    pub hosts: Vec<Who>,
+    pub hosts: Vec<HostId>,
     /// When it began, in the world's time.
     pub from: u64,
     /// When it was healed; `None` while it is in force.
     pub to: Option<u64>,
 }
 
-impl Struck {
+impl InjectedFault {
     /// Whether an agent was stopping in order between `from` and `to`. It answers its blocking queries at once then.
     pub fn stops(&self, from: u64, to: u64) -> bool {
         matches!(self.fault, Fault::Stop(_) | Fault::Leave(_)) && self.disturbs(from, to)
@@ -266,7 +266,7 @@ impl Crowd {
     ];
 
     /// A drawn crowd is smaller than this, so that runs stay short. A plan may name a larger one.
-    pub(crate) fn most_drawn(self) -> u64 {
+    pub(crate) fn max_generated(self) -> u64 {
         match self {
             Crowd::HugeValues | Crowd::SlowReaders | Crowd::DeafReaders => 3,
             Crowd::Churn | Crowd::Sessions => 40,

@@ -8,6 +8,6 @@ pub mod syntax;
 pub mod trace;
 mod violation;
 
-pub use host_id::{SUPERVISOR, Who};
+pub use host_id::{HostId, SUPERVISOR};
 pub use observation::{Record, Records};
 pub use violation::Violation;

@@ -1,8 +1,8 @@
 //! What can be seen of a run from outside and from the servers' own accounts. Times are the world's, in nanoseconds.
 
 use crate::checker::{Found, Headers, Nanos};
-use crate::record::Who;
-use crate::record::fault::Struck;
+use crate::record::HostId;
+use crate::record::fault::InjectedFault;
 use muster::model::{Index, NodeId};
 use muster::state::{CatalogCommand, Command, Reply, State};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 #[derive(Debug, Clone, Default)]
 pub struct Record {
     /// Every state that a server had, with the time and the log index, if the scenario asks for them.
-    pub states: Option<Vec<(Who, u64, Index, State)>>,
+    pub states: Option<Vec<(HostId, u64, Index, State)>>,
     /// Servers taking up and laying down leadership.
     pub roles: Vec<RoleChange>,
     /// Votes that were granted.
@@ -23,7 +23,7 @@ pub struct Record {
     /// Snapshots installed instead of entries.
     pub installed: Vec<Installed>,
     /// What those snapshots held, and when they were installed.
-    pub loaded: Vec<(Nanos, Who, Index, State)>,
+    pub loaded: Vec<(Nanos, HostId, Index, State)>,
     /// The ACL rows after each entry that may have changed them.
     pub acls: BTreeMap<Index, Vec<String>>,
     /// The sets of voters that entries name, by index.
@@ -31,11 +31,11 @@ pub struct Record {
     /// What got to the servers' disks.
     pub disks: Vec<DiskEvent>,
     /// Disks that were exchanged for empty ones.
-    pub wipes: Vec<(Nanos, Who)>,
+    pub wipes: Vec<(Nanos, HostId)>,
     /// The ID of each server, with each of its disks.
-    pub identities: BTreeMap<(Who, u32), NodeId>,
+    pub identities: BTreeMap<(HostId, u32), NodeId>,
     /// All faults of the run; `None` if a script made them.
-    pub struck: Option<Vec<Struck>>,
+    pub injected: Option<Vec<InjectedFault>>,
     /// From when to when blocking queries waited for a key that nobody writes.
     pub waits: Vec<Range<Nanos>>,
     /// Progress of servers' logs.
@@ -49,19 +49,19 @@ pub struct Record {
     /// Answers that no client of Consul would understand.
     pub malformed: Vec<Malformed>,
     /// What came after the faults; `None` if the run ended before.
-    pub calm: Option<Calm>,
+    pub recovery: Option<Recovery>,
 }
 
 impl Record {
     /// From when on promises about time are held against the cluster: the faults have stopped, it has a leader again,
     /// and what was under way has had [`SETTLING`] to arrive. The end of time if that never came.
     pub fn settled_from(&self) -> Nanos {
-        let one_leader = |calm: &Calm| Some(calm.from.max(calm.one_leader?) + SETTLING);
-        self.calm.as_ref().and_then(one_leader).unwrap_or(Nanos::MAX)
+        let one_leader = |recovery: &Recovery| Some(recovery.from.max(recovery.one_leader?) + SETTLING);
+        self.recovery.as_ref().and_then(one_leader).unwrap_or(Nanos::MAX)
     }
 
     /// Who answers stale reads itself: every server seen applying entries.
-    pub fn servers(&self) -> BTreeSet<Who> {
+    pub fn servers(&self) -> BTreeSet<HostId> {
         self.applied.iter().map(|entry| entry.server).collect()
     }
 }
@@ -75,7 +75,7 @@ pub struct RoleChange {
     /// When the role changed.
     pub at: Nanos,
     /// The server whose role changed.
-    pub server: Who,
+    pub server: HostId,
     /// Leader of which term.
     pub term: u64,
     /// The last entry of its log then, perhaps already one of its own: term and index.
@@ -88,7 +88,7 @@ pub struct Granted {
     /// When the answer left.
     pub at: Nanos,
     /// The server that voted.
-    pub voter: Who,
+    pub voter: HostId,
     /// How often the voter's disk had been wiped: a wiped disk is another voter.
     pub disk: u32,
     /// In which term.
@@ -103,7 +103,7 @@ pub struct Applied {
     /// When the entry was applied.
     pub at: Nanos,
     /// The server that applied it.
-    pub server: Who,
+    pub server: HostId,
     /// How often the server's process had been started before.
     pub process: u64,
     /// The entry's index.
@@ -157,7 +157,7 @@ pub struct Installed {
     /// When the snapshot was installed.
     pub at: Nanos,
     /// The server that installed it.
-    pub server: Who,
+    pub server: HostId,
     /// How often the server's process had been started before.
     pub process: u64,
     /// The last entry in it.
@@ -174,7 +174,7 @@ pub struct Gauge {
     /// When it was read.
     pub at: Nanos,
     /// The server that was measured.
-    pub server: Who,
+    pub server: HostId,
     /// Of which of its processes.
     pub process: u64,
     /// Current term; it outlives the process.
@@ -193,7 +193,7 @@ pub struct Boot {
     /// When the agent started.
     pub at: Nanos,
     /// The agent that started.
-    pub agent: Who,
+    pub agent: HostId,
 }
 
 /// A prefix was read, in default or consistent mode.
@@ -215,7 +215,7 @@ pub struct Listed {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Watched {
     /// The agent asked.
-    pub asked: Who,
+    pub asked: HostId,
     /// The key.
     pub key: Arc<str>,
     /// `index=`.
@@ -238,12 +238,12 @@ pub struct Malformed {
     /// When it came.
     pub at: Nanos,
     /// Who answered, and what is wrong with it.
-    pub says: String,
+    pub message: String,
 }
 
 /// What happened once all faults had stopped.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Calm {
+pub struct Recovery {
     /// When they had.
     pub from: Nanos,
     /// Ten times the longest election timeout of the configuration.
@@ -255,9 +255,9 @@ pub struct Calm {
     /// Trial writes and reads made at the end.
     pub trials: Vec<Trial>,
     /// Agents whose process ran at the end.
-    pub running: BTreeSet<Who>,
+    pub running: BTreeSet<HostId>,
     /// Each running agent's view of everyone at the end.
-    pub views: BTreeMap<Who, BTreeMap<Who, Liveness>>,
+    pub views: BTreeMap<HostId, BTreeMap<HostId, Liveness>>,
 }
 
 /// One request of the proof that the cluster serves.
@@ -308,7 +308,7 @@ pub struct DiskEvent {
     /// When the sync ended.
     pub at: Nanos,
     /// Whose disk it is.
-    pub server: Who,
+    pub server: HostId,
     /// How often that disk had been exchanged.
     pub disk: u32,
     /// The process that asked for the sync.

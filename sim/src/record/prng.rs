@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// A stream of random numbers (SplitMix64: Steele, Lea, Flood, "Fast splittable pseudorandom number generators", 2014).
 #[derive(Debug, Clone)]
-pub struct Draws {
+pub struct Prng {
     state: u64,
     /// The state that it began with.
     origin: u64,
@@ -19,25 +19,25 @@ pub struct Draws {
 /// The length of a slot in nanoseconds.
 const SLOT: u64 = 20_000_000;
 
-impl Draws {
+impl Prng {
     /// The stream of `seed` for `purpose` and `number` (a node, a client; 0 if there is but one).
-    pub fn new(seed: u64, purpose: &str, number: u64) -> Draws {
+    pub fn new(seed: u64, purpose: &str, number: u64) -> Prng {
         let mut state = seed ^ 0x6d75_7374_6572;
         for byte in purpose.bytes() {
             state = mix(state.wrapping_add(u64::from(byte) + 1));
         }
-        Draws { state, origin: state, slot: 0 }.of(number)
+        Prng { state, origin: state, slot: 0 }.of(number)
     }
 
     /// The stream of this one's `n`th part, such as one fault of a lane. It takes no draw from this one.
-    pub fn of(&self, n: u64) -> Draws {
+    pub fn of(&self, n: u64) -> Prng {
         let state = mix(self.origin ^ mix(n.wrapping_add(0x9e37_79b9_7f4a_7c15)));
-        Draws { state, origin: state, slot: 0 }
+        Prng { state, origin: state, slot: 0 }
     }
 
     /// The stream as of `now`, which never goes back. It begins anew in each slot of time. So one packet less on a link
     /// changes the lot of others for a moment, and not for the rest of the run: a shrunk plan mostly keeps its timing.
-    pub fn at(&mut self, now: u64) -> &mut Draws {
+    pub fn at(&mut self, now: u64) -> &mut Prng {
         if now / SLOT > self.slot {
             self.slot = now / SLOT;
             self.state = self.of(self.slot).state;
@@ -106,11 +106,11 @@ fn mix(z: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::Draws;
+    use super::Prng;
 
     #[test]
     fn streams_of_one_seed_differ_and_repeat() {
-        let first = |seed, purpose, number| Draws::new(seed, purpose, number).bits();
+        let first = |seed, purpose, number| Prng::new(seed, purpose, number).bits();
         assert_eq!(first(1, "net", 0), first(1, "net", 0));
         assert_ne!(first(1, "net", 0), first(2, "net", 0));
         assert_ne!(first(1, "net", 0), first(1, "disk", 0));
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn one_draw_more_changes_neither_other_parts_nor_later_times() {
-        let (mut one, mut other) = (Draws::new(1, "net", 0), Draws::new(1, "net", 0));
+        let (mut one, mut other) = (Prng::new(1, "net", 0), Prng::new(1, "net", 0));
         other.bits();
         assert_ne!(one.at(1).bits(), other.at(1).bits());
         assert_eq!(one.of(3).bits(), other.of(3).bits());
@@ -128,8 +128,8 @@ mod tests {
 
     #[test]
     fn a_chance_of_one_in_ten_comes_true_about_that_often() {
-        let mut draws = Draws::new(7, "test", 0);
-        let hits = (0..10_000).filter(|_| draws.chance(100_000)).count();
+        let mut rng = Prng::new(7, "test", 0);
+        let hits = (0..10_000).filter(|_| rng.chance(100_000)).count();
         assert!((900..1100).contains(&hits), "{hits}");
     }
 }

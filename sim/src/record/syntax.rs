@@ -1,6 +1,6 @@
 //! Values as the words of a plan file. What is written reads back as the same value.
 
-use crate::record::Who;
+use crate::record::HostId;
 use muster::model::duration;
 use std::ops::Range;
 use std::str::SplitWhitespace;
@@ -14,7 +14,7 @@ const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
 pub struct Line<'a> {
     words: SplitWhitespace<'a>,
     /// The machines that were read from it so far.
-    pub hosts: Vec<Who>,
+    pub hosts: Vec<HostId>,
 }
 
 impl<'a> Line<'a> {
@@ -29,7 +29,7 @@ impl<'a> Line<'a> {
     }
 
     /// The next value.
-    pub fn read<T: Words>(&mut self) -> Result<T, String> {
+    pub fn read<T: PlanSyntax>(&mut self) -> Result<T, String> {
         T::read(self)
     }
 
@@ -45,7 +45,7 @@ impl<'a> Line<'a> {
     }
 
     /// A value that is part of a word.
-    pub fn part<T: Words>(&mut self, text: &str) -> Result<T, String> {
+    pub fn part<T: PlanSyntax>(&mut self, text: &str) -> Result<T, String> {
         let mut part = Line::new(text);
         let value = part.read()?;
         self.hosts.append(&mut part.hosts);
@@ -54,7 +54,7 @@ impl<'a> Line<'a> {
 }
 
 /// A value of a plan file.
-pub trait Words: Sized {
+pub trait PlanSyntax: Sized {
     /// As it is written.
     fn words(&self) -> String;
 
@@ -69,14 +69,14 @@ pub trait Words: Sized {
     }
 
     /// The machines that it names.
-    fn named_hosts(&self) -> Vec<Who> {
+    fn named_hosts(&self) -> Vec<HostId> {
         let text = self.words();
         let mut line = Line::new(&text);
         Self::read(&mut line).map(|_| line.hosts).unwrap_or_default()
     }
 }
 
-/// [`Words`] for an enum: a word for the variant, then its fields, each perhaps followed by a fixed word.
+/// [`PlanSyntax`] for an enum: a word for the variant, then its fields, each perhaps followed by a fixed word.
 /// `"loss" => Loss(share "ppm")` reads and writes `loss 5000 ppm`.
 macro_rules! words {
     ($type:ty, $what:literal; $($word:literal => $variant:ident
@@ -91,13 +91,13 @@ macro_rules! words {
             }
         }
 
-        impl $crate::record::syntax::Words for $type {
+        impl $crate::record::syntax::PlanSyntax for $type {
             fn words(&self) -> String {
                 match self {
                     $(Self::$variant $(($($field),+))? $({$($named),+})? => [
                         $word.to_owned(),
-                        $($($crate::record::syntax::Words::words($field), $($unit.to_owned(),)?)+)?
-                        $($($crate::record::syntax::Words::words($named), $($then.to_owned(),)?)+)?
+                        $($($crate::record::syntax::PlanSyntax::words($field), $($unit.to_owned(),)?)+)?
+                        $($($crate::record::syntax::PlanSyntax::words($named), $($then.to_owned(),)?)+)?
                     ].join(" ")),+
                 }
             }
@@ -119,7 +119,7 @@ pub(crate) use words;
 
 macro_rules! numbers {
     ($($type:ty),+) => {$(
-        impl Words for $type {
+        impl PlanSyntax for $type {
             fn words(&self) -> String {
                 self.to_string()
             }
@@ -133,7 +133,7 @@ macro_rules! numbers {
 }
 numbers!(u8, u16, u32, u64, i64);
 
-impl Words for Duration {
+impl PlanSyntax for Duration {
     fn words(&self) -> String {
         duration::format(*self).replace('µ', "u")
     }
@@ -145,7 +145,7 @@ impl Words for Duration {
     }
 }
 
-impl Words for Range<Duration> {
+impl PlanSyntax for Range<Duration> {
     fn words(&self) -> String {
         format!("{}..{}", self.start.words(), self.end.words())
     }
@@ -158,22 +158,22 @@ impl Words for Range<Duration> {
     }
 }
 
-impl Words for Who {
+impl PlanSyntax for HostId {
     fn words(&self) -> String {
         self.to_string()
     }
 
-    fn read(line: &mut Line<'_>) -> Result<Who, String> {
+    fn read(line: &mut Line<'_>) -> Result<HostId, String> {
         let word = line.word("a node")?;
         let number = word.strip_prefix("node").or_else(|| word.strip_prefix('n')).and_then(|number| number.parse().ok());
-        let who = number.filter(|number| (1..=250).contains(number)).map(Who);
-        line.hosts.extend(who);
-        who.ok_or_else(|| format!("{word:?} must be a node from n1 to n250"))
+        let host = number.filter(|number| (1..=250).contains(number)).map(HostId);
+        line.hosts.extend(host);
+        host.ok_or_else(|| format!("{word:?} must be a node from n1 to n250"))
     }
 }
 
 /// A name that can stand in a URL as it is. `""` is the empty one.
-impl Words for Arc<str> {
+impl PlanSyntax for Arc<str> {
     fn words(&self) -> String {
         if self.is_empty() { "\"\"".to_owned() } else { self.to_string() }
     }
@@ -188,7 +188,7 @@ impl Words for Arc<str> {
 }
 
 /// One word: `n1,n2,n3`, or `none`.
-impl<T: Words> Words for Vec<T> {
+impl<T: PlanSyntax> PlanSyntax for Vec<T> {
     fn words(&self) -> String {
         if self.is_empty() { "none".to_owned() } else { self.iter().map(T::words).collect::<Vec<_>>().join(",") }
     }

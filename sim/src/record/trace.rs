@@ -74,33 +74,33 @@ impl Trace {
         Trace { hash: BASIS, events: 0, by_kind: BTreeMap::new(), is_full: text.is_some(), text }
     }
 
-    /// Folds in an event of node `who` at `now` nanoseconds of virtual time.
-    pub fn record(&mut self, now: u64, who: u8, entry: Entry) {
+    /// Folds in an event of node `host_id` at `now` nanoseconds of virtual time.
+    pub fn record(&mut self, now: u64, host_id: u8, entry: Entry) {
         let mut hash = fold(self.hash, entry.kind.as_bytes());
         let [a, b] = entry.numbers;
-        for word in [now, u64::from(who), a, b, entry.digest as u64, (entry.digest >> 64) as u64] {
+        for word in [now, u64::from(host_id), a, b, entry.digest as u64, (entry.digest >> 64) as u64] {
             hash = fold_word(hash, word);
         }
         self.hash = hash;
         self.events += 1;
         *self.by_kind.entry(entry.kind).or_default() += 1;
         if self.is_full {
-            self.line(now, who, format_args!("{} {a} {b} len={} {:016x}", entry.kind, entry.len, entry.digest as u64));
+            self.line(now, host_id, format_args!("{} {a} {b} len={} {:016x}", entry.kind, entry.len, entry.digest as u64));
         }
     }
 
     /// Prints a detail that only a full trace has.
-    pub fn line(&mut self, now: u64, who: u8, line: fmt::Arguments<'_>) {
+    pub fn line(&mut self, now: u64, host_id: u8, line: fmt::Arguments<'_>) {
         if self.is_full {
-            self.print(now, who, line);
+            self.print(now, host_id, line);
         }
     }
 
     /// Prints a line that is not part of the hash.
-    pub fn print(&mut self, now: u64, who: u8, line: fmt::Arguments<'_>) {
+    pub fn print(&mut self, now: u64, host_id: u8, line: fmt::Arguments<'_>) {
         if let Some(text) = &mut self.text {
             // A reader that went away (`| head`) does not change the run.
-            let host = if who == crate::record::SUPERVISOR.0 { String::new() } else { format!("n{who} ") };
+            let host = if host_id == crate::record::SUPERVISOR.0 { String::new() } else { format!("n{host_id} ") };
             let _ = writeln!(text, "{:>4}.{:09} {host}{line}", now / 1_000_000_000, now % 1_000_000_000);
         }
     }

@@ -9,14 +9,14 @@ pub struct Violation {
     /// Which promise, such as `R1-election-safety`.
     pub id: &'static str,
     /// One sentence, perhaps with a picture in the lines below.
-    pub says: String,
+    pub message: String,
     /// When it showed.
     pub at: Nanos,
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (sentence, picture) = self.says.split_at(self.says.find('\n').unwrap_or(self.says.len()));
+        let (sentence, picture) = self.message.split_at(self.message.find('\n').unwrap_or(self.message.len()));
         write!(f, "{}: {sentence} (t={}.{:03} s){picture}", self.id, self.at / 1_000_000_000, self.at / 1_000_000 % 1_000)
     }
 }

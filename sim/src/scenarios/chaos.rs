@@ -5,19 +5,19 @@ use crate::checker::{Action, Mode, Operation, Outcome, Verdict};
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
 use crate::harness::nodes::Nodes;
-use crate::harness::real_agent::WholeAgent;
+use crate::harness::real_agent::RealAgent;
 use crate::harness::recovery::settle;
 use crate::harness::script::until;
-use crate::harness::workload::{self, Recorder};
-use crate::invariants::{self, Judgement};
-use crate::plan::fault_kind::Kind;
-use crate::plan::{Plan, Storm};
+use crate::harness::workload::{self, HistoryRecorder};
+use crate::invariants::{self, CheckResult};
+use crate::plan::fault_kind::FaultKind;
+use crate::plan::{FaultProfile, Plan};
 use crate::record::Violation;
 use crate::record::observation::Trial;
-use crate::record::prng::Draws;
+use crate::record::prng::Prng;
 use crate::scenarios::joining::is_one_cluster;
 use crate::world;
-use crate::world::runtime::disk::Honesty;
+use crate::world::runtime::disk::FsyncMode;
 use muster::model::simulation::is_planted;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,38 +28,39 @@ const MAX_ROUND_TRIP: Duration = Duration::from_millis(150);
 
 /// What its plans are like. Users go on after the faults: promises about time are only held against a cluster that has
 /// had time to settle.
-pub const STORM: Storm = Storm {
+pub const PROFILE: FaultProfile = FaultProfile {
     lasts: Duration::from_secs(45),
     afterwards: Duration::from_secs(8),
     clients: 0,
     pause: 500..5_000,
-    kinds: &[Kind::COMMON, Kind::SELDOM, Kind::ROUGH],
+    kinds: &[FaultKind::COMMON, FaultKind::SELDOM, FaultKind::ROUGH],
     jobs: &["user"],
     prefix: workload::PREFIX,
     finish: |plan, _| {
-        let mut draws = Draws::new(plan.seed, "surroundings", 0);
-        if draws.chance(250_000) {
-            plan.draw_agent_settings();
+        let mut rng = Prng::new(plan.seed, "surroundings", 0);
+        if rng.chance(250_000) {
+            plan.generate_agent_settings();
         }
-        if draws.chance(200_000) {
-            plan.draw_links(MAX_ROUND_TRIP, false);
+        if rng.chance(200_000) {
+            plan.generate_links(MAX_ROUND_TRIP, false);
         }
-        workload::draw_users(plan, plan.storm + STORM.afterwards);
+        workload::generate_users(plan, plan.storm + PROFILE.afterwards);
     },
 };
 
 /// The same while agents leave, are removed, renamed and wiped.
-pub const TURNOVER: Storm = Storm { lasts: Duration::from_secs(25), clients: 1, kinds: &[Kind::MEMBERSHIP, Kind::COMMON], ..STORM };
+pub const TURNOVER: FaultProfile =
+    FaultProfile { lasts: Duration::from_secs(25), clients: 1, kinds: &[FaultKind::MEMBERSHIP, FaultKind::COMMON], ..PROFILE };
 
 /// What the simulator's speed is measured by: three servers and a steady load, nothing else.
-pub const STEADY: Storm = Storm {
+pub const STEADY: FaultProfile = FaultProfile {
     kinds: &[],
     finish: |plan, _| {
         let (servers, users) = (plan.servers[..3].to_vec(), plan.users.clone());
         *plan = Plan { servers, users, storm: plan.storm, ..Plan::empty(plan.scenario, plan.seed) };
-        workload::draw_steady_users(plan, plan.storm + STORM.afterwards);
+        workload::generate_steady_users(plan, plan.storm + PROFILE.afterwards);
     },
-    ..STORM
+    ..PROFILE
 };
 
 /// How long a server may take to get its vote back: a dead member's name is free after a minute, and autopilot watches
@@ -68,52 +69,52 @@ const SEATED_WITHIN: Duration = Duration::from_secs(120);
 
 /// Plays a plan.
 pub async fn chaos(plan: Arc<Plan>) -> Findings {
-    let cluster = Cluster::<WholeAgent>::start(&plan);
-    for who in plan.agents().into_iter().filter(|_| is_planted("lying-fsync")) {
-        world::with(|w| w.host(who).platter.hardware.honesty = Honesty::Lying);
+    let cluster = Cluster::<RealAgent>::start(&plan);
+    for host in plan.agents().into_iter().filter(|_| is_planted("lying-fsync")) {
+        world::with(|w| w.host(host).disk_state.hardware.fsync_mode = FsyncMode::Lying);
     }
-    let recorder = Recorder::new();
+    let recorder = HistoryRecorder::new();
     let users = workload::start(&cluster.nodes, &plan, &recorder);
-    cluster.storm(&plan).await;
-    let has_turnover = plan.strikes.iter().any(|strike| strike.fault.takes_a_seat());
+    cluster.inject_faults(&plan).await;
+    let has_turnover = plan.scheduled_faults.iter().any(|scheduled| scheduled.fault.removes_voter());
     if has_turnover && !is_whole_again(&cluster, &plan).await {
         world::with(|w| {
             w.fail("J4-everyone-comes-back", format!("{SEATED_WITHIN:?} after the faults an agent or a vote is still missing"))
         });
     }
-    let calm = settle(&cluster, &plan, || prove(&cluster.nodes, &plan, &recorder)).await;
+    let recovery = settle(&cluster, &plan, || prove(&cluster.nodes, &plan, &recorder)).await;
     for user in users {
         user.await.expect("users' machines have no faults");
     }
     let mut record = world::with(|w| w.seen.take());
-    record.calm = Some(calm);
+    record.recovery = Some(recovery);
     let history = recorder.take().into_record(&mut record);
-    let judgement = invariants::judge(&record, &history);
+    let checked = invariants::check(&record, &history);
 
     let mut counts = counts(&history.operations, &record.roles.len(), &plan);
     counts.insert("operations", history.operations.len() as u64);
-    counts.insert("undecided-keys", judgement.report.undecided.len() as u64);
-    Findings { violations: violations(&judgement), counts }
+    counts.insert("undecided-keys", checked.report.undecided.len() as u64);
+    Findings { violations: violations(&checked), counts }
 }
 
 /// The trials, made from a user's machine.
-async fn prove(nodes: &Nodes, plan: &Plan, recorder: &Recorder) -> Vec<Trial> {
+async fn prove(nodes: &Nodes, plan: &Plan, recorder: &HistoryRecorder) -> Vec<Trial> {
     let (agents, recorder) = (plan.agents(), recorder.clone());
     let trying = nodes.spawn(plan.users[0], async move { workload::trials(&agents, &recorder).await });
     trying.await.expect("users' machines have no faults")
 }
 
-async fn is_whole_again(cluster: &Cluster<WholeAgent>, plan: &Plan) -> bool {
+async fn is_whole_again(cluster: &Cluster<RealAgent>, plan: &Plan) -> bool {
     // What an operator asked last may still wait for a leader.
     crate::world::runtime::KernelWait::after(Duration::from_secs(8)).await;
     until(SEATED_WITHIN, || is_one_cluster(cluster, &plan.servers) && crate::harness::recovery::sees_everyone(cluster, plan)).await
 }
 
-fn violations(judgement: &Judgement) -> Vec<Violation> {
+fn violations(checked: &CheckResult) -> Vec<Violation> {
     // The order in which the servers applied the writes was verified against every answer and against real time. That
     // is a legal order, which is what the search looks for: if it gives up, only the second opinion is missing.
-    let counts = judgement.report.verdict() != Verdict::Unknown;
-    judgement.violations.iter().cloned().chain(Violation::of_history(&judgement.report).filter(|_| counts)).collect()
+    let counts = checked.report.verdict() != Verdict::Unknown;
+    checked.violations.iter().cloned().chain(Violation::of_history(&checked.report).filter(|_| counts)).collect()
 }
 
 fn counts(operations: &[Operation], leaders: &usize, plan: &Plan) -> BTreeMap<&'static str, u64> {
@@ -124,7 +125,7 @@ fn counts(operations: &[Operation], leaders: &usize, plan: &Plan) -> BTreeMap<&'
         ("stale", count(|o| matches!(o.outcome, Outcome::Read { .. }) && is_stale(o))),
         ("unknown", count(|o| o.action.writes() && o.outcome == Outcome::Unknown)),
         ("elections", *leaders as u64),
-        ("faults", plan.strikes.len() as u64),
+        ("faults", plan.scheduled_faults.len() as u64),
     ])
 }
 
@@ -136,17 +137,17 @@ fn is_stale(operation: &Operation) -> bool {
 mod tests {
     use super::violations;
     use crate::checker::Report;
-    use crate::harness::run::play;
-    use crate::invariants::Judgement;
+    use crate::harness::run::simulate;
+    use crate::invariants::CheckResult;
     use crate::record::Violation;
 
     #[test]
     fn a_search_that_gives_up_counts_only_where_the_log_was_not_verified() {
-        let played = play(0, None, || async {
+        let simulated = simulate(0, None, || async {
             let report = Report { operations: 1, keys: 1, steps: 1, broken: None, counterexample: None, undecided: vec!["w/0".into()] };
             let alone = Violation::of_history(&report).map(|violation| violation.id);
-            (alone, violations(&Judgement { violations: Vec::new(), report }))
+            (alone, violations(&CheckResult { violations: Vec::new(), report }))
         });
-        assert_eq!(played.value, Ok((Some("K7-decided"), Vec::new())));
+        assert_eq!(simulated.value, Ok((Some("K7-decided"), Vec::new())));
     }
 }

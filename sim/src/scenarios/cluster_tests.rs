@@ -2,11 +2,11 @@
 
 use crate::harness::cluster::{Agent, Cluster, Member};
 use crate::harness::nodes::Condition;
-use crate::harness::run::play;
+use crate::harness::run::simulate;
 use crate::plan::Plan;
-use crate::plan::fault_kind::Kind;
-use crate::plan::overrides::Slant;
-use crate::record::Who;
+use crate::plan::fault_kind::FaultKind;
+use crate::plan::overrides::ScenarioOverrides;
+use crate::record::HostId;
 use crate::record::fault::Crash;
 use crate::world;
 use crate::world::runtime::{KernelWait, Sim, tcp};
@@ -16,7 +16,7 @@ use std::time::Duration;
 /// Listens, and stops by itself after ten seconds on host 2.
 #[derive(Clone)]
 struct Toy {
-    who: Who,
+    host: HostId,
     _listener: std::sync::Arc<tcp::Listener>,
 }
 
@@ -24,69 +24,71 @@ impl Agent for Toy {
     type Error = std::io::Error;
 
     async fn start(member: Member) -> Result<Toy, std::io::Error> {
-        let listener = Sim::tcp_listen(member.who.addr(8300)).await?;
-        Ok(Toy { who: member.who, _listener: listener.into() })
+        let listener = Sim::tcp_listen(member.host.addr(8300)).await?;
+        Ok(Toy { host: member.host, _listener: listener.into() })
     }
 
     async fn stopped(&self) {
-        match self.who {
-            Who(2) => sleep::<Sim>(Duration::from_secs(10)).await,
-            Who(_) => std::future::pending().await,
+        match self.host {
+            HostId(2) => sleep::<Sim>(Duration::from_secs(10)).await,
+            HostId(_) => std::future::pending().await,
         }
     }
 
     async fn stop(&self, _: muster::agent::ShutdownMode) {}
 
     fn leads(&self) -> Option<u64> {
-        (self.who == Who(1)).then_some(1)
+        (self.host == HostId(1)).then_some(1)
     }
 }
 
 fn plan(seed: u64) -> Plan {
-    Plan::draw(
+    Plan::generate(
         "chaos",
         seed,
-        Some(&crate::scenarios::chaos::STORM),
-        &Slant::only(&[Kind::PowerLoss, Kind::Partition, Kind::Clog, Kind::Loss]),
+        Some(&crate::scenarios::chaos::PROFILE),
+        &ScenarioOverrides::only(&[FaultKind::PowerLoss, FaultKind::Partition, FaultKind::Clog, FaultKind::Loss]),
     )
 }
 
 #[test]
 fn a_killed_agent_is_gone_until_its_restart_and_one_that_stopped_comes_back_by_itself() {
-    let played = play(1, None, || async {
-        let cluster = Cluster::<Toy>::start(&Plan { strikes: Vec::new(), ..plan(1) });
+    let simulated = simulate(1, None, || async {
+        let cluster = Cluster::<Toy>::start(&Plan { scheduled_faults: Vec::new(), ..plan(1) });
         KernelWait::after(Duration::from_secs(1)).await;
-        assert_eq!(cluster.leader(), Some(Who(1)));
-        cluster.nodes.crash(Who(1), Crash::Power);
-        assert!(cluster.agent(Who(1)).is_none() && cluster.leader().is_none());
-        cluster.nodes.restart(Who(1));
+        assert_eq!(cluster.leader(), Some(HostId(1)));
+        cluster.nodes.crash(HostId(1), Crash::Power);
+        assert!(cluster.agent(HostId(1)).is_none() && cluster.leader().is_none());
+        cluster.nodes.restart(HostId(1));
         KernelWait::after(Duration::from_secs(1)).await;
-        assert_eq!(cluster.leader(), Some(Who(1)));
+        assert_eq!(cluster.leader(), Some(HostId(1)));
         KernelWait::after(Duration::from_millis(8_500)).await;
-        assert!(cluster.agent(Who(2)).is_none(), "it has stopped");
+        assert!(cluster.agent(HostId(2)).is_none(), "it has stopped");
         KernelWait::after(Duration::from_secs(1)).await;
-        assert!(cluster.agent(Who(2)).is_some(), "its supervisor has started it again");
+        assert!(cluster.agent(HostId(2)).is_some(), "its supervisor has started it again");
     });
-    assert_eq!(played.value, Ok(()));
+    assert_eq!(simulated.value, Ok(()));
 }
 
 #[test]
 fn a_storm_leaves_everyone_running_every_way_open_and_the_climate_as_it_was() {
     for seed in 0..5 {
-        let played = play(seed, None, move || async move {
+        let simulated = simulate(seed, None, move || async move {
             let plan = plan(seed);
             let cluster = Cluster::<Toy>::start(&plan);
-            cluster.storm(&plan).await;
+            cluster.inject_faults(&plan).await;
             // The one that stops by itself may be between two lives.
-            KernelWait::after(Duration::from_secs(u64::from(cluster.agent(Who(2)).is_none()))).await;
-            for who in cluster.nodes.everyone() {
-                assert_eq!(cluster.nodes.condition(who), Condition::Running);
-                let all_open = |w: &mut world::World| cluster.nodes.everyone().into_iter().all(|to| w.reaches(who, to));
-                assert!(world::with(all_open), "{who} is cut off");
+            KernelWait::after(Duration::from_secs(u64::from(cluster.agent(HostId(2)).is_none()))).await;
+            for host in cluster.nodes.everyone() {
+                assert_eq!(cluster.nodes.condition(host), Condition::Running);
+                let all_open = |w: &mut world::World| cluster.nodes.everyone().into_iter().all(|to| w.reaches(host, to));
+                assert!(world::with(all_open), "{host} is cut off");
             }
-            world::with(|w| assert_eq!(w.weather.climate, world::Climate { latency: plan.latency.clone(), ..world::Climate::calm() }));
+            world::with(|w| {
+                assert_eq!(w.network.config, world::NetworkConfig { latency: plan.latency.clone(), ..world::NetworkConfig::healthy() })
+            });
         });
-        assert_eq!(played.value, Ok(()), "seed {seed}");
-        assert_eq!(played.footprint.by_kind["fault"] as usize, plan(seed).strikes.len());
+        assert_eq!(simulated.value, Ok(()), "seed {seed}");
+        assert_eq!(simulated.footprint.by_kind["fault"] as usize, plan(seed).scheduled_faults.len());
     }
 }

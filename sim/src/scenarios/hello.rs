@@ -2,7 +2,7 @@
 //! below it does.
 
 use crate::harness::nodes::Nodes;
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::fault::Crash;
 use crate::world;
 use crate::world::runtime::{Sim, tcp};
@@ -18,22 +18,22 @@ use std::time::Duration;
 
 const HTTP: u16 = 8500;
 const GOSSIP: u16 = 8301;
-const SERVERS: [Who; 3] = [Who(1), Who(2), Who(3)];
-const CLIENT: Who = Who(101);
+const SERVERS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
+const CLIENT: HostId = HostId(101);
 
 /// Requests of one run.
 pub const REQUESTS: u64 = 200;
 
-async fn agent(who: Who) {
-    let listener = Sim::tcp_listen(who.addr(HTTP)).await.expect("listens");
-    drop(Sim::spawn(chatter(who)));
+async fn agent(host: HostId) {
+    let listener = Sim::tcp_listen(host.addr(HTTP)).await.expect("listens");
+    drop(Sim::spawn(chatter(host)));
     drop(Sim::spawn(journal()));
     loop {
         let (stream, _) = listener.accept().await.expect("accepts");
         let answer = service_fn(move |request: Request<hyper::body::Incoming>| async move {
             let path = request.uri().path().to_owned();
             let _ = request.into_body().collect().await;
-            Ok::<_, hyper::Error>(Response::new(Full::new(Bytes::from(format!("{who} {path} {}", Sim::random())))))
+            Ok::<_, hyper::Error>(Response::new(Full::new(Bytes::from(format!("{host} {path} {}", Sim::random())))))
         });
         drop(Sim::spawn(async move {
             let mut http = hyper::server::conn::http1::Builder::new();
@@ -42,8 +42,8 @@ async fn agent(who: Who) {
     }
 }
 
-async fn chatter(who: Who) {
-    let socket = Arc::new(Sim::udp_bind(who.addr(GOSSIP)).await.expect("binds"));
+async fn chatter(host: HostId) {
+    let socket = Arc::new(Sim::udp_bind(host.addr(GOSSIP)).await.expect("binds"));
     let ear = socket.clone();
     drop(Sim::spawn(async move {
         let mut buf = [0; 64];
@@ -68,7 +68,7 @@ async fn journal() {
     }
 }
 
-async fn ask(to: Who, path: String) -> Option<Bytes> {
+async fn ask(to: HostId, path: String) -> Option<Bytes> {
     let exchange = async {
         let stream = tcp::connect(to.addr(HTTP)).await.ok()?;
         let (mut http, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.ok()?;
@@ -83,16 +83,16 @@ async fn ask(to: Who, path: String) -> Option<Bytes> {
 /// were answered.
 pub async fn scenario() -> u64 {
     let nodes = Nodes::default();
-    for who in SERVERS {
-        nodes.add(who, move || agent(who));
+    for host in SERVERS {
+        nodes.add(host, move || agent(host));
     }
     nodes.add_idle(CLIENT);
     world::with(|w| {
-        (w.weather.climate.loss, w.weather.climate.duplication, w.weather.climate.reordering) = (10_000, 20_000, 20_000);
+        (w.network.config.loss, w.network.config.duplication, w.network.config.reordering) = (10_000, 20_000, 20_000);
         let now = w.now();
-        w.host(Who(2)).clock.set_drift(now, 7_000);
+        w.host(HostId(2)).clock.set_drift(now, 7_000);
     });
-    let asking = nodes.spawn(CLIENT, async {
+    let kv_client = nodes.spawn(CLIENT, async {
         let mut answered = 0;
         for n in 0..REQUESTS {
             let to = SERVERS[(Sim::random() % 3) as usize];
@@ -102,23 +102,23 @@ pub async fn scenario() -> u64 {
         answered
     });
     madsim::time::sleep(Duration::from_secs(1)).await;
-    world::with(|w| w.weather.cut(CLIENT, Who(1)));
-    nodes.crash(Who(2), Crash::Power);
-    nodes.freeze(Who(3));
+    world::with(|w| w.network.cut(CLIENT, HostId(1)));
+    nodes.crash(HostId(2), Crash::Power);
+    nodes.freeze(HostId(3));
     madsim::time::sleep(Duration::from_millis(500)).await;
-    world::with(|w| w.weather.mend(CLIENT, Who(1)));
-    nodes.restart(Who(2));
-    nodes.thaw(Who(3));
-    asking.await.expect("the client is not disturbed")
+    world::with(|w| w.network.heal(CLIENT, HostId(1)));
+    nodes.restart(HostId(2));
+    nodes.thaw(HostId(3));
+    kv_client.await.expect("the client is not disturbed")
 }
 
 #[cfg(test)]
 mod tests {
     use super::scenario;
-    use crate::harness::run::{Played, play};
+    use crate::harness::run::{FinishedRun, simulate};
 
-    fn run(seed: u64) -> Played<u64> {
-        play(seed, None, scenario)
+    fn run(seed: u64) -> FinishedRun<u64> {
+        simulate(seed, None, scenario)
     }
 
     #[test]

@@ -30,18 +30,18 @@ mod plan_tests;
 use crate::checker::rounds::Budget;
 use crate::checker::{self, Action, History, Operation};
 use crate::harness::findings::Findings;
-use crate::harness::real_agent::WholeAgent;
+use crate::harness::real_agent::RealAgent;
 use crate::harness::report::Report;
-use crate::harness::run::{Viewer, play_for};
-use crate::plan::fault_kind::Kind;
-use crate::plan::overrides::{Logs, Slant};
+use crate::harness::run::{ViewOptions, simulate_with};
+use crate::plan::fault_kind::FaultKind;
+use crate::plan::overrides::{Logs, ScenarioOverrides};
 use crate::plan::planted::Planted;
-use crate::plan::{Plan, Protection, Storm};
+use crate::plan::{FaultProfile, Plan, Protection};
 use crate::record::Violation;
 use crate::record::trace::Entry;
 use crate::scenarios::federation::{WanFault, federation};
 use crate::scenarios::promise::forgotten_promise;
-use crate::scenarios::suspended::wakened_leader;
+use crate::scenarios::suspended::suspended_leader;
 use crate::world;
 use crate::world::runtime::KernelWait;
 use muster::model::simulation::switches;
@@ -49,7 +49,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 
-type Run = fn(Arc<Plan>) -> Pin<Box<dyn Future<Output = Findings>>>;
+type RunFn = fn(Arc<Plan>) -> Pin<Box<dyn Future<Output = Findings>>>;
 
 /// A scenario: it draws a plan for each seed, plays plans and judges them.
 #[derive(Debug, Clone, Copy)]
@@ -61,38 +61,38 @@ pub struct Scenario {
     /// A fault planted on purpose: runs are then meant to be wrong.
     pub planted: Option<&'static Planted>,
     /// What it asks of its plans.
-    pub slant: Slant,
+    pub overrides: ScenarioOverrides,
     /// What they are like; `None` if a script makes the faults.
-    pub storm: Option<&'static Storm>,
-    run: Run,
+    pub profile: Option<&'static FaultProfile>,
+    run: RunFn,
 }
 
-const fn with_script(name: &'static str, run: Run) -> Scenario {
-    Scenario { name, about: "", planted: None, slant: Slant::NONE, storm: None, run }
+const fn with_script(name: &'static str, run: RunFn) -> Scenario {
+    Scenario { name, about: "", planted: None, overrides: ScenarioOverrides::NONE, profile: None, run }
 }
 
-const fn with_storm(name: &'static str, storm: &'static Storm, run: Run) -> Scenario {
-    Scenario { storm: Some(storm), ..with_script(name, run) }
+const fn with_profile(name: &'static str, profile: &'static FaultProfile, run: RunFn) -> Scenario {
+    Scenario { profile: Some(profile), ..with_script(name, run) }
 }
 
 /// All that look for bugs.
 pub const ALL: &[Scenario] = &[
-    with_storm("chaos", &chaos::STORM, |plan| Box::pin(chaos::chaos(plan)))
+    with_profile("chaos", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
         .about("whole agents, users and a storm of faults, then calm, then judgement"),
-    with_storm("catalog", &catalog::STORM, |plan| Box::pin(catalog::catalog(plan)))
+    with_profile("catalog", &catalog::PROFILE, |plan| Box::pin(catalog::catalog(plan)))
         .about("services registered on whole agents, checks that flap, faults, watchers; then the catalog must be what the agents have"),
-    with_storm("locks", &locks::STORM, |plan| Box::pin(locks::locks(plan)))
+    with_profile("locks", &locks::PROFILE, |plan| Box::pin(locks::locks(plan)))
         .about("sessions, locks with fencing tokens, holders that stall, transactions, faults; then every session has to end"),
-    with_storm("changes", &changes::STORM, |plan| Box::pin(changes::changes(plan))).about(
+    with_profile("changes", &changes::PROFILE, |plan| Box::pin(changes::changes(plan))).about(
         "keys written in every way, followers of the changes, archives fetched and restored, faults; then all has to reach everybody",
     ),
-    with_storm("turnover", &chaos::TURNOVER, |plan| Box::pin(chaos::chaos(plan)))
+    with_profile("turnover", &chaos::TURNOVER, |plan| Box::pin(chaos::chaos(plan)))
         .about("chaos in which agents leave, are removed or renamed, and come back with empty disks"),
-    with_storm("chaos-suspend", &chaos::STORM, |plan| Box::pin(chaos::chaos(plan)))
-        .slanted(Slant::only(&[Kind::Suspension, Kind::Partition, Kind::Delay]))
+    with_profile("chaos-suspend", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
+        .with_overrides(ScenarioOverrides::only(&[FaultKind::Suspension, FaultKind::Partition, FaultKind::Delay]))
         .about("chaos in which machines are suspended and wake, beside partitions and a slow network"),
-    with_storm("tokens", &tokens::STORM, |plan| Box::pin(tokens::tokens(plan)))
-        .slanted(tokens::SLANT)
+    with_profile("tokens", &tokens::PROFILE, |plan| Box::pin(tokens::tokens(plan)))
+        .with_overrides(tokens::OVERRIDES)
         .about("ACLs are bootstrapped, tokens made and revoked in a storm: one management token, none honoured past its bound"),
     with_script("networks", |_| Box::pin(crate::scenarios::networks::networks()))
         .about("long and narrow links, slow disks, and faults that stay in force outside a majority: requests must succeed meanwhile"),
@@ -140,7 +140,7 @@ pub const ALL: &[Scenario] = &[
     with_script("rotten-log", |_| Box::pin(disks::rotten_log()))
         .about("a bit or a sector of a server's log goes bad while it is down: it must not start"),
     with_script("replaced-log", |_| Box::pin(disks::replaced_log()))
-        .slanted(Slant { logs: Logs::Short, ..Slant::NONE })
+        .with_overrides(ScenarioOverrides { logs: Logs::Short, ..ScenarioOverrides::NONE })
         .about("a deposed leader loses power just as a snapshot has replaced the entries that nobody else has: it must start again"),
     with_script("thresholds", |_| Box::pin(services::thresholds()))
         .about("a check with thresholds flaps, then stays critical until its instance is deregistered"),
@@ -157,7 +157,7 @@ pub const ALL: &[Scenario] = &[
 ];
 
 /// The one that only measures.
-pub const STEADY: Scenario = with_storm("steady", &chaos::STEADY, |plan| Box::pin(chaos::chaos(plan)))
+pub const STEADY: Scenario = with_profile("steady", &chaos::STEADY, |plan| Box::pin(chaos::chaos(plan)))
     .about("three servers at 100 operations a second, without faults: what speed is measured by");
 
 /// Too long to be among [`ALL`].
@@ -169,8 +169,8 @@ impl Scenario {
         Scenario { about, ..self }
     }
 
-    const fn slanted(self, slant: Slant) -> Scenario {
-        Scenario { slant, ..self }
+    const fn with_overrides(self, overrides: ScenarioOverrides) -> Scenario {
+        Scenario { overrides, ..self }
     }
 
     /// The scenario called `name`, unless it is one of etcd's record.
@@ -186,30 +186,30 @@ impl Scenario {
 
     /// The same scenario with a fault planted. If it is the fault's own, also with the slant that gives it occasions.
     pub fn planting(self, planted: &'static Planted) -> Scenario {
-        let slant = planted.slant.filter(|_| planted.scenario == self.name).unwrap_or(self.slant);
-        Scenario { planted: Some(planted), slant, ..self }
+        let overrides = planted.overrides.filter(|_| planted.scenario == self.name).unwrap_or(self.overrides);
+        Scenario { planted: Some(planted), overrides, ..self }
     }
 
     /// The same under another name, with a slant.
-    pub fn under(self, name: &'static str, about: &'static str, slant: Slant) -> Scenario {
-        Scenario { name, about, slant, ..self }
+    pub fn under(self, name: &'static str, about: &'static str, overrides: ScenarioOverrides) -> Scenario {
+        Scenario { name, about, overrides, ..self }
     }
 
     /// The kinds of faults that its plans may have.
-    pub fn kinds(&self) -> Vec<Kind> {
-        self.storm.map_or_else(Vec::new, |storm| storm.kinds.concat())
+    pub fn kinds(&self) -> Vec<FaultKind> {
+        self.profile.map_or_else(Vec::new, |profile| profile.kinds.concat())
     }
 
     /// The plan of a seed.
     pub fn plan(&self, seed: u64) -> Plan {
-        let plan = Plan::draw(self.name, seed, self.storm, &self.slant);
+        let plan = Plan::generate(self.name, seed, self.profile, &self.overrides);
         let Some(planted) = self.planted else { return plan };
         Plan { planted: Some(planted.name), protection: Vec::new(), ..plan }
     }
 
     /// Plays the plan of a seed.
-    pub fn play(&self, seed: u64) -> Report {
-        play(self.plan(seed), Viewer::default())
+    pub fn simulate(&self, seed: u64) -> Report {
+        simulate(self.plan(seed), ViewOptions::default())
     }
 }
 
@@ -217,11 +217,11 @@ impl Scenario {
 ///
 /// # Panics
 /// If it names a scenario or a planted fault that there is not. Plans that were drawn or parsed do not.
-pub fn play(plan: Plan, viewer: Viewer) -> Report {
+pub fn simulate(plan: Plan, options: ViewOptions) -> Report {
     let run = Scenario::find(plan.scenario).expect("a plan names a scenario").run;
     let switch = plan.planted.map(|name| Planted::find(name).expect("a plan names a planted fault").switch);
-    let (shared, until) = (Arc::new(plan.clone()), viewer.until);
-    let played = play_for(plan.seed, viewer, move || async move {
+    let (shared, until) = (Arc::new(plan.clone()), options.until);
+    let simulated = simulate_with(plan.seed, options, move || async move {
         switches(|run| (run.planted, run.rare) = (switch, shared.rare.iter().copied().collect()));
         let protection = [Protection::GossipKey, Protection::Tls, Protection::Acls].map(|what| shared.protection.contains(&what));
         world::with(|w| [w.encrypted, w.in_tls, w.with_acls] = protection);
@@ -234,19 +234,19 @@ pub fn play(plan: Plan, viewer: Viewer) -> Report {
         world::record(Entry::with("end", 0, 0, format!("{findings:?}").as_bytes()));
         Some(findings)
     });
-    Report::new(plan, played)
+    Report::new(plan, simulated)
 }
 
 async fn promise() -> Findings {
-    second_leaders(&forgotten_promise::<WholeAgent>().await)
+    second_leaders(&forgotten_promise::<RealAgent>().await)
 }
 
 async fn mixed_timers() -> Findings {
-    second_leaders(&crate::scenarios::promise::mixed_timers::<WholeAgent>().await)
+    second_leaders(&crate::scenarios::promise::mixed_timers::<RealAgent>().await)
 }
 
 async fn suspended() -> Findings {
-    second_leaders(&wakened_leader::<WholeAgent>().await)
+    second_leaders(&suspended_leader::<RealAgent>().await)
 }
 
 /// Judges what users saw while a leader that did not know of it had a successor.
@@ -264,12 +264,12 @@ async fn greetings() -> Findings {
     // Its toy agents have no keys.
     world::with(|w| (w.encrypted, w.in_tls) = (false, false));
     let answered = hello::scenario().await;
-    let says = format!("only {answered} of {} requests were answered", hello::REQUESTS);
-    let few = (answered < hello::REQUESTS / 2).then(|| Violation { id: "R12-liveness", says, at: crate::world::now() });
+    let message = format!("only {answered} of {} requests were answered", hello::REQUESTS);
+    let few = (answered < hello::REQUESTS / 2).then(|| Violation { id: "R12-liveness", message, at: crate::world::now() });
     Findings { violations: few.into_iter().collect(), counts: BTreeMap::from([("answered", answered)]) }
 }
 
 /// The [`FindScenario`](crate::plan::FindScenario) of all scenarios.
-pub fn lookup(name: &str) -> Result<(&'static str, Option<&'static Storm>), String> {
-    Scenario::find(name).map(|scenario| (scenario.name, scenario.storm))
+pub fn lookup(name: &str) -> Result<(&'static str, Option<&'static FaultProfile>), String> {
+    Scenario::find(name).map(|scenario| (scenario.name, scenario.profile))
 }

@@ -3,14 +3,14 @@
 //! reappear, and a watch must hear of a new value at once.
 
 use crate::harness::cluster::Cluster;
-use crate::harness::dns::{self, DNS, Over};
+use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::findings::Findings;
-use crate::harness::real_agent::WholeAgent;
+use crate::harness::real_agent::RealAgent;
 use crate::harness::script::{configure, plan};
-use crate::harness::workload::{Connection, Feed, More};
+use crate::harness::workload::{Connection, NextChunk, ResponseStream};
 use crate::record::fault::Crash;
-use crate::record::prng::Draws;
-use crate::record::{Violation, Who};
+use crate::record::prng::Prng;
+use crate::record::{HostId, Violation};
 use crate::world::now;
 use crate::world::runtime::KernelWait;
 use hyper::Method;
@@ -18,21 +18,21 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const CLIENT: Who = Who(11);
-const USER: Who = Who(101);
-const SERVERS: [Who; 3] = [Who(1), Who(2), Who(3)];
+const CLIENT: HostId = HostId(11);
+const USER: HostId = HostId(101);
+const SERVERS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
 const PASSING: &str = "/v1/health/service/web?passing&cached";
 /// How long a verdict, or a watch's news, may take.
 const SOON: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-type Step<T> = Result<T, (&'static str, String)>;
+type OutageStep<T> = Result<T, (&'static str, String)>;
 
 /// Plays one run.
 pub async fn outage() -> Findings {
     let plan = plan(&SERVERS, &[CLIENT], &[USER]);
-    let mut draws = Draws::new(plan.seed, "outage", 0);
-    let (agent, dying) = *draws.pick(&[(CLIENT, &SERVERS[..]), (CLIENT, &SERVERS[1..]), (SERVERS[0], &SERVERS[1..])]);
+    let mut rng = Prng::new(plan.seed, "outage", 0);
+    let (agent, dying) = *rng.pick(&[(CLIENT, &SERVERS[..]), (CLIENT, &SERVERS[1..]), (SERVERS[0], &SERVERS[1..])]);
     // The handler writes what it was told into another key.
     let token = crate::harness::real_agent::TOKEN;
     let handler = json!({"path": format!("http://{}/v1/kv/told?token={token}", agent.addr(8500)), "method": "PUT"});
@@ -41,31 +41,34 @@ pub async fn outage() -> Findings {
         "watches",
         json!([{"type": "key", "key": "k", "token": token, "handler_type": "http", "http_handler_config": handler}]),
     );
-    let cluster = Cluster::<WholeAgent>::start(&plan);
-    let user = OutageUser { agent, draws: Draws::new(plan.seed, "resolver", 0), feed: None, streamed: String::new() };
-    let played = async {
+    let cluster = Cluster::<RealAgent>::start(&plan);
+    let user = OutageUser { agent, rng: Prng::new(plan.seed, "resolver", 0), feed: None, streamed: String::new() };
+    let simulated = async {
         let user = cluster.nodes.spawn(USER, user.before()).await.expect("users have no faults")?;
-        let crash = *draws.pick(&[Crash::Process, Crash::Power]);
-        dying.iter().for_each(|who| cluster.nodes.crash(*who, crash));
+        let crash = *rng.pick(&[Crash::Process, Crash::Power]);
+        dying.iter().for_each(|host| cluster.nodes.crash(*host, crash));
         let user = cluster.nodes.spawn(USER, user.during(dying.len())).await.expect("users have no faults")?;
-        KernelWait::after(draws.duration(&(Duration::from_secs(10)..Duration::from_secs(40)))).await;
-        dying.iter().for_each(|who| cluster.nodes.restart(*who));
+        KernelWait::after(rng.duration(&(Duration::from_secs(10)..Duration::from_secs(40)))).await;
+        dying.iter().for_each(|host| cluster.nodes.restart(*host));
         cluster.nodes.spawn(USER, user.after()).await.expect("users have no faults")
     };
-    let violation =
-        played.await.err().map(|(id, says)| Violation { id, says: format!("at {agent} with {} dead: {says}", dying.len()), at: now() });
+    let violation = simulated.await.err().map(|(id, message)| Violation {
+        id,
+        message: format!("at {agent} with {} dead: {message}", dying.len()),
+        at: now(),
+    });
     Findings { violations: violation.into_iter().collect(), counts: BTreeMap::from([("dead-servers", dying.len() as u64)]) }
 }
 
 struct OutageUser {
-    agent: Who,
-    draws: Draws,
-    feed: Option<Feed>,
+    agent: HostId,
+    rng: Prng,
+    feed: Option<ResponseStream>,
     streamed: String,
 }
 
 impl OutageUser {
-    async fn before(mut self) -> Step<OutageUser> {
+    async fn before(mut self) -> OutageStep<OutageUser> {
         let web = json!({"Name": "web", "Port": 80, "Check": {"TTL": "1h", "Status": "passing"}}).to_string();
         self.until(Method::PUT, "/v1/kv/k", "true", TIMEOUT).await?;
         self.ask(Method::PUT, "/v1/agent/service/register", &web).await;
@@ -76,7 +79,7 @@ impl OutageUser {
         self.expect_shown(true).await.map(|()| self)
     }
 
-    async fn during(mut self, dead: usize) -> Step<OutageUser> {
+    async fn during(mut self, dead: usize) -> OutageStep<OutageUser> {
         let changes = [
             "check/fail/service:web",
             "check/pass/service:web",
@@ -96,7 +99,7 @@ impl OutageUser {
         Ok(self)
     }
 
-    async fn after(mut self) -> Step<()> {
+    async fn after(mut self) -> OutageStep<()> {
         let shown_before = self.streamed.matches("\"Instances\":[{").count();
         self.until(Method::PUT, "/v1/kv/k?flags=77", "true", TIMEOUT).await?;
         self.until(Method::GET, "/v1/kv/told?raw", "\"Flags\": 77", SOON).await?;
@@ -113,23 +116,23 @@ impl OutageUser {
         reply.map(|reply| String::from_utf8_lossy(&reply.body).into_owned()).unwrap_or_default()
     }
 
-    async fn until(&mut self, method: Method, path: &str, wanted: &str, patience: Duration) -> Step<()> {
-        let end = now() + patience.as_nanos() as u64;
+    async fn until(&mut self, method: Method, path: &str, wanted: &str, timeout: Duration) -> OutageStep<()> {
+        let end = now() + timeout.as_nanos() as u64;
         loop {
             match self.ask(method.clone(), path, "").await {
                 answer if answer.contains(wanted) => return Ok(()),
-                answer if now() > end => return Err(("O2-told-in-time", format!("{path} lacks {wanted:?} after {patience:?}: {answer}"))),
+                answer if now() > end => return Err(("O2-told-in-time", format!("{path} lacks {wanted:?} after {timeout:?}: {answer}"))),
                 _ => KernelWait::after(Duration::from_millis(100)).await,
             }
         }
     }
 
-    async fn expect_shown(&mut self, expected: bool) -> Step<()> {
-        let named = dns::ask(self.agent.addr(DNS), "web.service.consul", Over::Udp, &mut self.draws, SOON).await;
+    async fn expect_shown(&mut self, expected: bool) -> OutageStep<()> {
+        let named = dns::ask(self.agent.addr(DNS), "web.service.consul", DnsTransport::Udp, &mut self.rng, SOON).await;
         let in_dns = named.ok().flatten().filter(|named| matches!(named.rcode, 0 | 3)).map(|named| !named.targets.is_empty());
         let in_http = self.ask(Method::GET, PASSING, "").await.strip_prefix('[').map(|list| list != "]");
         while let Some(feed) = &mut self.feed
-            && let More::Bytes(bytes) = feed.more(Duration::from_millis(10)).await
+            && let NextChunk::Bytes(bytes) = feed.more(Duration::from_millis(10)).await
         {
             self.streamed.push_str(&String::from_utf8_lossy(&bytes));
         }

@@ -1,10 +1,10 @@
-use crate::harness::run::Viewer;
-use crate::plan::fault_kind::Kind;
-use crate::plan::overrides::Slant;
+use crate::harness::run::ViewOptions;
+use crate::plan::fault_kind::FaultKind;
+use crate::plan::overrides::ScenarioOverrides;
 use crate::plan::{Job, Op, Plan};
 use crate::record::fault::Fault;
-use crate::record::syntax::Words;
-use crate::scenarios::{self, Scenario, lookup, play};
+use crate::record::syntax::PlanSyntax;
+use crate::scenarios::{self, Scenario, lookup, simulate};
 use proptest::prelude::{any, proptest};
 use std::collections::BTreeSet;
 
@@ -22,20 +22,20 @@ program 1 on n101 user 5s patience
   at 3.5s n3 get w/0
 ";
 
-fn chaos(seed: u64, slant: Slant) -> Plan {
-    Scenario::find("chaos").unwrap().under("chaos", "", slant).plan(seed)
+fn chaos(seed: u64, overrides: ScenarioOverrides) -> Plan {
+    Scenario::find("chaos").unwrap().under("chaos", "", overrides).plan(seed)
 }
 
 #[test]
 fn drawn_plans_read_back_as_they_are_and_use_every_word() {
     let mut used = BTreeSet::new();
-    let of_kinds = Kind::WORDS.iter().flat_map(|word| {
-        let slant = Slant::only(vec![Kind::from_words(word).unwrap()].leak());
-        (0..3).map(move |seed| Plan { programs: Vec::new(), ..chaos(seed, slant) })
+    let of_kinds = FaultKind::WORDS.iter().flat_map(|word| {
+        let overrides = ScenarioOverrides::only(vec![FaultKind::from_words(word).unwrap()].leak());
+        (0..3).map(move |seed| Plan { programs: Vec::new(), ..chaos(seed, overrides) })
     });
     for plan in scenarios::ALL.iter().flat_map(|scenario| (0..6).map(|seed| scenario.plan(seed))).chain(of_kinds) {
         assert_eq!(Plan::parse(&plan.to_string(), lookup).as_ref(), Ok(&plan));
-        used.extend(plan.strikes.iter().map(|strike| strike.fault.word()));
+        used.extend(plan.scheduled_faults.iter().map(|scheduled| scheduled.fault.word()));
         used.extend(plan.programs.iter().map(|program| program.job.word()).chain(plan.steps().map(|step| step.op.word())));
     }
     let unused: Vec<&str> = [Fault::WORDS, Job::WORDS, Op::WORDS].concat().into_iter().filter(|word| !used.contains(word)).collect();
@@ -46,37 +46,41 @@ fn drawn_plans_read_back_as_they_are_and_use_every_word() {
 fn the_manual_has_every_word() {
     let page = include_str!("../../../docs/plans.md");
     let is_missing = |word: &&str| !page.contains(&format!("`{word}`")) && !page.contains(&format!("`{word} "));
-    assert_eq!([Fault::WORDS, Job::WORDS, Op::WORDS, Kind::WORDS].concat().into_iter().filter(is_missing).collect::<Vec<_>>(), [""; 0]);
+    assert_eq!(
+        [Fault::WORDS, Job::WORDS, Op::WORDS, FaultKind::WORDS].concat().into_iter().filter(is_missing).collect::<Vec<_>>(),
+        [""; 0]
+    );
     let example = page.split("```").nth(1).unwrap().trim_start_matches("text");
-    assert_eq!(play(Plan::parse(example, lookup).unwrap(), Viewer::default()).main_violation().unwrap().id, "K2-real-time-order");
+    assert_eq!(simulate(Plan::parse(example, lookup).unwrap(), ViewOptions::default()).main_violation().unwrap().id, "K2-real-time-order");
 }
 
 #[test]
 fn without_one_kind_of_fault_everything_else_stays_where_it_was() {
-    let slant = Slant::only(&[Kind::Freeze, Kind::Partition, Kind::Loss]);
+    let overrides = ScenarioOverrides::only(&[FaultKind::Freeze, FaultKind::Partition, FaultKind::Loss]);
     for seed in 0..5 {
-        let mut all = chaos(seed, slant);
-        assert!(all.strikes.extract_if(.., |strike| matches!(strike.fault, Fault::Freeze(_))).count() > 0);
-        assert_eq!(chaos(seed, Slant { without: &[Kind::Freeze], ..slant }), all);
+        let mut all = chaos(seed, overrides);
+        assert!(all.scheduled_faults.extract_if(.., |scheduled| matches!(scheduled.fault, Fault::Freeze(_))).count() > 0);
+        assert_eq!(chaos(seed, ScenarioOverrides { without: &[FaultKind::Freeze], ..overrides }), all);
     }
 }
 
 #[test]
 fn a_plan_with_a_wiped_server_takes_no_other_vote() {
-    for plan in (0..30).map(|seed| chaos(seed, Slant::only(&[Kind::Wipe, Kind::Leave]))) {
-        let of_servers: Vec<_> = plan.strikes.iter().filter(|strike| plan.servers.contains(&strike.fault.hosts(None)[0])).collect();
-        assert!(of_servers.len() == 1 || of_servers.iter().all(|strike| strike.fault.word() == "leave"), "{plan}");
+    for plan in (0..30).map(|seed| chaos(seed, ScenarioOverrides::only(&[FaultKind::Wipe, FaultKind::Leave]))) {
+        let of_servers: Vec<_> =
+            plan.scheduled_faults.iter().filter(|scheduled| plan.servers.contains(&scheduled.fault.hosts(None)[0])).collect();
+        assert!(of_servers.len() == 1 || of_servers.iter().all(|scheduled| scheduled.fault.word() == "leave"), "{plan}");
     }
 }
 
 #[test]
 fn an_overdue_operation_is_left_out_and_the_plan_without_it_plays_the_same() {
-    let first = play(Plan::parse(SMALL, lookup).unwrap(), Viewer::default());
+    let first = simulate(Plan::parse(SMALL, lookup).unwrap(), ViewOptions::default());
     assert_eq!(first.violations, []);
     assert_eq!(first.plan.steps().map(|step| step.op.word()).collect::<Vec<_>>(), ["put", "get", "get"]);
-    let watched = play(first.plan.clone(), Viewer::of_all(Some(Box::new(std::io::sink()))));
+    let watched = simulate(first.plan.clone(), ViewOptions::of_all(Some(Box::new(std::io::sink()))));
     assert_eq!(watched.footprint.hash, first.footprint.hash);
-    let edited = play(Plan::parse(&SMALL.replace("3.5s", "3.6s"), lookup).unwrap(), Viewer::default());
+    let edited = simulate(Plan::parse(&SMALL.replace("3.5s", "3.6s"), lookup).unwrap(), ViewOptions::default());
     assert_ne!(edited.footprint.hash, first.footprint.hash);
 }
 

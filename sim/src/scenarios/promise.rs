@@ -8,10 +8,10 @@
 
 use crate::checker::{Action, History, Mode, Nanos};
 use crate::harness::cluster::{Agent, Cluster};
-use crate::harness::script::{configure, cut, mend};
-use crate::harness::workload::{Asking, Connection, Recorder, Went};
+use crate::harness::script::{configure, cut, heal};
+use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult};
 use crate::plan::Plan;
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::fault::Crash;
 use crate::world::now;
 use crate::world::runtime::{KernelWait, Sim};
@@ -27,12 +27,12 @@ const DEAF: Duration = Duration::from_millis(900);
 /// How long both leaders are watched: longer than any lease.
 const WATCHED: Duration = Duration::from_millis(1_500);
 const KEY: &str = "promise";
-pub(super) const READER: Who = Who(101);
-pub(super) const WRITER: Who = Who(102);
+pub(super) const READER: HostId = HostId(101);
+pub(super) const WRITER: HostId = HostId(102);
 
 /// Three servers in a calm network, to which no faults happen but those that the scenario makes.
 pub(super) fn on_three() -> Plan {
-    crate::harness::script::plan(&[Who(1), Who(2), Who(3)], &[], &[READER, WRITER])
+    crate::harness::script::plan(&[HostId(1), HostId(2), HostId(3)], &[], &[READER, WRITER])
 }
 
 /// Brings the case about several times and returns what users were told. Fewer rounds than wanted are played if there
@@ -44,7 +44,7 @@ pub async fn forgotten_promise<A: Agent>() -> History {
 /// The same among servers whose timers differ. The promiser restarts only in some runs, with another setting.
 pub async fn mixed_timers<A: Agent>() -> History {
     let mut plan = on_three();
-    plan.draw_agent_settings();
+    plan.generate_agent_settings();
     let promiser = if plan.seed.is_multiple_of(4) { Promiser::RestartsFaster } else { Promiser::Stays };
     rounds::<A>(plan, promiser).await
 }
@@ -60,18 +60,18 @@ enum Promiser {
 
 async fn rounds<A: Agent>(plan: Plan, promiser: Promiser) -> History {
     let cluster = Cluster::<A>::start(&plan);
-    let recorder = Recorder::new();
+    let recorder = HistoryRecorder::new();
     for round in 0..ROUNDS {
         let Some(leader) = settled_leader(&cluster, &plan, &recorder, round).await else { break };
-        let followers: Vec<Who> = plan.servers.iter().copied().filter(|who| *who != leader).collect();
-        play(&cluster, &recorder, (round, promiser), leader, [followers[0], followers[1]]).await;
+        let followers: Vec<HostId> = plan.servers.iter().copied().filter(|host| *host != leader).collect();
+        simulate(&cluster, &recorder, (round, promiser), leader, [followers[0], followers[1]]).await;
     }
     recorder.take().history
 }
 
 /// A leader that every server has followed to the last entry: a write through it was acknowledged and there was time to
 /// pass it on.
-pub(super) async fn settled_leader<A: Agent>(cluster: &Cluster<A>, plan: &Plan, recorder: &Recorder, round: u32) -> Option<Who> {
+pub(super) async fn settled_leader<A: Agent>(cluster: &Cluster<A>, plan: &Plan, recorder: &HistoryRecorder, round: u32) -> Option<HostId> {
     let given_up = now() + LEADER_WITHIN.as_nanos() as u64;
     for attempt in 0.. {
         KernelWait::after(Duration::from_millis(500)).await;
@@ -80,9 +80,9 @@ pub(super) async fn settled_leader<A: Agent>(cluster: &Cluster<A>, plan: &Plan, 
         }
         let Some(leader) = cluster.leader().filter(|_| cluster.agents().len() == plan.servers.len()) else { continue };
         let value = format!("before-{round}-{attempt}");
-        let mut asking = asking(1, leader, recorder, Duration::from_secs(2));
-        let put = cluster.nodes.spawn(WRITER, async move { asking.single(&KEY.into(), Action::Put { value: value.into() }).await });
-        if matches!(put.await, Ok(Went::Answered(..))) {
+        let mut kv_client = kv_client(1, leader, recorder, Duration::from_secs(2));
+        let put = cluster.nodes.spawn(WRITER, async move { kv_client.single(&KEY.into(), Action::Put { value: value.into() }).await });
+        if matches!(put.await, Ok(RequestResult::Answered(..))) {
             KernelWait::after(Duration::from_secs(1)).await;
             if cluster.leader() == Some(leader) {
                 return Some(leader);
@@ -92,12 +92,12 @@ pub(super) async fn settled_leader<A: Agent>(cluster: &Cluster<A>, plan: &Plan, 
     None
 }
 
-async fn play<A: Agent>(
+async fn simulate<A: Agent>(
     cluster: &Cluster<A>,
-    recorder: &Recorder,
+    recorder: &HistoryRecorder,
     (round, fate): (u32, Promiser),
-    leader: Who,
-    [promiser, rival]: [Who; 2],
+    leader: HostId,
+    [promiser, rival]: [HostId; 2],
 ) {
     cut(leader, &[rival]);
     KernelWait::after(DEAF).await;
@@ -115,34 +115,34 @@ async fn play<A: Agent>(
     for user in [reading, writing] {
         user.await.expect("users' machines have no faults");
     }
-    mend(leader, &[rival]);
-    mend(leader, &[promiser]);
+    heal(leader, &[rival]);
+    heal(leader, &[promiser]);
 }
 
 /// Asks `leader` for the key until then, as user number `client`.
-pub(super) async fn read(client: u32, leader: Who, recorder: Recorder, until: Nanos) {
-    let mut asking = asking(client, leader, &recorder, Duration::from_millis(300));
+pub(super) async fn read(client: u32, leader: HostId, recorder: HistoryRecorder, until: Nanos) {
+    let mut kv_client = kv_client(client, leader, &recorder, Duration::from_millis(300));
     while now() < until {
-        asking.single(&KEY.into(), Action::Get { mode: Mode::Default }).await;
+        kv_client.single(&KEY.into(), Action::Get { mode: Mode::Default }).await;
         sleep::<Sim>(Duration::from_millis(3)).await;
     }
 }
 
 /// Writes to the key through `rival` until then.
-pub(super) async fn write(rival: Who, recorder: Recorder, round: u32, until: Nanos) {
+pub(super) async fn write(rival: HostId, recorder: HistoryRecorder, round: u32, until: Nanos) {
     // Until it leads, the rival passes writes on to a leader it cannot reach, so the one that counts has to be asked
     // anew.
-    let mut asking = asking(3, rival, &recorder, Duration::from_millis(40));
+    let mut kv_client = kv_client(3, rival, &recorder, Duration::from_millis(40));
     for number in 0.. {
         if now() >= until {
             return;
         }
         let value = format!("after-{round}-{number}");
-        asking.single(&KEY.into(), Action::Put { value: value.into() }).await;
+        kv_client.single(&KEY.into(), Action::Put { value: value.into() }).await;
         sleep::<Sim>(Duration::from_millis(5)).await;
     }
 }
 
-fn asking(client: u32, to: Who, recorder: &Recorder, patience: Duration) -> Asking {
-    Asking { client, connection: Connection::new(to), recorder: recorder.clone(), patience }
+fn kv_client(client: u32, to: HostId, recorder: &HistoryRecorder, timeout: Duration) -> KvClient {
+    KvClient { client, connection: Connection::new(to), recorder: recorder.clone(), timeout }
 }

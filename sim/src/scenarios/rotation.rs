@@ -6,14 +6,14 @@
 
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
-use crate::harness::real_agent::WholeAgent;
+use crate::harness::real_agent::RealAgent;
 use crate::harness::recovery::Inspected;
-use crate::harness::script::{cut, mend, plan, until};
+use crate::harness::script::{cut, heal, plan, until};
 use crate::plan::Plan;
 use crate::record::fault::Crash;
 use crate::record::observation::Liveness;
-use crate::record::prng::Draws;
-use crate::record::{Violation, Who};
+use crate::record::prng::Prng;
+use crate::record::{HostId, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use muster::agent::http::Backend;
@@ -28,16 +28,16 @@ const ROUNDS: u8 = 2;
 /// How long anything may take once nothing is broken any more.
 const TIMEOUT: Duration = Duration::from_secs(180);
 /// Time between attempts of the operator.
-const TRY_AGAIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long an agent stays down or cut off.
 const TROUBLE: std::ops::Range<Duration> = Duration::from_secs(1)..Duration::from_secs(25);
 
 /// Changes the keys a few times.
 pub async fn new_keys() -> Findings {
-    let plan = plan(&[Who(1), Who(2), Who(3)], &[Who(11), Who(12)], &[]);
+    let plan = plan(&[HostId(1), HostId(2), HostId(3)], &[HostId(11), HostId(12)], &[]);
     world::with(|w| w.encrypted = true);
-    let cluster = Cluster::<WholeAgent>::start(&plan);
-    let mut draws = Draws::new(plan.seed, "rotation", 0);
+    let cluster = Cluster::<RealAgent>::start(&plan);
+    let mut rng = Prng::new(plan.seed, "rotation", 0);
     let (mut changed, mut violations) = (0, Vec::new());
     if !until(TIMEOUT, || everyone_alive(&cluster, &plan)).await {
         violations.push(violation("the pool did not form".to_owned()));
@@ -47,19 +47,19 @@ pub async fn new_keys() -> Findings {
             break;
         }
         let new = GossipKey::of(&[round; 32]).expect("a length that AES has");
-        let old = cluster.agent(Who(1)).and_then(|agent| agent.0.lan().encryption().keyring()).map(|ring| ring.primary().clone());
+        let old = cluster.agent(HostId(1)).and_then(|agent| agent.0.lan().encryption().keyring()).map(|ring| ring.primary().clone());
         let Some(old) = old else { break };
         for change in [KeyringChange::Install(new.clone()), KeyringChange::Use(new.clone()), KeyringChange::Remove(old)] {
-            let broken = trouble(&cluster, &plan, &mut draws).await;
-            let done = everywhere(&cluster, &plan, &mut draws, &change, TROUBLE.end).await;
-            broken.mend(&cluster, &plan);
-            if !done && !everywhere(&cluster, &plan, &mut draws, &change, TIMEOUT).await {
+            let broken = trouble(&cluster, &plan, &mut rng).await;
+            let done = everywhere(&cluster, &plan, &mut rng, &change, TROUBLE.end).await;
+            broken.heal(&cluster, &plan);
+            if !done && !everywhere(&cluster, &plan, &mut rng, &change, TIMEOUT).await {
                 violations.push(violation(format!("{change:?} did not reach everybody")));
                 // The next step would part those who missed this one.
                 break;
             }
         }
-        let is_new = |agent: &WholeAgent| agent.0.lan().encryption().keyring().is_some_and(|ring| ring.keys().eq([&new]));
+        let is_new = |agent: &RealAgent| agent.0.lan().encryption().keyring().is_some_and(|ring| ring.keys().eq([&new]));
         if !until(TIMEOUT, || everyone_alive(&cluster, &plan) && cluster.agents().values().all(is_new)).await {
             violations.push(violation(format!("after change {round} somebody is missing or has another key")));
         }
@@ -70,34 +70,34 @@ pub async fn new_keys() -> Findings {
 
 /// Who is down and who is cut off.
 struct Trouble {
-    down: Who,
-    cut_off: Who,
+    down: HostId,
+    cut_off: HostId,
 }
 
 /// One agent dies and another one loses the network; the operator begins some time after.
-async fn trouble(cluster: &Cluster<WholeAgent>, plan: &Plan, draws: &mut Draws) -> Trouble {
+async fn trouble(cluster: &Cluster<RealAgent>, plan: &Plan, rng: &mut Prng) -> Trouble {
     let agents = plan.agents();
-    let down = *draws.pick(&agents);
-    let others: Vec<Who> = agents.iter().copied().filter(|who| *who != down).collect();
-    let cut_off = *draws.pick(&others);
-    cluster.nodes.crash(down, if draws.chance(500_000) { Crash::Power } else { Crash::Process });
+    let down = *rng.pick(&agents);
+    let others: Vec<HostId> = agents.iter().copied().filter(|host| *host != down).collect();
+    let cut_off = *rng.pick(&others);
+    cluster.nodes.crash(down, if rng.chance(500_000) { Crash::Power } else { Crash::Process });
     cut(cut_off, &agents);
-    KernelWait::after(draws.duration(&TROUBLE)).await;
+    KernelWait::after(rng.duration(&TROUBLE)).await;
     Trouble { down, cut_off }
 }
 
 impl Trouble {
-    fn mend(self, cluster: &Cluster<WholeAgent>, plan: &Plan) {
+    fn heal(self, cluster: &Cluster<RealAgent>, plan: &Plan) {
         cluster.nodes.restart(self.down);
-        mend(self.cut_off, &plan.agents());
+        heal(self.cut_off, &plan.agents());
     }
 }
 
 /// The operator repeats a change until every agent says that it has made it.
-async fn everywhere(cluster: &Cluster<WholeAgent>, plan: &Plan, draws: &mut Draws, change: &KeyringChange, patience: Duration) -> bool {
-    let end = now() + patience.as_nanos() as u64;
+async fn everywhere(cluster: &Cluster<RealAgent>, plan: &Plan, rng: &mut Prng, change: &KeyringChange, timeout: Duration) -> bool {
+    let end = now() + timeout.as_nanos() as u64;
     while now() < end {
-        let server = *draws.pick(&plan.servers);
+        let server = *rng.pick(&plan.servers);
         if let Some(agent) = cluster.agent(server) {
             let call = KeyringCall { request: KeyringRequest::Change(change.clone()), relays: 2, local_only: true };
             let asked = cluster.nodes.spawn(server, async move { agent.0.keyring(&Requester::Server, call).await }).await;
@@ -108,21 +108,21 @@ async fn everywhere(cluster: &Cluster<WholeAgent>, plan: &Plan, draws: &mut Draw
                 return true;
             }
         }
-        KernelWait::after(TRY_AGAIN).await;
+        KernelWait::after(RETRY_DELAY).await;
     }
     false
 }
 
-fn everyone_runs(cluster: &Cluster<WholeAgent>, plan: &Plan) -> bool {
+fn everyone_runs(cluster: &Cluster<RealAgent>, plan: &Plan) -> bool {
     cluster.agents().len() == plan.agents().len()
 }
 
-fn everyone_alive(cluster: &Cluster<WholeAgent>, plan: &Plan) -> bool {
+fn everyone_alive(cluster: &Cluster<RealAgent>, plan: &Plan) -> bool {
     let all = plan.agents().len();
-    let alive = |agent: &WholeAgent| agent.view().values().filter(|liveness| **liveness == Liveness::Alive).count();
+    let alive = |agent: &RealAgent| agent.view().values().filter(|liveness| **liveness == Liveness::Alive).count();
     everyone_runs(cluster, plan) && cluster.agents().values().all(|agent| alive(agent) == all)
 }
 
-fn violation(says: String) -> Violation {
-    Violation { id: "G8-new-keys-part-nobody", says, at: now() }
+fn violation(message: String) -> Violation {
+    Violation { id: "G8-new-keys-part-nobody", message, at: now() }
 }

@@ -8,10 +8,10 @@
 use super::promise::{READER, WRITER, on_three, read, settled_leader, write};
 use crate::checker::History;
 use crate::harness::cluster::{Agent, Cluster};
-use crate::harness::workload::Recorder;
-use crate::record::Who;
-use crate::record::fault::{Aim, Fault};
-use crate::record::prng::Draws;
+use crate::harness::workload::HistoryRecorder;
+use crate::record::HostId;
+use crate::record::fault::{Fault, FaultTarget};
+use crate::record::prng::Prng;
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use std::time::Duration;
@@ -25,27 +25,27 @@ const WATCHED: Duration = Duration::from_millis(1_500);
 
 /// Brings the case about several times and returns what users were told. Fewer rounds than wanted are played if there
 /// is no leader.
-pub async fn wakened_leader<A: Agent>() -> History {
+pub async fn suspended_leader<A: Agent>() -> History {
     let plan = on_three();
     let cluster = Cluster::<A>::start(&plan);
-    let recorder = Recorder::new();
-    let mut draws = Draws::new(world::with(|w| w.seed), "asleep", 0);
+    let recorder = HistoryRecorder::new();
+    let mut rng = Prng::new(world::with(|w| w.seed), "asleep", 0);
     for round in 0..ROUNDS {
         let Some(leader) = settled_leader(&cluster, &plan, &recorder, round).await else { break };
-        let other = plan.servers.iter().copied().find(|who| *who != leader).expect("there are three");
-        play(&cluster, &recorder, round, [leader, other], Duration::from_millis(draws.within(ASLEEP))).await;
+        let other = plan.servers.iter().copied().find(|host| *host != leader).expect("there are three");
+        simulate(&cluster, &recorder, round, [leader, other], Duration::from_millis(rng.within(ASLEEP))).await;
     }
     recorder.take().history
 }
 
-async fn play<A: Agent>(cluster: &Cluster<A>, recorder: &Recorder, round: u32, [leader, other]: [Who; 2], asleep: Duration) {
+async fn simulate<A: Agent>(cluster: &Cluster<A>, recorder: &HistoryRecorder, round: u32, [leader, other]: [HostId; 2], asleep: Duration) {
     let until = now() + (asleep + WATCHED).as_nanos() as u64;
     // One on the leader's machine sleeps and wakes with it, and has its connection already. One from outside comes as
     // soon as it gets through.
     let beside = cluster.nodes.spawn(leader, read(2, leader, recorder.clone(), until));
     let outside = cluster.nodes.spawn(READER, read(4, leader, recorder.clone(), until));
     KernelWait::after(Duration::from_millis(50)).await;
-    let suspended = cluster.faults.strike(&Fault::Suspend(Aim::At(leader)), None);
+    let suspended = cluster.faults.inject(&Fault::Suspend(FaultTarget::At(leader)), None);
     let writing = cluster.nodes.spawn(WRITER, write(other, recorder.clone(), round, until));
     KernelWait::after(asleep).await;
     cluster.faults.heal(suspended);

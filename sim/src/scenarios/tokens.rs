@@ -3,15 +3,15 @@
 
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
-use crate::harness::real_agent::WholeAgent;
-use crate::harness::script::{configure, cut, mend};
+use crate::harness::real_agent::RealAgent;
+use crate::harness::script::{configure, cut, heal};
 use crate::harness::workload::{Connection, Reply};
 use crate::invariants::snapshot_equality;
-use crate::plan::fault_kind::Kind;
-use crate::plan::overrides::Slant;
-use crate::plan::{Plan, Storm};
-use crate::record::prng::Draws;
-use crate::record::{Violation, Who};
+use crate::plan::fault_kind::FaultKind;
+use crate::plan::overrides::ScenarioOverrides;
+use crate::plan::{FaultProfile, Plan};
+use crate::record::prng::Prng;
+use crate::record::{HostId, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use hyper::Method;
@@ -22,14 +22,21 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// What keeps news from an agent. Wall clocks stay right: tokens expire by them.
-const KINDS: &[Kind] = &[Kind::Partition, Kind::OneWay, Kind::ProcessCrash, Kind::PowerLoss, Kind::Freeze, Kind::Suspension];
+const KINDS: &[FaultKind] =
+    &[FaultKind::Partition, FaultKind::OneWay, FaultKind::ProcessCrash, FaultKind::PowerLoss, FaultKind::Freeze, FaultKind::Suspension];
 /// All of them are in every run.
-pub const SLANT: Slant = Slant::only(KINDS);
+pub const OVERRIDES: ScenarioOverrides = ScenarioOverrides::only(KINDS);
 
 const SECOND: u64 = 1_000_000_000;
 /// What its plans are like. Its programs are its own.
-pub const STORM: Storm =
-    Storm { lasts: Duration::from_secs(25), clients: 2, kinds: &[KINDS], jobs: &[], finish: |_, _| (), ..crate::scenarios::chaos::STORM };
+pub const PROFILE: FaultProfile = FaultProfile {
+    lasts: Duration::from_secs(25),
+    clients: 2,
+    kinds: &[KINDS],
+    jobs: &[],
+    finish: |_, _| (),
+    ..crate::scenarios::chaos::PROFILE
+};
 /// How long a server and a client agent are cut off after the storm. Few of its faults outlast the tokens' TTL.
 const CUT_OFF: Duration = Duration::from_secs(12);
 /// After that: until agents have found each other again, and how long they are watched then.
@@ -61,32 +68,32 @@ const GUESSES: [&str; 7] = [
 
 /// What the users of a run know together.
 #[derive(Default)]
-struct TokenBook {
+struct TokenState {
     /// The tokens whose creation was acknowledged, with the times at which their deletion began and was acknowledged.
     tokens: Vec<(u128, Option<u64>, Option<u64>)>,
     /// The operators whose secrets manage the cluster.
-    managers: Vec<Who>,
+    managers: Vec<HostId>,
     /// The secret of a token that reads all services and one node, and its first answer to each of [`GUESSES`].
     narrow: Option<(String, BTreeMap<&'static str, Reply>)>,
     /// Since when nothing is broken.
-    calm_since: Option<u64>,
+    healed_since: Option<u64>,
     is_over: bool,
     violations: Vec<Violation>,
     counts: BTreeMap<&'static str, u64>,
 }
 
-impl TokenBook {
-    fn blame(&mut self, id: &'static str, says: String) {
+impl TokenState {
+    fn blame(&mut self, id: &'static str, message: String) {
         if self.violations.iter().all(|known| known.id != id) {
-            self.violations.push(Violation { id, says, at: now() });
+            self.violations.push(Violation { id, message, at: now() });
         }
     }
 }
 
 struct TokenUser {
-    book: Arc<Mutex<TokenBook>>,
-    agents: Vec<Who>,
-    draws: Draws,
+    shared: Arc<Mutex<TokenState>>,
+    agents: Vec<HostId>,
+    rng: Prng,
     /// Whether the down policy is `deny`. Otherwise an agent that is cut off honours a token for as long as that lasts.
     denies_in_outage: bool,
 }
@@ -94,45 +101,46 @@ struct TokenUser {
 /// Plays one run.
 pub async fn tokens(plan: Arc<Plan>) -> Findings {
     let seed = plan.seed;
-    let down_policy = *Draws::new(seed, "down policy", 0).pick(&["deny", "deny", "extend-cache"]);
+    let down_policy = *Prng::new(seed, "down policy", 0).pick(&["deny", "deny", "extend-cache"]);
     let acl = json!({"enabled": true, "default_policy": "deny", "down_policy": down_policy, "token_ttl": format!("{TTL}s")});
-    plan.agents().into_iter().for_each(|who| configure(who, "acl", acl.clone()));
+    plan.agents().into_iter().for_each(|host| configure(host, "acl", acl.clone()));
     // The users of this scenario bring tokens of their own.
     world::with(|w| w.with_acls = false);
-    let (cluster, book) = (Cluster::<WholeAgent>::start(&plan), Arc::new(Mutex::new(TokenBook::default())));
-    let user = |who: Who, agents| TokenUser {
-        book: book.clone(),
+    let (cluster, shared) = (Cluster::<RealAgent>::start(&plan), Arc::new(Mutex::new(TokenState::default())));
+    let user = |host: HostId, agents| TokenUser {
+        shared: shared.clone(),
         agents,
-        draws: Draws::new(seed, "tokens", who.0.into()),
+        rng: Prng::new(seed, "tokens", host.0.into()),
         denies_in_outage: down_policy == "deny",
     };
-    let mut tasks: Vec<_> = plan.users.iter().map(|who| cluster.nodes.spawn(*who, user(*who, plan.agents()).operate(*who))).collect();
+    let mut tasks: Vec<_> = plan.users.iter().map(|host| cluster.nodes.spawn(*host, user(*host, plan.agents()).operate(*host))).collect();
     tasks.extend(plan.agents().into_iter().map(|agent| cluster.nodes.spawn(plan.users[0], user(agent, vec![agent]).probe())));
-    cluster.storm(&plan).await;
-    let mut draws = Draws::new(seed, "cut off", 0);
-    let minority: Vec<Who> = [&plan.servers, &plan.clients].into_iter().filter(|all| !all.is_empty()).map(|all| *draws.pick(all)).collect();
-    let others: Vec<Who> = plan.agents().into_iter().filter(|who| !minority.contains(who)).collect();
-    minority.iter().for_each(|who| cut(*who, &others));
+    cluster.inject_faults(&plan).await;
+    let mut rng = Prng::new(seed, "cut off", 0);
+    let minority: Vec<HostId> =
+        [&plan.servers, &plan.clients].into_iter().filter(|all| !all.is_empty()).map(|all| *rng.pick(all)).collect();
+    let others: Vec<HostId> = plan.agents().into_iter().filter(|host| !minority.contains(host)).collect();
+    minority.iter().for_each(|host| cut(*host, &others));
     KernelWait::after(CUT_OFF).await;
-    minority.iter().for_each(|who| mend(*who, &others));
+    minority.iter().for_each(|host| heal(*host, &others));
     KernelWait::after(SETTLING).await;
-    book.lock().expect("no panic while held").calm_since = Some(now());
+    shared.lock().expect("no panic while held").healed_since = Some(now());
     KernelWait::after(CALM).await;
-    book.lock().expect("no panic while held").is_over = true;
+    shared.lock().expect("no panic while held").is_over = true;
     for task in tasks {
         task.await.expect("users' machines have no faults");
     }
-    let mut book = book.lock().expect("no panic while held");
+    let mut shared = shared.lock().expect("no panic while held");
     let state = cluster.leader().and_then(|leader| Some(cluster.agent(leader)?.0.raft()?.view().state.clone())).unwrap_or_default();
     let stored = state.acl().tokens().filter(|token| token.spec.description.starts_with("Bootstrap")).count();
-    if book.managers.len() != 1 || stored != 1 {
-        let says = format!("{stored} management tokens are stored, and those of {:?} work", book.managers);
-        book.blame("T1-one-bootstrap", says);
+    if shared.managers.len() != 1 || stored != 1 {
+        let message = format!("{stored} management tokens are stored, and those of {:?} work", shared.managers);
+        shared.blame("T1-one-bootstrap", message);
     }
     let record = world::with(|w| w.seen.take());
-    book.counts.insert("snapshots", record.loaded.len() as u64);
-    book.violations.extend(snapshot_equality::violations(&record));
-    Findings { violations: book.violations.clone(), counts: book.counts.clone() }
+    shared.counts.insert("snapshots", record.loaded.len() as u64);
+    shared.violations.extend(snapshot_equality::violations(&record));
+    Findings { violations: shared.violations.clone(), counts: shared.counts.clone() }
 }
 
 fn secret(number: u128) -> String {
@@ -140,18 +148,18 @@ fn secret(number: u128) -> String {
 }
 
 impl TokenUser {
-    fn book(&self) -> MutexGuard<'_, TokenBook> {
-        self.book.lock().expect("no panic while held")
+    fn shared(&self) -> MutexGuard<'_, TokenState> {
+        self.shared.lock().expect("no panic while held")
     }
 
     /// Pauses; whether the run goes on.
     async fn pause(&mut self, millis: std::ops::Range<u64>) -> bool {
-        KernelWait::after(Duration::from_millis(self.draws.within(millis))).await;
-        !self.book().is_over
+        KernelWait::after(Duration::from_millis(self.rng.within(millis))).await;
+        !self.shared().is_over
     }
 
     async fn ask(&mut self, method: Method, path: &str, body: &Value) -> Option<Reply> {
-        Connection::new(*self.draws.pick(&self.agents)).ask(method, path, body.to_string().into(), TIMEOUT).await.ok()
+        Connection::new(*self.rng.pick(&self.agents)).ask(method, path, body.to_string().into(), TIMEOUT).await.ok()
     }
 
     /// Repeats a request until it is allowed or denied; whether it was allowed.
@@ -164,16 +172,16 @@ impl TokenUser {
         false
     }
 
-    async fn operate(mut self, who: Who) {
+    async fn operate(mut self, host: HostId) {
         // All at the same moment, which may be before the first leader or in the middle of a fault.
-        KernelWait::after(Draws::new(world::with(|w| w.seed), "bootstrap", 0).duration(&(Duration::ZERO..STORM.lasts / 3))).await;
-        let own = secret(who.0.into());
+        KernelWait::after(Prng::new(world::with(|w| w.seed), "bootstrap", 0).duration(&(Duration::ZERO..PROFILE.lasts / 3))).await;
+        let own = secret(host.0.into());
         let won = self.insist(Method::PUT, "/v1/acl/bootstrap", &json!({"BootstrapSecret": own})).await;
         // The answer to an earlier attempt may have been lost.
         if !won && !self.insist(Method::GET, &format!("/v1/acl/tokens?token={own}"), &Value::Null).await {
             return;
         }
-        self.book().managers.push(who);
+        self.shared().managers.push(host);
         let spec = |number| json!({"AccessorID": AclId::from_u128(number).to_string(), "SecretID": secret(number), "Policies": [{"Name": "global-management"}]});
         let (create, mut number) = (format!("/v1/acl/token?token={own}"), 1_000);
         let brief = json!({"SecretID": secret(number), "ExpirationTTL": "1m"});
@@ -184,11 +192,11 @@ impl TokenUser {
             if self.ask(Method::PUT, &create, &spec(number)).await.is_none_or(|reply| reply.status != 200) {
                 continue;
             }
-            self.book().tokens.push((number, None, None));
+            self.shared().tokens.push((number, None, None));
             self.pause(500..3_000).await;
-            self.book().tokens.last_mut().expect("just made").1 = Some(now());
+            self.shared().tokens.last_mut().expect("just made").1 = Some(now());
             if self.insist(Method::DELETE, &format!("/v1/acl/token/{}?token={own}", AclId::from_u128(number)), &Value::Null).await {
-                self.book().tokens.last_mut().expect("just made").2 = Some(now());
+                self.shared().tokens.last_mut().expect("just made").2 = Some(now());
             }
         }
         if brief_since.is_some_and(|since| now() > since + 62 * SECOND) {
@@ -197,10 +205,10 @@ impl TokenUser {
     }
 
     async fn change_hidden_rows(&mut self, manager: &str, number: u128) {
-        if self.book().narrow.is_none() {
+        if self.shared().narrow.is_none() {
             let spec = json!({"SecretID": secret(number << 20), "NodeIdentities": [{"NodeName": "open", "Datacenter": "dc1"}]});
             let made = self.ask(Method::PUT, &format!("/v1/acl/token?token={manager}"), &spec).await;
-            self.book().narrow = made.filter(|reply| reply.status == 200).map(|_| (secret(number << 20), BTreeMap::new()));
+            self.shared().narrow = made.filter(|reply| reply.status == 200).map(|_| (secret(number << 20), BTreeMap::new()));
             return;
         }
         let meta = json!({"pin": if number.is_multiple_of(2) { "even" } else { "odd" }});
@@ -212,16 +220,16 @@ impl TokenUser {
     }
 
     async fn guess(&mut self) {
-        let Some(token) = self.book().narrow.as_ref().map(|(token, _)| token.clone()) else { return };
-        let path = *self.draws.pick(&GUESSES);
+        let Some(token) = self.shared().narrow.as_ref().map(|(token, _)| token.clone()) else { return };
+        let path = *self.rng.pick(&GUESSES);
         let reply = self.ask(Method::GET, &format!("{path}token={token}"), &Value::Null).await;
         let Some(reply) = reply.filter(|reply| matches!(reply.status, 200 | 404)) else { return };
-        let mut book = self.book();
-        *book.counts.entry("guesses").or_default() += 1;
-        let first = book.narrow.as_mut().expect("it stays").1.entry(path).or_insert_with(|| reply.clone());
+        let mut shared = self.shared();
+        *shared.counts.entry("guesses").or_default() += 1;
+        let first = shared.narrow.as_mut().expect("it stays").1.entry(path).or_insert_with(|| reply.clone());
         if (first.status, &first.body) != (reply.status, &reply.body) {
-            let says = format!("{} answered {path} with {:?}, and earlier it was {:?}", self.agents[0], reply.body, first.body);
-            book.blame("T6-hidden-rows-change-nothing", says);
+            let message = format!("{} answered {path} with {:?}, and earlier it was {:?}", self.agents[0], reply.body, first.body);
+            shared.blame("T6-hidden-rows-change-nothing", message);
         }
     }
 
@@ -229,42 +237,42 @@ impl TokenUser {
         for (token, word, expected) in [(expired, "expired at", true), (manager, expired, false)] {
             let reply = self.ask(Method::GET, &format!("/v1/acl/tokens?token={token}"), &Value::Null).await;
             if reply.as_ref().is_none_or(|reply| String::from_utf8_lossy(&reply.body).contains(word) != expected) {
-                self.book().blame("T5-expired-tokens-go", format!("{reply:?}"));
+                self.shared().blame("T5-expired-tokens-go", format!("{reply:?}"));
             }
         }
     }
 
     async fn probe(mut self) {
         while self.pause(50..700).await {
-            if self.draws.chance(300_000) {
+            if self.rng.chance(300_000) {
                 self.guess().await;
             }
-            let (method, path, by_leader) = self.draws.pick(&PROBES).clone();
+            let (method, path, by_leader) = self.rng.pick(&PROBES).clone();
             // Mostly the newest token, so that the agent knows it when it is revoked.
-            let back = *self.draws.pick(&[1, 1, 1, 2, 2, 3, 4, 5, usize::MAX]);
-            let place = self.book().tokens.len().checked_sub(back);
-            let stranger = *self.draws.pick(&["", "made-up"]);
-            let token = place.map_or_else(|| stranger.to_owned(), |place| secret(self.book().tokens[place].0));
+            let back = *self.rng.pick(&[1, 1, 1, 2, 2, 3, 4, 5, usize::MAX]);
+            let place = self.shared().tokens.len().checked_sub(back);
+            let stranger = *self.rng.pick(&["", "made-up"]);
+            let token = place.map_or_else(|| stranger.to_owned(), |place| secret(self.shared().tokens[place].0));
             let (sent, path) = (now(), format!("{path}token={token}"));
             let Some(reply) = self.ask(method, &path, &Value::Null).await else { continue };
             let honoured = matches!(reply.status, 200 | 404) && reply.body != "[]";
-            let mut book = self.book();
-            *book.counts.entry(if honoured { "honoured" } else { "refused" }).or_default() += 1;
-            let is_calm = book.calm_since.is_some_and(|since| since < sent);
+            let mut shared = self.shared();
+            *shared.counts.entry(if honoured { "honoured" } else { "refused" }).or_default() += 1;
+            let is_calm = shared.healed_since.is_some_and(|since| since < sent);
             let bound = match (by_leader, is_calm, self.denies_in_outage) {
                 (true, ..) => 0,
                 (_, true, _) => SECOND,
                 (_, _, true) => (TTL + 1) * SECOND,
                 _ => u64::MAX,
             };
-            let says = format!("{} answered {path} with {} {:.80}", self.agents[0], reply.status, reply.body.escape_ascii().to_string());
-            match place.map(|place| book.tokens[place]) {
-                None if honoured => book.blame("T3-closed-stays-closed", says),
+            let message = format!("{} answered {path} with {} {:.80}", self.agents[0], reply.status, reply.body.escape_ascii().to_string());
+            match place.map(|place| shared.tokens[place]) {
+                None if honoured => shared.blame("T3-closed-stays-closed", message),
                 Some((.., Some(revoked))) if honoured && sent.saturating_sub(revoked) > bound => {
-                    book.blame("T2-revoked-tokens-end", format!("{} ms after its revocation {says}", (sent - revoked) / 1_000_000));
+                    shared.blame("T2-revoked-tokens-end", format!("{} ms after its revocation {message}", (sent - revoked) / 1_000_000));
                 }
                 Some((_, None, _)) if reply.body.starts_with(b"ACL not found") || is_calm && !honoured => {
-                    book.blame("T4-living-tokens-work", says)
+                    shared.blame("T4-living-tokens-work", message)
                 }
                 Some(_) | None => {}
             }

@@ -7,12 +7,12 @@
 use crate::checker::Action;
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
-use crate::harness::real_agent::WholeAgent;
+use crate::harness::real_agent::RealAgent;
 use crate::harness::recovery::Inspected;
-use crate::harness::workload::{Asking, Connection, Recorder, Went};
+use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult};
 use crate::record::fault::Crash;
 use crate::record::observation::Liveness;
-use crate::record::{Violation, Who};
+use crate::record::{HostId, Violation};
 use crate::world::runtime::{KernelWait, Sim};
 use crate::world::{self, now};
 use muster::model::NodeId;
@@ -26,22 +26,22 @@ const ROUNDS: usize = 2;
 /// How long anything is waited for.
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Time between looks.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time between looks at what a leader has just begun: less than the network takes.
-const LOOK_CLOSELY: Duration = Duration::from_micros(50);
+const FAST_POLL_INTERVAL: Duration = Duration::from_micros(50);
 /// How long the cluster has until the next server dies.
 const UNTIL_THE_NEXT: Duration = Duration::from_secs(30);
 /// How long writes may stand still after a death.
 const FAILOVER: Duration = Duration::from_secs(20);
 /// The machine whose program writes.
-const WRITER: Who = Who(101);
+const WRITER: HostId = HostId(101);
 
 /// A leader dies between the two steps of a change of voters and comes back; then a server dies that the old and the
 /// new voters both need.
 pub async fn half_made_change() -> Findings {
-    let mut trial = Trial::begin(3);
+    let mut trial = VoterTest::begin(3);
     for _ in 0..ROUNDS {
-        if !trial.until(LOOK_AGAIN, Trial::everyone_votes).await {
+        if !trial.until(POLL_INTERVAL, VoterTest::everyone_votes).await {
             break;
         }
         let Some(leader) = trial.cluster.leader() else { break };
@@ -52,12 +52,12 @@ pub async fn half_made_change() -> Findings {
             let raft = agent.0.raft().expect("a server");
             // A leader that was just elected commits the configuration that it found before it changes it.
             while matches!(raft.remove_server(id).await, Err(ChangeError::InProgress { .. })) {
-                sleep::<Sim>(LOOK_AGAIN).await;
+                sleep::<Sim>(POLL_INTERVAL).await;
             }
         };
         drop(trial.cluster.nodes.spawn(leader, removing));
         // The new voters are the leader and this one, so it cannot be done before this one has answered.
-        let begun = trial.until(LOOK_CLOSELY, |trial| trial.voter_sets(staying) == Some(2)).await;
+        let begun = trial.until(FAST_POLL_INTERVAL, |trial| trial.voter_sets(staying) == Some(2)).await;
         trial.cluster.nodes.crash(leader, Crash::Process);
         trial.cluster.nodes.restart(leader);
         trial.cases += u64::from(begun);
@@ -71,12 +71,12 @@ pub async fn half_made_change() -> Findings {
 
 /// A voter dies while a spare server comes in its place, then another voter; what died comes back as the next spare.
 pub async fn second_death() -> Findings {
-    let mut trial = Trial::begin(4);
-    let formed = trial.until(LOOK_AGAIN, Trial::everyone_votes).await;
-    let mut spare = Who(4);
+    let mut trial = VoterTest::begin(4);
+    let formed = trial.until(POLL_INTERVAL, VoterTest::everyone_votes).await;
+    let mut spare = HostId(4);
     trial.cluster.nodes.crash(spare, Crash::Power);
     for round in 0..ROUNDS {
-        if !formed || !trial.until(LOOK_AGAIN, Trial::everyone_votes).await {
+        if !formed || !trial.until(POLL_INTERVAL, VoterTest::everyone_votes).await {
             break;
         }
         let Some(leader) = trial.cluster.leader() else { break };
@@ -95,24 +95,24 @@ pub async fn second_death() -> Findings {
 }
 
 /// A cluster of servers and a program that writes.
-struct Trial {
-    cluster: Cluster<WholeAgent>,
-    recorder: Recorder,
+struct VoterTest {
+    cluster: Cluster<RealAgent>,
+    recorder: HistoryRecorder,
     /// How often the case came about.
     cases: u64,
     written: u64,
     violations: Vec<Violation>,
 }
 
-impl Trial {
-    fn begin(servers: u8) -> Trial {
-        let plan = crate::harness::script::plan(&(1..=servers).map(Who).collect::<Vec<_>>(), &[], &[WRITER]);
-        Trial { cluster: Cluster::start(&plan), recorder: Recorder::new(), cases: 0, written: 0, violations: Vec::new() }
+impl VoterTest {
+    fn begin(servers: u8) -> VoterTest {
+        let plan = crate::harness::script::plan(&(1..=servers).map(HostId).collect::<Vec<_>>(), &[], &[WRITER]);
+        VoterTest { cluster: Cluster::start(&plan), recorder: HistoryRecorder::new(), cases: 0, written: 0, violations: Vec::new() }
     }
 
-    async fn until(&self, pause: Duration, is_so: impl Fn(&Trial) -> bool) -> bool {
+    async fn until(&self, pause: Duration, condition: impl Fn(&VoterTest) -> bool) -> bool {
         let end = now() + TIMEOUT.as_nanos() as u64;
-        while !is_so(self) {
+        while !condition(self) {
             if now() > end {
                 return false;
             }
@@ -121,26 +121,26 @@ impl Trial {
         true
     }
 
-    fn id(&self, who: Who) -> Option<NodeId> {
-        Some(self.cluster.agent(who)?.0.raft()?.id())
+    fn id(&self, host: HostId) -> Option<NodeId> {
+        Some(self.cluster.agent(host)?.0.raft()?.id())
     }
 
     /// The servers that run beside this one.
-    fn others(&self, who: Who) -> Vec<Who> {
-        self.cluster.agents().into_keys().filter(|other| *other != who).collect()
+    fn others(&self, host: HostId) -> Vec<HostId> {
+        self.cluster.agents().into_keys().filter(|other| *other != host).collect()
     }
 
     /// How many sets of voters count, as a server sees it.
-    fn voter_sets(&self, who: Who) -> Option<usize> {
-        let configuration = self.cluster.agent(who)?.0.raft()?.configuration();
+    fn voter_sets(&self, host: HostId) -> Option<usize> {
+        let configuration = self.cluster.agent(host)?.0.raft()?.configuration();
         Some(if configuration.voter_sets.is_joint() { 2 } else { 1 })
     }
 
     /// Whether the servers that run, and no others, vote and know each other.
     fn everyone_votes(&self) -> bool {
         let agents = self.cluster.agents();
-        let running: BTreeSet<NodeId> = agents.keys().filter_map(|who| self.id(*who)).collect();
-        let agrees = |agent: &WholeAgent| {
+        let running: BTreeSet<NodeId> = agents.keys().filter_map(|host| self.id(*host)).collect();
+        let agrees = |agent: &RealAgent| {
             let alive = agent.view().values().filter(|liveness| **liveness == Liveness::Alive).count();
             let voters = agent.0.raft().map(|raft| raft.configuration().voter_sets.everyone());
             alive == running.len() && voters.as_ref() == Some(&running)
@@ -149,14 +149,14 @@ impl Trial {
     }
 
     /// One of the voters dies, and is started again after a write has gone through, or has not in time.
-    async fn survives(&mut self, dies: Who) -> bool {
+    async fn survives(&mut self, dies: HostId) -> bool {
         let died = now();
         self.cluster.nodes.crash(dies, Crash::Power);
         let goes_on = self.writes_go_on(died + FAILOVER.as_nanos() as u64).await;
         if !goes_on {
-            let living: Vec<String> = self.cluster.agents().into_keys().map(|who| who.to_string()).collect();
-            let says = format!("no write for {} s after {dies} died, although {} live", FAILOVER.as_secs(), living.join(" and "));
-            self.violations.push(Violation { id: "R13-one-may-die", says, at: died });
+            let living: Vec<String> = self.cluster.agents().into_keys().map(|host| host.to_string()).collect();
+            let message = format!("no write for {} s after {dies} died, although {} live", FAILOVER.as_secs(), living.join(" and "));
+            self.violations.push(Violation { id: "R13-one-may-die", message, at: died });
         }
         self.cluster.nodes.restart(dies);
         goes_on
@@ -168,20 +168,20 @@ impl Trial {
                 self.written += 1;
                 let value = self.written.to_string();
                 let (connection, recorder) = (Connection::new(to), self.recorder.clone());
-                let mut asking = Asking { client: 1, connection, recorder, patience: Duration::from_secs(2) };
-                let put = async move { asking.single(&"voters".into(), Action::Put { value: value.into() }).await };
-                if matches!(self.cluster.nodes.spawn(WRITER, put).await, Ok(Went::Answered(..))) {
+                let mut kv_client = KvClient { client: 1, connection, recorder, timeout: Duration::from_secs(2) };
+                let put = async move { kv_client.single(&"voters".into(), Action::Put { value: value.into() }).await };
+                if matches!(self.cluster.nodes.spawn(WRITER, put).await, Ok(RequestResult::Answered(..))) {
                     return true;
                 }
             }
-            KernelWait::after(LOOK_AGAIN).await;
+            KernelWait::after(POLL_INTERVAL).await;
         }
         false
     }
 
     fn end(self) -> Findings {
         let mut violations = self.violations;
-        violations.extend(crate::invariants::judge(&world::with(|w| w.seen.take()), &Default::default()).violations);
+        violations.extend(crate::invariants::check(&world::with(|w| w.seen.take()), &Default::default()).violations);
         Findings { violations, counts: BTreeMap::from([("cases", self.cases), ("writes", self.written)]) }
     }
 }
@@ -195,9 +195,9 @@ mod tests {
     fn is_noticed(planted: &str) {
         let planted = Planted::find(planted).expect("it is listed");
         let scenario = Scenario::named(planted.scenario).expect("it is listed");
-        let right = scenario.play(1);
-        assert!(right.is_right() && right.counts["cases"] > 0, "{:?} {:?}", right.violations, right.counts);
-        let wrong = scenario.planting(planted).play(1);
+        let right = scenario.simulate(1);
+        assert!(right.has_passed() && right.counts["cases"] > 0, "{:?} {:?}", right.violations, right.counts);
+        let wrong = scenario.planting(planted).simulate(1);
         assert!(planted.catch(&wrong.violations).is_some(), "{:?}", wrong.violations);
     }
 

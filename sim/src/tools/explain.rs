@@ -4,7 +4,7 @@ use crate::harness::report::Report;
 use crate::plan::Plan;
 use crate::plan::planted::Planted;
 use crate::record::Violation;
-use crate::record::syntax::Words;
+use crate::record::syntax::PlanSyntax;
 use crate::world::Topic;
 use std::path::Path;
 use std::time::Duration;
@@ -29,10 +29,10 @@ pub fn explain(report: &Report) -> Vec<String> {
         lines.push("Nothing is wrong in this run.".to_owned());
         return lines;
     };
-    let sentence = violation.says.lines().next().unwrap_or_default();
+    let sentence = violation.message.lines().next().unwrap_or_default();
     lines.extend(wrap(&format!("Wrong at {} s, by {}: {sentence}.", seconds(violation.at), violation.id), SENTENCE_LINES));
     if let Some(first) = report.violations.first().filter(|first| first.at < violation.at) {
-        lines.extend(wrap(&format!("Wrong before that, at {} s, by {}: {}", seconds(first.at), first.id, first.says), 1));
+        lines.extend(wrap(&format!("Wrong before that, at {} s, by {}: {}", seconds(first.at), first.id, first.message), 1));
     }
     let (chosen, all) = causes(report, violation, MAX_LINES - lines.len() - 1);
     match chosen.len() {
@@ -49,14 +49,15 @@ pub fn explain(report: &Report) -> Vec<String> {
 /// Faults, events of the cluster and requests take turns. Of each, those come first that share a node, a key or a value
 /// with the violation or are still in force, and among these the latest.
 fn causes(report: &Report, violation: &Violation, room: usize) -> (Vec<(u64, String)>, usize) {
-    let named: Vec<&str> = names(violation.says.lines().next().unwrap_or_default()).collect();
+    let named: Vec<&str> = names(violation.message.lines().next().unwrap_or_default()).collect();
     let shares = |text: &str| names(text).filter(|name| named.iter().any(|it| name == it || name.ends_with(&format!("/{it}")))).count();
     let mut faults = Vec::new();
-    for struck in report.footprint.struck.iter().filter(|struck| struck.from <= violation.at) {
-        let lasted = struck.to.filter(|to| *to <= violation.at).map(|to| Duration::from_millis((to - struck.from + 500_000) / 1_000_000));
+    for injected in report.footprint.injected.iter().filter(|injected| injected.from <= violation.at) {
+        let lasted =
+            injected.to.filter(|to| *to <= violation.at).map(|to| Duration::from_millis((to - injected.from + 500_000) / 1_000_000));
         let end = lasted.map_or_else(|| "still in force".to_owned(), |lasted| format!("for {}", lasted.words()));
-        let text = format!("fault: {}, {end}", struck.fault.words());
-        faults.push((usize::from(lasted.is_none()) + shares(&text).min(1), struck.from, text));
+        let text = format!("fault: {}, {end}", injected.fault.words());
+        faults.push((usize::from(lasted.is_none()) + shares(&text).min(1), injected.from, text));
     }
     let of = |topic: Topic| {
         let before = report.footprint.journal.iter().filter(move |happening| happening.topic == topic && happening.at <= violation.at);

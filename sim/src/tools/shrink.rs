@@ -4,9 +4,9 @@
 //! for as long as one of them gains something, and then under other seeds.
 
 use crate::plan::{Plan, Step};
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::fault::Fault;
-use crate::record::syntax::Words;
+use crate::record::syntax::PlanSyntax;
 use crate::scenarios::{Scenario, lookup};
 use crate::tools::parallel;
 use std::ops::Range;
@@ -47,8 +47,8 @@ pub struct Shrinker<'a> {
 impl Shrinker<'_> {
     /// Shrinks until nothing more is gained, or it is told to end.
     pub fn shrink(mut self) -> Failing {
-        let patience = |plan: &Plan| if plan.steps().count() > READABLE { IDLE_ROUNDS_IF_LONG } else { IDLE_ROUNDS };
-        while self.idle_rounds < patience(&self.best.plan) && (self.goes_on)(&self.best.plan) {
+        let timeout = |plan: &Plan| if plan.steps().count() > READABLE { IDLE_ROUNDS_IF_LONG } else { IDLE_ROUNDS };
+        while self.idle_rounds < timeout(&self.best.plan) && (self.goes_on)(&self.best.plan) {
             let before = self.best.plan.clone();
             self.round();
             self.idle_rounds = if self.best.plan == before { self.idle_rounds + 1 } else { 0 };
@@ -65,13 +65,15 @@ impl Shrinker<'_> {
         self.take_first(self.best.plan.keys().into_iter().map(of_one_key));
         self.thin(|plan| plan.programs.len(), |plan, part| drop(plan.programs.drain(part)), 4);
         self.thin(|plan| plan.steps().count(), drop_steps, 4);
-        self.thin(|plan| plan.strikes.len(), |plan, part| drop(plan.strikes.drain(part)), usize::MAX);
+        self.thin(|plan| plan.scheduled_faults.len(), |plan, part| drop(plan.scheduled_faults.drain(part)), usize::MAX);
         self.close_gaps();
         self.thin(|plan| plan.programs.len(), |plan, part| drop(plan.programs.drain(part)), usize::MAX);
         self.thin(|plan| plan.steps().count(), drop_steps, 32);
         self.thin(|plan| plan.clients.len(), |plan, part| drop_agents(plan.clients[part].to_vec(), plan), usize::MAX);
         // Two at a time, and not below three beside faults: fewer servers are unavailable for reasons of their own.
-        let spare = |plan: &Plan| if plan.servers.len() >= 5 || plan.strikes.is_empty() { plan.servers.len().saturating_sub(1) } else { 0 };
+        let spare = |plan: &Plan| {
+            if plan.servers.len() >= 5 || plan.scheduled_faults.is_empty() { plan.servers.len().saturating_sub(1) } else { 0 }
+        };
         let pairs = (0..spare(&self.best.plan)).rev();
         self.take_first(pairs.map(|first| move |plan: &mut Plan| drop_agents(plan.servers[first..first + 2].to_vec(), plan)));
         self.thin(|plan| plan.protection.len(), |plan, part| drop(plan.protection.drain(part)), usize::MAX);
@@ -81,10 +83,10 @@ impl Shrinker<'_> {
         self.take_first([|plan: &mut Plan| plan.settings.clear()]);
         self.take_first([|plan: &mut Plan| plan.agent_settings.clear()]);
         self.take_first([one_user_machine]);
-        for number in 0..self.best.plan.strikes.len() {
+        for number in 0..self.best.plan.scheduled_faults.len() {
             let shorter = |by: u128| {
                 move |plan: &mut Plan| {
-                    let lasts = &mut plan.strikes[number].lasts;
+                    let lasts = &mut plan.scheduled_faults[number].lasts;
                     *lasts = Duration::from_millis((lasts.as_millis() / by).max(100) as u64).min(*lasts);
                 }
             };
@@ -92,10 +94,10 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Takes away all of a list, then halves, quarters and so on, until the list has `most_parts`.
-    fn thin(&mut self, count: fn(&Plan) -> usize, remove: fn(&mut Plan, Range<usize>), most_parts: usize) {
+    /// Takes away all of a list, then halves, quarters and so on, until the list has `max_parts`.
+    fn thin(&mut self, count: fn(&Plan) -> usize, remove: fn(&mut Plan, Range<usize>), max_parts: usize) {
         let mut size = count(&self.best.plan);
-        while size > 0 && count(&self.best.plan).div_ceil(size) <= most_parts {
+        while size > 0 && count(&self.best.plan).div_ceil(size) <= max_parts {
             let mut from = 0;
             loop {
                 let all = count(&self.best.plan);
@@ -110,7 +112,7 @@ impl Shrinker<'_> {
     /// Shortens the stretches in which nothing begins or ends, the latest first.
     fn close_gaps(&mut self) {
         let plan = &self.best.plan;
-        let faults = plan.strikes.iter().flat_map(|strike| [strike.at, strike.at + strike.lasts]);
+        let faults = plan.scheduled_faults.iter().flat_map(|scheduled| [scheduled.at, scheduled.at + scheduled.lasts]);
         let mut times: Vec<Duration> = faults.chain(plan.steps().map(|step| step.at)).chain([START]).collect();
         times.sort_unstable();
         for gap in times.windows(2).rev().filter(|gap| gap[1] - gap[0] > 2 * SECOND) {
@@ -145,8 +147,8 @@ impl Shrinker<'_> {
 /// Nothing begins after `end`, and faults are over soon after it.
 fn end_at(plan: &mut Plan, end: Duration) {
     let over = Duration::from_secs(end.as_secs() + 1);
-    plan.strikes.retain(|strike| strike.at <= end);
-    plan.strikes.iter_mut().for_each(|strike| strike.lasts = strike.lasts.min(over - strike.at));
+    plan.scheduled_faults.retain(|scheduled| scheduled.at <= end);
+    plan.scheduled_faults.iter_mut().for_each(|scheduled| scheduled.lasts = scheduled.lasts.min(over - scheduled.at));
     keep_steps(plan, |step| step.at <= end);
 }
 
@@ -157,10 +159,11 @@ fn keep_steps(plan: &mut Plan, is_kept: impl Fn(&Step) -> bool) {
 /// The storm is as short as its faults and operations allow.
 fn fit_storm(plan: &mut Plan) {
     let afterwards =
-        Scenario::find(plan.scenario).ok().and_then(|scenario| scenario.storm).map_or(Duration::ZERO, |storm| storm.afterwards);
+        Scenario::find(plan.scenario).ok().and_then(|scenario| scenario.profile).map_or(Duration::ZERO, |profile| profile.afterwards);
     // Half of the time afterwards stays free: the last operation may take long.
     let steps = plan.steps().map(|step| step.at.saturating_sub(afterwards / 2));
-    plan.storm = plan.strikes.iter().map(|strike| strike.at + strike.lasts).chain(steps).max().unwrap_or_default().min(plan.storm);
+    plan.storm =
+        plan.scheduled_faults.iter().map(|scheduled| scheduled.at + scheduled.lasts).chain(steps).max().unwrap_or_default().min(plan.storm);
 }
 
 /// Takes out a part of all operations, counted in the order of time.
@@ -173,19 +176,19 @@ fn drop_steps(plan: &mut Plan, part: Range<usize>) {
 }
 
 /// Faults and programs of these agents go with them. Operations turn to a server that stays.
-fn drop_agents(gone: Vec<Who>, plan: &mut Plan) {
-    let stays = |who: &Who| !gone.contains(who);
+fn drop_agents(gone: Vec<HostId>, plan: &mut Plan) {
+    let stays = |host: &HostId| !gone.contains(host);
     plan.servers.retain(stays);
     plan.clients.retain(stays);
-    plan.drifts.retain(|(who, _)| stays(who));
+    plan.drifts.retain(|(host, _)| stays(host));
     plan.links.retain(|(one, other), _| stays(one) && stays(other));
-    plan.agent_settings.retain(|who, _| stays(who));
-    for strike in &mut plan.strikes {
-        if let Fault::Split(hosts) | Fault::Blackout(hosts) | Fault::Minority(_, hosts) = &mut strike.fault {
+    plan.agent_settings.retain(|host, _| stays(host));
+    for scheduled in &mut plan.scheduled_faults {
+        if let Fault::Split(hosts) | Fault::Blackout(hosts) | Fault::Minority(_, hosts) = &mut scheduled.fault {
             hosts.retain(stays);
         }
     }
-    plan.strikes.retain(|strike| strike.fault.named_hosts().iter().all(stays));
+    plan.scheduled_faults.retain(|scheduled| scheduled.fault.named_hosts().iter().all(stays));
     plan.programs.retain(|program| program.job.named_hosts().iter().all(stays));
     for step in plan.programs.iter_mut().flat_map(|program| &mut program.steps).filter(|step| !stays(&step.agent)) {
         step.agent = plan.servers.first().copied().unwrap_or(step.agent);
@@ -194,15 +197,15 @@ fn drop_agents(gone: Vec<Who>, plan: &mut Plan) {
 
 fn one_user_machine(plan: &mut Plan) {
     let gone = plan.users.split_off(plan.users.len().min(1));
-    plan.drifts.retain(|(who, _)| !gone.contains(who));
+    plan.drifts.retain(|(host, _)| !gone.contains(host));
     plan.programs.iter_mut().for_each(|program| program.machine = plan.users[0]);
 }
 
 /// Everything from `from` on happens earlier.
 fn advance(plan: &mut Plan, from: Duration, by: Duration) {
     let moved = |at: Duration| if at >= from { at - by } else { at };
-    for strike in &mut plan.strikes {
-        (strike.at, strike.lasts) = (moved(strike.at), moved(strike.at + strike.lasts) - moved(strike.at));
+    for scheduled in &mut plan.scheduled_faults {
+        (scheduled.at, scheduled.lasts) = (moved(scheduled.at), moved(scheduled.at + scheduled.lasts) - moved(scheduled.at));
     }
     plan.programs.iter_mut().flat_map(|program| &mut program.steps).for_each(|step| step.at = moved(step.at));
 }
@@ -210,21 +213,26 @@ fn advance(plan: &mut Plan, from: Duration, by: Duration) {
 #[cfg(test)]
 mod tests {
     use super::{Failing, SECOND, Shrinker};
-    use crate::plan::fault_kind::Kind;
-    use crate::plan::overrides::Slant;
+    use crate::plan::fault_kind::FaultKind;
+    use crate::plan::overrides::ScenarioOverrides;
     use crate::plan::{Op, Plan};
     use crate::record::fault::Fault;
 
     /// A bug that needs a put, a freeze and a get, in this order.
     fn fails(plan: Plan) -> Option<Failing> {
         let put = plan.steps().filter(|step| matches!(step.op, Op::Put(_))).map(|step| step.at).min()?;
-        let freeze = plan.strikes.iter().find(|strike| matches!(strike.fault, Fault::Freeze(_)) && strike.at > put)?.at;
+        let freeze = plan.scheduled_faults.iter().find(|scheduled| matches!(scheduled.fault, Fault::Freeze(_)) && scheduled.at > put)?.at;
         let at = plan.steps().filter(|step| matches!(step.op, Op::Get(_)) && step.at > freeze).map(|step| step.at).max()?;
         Some(Failing { plan, at })
     }
 
     fn shrunk(seed: u64, jobs: usize, goes_on: &dyn Fn(&Plan) -> bool) -> Plan {
-        let plan = Plan::draw("chaos", seed, Some(&crate::scenarios::chaos::STORM), &Slant::only(&[Kind::Freeze, Kind::Partition]));
+        let plan = Plan::generate(
+            "chaos",
+            seed,
+            Some(&crate::scenarios::chaos::PROFILE),
+            &ScenarioOverrides::only(&[FaultKind::Freeze, FaultKind::Partition]),
+        );
         Shrinker { best: fails(plan).unwrap(), fails: &fails, goes_on, jobs, idle_rounds: 0 }.shrink().plan
     }
 
@@ -232,7 +240,7 @@ mod tests {
     fn only_what_the_bug_needs_is_left_however_many_plans_are_tried_at_once() {
         for seed in 0..3 {
             let plan = shrunk(seed, 1, &|_| true);
-            assert_eq!((plan.strikes.len(), plan.steps().count(), plan.servers.len(), plan.users.len()), (1, 2, 3, 1), "{plan}");
+            assert_eq!((plan.scheduled_faults.len(), plan.steps().count(), plan.servers.len(), plan.users.len()), (1, 2, 3, 1), "{plan}");
             assert!(plan.storm < 7 * SECOND && plan.clients.len() <= 1 && plan.rare.is_empty(), "{plan}");
             assert_eq!(plan, shrunk(seed, 3, &|_| true));
         }

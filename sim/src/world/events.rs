@@ -3,8 +3,8 @@
 //! madsim's timers cannot be taken back and last a millisecond at least. These can be taken back, and last as long as
 //! they were set for: its `Sleep::reset` takes any time.
 
-use super::{Climate, World, with};
-use crate::record::Who;
+use super::{NetworkConfig, World, with};
+use crate::record::HostId;
 use crate::record::trace::Entry;
 use crate::world::runtime::tcp::{self, ConnectionId, Segment, SideOf};
 use crate::world::runtime::udp;
@@ -21,17 +21,17 @@ pub type EventKey = (u64, u64);
 
 /// Something that happens at a time.
 pub enum Event {
-    /// A sleep of `who` is over.
+    /// A sleep of `host_id` is over.
     Timer {
         /// The process that sleeps.
-        who: Who,
+        host_id: HostId,
         /// The sleeping task.
         waker: Waker,
     },
     /// A datagram arrives at its host.
     Datagram {
         /// The host.
-        to: Who,
+        to: HostId,
         /// The address it was sent to.
         addr: SocketAddr,
         /// The sender's address.
@@ -42,7 +42,7 @@ pub enum Event {
     /// A host is told that nobody listens where it has sent a datagram.
     Refusal {
         /// The host.
-        to: Who,
+        to: HostId,
         /// The address it was sent from.
         addr: SocketAddr,
         /// The address it was sent to.
@@ -57,7 +57,7 @@ pub enum Event {
         /// What arrives at the other end.
         segment: Segment,
     },
-    /// One side of a connection over a [`Link`](super::Link) hears that bytes have arrived.
+    /// One side of a connection over a [`LinkConfig`](super::Link) hears that bytes have arrived.
     Acknowledgement {
         /// The connection.
         id: ConnectionId,
@@ -140,9 +140,9 @@ impl World {
         true
     }
 
-    /// Wakes all sleeps of `who`: its clock has changed its rate, so they look again when they are over.
-    pub fn wake_sleepers(&mut self, who: Who) {
-        let mine = |event: &Event| matches!(event, Event::Timer { who: sleeper, .. } if *sleeper == who);
+    /// Wakes all sleeps of `host_id`: its clock has changed its rate, so they look again when they are over.
+    pub fn wake_sleepers(&mut self, host_id: HostId) {
+        let mine = |event: &Event| matches!(event, Event::Timer { host_id: sleeper, .. } if *sleeper == host_id);
         let sleepers: Vec<EventKey> = self.events.queue.iter().filter(|(_, e)| mine(e)).map(|(key, _)| *key).collect();
         for key in sleepers {
             if let Some(Event::Timer { waker, .. }) = self.events.queue.remove(&key) {
@@ -152,19 +152,19 @@ impl World {
     }
 
     /// Changes what the network does. What clogs no longer hold arrives at once, in order.
-    pub fn change_climate(&mut self, climate: Climate) {
-        self.weather.climate = climate;
+    pub fn reconfigure_network(&mut self, config: NetworkConfig) {
+        self.network.config = config;
         std::mem::take(&mut self.events.held).into_iter().for_each(|event| self.happen(event));
     }
 
     fn is_clogged(&mut self, event: &Event) -> bool {
         let way = match event {
-            _ if self.weather.climate.clogged.is_empty() => None,
-            Event::Datagram { to, from, .. } => Who::behind(from.ip(), *to).map(|from| (from, *to)),
+            _ if self.network.config.clogged.is_empty() => None,
+            Event::Datagram { to, from, .. } => HostId::behind(from.ip(), *to).map(|from| (from, *to)),
             Event::Segment { id, side, .. } => self.connections.find(*id).map(|connection| connection.way(side.other())),
             Event::Timer { .. } | Event::Refusal { .. } | Event::Acknowledgement { .. } | Event::Retransmission { .. } => None,
         };
-        way.is_some_and(|(from, to)| self.weather.is_clogged(from, to))
+        way.is_some_and(|(from, to)| self.network.is_clogged(from, to))
     }
 
     fn happen(&mut self, event: Event) {
@@ -172,8 +172,8 @@ impl World {
             return self.events.held.push(event);
         }
         match event {
-            Event::Timer { who, waker } => {
-                self.record(who, Entry::plain("timer", 0, 0));
+            Event::Timer { host_id, waker } => {
+                self.record(host_id, Entry::plain("timer", 0, 0));
                 self.wake(waker);
             }
             Event::Datagram { to, addr, from, content } => udp::arrive(self, to, addr, from, content),

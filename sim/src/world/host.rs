@@ -1,12 +1,12 @@
 //! A machine: its clock, its disk, its sockets, whether it has power.
 
 use super::NodeClock;
-use crate::record::Who;
-use crate::record::prng::Draws;
-use crate::world::runtime::disk::Platter;
+use crate::record::HostId;
+use crate::record::prng::Prng;
+use crate::world::runtime::disk::DiskState;
 use crate::world::runtime::tcp::Listening;
 use crate::world::runtime::udp::Mailbox;
-use crate::world::runtime::{Program, UnixStream};
+use crate::world::runtime::{FakeProgram, UnixStream};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -31,9 +31,9 @@ pub struct Host {
     /// Its clocks.
     pub clock: NodeClock,
     /// What [`muster::runtime::Runtime::random`] draws from.
-    pub draws: Draws,
+    pub rng: Prng,
     /// Its disk.
-    pub platter: Platter,
+    pub disk_state: DiskState,
     /// Number of the present process: handles of an earlier one are dead.
     pub process: u64,
     /// How often its disk was exchanged for an empty one.
@@ -51,24 +51,24 @@ pub struct Host {
     /// Listening TCP sockets.
     pub listeners: BTreeMap<SocketAddr, Listening>,
     /// What its programs do, by their names and arguments. A scenario puts them here.
-    pub programs: BTreeMap<Vec<String>, Program>,
+    pub programs: BTreeMap<Vec<String>, FakeProgram>,
     /// Who listens at its Unix sockets. A scenario puts them here.
     pub unix_sockets: BTreeMap<PathBuf, UnboundedSender<UnixStream>>,
-    who: Who,
+    host_id: HostId,
     next_port: u16,
 }
 
 impl Host {
     /// A new machine, switched on.
-    pub fn new(who: Who, seed: u64, now: u64) -> Host {
-        let number = u64::from(who.0);
+    pub fn new(host_id: HostId, seed: u64, now: u64) -> Host {
+        let number = u64::from(host_id.0);
         // It has been up for a while: monotonic clocks of different hosts have nothing to do with one another.
-        let uptime = Draws::new(seed, "uptime", number).within(1_000_000_000..1_000_000_000_000);
+        let uptime = Prng::new(seed, "uptime", number).within(1_000_000_000..1_000_000_000_000);
         Host {
             power: Power::On,
             clock: NodeClock::new(now, uptime),
-            draws: Draws::new(seed, "node", number),
-            platter: Platter::new(Draws::new(seed, "disk", number)),
+            rng: Prng::new(seed, "node", number),
+            disk_state: DiskState::new(Prng::new(seed, "disk", number)),
             process: 1,
             disk: 0,
             lacks_descriptors: false,
@@ -79,14 +79,14 @@ impl Host {
             listeners: BTreeMap::new(),
             programs: BTreeMap::new(),
             unix_sockets: BTreeMap::new(),
-            who,
+            host_id,
             next_port: FIRST_EPHEMERAL,
         }
     }
 
     /// Whether `ip` is one of the host's own addresses.
     pub fn owns(&self, ip: IpAddr) -> bool {
-        ip == self.who.ip() || ip.is_loopback() || ip.is_unspecified()
+        ip == self.host_id.ip() || ip.is_loopback() || ip.is_unspecified()
     }
 
     /// EMFILE, if the process is out of file descriptors.
@@ -115,11 +115,11 @@ pub(crate) fn collide(a: SocketAddr, b: SocketAddr) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Who, collide, takes};
+    use super::{HostId, collide, takes};
 
     #[test]
     fn a_wildcard_socket_takes_every_address_and_collides_with_each() {
-        let (any, one, other) = ("0.0.0.0:80".parse().unwrap(), Who(1).addr(80), "127.0.0.1:80".parse().unwrap());
+        let (any, one, other) = ("0.0.0.0:80".parse().unwrap(), HostId(1).addr(80), "127.0.0.1:80".parse().unwrap());
         assert!(takes(any, one) && takes(one, one) && !takes(one, other));
         assert!(collide(one, any) && collide(any, one) && !collide(one, other));
     }

@@ -20,7 +20,7 @@ pub enum Topic {
 
 /// One line of the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Happening {
+pub struct JournalEntry {
     /// When it began.
     pub at: u64,
     /// What it is about.
@@ -34,20 +34,20 @@ const MAX_ALIKE: usize = 10;
 
 impl World {
     /// Writes down what happens now.
-    pub fn tell(&mut self, topic: Topic, text: String) {
-        self.tell_since(self.now(), topic, text);
+    pub fn note(&mut self, topic: Topic, text: String) {
+        self.note_since(self.now(), topic, text);
     }
 
     /// Writes down what began `at`, and is over now.
-    pub fn tell_since(&mut self, at: u64, topic: Topic, text: String) {
+    pub fn note_since(&mut self, at: u64, topic: Topic, text: String) {
         self.trace.print(self.now(), SUPERVISOR.0, format_args!("{text}"));
-        self.journal.push(Happening { at, topic, text });
+        self.journal.push(JournalEntry { at, topic, text });
     }
 
     /// The invariant `id` is broken now.
-    pub fn fail(&mut self, id: &'static str, says: String) {
+    pub fn fail(&mut self, id: &'static str, message: String) {
         if self.failures.iter().filter(|known| known.id == id).count() < MAX_ALIKE {
-            self.failures.push(Violation { id, says, at: self.now() });
+            self.failures.push(Violation { id, message, at: self.now() });
         }
     }
 }

@@ -1,6 +1,6 @@
 //! A link between two hosts that keeps its round trip and bandwidth for a whole run, and TCP's slow start on it.
 
-use crate::record::syntax::{Line, Words};
+use crate::record::syntax::{Line, PlanSyntax};
 use std::time::Duration;
 
 /// Linux's initial congestion window: ten segments.
@@ -8,7 +8,7 @@ const INITIAL_WINDOW: usize = 14_600;
 
 /// What lies between two hosts. Faults add to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Link {
+pub struct LinkConfig {
     /// There and back.
     pub round_trip: Duration,
     /// Bytes a second, each way.
@@ -17,7 +17,7 @@ pub struct Link {
     pub queue: Duration,
 }
 
-impl Link {
+impl LinkConfig {
     /// The slowest that Muster supports: 1 Mbit/s.
     pub const MIN_BANDWIDTH: u32 = 125_000;
 
@@ -27,19 +27,19 @@ impl Link {
     }
 }
 
-impl Words for Link {
+impl PlanSyntax for LinkConfig {
     fn words(&self) -> String {
         format!("round-trip {} bandwidth {} queue {}", self.round_trip.words(), self.bandwidth, self.queue.words())
     }
 
-    fn read(line: &mut Line<'_>) -> Result<Link, String> {
+    fn read(line: &mut Line<'_>) -> Result<LinkConfig, String> {
         let round_trip = line.expect("round-trip").and_then(|()| line.read())?;
         let bandwidth = line.expect("bandwidth").and_then(|()| line.read())?;
-        Ok(Link { round_trip, bandwidth, queue: line.expect("queue").and_then(|()| line.read())? })
+        Ok(LinkConfig { round_trip, bandwidth, queue: line.expect("queue").and_then(|()| line.read())? })
     }
 }
 
-/// The congestion window of one side of a connection over a [`Link`] (RFC 5681, section 3.1). Nothing is lost at the
+/// The congestion window of one side of a connection over a [`LinkConfig`] (RFC 5681, section 3.1). Nothing is lost at the
 /// link's queue, so the window only grows, and restarts after a pause (section 4.1).
 #[derive(Debug)]
 pub struct Congestion {
@@ -56,7 +56,7 @@ impl Default for Congestion {
 
 impl Congestion {
     /// Puts up to `wanted` bytes in flight, and says how many.
-    pub fn send(&mut self, now: u64, link: &Link, wanted: usize) -> usize {
+    pub fn send(&mut self, now: u64, link: &LinkConfig, wanted: usize) -> usize {
         if self.in_flight == 0 && now - self.last_active > (link.round_trip + super::FIRST_RETRANSMISSION).as_nanos() as u64 {
             self.window = INITIAL_WINDOW;
         }
@@ -66,7 +66,7 @@ impl Congestion {
     }
 
     /// The peer's kernel has acknowledged `bytes`. A window that is hardly used does not grow.
-    pub fn acknowledged(&mut self, now: u64, link: &Link, bytes: usize) {
+    pub fn acknowledged(&mut self, now: u64, link: &LinkConfig, bytes: usize) {
         if self.in_flight * 2 > self.window {
             self.window = (self.window + bytes).min(link.max_window());
         }
@@ -76,12 +76,12 @@ impl Congestion {
 
 #[cfg(test)]
 mod tests {
-    use super::{Congestion, INITIAL_WINDOW, Link};
+    use super::{Congestion, INITIAL_WINDOW, LinkConfig};
     use std::time::Duration;
 
     #[test]
     fn a_window_doubles_each_round_trip_up_to_what_the_link_holds_and_restarts_after_a_pause() {
-        let link = Link { round_trip: Duration::from_millis(100), bandwidth: 500_000, queue: Duration::from_millis(100) };
+        let link = LinkConfig { round_trip: Duration::from_millis(100), bandwidth: 500_000, queue: Duration::from_millis(100) };
         let mut tcp = Congestion::default();
         let mut round = |at_millis: u64| {
             let sent = tcp.send(at_millis * 1_000_000, &link, usize::MAX);

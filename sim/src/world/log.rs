@@ -1,6 +1,6 @@
 //! What the nodes log: part of the printed trace, and a failure of the run if it is an error.
 
-use crate::record::Who;
+use crate::record::HostId;
 use crate::world;
 use madsim::runtime::Handle;
 use muster::model::simulation::is_planted;
@@ -15,7 +15,7 @@ use tracing::{Event, Level, Metadata, Subscriber};
 /// A subscriber for the thread of one run: down to which level each node's log is printed. `None` stands for all
 /// other nodes. Errors always are.
 #[derive(Debug, Clone, Default)]
-pub struct Capture(pub BTreeMap<Option<Who>, Level>);
+pub struct Capture(pub BTreeMap<Option<HostId>, Level>);
 
 /// Crates whose logs say nothing about the agents: the simulator's own executor, and HTTP's wire details.
 const NOT_OURS: [&str; 4] = ["madsim", "hyper", "tokio", "mio"];
@@ -56,21 +56,21 @@ impl Subscriber for Capture {
         if Handle::try_current().is_err() || world::try_with(|_| ()).is_none() {
             return;
         }
-        let who = world::me();
+        let host_id = world::me();
         let metadata = event.metadata();
         let mut text = Text(format!("{} {}:", metadata.level(), metadata.target()));
         event.record(&mut text);
         world::with(|w| {
             let now = w.now();
-            if *metadata.level() <= *self.0.get(&Some(who)).or(self.0.get(&None)).unwrap_or(&Level::ERROR) {
-                w.trace.print(now, who.0, format_args!("log {}", text.0));
+            if *metadata.level() <= *self.0.get(&Some(host_id)).or(self.0.get(&None)).unwrap_or(&Level::ERROR) {
+                w.trace.print(now, host_id.0, format_args!("log {}", text.0));
             }
             let is_raised = WARNINGS.iter().any(|(planted, begin)| is_planted(planted) && text.0.contains(begin));
-            let host = w.host(who);
+            let host = w.host(host_id);
             // An agent's log leaves echoed errors out.
             let is_excused = host.has_met_failure || metadata.target().starts_with(muster::agent::ECHOED_ERRORS);
             if (*metadata.level() == Level::ERROR || is_raised) && !is_excused {
-                w.fail("M2-no-errors", format!("{who} logged {}", text.0));
+                w.fail("M2-no-errors", format!("{host_id} logged {}", text.0));
             }
         });
     }

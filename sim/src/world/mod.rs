@@ -18,19 +18,19 @@ pub use clock::NodeClock;
 pub use events::{Event, EventKey, drive};
 pub use host::{Host, Power};
 pub(crate) use host::{collide, takes};
-pub use journal::{Happening, Topic};
-pub use link::{Congestion, Link};
-pub use network::{Climate, FIRST_RETRANSMISSION, Weather};
+pub use journal::{JournalEntry, Topic};
+pub use link::{Congestion, LinkConfig};
+pub use network::{FIRST_RETRANSMISSION, Network, NetworkConfig};
 
 use crate::checker::Nanos;
-use crate::record::fault::Struck;
-use crate::record::prng::Draws;
+use crate::record::fault::InjectedFault;
+use crate::record::prng::Prng;
 use crate::record::trace::{Entry, Trace};
-use crate::record::{Records, SUPERVISOR, Violation, Who};
-use crate::world::runtime::disk::Platter;
+use crate::record::{HostId, Records, SUPERVISOR, Violation};
+use crate::world::runtime::disk::DiskState;
 use crate::world::runtime::meter;
 use crate::world::runtime::tcp::Connections;
-use crate::world::timeline::Drawing;
+use crate::world::timeline::Timeline;
 use events::Events;
 use madsim::task::NodeId;
 use madsim::time::TimeHandle;
@@ -48,9 +48,9 @@ pub struct World {
     /// What happened in the run.
     pub trace: Trace,
     /// The network's state.
-    pub weather: Weather,
+    pub network: Network,
     /// Every host by its number.
-    pub hosts: BTreeMap<Who, Host>,
+    pub hosts: BTreeMap<HostId, Host>,
     /// TCP connections.
     pub connections: Connections,
     /// Invariants that were found broken at once, such as by an error in a log.
@@ -58,11 +58,11 @@ pub struct World {
     /// What invariants are judged from.
     pub seen: Records,
     /// The faults that struck so far.
-    pub struck: Vec<Struck>,
+    pub injected: Vec<InjectedFault>,
     /// What happened so far, in words.
-    pub journal: Vec<Happening>,
+    pub journal: Vec<JournalEntry>,
     /// Whether the journal has the requests of programs.
-    pub tells_requests: bool,
+    pub journals_requests: bool,
     /// Operations that were overdue: the place of the program in the plan, and theirs in it.
     pub left_out: BTreeSet<(usize, usize)>,
     /// Whether archives of servers' states are judged, for which each state is digested.
@@ -74,14 +74,14 @@ pub struct World {
     /// Whether ACLs deny by default, and agents and users have a token.
     pub with_acls: bool,
     /// What is written into the configuration of a host's agent beside the usual.
-    pub settings: BTreeMap<Who, serde_json::Map<String, serde_json::Value>>,
+    pub settings: BTreeMap<HostId, serde_json::Map<String, serde_json::Value>>,
     /// The user's configuration of a host's agent, whose timing it takes over.
-    pub tuned: BTreeMap<Who, Arc<muster::config::Config>>,
+    pub tuned: BTreeMap<HostId, Arc<muster::config::Config>>,
     /// What a page of the run shows, if one is asked for.
-    pub drawing: Option<Drawing>,
+    pub timeline: Option<Timeline>,
     time: TimeHandle,
     events: Events,
-    ids: BTreeMap<NodeId, Who>,
+    ids: BTreeMap<NodeId, HostId>,
     wakes: Vec<Waker>,
     discarded: Vec<Waker>,
 }
@@ -94,7 +94,7 @@ thread_local! {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Archives {
     /// The tables of each applied state are kept, to be compared with the archives.
-    Judged,
+    Checked,
     /// There are none.
     Ignored,
 }
@@ -104,14 +104,14 @@ pub fn begin(seed: u64, text: Option<Box<dyn Write + Send>>) {
     let mut world = World {
         seed,
         trace: Trace::new(text),
-        weather: Weather::new(Draws::new(seed, "network", 0)),
+        network: Network::new(Prng::new(seed, "network", 0)),
         hosts: BTreeMap::new(),
         connections: Connections::default(),
         failures: Vec::new(),
         seen: Records::default(),
-        struck: Vec::new(),
+        injected: Vec::new(),
         journal: Vec::new(),
-        tells_requests: false,
+        journals_requests: false,
         left_out: BTreeSet::new(),
         archives: Archives::Ignored,
         encrypted: false,
@@ -119,7 +119,7 @@ pub fn begin(seed: u64, text: Option<Box<dyn Write + Send>>) {
         in_tls: false,
         settings: BTreeMap::new(),
         tuned: BTreeMap::new(),
-        drawing: None,
+        timeline: None,
         time: TimeHandle::current(),
         events: Events::default(),
         ids: BTreeMap::new(),
@@ -160,9 +160,9 @@ pub fn try_with<T>(f: impl FnOnce(&mut World) -> T) -> Option<T> {
 }
 
 /// The host whose task is running.
-pub fn me() -> Who {
+pub fn me() -> HostId {
     let id = madsim::plugin::node();
-    with(|w| w.who(id))
+    with(|w| w.host_id(id))
 }
 
 /// True time.
@@ -171,11 +171,11 @@ pub fn now() -> Nanos {
 }
 
 /// A line for whoever reads the trace.
-pub fn say(line: std::fmt::Arguments<'_>) {
-    let who = me();
+pub fn trace_line(line: std::fmt::Arguments<'_>) {
+    let host_id = me();
     with(|w| {
         let now = w.now();
-        w.trace.line(now, who.0, line);
+        w.trace.line(now, host_id.0, line);
     });
 }
 
@@ -183,15 +183,15 @@ pub fn say(line: std::fmt::Arguments<'_>) {
 pub fn record(entry: Entry) {
     let id = madsim::plugin::node();
     with(|w| {
-        let who = w.who(id);
-        w.record(who, entry);
+        let host_id = w.host_id(id);
+        w.record(host_id, entry);
     });
 }
 
 impl World {
     /// The hosts' nodes, apart from the supervisor's.
     pub fn nodes(&self) -> Vec<NodeId> {
-        self.ids.iter().filter(|(_, who)| **who != SUPERVISOR).map(|(node, _)| *node).collect()
+        self.ids.iter().filter(|(_, host_id)| **host_id != SUPERVISOR).map(|(node, _)| *node).collect()
     }
 
     /// Virtual time in nanoseconds, the same for all.
@@ -200,7 +200,7 @@ impl World {
     }
 
     /// The host that is madsim's node `id`.
-    pub fn who(&self, id: NodeId) -> Who {
+    pub fn host_id(&self, id: NodeId) -> HostId {
         self.ids.get(&id).copied().unwrap_or(SUPERVISOR)
     }
 
@@ -208,46 +208,46 @@ impl World {
     ///
     /// # Panics
     /// If the number is taken.
-    pub fn add_host(&mut self, who: Who, id: NodeId) {
-        let host = Host::new(who, self.seed, self.now());
-        assert!(self.hosts.insert(who, host).is_none(), "{who} exists");
-        self.ids.insert(id, who);
+    pub fn add_host(&mut self, host_id: HostId, id: NodeId) {
+        let host = Host::new(host_id, self.seed, self.now());
+        assert!(self.hosts.insert(host_id, host).is_none(), "{host_id} exists");
+        self.ids.insert(id, host_id);
     }
 
     /// A host of this world.
     ///
     /// # Panics
     /// If there is no such host.
-    pub fn host(&mut self, who: Who) -> &mut Host {
-        self.hosts.get_mut(&who).expect("a host of this world")
+    pub fn host(&mut self, host_id: HostId) -> &mut Host {
+        self.hosts.get_mut(&host_id).expect("a host of this world")
     }
 
     /// Whether what `from` sends to `to` now would reach a machine that runs.
-    pub fn reaches(&self, from: Who, to: Who) -> bool {
-        self.weather.is_open(from, to) && self.hosts.get(&to).is_some_and(|host| host.power == Power::On)
+    pub fn reaches(&self, from: HostId, to: HostId) -> bool {
+        self.network.is_open(from, to) && self.hosts.get(&to).is_some_and(|host| host.power == Power::On)
     }
 
     /// The network, to draw what becomes of something that is sent now.
-    pub fn weather_now(&mut self) -> &mut Weather {
-        self.weather.now = self.now();
-        &mut self.weather
+    pub fn network_now(&mut self) -> &mut Network {
+        self.network.now = self.now();
+        &mut self.network
     }
 
     /// Gives a machine whose process is dead an empty disk.
-    pub fn exchange_disk(&mut self, who: Who) {
-        let (draws, at) = (Draws::new(self.seed, "disk", who.0.into()), self.now());
-        self.seen.with(|record| record.wipes.push((at, who)));
-        let host = self.host(who);
+    pub fn replace_disk(&mut self, host_id: HostId) {
+        let (rng, at) = (Prng::new(self.seed, "disk", host_id.0.into()), self.now());
+        self.seen.with(|record| record.wipes.push((at, host_id)));
+        let host = self.host(host_id);
         host.disk += 1;
-        let old = std::mem::replace(&mut host.platter, Platter::new(draws.of(host.disk.into())));
-        host.platter.hardware = old.hardware;
+        let old = std::mem::replace(&mut host.disk_state, DiskState::new(rng.of(host.disk.into())));
+        host.disk_state.hardware = old.hardware;
     }
 
-    /// Puts an event of `who` into the trace.
-    pub fn record(&mut self, who: Who, entry: Entry) {
-        meter::note(who, &entry);
+    /// Puts an event of `host_id` into the trace.
+    pub fn record(&mut self, host_id: HostId, entry: Entry) {
+        meter::note(host_id, &entry);
         let now = self.now();
-        self.trace.record(now, who.0, entry);
+        self.trace.record(now, host_id.0, entry);
     }
 
     /// Wakes a task when the present call into the world is over.
@@ -270,7 +270,7 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::{World, begin, end, me, with};
-    use crate::record::Who;
+    use crate::record::HostId;
     use madsim::runtime::Runtime;
 
     #[test]
@@ -280,7 +280,7 @@ mod tests {
                 Runtime::with_seed_and_config(1, madsim::Config::default()).block_on(async {
                     begin(1, None);
                     assert_eq!(me(), crate::record::SUPERVISOR);
-                    with(|w| w.record(Who(1), crate::record::trace::Entry::plain("test", 1, 2)));
+                    with(|w| w.record(HostId(1), crate::record::trace::Entry::plain("test", 1, 2)));
                 });
                 end()
             })

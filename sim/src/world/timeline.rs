@@ -2,9 +2,9 @@
 
 use crate::checker::page::{Bar, Lane, Message, Page, Shade};
 use crate::checker::{self, FaultSpan, History, Nanos};
-use crate::record::fault::Struck;
-use crate::record::syntax::Words;
-use crate::record::{Violation, Who};
+use crate::record::fault::InjectedFault;
+use crate::record::syntax::PlanSyntax;
+use crate::record::{HostId, Violation};
 use crate::world::{self, World};
 use muster::raft::RaftRole;
 use std::collections::BTreeMap;
@@ -16,89 +16,95 @@ const UNSEEN: Nanos = 600_000_000;
 
 /// What was seen so far.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Drawing {
+pub struct Timeline {
     page: Page,
     /// The bar of each server's latest role.
-    roles: BTreeMap<Who, usize>,
+    roles: BTreeMap<HostId, usize>,
     /// Requests about keys. The history tells them better, if there is one.
     of_keys: Vec<Bar>,
     /// What machines such as `n1` are called instead.
     names: BTreeMap<String, String>,
 }
 
-fn lane(world: &World, who: Who) -> Lane {
-    let name = who.to_string();
-    Lane::Node(world.drawing.as_ref().and_then(|drawing| drawing.names.get(&name).cloned()).unwrap_or(name))
+fn lane(world: &World, host_id: HostId) -> Lane {
+    let name = host_id.to_string();
+    Lane::Node(world.timeline.as_ref().and_then(|timeline| timeline.names.get(&name).cloned()).unwrap_or(name))
 }
 
 /// From now on a machine is drawn under this name.
-pub fn name(who: Who, name: String) {
-    world::with(|world| world.drawing.as_mut().map(|drawing| drawing.names.insert(who.to_string(), name)));
+pub fn name(host_id: HostId, name: String) {
+    world::with(|world| world.timeline.as_mut().map(|timeline| timeline.names.insert(host_id.to_string(), name)));
 }
 
 /// A message leaves now, and arrives then or never.
-pub fn message(world: &mut World, (from, to): (Who, Who), port: u16, bytes: usize, arrives: Option<Nanos>) {
+pub fn message(world: &mut World, (from, to): (HostId, HostId), port: u16, bytes: usize, arrives: Option<Nanos>) {
     let what = match port {
-        _ if world.drawing.as_ref().is_none_or(|it| it.page.messages.len() >= MAX_MESSAGES) => return,
+        _ if world.timeline.as_ref().is_none_or(|it| it.page.messages.len() >= MAX_MESSAGES) => return,
         8300 => "Raft or a call",
         8301 | 8302 => "gossip",
         _ => return,
     };
     let message = Message { from: (lane(world, from), world.now()), to: (lane(world, to), arrives), text: format!("{what}, {bytes} B") };
-    world.drawing.iter_mut().for_each(|drawing| drawing.page.messages.push(message.clone()));
+    world.timeline.iter_mut().for_each(|timeline| timeline.page.messages.push(message.clone()));
 }
 
 /// A server is seen in a role.
-pub fn role(world: &mut World, who: Who, role: RaftRole, term: u64) {
+pub fn role(world: &mut World, host_id: HostId, role: RaftRole, term: u64) {
     let (shade, word) = match role {
-        _ if world.drawing.is_none() => return,
+        _ if world.timeline.is_none() => return,
         RaftRole::Leader => (Shade::Leader, "leader"),
         RaftRole::Candidate => (Shade::Candidate, "candidate"),
         RaftRole::Follower => (Shade::Follower, "follower"),
         RaftRole::NonVoter => (Shade::Follower, "without a vote"),
         RaftRole::Stopped => return,
     };
-    let (now, lane, text) = (world.now(), lane(world, who), format!("{word}, term {term}"));
-    let Some(Drawing { page, roles, .. }) = &mut world.drawing else { return };
-    if let Some(last) = roles.get(&who).map(|at| &mut page.bars[*at]).filter(|last| last.to.is_some_and(|seen| now - seen < UNSEEN)) {
+    let (now, lane, text) = (world.now(), lane(world, host_id), format!("{word}, term {term}"));
+    let Some(Timeline { page, roles, .. }) = &mut world.timeline else { return };
+    if let Some(last) = roles.get(&host_id).map(|at| &mut page.bars[*at]).filter(|last| last.to.is_some_and(|seen| now - seen < UNSEEN)) {
         last.to = Some(now);
         if last.text == text {
             return;
         }
     }
-    roles.insert(who, page.bars.len());
+    roles.insert(host_id, page.bars.len());
     page.bars.push(Bar { lane, asked: None, from: now, to: Some(now), shade, text });
 }
 
 /// A request of the program on `from` is over. `text` tells it and its answer.
-pub fn request(world: &mut World, (from, to): (Who, Who), sent: Nanos, status: Option<u16>, text: String) {
+pub fn request(world: &mut World, (from, to): (HostId, HostId), sent: Nanos, status: Option<u16>, text: String) {
     let shade = if status.is_some_and(|status| status < 500) { Shade::Unjudged } else { Shade::Unknown };
     let bar = Bar { lane: lane(world, from), asked: Some(lane(world, to)), from: sent, to: Some(world.now()), shade, text };
-    if let Some(drawing) = &mut world.drawing {
-        if bar.text.contains("/v1/kv/") { &mut drawing.of_keys } else { &mut drawing.page.bars }.push(bar);
+    if let Some(timeline) = &mut world.timeline {
+        if bar.text.contains("/v1/kv/") { &mut timeline.of_keys } else { &mut timeline.page.bars }.push(bar);
     }
 }
 
 /// The checker has judged a history.
 pub fn history(history: &History, report: &checker::Report) {
     world::try_with(|world| {
-        let Some(drawing) = world.drawing.as_mut().filter(|_| !history.operations.is_empty()) else { return };
-        drawing.of_keys.retain(|bar| bar.text.contains("acquire=") || bar.text.contains("release="));
-        drawing.page.add_history(history, report);
-        for bar in &mut drawing.page.bars {
+        let Some(timeline) = world.timeline.as_mut().filter(|_| !history.operations.is_empty()) else { return };
+        timeline.of_keys.retain(|bar| bar.text.contains("acquire=") || bar.text.contains("release="));
+        timeline.page.add_history(history, report);
+        for bar in &mut timeline.page.bars {
             if let Some(Lane::Node(asked)) = &mut bar.asked {
-                *asked = drawing.names.get(asked).unwrap_or(asked).clone();
+                *asked = timeline.names.get(asked).unwrap_or(asked).clone();
             }
         }
     });
 }
 
 /// The page of a run that was drawn. `violation` is what it is about.
-pub fn page(drawing: Option<&Drawing>, struck: &[Struck], title: String, text: String, violation: Option<&Violation>) -> Option<Page> {
-    let Drawing { page, of_keys, names, .. } = drawing?.clone();
+pub fn page(
+    timeline: Option<&Timeline>,
+    injected: &[InjectedFault],
+    title: String,
+    text: String,
+    violation: Option<&Violation>,
+) -> Option<Page> {
+    let Timeline { page, of_keys, names, .. } = timeline?.clone();
     let named =
         |words: String| words.split([' ', ',']).map(|word| names.get(word).map_or(word, String::as_str)).collect::<Vec<_>>().join(" ");
-    let faults = struck.iter().map(|it| FaultSpan { fault: named(it.fault.words()), from: it.from, to: it.to }).collect();
+    let faults = injected.iter().map(|it| FaultSpan { fault: named(it.fault.words()), from: it.from, to: it.to }).collect();
     let is_of_history = violation.is_none_or(|it| it.id.starts_with('K') || it.id.contains("linearizable"));
     let violation = page.violation.filter(|_| is_of_history).or(violation.map(|it| (it.at, it.at)));
     Some(Page { title, text, faults, violation, bars: [page.bars, of_keys].concat(), ..page })

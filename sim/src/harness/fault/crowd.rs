@@ -1,11 +1,11 @@
 //! Rude clients. Nothing is promised to them; what is promised to the others must hold beside them.
 
-use crate::harness::dns::{self, DNS, Over};
+use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::real_agent::{HTTP, TOKEN};
 use crate::harness::workload::Connection;
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::fault::Crowd;
-use crate::record::prng::Draws;
+use crate::record::prng::Prng;
 use crate::world::runtime::{KernelWait, Sim};
 use hyper::Method;
 use muster::runtime::Runtime;
@@ -18,8 +18,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const HUGE: usize = 512 * 1024;
 
 /// The life of member `number`, until its task is aborted.
-pub(super) async fn member(crowd: Crowd, number: u32, agent: Who) {
-    let (mut draws, mut index) = (Draws::new(0, "crowd", number.into()), "0".to_owned());
+pub(super) async fn member(crowd: Crowd, number: u32, agent: HostId) {
+    let (mut rng, mut index) = (Prng::new(0, "crowd", number.into()), "0".to_owned());
     let ask =
         |method, path: String, body: String| async move { Connection::new(agent).ask(method, &path, body.into(), TIMEOUT).await.ok() };
     loop {
@@ -38,7 +38,7 @@ pub(super) async fn member(crowd: Crowd, number: u32, agent: Who) {
             }
             Crowd::Sessions => drop(ask(Method::PUT, "/v1/session/create".to_owned(), json!({"TTL": "1s"}).to_string()).await),
             Crowd::Reconnects => drop(ask(Method::GET, "/v1/status/leader".to_owned(), String::new()).await),
-            Crowd::Dns => drop(dns::ask(agent.addr(DNS), "consul.service.consul", Over::Udp, &mut draws, TIMEOUT).await),
+            Crowd::Dns => drop(dns::ask(agent.addr(DNS), "consul.service.consul", DnsTransport::Udp, &mut rng, TIMEOUT).await),
             Crowd::HugeValues => {
                 let (path, mark) = (format!("/v1/kv/crowd/{number}"), Sim::random().to_string());
                 ask(Method::PUT, path.clone(), "x".repeat(HUGE - mark.len()) + &mark).await;
@@ -50,7 +50,7 @@ pub(super) async fn member(crowd: Crowd, number: u32, agent: Who) {
     }
 }
 
-async fn dawdle(agent: Who, reads: bool) -> std::io::Result<()> {
+async fn dawdle(agent: HostId, reads: bool) -> std::io::Result<()> {
     let mut stream = Sim::tcp_connect(agent.addr(HTTP)).await?;
     let request = format!("GET /v1/agent/self HTTP/1.1\r\nHost: agent\r\nX-Consul-Token: {TOKEN}\r\n\r\n");
     stream.write_all(request.repeat(500).as_bytes()).await?;

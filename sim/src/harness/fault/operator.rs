@@ -1,9 +1,9 @@
 //! What operators do to a running cluster. They ask once, and do not mind the answer.
 
 use crate::harness::workload::Connection;
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::fault::Fault;
-use crate::record::syntax::Words;
+use crate::record::syntax::PlanSyntax;
 use crate::world;
 use crate::world::runtime::JoinHandle;
 use hyper::Method;
@@ -13,13 +13,13 @@ use std::time::Duration;
 /// Short, so that an operator does not get through long after the faults are over.
 const TIMEOUT: Duration = Duration::from_millis(900);
 
-/// Sends the request of `fault`, if it is an operator's. `who` is whom it strikes.
-pub(super) fn act(fault: &Fault, who: Who) {
+/// Sends the request of `fault`, if it is an operator's. `host` is whom it strikes.
+pub(super) fn act(fault: &Fault, host: HostId) {
     let mut body = String::new();
     let (via, method, path) = match *fault {
         Fault::TransferLeader(via) => (via, Method::POST, "/v1/operator/raft/transfer-leader".to_owned()),
-        Fault::ForceLeave(_, via) => (via, Method::PUT, format!("/v1/agent/force-leave/{who}")),
-        Fault::RemovePeer(_, via) => (via, Method::DELETE, format!("/v1/operator/raft/peer?address={}", who.addr(8300))),
+        Fault::ForceLeave(_, via) => (via, Method::PUT, format!("/v1/agent/force-leave/{host}")),
+        Fault::RemovePeer(_, via) => (via, Method::DELETE, format!("/v1/operator/raft/peer?address={}", host.addr(8300))),
         Fault::Autopilot(via, time) => {
             let mut settings = json!({"CleanupDeadServers": true, "LastContactThreshold": "200ms", "MaxTrailingLogs": 250});
             settings["ServerStabilizationTime"] = time.words().into();
@@ -27,8 +27,8 @@ pub(super) fn act(fault: &Fault, who: Who) {
             (via, Method::PUT, "/v1/operator/autopilot/configuration".to_owned())
         }
         Fault::Reload(_) => {
-            world::with(|w| w.host(who).has_next_certificate ^= true);
-            (who, Method::PUT, "/v1/agent/reload".to_owned())
+            world::with(|w| w.host(host).has_next_certificate ^= true);
+            (host, Method::PUT, "/v1/agent/reload".to_owned())
         }
         _ => return,
     };

@@ -1,8 +1,8 @@
 //! The requests: their paths, and what their answers mean for the record.
 
-use super::connection::{Connection, Reply, Silence};
+use super::connection::{Connection, NoReply, Reply};
 use super::generate::PREFIX;
-use super::recording::Recorder;
+use super::recording::HistoryRecorder;
 use super::response::{Said, of_keys, of_list, of_read, of_write};
 use crate::checker::{Action, Found, Headers, Mode, Nanos, Operation, Outcome};
 use crate::record::observation::{Listed, Malformed, Watched};
@@ -14,31 +14,31 @@ use std::time::Duration;
 
 /// How one request of a user went, for what the user does next.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Went {
+pub enum RequestResult {
     /// It was answered, with the entry if it was a read that found one.
     Answered(Option<Found>, Headers),
     /// It was not, or not with what was asked for: try another agent.
-    Badly,
+    Failed,
 }
 
 /// One user's way to an agent, and the book it is written down in.
-pub struct Asking {
+pub struct KvClient {
     /// The user's number.
     pub client: u32,
     /// The connection that requests use.
     pub connection: Connection,
     /// Where requests and answers are recorded.
-    pub recorder: Recorder,
+    pub recorder: HistoryRecorder,
     /// How long to wait for an answer.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
-impl Asking {
+impl KvClient {
     /// A request about one key.
-    pub async fn single(&mut self, key: &Arc<str>, action: Action) -> Went {
+    pub async fn single(&mut self, key: &Arc<str>, action: Action) -> RequestResult {
         let (method, path, body) = request(key, &action);
         let invoked = now();
-        let reply = self.connection.ask(method, &path, body, self.patience).await;
+        let reply = self.connection.ask(method, &path, body, self.timeout).await;
         let (outcome, went) = match &action {
             Action::Get { .. } => self.read(key, reply),
             _ => self.wrote(reply),
@@ -48,43 +48,45 @@ impl Asking {
         went
     }
 
-    fn wrote(&self, reply: Result<Reply, Silence>) -> (Outcome, Went) {
+    fn wrote(&self, reply: Result<Reply, NoReply>) -> (Outcome, RequestResult) {
         let reply = match reply {
             Ok(reply) => reply,
-            Err(Silence::NotSent) => return (Outcome::Failed, Went::Badly),
-            Err(Silence::Unknown) => return (Outcome::Unknown, Went::Badly),
+            Err(NoReply::NotSent) => return (Outcome::Failed, RequestResult::Failed),
+            Err(NoReply::Unknown) => return (Outcome::Unknown, RequestResult::Failed),
         };
         match of_write(&reply) {
-            Said::Yes(took) => (Outcome::Wrote { at: now(), took }, Went::Answered(None, Headers::default())),
-            Said::Never => (Outcome::Failed, Went::Badly),
-            Said::Refused => (Outcome::Unknown, Went::Badly),
-            Said::Garbled(says) => {
-                self.garbled(says);
-                (Outcome::Unknown, Went::Badly)
+            Said::Yes(took) => (Outcome::Wrote { at: now(), took }, RequestResult::Answered(None, Headers::default())),
+            Said::Never => (Outcome::Failed, RequestResult::Failed),
+            Said::Refused => (Outcome::Unknown, RequestResult::Failed),
+            Said::Garbled(message) => {
+                self.garbled(message);
+                (Outcome::Unknown, RequestResult::Failed)
             }
         }
     }
 
-    fn read(&self, key: &str, reply: Result<Reply, Silence>) -> (Outcome, Went) {
-        let Ok(reply) = reply else { return (Outcome::Unknown, Went::Badly) };
+    fn read(&self, key: &str, reply: Result<Reply, NoReply>) -> (Outcome, RequestResult) {
+        let Ok(reply) = reply else { return (Outcome::Unknown, RequestResult::Failed) };
         match of_read(&reply, key) {
-            Said::Yes((found, headers)) => (Outcome::Read { at: now(), found: found.clone(), headers }, Went::Answered(found, headers)),
-            Said::Never | Said::Refused => (Outcome::Unknown, Went::Badly),
-            Said::Garbled(says) => {
-                self.garbled(says);
-                (Outcome::Unknown, Went::Badly)
+            Said::Yes((found, headers)) => {
+                (Outcome::Read { at: now(), found: found.clone(), headers }, RequestResult::Answered(found, headers))
+            }
+            Said::Never | Said::Refused => (Outcome::Unknown, RequestResult::Failed),
+            Said::Garbled(message) => {
+                self.garbled(message);
+                (Outcome::Unknown, RequestResult::Failed)
             }
         }
     }
 
     /// All keys, with their entries or without. Each key's part of an answer with entries is a read of its own as well.
-    pub async fn list(&mut self, known: &[Arc<str>], what: Listing) -> Went {
+    pub async fn list(&mut self, known: &[Arc<str>], what: Listing) -> RequestResult {
         let path = match what {
             Listing::Entries => format!("/v1/kv/{PREFIX}?recurse"),
             Listing::Keys => format!("/v1/kv/{PREFIX}?keys"),
         };
         let invoked = now();
-        let Ok(reply) = self.connection.ask(Method::GET, &path, Bytes::new(), self.patience).await else { return Went::Badly };
+        let Ok(reply) = self.connection.ask(Method::GET, &path, Bytes::new(), self.timeout).await else { return RequestResult::Failed };
         let said = match what {
             Listing::Entries => of_list(&reply),
             Listing::Keys => of_keys(&reply),
@@ -96,12 +98,12 @@ impl Asking {
                     self.list_as_reads(known, &keys, invoked, returned);
                 }
                 self.recorder.listed(Listed { prefix: PREFIX.into(), invoked, returned, keys, headers });
-                Went::Answered(None, headers)
+                RequestResult::Answered(None, headers)
             }
-            Said::Never | Said::Refused => Went::Badly,
-            Said::Garbled(says) => {
-                self.garbled(says);
-                Went::Badly
+            Said::Never | Said::Refused => RequestResult::Failed,
+            Said::Garbled(message) => {
+                self.garbled(message);
+                RequestResult::Failed
             }
         }
     }
@@ -117,28 +119,28 @@ impl Asking {
     }
 
     /// Waits for a change of `key` after index `after`.
-    pub async fn watch(&mut self, key: &Arc<str>, after: u64, wait: Duration) -> Went {
+    pub async fn watch(&mut self, key: &Arc<str>, after: u64, wait: Duration) -> RequestResult {
         let path = format!("/v1/kv/{key}?index={after}&wait={}ms", wait.as_millis());
         let invoked = now();
-        let patience = self.patience + wait + wait / 16;
-        let Ok(reply) = self.connection.ask(Method::GET, &path, Bytes::new(), patience).await else { return Went::Badly };
+        let timeout = self.timeout + wait + wait / 16;
+        let Ok(reply) = self.connection.ask(Method::GET, &path, Bytes::new(), timeout).await else { return RequestResult::Failed };
         match of_read(&reply, key) {
             Said::Yes((found, headers)) => {
                 let (asked, wait) = (self.connection.to(), wait.as_millis() as u64 * 1_000_000);
                 let (key, found, returned) = (key.clone(), found.clone(), now());
                 self.recorder.watched(Watched { asked, key, after, wait, invoked, returned, found: found.clone(), headers });
-                Went::Answered(found, headers)
+                RequestResult::Answered(found, headers)
             }
-            Said::Never | Said::Refused => Went::Badly,
-            Said::Garbled(says) => {
-                self.garbled(says);
-                Went::Badly
+            Said::Never | Said::Refused => RequestResult::Failed,
+            Said::Garbled(message) => {
+                self.garbled(message);
+                RequestResult::Failed
             }
         }
     }
 
-    fn garbled(&self, says: String) {
-        self.recorder.malformed(Malformed { at: now(), says: format!("{}: {says}", self.connection.to()) });
+    fn garbled(&self, message: String) {
+        self.recorder.malformed(Malformed { at: now(), message: format!("{}: {message}", self.connection.to()) });
     }
 }
 

@@ -1,7 +1,7 @@
 //! One program's HTTP connection, kept open while it works.
 
 use crate::harness::real_agent::user_request;
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::trace::Entry;
 use crate::world::runtime::Sim;
 use crate::world::{self, Topic, now};
@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::{HeaderMap, Method};
 use hyper_util::rt::TokioIo;
-use muster::runtime::{Runtime, timeout};
+use muster::runtime::{self, Runtime};
 use std::time::Duration;
 
 /// The port agents answer HTTP on.
@@ -32,20 +32,20 @@ impl Reply {
     fn in_short(&self) -> String {
         match self.headers.get("x-consul-index").and_then(|index| index.to_str().ok()) {
             Some(index) => format!("{} at index {index}", self.status),
-            None => format!("{}{}", self.status, glimpse(&self.body)),
+            None => format!("{}{}", self.status, preview(&self.body)),
         }
     }
 }
 
 /// The beginning of a body behind a blank, if it is text.
-fn glimpse(body: &[u8]) -> String {
+fn preview(body: &[u8]) -> String {
     let begin: String = body.iter().take(48).take_while(|byte| (b' '..=b'~').contains(byte)).map(|byte| char::from(*byte)).collect();
     if begin.is_empty() { begin } else { format!(" {begin}{}", if body.trim_ascii().len() > begin.len() { "..." } else { "" }) }
 }
 
 /// Why there is no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Silence {
+pub enum NoReply {
     /// There was no connection, so the request never left.
     NotSent,
     /// It may have arrived.
@@ -54,13 +54,13 @@ pub enum Silence {
 
 /// A connection to an agent, made when it is needed.
 pub struct Connection {
-    to: Who,
+    to: HostId,
     open: Option<SendRequest<Full<Bytes>>>,
 }
 
 /// An answer that is being read.
-pub struct Feed {
-    to: Who,
+pub struct ResponseStream {
+    to: HostId,
     /// The status code.
     pub status: u16,
     /// The headers.
@@ -72,7 +72,7 @@ pub struct Feed {
 
 /// What came of waiting for more of an answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum More {
+pub enum NextChunk {
     /// These bytes.
     Bytes(Bytes),
     /// Nothing in time.
@@ -81,49 +81,49 @@ pub enum More {
     Over,
 }
 
-impl Feed {
-    /// The next bytes, waited for for at most `patience`.
-    pub async fn more(&mut self, patience: Duration) -> More {
-        let Ok(frame) = timeout::<Sim, _>(patience, self.body.frame()).await else { return More::Nothing };
+impl ResponseStream {
+    /// The next bytes, waited for for at most `timeout`.
+    pub async fn more(&mut self, timeout: Duration) -> NextChunk {
+        let Ok(frame) = runtime::timeout::<Sim, _>(timeout, self.body.frame()).await else { return NextChunk::Nothing };
         let bytes = frame.and_then(Result::ok).and_then(|frame| frame.into_data().ok());
         world::record(Entry::with("http.part", u64::from(self.to.0), 0, bytes.as_deref().unwrap_or_default()));
-        bytes.map_or(More::Over, More::Bytes)
+        bytes.map_or(NextChunk::Over, NextChunk::Bytes)
     }
 }
 
 impl Connection {
     /// A connection to be made to `to`.
-    pub fn new(to: Who) -> Connection {
+    pub fn new(to: HostId) -> Connection {
         Connection { to, open: None }
     }
 
     /// Goes to `agent` from now on; the connection stays if it is the same.
-    pub fn turn_to(&mut self, agent: Who) {
+    pub fn turn_to(&mut self, agent: HostId) {
         if agent != self.to {
             *self = Connection::new(agent);
         }
     }
 
     /// The agent it goes to.
-    pub fn to(&self) -> Who {
+    pub fn to(&self) -> HostId {
         self.to
     }
 
-    /// Sends a request and waits for its answer for at most `patience`. After a silence the connection is closed.
-    pub async fn ask(&mut self, method: Method, path: &str, body: Bytes, patience: Duration) -> Result<Reply, Silence> {
+    /// Sends a request and waits for its answer for at most `timeout`. After a silence the connection is closed.
+    pub async fn ask(&mut self, method: Method, path: &str, body: Bytes, timeout: Duration) -> Result<Reply, NoReply> {
         let sent = now();
-        timeout::<Sim, _>(patience, self.connect()).await.map_err(|_| Silence::NotSent)??;
+        runtime::timeout::<Sim, _>(timeout, self.connect()).await.map_err(|_| NoReply::NotSent)??;
         let text = format!("{method} {path}");
         world::record(Entry::with("http.request", u64::from(self.to.0), body.len() as u64, text.as_bytes()));
-        let answered = timeout::<Sim, _>(patience, self.exchange(method, path, body.clone())).await.ok().flatten();
-        if world::with(|w| w.tells_requests || w.drawing.is_some()) {
+        let answered = runtime::timeout::<Sim, _>(timeout, self.exchange(method, path, body.clone())).await.ok().flatten();
+        if world::with(|w| w.journals_requests || w.timeline.is_some()) {
             let answer = answered.as_ref().map_or_else(|| "no answer".to_owned(), Reply::in_short);
             let took = (now() - sent) / 1_000_000;
-            let line = format!("{} asked {} {text}{}: {answer} after {took} ms", world::me(), self.to, glimpse(&body));
+            let line = format!("{} asked {} {text}{}: {answer} after {took} ms", world::me(), self.to, preview(&body));
             let (me, status) = (world::me(), answered.as_ref().map(|reply| reply.status));
             world::with(|w| {
                 crate::world::timeline::request(w, (me, self.to), sent, status, format!("{text}: {answer}"));
-                w.tell_since(sent, Topic::Request, line);
+                w.note_since(sent, Topic::Request, line);
             });
         }
         match &answered {
@@ -136,34 +136,34 @@ impl Connection {
                 self.open = None;
             }
         }
-        answered.ok_or(Silence::Unknown)
+        answered.ok_or(NoReply::Unknown)
     }
 
     /// Asks for an answer that comes while it is read, over a connection of its own; its head is waited for for at most
-    /// `patience`.
-    pub async fn follow(to: Who, path: &str, headers: &[(&'static str, String)], patience: Duration) -> Result<Feed, Silence> {
+    /// `timeout`.
+    pub async fn follow(to: HostId, path: &str, headers: &[(&'static str, String)], timeout: Duration) -> Result<ResponseStream, NoReply> {
         let mut connection = Connection::new(to);
-        timeout::<Sim, _>(patience, connection.connect()).await.map_err(|_| Silence::NotSent)??;
+        runtime::timeout::<Sim, _>(timeout, connection.connect()).await.map_err(|_| NoReply::NotSent)??;
         world::record(Entry::with("http.request", u64::from(to.0), 0, format!("GET {path} {headers:?}").as_bytes()));
         let mut request = user_request().uri(path).header("host", to.addr(HTTP_PORT).to_string());
         for (name, value) in headers {
             request = request.header(*name, value);
         }
-        let request = request.body(Full::default()).map_err(|_| Silence::NotSent)?;
-        let http = connection.open.as_mut().ok_or(Silence::NotSent)?;
-        let answered = timeout::<Sim, _>(patience, http.send_request(request)).await;
-        let (head, body) = answered.map_err(|_| Silence::Unknown)?.map_err(|_| Silence::Unknown)?.into_parts();
+        let request = request.body(Full::default()).map_err(|_| NoReply::NotSent)?;
+        let http = connection.open.as_mut().ok_or(NoReply::NotSent)?;
+        let answered = runtime::timeout::<Sim, _>(timeout, http.send_request(request)).await;
+        let (head, body) = answered.map_err(|_| NoReply::Unknown)?.map_err(|_| NoReply::Unknown)?.into_parts();
         world::record(Entry::plain("http.reply", u64::from(to.0), u64::from(head.status.as_u16())));
-        Ok(Feed { to, status: head.status.as_u16(), headers: head.headers, body, _connection: connection })
+        Ok(ResponseStream { to, status: head.status.as_u16(), headers: head.headers, body, _connection: connection })
     }
 
-    async fn connect(&mut self) -> Result<(), Silence> {
+    async fn connect(&mut self) -> Result<(), NoReply> {
         if self.open.as_ref().is_some_and(|http| !http.is_closed()) {
             return Ok(());
         }
         self.open = None;
-        let stream = Sim::tcp_connect(self.to.addr(HTTP_PORT)).await.map_err(|_| Silence::NotSent)?;
-        let (http, connection) = handshake(TokioIo::new(stream)).await.map_err(|_| Silence::NotSent)?;
+        let stream = Sim::tcp_connect(self.to.addr(HTTP_PORT)).await.map_err(|_| NoReply::NotSent)?;
+        let (http, connection) = handshake(TokioIo::new(stream)).await.map_err(|_| NoReply::NotSent)?;
         drop(Sim::spawn(async move { drop(connection.await) }));
         self.open = Some(http);
         Ok(())

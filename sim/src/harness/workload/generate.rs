@@ -1,7 +1,7 @@
 //! What a seed decides about the users.
 
-use crate::plan::{Job, Op, Plan, Stints};
-use crate::record::prng::Draws;
+use crate::plan::{Job, Op, Pacing, Plan};
+use crate::record::prng::Prng;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,15 +12,15 @@ const MAX_USERS: u64 = 10;
 
 /// Draws users that work `until` then. One run in four leaves some operations out, so that the others meet more often.
 /// In one of eight all are idle for a while, and then begin together.
-pub fn draw_users(plan: &mut Plan, until: Duration) {
-    let mut draws = Draws::new(plan.seed, "work", 0);
-    let stints = Stints { think: 15..*draws.pick(&[100, 200, 400]), until };
-    let kept = if draws.chance(250_000) { draws.bits() | 0b11 } else { u64::MAX };
-    let (keys, patience) = (draws.within(1..7), draws.millis(2_000..12_000));
-    for _ in 0..draws.within(3..MAX_USERS + 1) {
-        plan.draw_program(Job::User(patience), &stints, |draws| draw_op(draws, keys, kept));
+pub fn generate_users(plan: &mut Plan, until: Duration) {
+    let mut rng = Prng::new(plan.seed, "work", 0);
+    let pacing = Pacing { think: 15..*rng.pick(&[100, 200, 400]), until };
+    let kept = if rng.chance(250_000) { rng.bits() | 0b11 } else { u64::MAX };
+    let (keys, timeout) = (rng.within(1..7), rng.millis(2_000..12_000));
+    for _ in 0..rng.within(3..MAX_USERS + 1) {
+        plan.generate_program(Job::User(timeout), &pacing, |rng| generate_op(rng, keys, kept));
     }
-    if draws.chance(125_000) {
+    if rng.chance(125_000) {
         let (idle, burst) = (until / 8..until * 3 / 4, until * 3 / 4 + Duration::from_secs(2));
         for program in &mut plan.programs {
             program.steps.retain(|step| !idle.contains(&step.at));
@@ -30,15 +30,15 @@ pub fn draw_users(plan: &mut Plan, until: Duration) {
 }
 
 /// Draws five users that together ask 100 times a second, and never block.
-pub fn draw_steady_users(plan: &mut Plan, until: Duration) {
+pub fn generate_steady_users(plan: &mut Plan, until: Duration) {
     for _ in 0..5 {
-        plan.draw_program(Job::User(Duration::from_secs(5)), &Stints { think: 25..76, until }, |draws| draw_op(draws, 6, 0x1ff));
+        plan.generate_program(Job::User(Duration::from_secs(5)), &Pacing { think: 25..76, until }, |rng| generate_op(rng, 6, 0x1ff));
     }
 }
 
 /// One of the operations whose bit is set in `kept`.
-fn draw_op(draws: &mut Draws, keys: u64, kept: u64) -> Op {
-    let key: Arc<str> = format!("{PREFIX}{}", draws.below(keys)).into();
+fn generate_op(rng: &mut Prng, keys: u64, kept: u64) -> Op {
+    let key: Arc<str> = format!("{PREFIX}{}", rng.below(keys)).into();
     let mix = [
         (24, Op::Put(key.clone())),
         (22, Op::Get(key.clone())),
@@ -49,7 +49,7 @@ fn draw_op(draws: &mut Draws, keys: u64, kept: u64) -> Op {
         (4, Op::DeleteCas(key.clone())),
         (4, Op::List),
         (2, Op::Keys),
-        (4, Op::Watch(key, draws.millis(200..3_000))),
+        (4, Op::Watch(key, rng.millis(200..3_000))),
     ];
-    draws.weighted((0..).zip(mix).filter(|(bit, _)| kept >> bit & 1 == 1).map(|(_, choice)| choice))
+    rng.weighted((0..).zip(mix).filter(|(bit, _)| kept >> bit & 1 == 1).map(|(_, choice)| choice))
 }

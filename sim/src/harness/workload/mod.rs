@@ -1,7 +1,7 @@
 //! Users of a cluster: programs on machines of their own that speak HTTP to any agent, many at once on a few keys.
 //!
 //! What each of them does stands in the plan; what they asked and were told is written down
-//! ([`Recording`]) for the checker and the invariants. Every value is written once. Nothing is assumed of a request
+//! ([`HistoryRecording`]) for the checker and the invariants. Every value is written once. Nothing is assumed of a request
 //! without an answer.
 
 mod client;
@@ -13,10 +13,10 @@ mod trial;
 pub mod txn;
 mod user;
 
-pub use client::{Asking, Went};
-pub use connection::{Connection, Feed, More, Reply, Silence};
-pub use generate::{PREFIX, draw_steady_users, draw_users};
-pub use recording::{Recorder, Recording};
+pub use client::{KvClient, RequestResult};
+pub use connection::{Connection, NextChunk, NoReply, Reply, ResponseStream};
+pub use generate::{PREFIX, generate_steady_users, generate_users};
+pub use recording::{HistoryRecorder, HistoryRecording};
 pub use trial::trials;
 pub use user::action;
 
@@ -26,7 +26,7 @@ use crate::world::runtime::JoinHandle;
 use std::sync::Arc;
 
 /// Starts all users of `plan`. Their tasks end with the answer, or its absence, to the last request.
-pub fn start(nodes: &Nodes, plan: &Arc<Plan>, recorder: &Recorder) -> Vec<JoinHandle<()>> {
+pub fn start(nodes: &Nodes, plan: &Arc<Plan>, recorder: &HistoryRecorder) -> Vec<JoinHandle<()>> {
     let keys = plan.keys();
     Schedule::all(plan)
         .map(|schedule| nodes.spawn(schedule.program().machine, user::live(schedule, keys.clone(), recorder.clone())))

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 /// The users' side of a run.
 #[derive(Debug, Clone, Default)]
-pub struct Recording {
+pub struct HistoryRecording {
     /// Single-key requests.
     pub history: History,
     /// Answered reads of prefixes.
@@ -18,7 +18,7 @@ pub struct Recording {
     pub malformed: Vec<Malformed>,
 }
 
-impl Recording {
+impl HistoryRecording {
     /// Hands the history over and puts the rest into the record of the run.
     pub fn into_record(self, record: &mut Record) -> History {
         record.listings.extend(self.listings);
@@ -30,16 +30,16 @@ impl Recording {
 
 /// A handle to the recording of a run, one for every user.
 #[derive(Debug, Clone, Default)]
-pub struct Recorder(Arc<Mutex<Recording>>);
+pub struct HistoryRecorder(Arc<Mutex<HistoryRecording>>);
 
-impl Recorder {
+impl HistoryRecorder {
     /// An empty one.
-    pub fn new() -> Recorder {
-        Recorder::default()
+    pub fn new() -> HistoryRecorder {
+        HistoryRecorder::default()
     }
 
     /// Everything so far.
-    pub fn take(&self) -> Recording {
+    pub fn take(&self) -> HistoryRecording {
         std::mem::take(&mut self.lock())
     }
 
@@ -61,7 +61,7 @@ impl Recorder {
         self.lock().malformed.push(malformed);
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Recording> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, HistoryRecording> {
         self.0.lock().expect("no panic while held")
     }
 }

@@ -22,7 +22,7 @@ pub enum Said<T> {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-struct Row {
+struct RowJson {
     #[serde(rename = "LockIndex")]
     _lock_index: u64,
     key: Arc<str>,
@@ -60,7 +60,7 @@ pub fn of_list(reply: &Reply) -> Said<(Keys, Headers)> {
         Said::Yes((rows, headers)) => Said::Yes((rows.unwrap_or_default(), headers)),
         Said::Refused => Said::Refused,
         Said::Never => Said::Never,
-        Said::Garbled(says) => Said::Garbled(says),
+        Said::Garbled(message) => Said::Garbled(message),
     }
 }
 
@@ -77,18 +77,18 @@ pub fn of_keys(reply: &Reply) -> Said<(Keys, Headers)> {
     };
     match headers(reply) {
         Ok(headers) => Said::Yes((keys.into_iter().map(|key| (key, None)).collect(), headers)),
-        Err(says) => Said::Garbled(says),
+        Err(message) => Said::Garbled(message),
     }
 }
 
 /// Keys, with their entries where they were asked for.
 pub type Keys = Vec<(Arc<str>, Option<Found>)>;
 
-type Rows = Vec<(Arc<str>, Found)>;
+type KvRows = Vec<(Arc<str>, Found)>;
 
-fn of_rows<T>(reply: &Reply, judge: impl FnOnce(Rows) -> Result<Option<T>, String>) -> Said<(Option<T>, Headers)> {
+fn of_rows<T>(reply: &Reply, check: impl FnOnce(KvRows) -> Result<Option<T>, String>) -> Said<(Option<T>, Headers)> {
     let shown = match reply.status {
-        200 => rows(reply).and_then(judge),
+        200 => rows(reply).and_then(check),
         404 if reply.body.is_empty() => Ok(None),
         404 => Err(format!("a 404 has a body: {}", reply.body.escape_ascii())),
         400..500 => return Said::Never,
@@ -96,16 +96,17 @@ fn of_rows<T>(reply: &Reply, judge: impl FnOnce(Rows) -> Result<Option<T>, Strin
     };
     match shown.and_then(|shown| Ok((shown, headers(reply)?))) {
         Ok(said) => Said::Yes(said),
-        Err(says) => Said::Garbled(says),
+        Err(message) => Said::Garbled(message),
     }
 }
 
-fn rows(reply: &Reply) -> Result<Rows, String> {
-    let rows: Vec<Row> = serde_json::from_slice(&reply.body).map_err(|e| format!("a read was answered with no list of entries: {e}"))?;
+fn rows(reply: &Reply) -> Result<KvRows, String> {
+    let rows: Vec<RowJson> =
+        serde_json::from_slice(&reply.body).map_err(|e| format!("a read was answered with no list of entries: {e}"))?;
     rows.into_iter().map(entry).collect()
 }
 
-fn entry(row: Row) -> Result<(Arc<str>, Found), String> {
+fn entry(row: RowJson) -> Result<(Arc<str>, Found), String> {
     let bytes = STANDARD.decode(row.value.unwrap_or_default()).map_err(|e| format!("the value of {} is no base64: {e}", row.key))?;
     let value = String::from_utf8(bytes).map_err(|_| format!("the value of {} was never written", row.key))?;
     if row.create_index == 0 || row.create_index > row.modify_index {

@@ -1,11 +1,11 @@
-use super::{Recorder, Recording, start, trials};
+use super::{HistoryRecorder, HistoryRecording, start, trials};
 use crate::checker::Verdict;
 use crate::harness::nodes::Nodes;
-use crate::harness::run::play;
-use crate::invariants::{Judgement, judge};
+use crate::harness::run::simulate;
+use crate::invariants::{CheckResult, check};
 use crate::plan::{Job, Plan};
 use crate::record::observation::Applied;
-use crate::record::{Record, Who};
+use crate::record::{HostId, Record};
 use crate::world;
 use crate::world::runtime::Sim;
 use bytes::Bytes;
@@ -62,7 +62,7 @@ impl Store {
         let reply = Reply::Took(holds);
         self.applied.push(Applied {
             at,
-            server: Who(1),
+            server: HostId(1),
             process,
             index,
             term: 1,
@@ -159,7 +159,7 @@ async fn answer(store: Shared, flaw: Flaw, request: Request<Incoming>) -> Respon
 }
 
 async fn serve(store: Shared, flaw: Flaw) {
-    let listener = Sim::tcp_listen(Who(1).addr(8500)).await.expect("listens");
+    let listener = Sim::tcp_listen(HostId(1).addr(8500)).await.expect("listens");
     loop {
         let (stream, _) = listener.accept().await.expect("accepts");
         let store = store.clone();
@@ -175,45 +175,45 @@ async fn serve(store: Shared, flaw: Flaw) {
 }
 
 /// Eight seconds of work on the store through cuts between it and a user's machine, then the trials; judged.
-fn run(seed: u64, flaw: Flaw) -> (Judgement, Recording) {
-    let played = play(seed, None, move || async move {
+fn run(seed: u64, flaw: Flaw) -> (CheckResult, HistoryRecording) {
+    let simulated = simulate(seed, None, move || async move {
         let nodes = Nodes::default();
         let store = Shared::default();
         let served = store.clone();
-        nodes.add(Who(1), move || serve(served.clone(), flaw));
-        let users = [Who(101), Who(102)];
-        users.iter().for_each(|who| nodes.add_idle(*who));
-        let recorder = Recorder::new();
-        let mut plan = Plan { servers: vec![Who(1)], users: users.to_vec(), ..Plan::empty("", seed) };
-        super::draw_users(&mut plan, Duration::from_secs(8));
+        nodes.add(HostId(1), move || serve(served.clone(), flaw));
+        let users = [HostId(101), HostId(102)];
+        users.iter().for_each(|host| nodes.add_idle(*host));
+        let recorder = HistoryRecorder::new();
+        let mut plan = Plan { servers: vec![HostId(1)], users: users.to_vec(), ..Plan::empty("", seed) };
+        super::generate_users(&mut plan, Duration::from_secs(8));
         plan.programs.iter_mut().for_each(|program| program.job = Job::User(Duration::from_millis(700)));
         let tasks = start(&nodes, &plan.into(), &recorder);
         for _ in 0..3 {
             madsim::time::sleep(Duration::from_secs(1)).await;
-            world::with(|w| w.weather.cut(Who(101), Who(1)));
+            world::with(|w| w.network.cut(HostId(101), HostId(1)));
             madsim::time::sleep(Duration::from_secs(1)).await;
-            world::with(|w| w.weather.mend(Who(101), Who(1)));
+            world::with(|w| w.network.heal(HostId(101), HostId(1)));
         }
         for task in tasks {
             task.await.expect("users do not panic");
         }
         let book = recorder.clone();
-        let trials = nodes.spawn(Who(102), async move { trials(&[Who(1)], &book).await }).await.expect("trials do not panic");
+        let trials = nodes.spawn(HostId(102), async move { trials(&[HostId(1)], &book).await }).await.expect("trials do not panic");
         assert!(trials.iter().all(|trial| trial.succeeded.is_some()) || flaw != Flaw::None, "{trials:?}");
         let mut record = Record { applied: store.lock().unwrap().applied.clone(), ..Record::default() };
         let recording = recorder.take();
         let history = recording.clone().into_record(&mut record);
-        (judge(&record, &history), recording)
+        (check(&record, &history), recording)
     });
-    played.value.unwrap_or_else(|panic| panic!("seed {seed}: {panic}"))
+    simulated.value.unwrap_or_else(|panic| panic!("seed {seed}: {panic}"))
 }
 
 #[test]
 fn a_correct_store_behind_cuts_is_found_right_and_enough_was_asked_of_it() {
     let mut unknown = 0;
     for seed in 0..6 {
-        let (judgement, recording) = run(seed, Flaw::None);
-        assert_eq!(judgement.verdict(), Verdict::Linearizable, "seed {seed}: {:?} {}", judgement.violations, judgement.report);
+        let (checked, recording) = run(seed, Flaw::None);
+        assert_eq!(checked.verdict(), Verdict::Linearizable, "seed {seed}: {:?} {}", checked.violations, checked.report);
         assert!(recording.history.operations.len() > 100, "seed {seed}: {}", recording.history.operations.len());
         unknown += recording.history.operations.iter().filter(|o| o.returned().is_none()).count();
     }

@@ -1,11 +1,11 @@
 //! The proof that a cluster serves after the faults: ten writes and ten consistent reads, each asked again until it
 //! succeeds.
 
-use super::client::{Asking, Went};
+use super::client::{KvClient, RequestResult};
 use super::connection::Connection;
-use super::recording::Recorder;
+use super::recording::HistoryRecorder;
 use crate::checker::{Action, Mode};
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::observation::Trial;
 use crate::world::now;
 use crate::world::runtime::Sim;
@@ -24,32 +24,32 @@ const CLIENT: u32 = 0;
 
 /// Makes the trials against `agents` in turn; what was asked goes into `recorder` with everything else. Run it on a
 /// user's machine.
-pub async fn trials(agents: &[Who], recorder: &Recorder) -> Vec<Trial> {
+pub async fn trials(agents: &[HostId], recorder: &HistoryRecorder) -> Vec<Trial> {
     let mut trials = Vec::new();
     for number in 0..EACH * 2 {
         let key: Arc<str> = format!("trial/{}", number / 2).into();
         let connection = Connection::new(agents[number % agents.len()]);
-        let asking = Asking { client: CLIENT, connection, recorder: recorder.clone(), patience: GIVEN_UP_AFTER };
-        trials.push(one(asking, &key, number).await);
+        let kv_client = KvClient { client: CLIENT, connection, recorder: recorder.clone(), timeout: GIVEN_UP_AFTER };
+        trials.push(one(kv_client, &key, number).await);
     }
     trials
 }
 
-async fn one(mut asking: Asking, key: &Arc<str>, number: usize) -> Trial {
+async fn one(mut kv_client: KvClient, key: &Arc<str>, number: usize) -> Trial {
     let writes = number.is_multiple_of(2);
     let what = if writes { "put" } else { "get?consistent" };
-    let what = format!("{what} {key} at {}", asking.connection.to());
+    let what = format!("{what} {key} at {}", kv_client.connection.to());
     let (invoked, given_up) = (now(), now() + GIVEN_UP_AFTER.as_nanos() as u64);
     for attempt in 0.. {
         let action = match writes {
             true => Action::Put { value: format!("0-{number}-{attempt}").into() },
             false => Action::Get { mode: Mode::Consistent },
         };
-        asking.patience = Duration::from_nanos(given_up - now());
-        let went = asking.single(key, action).await;
+        kv_client.timeout = Duration::from_nanos(given_up - now());
+        let went = kv_client.single(key, action).await;
         let succeeded = match went {
-            Went::Answered(found, _) => writes || found.is_some(),
-            Went::Badly => false,
+            RequestResult::Answered(found, _) => writes || found.is_some(),
+            RequestResult::Failed => false,
         };
         if succeeded {
             return Trial { what, invoked, succeeded: Some(now()) };

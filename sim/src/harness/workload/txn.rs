@@ -1,6 +1,6 @@
 //! Transactions: operations as clients send them, and what the answers show.
 
-use super::connection::{Connection, Reply, Silence};
+use super::connection::{Connection, NoReply, Reply};
 use crate::checker::Found;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -67,12 +67,12 @@ pub fn check(key: &str, index: Index) -> Value {
 }
 
 /// Sends one and reads its answer.
-pub async fn ask(connection: &mut Connection, operations: Vec<Value>, patience: Duration) -> Came {
+pub async fn ask(connection: &mut Connection, operations: Vec<Value>, timeout: Duration) -> Came {
     let body = Value::Array(operations).to_string();
-    match connection.ask(Method::PUT, "/v1/txn", body.into(), patience).await {
+    match connection.ask(Method::PUT, "/v1/txn", body.into(), timeout).await {
         Ok(reply) => read(&reply),
-        Err(Silence::NotSent) => Came::NotSent,
-        Err(Silence::Unknown) => Came::Unknown,
+        Err(NoReply::NotSent) => Came::NotSent,
+        Err(NoReply::Unknown) => Came::Unknown,
     }
 }
 

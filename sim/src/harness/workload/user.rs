@@ -1,7 +1,7 @@
 //! One program: it asks what its plan says, and remembers the versions it saw.
 
-use super::client::{Asking, Listing, Went};
-use super::{Connection, Recorder};
+use super::client::{KvClient, Listing, RequestResult};
+use super::{Connection, HistoryRecorder};
 use crate::checker::{Action, Mode};
 use crate::plan::{Job, Op, Schedule};
 use muster::model::Index;
@@ -12,27 +12,27 @@ use std::sync::Arc;
 const MISTAKEN: u32 = 200_000;
 
 /// The life of a user. `keys` are those of all users.
-pub async fn live(mut schedule: Schedule, keys: Vec<Arc<str>>, recorder: Recorder) {
-    let Job::User(patience) = schedule.program().job else { unreachable!("plans are checked for their kinds of programs") };
+pub async fn live(mut schedule: Schedule, keys: Vec<Arc<str>>, recorder: HistoryRecorder) {
+    let Job::User(timeout) = schedule.program().job else { unreachable!("plans are checked for their kinds of programs") };
     let client = schedule.program().number;
-    let mut asking = Asking { client, connection: Connection::new(schedule.plan.servers[0]), recorder, patience };
+    let mut kv_client = KvClient { client, connection: Connection::new(schedule.plan.servers[0]), recorder, timeout };
     // The last `ModifyIndex` (0: absent) and `X-Consul-Index` seen of each key.
     let mut seen: BTreeMap<Arc<str>, (Index, Index)> = BTreeMap::new();
     let mut asked = 0;
-    while let Some((step, mut draws)) = schedule.next().await {
-        asking.connection.turn_to(step.agent);
+    while let Some((step, mut rng)) = schedule.next().await {
+        kv_client.connection.turn_to(step.agent);
         asked += 1;
         let Some(key) = step.op.keys().first() else {
-            asking.list(&keys, if step.op == Op::List { Listing::Entries } else { Listing::Keys }).await;
+            kv_client.list(&keys, if step.op == Op::List { Listing::Entries } else { Listing::Keys }).await;
             continue;
         };
         let (version, index) = seen.get(key).copied().unwrap_or((0, 1));
-        let expect = if draws.chance(MISTAKEN) { version / 2 } else { version };
+        let expect = if rng.chance(MISTAKEN) { version / 2 } else { version };
         let went = match step.op {
-            Op::Watch(_, wait) => asking.watch(key, index, wait).await,
-            _ => asking.single(key, action(&step.op, format!("{client}-{asked}").into(), expect)).await,
+            Op::Watch(_, wait) => kv_client.watch(key, index, wait).await,
+            _ => kv_client.single(key, action(&step.op, format!("{client}-{asked}").into(), expect)).await,
         };
-        if let Went::Answered(found, headers) = went
+        if let RequestResult::Answered(found, headers) = went
             && headers.index > 0
         {
             seen.insert(key.clone(), (found.map_or(0, |found| found.modify), headers.index));

@@ -20,7 +20,7 @@ pub(super) fn violations(record: &Record, reference: &Reference) -> Vec<Violatio
         found.extend(one_state::violation(watch, reference));
         found.extend(
             spurious::violation(watch)
-                .filter(|_| !record.struck.iter().flatten().any(|struck| struck.stops(watch.invoked, watch.returned))),
+                .filter(|_| !record.injected.iter().flatten().any(|injected| injected.stops(watch.invoked, watch.returned))),
         );
         if watch.invoked >= record.settled_from() {
             found.extend(deadline::violation(watch));

@@ -7,10 +7,10 @@ use crate::record::observation::Watched;
 pub(super) fn violation(watch: &Watched, reference: &Reference) -> Option<Violation> {
     let was = reference.at(&watch.key, watch.headers.index);
     (was != watch.found).then(|| {
-        let says = format!(
+        let message = format!(
             "a blocking read of {} shows {:?} under X-Consul-Index {}, where it was {was:?}",
             watch.key, watch.found, watch.headers.index
         );
-        Violation { id: "B4-one-snapshot", says, at: watch.returned }
+        Violation { id: "B4-one-snapshot", message, at: watch.returned }
     })
 }

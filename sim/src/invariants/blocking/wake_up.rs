@@ -9,12 +9,12 @@ pub(super) fn violation(watch: &Watched, reference: &Reference) -> Option<Violat
     let change = reference.changed_after(&watch.key, watch.after)?;
     let applied = reference.first_applied(change)?.max(watch.invoked);
     (watch.returned > applied + SLACK).then(|| {
-        let says = format!(
+        let message = format!(
             "a blocking read of {} after {} slept {} ms over the change at {change}",
             watch.key,
             watch.after,
             ms(watch.returned - applied)
         );
-        Violation { id: "B1-no-lost-wake-up", says, at: watch.returned }
+        Violation { id: "B1-no-lost-wake-up", message, at: watch.returned }
     })
 }

@@ -4,10 +4,10 @@
 //! servers was too. What happens to a minority of servers, the leader included, excuses nothing but a few seconds of
 //! election where time is promised, and nothing at all where something must not happen.
 
-use super::observed::Seen;
+use super::observed::CatalogObservations;
 use crate::checker::Nanos;
-use crate::record::Who;
-use crate::record::fault::Struck;
+use crate::record::HostId;
+use crate::record::fault::InjectedFault;
 use std::collections::BTreeSet;
 
 const SECOND: Nanos = 1_000_000_000;
@@ -20,10 +20,10 @@ pub const RECOVERY: Nanos = 45 * SECOND;
 pub const ELECTION: Nanos = 12 * SECOND;
 
 /// How long servers may take to find their majority again is part of [`RECOVERY`].
-pub struct Excuses<'a> {
-    seen: &'a Seen,
+pub struct Exemptions<'a> {
+    seen: &'a CatalogObservations,
     /// Times in which no majority of the servers may have been able to work together.
-    headless: Vec<(Nanos, Nanos)>,
+    quorum_outages: Vec<(Nanos, Nanos)>,
 }
 
 /// Whose troubles count.
@@ -35,52 +35,52 @@ pub enum Strictness {
     Never,
 }
 
-impl<'a> Excuses<'a> {
+impl<'a> Exemptions<'a> {
     /// Those of a run.
-    pub fn of(seen: &'a Seen) -> Excuses<'a> {
-        Excuses { seen, headless: headless(seen) }
+    pub fn of(seen: &'a CatalogObservations) -> Exemptions<'a> {
+        Exemptions { seen, quorum_outages: quorum_outages(seen) }
     }
 
-    /// Whether a promise about `who`, as the servers see it, holds from `from` to `to`.
-    pub fn none(&self, who: Who, from: Nanos, to: Nanos, strictness: Strictness) -> bool {
+    /// Whether a promise about `host`, as the servers see it, holds from `from` to `to`.
+    pub fn none(&self, host: HostId, from: Nanos, to: Nanos, strictness: Strictness) -> bool {
         let meets = |begin: Nanos, end: Nanos| begin <= to && end.saturating_add(RECOVERY) >= from;
-        let struck = |struck: &Struck| {
-            let end = struck.to.unwrap_or(Nanos::MAX);
-            let its = concerns(struck, who) && meets(struck.from, end);
-            its || (strictness == Strictness::Bound && self.elects(struck, from, to))
+        let injected = |injected: &InjectedFault| {
+            let end = injected.to.unwrap_or(Nanos::MAX);
+            let its = concerns(injected, host) && meets(injected.from, end);
+            its || (strictness == Strictness::Bound && self.elects(injected, from, to))
         };
-        !self.headless.iter().any(|(begin, end)| meets(*begin, *end)) && !self.seen.struck.iter().any(struck)
+        !self.quorum_outages.iter().any(|(begin, end)| meets(*begin, *end)) && !self.seen.injected.iter().any(injected)
     }
 
     /// Whether a fault may have led to an election shortly before or within.
-    fn elects(&self, struck: &Struck, from: Nanos, to: Nanos) -> bool {
+    fn elects(&self, injected: &InjectedFault, from: Nanos, to: Nanos) -> bool {
         let near = |at: Nanos| at <= to && at.saturating_add(ELECTION) >= from;
-        let servers = struck.hosts.iter().any(|who| self.seen.servers.contains(who));
-        servers && struck.fault.harms() && (near(struck.from) || struck.to.is_some_and(near))
+        let servers = injected.hosts.iter().any(|host| self.seen.servers.contains(host));
+        servers && injected.fault.harms() && (near(injected.from) || injected.to.is_some_and(near))
     }
 }
 
 /// Whether a fault is about this host: it struck it, or everybody.
-fn concerns(struck: &Struck, who: Who) -> bool {
-    struck.fault.harms() && (struck.hosts.is_empty() || struck.hosts.contains(&who))
+fn concerns(injected: &InjectedFault, host: HostId) -> bool {
+    injected.fault.harms() && (injected.hosts.is_empty() || injected.hosts.contains(&host))
 }
 
 /// Times in which so many servers were struck at once, each counted for a while after its fault, that the others were
 /// no majority.
-fn headless(seen: &Seen) -> Vec<(Nanos, Nanos)> {
-    let hits = |struck: &&Struck| struck.fault.harms() && struck.hosts.iter().any(|who| seen.servers.contains(who));
-    let hits: Vec<(Nanos, Nanos, &Struck)> = seen
-        .struck
+fn quorum_outages(seen: &CatalogObservations) -> Vec<(Nanos, Nanos)> {
+    let hits = |injected: &&InjectedFault| injected.fault.harms() && injected.hosts.iter().any(|host| seen.servers.contains(host));
+    let hits: Vec<(Nanos, Nanos, &InjectedFault)> = seen
+        .injected
         .iter()
         .filter(hits)
-        .map(|struck| (struck.from, struck.to.map_or(Nanos::MAX, |to| to.saturating_add(ELECTION)), struck))
+        .map(|injected| (injected.from, injected.to.map_or(Nanos::MAX, |to| to.saturating_add(ELECTION)), injected))
         .collect();
     let mut times = Vec::new();
     for (begin, _, _) in &hits {
         let at_once = hits.iter().filter(|(from, to, _)| from <= begin && begin <= to);
-        let struck: BTreeSet<Who> = at_once.clone().flat_map(|(_, _, struck)| &struck.hosts).copied().collect();
-        let struck = struck.intersection(&seen.servers).count();
-        if struck * 2 >= seen.servers.len() {
+        let injected: BTreeSet<HostId> = at_once.clone().flat_map(|(_, _, injected)| &injected.hosts).copied().collect();
+        let injected = injected.intersection(&seen.servers).count();
+        if injected * 2 >= seen.servers.len() {
             let end = at_once.map(|(_, to, _)| *to).max().unwrap_or(*begin);
             times.push((*begin, end));
         }

@@ -1,11 +1,11 @@
 //! C11: an instance that its agent has taken out of the catalog stays away until it is registered again.
 
 use super::history::History;
-use super::observed::{Deed, Seen};
+use super::observed::{CatalogObservations, InstanceOp};
 use crate::record::Violation;
 
-pub(super) fn violations(seen: &Seen, history: &History) -> Option<Violation> {
-    seen.orders.iter().enumerate().filter(|(_, order)| order.deed == Deed::Deregister).find_map(|(place, order)| {
+pub(super) fn violations(seen: &CatalogObservations, history: &History) -> Option<Violation> {
+    seen.orders.iter().enumerate().filter(|(_, order)| order.action == InstanceOp::Deregister).find_map(|(place, order)| {
         let (instance, done) = (&seen.instances[order.instance], order.done?);
         let next = seen.orders[place + 1..].iter().find(|next| next.instance == order.instance).map_or(u64::MAX, |next| next.invoked);
         // Where somebody else took it out, an older write of its agent may rightly still come.
@@ -17,7 +17,7 @@ pub(super) fn violations(seen: &Seen, history: &History) -> Option<Violation> {
         let states: Vec<_> = states.take_while(|(at, _)| *at < next).collect();
         let gone = states.windows(2).position(|pair| pair[1].0 >= order.invoked && pair[0].1.is_some() && pair[1].1.is_none())?;
         let (at, _) = states[gone + 1..].iter().find(|(at, there)| *at > done && there.is_some())?;
-        let says = format!("{} of {node} was deregistered, left the catalog, and is back", instance.id);
-        Some(Violation { id: "C11-no-ghost", says, at: *at })
+        let message = format!("{} of {node} was deregistered, left the catalog, and is back", instance.id);
+        Some(Violation { id: "C11-no-ghost", message, at: *at })
     })
 }

@@ -1,10 +1,10 @@
 //! What the log makes of the catalog, index by index, and when each index was applied where.
 
-use super::observed::Written;
-use super::reference::{Catalog, Home};
+use super::observed::CatalogWrite;
+use super::reference::{Catalog, CatalogNode};
 use crate::checker::Nanos;
 use crate::plan::catalog::Subject;
-use crate::record::Who;
+use crate::record::HostId;
 use muster::model::Index;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,10 +12,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 /// A node before and after a change; `None`: it is not there.
-type Pair = (Option<Arc<Home>>, Option<Arc<Home>>);
+type Pair = (Option<Arc<CatalogNode>>, Option<Arc<CatalogNode>>);
 
 /// One change of the catalog.
-struct Step {
+struct CatalogStep {
     index: Index,
     /// The catalog after it.
     catalog: Catalog,
@@ -35,19 +35,19 @@ struct Marks {
 /// The catalog's history.
 pub struct History {
     start: Catalog,
-    steps: Vec<Step>,
+    steps: Vec<CatalogStep>,
     first_applied: BTreeMap<Index, Nanos>,
     /// Of each server, when it was how far: both rise.
-    progress: BTreeMap<Who, Vec<(Nanos, Index)>>,
+    progress: BTreeMap<HostId, Vec<(Nanos, Index)>>,
     marks: RefCell<BTreeMap<Subject, Rc<Marks>>>,
 }
 
 impl History {
     /// Plays what the servers applied; of several accounts of one index the first counts.
-    pub fn of(applied: &[Written]) -> History {
-        let mut entries: BTreeMap<Index, &Written> = BTreeMap::new();
+    pub fn of(applied: &[CatalogWrite]) -> History {
+        let mut entries: BTreeMap<Index, &CatalogWrite> = BTreeMap::new();
         let mut first_applied: BTreeMap<Index, Nanos> = BTreeMap::new();
-        let mut progress: BTreeMap<Who, Vec<(Nanos, Index)>> = BTreeMap::new();
+        let mut progress: BTreeMap<HostId, Vec<(Nanos, Index)>> = BTreeMap::new();
         for entry in applied {
             entries.entry(entry.index).or_insert(entry);
             let first = first_applied.entry(entry.index).or_insert(entry.at);
@@ -63,10 +63,10 @@ impl History {
         for (index, entry) in entries {
             if let Some(command) = &entry.command {
                 let before = catalog.clone();
-                catalog.play(command);
+                catalog.apply(command);
                 let changed = difference(&before, &catalog);
                 if !changed.is_empty() {
-                    steps.push(Step { index, catalog: catalog.clone(), changed });
+                    steps.push(CatalogStep { index, catalog: catalog.clone(), changed });
                 }
             }
         }
@@ -135,13 +135,13 @@ impl History {
     }
 
     /// When `server` had come as far as `index`; the end of time if it never had.
-    pub fn applied_at(&self, server: Who, index: Index) -> Nanos {
+    pub fn applied_at(&self, server: HostId, index: Index) -> Nanos {
         let line = self.progress.get(&server).map_or(&[][..], Vec::as_slice);
         line.get(line.partition_point(|(_, applied)| *applied < index)).map_or(Nanos::MAX, |(at, _)| *at)
     }
 
     /// How far `server` was at a time.
-    pub fn reached(&self, server: Who, at: Nanos) -> Index {
+    pub fn reached(&self, server: HostId, at: Nanos) -> Index {
         let line = self.progress.get(&server).map_or(&[][..], Vec::as_slice);
         match line.partition_point(|(when, _)| *when <= at) {
             0 => 0,
@@ -151,13 +151,15 @@ impl History {
 }
 
 fn grounds_differ<'a>((before, after): &'a Pair, subject: &Subject) -> bool {
-    let ground = |home: &'a Option<Arc<Home>>| home.as_ref().map(|home| home.ground(subject)).filter(|ground| !ground.is_empty());
+    let ground = |catalog_node: &'a Option<Arc<CatalogNode>>| {
+        catalog_node.as_ref().map(|catalog_node| catalog_node.ground(subject)).filter(|ground| !ground.is_empty())
+    };
     ground(before) != ground(after)
 }
 
 fn difference(before: &Catalog, after: &Catalog) -> Vec<Pair> {
-    let names: BTreeSet<&String> = before.homes.keys().chain(after.homes.keys()).collect();
-    let pair = |name: &&String| (before.homes.get(*name).cloned(), after.homes.get(*name).cloned());
+    let names: BTreeSet<&String> = before.nodes.keys().chain(after.nodes.keys()).collect();
+    let pair = |name: &&String| (before.nodes.get(*name).cloned(), after.nodes.get(*name).cloned());
     let differs = |(one, other): &Pair| match (one, other) {
         (Some(one), Some(other)) => !Arc::ptr_eq(one, other) && one != other,
         (None, None) => false,

@@ -2,23 +2,23 @@
 //! an order), as long as its agent is well and a majority of the servers too. See
 //! [`Probe::verdict_within`](crate::plan::catalog::Probe::verdict_within) for where it comes from.
 
-use super::exemptions::{Excuses, Strictness};
+use super::exemptions::{Exemptions, Strictness};
 use super::history::History;
-use super::observed::{Look, Seen};
-use super::truth::{Bad, Truth};
-use crate::plan::catalog::{Subject, Which};
+use super::observed::{CatalogObservations, ObservedRead};
+use super::truth::{GroundTruth, UnhealthySpan};
+use crate::plan::catalog::{InstanceFilter, Subject};
 use crate::record::Violation;
 
 const ID: &str = "C1-critical-leaves";
 
-pub(super) fn violations(seen: &Seen, history: &History, excuses: &Excuses<'_>) -> Vec<Violation> {
+pub(super) fn violations(seen: &CatalogObservations, history: &History, exemptions: &Exemptions<'_>) -> Vec<Violation> {
     let mut found = Vec::new();
-    for truth in Truth::all(seen) {
-        for bad in truth.bad_times() {
-            let held = bad.seen_by < bad.to && excuses.none(truth.instance.agent, bad.from, bad.seen_by, Strictness::Bound);
+    for truth in GroundTruth::all(seen) {
+        for bad in truth.unhealthy_spans() {
+            let held = bad.seen_by < bad.to && exemptions.none(truth.instance.agent, bad.from, bad.seen_by, Strictness::Bound);
             if held {
-                found.extend(on_servers(seen, history, excuses, &truth, &bad));
-                found.extend(in_answers(seen, excuses, &truth, &bad));
+                found.extend(on_servers(seen, history, exemptions, &truth, &bad));
+                found.extend(in_answers(seen, exemptions, &truth, &bad));
             }
         }
     }
@@ -26,31 +26,41 @@ pub(super) fn violations(seen: &Seen, history: &History, excuses: &Excuses<'_>) 
 }
 
 /// Every server that is well has applied the change by then.
-fn on_servers(seen: &Seen, history: &History, excuses: &Excuses<'_>, truth: &Truth<'_>, bad: &Bad) -> Vec<Violation> {
+fn on_servers(
+    seen: &CatalogObservations,
+    history: &History,
+    exemptions: &Exemptions<'_>,
+    truth: &GroundTruth<'_>,
+    bad: &UnhealthySpan,
+) -> Vec<Violation> {
     let node = truth.instance.agent.to_string();
-    let well = seen.servers.iter().filter(|server| excuses.none(**server, bad.from, bad.seen_by, Strictness::Bound));
+    let well = seen.servers.iter().filter(|server| exemptions.none(**server, bad.from, bad.seen_by, Strictness::Bound));
     let shows = well.filter(|server| history.at(history.reached(**server, bad.seen_by)).passes(&node, &truth.instance.id) == Some(true));
     shows.map(|server| violation(truth, bad, &format!("server {server}"), bad.seen_by)).collect()
 }
 
 /// No answer that was asked for afterwards shows it.
-fn in_answers(seen: &Seen, excuses: &Excuses<'_>, truth: &Truth<'_>, bad: &Bad) -> Vec<Violation> {
+fn in_answers(seen: &CatalogObservations, exemptions: &Exemptions<'_>, truth: &GroundTruth<'_>, bad: &UnhealthySpan) -> Vec<Violation> {
     let (node, id) = (truth.instance.agent.to_string(), &truth.instance.id);
     let begins = format!("{node}/{id}:");
-    let asks = |look: &&Look| match &look.subject {
-        Subject::Health { service, which: Which::Passing } => *service == truth.instance.service,
+    let asks = |observed_read: &&ObservedRead| match &observed_read.subject {
+        Subject::Health { service, which: InstanceFilter::Passing } => *service == truth.instance.service,
         Subject::Health { .. } | Subject::Instances { .. } | Subject::Services | Subject::Nodes => false,
     };
-    let within = |look: &&Look| look.invoked >= bad.seen_by && look.returned <= bad.to;
-    let well = |look: &&Look| excuses.none(look.asked, bad.from, look.returned, Strictness::Bound);
-    let shows = |look: &&Look| look.lines.iter().any(|line| line.starts_with(&begins));
-    let looks = seen.looks.iter().filter(asks).filter(within).filter(shows).filter(well);
-    looks.map(|look| violation(truth, bad, &format!("{}, asked by {}", look.asked, look.watcher), look.returned)).collect()
+    let within = |observed_read: &&ObservedRead| observed_read.invoked >= bad.seen_by && observed_read.returned <= bad.to;
+    let well = |observed_read: &&ObservedRead| exemptions.none(observed_read.asked, bad.from, observed_read.returned, Strictness::Bound);
+    let shows = |observed_read: &&ObservedRead| observed_read.lines.iter().any(|line| line.starts_with(&begins));
+    let reads = seen.reads.iter().filter(asks).filter(within).filter(shows).filter(well);
+    reads
+        .map(|observed_read| {
+            violation(truth, bad, &format!("{}, asked by {}", observed_read.asked, observed_read.watcher), observed_read.returned)
+        })
+        .collect()
 }
 
-fn violation(truth: &Truth<'_>, bad: &Bad, shown: &str, at: u64) -> Violation {
+fn violation(truth: &GroundTruth<'_>, bad: &UnhealthySpan, shown: &str, at: u64) -> Violation {
     let ms = |nanos: u64| nanos / 1_000_000;
-    let says = format!(
+    let message = format!(
         "{} of {} is still shown as passing by {shown} {} ms after {} ({} ms allowed)",
         truth.instance.id,
         truth.instance.agent,
@@ -58,5 +68,5 @@ fn violation(truth: &Truth<'_>, bad: &Bad, shown: &str, at: u64) -> Violation {
         bad.why,
         ms(bad.seen_by - bad.from)
     );
-    Violation { id: ID, says, at }
+    Violation { id: ID, message, at }
 }

@@ -17,24 +17,24 @@ mod wakes;
 pub use union::AGREED_WITHIN;
 
 use crate::record::Violation;
-use exemptions::Excuses;
+use exemptions::Exemptions;
 use history::History;
-use observed::Seen;
+use observed::CatalogObservations;
 
 /// Judges everything that was seen of the catalog; broken promises by the time they showed.
-pub fn judge(seen: &Seen) -> Vec<Violation> {
+pub fn check(seen: &CatalogObservations) -> Vec<Violation> {
     let history = History::of(&seen.applied);
-    let excuses = Excuses::of(seen);
+    let exemptions = Exemptions::of(seen);
     let mut violations = Vec::new();
-    violations.extend(leaves::violations(seen, &history, &excuses));
-    violations.extend(hidden::violations(seen, &history, &excuses));
+    violations.extend(leaves::violations(seen, &history, &exemptions));
+    violations.extend(hidden::violations(seen, &history, &exemptions));
     violations.extend(union::violations(seen));
     violations.extend(ghosts::violations(seen, &history));
     violations.extend(ttl::violations(seen));
-    violations.extend(wakes::violations(seen, &history, &excuses));
+    violations.extend(wakes::violations(seen, &history, &exemptions));
     violations.extend(backwards::violations(seen));
-    violations.extend(names::violations(seen, &history, &excuses));
-    let shapes = seen.malformed.iter().map(|m| Violation { id: "A1-answer-shape", says: m.says.clone(), at: m.at });
+    violations.extend(names::violations(seen, &history, &exemptions));
+    let shapes = seen.malformed.iter().map(|m| Violation { id: "A1-answer-shape", message: m.message.clone(), at: m.at });
     violations.extend(shapes);
     violations.sort_by_key(|violation| violation.at);
     violations

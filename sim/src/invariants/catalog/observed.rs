@@ -2,9 +2,9 @@
 //! agents. Times are the world's, in nanoseconds.
 
 use crate::checker::Nanos;
-use crate::plan::catalog::{Manner, Probe, Staleness, Subject};
-use crate::record::Who;
-use crate::record::fault::Struck;
+use crate::plan::catalog::{EndpointBehavior, Probe, Staleness, Subject};
+use crate::record::HostId;
+use crate::record::fault::InjectedFault;
 use crate::record::observation::{Applied, Boot, Malformed};
 use muster::model::{CheckStatus, Index, NodeId};
 use muster::state::CatalogCommand;
@@ -13,29 +13,29 @@ use std::sync::Arc;
 
 /// Everything that was seen of the catalog, each list in the order of time.
 #[derive(Debug, Clone, Default)]
-pub struct Seen {
+pub struct CatalogObservations {
     /// Server agents.
-    pub servers: BTreeSet<Who>,
+    pub servers: BTreeSet<HostId>,
     /// Commands to the catalog that took effect, by every server that applied them.
-    pub applied: Vec<Written>,
+    pub applied: Vec<CatalogWrite>,
     /// The instances that programs registered on agents.
     pub instances: Vec<Instance>,
     /// What became of the endpoints that HTTP checks ask.
-    pub turns: Vec<Turn>,
+    pub behavior_changes: Vec<BehaviorChange>,
     /// News that services sent to their TTL checks.
     pub heartbeats: Vec<Heartbeat>,
     /// What was asked of agents about their instances.
-    pub orders: Vec<Order>,
+    pub orders: Vec<InstanceRequest>,
     /// Writes to the catalog past the agents.
     pub wipes: Vec<Wipe>,
     /// Checks of agents as they changed inside.
-    pub inside: Vec<Inside>,
+    pub inside: Vec<CheckTransition>,
     /// Answered reads.
-    pub looks: Vec<Look>,
+    pub reads: Vec<ObservedRead>,
     /// Answered look-ups by DNS.
-    pub namings: Vec<Naming>,
+    pub lookups: Vec<ObservedLookup>,
     /// Faults.
-    pub struck: Vec<Struck>,
+    pub injected: Vec<InjectedFault>,
     /// Processes started.
     pub boots: Vec<Boot>,
     /// Answers that no client of Consul would understand.
@@ -48,11 +48,11 @@ pub struct Seen {
 
 /// A command to the catalog, applied by one server.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Written {
+pub struct CatalogWrite {
     /// When the server applied it.
     pub at: Nanos,
     /// The server that applied it.
-    pub server: Who,
+    pub server: HostId,
     /// Its index.
     pub index: Index,
     /// What it was; `None` if it was no command to the catalog, or was refused.
@@ -63,7 +63,7 @@ pub struct Written {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Instance {
     /// The agent it is registered on.
-    pub agent: Who,
+    pub agent: HostId,
     /// Its id.
     pub id: Arc<str>,
     /// Its service.
@@ -74,19 +74,19 @@ pub struct Instance {
 
 /// An endpoint answers so from now on. Endpoints begin well.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Turn {
+pub struct BehaviorChange {
     /// When the instance changed.
     pub at: Nanos,
-    /// Which instance's, by its place in [`Seen::instances`].
+    /// Which instance's, by its place in [`CatalogObservations::instances`].
     pub instance: usize,
     /// How it answers its check from then on.
-    pub manner: Manner,
+    pub behavior: EndpointBehavior,
 }
 
 /// News for a TTL check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// Which instance's, by its place in [`Seen::instances`].
+    /// Which instance's, by its place in [`CatalogObservations::instances`].
     pub instance: usize,
     /// When it was sent.
     pub invoked: Nanos,
@@ -95,7 +95,7 @@ pub struct Heartbeat {
     /// What it said.
     pub status: CheckStatus,
     /// What came of it.
-    pub told: Told,
+    pub outcome: Told,
 }
 
 /// What came of a request.
@@ -111,7 +111,7 @@ pub enum Told {
 
 /// What is asked of an agent about an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Deed {
+pub enum InstanceOp {
     /// Register it, with tags of this number.
     Register(u32),
     /// Deregister it.
@@ -124,11 +124,11 @@ pub enum Deed {
 
 /// A deed, with all its attempts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Order {
-    /// Which instance, by its place in [`Seen::instances`].
+pub struct InstanceRequest {
+    /// Which instance, by its place in [`CatalogObservations::instances`].
     pub instance: usize,
     /// What the client asked for.
-    pub deed: Deed,
+    pub action: InstanceOp,
     /// When it was first asked.
     pub invoked: Nanos,
     /// When it was acknowledged; `None` if it never was.
@@ -138,7 +138,7 @@ pub struct Order {
 /// Somebody took an instance out of the catalog past its agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wipe {
-    /// Which instance, by its place in [`Seen::instances`].
+    /// Which instance, by its place in [`CatalogObservations::instances`].
     pub instance: usize,
     /// When it was asked.
     pub invoked: Nanos,
@@ -146,11 +146,11 @@ pub struct Wipe {
 
 /// A check inside an agent changed its status.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Inside {
+pub struct CheckTransition {
     /// When the status changed.
     pub at: Nanos,
     /// The agent that runs the check.
-    pub agent: Who,
+    pub agent: HostId,
     /// In which of its processes.
     pub process: u64,
     /// The check's id.
@@ -161,11 +161,11 @@ pub struct Inside {
 
 /// An answered read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Look {
+pub struct ObservedRead {
     /// Who asked; each asks one thing after the other.
     pub watcher: u32,
     /// The agent asked.
-    pub asked: Who,
+    pub asked: HostId,
     /// What was asked.
     pub subject: Subject,
     /// Whether it may be answered from the past.
@@ -186,9 +186,9 @@ pub struct Look {
 
 /// An answered look-up of a service by DNS.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Naming {
+pub struct ObservedLookup {
     /// The agent asked.
-    pub asked: Who,
+    pub asked: HostId,
     /// The service.
     pub service: Arc<str>,
     /// When it was asked.
@@ -214,16 +214,16 @@ pub struct Union {
 
 /// A node as the leader has to keep it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Member {
+pub struct CatalogMember {
     /// Its agent.
-    pub agent: Who,
+    pub agent: HostId,
     /// Its id.
     pub id: NodeId,
 }
 
 impl Applied {
     /// What the judges of the catalog need of it.
-    pub fn to_catalog(&self) -> Written {
-        Written { at: self.at, server: self.server, index: self.index, command: self.catalog().cloned() }
+    pub fn to_catalog(&self) -> CatalogWrite {
+        CatalogWrite { at: self.at, server: self.server, index: self.index, command: self.catalog().cloned() }
     }
 }

@@ -1,6 +1,6 @@
 //! The catalog as it must be: the applied commands played once more on plain maps, apart from the product's own tables.
 
-use crate::plan::catalog::{Subject, Which};
+use crate::plan::catalog::{InstanceFilter, Subject};
 use muster::model::{NodeId, ServiceSpec};
 use muster::state::checks::CheckSpec;
 use muster::state::nodes::NodeSpec;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// A node with all that belongs to it.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Home {
+pub struct CatalogNode {
     /// The node's own row.
     pub node: NodeSpec,
     /// Its instances by id.
@@ -23,18 +23,18 @@ pub struct Home {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Catalog {
     /// The nodes.
-    pub homes: BTreeMap<String, Arc<Home>>,
+    pub nodes: BTreeMap<String, Arc<CatalogNode>>,
 }
 
 /// What an answer is made from, at one node.
 #[derive(Debug, PartialEq)]
-pub struct Ground<'a> {
+pub struct AnswerSource<'a> {
     node: Option<&'a NodeSpec>,
     services: Vec<&'a ServiceSpec>,
     checks: Vec<&'a CheckSpec>,
 }
 
-impl Ground<'_> {
+impl AnswerSource<'_> {
     /// Whether nothing here has anything to do with the answer.
     pub fn is_empty(&self) -> bool {
         self.node.is_none() && self.services.is_empty() && self.checks.is_empty()
@@ -43,85 +43,87 @@ impl Ground<'_> {
 
 impl Catalog {
     /// Plays one command that took effect.
-    pub fn play(&mut self, command: &CatalogCommand) {
+    pub fn apply(&mut self, command: &CatalogCommand) {
         match command {
             CatalogCommand::Register { node, update, service, checks } => self.register(node, *update, service.as_ref(), checks),
             CatalogCommand::DeregisterNode { node, only_id } => {
                 let key = fold(node.as_str());
-                if self.homes.get(&key).is_some_and(|home| only_id.is_none_or(|id| home.node.id == Some(id))) {
-                    self.homes.remove(&key);
+                if self.nodes.get(&key).is_some_and(|catalog_node| only_id.is_none_or(|id| catalog_node.node.id == Some(id))) {
+                    self.nodes.remove(&key);
                 }
             }
-            CatalogCommand::DeregisterService { node, service } => self.change(node.as_str(), |home| {
-                if home.services.remove(service).is_some() {
-                    home.checks.retain(|_, check| check.service_id != *service);
+            CatalogCommand::DeregisterService { node, service } => self.change(node.as_str(), |catalog_node| {
+                if catalog_node.services.remove(service).is_some() {
+                    catalog_node.checks.retain(|_, check| check.service_id != *service);
                 }
             }),
-            CatalogCommand::DeregisterCheck { node, check } => self.change(node.as_str(), |home| drop(home.checks.remove(check))),
+            CatalogCommand::DeregisterCheck { node, check } => {
+                self.change(node.as_str(), |catalog_node| drop(catalog_node.checks.remove(check)))
+            }
         }
     }
 
-    fn change(&mut self, node: &str, change: impl FnOnce(&mut Home)) {
-        if let Some(home) = self.homes.get_mut(&fold(node)) {
-            change(Arc::make_mut(home));
+    fn change(&mut self, node: &str, change: impl FnOnce(&mut CatalogNode)) {
+        if let Some(catalog_node) = self.nodes.get_mut(&fold(node)) {
+            change(Arc::make_mut(catalog_node));
         }
     }
 
     fn register(&mut self, node: &NodeSpec, update: NodeUpdate, service: Option<&ServiceSpec>, checks: &[CheckSpec]) {
         let key = fold(node.name.as_str());
-        let fresh = || Home { node: node.clone(), services: BTreeMap::new(), checks: BTreeMap::new() };
-        match self.homes.get(&key).map(|home| home.node.clone()) {
+        let fresh = || CatalogNode { node: node.clone(), services: BTreeMap::new(), checks: BTreeMap::new() };
+        match self.nodes.get(&key).map(|catalog_node| catalog_node.node.clone()) {
             None => {
                 self.drop_renamed(node.id);
-                self.homes.insert(key.clone(), Arc::new(fresh()));
+                self.nodes.insert(key.clone(), Arc::new(fresh()));
             }
             Some(_) if update == NodeUpdate::Skip => {}
             Some(held) => {
                 let id = node.id.or(held.id);
                 if held.id.is_some_and(|holder| id != Some(holder)) {
                     // Another machine took the name; what belonged to the old one went with it.
-                    self.homes.insert(key.clone(), Arc::new(fresh()));
+                    self.nodes.insert(key.clone(), Arc::new(fresh()));
                 }
-                self.change(&key, |home| home.node = NodeSpec { id, ..node.clone() });
+                self.change(&key, |catalog_node| catalog_node.node = NodeSpec { id, ..node.clone() });
             }
         }
-        self.change(&key, |home| {
-            home.services.extend(service.map(|spec| (spec.id.clone(), spec.clone())));
-            home.checks.extend(checks.iter().map(|check| (check.id.clone(), check.clone())));
+        self.change(&key, |catalog_node| {
+            catalog_node.services.extend(service.map(|spec| (spec.id.clone(), spec.clone())));
+            catalog_node.checks.extend(checks.iter().map(|check| (check.id.clone(), check.clone())));
         });
     }
 
     /// A node that comes with its id under another name was renamed.
     fn drop_renamed(&mut self, id: Option<NodeId>) {
         if id.is_some() {
-            self.homes.retain(|_, home| home.node.id != id);
+            self.nodes.retain(|_, catalog_node| catalog_node.node.id != id);
         }
     }
 
     /// Whether every check of an instance and of its node passes; `None` if the instance is not there.
     pub fn passes(&self, node: &str, service: &str) -> Option<bool> {
-        let home = self.homes.get(&fold(node))?;
-        home.services.contains_key(service).then(|| home.all_pass(service))
+        let catalog_node = self.nodes.get(&fold(node))?;
+        catalog_node.services.contains_key(service).then(|| catalog_node.all_pass(service))
     }
 
     /// `node:port` of every instance of a service that is not critical, sorted: what DNS answers.
     pub fn named(&self, service: &str) -> Vec<String> {
-        let mut lines: Vec<String> = self.homes.values().flat_map(|home| home.named(service)).collect();
+        let mut lines: Vec<String> = self.nodes.values().flat_map(|catalog_node| catalog_node.named(service)).collect();
         lines.sort();
         lines
     }
 
     /// The same of one instance, however it stands; `None` if it is not there.
     pub fn name_of(&self, node: &str, id: &str) -> Option<String> {
-        let home = self.homes.get(&fold(node))?;
-        home.services.get(id).map(|spec| home.name_of(spec))
+        let catalog_node = self.nodes.get(&fold(node))?;
+        catalog_node.services.get(id).map(|spec| catalog_node.name_of(spec))
     }
 
     /// What a client would be told, a line for each row, sorted.
     pub fn answer(&self, subject: &Subject) -> Vec<String> {
         let mut lines: Vec<String> = match subject {
             Subject::Health { .. } | Subject::Instances { .. } | Subject::Nodes => {
-                self.homes.values().flat_map(|home| home.answer(subject)).collect()
+                self.nodes.values().flat_map(|catalog_node| catalog_node.answer(subject)).collect()
             }
             Subject::Services => self.services(),
         };
@@ -131,14 +133,14 @@ impl Catalog {
 
     fn services(&self) -> Vec<String> {
         let mut tags: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-        for spec in self.homes.values().flat_map(|home| home.services.values()) {
+        for spec in self.nodes.values().flat_map(|catalog_node| catalog_node.services.values()) {
             tags.entry(&spec.name).or_default().extend(spec.tags.iter().map(|tag| &**tag));
         }
         tags.into_iter().map(|(name, tags)| services_line(name, tags)).collect()
     }
 }
 
-impl Home {
+impl CatalogNode {
     fn checks_of(&self, service: &str) -> impl Iterator<Item = &CheckSpec> {
         self.checks.values().filter(move |check| check.service_id.is_empty() || check.service_id == service)
     }
@@ -149,7 +151,7 @@ impl Home {
 
     fn named(&self, service: &str) -> impl Iterator<Item = String> {
         let critical = |spec: &ServiceSpec| self.checks_of(&spec.id).any(|check| check.status.as_str() == "critical");
-        self.instances(service, &Which::All).filter(move |spec| !critical(spec)).map(|spec| self.name_of(spec))
+        self.instances(service, &InstanceFilter::All).filter(move |spec| !critical(spec)).map(|spec| self.name_of(spec))
     }
 
     fn name_of(&self, spec: &ServiceSpec) -> String {
@@ -176,26 +178,26 @@ impl Home {
     }
 
     /// Everything here that a change of an answer could come from, whatever part of it was asked for.
-    pub fn ground(&self, subject: &Subject) -> Ground<'_> {
+    pub fn ground(&self, subject: &Subject) -> AnswerSource<'_> {
         match subject {
             Subject::Health { service, .. } | Subject::Instances { service, .. } => {
-                let services: Vec<&ServiceSpec> = self.instances(service, &Which::All).collect();
+                let services: Vec<&ServiceSpec> = self.instances(service, &InstanceFilter::All).collect();
                 let of_any = |check: &&CheckSpec| check.service_id.is_empty() || services.iter().any(|spec| spec.id == check.service_id);
                 let checks = if services.is_empty() { Vec::new() } else { self.checks.values().filter(of_any).collect() };
-                Ground { node: Some(&self.node).filter(|_| !services.is_empty()), services, checks }
+                AnswerSource { node: Some(&self.node).filter(|_| !services.is_empty()), services, checks }
             }
-            Subject::Services => Ground { node: None, services: self.services.values().collect(), checks: Vec::new() },
-            Subject::Nodes => Ground { node: Some(&self.node), services: Vec::new(), checks: Vec::new() },
+            Subject::Services => AnswerSource { node: None, services: self.services.values().collect(), checks: Vec::new() },
+            Subject::Nodes => AnswerSource { node: Some(&self.node), services: Vec::new(), checks: Vec::new() },
         }
     }
 
-    fn instances(&self, service: &str, which: &Which) -> impl Iterator<Item = &ServiceSpec> {
+    fn instances(&self, service: &str, which: &InstanceFilter) -> impl Iterator<Item = &ServiceSpec> {
         let of = move |spec: &&ServiceSpec| {
             spec.name == service
                 && match which {
-                    Which::All => true,
-                    Which::Passing => self.all_pass(&spec.id),
-                    Which::Tagged(tag) | Which::Filtered(tag) => spec.tags.iter().any(|has| **has == **tag),
+                    InstanceFilter::All => true,
+                    InstanceFilter::Passing => self.all_pass(&spec.id),
+                    InstanceFilter::Tagged(tag) | InstanceFilter::Filtered(tag) => spec.tags.iter().any(|has| **has == **tag),
                 }
         };
         self.services.values().filter(of)

@@ -1,8 +1,8 @@
 //! How an instance really was: what its endpoint answered, what it said of itself, and what was ordered.
 
-use super::observed::{Deed, Heartbeat, Instance, Order, Seen, Told};
+use super::observed::{CatalogObservations, Heartbeat, Instance, InstanceOp, InstanceRequest, Told};
 use crate::checker::Nanos;
-use crate::plan::catalog::{Manner, Probe};
+use crate::plan::catalog::{EndpointBehavior, Probe};
 use muster::model::CheckStatus;
 
 /// Clocks of hosts may be a tenth fast or slow at most; checks run by them.
@@ -19,17 +19,17 @@ pub fn at_least(span: Nanos) -> Nanos {
 }
 
 /// One instance, with what concerns it.
-pub struct Truth<'a> {
-    /// Its place in [`Seen::instances`].
+pub struct GroundTruth<'a> {
+    /// Its place in [`CatalogObservations::instances`].
     pub number: usize,
     /// The instance.
     pub instance: &'a Instance,
-    seen: &'a Seen,
+    seen: &'a CatalogObservations,
 }
 
 /// A time in which an instance was not to be used, whatever anybody saw of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Bad {
+pub struct UnhealthySpan {
     /// When it began.
     pub from: Nanos,
     /// When at the latest it is known to everyone.
@@ -45,14 +45,14 @@ pub struct Bad {
 /// What a verdict may take from the agent to every server that is well.
 pub const SPREAD: Nanos = 1_000_000_000;
 
-impl<'a> Truth<'a> {
+impl<'a> GroundTruth<'a> {
     /// All of them.
-    pub fn all(seen: &'a Seen) -> impl Iterator<Item = Truth<'a>> {
-        seen.instances.iter().enumerate().map(move |(number, instance)| Truth { number, instance, seen })
+    pub fn all(seen: &'a CatalogObservations) -> impl Iterator<Item = GroundTruth<'a>> {
+        seen.instances.iter().enumerate().map(move |(number, instance)| GroundTruth { number, instance, seen })
     }
 
-    fn turns(&self) -> Vec<(Nanos, Manner)> {
-        self.seen.turns.iter().filter(|turn| turn.instance == self.number).map(|turn| (turn.at, turn.manner)).collect()
+    fn behavior_changes(&self) -> Vec<(Nanos, EndpointBehavior)> {
+        self.seen.behavior_changes.iter().filter(|turn| turn.instance == self.number).map(|turn| (turn.at, turn.behavior)).collect()
     }
 
     /// News it sent of itself.
@@ -62,13 +62,13 @@ impl<'a> Truth<'a> {
     }
 
     /// What was ordered for it.
-    pub fn orders(&self) -> impl Iterator<Item = &'a Order> {
+    pub fn orders(&self) -> impl Iterator<Item = &'a InstanceRequest> {
         let number = self.number;
         self.seen.orders.iter().filter(move |order| order.instance == number)
     }
 
     /// The times in which it must not be shown as passing, each with the bound until which it still may be.
-    pub fn bad_times(&self) -> Vec<Bad> {
+    pub fn unhealthy_spans(&self) -> Vec<UnhealthySpan> {
         let mut bad = match self.instance.probe {
             Probe::Http { .. } => self.broken(),
             Probe::Ttl(_) => self.silent(),
@@ -77,35 +77,41 @@ impl<'a> Truth<'a> {
         bad
     }
 
-    fn broken(&self) -> Vec<Bad> {
-        let turns = self.turns();
-        let mut bad: Vec<Bad> = Vec::new();
-        for (n, (from, manner)) in turns.iter().enumerate() {
-            let to = turns.get(n + 1).map_or(self.seen.end, |(at, _)| *at);
-            if *manner == Manner::Well {
+    fn broken(&self) -> Vec<UnhealthySpan> {
+        let behavior_changes = self.behavior_changes();
+        let mut bad: Vec<UnhealthySpan> = Vec::new();
+        for (n, (from, behavior)) in behavior_changes.iter().enumerate() {
+            let to = behavior_changes.get(n + 1).map_or(self.seen.end, |(at, _)| *at);
+            if *behavior == EndpointBehavior::Well {
                 continue;
             }
             // An endpoint that is busy (429) makes a warning, which some still want.
-            let least = if *manner == Manner::Busy { CheckStatus::Warning } else { CheckStatus::Critical };
+            let least = if *behavior == EndpointBehavior::Busy { CheckStatus::Warning } else { CheckStatus::Critical };
             match bad.last_mut().filter(|last| last.to == *from) {
                 Some(last) => (last.to, last.least) = (to, last.least.min(least)),
-                None => bad.push(Bad { least, ..self.bad(*from, to, format!("its endpoint was {manner:?}")) }),
+                None => bad.push(UnhealthySpan { least, ..self.bad(*from, to, format!("its endpoint was {behavior:?}")) }),
             }
         }
         bad
     }
 
-    fn bad(&self, from: Nanos, to: Nanos, why: String) -> Bad {
-        Bad { from, seen_by: from + at_most(self.instance.probe.verdict_within()) + SPREAD, to, why, least: CheckStatus::Critical }
+    fn bad(&self, from: Nanos, to: Nanos, why: String) -> UnhealthySpan {
+        UnhealthySpan {
+            from,
+            seen_by: from + at_most(self.instance.probe.verdict_within()) + SPREAD,
+            to,
+            why,
+            least: CheckStatus::Critical,
+        }
     }
 
     /// After each piece of news the time until the next that may have arrived. Registering it again is news: its TTL
     /// begins anew.
-    fn silent(&self) -> Vec<Bad> {
+    fn silent(&self) -> Vec<UnhealthySpan> {
         // One that nobody answered may still arrive until its sender gives up, and a moment later.
-        let late = |beat: &Heartbeat| beat.over + if beat.told == Told::Unknown { SPREAD } else { 0 };
-        let beats = self.heartbeats().filter(|beat| beat.told != Told::Refused).map(|beat| (beat.invoked, late(beat)));
-        let registered = self.orders().filter(|order| matches!(order.deed, Deed::Register(_)));
+        let late = |beat: &Heartbeat| beat.over + if beat.outcome == Told::Unknown { SPREAD } else { 0 };
+        let beats = self.heartbeats().filter(|beat| beat.outcome != Told::Refused).map(|beat| (beat.invoked, late(beat)));
+        let registered = self.orders().filter(|order| matches!(order.action, InstanceOp::Register(_)));
         let registered = registered.map(|order| (order.invoked, order.done.unwrap_or(self.seen.end)));
         let mut news: Vec<(Nanos, Nanos)> = beats.chain(registered).collect();
         news.sort_unstable();
@@ -120,13 +126,13 @@ impl<'a> Truth<'a> {
     }
 
     /// From an acknowledged order that takes it out to the next order for it.
-    fn ordered_out(&self) -> Vec<Bad> {
-        let orders: Vec<&Order> = self.orders().collect();
-        let out = |(n, order): (usize, &&Order)| {
-            let from = order.done.filter(|_| matches!(order.deed, Deed::Deregister | Deed::MaintenanceOn))?;
+    fn ordered_out(&self) -> Vec<UnhealthySpan> {
+        let orders: Vec<&InstanceRequest> = self.orders().collect();
+        let out = |(n, order): (usize, &&InstanceRequest)| {
+            let from = order.done.filter(|_| matches!(order.action, InstanceOp::Deregister | InstanceOp::MaintenanceOn))?;
             let to = orders.get(n + 1).map_or(self.seen.end, |next| next.invoked);
-            let why = format!("{:?} was acknowledged", order.deed);
-            Some(Bad { from, seen_by: from + SPREAD, to, why, least: CheckStatus::Critical })
+            let why = format!("{:?} was acknowledged", order.action);
+            Some(UnhealthySpan { from, seen_by: from + SPREAD, to, why, least: CheckStatus::Critical })
         };
         orders.iter().enumerate().filter_map(out).collect()
     }
@@ -139,10 +145,11 @@ impl<'a> Truth<'a> {
     /// A verdict may be late by its bound, so the endpoint counts as it was at any time since.
     fn endpoint_reason(&self, at: Nanos) -> Option<String> {
         let from = at.saturating_sub(at_most(self.instance.probe.verdict_within()) + SPREAD);
-        let turns = self.turns();
-        let within = |n: usize, begin: Nanos| begin <= at && turns.get(n + 1).is_none_or(|(end, _)| *end >= from);
-        let bad = turns.iter().enumerate().find(|(n, (begin, manner))| *manner != Manner::Well && within(*n, *begin));
-        bad.map(|(_, (_, manner))| format!("{manner:?}"))
+        let behavior_changes = self.behavior_changes();
+        let within = |n: usize, begin: Nanos| begin <= at && behavior_changes.get(n + 1).is_none_or(|(end, _)| *end >= from);
+        let bad =
+            behavior_changes.iter().enumerate().find(|(n, (begin, behavior))| *behavior != EndpointBehavior::Well && within(*n, *begin));
+        bad.map(|(_, (_, behavior))| format!("{behavior:?}"))
     }
 
     fn heartbeat_reason(&self, at: Nanos) -> Option<String> {
@@ -153,7 +160,7 @@ impl<'a> Truth<'a> {
         if let Some(beat) = said {
             return Some(format!("it said {}", beat.status));
         }
-        let heard = self.heartbeats().filter(|beat| beat.status == CheckStatus::Passing && beat.told == Told::Done);
+        let heard = self.heartbeats().filter(|beat| beat.status == CheckStatus::Passing && beat.outcome == Told::Done);
         let mut heard: Vec<&Heartbeat> = heard.collect();
         heard.sort_by_key(|beat| beat.invoked);
         let gap = |n: usize, beat: &Heartbeat| {
@@ -166,12 +173,14 @@ impl<'a> Truth<'a> {
     }
 
     fn order_reason(&self, at: Nanos) -> Option<String> {
-        let orders: Vec<&Order> = self.orders().collect();
-        let in_force = |n: usize, order: &Order| {
+        let orders: Vec<&InstanceRequest> = self.orders().collect();
+        let active = |n: usize, order: &InstanceRequest| {
             let over = orders.get(n + 1).map_or(Nanos::MAX, |next| next.done.unwrap_or(Nanos::MAX));
-            matches!(order.deed, Deed::Deregister | Deed::MaintenanceOn) && order.invoked <= at && over.saturating_add(SPREAD) >= at
+            matches!(order.action, InstanceOp::Deregister | InstanceOp::MaintenanceOn)
+                && order.invoked <= at
+                && over.saturating_add(SPREAD) >= at
         };
-        let order = orders.iter().enumerate().find(|(n, order)| in_force(*n, order)).map(|(_, order)| format!("{:?}", order.deed));
+        let order = orders.iter().enumerate().find(|(n, order)| active(*n, order)).map(|(_, order)| format!("{:?}", order.action));
         let wiped = |wipe: &&super::observed::Wipe| wipe.instance == self.number && wipe.invoked <= at && wipe.invoked + WIPE_WITHIN >= at;
         order.or_else(|| self.seen.wipes.iter().find(wiped).map(|_| "it was wiped".to_owned()))
     }

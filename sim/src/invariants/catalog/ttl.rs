@@ -1,12 +1,12 @@
 //! C5: a TTL never expires early, nor later than one turn of its agent's driver: it turns critical its TTL after the
 //! last news, on the agent's own clock.
 
-use super::observed::{Deed, Heartbeat, Inside, Order, Seen, Told};
-use super::truth::{Truth, at_least, at_most};
+use super::observed::{CatalogObservations, CheckTransition, Heartbeat, InstanceOp, InstanceRequest, Told};
+use super::truth::{GroundTruth, at_least, at_most};
 use crate::checker::Nanos;
 use crate::plan::catalog::Probe;
 use crate::record::Violation;
-use crate::record::fault::{Fault, Struck};
+use crate::record::fault::{Fault, InjectedFault};
 use muster::model::CheckStatus;
 use std::time::Duration;
 
@@ -15,13 +15,13 @@ const TURN: Nanos = 30_000_000;
 
 const ID: &str = "C5-ttl-on-time";
 
-pub(super) fn violations(seen: &Seen) -> Vec<Violation> {
+pub(super) fn violations(seen: &CatalogObservations) -> Vec<Violation> {
     let mut found = Vec::new();
-    for truth in Truth::all(seen) {
+    for truth in GroundTruth::all(seen) {
         let Probe::Ttl(ttl) = truth.instance.probe else { continue };
         let check = format!("service:{}", truth.instance.id);
-        let of_check = |inside: &&Inside| inside.agent == truth.instance.agent && *inside.check == *check;
-        let inside: Vec<&Inside> = seen.inside.iter().filter(of_check).collect();
+        let of_check = |inside: &&CheckTransition| inside.agent == truth.instance.agent && *inside.check == *check;
+        let inside: Vec<&CheckTransition> = seen.inside.iter().filter(of_check).collect();
         for (n, pair) in inside.windows(2).enumerate() {
             let resumed = n == 0 || inside[n - 1].process != pair[0].process;
             found.extend(early(&truth, ttl, (pair[0], resumed), pair[1]));
@@ -37,39 +37,51 @@ pub(super) fn violations(seen: &Seen) -> Vec<Violation> {
 
 /// It expired although there was news within its TTL. One that was `resumed` by a process that has just started had its
 /// news before.
-fn early(truth: &Truth<'_>, ttl: Duration, (before, resumed): (&Inside, bool), after: &Inside) -> Option<Violation> {
+fn early(
+    truth: &GroundTruth<'_>,
+    ttl: Duration,
+    (before, resumed): (&CheckTransition, bool),
+    after: &CheckTransition,
+) -> Option<Violation> {
     let same_process = before.process == after.process;
     if !same_process || before.status != Some(CheckStatus::Passing) || after.status != Some(CheckStatus::Critical) {
         return None;
     }
-    let mut failed = truth.heartbeats().filter(|beat| beat.status == CheckStatus::Critical && beat.told != Told::Refused);
+    let mut failed = truth.heartbeats().filter(|beat| beat.status == CheckStatus::Critical && beat.outcome != Told::Refused);
     if failed.any(|beat| beat.invoked <= after.at && beat.over + TURN >= after.at) {
         return None;
     }
     // Between two looks it may have been taken off and registered anew, critical as it begins.
-    let anew = |order: &Order| order.deed == Deed::Deregister && order.invoked <= after.at;
+    let anew = |order: &InstanceRequest| order.action == InstanceOp::Deregister && order.invoked <= after.at;
     if truth.orders().any(|order| anew(order) && order.done.is_none_or(|done| done >= before.at)) {
         return None;
     }
     let heard =
-        truth.heartbeats().filter(|beat| beat.told == Told::Done && beat.over <= after.at && beat.invoked >= before.at.min(after.at));
+        truth.heartbeats().filter(|beat| beat.outcome == Told::Done && beat.over <= after.at && beat.invoked >= before.at.min(after.at));
     let last = heard.map(|beat| beat.invoked).chain((!resumed).then_some(before.at)).max()?;
     (after.at < last + at_least(ttl.as_nanos() as Nanos)).then(|| {
-        let says = format!(
+        let message = format!(
             "the TTL of {} on {} expired {} ms after news, not {} ms",
             truth.instance.id,
             truth.instance.agent,
             (after.at - last) / 1_000_000,
             ttl.as_millis()
         );
-        Violation { id: ID, says, at: after.at }
+        Violation { id: ID, message, at: after.at }
     })
 }
 
 /// It did not expire although there was no news for longer than its TTL and a turn.
-fn late(seen: &Seen, truth: &Truth<'_>, ttl: Duration, inside: &[&Inside], beat: &Heartbeat, next: Nanos) -> Option<Violation> {
+fn late(
+    seen: &CatalogObservations,
+    truth: &GroundTruth<'_>,
+    ttl: Duration,
+    inside: &[&CheckTransition],
+    beat: &Heartbeat,
+    next: Nanos,
+) -> Option<Violation> {
     let due = beat.over + at_most(ttl.as_nanos() as Nanos) + TURN;
-    if beat.told != Told::Done
+    if beat.outcome != Told::Done
         || beat.status == CheckStatus::Critical
         || next <= due
         || due > seen.end
@@ -80,27 +92,27 @@ fn late(seen: &Seen, truth: &Truth<'_>, ttl: Duration, inside: &[&Inside], beat:
     let ordered = truth.orders().any(|order| order.invoked <= due && order.done.is_none_or(|done| done >= beat.invoked));
     let then = inside.iter().rev().find(|inside| inside.at <= due)?;
     (!ordered && matches!(then.status, Some(CheckStatus::Passing | CheckStatus::Warning))).then(|| {
-        let says = format!(
+        let message = format!(
             "the TTL of {} on {} has not expired {} ms after the last news, only {} ms are its TTL",
             truth.instance.id,
             truth.instance.agent,
             (due - beat.over) / 1_000_000,
             ttl.as_millis()
         );
-        Violation { id: ID, says, at: due }
+        Violation { id: ID, message, at: due }
     })
 }
 
 /// Its machine stood still, died, or could not write.
-fn disturbed(seen: &Seen, truth: &Truth<'_>, from: Nanos, to: Nanos) -> bool {
-    let stops = |struck: &Struck| {
-        let stands_still = matches!(struck.fault, Fault::Freeze(_) | Fault::Suspend(_) | Fault::SlowCpu(..));
-        let ends = matches!(struck.fault, Fault::Crash(..) | Fault::Blackout(_) | Fault::Stop(_) | Fault::Leave(_));
+fn disturbed(seen: &CatalogObservations, truth: &GroundTruth<'_>, from: Nanos, to: Nanos) -> bool {
+    let stops = |injected: &InjectedFault| {
+        let stands_still = matches!(injected.fault, Fault::Freeze(_) | Fault::Suspend(_) | Fault::SlowCpu(..));
+        let ends = matches!(injected.fault, Fault::Crash(..) | Fault::Blackout(_) | Fault::Stop(_) | Fault::Leave(_));
         let cannot_write =
-            matches!(struck.fault, Fault::FillDisk(..) | Fault::SyncErrors(..) | Fault::WriteErrors(..) | Fault::ReadOnly(_));
-        (stands_still || ends || cannot_write) && struck.hosts.contains(&truth.instance.agent)
+            matches!(injected.fault, Fault::FillDisk(..) | Fault::SyncErrors(..) | Fault::WriteErrors(..) | Fault::ReadOnly(_));
+        (stands_still || ends || cannot_write) && injected.hosts.contains(&truth.instance.agent)
     };
-    let met = |struck: &&Struck| stops(struck) && struck.from <= to && struck.to.is_none_or(|end| end + TURN >= from);
+    let met = |injected: &&InjectedFault| stops(injected) && injected.from <= to && injected.to.is_none_or(|end| end + TURN >= from);
     let started = seen.boots.iter().any(|boot| boot.agent == truth.instance.agent && boot.at >= from && boot.at <= to);
-    started || seen.struck.iter().any(|struck| met(&struck))
+    started || seen.injected.iter().any(|injected| met(&injected))
 }

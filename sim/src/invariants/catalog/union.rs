@@ -1,7 +1,7 @@
 //! C3: once the faults have stopped, the catalog is the union of what the agents have registered, and they have what
 //! was acknowledged to them.
 
-use super::observed::Seen;
+use super::observed::CatalogObservations;
 use crate::checker::Nanos;
 use crate::record::Violation;
 
@@ -9,14 +9,14 @@ use crate::record::Violation;
 /// within half a minute.
 pub const AGREED_WITHIN: Nanos = 130_000_000_000;
 
-pub(super) fn violations(seen: &Seen) -> Vec<Violation> {
+pub(super) fn violations(seen: &CatalogObservations) -> Vec<Violation> {
     let Some(union) = &seen.union else { return Vec::new() };
     let mut found: Vec<Violation> =
-        union.forgotten.iter().map(|says| Violation { id: "C4-registration-kept", says: says.clone(), at: seen.end }).collect();
+        union.forgotten.iter().map(|message| Violation { id: "C4-registration-kept", message: message.clone(), at: seen.end }).collect();
     if union.agreed.is_none_or(|at| at > union.from + AGREED_WITHIN) {
         let took = union.agreed.map_or_else(|| "never".to_owned(), |at| format!("after {} ms", (at - union.from) / 1_000_000));
-        let says = format!("the catalog and the agents agree {took} of calm: {:?}", union.differences);
-        found.push(Violation { id: "C3-catalog-is-union", says, at: union.from });
+        let message = format!("the catalog and the agents agree {took} of calm: {:?}", union.differences);
+        found.push(Violation { id: "C3-catalog-is-union", message, at: union.from });
     }
     found
 }

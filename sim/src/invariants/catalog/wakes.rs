@@ -1,9 +1,9 @@
 //! C6: a blocking query shows one state, never misses a change to what it asked, and is never woken by nothing: what
 //! woke it is a change that its answer could have come from, and no change wakes it twice.
 
-use super::exemptions::{Excuses, Strictness};
+use super::exemptions::{Exemptions, Strictness};
 use super::history::History;
-use super::observed::{Look, Seen};
+use super::observed::{CatalogObservations, ObservedRead};
 use super::truth::at_least;
 use crate::checker::Nanos;
 use crate::record::Violation;
@@ -12,61 +12,70 @@ use muster::model::Index;
 /// What scheduling, forwarding and replication to the answering server may take.
 const SLACK: Nanos = 1_000_000_000;
 
-pub(super) fn violations(seen: &Seen, history: &History, excuses: &Excuses<'_>) -> Vec<Violation> {
+pub(super) fn violations(seen: &CatalogObservations, history: &History, exemptions: &Exemptions<'_>) -> Vec<Violation> {
     let mut found = Vec::new();
-    for look in &seen.looks {
-        found.extend(mixed(look, history));
-        if look.after > 0 {
-            found.extend(missed(seen, look, history, excuses));
-            found.extend(woken(look, history).filter(|_| !seen.struck.iter().any(|struck| struck.stops(look.invoked, look.returned))));
+    for observed_read in &seen.reads {
+        found.extend(mixed(observed_read, history));
+        if observed_read.after > 0 {
+            found.extend(missed(seen, observed_read, history, exemptions));
+            found.extend(
+                woken(observed_read, history)
+                    .filter(|_| !seen.injected.iter().any(|injected| injected.stops(observed_read.invoked, observed_read.returned))),
+            );
         }
     }
     found
 }
 
-fn mixed(look: &Look, history: &History) -> Option<Violation> {
-    let was = history.at(look.index).answer(&look.subject);
-    (was != look.lines).then(|| {
-        let says = format!(
+fn mixed(observed_read: &ObservedRead, history: &History) -> Option<Violation> {
+    let was = history.at(observed_read.index).answer(&observed_read.subject);
+    (was != observed_read.lines).then(|| {
+        let message = format!(
             "{:?} at {} shows {:?} under X-Consul-Index {}, where it was {was:?}",
-            look.subject, look.asked, look.lines, look.index
+            observed_read.subject, observed_read.asked, observed_read.lines, observed_read.index
         );
-        Violation { id: "C6-one-state", says, at: look.returned }
+        Violation { id: "C6-one-state", message, at: observed_read.returned }
     })
 }
 
 /// It slept while the answer was another than the one that its client knew, and had been for a while.
-fn missed(seen: &Seen, look: &Look, history: &History, excuses: &Excuses<'_>) -> Option<Violation> {
+fn missed(seen: &CatalogObservations, observed_read: &ObservedRead, history: &History, exemptions: &Exemptions<'_>) -> Option<Violation> {
     let applied = |index| {
         let anywhere = || history.first_applied(index).unwrap_or(Nanos::MAX);
-        if seen.servers.contains(&look.asked) { history.applied_at(look.asked, index) } else { anywhere() }
+        if seen.servers.contains(&observed_read.asked) { history.applied_at(observed_read.asked, index) } else { anywhere() }
     };
     let slept = |(from, to): &(Index, Option<Index>)| {
-        let begin = applied(*from).max(look.invoked);
-        (*from, to.map_or(Nanos::MAX, applied).min(look.returned).saturating_sub(begin))
+        let begin = applied(*from).max(observed_read.invoked);
+        (*from, to.map_or(Nanos::MAX, applied).min(observed_read.returned).saturating_sub(begin))
     };
-    let stretches = history.differences(&look.subject, look.after);
+    let stretches = history.differences(&observed_read.subject, observed_read.after);
     let (change, slept) = stretches.iter().map(slept).find(|(_, slept)| *slept > SLACK)?;
-    excuses.none(look.asked, look.invoked, look.returned, Strictness::Bound).then(|| {
-        let (subject, asked, after, ms) = (&look.subject, look.asked, look.after, slept / 1_000_000);
-        let says = format!("{subject:?} at {asked} after {after} slept {ms} ms over the change at {change}");
-        Violation { id: "C6-no-lost-wake-up", says, at: look.returned }
+    exemptions.none(observed_read.asked, observed_read.invoked, observed_read.returned, Strictness::Bound).then(|| {
+        let (subject, asked, after, ms) = (&observed_read.subject, observed_read.asked, observed_read.after, slept / 1_000_000);
+        let message = format!("{subject:?} at {asked} after {after} slept {ms} ms over the change at {change}");
+        Violation { id: "C6-no-lost-wake-up", message, at: observed_read.returned }
     })
 }
 
 /// An answer before the wait is over has news, and the news has a ground. As the index rises with each, no change wakes
 /// twice.
-fn woken(look: &Look, history: &History) -> Option<Violation> {
-    if look.returned >= look.invoked + at_least(look.wait) {
+fn woken(observed_read: &ObservedRead, history: &History) -> Option<Violation> {
+    if observed_read.returned >= observed_read.invoked + at_least(observed_read.wait) {
         return None;
     }
-    let says = if look.index <= look.after {
-        format!("{:?} at {} after {} came back early with {}", look.subject, look.asked, look.after, look.index)
+    let message = if observed_read.index <= observed_read.after {
+        format!(
+            "{:?} at {} after {} came back early with {}",
+            observed_read.subject, observed_read.asked, observed_read.after, observed_read.index
+        )
     } else {
-        if history.is_grounded(&look.subject, look.after, look.index) {
+        if history.is_grounded(&observed_read.subject, observed_read.after, observed_read.index) {
             return None;
         }
-        format!("{:?} at {} after {} was woken at {} by nothing that concerns it", look.subject, look.asked, look.after, look.index)
+        format!(
+            "{:?} at {} after {} was woken at {} by nothing that concerns it",
+            observed_read.subject, observed_read.asked, observed_read.after, observed_read.index
+        )
     };
-    Some(Violation { id: "C6-woken-by-something", says, at: look.returned })
+    Some(Violation { id: "C6-woken-by-something", message, at: observed_read.returned })
 }

@@ -11,13 +11,13 @@ pub(super) fn violations(saved: &[Saved], applied: &[Applied]) -> Vec<Violation>
     let mut differing: Vec<(&Saved, Option<String>)> =
         saved.iter().map(|saved| (saved, Some("there is no such index".to_owned()))).collect();
     let mut changed = Vec::new();
-    state_model::play(applied, |entry, board, _| {
-        let index = board.index_of(entry.index);
-        if !board.touched().is_empty() || board.replaced().is_some() {
+    state_model::replay_log(applied, |entry, model, _| {
+        let index = model.index_of(entry.index);
+        if !model.touched().is_empty() || model.replaced().is_some() {
             changed.push((index, entry.at));
         }
         for (saved, differs) in differing.iter_mut().filter(|(saved, _)| saved.index == index) {
-            *differs = board.difference(&saved.board);
+            *differs = model.difference(&saved.model);
         }
     });
     let had: BTreeSet<(u64, u128)> =
@@ -35,6 +35,6 @@ pub(super) fn violations(saved: &[Saved], applied: &[Applied]) -> Vec<Violation>
 }
 
 fn violation(saved: &Saved, differs: &str) -> Violation {
-    let says = format!("an archive of index {} is not the state at it: {differs}", saved.index);
-    Violation { id: "S1-archive-is-its-index", says, at: saved.returned }
+    let message = format!("an archive of index {} is not the state at it: {differs}", saved.index);
+    Violation { id: "S1-archive-is-its-index", message, at: saved.returned }
 }

@@ -1,7 +1,7 @@
 //! W4: once the faults have stopped, every change reaches every follower.
 
-use super::observed::{Seen, Told};
-use super::past::Past;
+use super::observed::{ChangeObservations, FeedEvent};
+use super::past::ChangeHistory;
 use crate::checker::Nanos;
 use crate::record::Violation;
 use std::collections::BTreeMap;
@@ -9,21 +9,21 @@ use std::collections::BTreeMap;
 /// An election, everybody finding the new leader, a follower coming back, and reading anew after a gap.
 const WITHIN: Nanos = 15_000_000_000;
 
-pub(super) fn violations(seen: &Seen, past: &Past) -> Vec<Violation> {
+pub(super) fn violations(seen: &ChangeObservations, past: &ChangeHistory) -> Vec<Violation> {
     let mut stand: BTreeMap<u64, (&str, u64)> = BTreeMap::new();
-    for heard in &seen.streams {
-        let last = heard.told.last().map_or(heard.from, |(_, told)| match told {
-            Told::Change { id, .. } | Told::Alive { id } => *id,
-            Told::Gap { resume, .. } => *resume,
+    for followed in &seen.streams {
+        let last = followed.events.last().map_or(followed.from, |(_, feed_event)| match feed_event {
+            FeedEvent::Change { id, .. } | FeedEvent::Alive { id } => *id,
+            FeedEvent::Gap { resume, .. } => *resume,
         });
-        stand.insert(heard.follower, (&heard.prefix, last));
+        stand.insert(followed.follower, (&followed.prefix, last));
     }
     let mut found = Vec::new();
-    for (follower, (prefix, stands)) in stand {
+    for (follower, (prefix, position)) in stand {
         let due = past.last_before(prefix, seen.end.saturating_sub(WITHIN)).unwrap_or(0);
-        if seen.end > seen.calm_from + WITHIN && stands < due {
-            let says = format!("follower {follower} of {prefix:?} stands at {stands} and never heard of {due}");
-            found.push(Violation { id: "W4-arrival", says, at: seen.end });
+        if seen.end > seen.recovery_from + WITHIN && position < due {
+            let message = format!("follower {follower} of {prefix:?} stands at {position} and never heard of {due}");
+            found.push(Violation { id: "W4-arrival", message, at: seen.end });
         }
     }
     found

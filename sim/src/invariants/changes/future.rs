@@ -1,7 +1,7 @@
 //! W5: a follower that names an index which nobody has reached is refused by whoever has to be current; one that names
 //! an index which was reached never is, by anybody: a server that may lag asks the leader before it refuses.
 
-use super::observed::{Answer, Freshness, Named};
+use super::observed::{Freshness, ResumeRequest, ResumeResult};
 use crate::checker::Nanos;
 use crate::invariants::state_model;
 use crate::record::Violation;
@@ -17,10 +17,10 @@ pub(super) struct Reached {
 impl Reached {
     pub(super) fn by(applied: &[Applied]) -> Reached {
         let (mut surely, mut perhaps) = (Vec::new(), Vec::new());
-        state_model::play(applied, |entry, board, _| {
-            perhaps.push((board.index_of(entry.index), entry.at));
-            if !board.touched().is_empty() || board.replaced().is_some() {
-                surely.push((board.index_of(entry.index), entry.at));
+        state_model::replay_log(applied, |entry, model, _| {
+            perhaps.push((model.index_of(entry.index), entry.at));
+            if !model.touched().is_empty() || model.replaced().is_some() {
+                surely.push((model.index_of(entry.index), entry.at));
             }
         });
         Reached { surely, perhaps }
@@ -40,15 +40,16 @@ fn within(by: &[(Index, Nanos)], index: Index, before: Nanos) -> bool {
     by.iter().rev().any(|(reached, at)| *reached >= index && *at < before)
 }
 
-pub(super) fn violations(named: &[Named], reached: &Reached) -> Vec<Violation> {
-    let wrong = |named: &&Named| match (named.answer, named.freshness) {
-        (Answer::Taken, Freshness::Current) => !reached.perhaps(named.index, named.returned),
-        (Answer::Taken, Freshness::Stale) => false,
-        (Answer::Refused, Freshness::Current | Freshness::Stale) => reached.surely(named.index, named.invoked),
+pub(super) fn violations(named: &[ResumeRequest], reached: &Reached) -> Vec<Violation> {
+    let wrong = |named: &&ResumeRequest| match (named.answer, named.freshness) {
+        (ResumeResult::Taken, Freshness::Current) => !reached.perhaps(named.index, named.returned),
+        (ResumeResult::Taken, Freshness::Stale) => false,
+        (ResumeResult::Refused, Freshness::Current | Freshness::Stale) => reached.surely(named.index, named.invoked),
     };
-    let violation = |named: &Named| {
-        let says = format!("index {}, named at {} to somebody {:?}, was {:?}", named.index, named.invoked, named.freshness, named.answer);
-        Violation { id: "W5-future", says, at: named.returned }
+    let violation = |named: &ResumeRequest| {
+        let message =
+            format!("index {}, named at {} to somebody {:?}, was {:?}", named.index, named.invoked, named.freshness, named.answer);
+        Violation { id: "W5-future", message, at: named.returned }
     };
     named.iter().filter(wrong).map(violation).collect()
 }

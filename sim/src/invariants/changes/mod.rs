@@ -12,28 +12,28 @@ mod silence;
 mod stream;
 mod together;
 
-pub use past::Past;
+pub use past::ChangeHistory;
 
 use super::final_state;
 use crate::record::Violation;
 use future::Reached;
-use observed::Seen;
+use observed::ChangeObservations;
 
 /// Judges everything that was seen of changes and snapshots; broken promises by the time they showed.
-pub fn judge(seen: &Seen) -> Vec<Violation> {
-    let past = Past::of(&seen.applied);
+pub fn check(seen: &ChangeObservations) -> Vec<Violation> {
+    let past = ChangeHistory::of(&seen.applied);
     let mut violations = stream::violations(&seen.streams, &past);
     let reached = Reached::by(&seen.applied);
     violations.extend(gap::violations(&seen.streams, &reached));
     violations.extend(future::violations(&seen.named, &reached));
-    violations.extend(reread::violations(&seen.anew, &seen.applied));
+    violations.extend(reread::violations(&seen.reread, &seen.applied));
     violations.extend(arrival::violations(seen, &past));
     violations.extend(silence::violations(seen));
-    violations.extend(together::violations(&seen.looks, &seen.applied));
+    violations.extend(together::violations(&seen.txn_reads, &seen.applied));
     violations.extend(archive::violations(&seen.saved, &seen.applied));
     violations.extend(restore::violations(&seen.restored, &seen.applied));
     violations.extend(final_state::violations(&seen.ends, &seen.applied, seen.end));
-    let shapes = seen.malformed.iter().map(|m| Violation { id: "A1-answer-shape", says: m.says.clone(), at: m.at });
+    let shapes = seen.malformed.iter().map(|m| Violation { id: "A1-answer-shape", message: m.message.clone(), at: m.at });
     violations.extend(shapes);
     violations.sort_by_key(|violation| violation.at);
     violations

@@ -1,53 +1,53 @@
 //! What can be seen of changes and snapshots from outside, and what the servers' logs say of them.
 
 use crate::checker::Nanos;
-use crate::invariants::End;
-use crate::invariants::state_model::Board;
-use crate::record::Who;
+use crate::invariants::FinalState;
+use crate::invariants::state_model::StateModel;
+use crate::record::HostId;
 use crate::record::observation::{Applied, Malformed};
 use muster::model::{Index, SessionId};
 use std::collections::BTreeMap;
 
 /// Everything that was seen of changes and snapshots in a run.
 #[derive(Debug, Clone, Default)]
-pub struct Seen {
+pub struct ChangeObservations {
     /// Streams that were followed, each follower's in their order.
-    pub streams: Vec<Heard>,
+    pub streams: Vec<FollowedStream>,
     /// Indexes that followers named to go on behind.
-    pub named: Vec<Named>,
+    pub named: Vec<ResumeRequest>,
     /// What was read anew after a gap.
-    pub anew: Vec<Anew>,
+    pub reread: Vec<Reread>,
     /// Transactions that read several keys.
-    pub looks: Vec<Looked>,
+    pub txn_reads: Vec<TxnRead>,
     /// Archives that were fetched.
     pub saved: Vec<Saved>,
     /// Archives that were sent to be restored.
     pub restored: Vec<Restored>,
     /// What each server had at the end.
-    pub ends: Vec<End>,
+    pub ends: Vec<FinalState>,
     /// What the servers applied.
     pub applied: Vec<Applied>,
     /// Answers that make no sense.
     pub malformed: Vec<Malformed>,
     /// From when on nothing is broken any more.
-    pub calm_from: Nanos,
+    pub recovery_from: Nanos,
     /// When the run ended.
     pub end: Nanos,
 }
 
 /// What one follower heard over one connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Heard {
+pub struct FollowedStream {
     /// Its number.
     pub follower: u64,
     /// Whom it asked.
-    pub asked: Who,
+    pub asked: HostId,
     /// Text that the keys begin with.
     pub prefix: String,
     /// Where it stood: the index it named, or the one it was told.
     pub from: Index,
     /// What it heard, and when.
-    pub told: Vec<(Nanos, Told)>,
+    pub events: Vec<(Nanos, FeedEvent)>,
     /// Since when nothing was said any more, if it stopped listening because of that.
     pub silent: Option<Nanos>,
     /// When it stopped listening.
@@ -56,7 +56,7 @@ pub struct Heard {
 
 /// An index that a follower named, and whether it was taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Named {
+pub struct ResumeRequest {
     /// The index.
     pub index: Index,
     /// Whether whoever answers has to be current.
@@ -66,12 +66,12 @@ pub struct Named {
     /// When it was answered.
     pub returned: Nanos,
     /// What the answer was.
-    pub answer: Answer,
+    pub answer: ResumeResult,
 }
 
 /// What became of an index that a follower named.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Answer {
+pub enum ResumeResult {
     /// It hears what comes behind it.
     Taken,
     /// Nobody has reached it.
@@ -80,7 +80,7 @@ pub enum Answer {
 
 /// A piece of a stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Told {
+pub enum FeedEvent {
     /// What one command changed.
     Change {
         /// The event's id.
@@ -88,7 +88,7 @@ pub enum Told {
         /// The index it says.
         index: Index,
         /// Keys, with what they hold since.
-        rows: BTreeMap<String, Option<Shown>>,
+        rows: BTreeMap<String, Option<KeyRow>>,
     },
     /// A sign of life: everything up to there was told.
     Alive {
@@ -108,7 +108,7 @@ pub enum Told {
 
 /// A key as answers show it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Shown {
+pub struct KeyRow {
     /// Its value.
     pub value: String,
     /// The client's own bits.
@@ -125,20 +125,20 @@ pub struct Shown {
 
 /// All keys of a follower, read because it was told of a gap.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Anew {
+pub struct Reread {
     /// Text that the keys begin with.
     pub prefix: String,
     /// Where the follower goes on.
     pub resume: Index,
     /// What there was.
-    pub rows: BTreeMap<String, Shown>,
+    pub rows: BTreeMap<String, KeyRow>,
     /// When it was answered.
     pub returned: Nanos,
 }
 
 /// Several keys as one transaction read them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Looked {
+pub struct TxnRead {
     /// When it was sent.
     pub invoked: Nanos,
     /// When it was answered.
@@ -170,7 +170,7 @@ pub struct Saved {
     /// Digest of the state in it.
     pub state: u128,
     /// What is in it of keys and sessions.
-    pub board: Board,
+    pub model: StateModel,
 }
 
 /// What a program was told of a restore.

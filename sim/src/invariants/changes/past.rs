@@ -1,6 +1,6 @@
 //! What followers had to hear: every change by the log, in order, and where another state was put in place.
 
-use super::observed::Shown;
+use super::observed::KeyRow;
 use crate::checker::Nanos;
 use crate::invariants::state_model::{self, Row};
 use crate::record::observation::Applied;
@@ -9,38 +9,38 @@ use std::collections::BTreeMap;
 
 /// What one command changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Step {
+pub struct ChangeStep {
     /// When it was first applied.
     pub at: Nanos,
     /// Keys, with what they hold since.
-    pub rows: BTreeMap<String, Option<Shown>>,
+    pub rows: BTreeMap<String, Option<KeyRow>>,
 }
 
 /// All changes of keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Past {
-    steps: BTreeMap<Index, Step>,
+pub struct ChangeHistory {
+    steps: BTreeMap<Index, ChangeStep>,
     /// Where another state was put in place.
     replaced: Vec<Index>,
 }
 
-impl Past {
+impl ChangeHistory {
     /// By what the servers applied.
-    pub fn of(applied: &[Applied]) -> Past {
-        let mut past = Past::default();
-        state_model::play(applied, |entry, board, _| {
-            past.replaced.extend(board.replaced());
-            if !board.touched().is_empty() {
-                let rows = board.touched().iter().map(|key| (text(key), board.row(key).map(shown)));
-                past.steps.insert(board.index_of(entry.index), Step { at: entry.at, rows: rows.collect() });
+    pub fn of(applied: &[Applied]) -> ChangeHistory {
+        let mut past = ChangeHistory::default();
+        state_model::replay_log(applied, |entry, model, _| {
+            past.replaced.extend(model.replaced());
+            if !model.touched().is_empty() {
+                let rows = model.touched().iter().map(|key| (text(key), model.row(key).map(shown)));
+                past.steps.insert(model.index_of(entry.index), ChangeStep { at: entry.at, rows: rows.collect() });
             }
         });
         past
     }
 
     /// The first change of a key that begins with `prefix`, after `index`: its index and all keys of its that begin so.
-    pub fn next(&self, prefix: &str, index: Index) -> Option<(Index, BTreeMap<String, Option<Shown>>)> {
-        let below = |step: &Step| -> BTreeMap<String, Option<Shown>> {
+    pub fn next(&self, prefix: &str, index: Index) -> Option<(Index, BTreeMap<String, Option<KeyRow>>)> {
+        let below = |step: &ChangeStep| -> BTreeMap<String, Option<KeyRow>> {
             step.rows.iter().filter(|(key, _)| key.starts_with(prefix)).map(|(key, row)| (key.clone(), row.clone())).collect()
         };
         let steps = self.steps.range(index.saturating_add(1)..).map(|(index, step)| (*index, below(step)));
@@ -49,7 +49,7 @@ impl Past {
 
     /// The last change of a key that begins with `prefix`, among those first applied before `at`.
     pub fn last_before(&self, prefix: &str, at: Nanos) -> Option<Index> {
-        let is = |step: &Step| step.at < at && step.rows.keys().any(|key| key.starts_with(prefix));
+        let is = |step: &ChangeStep| step.at < at && step.rows.keys().any(|key| key.starts_with(prefix));
         self.steps.iter().rev().find(|(_, step)| is(step)).map(|(index, _)| *index)
     }
 
@@ -70,6 +70,6 @@ pub fn text(bytes: &[u8]) -> String {
 }
 
 /// A key as answers show it.
-pub fn shown(row: &Row) -> Shown {
-    Shown { value: text(&row.value), flags: row.flags, create: row.created, modify: row.modified, locks: row.locks, session: row.holder }
+pub fn shown(row: &Row) -> KeyRow {
+    KeyRow { value: text(&row.value), flags: row.flags, create: row.created, modify: row.modified, locks: row.locks, session: row.holder }
 }

@@ -11,7 +11,7 @@ const ID: &str = "S2-restore";
 
 pub(super) fn violations(restored: &[Restored], applied: &[Applied]) -> Vec<Violation> {
     let mut placed: Vec<(Nanos, u128)> = Vec::new();
-    state_model::play(applied, |entry, board, _| placed.extend(board.placed().map(|state| (entry.at, state))));
+    state_model::replay_log(applied, |entry, model, _| placed.extend(model.placed().map(|state| (entry.at, state))));
     let mut found = Vec::new();
     let mut unclaimed: Vec<&Restored> = restored.iter().collect();
     for (at, state) in placed {
@@ -20,11 +20,11 @@ pub(super) fn violations(restored: &[Restored], applied: &[Applied]) -> Vec<Viol
         let claim = unclaimed.iter().position(|one| fits(one) && one.fate == Fate::Done).or_else(|| unclaimed.iter().position(fits));
         match claim {
             Some(claim) => drop(unclaimed.remove(claim)),
-            None => found.push(Violation { id: ID, says: "a state was put in place that nobody sent, or twice".to_owned(), at }),
+            None => found.push(Violation { id: ID, message: "a state was put in place that nobody sent, or twice".to_owned(), at }),
         }
     }
-    for told in unclaimed.iter().filter(|one| one.fate == Fate::Done) {
-        found.push(Violation { id: ID, says: "an archive was said to be in place, and is not".to_owned(), at: told.over });
+    for feed_event in unclaimed.iter().filter(|one| one.fate == Fate::Done) {
+        found.push(Violation { id: ID, message: "an archive was said to be in place, and is not".to_owned(), at: feed_event.over });
     }
     found
 }

@@ -3,38 +3,39 @@
 //!
 //! Since each follower names where it stands, what holds of every connection holds of them together.
 
-use super::observed::{Heard, Told};
-use super::past::Past;
+use super::observed::{FeedEvent, FollowedStream};
+use super::past::ChangeHistory;
 use crate::record::Violation;
 
-pub(super) fn violations(streams: &[Heard], past: &Past) -> Vec<Violation> {
-    streams.iter().filter_map(|heard| broken(heard, past)).collect()
+pub(super) fn violations(streams: &[FollowedStream], past: &ChangeHistory) -> Vec<Violation> {
+    streams.iter().filter_map(|followed| broken(followed, past)).collect()
 }
 
-fn broken(heard: &Heard, past: &Past) -> Option<Violation> {
-    let mut stands = heard.from;
-    for (at, told) in &heard.told {
-        let wrong = match told {
-            Told::Change { id, .. } | Told::Alive { id } if *id < stands => Some(format!("index {id} after {stands}")),
-            Told::Change { id, index, rows } => {
-                let next = past.next(&heard.prefix, stands);
+fn broken(followed: &FollowedStream, past: &ChangeHistory) -> Option<Violation> {
+    let mut position = followed.from;
+    for (at, feed_event) in &followed.events {
+        let wrong = match feed_event {
+            FeedEvent::Change { id, .. } | FeedEvent::Alive { id } if *id < position => Some(format!("index {id} after {position}")),
+            FeedEvent::Change { id, index, rows } => {
+                let next = past.next(&followed.prefix, position);
                 let is = index == id && next.as_ref().is_some_and(|(index, expected)| index == id && expected == rows);
-                (!is).then(|| format!("event {id} of index {index}: {rows:?}, where {next:?} was next after {stands}"))
+                (!is).then(|| format!("event {id} of index {index}: {rows:?}, where {next:?} was next after {position}"))
             }
-            Told::Alive { id } => {
-                let missed = past.next(&heard.prefix, stands).filter(|(index, _)| index <= id);
-                missed.map(|(missed, rows)| format!("that all up to {id} was told after {stands}, but not {missed}: {rows:?}"))
+            FeedEvent::Alive { id } => {
+                let missed = past.next(&followed.prefix, position).filter(|(index, _)| index <= id);
+                missed.map(|(missed, rows)| format!("that all up to {id} was told after {position}, but not {missed}: {rows:?}"))
             }
             // What is told of the gap has a judge of its own.
-            Told::Gap { .. } => return None,
+            FeedEvent::Gap { .. } => return None,
         };
-        let (Told::Change { id, .. } | Told::Alive { id } | Told::Gap { id, .. }) = told;
-        let skipped = past.replaced_within(stands, *id).map(|index| format!("{id} after {stands}, though another state came at {index}"));
+        let (FeedEvent::Change { id, .. } | FeedEvent::Alive { id } | FeedEvent::Gap { id, .. }) = feed_event;
+        let skipped =
+            past.replaced_within(position, *id).map(|index| format!("{id} after {position}, though another state came at {index}"));
         if let Some(wrong) = wrong.or(skipped) {
-            let says = format!("follower {} of {:?} was told by {} {wrong}", heard.follower, heard.prefix, heard.asked);
-            return Some(Violation { id: "W1-stream-by-the-log", says, at: *at });
+            let message = format!("follower {} of {:?} was told by {} {wrong}", followed.follower, followed.prefix, followed.asked);
+            return Some(Violation { id: "W1-stream-by-the-log", message, at: *at });
         }
-        stands = *id;
+        position = *id;
     }
     None
 }

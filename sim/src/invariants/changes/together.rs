@@ -4,32 +4,32 @@
 //! The order of the log is the one order that there can be, so that this is strict serializability of reads among
 //! writes of any keys.
 
-use super::observed::Looked;
+use super::observed::TxnRead;
 use super::past::text;
-use crate::invariants::state_model::{self, Board};
+use crate::invariants::state_model::{self, StateModel};
 use crate::record::Violation;
 use crate::record::observation::Applied;
 use muster::model::Index;
 
-pub(super) fn violations(looks: &[Looked], applied: &[Applied]) -> Vec<Violation> {
+pub(super) fn violations(txn_reads: &[TxnRead], applied: &[Applied]) -> Vec<Violation> {
     let first = state_model::first_applied(applied);
     // Applied in the order of the log, up to what each server's clock of the world can tell apart.
-    let floor = |look: &Looked| first.iter().rev().find(|(_, at)| **at < look.invoked).map_or(0, |(index, _)| *index);
-    let mut open: Vec<(Index, &Looked)> = looks.iter().map(|look| (floor(look), look)).collect();
-    state_model::play(applied, |entry, board, _| {
-        open.retain(|(floor, look)| entry.index < *floor || entry.at > look.returned || !shows(look, board));
+    let floor = |look: &TxnRead| first.iter().rev().find(|(_, at)| **at < look.invoked).map_or(0, |(index, _)| *index);
+    let mut open: Vec<(Index, &TxnRead)> = txn_reads.iter().map(|look| (floor(look), look)).collect();
+    state_model::replay_log(applied, |entry, model, _| {
+        open.retain(|(floor, look)| entry.index < *floor || entry.at > look.returned || !shows(look, model));
     });
-    let wrong = |(floor, look): &(Index, &Looked)| Violation {
+    let wrong = |(floor, look): &(Index, &TxnRead)| Violation {
         id: "K6-one-state",
-        says: format!("a transaction sent at {} shows {:?}, which is no state at {floor} or later", look.invoked, look.rows),
+        message: format!("a transaction sent at {} shows {:?}, which is no state at {floor} or later", look.invoked, look.rows),
         at: look.returned,
     };
     open.iter().map(wrong).collect()
 }
 
-fn shows(look: &Looked, board: &Board) -> bool {
+fn shows(look: &TxnRead, model: &StateModel) -> bool {
     look.rows.iter().all(|(key, shown)| {
-        let row = board.row(&key.as_str().into()).map(|row| (text(&row.value), row.modified));
+        let row = model.row(&key.as_str().into()).map(|row| (text(&row.value), row.modified));
         row == *shown
     })
 }

@@ -1,8 +1,8 @@
 //! X4: at every moment a secondary's policies, roles and global tokens are the primary's at the index that it names,
 //! and that index never goes back. Once all is quiet it is the newest.
 
-use super::{BrokenPromise, WanHistory};
-use crate::record::Who;
+use super::{Breach, WanHistory};
+use crate::record::HostId;
 use muster::state::State;
 use muster::state::acl::AclRow;
 
@@ -12,7 +12,7 @@ fn global_rows(state: &State) -> Vec<AclRow> {
     state.acl().global_rows().map(|row| row.with_indexes(0, 0)).collect()
 }
 
-pub(super) fn breach(history: &WanHistory) -> Option<BrokenPromise> {
+pub(super) fn breach(history: &WanHistory) -> Option<Breach> {
     [2, 3].into_iter().find_map(|datacenter| {
         let mut before = 0;
         history.states_of(datacenter).find_map(|(_, state)| {
@@ -24,8 +24,10 @@ pub(super) fn breach(history: &WanHistory) -> Option<BrokenPromise> {
     })
 }
 
-pub(super) fn lag(states: &[(Who, State)]) -> Option<BrokenPromise> {
-    let mut servers = states.iter().map(|(who, state)| (who, global_rows(state)));
+pub(super) fn lag(states: &[(HostId, State)]) -> Option<Breach> {
+    let mut servers = states.iter().map(|(host, state)| (host, global_rows(state)));
     let (first, newest) = servers.next()?;
-    servers.find(|(_, rows)| rows.is_empty() || *rows != newest).map(|(who, _)| (ID, format!("{who} has not come to the ACLs of {first}")))
+    servers
+        .find(|(_, rows)| rows.is_empty() || *rows != newest)
+        .map(|(host, _)| (ID, format!("{host} has not come to the ACLs of {first}")))
 }

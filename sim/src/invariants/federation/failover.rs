@@ -1,10 +1,10 @@
 //! X3: failover never returns an instance that was critical all the while, in the datacenter that the answer names.
 
-use super::{BrokenPromise, WanCall, WanHistory, WanOp};
+use super::{Breach, WanCall, WanHistory, WanOp};
 use muster::model::CatalogStatus;
 use serde_json::Value;
 
-pub(super) fn breach(history: &WanHistory) -> Option<BrokenPromise> {
+pub(super) fn breach(history: &WanHistory) -> Option<Breach> {
     let passing = CatalogStatus::parse("passing");
     let is_wrong = |call: &&WanCall| {
         let answer: Value = serde_json::from_str(&call.body).unwrap_or_default();

@@ -9,7 +9,7 @@ mod remote_answers;
 
 pub use local_promises::ID as LOCAL;
 
-use crate::record::Who;
+use crate::record::HostId;
 use muster::gossip::Member;
 use muster::state::State;
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ const MILLISECOND: u64 = 1_000_000;
 const RECOVERY: u64 = 10_000 * MILLISECOND;
 
 /// A promise's ID, and how it was broken.
-pub type BrokenPromise = (&'static str, String);
+pub type Breach = (&'static str, String);
 
 /// What a user asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,9 +88,9 @@ pub struct WanHistory {
 
 impl WanHistory {
     /// Takes in what servers applied: who, when, at which index.
-    pub fn take_states(&mut self, applied: Vec<(Who, u64, u64, State)>) {
-        for (who, at, index, state) in applied {
-            self.states.entry(datacenter_of(who)).or_default().entry(index).or_insert((at, state));
+    pub fn take_states(&mut self, applied: Vec<(HostId, u64, u64, State)>) {
+        for (host, at, index, state) in applied {
+            self.states.entry(datacenter_of(host)).or_default().entry(index).or_insert((at, state));
         }
     }
 
@@ -110,7 +110,7 @@ impl WanHistory {
     }
 
     /// Whether servers of this datacenter were struck during `time`, or shortly before.
-    fn was_struck(&self, datacenter: u8, time: &Range<u64>) -> bool {
+    fn had_fault(&self, datacenter: u8, time: &Range<u64>) -> bool {
         let mut near = self.troubles.iter().filter(|(_, of)| of.start <= time.end && time.start <= of.end + RECOVERY);
         near.any(|(trouble, _)| matches!(*trouble, WanTrouble::Away(it) | WanTrouble::OneFrozen(it) | WanTrouble::Election(it) if it == datacenter))
     }
@@ -123,17 +123,17 @@ impl WanCall {
 }
 
 /// The first breach of each promise.
-pub fn judge(history: &WanHistory) -> impl Iterator<Item = BrokenPromise> {
-    let judges = [local_promises::breach, remote_answers::breach, failover::breach, acl_copy::breach, quick_answers::breach];
-    judges.into_iter().filter_map(|breach| breach(history))
+pub fn check(history: &WanHistory) -> impl Iterator<Item = Breach> {
+    let checks = [local_promises::breach, remote_answers::breach, failover::breach, acl_copy::breach, quick_answers::breach];
+    checks.into_iter().filter_map(|breach| breach(history))
 }
 
 /// What is not yet as it has to be once all is quiet.
-pub fn unsettled(pools: &[(Who, Vec<Member>)], states: &[(Who, State)]) -> Option<BrokenPromise> {
+pub fn unsettled(pools: &[(HostId, Vec<Member>)], states: &[(HostId, State)]) -> Option<Breach> {
     pool_converges::breach(pools).or_else(|| acl_copy::lag(states))
 }
 
 /// Agents 21 to 29 are in dc2.
-pub fn datacenter_of(who: Who) -> u8 {
-    who.0 / 10
+pub fn datacenter_of(host: HostId) -> u8 {
+    host.0 / 10
 }

@@ -1,6 +1,6 @@
 //! X6: nobody waits for a datacenter that is away, or long for one frozen server; and a link that is back is used.
 
-use super::{BrokenPromise, MILLISECOND, WanCall, WanHistory, WanOp, WanTrouble};
+use super::{Breach, MILLISECOND, WanCall, WanHistory, WanOp, WanTrouble};
 use std::collections::BTreeMap;
 
 /// The first request to find a datacenter away. It cannot be much less, since packets that are held for 2 s fail no
@@ -15,11 +15,11 @@ const BACK_WITHIN: u64 = 5_000 * MILLISECOND;
 /// After a longer cut gossip may have forgotten the other side, which is then searched for once a minute.
 const SHORT_CUT: u64 = 50_000 * MILLISECOND;
 
-pub(super) fn breach(history: &WanHistory) -> Option<BrokenPromise> {
+pub(super) fn breach(history: &WanHistory) -> Option<Breach> {
     let calls: Vec<&WanCall> =
         history.calls.iter().filter(|call| call.from != call.to && !matches!(call.op, WanOp::Execute | WanOp::Acl)).collect();
     let mut known_away = BTreeMap::new();
-    for call in calls.iter().filter(|call| !history.was_struck(call.from, &call.time)) {
+    for call in calls.iter().filter(|call| !history.had_fault(call.from, &call.time)) {
         for (trouble, time) in history.troubles.iter().filter(|(_, time)| time.start < call.time.start && call.time.end < time.end) {
             let longest = match *trouble {
                 WanTrouble::OneFrozen(it) if it == call.to && call.op == WanOp::StaleRead => HEDGED_MILLIS,

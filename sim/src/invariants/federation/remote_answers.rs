@@ -1,11 +1,11 @@
 //! X2: an answer is one that the named datacenter's store gave at the index that it names, and unless it is stale,
 //! while it was asked for. A write takes effect there once at most, and surely if it was acknowledged.
 
-use super::{BrokenPromise, WanCall, WanHistory, WanOp};
+use super::{Breach, WanCall, WanHistory, WanOp};
 use muster::state::State;
 
-pub(super) fn breach(history: &WanHistory) -> Option<BrokenPromise> {
-    let is_right = |call: &WanCall| {
+pub(super) fn breach(history: &WanHistory) -> Option<Breach> {
+    let has_passed = |call: &WanCall| {
         let gives_it = |state: &State| {
             state.kv().get(b"own").is_some_and(|entry| entry.modify_index == call.index && *entry.value == *call.body.as_bytes())
         };
@@ -16,7 +16,11 @@ pub(super) fn breach(history: &WanHistory) -> Option<BrokenPromise> {
             _ => true,
         }
     };
-    history.calls.iter().find(|call| !is_right(call)).map(|call| ("X2-remote-answers", format!("the store there says otherwise: {call:?}")))
+    history
+        .calls
+        .iter()
+        .find(|call| !has_passed(call))
+        .map(|call| ("X2-remote-answers", format!("the store there says otherwise: {call:?}")))
 }
 
 fn copies(history: &WanHistory, datacenter: u8, value: &str) -> usize {

@@ -1,11 +1,11 @@
 //! L5: what one transaction writes is seen together or not at all.
 
-use super::observed::{Seen, Tuple};
+use super::observed::{LockObservations, Tuple};
 use crate::record::Violation;
 
-pub(super) fn violations(seen: &Seen) -> Vec<Violation> {
+pub(super) fn violations(seen: &LockObservations) -> Vec<Violation> {
     let torn = seen.tuples.iter().filter(|tuple| !is_whole(tuple));
-    torn.map(|tuple| Violation { id: "L5-atomic", says: format!("a transaction read half of another: {:?}", tuple.rows), at: tuple.at })
+    torn.map(|tuple| Violation { id: "L5-atomic", message: format!("a transaction read half of another: {:?}", tuple.rows), at: tuple.at })
         .collect()
 }
 

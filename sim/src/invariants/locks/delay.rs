@@ -2,12 +2,12 @@
 //! whoever leads meanwhile.
 
 use super::Replay;
-use super::observed::Seen;
+use super::observed::LockObservations;
 use crate::invariants::catalog::truth::at_least;
 use crate::record::Violation;
 use muster::state::{Command, SessionCommand};
 
-pub(super) fn violations(seen: &Seen, replay: &Replay) -> Option<Violation> {
+pub(super) fn violations(seen: &LockObservations, replay: &Replay) -> Option<Violation> {
     replay.orphaned.iter().find_map(|(lost, index, at)| {
         let delay = seen.applied.iter().find_map(|entry| match entry.whole.as_deref()? {
             Command::Session(SessionCommand::Create { id, spec }) if *id == lost.session => Some(spec.lock_delay),
@@ -16,8 +16,8 @@ pub(super) fn violations(seen: &Seen, replay: &Replay) -> Option<Violation> {
         let (.., taken) = replay.given.iter().find(|(key, given, _)| *key == lost.key && given > index)?;
         (*taken < at + at_least(delay.as_nanos() as u64)).then(|| {
             let (key, after) = (lost.key.escape_ascii(), (taken - at) / 1_000_000);
-            let says = format!("{key} was taken {after} ms after its holder's session ended, whose lock-delay is {delay:?}");
-            Violation { id: "L11-lock-delay", says, at: *taken }
+            let message = format!("{key} was taken {after} ms after its holder's session ended, whose lock-delay is {delay:?}");
+            Violation { id: "L11-lock-delay", message, at: *taken }
         })
     })
 }

@@ -4,19 +4,19 @@
 //! A holder without a fence may overlap with the next one, since it may learn late that it lost the lock; a fenced
 //! write may not.
 
-use super::observed::{Seen, Told};
+use super::observed::{LockObservations, Told};
 use crate::record::Violation;
 
-pub(super) fn violations(seen: &Seen) -> Vec<Violation> {
+pub(super) fn violations(seen: &LockObservations) -> Vec<Violation> {
     let mut found = Vec::new();
-    for write in seen.fenced.iter().filter(|write| write.told == Told::Done) {
+    for write in seen.fenced.iter().filter(|write| write.outcome == Told::Done) {
         let rank = |token: &muster::model::LockToken| (token.create_index, token.lock_index);
         let later = |taken: &&super::observed::Taken| {
             taken.token.key == write.token.key && rank(&taken.token) > rank(&write.token) && taken.returned < write.invoked
         };
         if let Some(taken) = seen.taken.iter().find(later) {
-            let says = format!("{} was written under {} after {} was given", write.value, write.token, taken.token);
-            found.push(Violation { id: "L2-mutual-exclusion", says, at: write.invoked });
+            let message = format!("{} was written under {} after {} was given", write.value, write.token, taken.token);
+            found.push(Violation { id: "L2-mutual-exclusion", message, at: write.invoked });
         }
     }
     found

@@ -2,7 +2,7 @@
 //! servers are left alone.
 
 use super::Replay;
-use super::observed::{Created, Seen, Told};
+use super::observed::{Created, LockObservations, Told};
 use super::replay::{Cause, Ended};
 use crate::checker::Nanos;
 use crate::invariants::catalog::truth::{at_least, at_most};
@@ -14,7 +14,7 @@ const LATE: Nanos = SECOND / 4 + SECOND / 2;
 /// After the last fault: an election, and everyone finding the new leader.
 const ELECTION: Nanos = 12 * SECOND;
 
-pub(super) fn violations(seen: &Seen, replay: &Replay) -> Vec<Violation> {
+pub(super) fn violations(seen: &LockObservations, replay: &Replay) -> Vec<Violation> {
     let mut found = Vec::new();
     for created in &seen.sessions {
         let ended = replay.ended.iter().find(|ended| ended.session == created.session);
@@ -31,37 +31,37 @@ fn life(created: &Created) -> Nanos {
 
 /// The last sign of life before `at` that was acknowledged counts from when it was sent: it reached the leader after
 /// that.
-fn early(seen: &Seen, created: &Created, ended: &Ended) -> Option<Violation> {
+fn early(seen: &LockObservations, created: &Created, ended: &Ended) -> Option<Violation> {
     if ended.cause != Cause::Expired {
         return None;
     }
-    let renewed = |renewal: &&super::observed::Renewal| renewal.session == created.session && renewal.told == Told::Done;
+    let renewed = |renewal: &&super::observed::Renewal| renewal.session == created.session && renewal.outcome == Told::Done;
     let last = seen.renewals.iter().filter(renewed).map(|renewal| renewal.invoked).max().unwrap_or(created.invoked);
     let due = last + at_least(life(created));
     (ended.at < due).then(|| {
         let (after, promised) = (ended.at.saturating_sub(last) / 1_000_000, life(created) / 1_000_000);
-        let says = format!("session {} expired {after} ms after its last renewal, and {promised} ms are promised", created.session);
-        Violation { id: "L4-never-early", says, at: ended.at }
+        let message = format!("session {} expired {after} ms after its last renewal, and {promised} ms are promised", created.session);
+        Violation { id: "L4-never-early", message, at: ended.at }
     })
 }
 
 /// After the last sign of life that may have arrived, the last election and the last fault.
-fn late(seen: &Seen, created: &Created, ended: Option<&Ended>) -> Option<Violation> {
+fn late(seen: &LockObservations, created: &Created, ended: Option<&Ended>) -> Option<Violation> {
     let signs = seen.renewals.iter().filter(|renewal| renewal.session == created.session).map(|renewal| renewal.over);
     let at = ended.map_or(seen.end, |ended| ended.at);
     let heard = signs.max().unwrap_or(created.invoked + ELECTION);
     let due = heard.max(undisturbed_from(seen, at)).saturating_add(at_most(life(created)) + LATE);
     (at > due).then(|| {
-        let says = format!("session {} with a TTL of {:?} has not expired, although nobody renews it", created.session, created.ttl);
-        Violation { id: "L4-not-late", says, at: due }
+        let message = format!("session {} with a TTL of {:?} has not expired, although nobody renews it", created.session, created.ttl);
+        Violation { id: "L4-not-late", message, at: due }
     })
 }
 
 /// Since when, looking back from `at`, one leader has had the time of everything: no election, and no fault that could
 /// bring one about.
-pub(super) fn undisturbed_from(seen: &Seen, at: Nanos) -> Nanos {
+pub(super) fn undisturbed_from(seen: &LockObservations, at: Nanos) -> Nanos {
     let elected = seen.roles.iter().map(|role| role.at).filter(|elected| *elected <= at).max().unwrap_or(0);
-    let struck = seen.struck.iter().filter(|struck| struck.from <= at);
-    let struck = struck.map(|struck| struck.to.unwrap_or(Nanos::MAX).saturating_add(ELECTION)).max().unwrap_or(0);
-    elected.max(struck)
+    let injected = seen.injected.iter().filter(|injected| injected.from <= at);
+    let injected = injected.map(|injected| injected.to.unwrap_or(Nanos::MAX).saturating_add(ELECTION)).max().unwrap_or(0);
+    elected.max(injected)
 }

@@ -2,8 +2,8 @@
 //! second later if one leader had the time of it; and whoever has its time begin anew is told whether it was there.
 
 use super::expiry::undisturbed_from;
-use super::observed::{Seen, Sign, Told};
-use super::replay::{End, Life, Replay};
+use super::observed::{KeyRefresh, LockObservations, Told};
+use super::replay::{Life, LifeEnd, Replay};
 use crate::checker::Nanos;
 use crate::invariants::catalog::truth::{at_least, at_most};
 use crate::record::Violation;
@@ -12,15 +12,15 @@ const SECOND: Nanos = 1_000_000_000;
 /// How much later than its TTL a key may go: the promise, and a round of the log.
 const LATE: Nanos = SECOND + SECOND / 2;
 
-pub(super) fn violations(seen: &Seen, replay: &Replay) -> Vec<Violation> {
+pub(super) fn violations(seen: &LockObservations, replay: &Replay) -> Vec<Violation> {
     let mut found = Vec::new();
     for life in &replay.lives {
         let written = seen.signs.iter().find(|sign| sign.key == life.key && sign.value.as_ref() == Some(&life.value));
         let Some(written) = written else { continue };
-        let refreshed: Vec<&Sign> = refreshes(seen, life).filter(|sign| sign.invoked >= written.invoked).collect();
+        let refreshed: Vec<&KeyRefresh> = refreshes(seen, life).filter(|sign| sign.invoked >= written.invoked).collect();
         // A write without an answer may bring the key back while a refresh waits, which is then that life's.
         let next = replay.lives.iter().find(|next| next.key == life.key && next.since > life.since).map_or(Nanos::MAX, |next| next.at);
-        let own: Vec<&Sign> = refreshed.iter().copied().filter(|sign| sign.over < next).collect();
+        let own: Vec<&KeyRefresh> = refreshed.iter().copied().filter(|sign| sign.over < next).collect();
         found.extend(early(life, written, &own));
         found.extend(late(seen, life, written, &refreshed));
     }
@@ -29,49 +29,49 @@ pub(super) fn violations(seen: &Seen, replay: &Replay) -> Vec<Violation> {
 }
 
 /// What had the time of a key begin anew, whichever of its lives that was.
-fn refreshes<'a>(seen: &'a Seen, life: &'a Life) -> impl Iterator<Item = &'a Sign> {
+fn refreshes<'a>(seen: &'a LockObservations, life: &'a Life) -> impl Iterator<Item = &'a KeyRefresh> {
     seen.signs.iter().filter(|sign| sign.key == life.key && sign.value.is_none())
 }
 
 /// It began when it was applied, and anew some time after each refresh was sent.
-fn early(life: &Life, written: &Sign, refreshed: &[&Sign]) -> Option<Violation> {
-    let Some((at, End::Expired)) = life.ended else { return None };
-    let acknowledged = refreshed.iter().filter(|sign| sign.told == Told::Done && sign.invoked < at).map(|sign| sign.invoked);
+fn early(life: &Life, written: &KeyRefresh, refreshed: &[&KeyRefresh]) -> Option<Violation> {
+    let Some((at, LifeEnd::Expired)) = life.ended else { return None };
+    let acknowledged = refreshed.iter().filter(|sign| sign.outcome == Told::Done && sign.invoked < at).map(|sign| sign.invoked);
     let last = acknowledged.max().unwrap_or(0).max(life.at);
     let due = last + at_least(written.ttl.as_nanos() as Nanos);
     (at < due).then(|| {
-        let says = format!("{:?} of {} lived on since {last} and went before {due}", life.key, life.value);
-        Violation { id: "L7-key-never-early", says, at }
+        let message = format!("{:?} of {} lived on since {last} and went before {due}", life.key, life.value);
+        Violation { id: "L7-key-never-early", message, at }
     })
 }
 
-fn late(seen: &Seen, life: &Life, written: &Sign, refreshed: &[&Sign]) -> Option<Violation> {
+fn late(seen: &LockObservations, life: &Life, written: &KeyRefresh, refreshed: &[&KeyRefresh]) -> Option<Violation> {
     let at = match life.ended {
-        Some((at, End::Expired)) => at,
-        Some((_, End::Otherwise)) => return None,
+        Some((at, LifeEnd::Expired)) => at,
+        Some((_, LifeEnd::Otherwise)) => return None,
         None => seen.end,
     };
     let heard = refreshed.iter().map(|sign| sign.over).max().unwrap_or(0).max(life.at);
     let due = heard.max(undisturbed_from(seen, at)).saturating_add(at_most(written.ttl.as_nanos() as Nanos) + LATE);
     (at > due).then(|| {
-        let says = format!("{:?} of {} was heard of at {heard} and is there after {due}", life.key, life.value);
-        Violation { id: "L7-key-not-late", says, at: due }
+        let message = format!("{:?} of {} was heard of at {heard} and is there after {due}", life.key, life.value);
+        Violation { id: "L7-key-not-late", message, at: due }
     })
 }
 
 /// A key was there at some time between question and answer, or was not. What is applied may have been true since it
 /// was committed, a moment that nobody sees, so that the later end of a life is open by the answer alone.
-fn mistold(sign: &Sign, replay: &Replay) -> Option<Violation> {
-    if sign.value.is_some() || sign.told == Told::Unknown {
+fn mistold(sign: &KeyRefresh, replay: &Replay) -> Option<Violation> {
+    if sign.value.is_some() || sign.outcome == Told::Unknown {
         return None;
     }
     let span = |life: &Life| (life.at, life.ended.map_or(Nanos::MAX, |(at, _)| at));
     let lives: Vec<(Nanos, Nanos)> = replay.lives.iter().filter(|life| life.key == sign.key).map(span).collect();
     let was = lives.iter().any(|(from, to)| *from <= sign.over && *to >= sign.invoked);
     let was_all_the_time = lives.iter().any(|(from, to)| *from <= sign.invoked && *to > sign.over);
-    let possible = if sign.told == Told::Done { was } else { !was_all_the_time };
+    let possible = if sign.outcome == Told::Done { was } else { !was_all_the_time };
     (!possible).then(|| {
-        let says = format!("{:?} was said to be there: {:?}, at {}; it was over {lives:?}", sign.key, sign.told, sign.invoked);
-        Violation { id: "L7-key-refresh", says, at: sign.over }
+        let message = format!("{:?} was said to be there: {:?}, at {}; it was over {lives:?}", sign.key, sign.outcome, sign.invoked);
+        Violation { id: "L7-key-refresh", message, at: sign.over }
     })
 }

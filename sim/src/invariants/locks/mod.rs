@@ -11,14 +11,14 @@ mod replay;
 mod replies;
 mod verify;
 
-pub use replay::{Cause, End, Ended, Life, Replay};
+pub use replay::{Cause, Ended, Life, LifeEnd, Replay};
 
 use super::final_state;
 use crate::record::Violation;
-use observed::Seen;
+use observed::LockObservations;
 
 /// Judges everything that was seen of coordination; broken promises by the time they showed.
-pub fn judge(seen: &Seen) -> Vec<Violation> {
+pub fn check(seen: &LockObservations) -> Vec<Violation> {
     let replay = Replay::of(&seen.applied);
     let mut violations = replies::violations(&replay);
     violations.extend(exclusion::violations(seen));
@@ -29,7 +29,7 @@ pub fn judge(seen: &Seen) -> Vec<Violation> {
     violations.extend(atomic::violations(seen));
     violations.extend(key_ttl::violations(seen, &replay));
     violations.extend(final_state::violations(&seen.ends, &seen.applied, seen.end));
-    let shapes = seen.malformed.iter().map(|m| Violation { id: "A1-answer-shape", says: m.says.clone(), at: m.at });
+    let shapes = seen.malformed.iter().map(|m| Violation { id: "A1-answer-shape", message: m.message.clone(), at: m.at });
     violations.extend(shapes);
     violations.sort_by_key(|violation| violation.at);
     violations

@@ -1,15 +1,15 @@
 //! What can be seen of locks and sessions from outside, and what the servers' logs say of them.
 
 use crate::checker::Nanos;
-use crate::invariants::End;
-use crate::record::fault::Struck;
+use crate::invariants::FinalState;
+use crate::record::fault::InjectedFault;
 use crate::record::observation::{Applied, Malformed, RoleChange};
 use muster::model::{Index, Key, LockToken, SessionId};
 use std::time::Duration;
 
 /// Everything that was seen of coordination in a run.
 #[derive(Debug, Clone, Default)]
-pub struct Seen {
+pub struct LockObservations {
     /// Sessions that were created and acknowledged.
     pub sessions: Vec<Created>,
     /// Signs of life, each as its session's program sent it.
@@ -23,15 +23,15 @@ pub struct Seen {
     /// Reads of keys that are only ever written together.
     pub tuples: Vec<Tuple>,
     /// Signs of life of keys with a TTL.
-    pub signs: Vec<Sign>,
+    pub signs: Vec<KeyRefresh>,
     /// What the servers applied.
     pub applied: Vec<Applied>,
     /// What each server had at the end.
-    pub ends: Vec<End>,
+    pub ends: Vec<FinalState>,
     /// Who led when.
     pub roles: Vec<RoleChange>,
     /// What went wrong on purpose.
-    pub struck: Vec<Struck>,
+    pub injected: Vec<InjectedFault>,
     /// Answers that make no sense.
     pub malformed: Vec<Malformed>,
     /// When the run ended.
@@ -59,7 +59,7 @@ pub struct Renewal {
     /// When it was answered, or given up.
     pub over: Nanos,
     /// What the answer was.
-    pub told: Told,
+    pub outcome: Told,
 }
 
 /// What a program was told.
@@ -92,7 +92,7 @@ pub struct Fenced {
     /// When it was sent.
     pub invoked: Nanos,
     /// What the answer was.
-    pub told: Told,
+    pub outcome: Told,
 }
 
 /// An answered question whether a token holds.
@@ -122,7 +122,7 @@ pub struct Tuple {
 
 /// A sign that a key with a TTL is to live on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sign {
+pub struct KeyRefresh {
     /// Which key. It has but one program that writes it.
     pub key: Key,
     /// Its TTL.
@@ -134,5 +134,5 @@ pub struct Sign {
     /// When it was answered, or given up.
     pub over: Nanos,
     /// What the answer was; [`Told::Lost`]: there is no such key, or it has no TTL.
-    pub told: Told,
+    pub outcome: Told,
 }

@@ -2,7 +2,7 @@
 //! own tables.
 
 use crate::checker::Nanos;
-use crate::invariants::state_model::{self, Board, Expected, Lapsed};
+use crate::invariants::state_model::{self, Expected, Lapsed, StateModel};
 use crate::record::observation::Applied;
 use muster::model::{Index, Key, LockToken, SessionId};
 use muster::state::{Command, KvCommand, Reply};
@@ -32,7 +32,7 @@ pub struct Ended {
 
 /// How a key's time ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
+pub enum LifeEnd {
     /// The TTL ran out.
     Expired,
     /// The key was written or deleted.
@@ -51,7 +51,7 @@ pub struct Life {
     /// When that was first applied.
     pub at: Nanos,
     /// When it ended, and how.
-    pub ended: Option<(Nanos, End)>,
+    pub ended: Option<(Nanos, LifeEnd)>,
 }
 
 /// What the log makes of sessions and locks.
@@ -75,8 +75,8 @@ impl Replay {
     /// Plays what the servers applied.
     pub fn of(applied: &[Applied]) -> Replay {
         let mut replay = Replay::default();
-        let mut before = Board::default();
-        state_model::play(applied, |entry, after, expected| {
+        let mut before = StateModel::default();
+        state_model::replay_log(applied, |entry, after, expected| {
             if let Some(command) = &entry.whole {
                 replay.step(entry, command, &before, after, expected.as_ref());
                 before = after.clone();
@@ -85,11 +85,11 @@ impl Replay {
         replay
     }
 
-    fn step(&mut self, entry: &Applied, command: &Command, before: &Board, after: &Board, expected: Option<&Expected>) {
+    fn step(&mut self, entry: &Applied, command: &Command, before: &StateModel, after: &StateModel, expected: Option<&Expected>) {
         let of_locks = expected.filter(|_| is_of_locks(command));
         if let Some(expected) = of_locks.filter(|expected| !expected.is(&entry.reply)) {
-            let says = format!("{} answered {:?} at {} instead of {expected:?}: {command:?}", entry.server, entry.reply, entry.index);
-            self.disagreements.push((entry.at, says));
+            let message = format!("{} answered {:?} at {} instead of {expected:?}: {command:?}", entry.server, entry.reply, entry.index);
+            self.disagreements.push((entry.at, message));
         }
         self.put_for(entry, command, before, after);
         let cause = if matches!(command, Command::Expire(_)) { Cause::Expired } else { Cause::Otherwise };
@@ -110,14 +110,14 @@ impl Replay {
     }
 
     /// Keys that got a time, and those whose time is over.
-    fn put_for(&mut self, entry: &Applied, command: &Command, before: &Board, after: &Board) {
+    fn put_for(&mut self, entry: &Applied, command: &Command, before: &StateModel, after: &StateModel) {
         for Lapsed { key, since } in before.lapsing(command) {
             let life = self.lives.iter_mut().find(|life| life.key == key && life.since == since);
-            life.into_iter().for_each(|life| life.ended = Some((entry.at, End::Expired)));
+            life.into_iter().for_each(|life| life.ended = Some((entry.at, LifeEnd::Expired)));
         }
         for key in after.touched() {
             let earlier = self.lives.iter_mut().filter(|life| life.key == *key && life.ended.is_none());
-            earlier.for_each(|life| life.ended = Some((entry.at, End::Otherwise)));
+            earlier.for_each(|life| life.ended = Some((entry.at, LifeEnd::Otherwise)));
             if let Some((since, row)) = after.lives_since(key).zip(after.row(key)) {
                 let value = String::from_utf8_lossy(&row.value).into_owned();
                 self.lives.push(Life { key: key.clone(), value, since, at: entry.at, ended: None });

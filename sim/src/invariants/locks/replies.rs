@@ -4,6 +4,6 @@ use super::Replay;
 use crate::record::Violation;
 
 pub(super) fn violations(replay: &Replay) -> Vec<Violation> {
-    let wrong = |(at, says): &(u64, String)| Violation { id: "L1-lock-by-the-log", says: says.clone(), at: *at };
+    let wrong = |(at, message): &(u64, String)| Violation { id: "L1-lock-by-the-log", message: message.clone(), at: *at };
     replay.disagreements.iter().map(wrong).collect()
 }

@@ -1,7 +1,7 @@
-use super::judge;
-use super::observed::{Created, Fenced, Renewal, Seen, Sign, Taken, Told, Tuple, Verified};
+use super::check;
+use super::observed::{Created, Fenced, KeyRefresh, LockObservations, Renewal, Taken, Told, Tuple, Verified};
 use crate::checker::Nanos;
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::observation::{Applied, RoleChange};
 use muster::model::{Index, Key, LockToken, NodeName, SessionId};
 use muster::state::sessions::{Behavior, SessionCommand, SessionSpec, SessionTtl};
@@ -29,7 +29,7 @@ fn applied(index: Index, command: Command, reply: Reply) -> Applied {
     let at = index * SECOND;
     Applied {
         at,
-        server: Who(1),
+        server: HostId(1),
         process: 0,
         index,
         term: 1,
@@ -84,26 +84,26 @@ fn story() -> Vec<Applied> {
     ]
 }
 
-fn ids(seen: &Seen) -> Vec<&'static str> {
-    judge(seen).into_iter().map(|violation| violation.id).collect()
+fn ids(seen: &LockObservations) -> Vec<&'static str> {
+    check(seen).into_iter().map(|violation| violation.id).collect()
 }
 
-fn seen(applied: Vec<Applied>) -> Seen {
-    Seen { applied, end: 17 * SECOND, ..Seen::default() }
+fn seen(applied: Vec<Applied>) -> LockObservations {
+    LockObservations { applied, end: 17 * SECOND, ..LockObservations::default() }
 }
 
 #[test]
 fn a_story_that_keeps_every_promise_is_not_blamed() {
     let mut seen = seen(story());
     seen.taken = vec![Taken { token: token(1, 1), returned: 12 * SECOND + 1 }, Taken { token: token(2, 2), returned: 15 * SECOND + 1 }];
-    seen.fenced = vec![Fenced { token: token(1, 1), value: "v".to_owned(), invoked: 13 * SECOND, told: Told::Done }];
+    seen.fenced = vec![Fenced { token: token(1, 1), value: "v".to_owned(), invoked: 13 * SECOND, outcome: Told::Done }];
     seen.verified = vec![
         Verified { token: token(1, 1), invoked: 13 * SECOND, returned: 13 * SECOND + 1, holds: true },
         Verified { token: token(1, 1), invoked: 16 * SECOND, returned: 16 * SECOND + 1, holds: false },
     ];
     seen.sessions = vec![Created { session: session(1), ttl: TTL, invoked: 10 * SECOND }];
     seen.tuples = vec![tuple(4, &["a", "a", "a", "a"]), tuple(4, &[])];
-    assert_eq!(judge(&seen), []);
+    assert_eq!(check(&seen), []);
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn a_lock_that_two_have_is_seen_in_the_log() {
 fn a_fenced_write_after_the_next_holder_was_told_is_seen_without_the_log() {
     let mut seen = seen(story());
     seen.taken = vec![Taken { token: token(2, 2), returned: 15 * SECOND }];
-    seen.fenced = vec![Fenced { token: token(1, 1), value: "v".to_owned(), invoked: 16 * SECOND, told: Told::Done }];
+    seen.fenced = vec![Fenced { token: token(1, 1), value: "v".to_owned(), invoked: 16 * SECOND, outcome: Told::Done }];
     assert_eq!(ids(&seen), ["L2-mutual-exclusion"]);
 }
 
@@ -150,10 +150,10 @@ fn a_session_that_expires_before_its_time_is_seen_and_a_renewal_moves_that() {
     let mut seen = seen(expiring(18));
     seen.end = 18 * SECOND;
     seen.sessions = vec![created];
-    assert_eq!(judge(&seen), []);
-    seen.renewals = vec![Renewal { session: session(1), invoked: 12 * SECOND, over: 12 * SECOND, told: Told::Unknown }];
-    assert_eq!(judge(&seen), [], "nobody knows of a renewal that was not answered");
-    seen.renewals[0].told = Told::Done;
+    assert_eq!(check(&seen), []);
+    seen.renewals = vec![Renewal { session: session(1), invoked: 12 * SECOND, over: 12 * SECOND, outcome: Told::Unknown }];
+    assert_eq!(check(&seen), [], "nobody knows of a renewal that was not answered");
+    seen.renewals[0].outcome = Told::Done;
     assert_eq!(ids(&seen), ["L4-never-early"]);
 }
 
@@ -162,9 +162,9 @@ fn a_session_that_nobody_renews_has_to_end() {
     let mut seen = seen(expiring(90));
     seen.applied.truncate(1);
     seen.sessions = vec![Created { session: session(1), ttl: TTL, invoked: 10 * SECOND }];
-    seen.renewals = vec![Renewal { session: session(1), invoked: 12 * SECOND, over: 13 * SECOND, told: Told::Done }];
+    seen.renewals = vec![Renewal { session: session(1), invoked: 12 * SECOND, over: 13 * SECOND, outcome: Told::Done }];
     seen.end = 22 * SECOND;
-    assert_eq!(judge(&seen), []);
+    assert_eq!(check(&seen), []);
     seen.end = 23 * SECOND;
     assert_eq!(ids(&seen), ["L4-not-late"]);
 }
@@ -177,14 +177,14 @@ fn tuple(asked: usize, values: &[&str]) -> Tuple {
 #[test]
 fn half_of_a_transaction_is_seen() {
     for torn in [tuple(2, &["a", "b"]), tuple(3, &["a", "a", ""]), tuple(4, &["a", "a", "a"])] {
-        let seen = Seen { tuples: vec![torn], ..Seen::default() };
+        let seen = LockObservations { tuples: vec![torn], ..LockObservations::default() };
         assert_eq!(ids(&seen), ["L5-atomic"]);
     }
 }
 
-fn brief(at: Nanos, value: Option<&str>, told: Told) -> Sign {
+fn brief(at: Nanos, value: Option<&str>, outcome: Told) -> KeyRefresh {
     let ttl = Duration::from_secs(4);
-    Sign { key: key("b"), ttl, value: value.map(str::to_owned), invoked: at * SECOND, over: at * SECOND + SECOND / 2, told }
+    KeyRefresh { key: key("b"), ttl, value: value.map(str::to_owned), invoked: at * SECOND, over: at * SECOND + SECOND / 2, outcome }
 }
 
 /// A key with a TTL of 4 s, written at 10 s; it goes at `at`.
@@ -197,26 +197,26 @@ fn lapsing(at: Index) -> Vec<Applied> {
 
 #[test]
 fn a_key_that_goes_before_its_time_is_seen_and_a_refresh_moves_that() {
-    let judged = |at, signs: &[Sign]| {
+    let checked = |at, signs: &[KeyRefresh]| {
         let written = [brief(10, Some("v"), Told::Done)];
-        ids(&Seen { signs: [&written, signs].concat(), applied: lapsing(at), end: at * SECOND, ..Seen::default() })
+        ids(&LockObservations { signs: [&written, signs].concat(), applied: lapsing(at), end: at * SECOND, ..LockObservations::default() })
     };
-    assert_eq!(judged(14, &[]), [""; 0]);
-    assert_eq!(judged(13, &[]), ["L7-key-never-early"]);
-    assert_eq!(judged(14, &[brief(12, None, Told::Unknown)]), [""; 0], "nobody knows of a refresh that was not answered");
-    assert_eq!(judged(14, &[brief(12, None, Told::Done)]), ["L7-key-never-early"]);
-    assert_eq!(judged(16, &[brief(12, None, Told::Done)]), [""; 0]);
+    assert_eq!(checked(14, &[]), [""; 0]);
+    assert_eq!(checked(13, &[]), ["L7-key-never-early"]);
+    assert_eq!(checked(14, &[brief(12, None, Told::Unknown)]), [""; 0], "nobody knows of a refresh that was not answered");
+    assert_eq!(checked(14, &[brief(12, None, Told::Done)]), ["L7-key-never-early"]);
+    assert_eq!(checked(16, &[brief(12, None, Told::Done)]), [""; 0]);
 }
 
 #[test]
 fn a_key_that_stays_after_its_time_is_seen_unless_there_was_an_election() {
     let signs = vec![brief(10, Some("v"), Told::Done), brief(12, None, Told::Done)];
-    let mut seen = Seen { signs, applied: lapsing(18), end: 18 * SECOND, ..Seen::default() };
-    assert_eq!(judge(&seen), []);
+    let mut seen = LockObservations { signs, applied: lapsing(18), end: 18 * SECOND, ..LockObservations::default() };
+    assert_eq!(check(&seen), []);
     seen.applied = lapsing(19);
     assert_eq!(ids(&seen), ["L7-key-not-late"]);
-    seen.roles = vec![RoleChange { at: 15 * SECOND, server: Who(1), term: 2, last: (1, 10) }];
-    assert_eq!(judge(&seen), []);
+    seen.roles = vec![RoleChange { at: 15 * SECOND, server: HostId(1), term: 2, last: (1, 10) }];
+    assert_eq!(check(&seen), []);
     seen.applied.truncate(1);
     seen.end = 21 * SECOND;
     assert_eq!(ids(&seen), ["L7-key-not-late"]);
@@ -224,27 +224,28 @@ fn a_key_that_stays_after_its_time_is_seen_unless_there_was_an_election() {
 
 #[test]
 fn whoever_has_a_keys_time_begin_anew_is_told_the_truth() {
-    let judged = |sign| ids(&Seen { signs: vec![sign], applied: lapsing(14), end: 20 * SECOND, ..Seen::default() });
-    assert_eq!(judged(brief(9, None, Told::Done)), ["L7-key-refresh"]);
-    assert_eq!(judged(brief(11, None, Told::Done)), [""; 0]);
-    assert_eq!(judged(brief(11, None, Told::Lost)), ["L7-key-refresh"]);
-    assert_eq!(judged(brief(15, None, Told::Done)), ["L7-key-refresh"]);
-    assert_eq!(judged(brief(15, None, Told::Lost)), [""; 0]);
+    let checked =
+        |sign| ids(&LockObservations { signs: vec![sign], applied: lapsing(14), end: 20 * SECOND, ..LockObservations::default() });
+    assert_eq!(checked(brief(9, None, Told::Done)), ["L7-key-refresh"]);
+    assert_eq!(checked(brief(11, None, Told::Done)), [""; 0]);
+    assert_eq!(checked(brief(11, None, Told::Lost)), ["L7-key-refresh"]);
+    assert_eq!(checked(brief(15, None, Told::Done)), ["L7-key-refresh"]);
+    assert_eq!(checked(brief(15, None, Told::Lost)), [""; 0]);
 }
 
 #[test]
 fn a_session_that_is_renewed_after_its_end_is_seen() {
     let mut seen = seen(expiring(18));
-    seen.renewals = vec![Renewal { session: session(1), invoked: 19 * SECOND, over: 19 * SECOND, told: Told::Lost }];
-    assert_eq!(judge(&seen), []);
-    seen.renewals[0].told = Told::Done;
+    seen.renewals = vec![Renewal { session: session(1), invoked: 19 * SECOND, over: 19 * SECOND, outcome: Told::Lost }];
+    assert_eq!(check(&seen), []);
+    seen.renewals[0].outcome = Told::Done;
     assert_eq!(ids(&seen), ["L13-ended-stays-ended"]);
 }
 
 #[test]
 fn a_refresh_that_waited_may_be_that_of_a_key_which_a_late_write_brought_back() {
     let mut seen = seen(lapsing(14));
-    let waited = Sign { over: 16 * SECOND, ..brief(13, None, Told::Done) };
+    let waited = KeyRefresh { over: 16 * SECOND, ..brief(13, None, Told::Done) };
     seen.signs = vec![brief(10, Some("v"), Told::Done), waited];
     assert!(ids(&seen).contains(&"L7-key-never-early"));
     seen.applied.push(Applied { index: 15, at: 15 * SECOND, ..seen.applied[0].clone() });

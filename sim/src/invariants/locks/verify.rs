@@ -1,10 +1,10 @@
 //! L3: `lock/verify` is linearizable: its answer was true at some moment between question and answer.
 
 use super::Replay;
-use super::observed::Seen;
+use super::observed::LockObservations;
 use crate::record::Violation;
 
-pub(super) fn violations(seen: &Seen, replay: &Replay) -> Vec<Violation> {
+pub(super) fn violations(seen: &LockObservations, replay: &Replay) -> Vec<Violation> {
     let mut found = Vec::new();
     for asked in &seen.verified {
         let span = replay.span(&asked.token);
@@ -17,8 +17,9 @@ pub(super) fn violations(seen: &Seen, replay: &Replay) -> Vec<Violation> {
             (false, Some((from, to))) => from > asked.invoked || to <= asked.returned,
         };
         if !possible {
-            let says = format!("{} was said to hold: {}, but it held over {span:?}, asked at {}", asked.token, asked.holds, asked.invoked);
-            found.push(Violation { id: "L3-verify", says, at: asked.returned });
+            let message =
+                format!("{} was said to hold: {}, but it held over {span:?}, asked at {}", asked.token, asked.holds, asked.invoked);
+            found.push(Violation { id: "L3-verify", message, at: asked.returned });
         }
     }
     found

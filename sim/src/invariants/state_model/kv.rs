@@ -1,6 +1,6 @@
 //! What commands make of keys.
 
-use super::{Board, Expected, Row};
+use super::{Expected, Row, StateModel};
 use muster::model::{Index, Key, SessionId};
 use muster::state::timers::Timer;
 use muster::state::{Condition, KvCommand};
@@ -12,7 +12,7 @@ struct Write<'a> {
     flags: u64,
 }
 
-impl Board {
+impl StateModel {
     pub(super) fn kv(&mut self, index: Index, command: &KvCommand) -> Option<Expected> {
         match command {
             KvCommand::Put { key, value, flags, condition } => {

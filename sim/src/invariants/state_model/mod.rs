@@ -34,7 +34,7 @@ pub struct Row {
 
 /// Keys, sessions, and what keeps keys from being locked.
 #[derive(Debug, Clone, Default)]
-pub struct Board {
+pub struct StateModel {
     rows: BTreeMap<Key, Row>,
     sessions: BTreeMap<SessionId, SessionSpec>,
     delayed: BTreeMap<SessionId, BTreeSet<Key>>,
@@ -97,15 +97,15 @@ pub fn entries(applied: &[Applied]) -> BTreeMap<Index, &Applied> {
 
 /// Plays all that was applied; `look` sees each entry, with the state after it and what its client had to be told.
 /// Entries that say what this judge cannot know of are not played if they were refused.
-pub fn play(applied: &[Applied], mut look: impl FnMut(&Applied, &Board, Option<Expected>)) {
-    let mut board = Board::default();
+pub fn replay_log(applied: &[Applied], mut look: impl FnMut(&Applied, &StateModel, Option<Expected>)) {
+    let mut model = StateModel::default();
     for entry in entries(applied).into_values() {
         let refused = matches!(entry.reply, Reply::Refused(_) | Reply::Superseded { .. });
         let expected = match &entry.whole {
-            Some(command) if !refused || is_known(command) => board.play(entry.index, command),
-            Some(_) | None => board.rest(),
+            Some(command) if !refused || is_known(command) => model.apply(entry.index, command),
+            Some(_) | None => model.rest(),
         };
-        look(entry, &board, expected);
+        look(entry, &model, expected);
     }
 }
 
@@ -125,7 +125,7 @@ fn is_known(command: &Command) -> bool {
     }
 }
 
-impl Board {
+impl StateModel {
     /// Everybody who lives.
     pub fn sessions(&self) -> BTreeSet<SessionId> {
         self.sessions.keys().copied().collect()
@@ -142,7 +142,7 @@ impl Board {
     }
 
     /// The keys that the last command changed. Of one that put another state in place it is none: see
-    /// [`Board::replaced`].
+    /// [`StateModel::replaced`].
     pub fn touched(&self) -> &BTreeSet<Key> {
         &self.touched
     }
@@ -176,7 +176,7 @@ impl Board {
     }
 
     /// How the state differs from another, in a sentence.
-    pub fn difference(&self, other: &Board) -> Option<String> {
+    pub fn difference(&self, other: &StateModel) -> Option<String> {
         let keys: BTreeSet<&Key> = self.rows.keys().chain(other.rows.keys()).collect();
         if let Some(key) = keys.into_iter().find(|key| self.rows.get(*key) != other.rows.get(*key)) {
             return Some(format!("{key:?} is {:?} in place of {:?}", other.rows.get(key), self.rows.get(key)));
@@ -191,7 +191,7 @@ impl Board {
     }
 
     /// Plays the command at that place of the log; returns what its client has to be told, where this judge knows.
-    fn play(&mut self, log: Index, command: &Command) -> Option<Expected> {
+    fn apply(&mut self, log: Index, command: &Command) -> Option<Expected> {
         self.rest();
         let index = self.index_of(log);
         match command {

@@ -1,6 +1,6 @@
 //! Another state put in place of this one, in steps.
 
-use super::{Board, Expected, Row};
+use super::{Expected, Row, StateModel};
 use crate::record::trace::digest;
 use muster::model::{Index, Key};
 use muster::state::kv::Entry;
@@ -35,7 +35,7 @@ impl Restores {
     }
 }
 
-impl Board {
+impl StateModel {
     pub(super) fn restore(&mut self, log: Index, command: &RestoreCommand) -> Expected {
         let restores = &mut self.restores;
         match command {
@@ -75,22 +75,22 @@ impl Board {
     fn replace(&mut self, log: Index, restore: u128, bytes: &[u8]) -> Expected {
         let Ok(state) = State::decode(bytes) else { return Expected::Refused };
         let at = self.index_of(log).max(state.last_change() + 1);
-        *self = Board::of(&state);
+        *self = StateModel::of(&state);
         self.restores = Restores { under_way: None, last: restore, ahead: at - log, at };
         self.replaced = Some((at, digest(bytes)));
         Expected::Took(true)
     }
 
     /// The board of a state, such as an archive holds.
-    pub fn of(state: &State) -> Board {
-        let (mut board, everything) = (Board::default(), Key::default());
+    pub fn of(state: &State) -> StateModel {
+        let (mut model, everything) = (StateModel::default(), Key::default());
         for entry in state.kv().below(&everything) {
-            board.rows.insert(entry.key.clone(), row_of(entry));
+            model.rows.insert(entry.key.clone(), row_of(entry));
         }
-        board.delayed = state.sessions().delays().map(|(session, keys)| (session, keys.iter().cloned().collect())).collect();
-        board.sessions = state.sessions().iter().map(|session| (session.id, session.spec.clone())).collect();
-        board.timers = state.timers().rows().iter().map(|(timer, span): (&Timer, _)| (timer.clone(), span.since)).collect();
-        board
+        model.delayed = state.sessions().delays().map(|(session, keys)| (session, keys.iter().cloned().collect())).collect();
+        model.sessions = state.sessions().iter().map(|session| (session.id, session.spec.clone())).collect();
+        model.timers = state.timers().rows().iter().map(|(timer, span): (&Timer, _)| (timer.clone(), span.since)).collect();
+        model
     }
 }
 

@@ -1,13 +1,13 @@
 //! What commands make of sessions, and how these end.
 
-use super::Board;
+use super::StateModel;
 use muster::model::{CatalogStatus, CheckStatus, Index, Key, SessionId};
 use muster::state::CatalogCommand;
 use muster::state::sessions::{Behavior, MAX_LOCK_DELAY, SessionCommand, SessionSpec};
 use muster::state::timers::{Expiry, Timer};
 use std::collections::BTreeSet;
 
-impl Board {
+impl StateModel {
     pub(super) fn session(&mut self, index: Index, command: &SessionCommand) {
         match command {
             SessionCommand::Create { id, spec } => {

@@ -1,6 +1,6 @@
 //! Transactions: all of it, or nothing.
 
-use super::{Board, Expected, Row};
+use super::{Expected, Row, StateModel};
 use muster::model::{Index, Key};
 use muster::state::txn::{TxnOp, TxnRead, TxnReply, TxnRow};
 use muster::state::{KvCommand, Reply};
@@ -8,7 +8,7 @@ use muster::state::{KvCommand, Reply};
 /// What an operation comes to; `None` if this judge does not know.
 type Done = Option<Result<Vec<(Key, Row)>, ()>>;
 
-impl Board {
+impl StateModel {
     pub(super) fn txn(&mut self, index: Index, ops: &[TxnOp]) -> Option<Expected> {
         let before = self.clone();
         let (mut shown, mut known, mut failed) = (Vec::new(), true, false);

@@ -1,10 +1,10 @@
 //! Histories made by hand, among them those of bugs that would lie inside openraft and cannot be planted.
 
-use super::judged;
-use crate::record::fault::{Fault, Struck};
+use super::checked;
+use crate::record::fault::{Fault, InjectedFault};
 use crate::record::observation::{DiskEvent, Granted, OnDisk, RoleChange};
-use crate::record::syntax::Words;
-use crate::record::{Record, Who};
+use crate::record::syntax::PlanSyntax;
+use crate::record::{HostId, Record};
 use muster::model::NodeId;
 use std::collections::BTreeSet;
 
@@ -20,14 +20,14 @@ fn voters(sets: &[&[u8]]) -> Vec<BTreeSet<NodeId>> {
 }
 
 fn on_disk(server: u8, second: u64, what: OnDisk) -> DiskEvent {
-    DiskEvent { at: second * SECOND, server: Who(server), disk: 0, process: 0, file: 1, what }
+    DiskEvent { at: second * SECOND, server: HostId(server), disk: 0, process: 0, file: 1, what }
 }
 
 /// Servers 1 to 3 vote and 4 does not. Entries 5 to 8 are on the disks of `holders` when they are applied.
 fn held_by(holders: &[u8], change: impl FnOnce(&mut Record)) -> Vec<&'static str> {
-    judged(|record| {
+    checked(|record| {
         record.voters.insert(0, voters(&[&[1, 2, 3]]));
-        record.identities = (1..=4).map(|server| ((Who(server), 0), id(server))).collect();
+        record.identities = (1..=4).map(|server| ((HostId(server), 0), id(server))).collect();
         record.disks = (5..=8).flat_map(|n| holders.iter().map(move |server| on_disk(*server, n, OnDisk::Entry(n, n, 1)))).collect();
         change(record);
     })
@@ -54,7 +54,7 @@ fn a_commit_before_the_sync_or_without_the_new_voters_is_wrong() {
 /// entry of term 2 at index 7, wins term 4 with it, and lacks index 8.
 #[test]
 fn a_commit_of_an_older_terms_entry_by_count_is_wrong() {
-    let leads = |server, second, term, last| RoleChange { at: second * SECOND, server: Who(server), term, last };
+    let leads = |server, second, term, last| RoleChange { at: second * SECOND, server: HostId(server), term, last };
     assert_eq!(held_by(&[1, 2], |record| record.roles = vec![leads(1, 8, 3, (1, 8)), leads(3, 9, 4, (2, 7))]), ["R4-leader-completeness"]);
 }
 
@@ -85,7 +85,7 @@ fn a_vote_has_to_be_durable_first_and_together_with_its_term() {
     let voted = |old_term, synced| {
         held_by(&[1, 2], |record| {
             record.disks.extend([on_disk(2, 1, OnDisk::Vote(old_term, id(3))), on_disk(2, synced, OnDisk::Vote(2, id(1)))]);
-            record.votes.push(Granted { at: 2 * SECOND, voter: Who(2), disk: 0, term: 2, candidate: id(1) });
+            record.votes.push(Granted { at: 2 * SECOND, voter: HostId(2), disk: 0, term: 2, candidate: id(1) });
         })
     };
     assert_eq!([voted(1, 2), voted(1, 3), voted(2, 2)], [vec![], vec!["F6-vote-is-durable"], vec!["F6-vote-is-durable"]]);
@@ -97,8 +97,8 @@ fn a_log_ends_with_a_failed_sync_and_a_new_disk_is_a_new_server() {
     assert_eq!(held_by(&[1, 2], |record| record.disks.insert(0, on_disk(1, 1, OnDisk::FailedSync))), ["F7-failed-sync-stops"]);
     let back_as = |server| {
         held_by(&[1, 2], |record| {
-            record.wipes.push((SECOND, Who(3)));
-            record.identities.insert((Who(3), 1), id(server));
+            record.wipes.push((SECOND, HostId(3)));
+            record.identities.insert((HostId(3), 1), id(server));
         })
     };
     assert_eq!((back_as(5), back_as(3)), (vec![], vec!["F8-new-disk-new-server"]));
@@ -107,11 +107,11 @@ fn a_log_ends_with_a_failed_sync_and_a_new_disk_is_a_new_server() {
 #[test]
 fn a_deaf_follower_is_no_reason_for_an_election() {
     let elected_under = |fault| {
-        judged(|record| {
+        checked(|record| {
             let fault = Fault::from_words(fault).unwrap();
-            record.applied.push(crate::record::observation::Applied { server: Who(3), ..record.applied[0].clone() });
-            record.struck = Some(vec![Struck { hosts: fault.hosts(None), fault, from: 20 * SECOND, to: None }]);
-            record.roles = [1, 2].map(|n| RoleChange { at: n * 15 * SECOND, server: Who(n as u8), term: n, last: (1, 8) }).to_vec();
+            record.applied.push(crate::record::observation::Applied { server: HostId(3), ..record.applied[0].clone() });
+            record.injected = Some(vec![InjectedFault { hosts: fault.hosts(None), fault, from: 20 * SECOND, to: None }]);
+            record.roles = [1, 2].map(|n| RoleChange { at: n * 15 * SECOND, server: HostId(n as u8), term: n, last: (1, 8) }).to_vec();
         })
     };
     assert_eq!(["deafen n3", "deafen n1"].map(elected_under), [vec!["R14-leader-stays"], vec![]]);

@@ -2,7 +2,7 @@ use crate::invariants::rows::Rows;
 use muster::model::{NodeId, SessionId};
 
 /// What is wrong when the agent n1 changes rows in this way.
-fn judged(change: fn(&mut Rows)) -> Vec<&'static str> {
+fn checked(change: fn(&mut Rows)) -> Vec<&'static str> {
     let session = SessionId::from_u128(1);
     let before = Rows {
         nodes: [1, 2].map(|n| (format!("n{n}"), Some(NodeId::from_u128(n)))).into(),
@@ -18,10 +18,10 @@ fn judged(change: fn(&mut Rows)) -> Vec<&'static str> {
 
 #[test]
 fn each_rule_of_rows_is_broken_by_its_own_mistake() {
-    assert_eq!(judged(|rows| rows.checks.clear()), [""; 0]);
-    assert_eq!(judged(|rows| drop(rows.services.pop_last())), ["C8-own-rows"]);
-    assert_eq!(judged(|rows| drop(rows.services.pop_first())), ["C9-rows-have-owners"]);
-    assert_eq!(judged(|rows| drop(rows.nodes.pop_last())), ["C9-rows-have-owners"]);
-    assert_eq!(judged(|rows| _ = rows.nodes.insert("n3".into(), Some(NodeId::from_u128(1)))), ["C10-one-name"]);
-    assert_eq!(judged(|rows| rows.sessions.clear()), ["L12-holder-exists"]);
+    assert_eq!(checked(|rows| rows.checks.clear()), [""; 0]);
+    assert_eq!(checked(|rows| drop(rows.services.pop_last())), ["C8-own-rows"]);
+    assert_eq!(checked(|rows| drop(rows.services.pop_first())), ["C9-rows-have-owners"]);
+    assert_eq!(checked(|rows| drop(rows.nodes.pop_last())), ["C9-rows-have-owners"]);
+    assert_eq!(checked(|rows| _ = rows.nodes.insert("n3".into(), Some(NodeId::from_u128(1)))), ["C10-one-name"]);
+    assert_eq!(checked(|rows| rows.sessions.clear()), ["L12-holder-exists"]);
 }

@@ -5,8 +5,8 @@ mod table;
 pub use table::ALL;
 use table::HARMLESS;
 
-use crate::plan::fault_kind::Kind;
-use crate::plan::overrides::Slant;
+use crate::plan::fault_kind::FaultKind;
+use crate::plan::overrides::ScenarioOverrides;
 use crate::record::Violation;
 
 /// A planted fault.
@@ -21,7 +21,7 @@ pub struct Planted {
     /// The scenario that gives it an occasion.
     pub scenario: &'static str,
     /// What makes such occasions more likely.
-    pub slant: Option<Slant>,
+    pub overrides: Option<ScenarioOverrides>,
     /// Promises of which at least one is seen broken in a run that is caught.
     pub caught_by: &'static [&'static str],
     /// Within so many seeds, from 0, a run has to notice it. Zero: drawn plans give it an occasion too seldom, and only
@@ -30,7 +30,7 @@ pub struct Planted {
 }
 
 const fn planted(name: &'static str, scenario: &'static str, caught_by: &'static [&'static str], seeds: u64) -> Planted {
-    Planted { name, switch: name, about: "", scenario, slant: None, caught_by, seeds }
+    Planted { name, switch: name, about: "", scenario, overrides: None, caught_by, seeds }
 }
 
 impl Planted {
@@ -38,12 +38,12 @@ impl Planted {
         Planted { about, ..self }
     }
 
-    const fn slanted(self, slant: Slant) -> Planted {
-        Planted { slant: Some(slant), ..self }
+    const fn with_overrides(self, overrides: ScenarioOverrides) -> Planted {
+        Planted { overrides: Some(overrides), ..self }
     }
 
-    const fn only(self, kinds: &'static [Kind]) -> Planted {
-        self.slanted(Slant::only(kinds))
+    const fn only(self, kinds: &'static [FaultKind]) -> Planted {
+        self.with_overrides(ScenarioOverrides::only(kinds))
     }
 
     const fn by_switch(self, switch: &'static str) -> Planted {

@@ -1,10 +1,10 @@
 //! The planted faults. Search `src/` for a name to see where it acts; those of disks, clocks and clients act in `sim/`.
 
 use super::{Planted, planted};
-use crate::plan::fault_kind::Kind::{
+use crate::plan::fault_kind::FaultKind::{
     Clock, Clog, DiskErrors, DiskFull, Freeze, PowerLoss, ProcessCrash, Protocol, Rename, Reset, Transfer,
 };
-use crate::plan::overrides::{Logs, Slant};
+use crate::plan::overrides::{Logs, ScenarioOverrides};
 
 /// All of them: name, scenario, the invariants that must notice, and within how many seeds.
 pub const ALL: &[Planted] = &[
@@ -54,7 +54,7 @@ pub const ALL: &[Planted] = &[
         .about("a vote is granted before it is synced"),
     planted("vote-in-two-writes", "chaos", &["F6-vote-is-durable"], 20)
         .about("the term is written first and the candidate afterwards"),
-    planted("snapshot-without-lock-delays", "locks", &["R11-snapshot-is-the-log"], 50).slanted(Slant { logs: Logs::Short, ..Slant::only(&[ProcessCrash]) })
+    planted("snapshot-without-lock-delays", "locks", &["R11-snapshot-is-the-log"], 50).with_overrides(ScenarioOverrides { logs: Logs::Short, ..ScenarioOverrides::only(&[ProcessCrash]) })
         .about("snapshots leave lock-delays out"),
     planted("unordered-apply", "changes", &["R5-state-machine-safety"], 20)
         .about("servers apply a deletion of many keys in different orders, as a hash map would have it"),
@@ -76,7 +76,7 @@ pub const ALL: &[Planted] = &[
         .about("a new leader starts no timers for the sessions that it finds"),
     planted("early-ttl", "locks", &["L4-never-early"], 20)
         .about("a session expires after nine tenths of its time"),
-    planted("expiry-gives-up", "locks", &["L4-not-late"], 100).slanted(Slant { servers: Some(1), ..Slant::only(&[DiskFull]) })
+    planted("expiry-gives-up", "locks", &["L4-not-late"], 100).with_overrides(ScenarioOverrides { servers: Some(1), ..ScenarioOverrides::only(&[DiskFull]) })
         .about("a leader gives up on ending a session after six refusals"),
     planted("lock-outlives-session", "locks", &["L12-holder-exists"], 20)
         .about("a session ends, and its keys stay locked"),

@@ -7,16 +7,16 @@
 
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
-use crate::harness::real_agent::WholeAgent;
+use crate::harness::real_agent::RealAgent;
 use crate::harness::recovery::Inspected;
-use crate::harness::script::{cut, mend, plan, until};
+use crate::harness::script::{cut, heal, plan, until};
 use crate::invariants::catalog::history::History;
-use crate::invariants::catalog::observed::Written;
-use crate::invariants::catalog::reference::{Catalog, Home};
+use crate::invariants::catalog::observed::CatalogWrite;
+use crate::invariants::catalog::reference::{Catalog, CatalogNode};
 use crate::plan::Plan;
 use crate::record::fault::Crash;
 use crate::record::observation::Liveness;
-use crate::record::{Violation, Who};
+use crate::record::{HostId, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use muster::model::CheckStatus;
@@ -35,27 +35,27 @@ const HEALING: Duration = Duration::from_secs(40);
 
 /// Brings the case about a few times. Rounds in which something does not come about in time are not played.
 pub async fn comeback() -> Findings {
-    let plan = plan(&[Who(1), Who(2), Who(3)], &[Who(11), Who(12), Who(13)], &[]);
-    let cluster = Cluster::<WholeAgent>::start(&plan);
+    let plan = plan(&[HostId(1), HostId(2), HostId(3)], &[HostId(11), HostId(12), HostId(13)], &[]);
+    let cluster = Cluster::<RealAgent>::start(&plan);
     let mut elected = 0;
     // From when to when, and whose death is real.
-    let mut watched: Vec<(u64, u64, Who)> = Vec::new();
+    let mut watched: Vec<(u64, u64, HostId)> = Vec::new();
     for _ in 0..ROUNDS {
         if !until(TIMEOUT, || everyone_alive(&cluster, &plan)).await {
             break;
         }
         let Some(leader) = cluster.leader() else { break };
-        let others: Vec<Who> = plan.servers.iter().copied().filter(|who| *who != leader).collect();
+        let others: Vec<HostId> = plan.servers.iter().copied().filter(|host| *host != leader).collect();
         let [lost, third] = others[..] else { break };
         cut(lost, &plan.agents());
         let alone = until(TIMEOUT, || sees_nobody(&cluster, &plan, lost)).await;
-        mend(lost, &[leader]);
+        heal(lost, &[leader]);
         let level = alone && until(TIMEOUT, || caught_up(&cluster, leader, lost)).await;
         let from = now();
         cluster.nodes.crash(leader, Crash::Process);
-        mend(lost, &[third]);
+        heal(lost, &[third]);
         KernelWait::after(WATCHED).await;
-        mend(lost, &plan.clients);
+        heal(lost, &plan.clients);
         if !level {
             break;
         }
@@ -65,45 +65,45 @@ pub async fn comeback() -> Findings {
         KernelWait::after(HEALING).await;
     }
     let record = world::with(|w| w.seen.take());
-    let applied: Vec<Written> = record.applied.iter().map(|applied| applied.to_catalog()).collect();
+    let applied: Vec<CatalogWrite> = record.applied.iter().map(|applied| applied.to_catalog()).collect();
     let violations = hidden(&History::of(&applied), &watched);
     let counts = BTreeMap::from([("rounds", watched.len() as u64), ("came-back-to-lead", elected)]);
     Findings { violations, counts }
 }
 
-fn everyone_alive(cluster: &Cluster<WholeAgent>, plan: &Plan) -> bool {
-    let alive = |agent: &WholeAgent| agent.view().values().filter(|liveness| **liveness == Liveness::Alive).count();
+fn everyone_alive(cluster: &Cluster<RealAgent>, plan: &Plan) -> bool {
+    let alive = |agent: &RealAgent| agent.view().values().filter(|liveness| **liveness == Liveness::Alive).count();
     let agents = cluster.agents();
     let all = plan.agents().len();
     agents.len() == all && agents.values().all(|agent| alive(agent) == all) && cluster.leader().is_some()
 }
 
 /// Whether it has found everybody else dead.
-fn sees_nobody(cluster: &Cluster<WholeAgent>, plan: &Plan, lost: Who) -> bool {
+fn sees_nobody(cluster: &Cluster<RealAgent>, plan: &Plan, lost: HostId) -> bool {
     let Some(agent) = cluster.agent(lost) else { return false };
     let view = agent.view();
-    plan.agents().iter().filter(|who| **who != lost).all(|who| view.get(who) == Some(&Liveness::Failed))
+    plan.agents().iter().filter(|host| **host != lost).all(|host| view.get(host) == Some(&Liveness::Failed))
 }
 
-fn caught_up(cluster: &Cluster<WholeAgent>, leader: Who, lost: Who) -> bool {
-    let applied = |who| Some(cluster.agent(who)?.standing()?.applied);
+fn caught_up(cluster: &Cluster<RealAgent>, leader: HostId, lost: HostId) -> bool {
+    let applied = |host| Some(cluster.agent(host)?.raft_status()?.applied);
     applied(leader).is_some() && applied(leader) == applied(lost)
 }
 
 /// Members that turned critical while they were alive.
-fn hidden(history: &History, watched: &[(u64, u64, Who)]) -> Vec<Violation> {
-    let status = |home: &Home| home.checks.get(SERF_HEALTH).map(|check| check.status.clone());
+fn hidden(history: &History, watched: &[(u64, u64, HostId)]) -> Vec<Violation> {
+    let status = |catalog_node: &CatalogNode| catalog_node.checks.get(SERF_HEALTH).map(|check| check.status.clone());
     let mut found = Vec::new();
     let mut before: Option<&Catalog> = None;
     for (index, catalog) in history.states() {
         let earlier = before.replace(catalog);
         let at = history.first_applied(index).unwrap_or(0);
         let Some((_, _, dead)) = watched.iter().find(|(from, to, _)| (*from..*to).contains(&at)) else { continue };
-        for (name, home) in catalog.homes.iter().filter(|(name, _)| **name != dead.to_string()) {
-            let was = earlier.and_then(|catalog| status(catalog.homes.get(name)?));
+        for (name, catalog_node) in catalog.nodes.iter().filter(|(name, _)| **name != dead.to_string()) {
+            let was = earlier.and_then(|catalog| status(catalog.nodes.get(name)?));
             // One that was found dead while it was cut off itself is not hidden now.
-            if status(home).is_some_and(|now| now == CheckStatus::Critical) && was.is_some_and(|was| was.is_passing()) {
-                found.push(Violation { id: "C2-living-stays", says: format!("{name} lives and is hidden at index {index}"), at });
+            if status(catalog_node).is_some_and(|now| now == CheckStatus::Critical) && was.is_some_and(|was| was.is_passing()) {
+                found.push(Violation { id: "C2-living-stays", message: format!("{name} lives and is hidden at index {index}"), at });
             }
         }
     }

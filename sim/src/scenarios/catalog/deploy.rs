@@ -2,10 +2,10 @@
 //! it is acknowledged; and one that writes to the catalog past the agents.
 
 use super::plan::{CatalogPlan, Meddling, SERVICES};
-use super::recorder::Book;
+use super::recorder::CatalogRecorder;
 use super::sidecar::port;
 use crate::harness::workload::Connection;
-use crate::invariants::catalog::observed::{Deed, Instance};
+use crate::invariants::catalog::observed::{Instance, InstanceOp};
 use crate::plan::catalog::Probe;
 use crate::world::runtime::Sim;
 use bytes::Bytes;
@@ -18,55 +18,55 @@ use std::time::Duration;
 /// How long an answer is waited for: a registration waits for a leader for 7 s.
 const TIMEOUT: Duration = Duration::from_secs(12);
 /// Pause before an order is given again.
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long after the end of work an order is still tried.
 const OVERTIME: Duration = Duration::from_secs(20);
 
 /// Sleeps until the run has lasted so long.
-pub async fn until(book: &Book, at: Duration) {
-    while let Some(left) = at.checked_sub(book.passed()).filter(|left| !left.is_zero()) {
+pub async fn until(recorder: &CatalogRecorder, at: Duration) {
+    while let Some(left) = at.checked_sub(recorder.passed()).filter(|left| !left.is_zero()) {
         sleep::<Sim>(left).await;
     }
 }
 
 /// Gives all orders of one instance.
-pub async fn deploy(number: usize, plan: Arc<CatalogPlan>, book: Book) {
+pub async fn deploy(number: usize, plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
     let instance = &plan.instances[number];
     let mut connection = Connection::new(instance.agent);
     for order in &plan.orders[number] {
-        until(&book, order.at).await;
+        until(&recorder, order.at).await;
         let (path, body) = request(number, instance, order.what);
-        let written = book.order(number, order.what);
+        let written = recorder.order(number, order.what);
         loop {
-            if book.passed() > plan.until + OVERTIME {
+            if recorder.passed() > plan.until + OVERTIME {
                 return;
             }
             if let Ok(reply) = connection.ask(Method::PUT, &path, body.clone(), TIMEOUT).await {
                 match reply.status {
                     200 => break,
                     // An attempt that was not answered had its effect.
-                    404 if order.what == Deed::Deregister => break,
-                    400 | 405 => return book.malformed(refusal(instance, order.what, &reply.body)),
+                    404 if order.what == InstanceOp::Deregister => break,
+                    400 | 405 => return recorder.malformed(refusal(instance, order.what, &reply.body)),
                     _ => {}
                 }
             }
-            sleep::<Sim>(AGAIN).await;
+            sleep::<Sim>(RETRY_DELAY).await;
         }
-        book.order_done(written);
+        recorder.order_done(written);
     }
 }
 
-fn refusal(instance: &Instance, deed: Deed, body: &[u8]) -> String {
-    format!("{deed:?} of {} on {} was refused: {}", instance.id, instance.agent, body.escape_ascii())
+fn refusal(instance: &Instance, action: InstanceOp, body: &[u8]) -> String {
+    format!("{action:?} of {} on {} was refused: {}", instance.id, instance.agent, body.escape_ascii())
 }
 
-fn request(number: usize, instance: &Instance, deed: Deed) -> (String, Bytes) {
+fn request(number: usize, instance: &Instance, action: InstanceOp) -> (String, Bytes) {
     let id = &instance.id;
-    match deed {
-        Deed::Register(tags) => ("/v1/agent/service/register".to_owned(), registration(number, instance, tags)),
-        Deed::Deregister => (format!("/v1/agent/service/deregister/{id}"), Bytes::new()),
-        Deed::MaintenanceOn => (format!("/v1/agent/service/maintenance/{id}?enable=true&reason=planned"), Bytes::new()),
-        Deed::MaintenanceOff => (format!("/v1/agent/service/maintenance/{id}?enable=false"), Bytes::new()),
+    match action {
+        InstanceOp::Register(tags) => ("/v1/agent/service/register".to_owned(), registration(number, instance, tags)),
+        InstanceOp::Deregister => (format!("/v1/agent/service/deregister/{id}"), Bytes::new()),
+        InstanceOp::MaintenanceOn => (format!("/v1/agent/service/maintenance/{id}?enable=true&reason=planned"), Bytes::new()),
+        InstanceOp::MaintenanceOff => (format!("/v1/agent/service/maintenance/{id}?enable=false"), Bytes::new()),
     }
 }
 
@@ -91,13 +91,13 @@ pub fn registration(number: usize, instance: &Instance, tags: u32) -> Bytes {
 }
 
 /// Writes to the catalog past the agents; what came of it shows in the log.
-pub async fn meddle(plan: Arc<CatalogPlan>, book: Book) {
+pub async fn meddle(plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
     for meddling in &plan.meddlings {
-        until(&book, meddling.at).await;
+        until(&recorder, meddling.at).await;
         let mut connection = Connection::new(meddling.what.0);
         let (path, body) = match meddling.what.1 {
             Meddling::Wipe(number) => {
-                book.wipe(number);
+                recorder.wipe(number);
                 let instance = &plan.instances[number];
                 ("/v1/catalog/deregister", json!({"Node": instance.agent.to_string(), "ServiceID": &*instance.id}))
             }
@@ -107,7 +107,7 @@ pub async fn meddle(plan: Arc<CatalogPlan>, book: Book) {
         if let Ok(reply) = connection.ask(Method::PUT, path, body.to_string().into(), TIMEOUT).await
             && (400..500).contains(&reply.status)
         {
-            book.malformed(format!("{path} {body} was refused: {} {}", reply.status, reply.body.escape_ascii()));
+            recorder.malformed(format!("{path} {body} was refused: {} {}", reply.status, reply.body.escape_ascii()));
         }
     }
 }

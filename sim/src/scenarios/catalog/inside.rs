@@ -1,10 +1,10 @@
 //! Looking into the agents: how their checks stand, as they themselves see it.
 
-use super::recorder::{Book, now};
+use super::recorder::{CatalogRecorder, now};
 use crate::harness::cluster::Cluster;
-use crate::harness::real_agent::WholeAgent;
-use crate::invariants::catalog::observed::Inside;
-use crate::record::Who;
+use crate::harness::real_agent::RealAgent;
+use crate::invariants::catalog::observed::CheckTransition;
+use crate::record::HostId;
 use crate::world;
 use crate::world::runtime::KernelWait;
 use muster::agent::http::Backend;
@@ -14,33 +14,33 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Time between looks.
-pub const GLANCE: Duration = Duration::from_millis(20);
+pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Looks into all agents for as long as the world lasts.
-pub async fn follow(cluster: Arc<Cluster<WholeAgent>>, book: Book) {
-    let mut last: BTreeMap<(Who, u64), Arc<LocalView>> = BTreeMap::new();
+pub async fn follow(cluster: Arc<Cluster<RealAgent>>, recorder: CatalogRecorder) {
+    let mut last: BTreeMap<(HostId, u64), Arc<LocalView>> = BTreeMap::new();
     loop {
-        for (who, agent) in cluster.agents() {
-            let process = world::with(|w| w.host(who).process);
+        for (host, agent) in cluster.agents() {
+            let process = world::with(|w| w.host(host).process);
             let view = agent.0.local();
-            let before = last.entry((who, process)).or_default();
+            let before = last.entry((host, process)).or_default();
             if !Arc::ptr_eq(before, &view) {
-                note(&book, (who, process), before, &view);
+                note(&recorder, (host, process), before, &view);
                 *before = view;
             }
         }
-        KernelWait::after(GLANCE).await;
+        KernelWait::after(SAMPLE_INTERVAL).await;
     }
 }
 
-fn note(book: &Book, (agent, process): (Who, u64), before: &LocalView, view: &LocalView) {
-    let inside = |check: &Arc<str>, status| Inside { at: now(), agent, process, check: check.clone(), status };
+fn note(recorder: &CatalogRecorder, (agent, process): (HostId, u64), before: &LocalView, view: &LocalView) {
+    let inside = |check: &Arc<str>, status| CheckTransition { at: now(), agent, process, check: check.clone(), status };
     for (id, check) in &view.checks {
         if before.checks.get(id).is_none_or(|was| was.status != check.status) {
-            book.inside(inside(id, Some(check.status)));
+            recorder.inside(inside(id, Some(check.status)));
         }
     }
     for id in before.checks.keys().filter(|id| !view.checks.contains_key(*id)) {
-        book.inside(inside(id, None));
+        recorder.inside(inside(id, None));
     }
 }

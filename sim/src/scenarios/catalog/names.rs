@@ -1,11 +1,11 @@
 //! Programs that find instances by DNS.
 
 use super::plan::{CatalogPlan, SERVICES};
-use super::recorder::{Book, now};
-use crate::harness::dns::{DNS, Named, Over, ask};
-use crate::invariants::catalog::observed::Naming;
-use crate::record::Who;
-use crate::record::prng::Draws;
+use super::recorder::{CatalogRecorder, now};
+use crate::harness::dns::{DNS, DnsTransport, SrvResponse, ask};
+use crate::invariants::catalog::observed::ObservedLookup;
+use crate::record::HostId;
+use crate::record::prng::Prng;
 use crate::world::runtime::Sim;
 use muster::runtime::sleep;
 use std::net::SocketAddr;
@@ -19,34 +19,34 @@ const SERVFAIL: u8 = 2;
 const NXDOMAIN: u8 = 3;
 
 /// The life of resolver `number`, which always asks the agent `asked`.
-pub async fn resolve(number: u32, asked: Who, plan: Arc<CatalogPlan>, book: Book) {
-    let mut draws = Draws::new(plan.base.seed, "resolver", u64::from(number));
-    sleep::<Sim>(Duration::from_millis(draws.within(100..4_000))).await;
-    while book.passed() < plan.until {
-        let service = *draws.pick(&SERVICES);
-        let over = if draws.chance(300_000) { Over::Tcp } else { Over::Udp };
-        look(asked, service, over, &mut draws, &book).await;
-        sleep::<Sim>(Duration::from_millis(draws.within(300..1_500))).await;
+pub async fn resolve(number: u32, asked: HostId, plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
+    let mut rng = Prng::new(plan.base.seed, "resolver", u64::from(number));
+    sleep::<Sim>(Duration::from_millis(rng.within(100..4_000))).await;
+    while recorder.passed() < plan.until {
+        let service = *rng.pick(&SERVICES);
+        let over = if rng.chance(300_000) { DnsTransport::Tcp } else { DnsTransport::Udp };
+        observed_read(asked, service, over, &mut rng, &recorder).await;
+        sleep::<Sim>(Duration::from_millis(rng.within(300..1_500))).await;
     }
 }
 
-async fn look(asked: Who, service: &str, over: Over, draws: &mut Draws, book: &Book) {
+async fn observed_read(asked: HostId, service: &str, over: DnsTransport, rng: &mut Prng, recorder: &CatalogRecorder) {
     let name = format!("{service}.service.consul");
     let invoked = now();
-    let found = match ask(SocketAddr::new(asked.ip(), DNS), &name, over, draws, TIMEOUT).await {
+    let found = match ask(SocketAddr::new(asked.ip(), DNS), &name, over, rng, TIMEOUT).await {
         Ok(Some(named)) => targets(&named),
         Ok(None) => return,
-        Err(says) => Err(says),
+        Err(message) => Err(message),
     };
     match found {
-        Ok(Some(lines)) => book.naming(Naming { asked, service: service.into(), invoked, returned: now(), lines }),
+        Ok(Some(lines)) => recorder.lookup(ObservedLookup { asked, service: service.into(), invoked, returned: now(), lines }),
         Ok(None) => {}
-        Err(says) => book.malformed(format!("{asked} {name} {over:?}: {says}")),
+        Err(message) => recorder.malformed(format!("{asked} {name} {over:?}: {message}")),
     }
 }
 
 /// `node:port` of each record; `None` if the agent could not tell.
-fn targets(named: &Named) -> Result<Option<Vec<String>>, String> {
+fn targets(named: &SrvResponse) -> Result<Option<Vec<String>>, String> {
     match (named.rcode, named.truncated, named.targets.is_empty()) {
         (SERVFAIL, false, true) => Ok(None),
         (NXDOMAIN, false, true) => Ok(Some(Vec::new())),

@@ -1,9 +1,9 @@
 //! A plan, sorted as the programs of the catalog need it.
 
-use crate::invariants::catalog::observed::{Deed, Instance};
-use crate::plan::catalog::{Manner, Probe, Staleness, Subject};
+use crate::invariants::catalog::observed::{Instance, InstanceOp};
+use crate::plan::catalog::{EndpointBehavior, Probe, Staleness, Subject};
 use crate::plan::{Job, Op, Plan, Program, Step};
-use crate::record::Who;
+use crate::record::HostId;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub struct Timed<T> {
 
 /// A service says nothing of itself for a while.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Silence {
+pub struct SilentSpan {
     /// When it falls silent.
     pub from: Duration,
     /// When it speaks again.
@@ -36,9 +36,9 @@ pub struct Watcher {
     /// The number of its program.
     pub number: u32,
     /// Its machine.
-    pub machine: Who,
+    pub machine: HostId,
     /// The agent it asks, always.
-    pub asked: Who,
+    pub asked: HostId,
     /// What it asks.
     pub subject: Subject,
     /// How old the answers may be that it asks for.
@@ -66,19 +66,19 @@ pub struct CatalogPlan {
     /// All instances that are ever registered on agents.
     pub instances: Vec<Instance>,
     /// Where the program runs that gives the orders, by instance.
-    pub machines: Vec<Who>,
+    pub machines: Vec<HostId>,
     /// How their endpoints answer from when on, by instance.
-    pub turns: Vec<Timed<(usize, Manner)>>,
+    pub behavior_changes: Vec<Timed<(usize, EndpointBehavior)>>,
     /// When services with a TTL are silent, by instance.
-    pub silences: Vec<Vec<Silence>>,
+    pub silences: Vec<Vec<SilentSpan>>,
     /// What is ordered, by instance, each list in the order of time.
-    pub orders: Vec<Vec<Timed<Deed>>>,
+    pub orders: Vec<Vec<Timed<InstanceOp>>>,
     /// What is done past the agents, and through which one.
-    pub meddlings: Vec<Timed<(Who, Meddling)>>,
+    pub meddlings: Vec<Timed<(HostId, Meddling)>>,
     /// Who looks on.
     pub watchers: Vec<Watcher>,
     /// Who finds instances by DNS: a program, its machine, and the agent it asks, always.
-    pub resolvers: Vec<(u32, Who, Who)>,
+    pub resolvers: Vec<(u32, HostId, HostId)>,
     /// When work ends.
     pub until: Duration,
 }
@@ -86,10 +86,20 @@ pub struct CatalogPlan {
 impl CatalogPlan {
     /// Sorts the programs of `base`.
     pub fn of(base: &Arc<Plan>) -> CatalogPlan {
-        let (instances, machines, turns, silences, orders, meddlings, watchers, resolvers) = Default::default();
-        let until = base.storm + super::STORM.afterwards;
-        let mut plan =
-            CatalogPlan { base: base.clone(), instances, machines, turns, silences, orders, meddlings, watchers, resolvers, until };
+        let (instances, machines, behavior_changes, silences, orders, meddlings, watchers, resolvers) = Default::default();
+        let until = base.storm + super::PROFILE.afterwards;
+        let mut plan = CatalogPlan {
+            base: base.clone(),
+            instances,
+            machines,
+            behavior_changes,
+            silences,
+            orders,
+            meddlings,
+            watchers,
+            resolvers,
+            until,
+        };
         for Program { number, machine, job, steps } in base.programs.iter().cloned() {
             match job {
                 Job::Instance(id, service, agent, probe) => {
@@ -106,7 +116,7 @@ impl CatalogPlan {
             }
             steps.into_iter().for_each(|step| plan.add(step));
         }
-        plan.turns.sort_by_key(|turn| turn.at);
+        plan.behavior_changes.sort_by_key(|turn| turn.at);
         plan.meddlings.sort_by_key(|meddling| meddling.at);
         plan
     }
@@ -117,21 +127,21 @@ impl CatalogPlan {
         let mut order = |what| self.orders[number].push(Timed { at, what });
         let mut meddle = |what| self.meddlings.push(Timed { at, what: (agent, what) });
         match op {
-            Op::Register(tag) => order(Deed::Register(tag)),
-            Op::Deregister => order(Deed::Deregister),
-            Op::MaintenanceOn => order(Deed::MaintenanceOn),
-            Op::MaintenanceOff => order(Deed::MaintenanceOff),
+            Op::Register(tag) => order(InstanceOp::Register(tag)),
+            Op::Deregister => order(InstanceOp::Deregister),
+            Op::MaintenanceOn => order(InstanceOp::MaintenanceOn),
+            Op::MaintenanceOff => order(InstanceOp::MaintenanceOff),
             Op::RemoveFromCatalog => meddle(Meddling::Wipe(number)),
             Op::ExternalPassing(node) => meddle(Meddling::External(node, true)),
             Op::ExternalCritical(node) => meddle(Meddling::External(node, false)),
             Op::ExternalGone(node) => meddle(Meddling::Gone(node)),
-            Op::Fail(manner, lasts) => {
+            Op::Fail(behavior, lasts) => {
                 let end = (at + lasts).min(self.until);
                 match self.instances[number].probe {
-                    Probe::Ttl(_) => self.silences[number].push(Silence { from: at, to: end }),
-                    Probe::Http { .. } => {
-                        self.turns.extend([Timed { at, what: (number, manner) }, Timed { at: end, what: (number, Manner::Well) }])
-                    }
+                    Probe::Ttl(_) => self.silences[number].push(SilentSpan { from: at, to: end }),
+                    Probe::Http { .. } => self
+                        .behavior_changes
+                        .extend([Timed { at, what: (number, behavior) }, Timed { at: end, what: (number, EndpointBehavior::Well) }]),
                 }
             }
             _ => unreachable!("plans are checked for the operations of their programs"),

@@ -3,111 +3,117 @@
 use super::plan::CatalogPlan;
 use crate::checker::Nanos;
 use crate::harness::recorder;
-use crate::invariants::catalog::observed::{Deed, Heartbeat, Inside, Look, Naming, Order, Seen, Told, Turn, Wipe};
-use crate::plan::catalog::Manner;
+use crate::invariants::catalog::observed::{
+    BehaviorChange, CatalogObservations, CheckTransition, Heartbeat, InstanceOp, InstanceRequest, ObservedLookup, ObservedRead, Told, Wipe,
+};
+use crate::plan::catalog::EndpointBehavior;
 use crate::record::observation::Malformed;
-use crate::world::say;
+use crate::world::trace_line;
 use muster::model::CheckStatus;
 
 pub use crate::world::now;
 
 /// The book of a run of the catalog.
-pub type Book = recorder::Book<Pages>;
+pub type CatalogRecorder = recorder::Recorder<CatalogRecording>;
 
 /// What is in it.
 #[derive(Debug)]
-pub struct Pages {
-    seen: Seen,
+pub struct CatalogRecording {
+    seen: CatalogObservations,
     /// How each instance's endpoint answers now.
-    manners: Vec<Manner>,
+    behaviors: Vec<EndpointBehavior>,
 }
 
-impl Book {
+impl CatalogRecorder {
     /// A book for the run of `plan`, which starts now.
-    pub fn new(plan: &CatalogPlan) -> Book {
-        let seen = Seen { servers: plan.base.servers.iter().copied().collect(), instances: plan.instances.clone(), ..Seen::default() };
-        Book::begin(Pages { seen, manners: vec![Manner::Well; plan.instances.len()] })
+    pub fn new(plan: &CatalogPlan) -> CatalogRecorder {
+        let seen = CatalogObservations {
+            servers: plan.base.servers.iter().copied().collect(),
+            instances: plan.instances.clone(),
+            ..CatalogObservations::default()
+        };
+        CatalogRecorder::begin(CatalogRecording { seen, behaviors: vec![EndpointBehavior::Well; plan.instances.len()] })
     }
 
     /// Everything so far.
-    pub fn take(&self) -> Seen {
+    pub fn take(&self) -> CatalogObservations {
         std::mem::take(&mut self.lock().seen)
     }
 
     /// Looks at everything so far.
-    pub fn with<T>(&self, f: impl FnOnce(&Seen) -> T) -> T {
+    pub fn with<T>(&self, f: impl FnOnce(&CatalogObservations) -> T) -> T {
         f(&self.lock().seen)
     }
 
     /// How an instance's endpoint answers now.
-    pub fn manner(&self, instance: usize) -> Manner {
-        self.lock().manners[instance]
+    pub fn behavior(&self, instance: usize) -> EndpointBehavior {
+        self.lock().behaviors[instance]
     }
 
     /// Lets an endpoint answer otherwise from now on.
-    pub fn turn(&self, instance: usize, manner: Manner) {
-        let mut pages = self.lock();
-        pages.manners[instance] = manner;
-        pages.seen.turns.push(Turn { at: now(), instance, manner });
+    pub fn turn(&self, instance: usize, behavior: EndpointBehavior) {
+        let mut recording = self.lock();
+        recording.behaviors[instance] = behavior;
+        recording.seen.behavior_changes.push(BehaviorChange { at: now(), instance, behavior });
     }
 
     /// News is sent; its sender gives up at `over`. Says where it is written.
     pub fn heartbeat(&self, instance: usize, status: CheckStatus, over: Nanos) -> usize {
-        let mut pages = self.lock();
-        pages.seen.heartbeats.push(Heartbeat { instance, invoked: now(), over, status, told: Told::Unknown });
-        pages.seen.heartbeats.len() - 1
+        let mut recording = self.lock();
+        recording.seen.heartbeats.push(Heartbeat { instance, invoked: now(), over, status, outcome: Told::Unknown });
+        recording.seen.heartbeats.len() - 1
     }
 
     /// News was answered.
-    pub fn heartbeat_told(&self, number: usize, told: Told) {
-        let mut pages = self.lock();
-        let heartbeat = &mut pages.seen.heartbeats[number];
-        (heartbeat.told, heartbeat.over) = (told, if told == Told::Unknown { heartbeat.over } else { now() });
+    pub fn heartbeat_finished(&self, number: usize, outcome: Told) {
+        let mut recording = self.lock();
+        let heartbeat = &mut recording.seen.heartbeats[number];
+        (heartbeat.outcome, heartbeat.over) = (outcome, if outcome == Told::Unknown { heartbeat.over } else { now() });
     }
 
     /// Something is ordered. Says where it is written.
-    pub fn order(&self, instance: usize, deed: Deed) -> usize {
-        let mut pages = self.lock();
-        say(format_args!("order {deed:?} of {:?}", pages.seen.instances[instance]));
-        pages.seen.orders.push(Order { instance, deed, invoked: now(), done: None });
-        pages.seen.orders.len() - 1
+    pub fn order(&self, instance: usize, action: InstanceOp) -> usize {
+        let mut recording = self.lock();
+        trace_line(format_args!("order {action:?} of {:?}", recording.seen.instances[instance]));
+        recording.seen.orders.push(InstanceRequest { instance, action, invoked: now(), done: None });
+        recording.seen.orders.len() - 1
     }
 
     /// An order was acknowledged.
     pub fn order_done(&self, number: usize) {
-        let mut pages = self.lock();
-        pages.seen.orders[number].done = Some(now());
-        let Order { instance, deed, .. } = pages.seen.orders[number];
-        say(format_args!("done {deed:?} of {:?}", pages.seen.instances[instance]));
+        let mut recording = self.lock();
+        recording.seen.orders[number].done = Some(now());
+        let InstanceRequest { instance, action, .. } = recording.seen.orders[number];
+        trace_line(format_args!("done {action:?} of {:?}", recording.seen.instances[instance]));
     }
 
     /// An instance is taken out of the catalog.
     pub fn wipe(&self, instance: usize) {
-        let mut pages = self.lock();
-        say(format_args!("wipe {:?}", pages.seen.instances[instance]));
-        pages.seen.wipes.push(Wipe { instance, invoked: now() });
+        let mut recording = self.lock();
+        trace_line(format_args!("wipe {:?}", recording.seen.instances[instance]));
+        recording.seen.wipes.push(Wipe { instance, invoked: now() });
     }
 
     /// A check inside an agent changed.
-    pub fn inside(&self, inside: Inside) {
-        say(format_args!("inside {inside:?}"));
+    pub fn inside(&self, inside: CheckTransition) {
+        trace_line(format_args!("inside {inside:?}"));
         self.lock().seen.inside.push(inside);
     }
 
     /// A read was answered.
-    pub fn look(&self, look: Look) {
-        say(format_args!("look {look:?}"));
-        self.lock().seen.looks.push(look);
+    pub fn observed_read(&self, observed_read: ObservedRead) {
+        trace_line(format_args!("look {observed_read:?}"));
+        self.lock().seen.reads.push(observed_read);
     }
 
     /// A look-up by DNS was answered.
-    pub fn naming(&self, naming: Naming) {
-        say(format_args!("{naming:?}"));
-        self.lock().seen.namings.push(naming);
+    pub fn lookup(&self, lookup: ObservedLookup) {
+        trace_line(format_args!("{lookup:?}"));
+        self.lock().seen.lookups.push(lookup);
     }
 
     /// An answer makes no sense.
-    pub fn malformed(&self, says: String) {
-        self.lock().seen.malformed.push(Malformed { at: now(), says });
+    pub fn malformed(&self, message: String) {
+        self.lock().seen.malformed.push(Malformed { at: now(), message });
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Node {
+struct NodeJson {
     #[serde(rename = "ID")]
     id: String,
     node: String,
@@ -17,7 +17,7 @@ struct Node {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Service {
+struct ServiceJson {
     #[serde(rename = "ID")]
     id: String,
     tags: Vec<String>,
@@ -26,7 +26,7 @@ struct Service {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Check {
+struct CheckJson {
     #[serde(rename = "CheckID")]
     check_id: String,
     status: String,
@@ -34,15 +34,15 @@ struct Check {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Health {
-    node: Node,
-    service: Service,
-    checks: Vec<Check>,
+struct HealthJson {
+    node: NodeJson,
+    service: ServiceJson,
+    checks: Vec<CheckJson>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Flat {
+struct InstanceJson {
     node: String,
     #[serde(rename = "ServiceID")]
     service_id: String,
@@ -59,10 +59,10 @@ pub fn read(reply: &Reply, subject: &Subject) -> Result<Option<(u64, Vec<String>
         status => return Err(format!("{status} {}", reply.body.escape_ascii())),
     }
     let mut lines = match subject {
-        Subject::Health { .. } => rows::<Vec<Health>>(reply)?.iter().map(Health::line).collect(),
-        Subject::Instances { .. } => rows::<Vec<Flat>>(reply)?.iter().map(Flat::line).collect(),
+        Subject::Health { .. } => rows::<Vec<HealthJson>>(reply)?.iter().map(HealthJson::line).collect(),
+        Subject::Instances { .. } => rows::<Vec<InstanceJson>>(reply)?.iter().map(InstanceJson::line).collect(),
         Subject::Services => services(&rows(reply)?),
-        Subject::Nodes => rows::<Vec<Node>>(reply)?.iter().map(Node::line).collect::<Vec<String>>(),
+        Subject::Nodes => rows::<Vec<NodeJson>>(reply)?.iter().map(NodeJson::line).collect::<Vec<String>>(),
     };
     lines.sort();
     let index = reply.headers.get("x-consul-index").and_then(|value| value.to_str().ok()).and_then(|text| text.parse().ok());
@@ -80,20 +80,20 @@ fn services(map: &BTreeMap<String, Vec<String>>) -> Vec<String> {
     map.iter().map(|(name, tags)| services_line(name, tags.iter().map(String::as_str).collect::<BTreeSet<_>>())).collect()
 }
 
-impl Health {
+impl HealthJson {
     fn line(&self) -> String {
         let checks = self.checks.iter().map(|check| format!("{}={}", check.check_id, check.status)).collect();
         health_line(&self.node.node, &self.service.id, &self.service.tags, self.service.port, checks)
     }
 }
 
-impl Flat {
+impl InstanceJson {
     fn line(&self) -> String {
         instance_line(&self.node, &self.service_id, &self.service_tags, self.service_port)
     }
 }
 
-impl Node {
+impl NodeJson {
     fn line(&self) -> String {
         format!("{} {} {}", self.node, self.id, self.address)
     }

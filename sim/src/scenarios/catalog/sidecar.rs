@@ -1,12 +1,12 @@
 //! What runs beside an agent: the endpoints that its HTTP checks ask, and the services that have to say that they are
 //! well.
 
-use super::plan::{CatalogPlan, FIRST_PORT, Silence};
-use super::recorder::{Book, now};
-use crate::harness::workload::{Connection, Silence as NoReply};
+use super::plan::{CatalogPlan, FIRST_PORT, SilentSpan};
+use super::recorder::{CatalogRecorder, now};
+use crate::harness::workload::{Connection, NoReply};
 use crate::invariants::catalog::observed::Told;
-use crate::plan::catalog::{Manner, Probe};
-use crate::record::Who;
+use crate::plan::catalog::{EndpointBehavior, Probe};
+use crate::record::HostId;
 use crate::world::runtime::{Sim, tcp};
 use bytes::Bytes;
 use hyper::Method;
@@ -22,12 +22,12 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest request an endpoint reads.
 const MAX_REQUEST_BYTES: usize = 4_096;
 
-/// Everything beside the agent of `who`, until its machine dies.
-pub async fn beside(who: Who, plan: Arc<CatalogPlan>, book: Book) {
-    for (number, instance) in plan.instances.iter().enumerate().filter(|(_, instance)| instance.agent == who) {
+/// Everything beside the agent of `host`, until its machine dies.
+pub async fn sidecar(host: HostId, plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
+    for (number, instance) in plan.instances.iter().enumerate().filter(|(_, instance)| instance.agent == host) {
         match instance.probe {
-            Probe::Http { .. } => drop(Sim::spawn(endpoint(number, book.clone()))),
-            Probe::Ttl(ttl) => drop(Sim::spawn(speak(who, number, ttl, plan.clone(), book.clone()))),
+            Probe::Http { .. } => drop(Sim::spawn(endpoint(number, recorder.clone()))),
+            Probe::Ttl(ttl) => drop(Sim::spawn(send_heartbeats(host, number, ttl, plan.clone(), recorder.clone()))),
         }
     }
 }
@@ -37,16 +37,16 @@ pub fn port(number: usize) -> u16 {
     FIRST_PORT + number as u16
 }
 
-async fn endpoint(number: usize, book: Book) {
+async fn endpoint(number: usize, recorder: CatalogRecorder) {
     let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, port(number)));
     let Ok(listener) = Sim::tcp_listen(addr).await else { return };
     while let Ok((stream, _)) = listener.accept().await {
-        drop(Sim::spawn(answer(stream, number, book.clone())));
+        drop(Sim::spawn(answer(stream, number, recorder.clone())));
     }
 }
 
 /// One connection. Each request is answered in the manner of the moment it came.
-async fn answer(mut stream: tcp::Stream, number: usize, book: Book) {
+async fn answer(mut stream: tcp::Stream, number: usize, recorder: CatalogRecorder) {
     let mut read = Vec::new();
     loop {
         let end = read.windows(4).position(|four| four == b"\r\n\r\n");
@@ -60,12 +60,12 @@ async fn answer(mut stream: tcp::Stream, number: usize, book: Book) {
             continue;
         };
         read.drain(..end + 4);
-        let (status, body) = match book.manner(number) {
-            Manner::Well => ("200 OK", "well"),
-            Manner::Busy => ("429 Too Many Requests", "busy"),
-            Manner::Broken => ("500 Internal Server Error", "broken"),
+        let (status, body) = match recorder.behavior(number) {
+            EndpointBehavior::Well => ("200 OK", "well"),
+            EndpointBehavior::Busy => ("429 Too Many Requests", "busy"),
+            EndpointBehavior::Broken => ("500 Internal Server Error", "broken"),
             // It says nothing until whoever asked has gone.
-            Manner::Mute => {
+            EndpointBehavior::Mute => {
                 while stream.read(&mut [0; 64]).await.is_ok_and(|n| n > 0) {}
                 return;
             }
@@ -78,27 +78,27 @@ async fn answer(mut stream: tcp::Stream, number: usize, book: Book) {
 }
 
 /// A service that says that it is well, about four times in its TTL, but for its silences.
-async fn speak(who: Who, number: usize, ttl: Duration, plan: Arc<CatalogPlan>, book: Book) {
+async fn send_heartbeats(host: HostId, number: usize, ttl: Duration, plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
     let path = format!("/v1/agent/check/pass/service:{}", plan.instances[number].id);
-    let mut connection = Connection::new(who);
+    let mut connection = Connection::new(host);
     loop {
         sleep::<Sim>(ttl / 4).await;
-        let passed = book.passed();
+        let passed = recorder.passed();
         if passed > plan.until {
             return;
         }
         if !plan.silences[number].iter().any(|silence| covers(silence, passed)) {
-            let written = book.heartbeat(number, CheckStatus::Passing, now() + TIMEOUT.as_nanos() as u64);
-            let told = match connection.ask(Method::PUT, &path, Bytes::new(), TIMEOUT).await {
+            let written = recorder.heartbeat(number, CheckStatus::Passing, now() + TIMEOUT.as_nanos() as u64);
+            let outcome = match connection.ask(Method::PUT, &path, Bytes::new(), TIMEOUT).await {
                 Ok(reply) if reply.status == 200 => Told::Done,
                 Ok(_) | Err(NoReply::NotSent) => Told::Refused,
                 Err(NoReply::Unknown) => Told::Unknown,
             };
-            book.heartbeat_told(written, told);
+            recorder.heartbeat_finished(written, outcome);
         }
     }
 }
 
-fn covers(silence: &Silence, passed: Duration) -> bool {
+fn covers(silence: &SilentSpan, passed: Duration) -> bool {
     silence.from <= passed && passed < silence.to
 }

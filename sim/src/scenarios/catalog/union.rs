@@ -2,12 +2,12 @@
 
 use super::TIMEOUT;
 use super::plan::CatalogPlan;
-use super::recorder::{Book, now};
+use super::recorder::{CatalogRecorder, now};
 use crate::harness::cluster::Cluster;
-use crate::harness::real_agent::{WholeAgent, leader_state};
-use crate::invariants::catalog::observed::{Deed, Order, Union};
+use crate::harness::real_agent::{RealAgent, leader_state};
+use crate::invariants::catalog::observed::{InstanceOp, InstanceRequest, Union};
 use crate::plan::Plan;
-use crate::record::Who;
+use crate::record::HostId;
 use crate::world::runtime::KernelWait;
 use muster::agent::http::Backend;
 use muster::logic::local::LocalView;
@@ -21,37 +21,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Time between comparisons.
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Waits until the catalog agrees with the agents.
-pub async fn settle(cluster: &Cluster<WholeAgent>, plan: &CatalogPlan, book: &Book) -> Union {
+pub async fn settle(cluster: &Cluster<RealAgent>, plan: &CatalogPlan, recorder: &CatalogRecorder) -> Union {
     let from = now();
     loop {
         let differences = differences(cluster, &plan.base);
         let at = now();
         if differences.is_empty() || at > from + TIMEOUT.as_nanos() as u64 {
             let agreed = differences.is_empty().then_some(at);
-            return Union { from, agreed, differences, forgotten: forgotten(cluster, plan, book) };
+            return Union { from, agreed, differences, forgotten: forgotten(cluster, plan, recorder) };
         }
-        KernelWait::after(LOOK_AGAIN).await;
+        KernelWait::after(POLL_INTERVAL).await;
     }
 }
 
 /// Where the leader's catalog and the agents differ.
-pub fn differences(cluster: &Cluster<WholeAgent>, plan: &Plan) -> Vec<String> {
+pub fn differences(cluster: &Cluster<RealAgent>, plan: &Plan) -> Vec<String> {
     let Some(state) = leader_state(cluster) else { return vec!["nobody leads".to_owned()] };
     let mut found = Vec::new();
-    for who in plan.agents() {
-        match cluster.agent(who) {
-            Some(agent) => found.extend(of_agent(who, plan.servers.contains(&who), &agent.0.local(), &state)),
-            None => found.push(format!("{who} does not run")),
+    for host in plan.agents() {
+        match cluster.agent(host) {
+            Some(agent) => found.extend(of_agent(host, plan.servers.contains(&host), &agent.0.local(), &state)),
+            None => found.push(format!("{host} does not run")),
         }
     }
     found
 }
 
-fn of_agent(who: Who, server: bool, local: &LocalView, state: &State) -> Vec<String> {
-    let Some(node) = whole(state, &who.to_string()) else { return vec![format!("{who} is not in the catalog")] };
+fn of_agent(host: HostId, server: bool, local: &LocalView, state: &State) -> Vec<String> {
+    let Some(node) = whole(state, &host.to_string()) else { return vec![format!("{host} is not in the catalog")] };
     let mut found = Vec::new();
     let mut wanted: BTreeSet<String> = local
         .services
@@ -62,24 +62,24 @@ fn of_agent(who: Who, server: bool, local: &LocalView, state: &State) -> Vec<Str
     for service in &node.services {
         let tags: Vec<String> = service.tags().iter().map(ToString::to_string).collect();
         if service.id() == SERVERS {
-            found.extend((!server).then(|| format!("{who} is no server, and is listed as one")));
+            found.extend((!server).then(|| format!("{host} is no server, and is listed as one")));
         } else {
             listed.insert(instance(service.id(), service.name(), &tags, service.port()));
         }
     }
     found.extend(
-        (server && !node.services.iter().any(|service| service.id() == SERVERS)).then(|| format!("{who} is not listed as a server")),
+        (server && !node.services.iter().any(|service| service.id() == SERVERS)).then(|| format!("{host} is not listed as a server")),
     );
     wanted.extend(local.checks.values().map(|row| check(&row.definition.id, &row.definition.service_id, row.status.as_str())));
     for row in &node.checks {
         if row.id() == SERF_HEALTH {
-            found.extend((*row.status() != CheckStatus::Passing).then(|| format!("{who} runs and is {}", row.output())));
+            found.extend((*row.status() != CheckStatus::Passing).then(|| format!("{host} runs and is {}", row.output())));
         } else {
             listed.insert(check(row.id(), row.service_id(), row.status().as_str()));
         }
     }
-    found.extend(wanted.difference(&listed).map(|line| format!("{who} has {line}, the catalog has not")));
-    found.extend(listed.difference(&wanted).map(|line| format!("the catalog has {line} of {who}, which has not")));
+    found.extend(wanted.difference(&listed).map(|line| format!("{host} has {line}, the catalog has not")));
+    found.extend(listed.difference(&wanted).map(|line| format!("the catalog has {line} of {host}, which has not")));
     found
 }
 
@@ -98,18 +98,18 @@ fn whole(state: &State, node: &str) -> Option<WholeNode> {
 }
 
 /// What an agent no longer has although it was acknowledged, or still has although it was taken off.
-fn forgotten(cluster: &Cluster<WholeAgent>, plan: &CatalogPlan, book: &Book) -> Vec<String> {
+fn forgotten(cluster: &Cluster<RealAgent>, plan: &CatalogPlan, recorder: &CatalogRecorder) -> Vec<String> {
     let mut found = Vec::new();
     for (number, instance) in plan.instances.iter().enumerate() {
-        let last: Option<Order> = book.with(|seen| seen.orders.iter().rfind(|order| order.instance == number).copied());
+        let last: Option<InstanceRequest> = recorder.with(|seen| seen.orders.iter().rfind(|order| order.instance == number).copied());
         let Some((order, agent)) = last.filter(|order| order.done.is_some()).zip(cluster.agent(instance.agent)) else { continue };
         let local: Arc<LocalView> = agent.0.local();
         let there = local.services.contains_key(&instance.id);
         let out = local.checks.contains_key(&*format!("_service_maintenance:{}", instance.id));
-        let should = match order.deed {
-            Deed::Register(_) | Deed::MaintenanceOff => there && (!out || matches!(order.deed, Deed::Register(_))),
-            Deed::MaintenanceOn => there && out,
-            Deed::Deregister => !there,
+        let should = match order.action {
+            InstanceOp::Register(_) | InstanceOp::MaintenanceOff => there && (!out || matches!(order.action, InstanceOp::Register(_))),
+            InstanceOp::MaintenanceOn => there && out,
+            InstanceOp::Deregister => !there,
         };
         if !should {
             let now = if !there {
@@ -119,8 +119,8 @@ fn forgotten(cluster: &Cluster<WholeAgent>, plan: &CatalogPlan, book: &Book) -> 
             } else {
                 "has it in use"
             };
-            let says = format!("{} {now}, against the last order for {} that it acknowledged", instance.agent, instance.id);
-            found.push(says);
+            let message = format!("{} {now}, against the last order for {} that it acknowledged", instance.agent, instance.id);
+            found.push(message);
         }
     }
     found

@@ -1,12 +1,12 @@
 //! Programs that look at the catalog: by blocking queries, one after the other, or again and again.
 
 use super::plan::{CatalogPlan, Watcher};
-use super::recorder::{Book, now};
+use super::recorder::{CatalogRecorder, now};
 use super::response::read;
 use crate::harness::workload::Connection;
-use crate::invariants::catalog::observed::Look;
-use crate::plan::catalog::{Staleness, Subject, Which};
-use crate::record::prng::Draws;
+use crate::invariants::catalog::observed::ObservedRead;
+use crate::plan::catalog::{InstanceFilter, Staleness, Subject};
+use crate::record::prng::Prng;
 use crate::world::runtime::Sim;
 use bytes::Bytes;
 use hyper::Method;
@@ -17,28 +17,28 @@ use std::time::Duration;
 /// How long an answer is waited for beyond the wait that was asked for: without a leader the answer takes 7 s.
 const TIMEOUT: Duration = Duration::from_secs(9);
 /// Pause after a bad answer.
-const AGAIN: Duration = Duration::from_millis(400);
+const RETRY_DELAY: Duration = Duration::from_millis(400);
 
 /// The life of the watcher at `place` in the plan.
-pub async fn watch(place: usize, plan: Arc<CatalogPlan>, book: Book) {
+pub async fn watch(place: usize, plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
     let watcher = &plan.watchers[place];
     let number = watcher.number;
-    let mut draws = Draws::new(plan.base.seed, "watcher", u64::from(number));
+    let mut rng = Prng::new(plan.base.seed, "watcher", u64::from(number));
     let mut connection = Connection::new(watcher.asked);
     let mut after = 0;
-    sleep::<Sim>(Duration::from_millis(draws.within(100..4_000))).await;
-    while book.passed() < plan.until {
-        let seen = look(number, watcher, &mut connection, &book, after).await;
+    sleep::<Sim>(Duration::from_millis(rng.within(100..4_000))).await;
+    while recorder.passed() < plan.until {
+        let seen = observed_read(number, watcher, &mut connection, &recorder, after).await;
         match (seen, watcher.wait) {
             (Some(index), Some(_)) => after = index,
-            (Some(_), None) => sleep::<Sim>(Duration::from_millis(draws.within(200..900))).await,
-            (None, _) => sleep::<Sim>(AGAIN).await,
+            (Some(_), None) => sleep::<Sim>(Duration::from_millis(rng.within(200..900))).await,
+            (None, _) => sleep::<Sim>(RETRY_DELAY).await,
         }
     }
 }
 
 /// One read; its index if it was answered.
-async fn look(number: u32, watcher: &Watcher, connection: &mut Connection, book: &Book, after: u64) -> Option<u64> {
+async fn observed_read(number: u32, watcher: &Watcher, connection: &mut Connection, recorder: &CatalogRecorder, after: u64) -> Option<u64> {
     let wait = watcher.wait.filter(|_| after > 0).unwrap_or_default();
     let path = path(watcher, after, wait);
     let invoked = now();
@@ -49,12 +49,23 @@ async fn look(number: u32, watcher: &Watcher, connection: &mut Connection, book:
         Ok(Some((index, lines))) => {
             let (asked, subject, staleness) = (watcher.asked, watcher.subject.clone(), watcher.staleness);
             let wait = wait.as_nanos() as u64;
-            book.look(Look { watcher: number, asked, subject, staleness, after, wait, invoked, returned: now(), index, lines });
+            recorder.observed_read(ObservedRead {
+                watcher: number,
+                asked,
+                subject,
+                staleness,
+                after,
+                wait,
+                invoked,
+                returned: now(),
+                index,
+                lines,
+            });
             Some(index)
         }
         Ok(None) => None,
-        Err(says) => {
-            book.malformed(format!("{} {path}: {says}", watcher.asked));
+        Err(message) => {
+            recorder.malformed(format!("{} {path}: {message}", watcher.asked));
             None
         }
     }
@@ -78,11 +89,11 @@ fn path(watcher: &Watcher, after: u64, wait: Duration) -> String {
     path.trim_end_matches(['&', '?']).to_owned()
 }
 
-fn parameters(which: &Which, selector: &str) -> String {
+fn parameters(which: &InstanceFilter, selector: &str) -> String {
     match which {
-        Which::All => String::new(),
-        Which::Passing => "passing&".to_owned(),
-        Which::Tagged(tag) => format!("tag={tag}&"),
-        Which::Filtered(tag) => format!("filter=%22{tag}%22%20in%20{selector}&"),
+        InstanceFilter::All => String::new(),
+        InstanceFilter::Passing => "passing&".to_owned(),
+        InstanceFilter::Tagged(tag) => format!("tag={tag}&"),
+        InstanceFilter::Filtered(tag) => format!("filter=%22{tag}%22%20in%20{selector}&"),
     }
 }

@@ -2,14 +2,14 @@
 //! damaged.
 
 use super::plan::{BRIEF, PREFIX};
-use super::recorder::{Archive, Book, now};
+use super::recorder::{Archive, ChangesRecorder, now};
 use crate::checker::{Action, Operation, Outcome};
-use crate::harness::workload::{Connection, Recorder, Silence};
+use crate::harness::workload::{Connection, HistoryRecorder, NoReply};
 use crate::invariants::changes::observed::{Fate, Freshness, Restored, Saved};
-use crate::invariants::state_model::Board;
+use crate::invariants::state_model::StateModel;
 use crate::plan::{Op, Schedule};
-use crate::record::Who;
-use crate::record::prng::Draws;
+use crate::record::HostId;
+use crate::record::prng::Prng;
 use crate::record::trace::digest;
 use bytes::Bytes;
 use hyper::Method;
@@ -27,18 +27,19 @@ const CLIENT: u32 = 0;
 const PIECE: usize = 64 * 1024;
 
 struct Keeper {
-    draws: Draws,
-    agent: Who,
+    rng: Prng,
+    agent: HostId,
     /// Those of all writers.
     keys: Vec<Arc<str>>,
-    book: Book,
-    recorder: Recorder,
+    observations: ChangesRecorder,
+    recorder: HistoryRecorder,
 }
 
 /// The life of a keeper.
-pub async fn keep(mut schedule: Schedule, keys: Vec<Arc<str>>, book: Book, recorder: Recorder) {
-    while let Some((step, draws)) = schedule.next().await {
-        let mut keeper = Keeper { draws, agent: step.agent, keys: keys.clone(), book: book.clone(), recorder: recorder.clone() };
+pub async fn keep(mut schedule: Schedule, keys: Vec<Arc<str>>, observations: ChangesRecorder, recorder: HistoryRecorder) {
+    while let Some((step, rng)) = schedule.next().await {
+        let mut keeper =
+            Keeper { rng, agent: step.agent, keys: keys.clone(), observations: observations.clone(), recorder: recorder.clone() };
         match step.op {
             Op::Restore => keeper.restore().await,
             Op::RestoreDamaged => keeper.restore_damaged().await,
@@ -55,30 +56,30 @@ impl Keeper {
         match reply.status {
             200 => {}
             500 => return,
-            status => return self.book.malformed(format!("snapshot was answered {status} {}", reply.body.escape_ascii())),
+            status => return self.observations.malformed(format!("snapshot was answered {status} {}", reply.body.escape_ascii())),
         }
         match open(&reply.body) {
             Ok((index, bytes, state)) => {
-                let board = Board::of(&state);
-                let known = board.below(PREFIX).filter(|(key, _)| !key.starts_with(BRIEF.as_bytes()));
+                let model = StateModel::of(&state);
+                let known = model.below(PREFIX).filter(|(key, _)| !key.starts_with(BRIEF.as_bytes()));
                 let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
                 let rows = known.map(|(key, row)| (text(key), text(&row.value))).collect();
                 let state = digest(&bytes);
                 let archive = Archive { file: reply.body.clone(), state, rows };
-                self.book.saved(Saved { invoked, returned: now(), freshness, index, state, board }, archive);
+                self.observations.saved(Saved { invoked, returned: now(), freshness, index, state, model }, archive);
             }
-            Err(why) => self.book.malformed(format!("a snapshot is no archive: {why}")),
+            Err(why) => self.observations.malformed(format!("a snapshot is no archive: {why}")),
         }
     }
 
     async fn restore(&mut self) {
-        let archives = self.book.archives();
+        let archives = self.observations.archives();
         if archives.is_empty() {
             return;
         }
-        let archive = self.draws.pick(&archives).clone();
+        let archive = self.rng.pick(&archives).clone();
         let (invoked, fate) = (now(), self.send(archive.file.clone()).await);
-        self.book.restored(Restored { state: Some(archive.state), invoked, over: now(), fate });
+        self.observations.restored(Restored { state: Some(archive.state), invoked, over: now(), fate });
         // For each key it is a write of what the archive holds.
         let outcome = match fate {
             Fate::Done => Outcome::Wrote { at: now(), took: true },
@@ -95,14 +96,14 @@ impl Keeper {
 
     /// One that was cut off, or of which a bit is not as it was, must change nothing.
     async fn restore_damaged(&mut self) {
-        let archives = self.book.archives();
+        let archives = self.observations.archives();
         let Some(archive) = archives.last() else { return };
         let mut file = archive.file.to_vec();
-        let place = self.draws.below(file.len() as u64) as usize;
-        if self.draws.chance(500_000) {
+        let place = self.rng.below(file.len() as u64) as usize;
+        if self.rng.chance(500_000) {
             file.truncate(place);
         } else {
-            file[place] ^= 1 << self.draws.below(8);
+            file[place] ^= 1 << self.rng.below(8);
         }
         // A bit that gzip does not look at does no harm: what is read is what was written.
         if open(&file).is_ok() {
@@ -110,18 +111,18 @@ impl Keeper {
         }
         let (invoked, fate) = (now(), self.send(file.into()).await);
         if fate == Fate::Done {
-            self.book.malformed("a damaged archive was restored".to_owned());
+            self.observations.malformed("a damaged archive was restored".to_owned());
         }
-        self.book.restored(Restored { state: None, invoked, over: now(), fate });
+        self.observations.restored(Restored { state: None, invoked, over: now(), fate });
     }
 
     async fn send(&mut self, file: Bytes) -> Fate {
         let answered = Connection::new(self.agent).ask(Method::PUT, "/v1/snapshot", file, TIMEOUT).await;
         match answered.as_ref().map(|reply| reply.status) {
             Ok(200) => Fate::Done,
-            Ok(400..500) | Err(Silence::NotSent) => Fate::Refused,
+            Ok(400..500) | Err(NoReply::NotSent) => Fate::Refused,
             // What went through the log before it failed may go on.
-            Ok(_) | Err(Silence::Unknown) => Fate::Unknown,
+            Ok(_) | Err(NoReply::Unknown) => Fate::Unknown,
         }
     }
 }

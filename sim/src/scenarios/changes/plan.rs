@@ -1,9 +1,9 @@
 //! What a seed decides about a run of changes.
 
-use crate::plan::fault_kind::Kind;
-use crate::plan::overrides::Slant;
-use crate::plan::{Job, Op, Plan, Stints, Storm};
-use crate::record::prng::Draws;
+use crate::plan::fault_kind::FaultKind;
+use crate::plan::overrides::ScenarioOverrides;
+use crate::plan::{FaultProfile, Job, Op, Pacing, Plan};
+use crate::record::prng::Prng;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,20 +19,20 @@ pub const RARE: &str = "s/rare/";
 const LISTENING: Duration = Duration::from_secs(20);
 
 /// What its plans are like.
-pub const STORM: Storm = Storm {
+pub const PROFILE: FaultProfile = FaultProfile {
     lasts: Duration::from_secs(45),
     afterwards: Duration::from_secs(8),
     clients: 0,
     pause: 1_000..8_000,
-    kinds: &[Kind::COMMON, Kind::SELDOM],
+    kinds: &[FaultKind::COMMON, FaultKind::SELDOM],
     jobs: &["writer", "follower", "waiter", "keeper"],
     prefix: PREFIX,
-    finish: draw_programs,
+    finish: generate_programs,
 };
 
 /// When work ends.
 pub fn until(plan: &Plan) -> Duration {
-    plan.storm + STORM.afterwards
+    plan.storm + PROFILE.afterwards
 }
 
 /// When the run ends.
@@ -41,29 +41,29 @@ pub fn end(plan: &Plan) -> Duration {
 }
 
 /// In about half of the runs something is restored.
-fn draw_programs(plan: &mut Plan, _: &Slant) {
-    let (mut draws, until) = (Draws::new(plan.seed, "changes", 0), until(plan));
-    let keys = draws.within(3..8);
-    for _ in 0..draws.within(3..6) {
-        plan.draw_program(Job::Writer, &Stints { think: 10..500, until }, |draws| draw_change(draws, keys));
+fn generate_programs(plan: &mut Plan, _: &ScenarioOverrides) {
+    let (mut rng, until) = (Prng::new(plan.seed, "changes", 0), until(plan));
+    let keys = rng.within(3..8);
+    for _ in 0..rng.within(3..6) {
+        plan.generate_program(Job::Writer, &Pacing { think: 10..500, until }, |rng| generate_change(rng, keys));
     }
-    for _ in 0..draws.within(4..7) {
-        plan.add_program(Job::Follower((*draws.pick(&[PREFIX, PREFIX, RARE, "s/1", ""])).into()), Vec::new());
+    for _ in 0..rng.within(4..7) {
+        plan.add_program(Job::Follower((*rng.pick(&[PREFIX, PREFIX, RARE, "s/1", ""])).into()), Vec::new());
     }
-    plan.add_program(Job::Waiter(*draws.pick(&plan.agents())), Vec::new());
-    for number in 0..draws.within(1..4) {
-        let (damaged, whole, until) = if number == 0 { (2, *draws.pick(&[0, 2]), plan.storm) } else { (0, 0, until) };
-        plan.draw_program(Job::Keeper, &Stints { think: 300..5_000, until }, |draws| {
-            draws.weighted([(12, Op::Save), (4, Op::SaveStale), (whole, Op::Restore), (damaged, Op::RestoreDamaged)])
+    plan.add_program(Job::Waiter(*rng.pick(&plan.agents())), Vec::new());
+    for number in 0..rng.within(1..4) {
+        let (damaged, whole, until) = if number == 0 { (2, *rng.pick(&[0, 2]), plan.storm) } else { (0, 0, until) };
+        plan.generate_program(Job::Keeper, &Pacing { think: 300..5_000, until }, |rng| {
+            rng.weighted([(12, Op::Save), (4, Op::SaveStale), (whole, Op::Restore), (damaged, Op::RestoreDamaged)])
         });
     }
 }
 
-fn draw_change(draws: &mut Draws, keys: u64) -> Op {
-    let first = draws.below(keys);
-    let some: Vec<Arc<str>> = (0..draws.within(2..keys.min(4) + 1)).map(|n| format!("{PREFIX}{}", (first + n) % keys).into()).collect();
-    let (key, brief) = (|| some[0].clone(), Op::PutBrief(draws.below(4) as u8, Duration::from_secs(draws.within(1..8))));
+fn generate_change(rng: &mut Prng, keys: u64) -> Op {
+    let first = rng.below(keys);
+    let some: Vec<Arc<str>> = (0..rng.within(2..keys.min(4) + 1)).map(|n| format!("{PREFIX}{}", (first + n) % keys).into()).collect();
+    let (key, brief) = (|| some[0].clone(), Op::PutBrief(rng.below(4) as u8, Duration::from_secs(rng.within(1..8))));
     let single = [(22, Op::Put(key())), (12, Op::Cas(key())), (14, Op::Get(key())), (5, Op::Delete(key())), (4, Op::DeleteCas(key()))];
     let others = [(20, Op::WriteTogether(some.clone())), (8, Op::ReadTogether(some)), (1, Op::Clear), (8, brief), (1, Op::PutRare)];
-    draws.weighted(single.into_iter().chain(others))
+    rng.weighted(single.into_iter().chain(others))
 }

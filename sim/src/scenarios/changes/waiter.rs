@@ -3,7 +3,7 @@
 use super::plan::until;
 use crate::harness::workload::Connection;
 use crate::plan::Plan;
-use crate::record::Who;
+use crate::record::HostId;
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The life of a waiter at `agent`.
-pub async fn wait(agent: Who, plan: Arc<Plan>) {
+pub async fn wait(agent: HostId, plan: Arc<Plan>) {
     let (mut connection, mut index) = (Connection::new(agent), "0".to_owned());
     while Duration::from_nanos(now()) < until(&plan) {
         let (invoked, path) = (now(), format!("/v1/kv/unwritten?index={index}&wait=10s"));

@@ -2,15 +2,15 @@
 //! and for a time.
 
 use super::plan::{BRIEF, PREFIX, RARE};
-use super::recorder::{Book, now};
+use super::recorder::{ChangesRecorder, now};
 use crate::checker::{Action, Found, Mode, Nanos, Operation, Outcome};
 use crate::harness::workload::txn::{self, Came};
-use crate::harness::workload::{Asking, Connection, Recorder, Went, action};
-use crate::invariants::changes::observed::Looked;
+use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult, action};
+use crate::invariants::changes::observed::TxnRead;
 use crate::plan::{Op, Schedule};
 use crate::record::observation::Malformed;
-use crate::record::prng::Draws;
-use crate::record::syntax::Words;
+use crate::record::prng::Prng;
+use crate::record::syntax::PlanSyntax;
 use bytes::Bytes;
 use hyper::Method;
 use muster::model::Index;
@@ -22,24 +22,24 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(9);
 
 struct Writer {
-    draws: Draws,
+    rng: Prng,
     /// Those of all writers.
     keys: Vec<Arc<str>>,
-    book: Book,
-    asking: Asking,
+    observations: ChangesRecorder,
+    kv_client: KvClient,
     /// The last `ModifyIndex` seen of each key, 0 for one that was absent.
     versions: BTreeMap<Arc<str>, Index>,
     written: u64,
 }
 
 /// The life of a writer.
-pub async fn write(mut schedule: Schedule, keys: Vec<Arc<str>>, book: Book, recorder: Recorder) {
+pub async fn write(mut schedule: Schedule, keys: Vec<Arc<str>>, observations: ChangesRecorder, recorder: HistoryRecorder) {
     let connection = Connection::new(schedule.plan.servers[0]);
-    let asking = Asking { client: schedule.program().number, connection, recorder, patience: TIMEOUT };
-    let mut writer = Writer { draws: schedule.draws(), keys, book, asking, versions: BTreeMap::new(), written: 0 };
-    while let Some((step, draws)) = schedule.next().await {
-        writer.draws = draws;
-        writer.asking.connection.turn_to(step.agent);
+    let kv_client = KvClient { client: schedule.program().number, connection, recorder, timeout: TIMEOUT };
+    let mut writer = Writer { rng: schedule.rng(), keys, observations, kv_client, versions: BTreeMap::new(), written: 0 };
+    while let Some((step, rng)) = schedule.next().await {
+        writer.rng = rng;
+        writer.kv_client.connection.turn_to(step.agent);
         writer.act(step.op).await;
     }
 }
@@ -63,11 +63,11 @@ impl Writer {
     /// Never written before and never again.
     fn next_value(&mut self) -> Arc<str> {
         self.written += 1;
-        format!("{}-{}", self.asking.client, self.written).into()
+        format!("{}-{}", self.kv_client.client, self.written).into()
     }
 
     async fn single(&mut self, key: Arc<str>, action: Action) {
-        if let Went::Answered(found, headers) = self.asking.single(&key, action).await
+        if let RequestResult::Answered(found, headers) = self.kv_client.single(&key, action).await
             && headers.index > 0
         {
             self.versions.insert(key, found.map_or(0, |found| found.modify));
@@ -75,7 +75,7 @@ impl Writer {
     }
 
     async fn together(&mut self, keys: Vec<Arc<str>>) {
-        let condition = self.draws.chance(400_000);
+        let condition = self.rng.chance(400_000);
         let actions: Vec<(Arc<str>, Action)> = keys
             .into_iter()
             .enumerate()
@@ -84,7 +84,7 @@ impl Writer {
                 let expect = self.versions.get(&key).copied().unwrap_or(0);
                 let action = match place {
                     0 if condition => Action::Cas { value, expect },
-                    1 if self.draws.chance(200_000) => Action::Delete,
+                    1 if self.rng.chance(200_000) => Action::Delete,
                     _ => Action::Put { value },
                 };
                 (key, action)
@@ -97,7 +97,7 @@ impl Writer {
             Action::Get { .. } | Action::DeleteCas { .. } | Action::Transaction(_) => None,
         });
         let (invoked, operations) = (now(), operations.collect());
-        let came = txn::ask(&mut self.asking.connection, operations, TIMEOUT).await;
+        let came = txn::ask(&mut self.kv_client.connection, operations, TIMEOUT).await;
         for (key, action) in actions {
             let refused = Outcome::Wrote { at: now(), took: false };
             let outcome = match &came {
@@ -114,10 +114,10 @@ impl Writer {
 
     async fn look(&mut self, keys: Vec<Arc<str>>) {
         let (invoked, operations) = (now(), keys.iter().map(|key| txn::show(key)).collect());
-        let came = txn::ask(&mut self.asking.connection, operations, TIMEOUT).await;
+        let came = txn::ask(&mut self.kv_client.connection, operations, TIMEOUT).await;
         if let Came::Done(rows) = &came {
             let row = |(key, found): &(String, Option<Found>)| (key.clone(), found.as_ref().map(|f| (f.value.to_string(), f.modify)));
-            self.book.looked(Looked { invoked, returned: now(), rows: rows.iter().map(row).collect() });
+            self.observations.txn_read(TxnRead { invoked, returned: now(), rows: rows.iter().map(row).collect() });
             for (key, (named, found)) in keys.into_iter().zip(rows) {
                 if *named != *key {
                     self.garbled(format!("a transaction shows {named} in place of {key}"));
@@ -132,15 +132,15 @@ impl Writer {
 
     /// Whether there was an answer; one that makes no sense is written down.
     fn check_shape(&mut self, came: &Came) {
-        if let Came::Garbled(says) = came {
-            self.garbled(says.clone());
+        if let Came::Garbled(message) = came {
+            self.garbled(message.clone());
         }
     }
 
     async fn clear(&mut self) {
         let invoked = now();
         let path = format!("/v1/kv/{PREFIX}?recurse");
-        let replied = self.asking.connection.ask(Method::DELETE, &path, Bytes::new(), TIMEOUT).await;
+        let replied = self.kv_client.connection.ask(Method::DELETE, &path, Bytes::new(), TIMEOUT).await;
         let done = replied.is_ok_and(|reply| reply.status == 200);
         for key in self.keys.clone() {
             let outcome = if done { Outcome::Wrote { at: now(), took: true } } else { Outcome::Unknown };
@@ -151,15 +151,15 @@ impl Writer {
     /// Writes a key that no account is kept of.
     async fn unrecorded(&mut self, to: String) {
         let (value, path) = (self.next_value(), format!("/v1/kv/{to}"));
-        drop(self.asking.connection.ask(Method::PUT, &path, Bytes::copy_from_slice(value.as_bytes()), TIMEOUT).await);
+        drop(self.kv_client.connection.ask(Method::PUT, &path, Bytes::copy_from_slice(value.as_bytes()), TIMEOUT).await);
     }
 
     fn record(&self, invoked: Nanos, key: Arc<str>, action: Action, outcome: Outcome) {
-        let asked = self.asking.connection.to().to_string().into();
-        self.asking.recorder.operation(Operation { client: self.asking.client, asked, key, action, invoked, outcome });
+        let asked = self.kv_client.connection.to().to_string().into();
+        self.kv_client.recorder.operation(Operation { client: self.kv_client.client, asked, key, action, invoked, outcome });
     }
 
-    fn garbled(&self, says: String) {
-        self.asking.recorder.malformed(Malformed { at: now(), says });
+    fn garbled(&self, message: String) {
+        self.kv_client.recorder.malformed(Malformed { at: now(), message });
     }
 }

@@ -1,8 +1,8 @@
 //! A Docker engine, as far as an agent asks it: it is slow, loses events, tells others twice, cuts its streams, and is
 //! exchanged for others that speak other versions.
 
-use crate::record::Who;
-use crate::record::prng::Draws;
+use crate::record::HostId;
+use crate::record::prng::Prng;
 use crate::world::runtime::{KernelWait, Sim, UnixStream, unix};
 use muster::runtime::Runtime;
 use serde_json::{Value, json};
@@ -23,8 +23,8 @@ const VERSIONS: [(u16, u16); 4] = [(41, 12), (43, 12), (47, 24), (52, 44)];
 pub struct Engine(Arc<Mutex<EngineState>>);
 
 struct EngineState {
-    who: Who,
-    draws: Draws,
+    host: HostId,
+    rng: Prng,
     /// As `docker inspect` shows them, by ID.
     containers: BTreeMap<String, Value>,
     streams: Vec<tokio::sync::mpsc::UnboundedSender<String>>,
@@ -36,9 +36,9 @@ struct EngineState {
 
 impl Engine {
     /// An engine that is not started yet.
-    pub fn new(who: Who, draws: Draws) -> Engine {
+    pub fn new(host: HostId, rng: Prng) -> Engine {
         let state =
-            EngineState { who, draws, containers: BTreeMap::new(), streams: Vec::new(), version: VERSIONS[0], life: 0, is_calm: false };
+            EngineState { host, rng, containers: BTreeMap::new(), streams: Vec::new(), version: VERSIONS[0], life: 0, is_calm: false };
         Engine(Arc::new(Mutex::new(state)))
     }
 
@@ -48,13 +48,13 @@ impl Engine {
 
     /// Starts it, in any of its versions.
     pub fn start(&self) {
-        let (who, life) = {
+        let (host, life) = {
             let mut state = self.state();
             state.life += 1;
-            state.version = *state.draws.pick(&VERSIONS);
-            (state.who, state.life)
+            state.version = *state.rng.pick(&VERSIONS);
+            (state.host, state.life)
         };
-        let (mut incoming, engine) = (unix::listen(who, Path::new(SOCKET)), self.clone());
+        let (mut incoming, engine) = (unix::listen(host, Path::new(SOCKET)), self.clone());
         drop(Sim::spawn(async move {
             while let Some(stream) = incoming.recv().await {
                 if engine.state().life != life {
@@ -71,7 +71,7 @@ impl Engine {
         state.life += 1;
         state.streams.clear();
         // Nobody accepts any more.
-        drop(unix::listen(state.who, Path::new(SOCKET)));
+        drop(unix::listen(state.host, Path::new(SOCKET)));
     }
 
     /// Ends the streams of events.
@@ -80,7 +80,7 @@ impl Engine {
     }
 
     /// From now on it answers at once and tells everything.
-    pub fn calm(&self) {
+    pub fn stop_faults(&self) {
         self.state().is_calm = true;
     }
 
@@ -96,7 +96,7 @@ impl Engine {
             Some(container) => drop(state.containers.insert(id.to_owned(), container)),
             None => drop(state.containers.remove(id)),
         }
-        let told = if state.is_calm { 1 } else { *state.draws.pick(&[0, 1, 1, 1, 2]) };
+        let told = if state.is_calm { 1 } else { *state.rng.pick(&[0, 1, 1, 1, 2]) };
         let event = json!({"Type": "container", "Action": "start", "Actor": {"ID": id, "Attributes": {}}}).to_string();
         for _ in 0..told {
             state.streams.retain(|stream| stream.send(format!("{event}\n")).is_ok());
@@ -124,7 +124,7 @@ impl Engine {
         }
         let (status, body) = self.state().answer(&target);
         if status == 200 && target.contains("/events") {
-            return self.tell(stream).await;
+            return self.note(stream).await;
         }
         // What was true then may not be any more when it is heard.
         KernelWait::after(after).await;
@@ -136,17 +136,17 @@ impl Engine {
     /// How long an answer takes before and after it is made.
     fn slowness(&self) -> (Duration, Duration) {
         let mut state = self.state();
-        let longest = match state.draws.below(100) {
+        let longest = match state.rng.below(100) {
             _ if state.is_calm => 2,
             0 => 40_000,
             1..10 => 2_000,
             _ => 20,
         };
-        let mut time = || Duration::from_millis(state.draws.below(longest));
+        let mut time = || Duration::from_millis(state.rng.below(longest));
         (time(), time())
     }
 
-    async fn tell(self, mut stream: UnixStream) {
+    async fn note(self, mut stream: UnixStream) {
         let (told, mut events) = tokio::sync::mpsc::unbounded_channel();
         self.state().streams.push(told);
         if stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n\r\n").await.is_err() {

@@ -7,11 +7,11 @@ use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
 use crate::harness::http::Session;
 use crate::harness::nodes::Condition;
-use crate::harness::real_agent::{HTTP, WholeAgent};
-use crate::harness::script::{configure, plan, tell};
+use crate::harness::real_agent::{HTTP, RealAgent};
+use crate::harness::script::{configure, note, plan};
 use crate::record::fault::Crash;
-use crate::record::prng::Draws;
-use crate::record::{Violation, Who};
+use crate::record::prng::Prng;
+use crate::record::{HostId, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use bytes::Bytes;
@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const AGENT: Who = Who(1);
+const AGENT: HostId = HostId(1);
 /// Containers at most.
 const CONTAINERS: u64 = 8;
 /// How long things happen.
@@ -36,29 +36,29 @@ type Registrations = BTreeMap<String, (String, Option<String>)>;
 
 /// Lets containers, engine and agent come and go, then compares.
 pub async fn containers() -> Findings {
-    let mut draws = Draws::new(world::with(|w| w.seed), "containers", 0);
+    let mut rng = Prng::new(world::with(|w| w.seed), "containers", 0);
     configure(AGENT, "docker", json!({"enabled": true, "socket": SOCKET}));
-    let cluster = Cluster::<WholeAgent>::start(&plan(&[AGENT], &[], &[]));
-    let engine = Engine::new(AGENT, Draws::new(world::with(|w| w.seed), "engine", 0));
+    let cluster = Cluster::<RealAgent>::start(&plan(&[AGENT], &[], &[]));
+    let engine = Engine::new(AGENT, Prng::new(world::with(|w| w.seed), "engine", 0));
     engine.start();
     let (end, mut changes) = (now() + STORM.as_nanos() as u64, 0);
     while now() < end {
-        KernelWait::after(draws.duration(&(Duration::from_millis(1)..Duration::from_millis(1500)))).await;
-        match draws.below(40) {
-            0 => crash_or_restart(&cluster, &mut draws),
+        KernelWait::after(rng.duration(&(Duration::from_millis(1)..Duration::from_millis(1500)))).await;
+        match rng.below(40) {
+            0 => crash_or_restart(&cluster, &mut rng),
             1 => engine.stop(),
             2 | 3 => engine.start(),
             4 => engine.cut(),
             _ => {
-                change(&engine, &mut draws);
+                change(&engine, &mut rng);
                 changes += 1;
             }
         }
     }
-    engine.calm();
+    engine.stop_faults();
     engine.start();
     cluster.nodes.restart(AGENT);
-    last_blow(&cluster, &engine, &mut draws).await;
+    last_blow(&cluster, &engine, &mut rng).await;
     let (began, mut session) = (now(), Session::new(AGENT.addr(HTTP)));
     let mut registered = None;
     let mut violations = Vec::new();
@@ -68,8 +68,8 @@ pub async fn containers() -> Findings {
             break;
         }
         if now() > began + TIMEOUT.as_nanos() as u64 {
-            let says = format!("registered are {registered:?}, and what runs is {expected:?}");
-            violations.push(Violation { id: "D1-what-runs", says, at: now() });
+            let message = format!("registered are {registered:?}, and what runs is {expected:?}");
+            violations.push(Violation { id: "D1-what-runs", message, at: now() });
             break;
         }
         KernelWait::after(Duration::from_millis(500)).await;
@@ -80,41 +80,41 @@ pub async fn containers() -> Findings {
 }
 
 /// In half of the runs, one of two cases that a later change of the container would hide.
-async fn last_blow(cluster: &Cluster<WholeAgent>, engine: &Engine, draws: &mut Draws) {
-    if draws.chance(500_000) {
+async fn last_blow(cluster: &Cluster<RealAgent>, engine: &Engine, rng: &mut Prng) {
+    if rng.chance(500_000) {
         return;
     }
     KernelWait::after(Duration::from_secs(65)).await;
-    if draws.chance(500_000) {
-        tell("more healthy containers start".to_owned());
+    if rng.chance(500_000) {
+        note("more healthy containers start".to_owned());
         for id in (CONTAINERS..2 * CONTAINERS).map(|number| format!("{number:064x}")) {
-            engine.change(&id, Some(container(&id, json!({"Running": true, "Health": {"Status": "healthy"}}), draws)));
+            engine.change(&id, Some(container(&id, json!({"Running": true, "Health": {"Status": "healthy"}}), rng)));
         }
-        KernelWait::after(draws.millis(1..500)).await;
+        KernelWait::after(rng.millis(1..500)).await;
         cluster.nodes.crash(AGENT, Crash::Power);
         return cluster.nodes.restart(AGENT);
     }
-    tell("all containers get another port, and soon their old one back without an event".to_owned());
+    note("all containers get another port, and soon their old one back without an event".to_owned());
     let before = engine.containers();
     for (id, mut container) in before.clone() {
         container["NetworkSettings"]["Ports"]["80/tcp"][0]["HostPort"] = json!("9000");
         engine.change(&id, Some(container));
     }
-    KernelWait::after(draws.millis(1..2_000)).await;
+    KernelWait::after(rng.millis(1..2_000)).await;
     before.into_iter().for_each(|(id, container)| engine.change_silently(&id, container));
 }
 
-fn crash_or_restart(cluster: &Cluster<WholeAgent>, draws: &mut Draws) {
+fn crash_or_restart(cluster: &Cluster<RealAgent>, rng: &mut Prng) {
     match cluster.nodes.condition(AGENT) {
         Condition::Dead => cluster.nodes.restart(AGENT),
-        _ => cluster.nodes.crash(AGENT, if draws.chance(300_000) { Crash::Power } else { Crash::Process }),
+        _ => cluster.nodes.crash(AGENT, if rng.chance(300_000) { Crash::Power } else { Crash::Process }),
     }
 }
 
 /// A container starts, changes or ends.
-fn change(engine: &Engine, draws: &mut Draws) {
-    let id = format!("{:064x}", draws.below(CONTAINERS));
-    let state = match draws.below(7) {
+fn change(engine: &Engine, rng: &mut Prng) {
+    let id = format!("{:064x}", rng.below(CONTAINERS));
+    let state = match rng.below(7) {
         0 => return engine.change(&id, None),
         1 => json!({"Running": false, "ExitCode": 1}),
         2 => json!({"Running": true, "Paused": true}),
@@ -122,21 +122,21 @@ fn change(engine: &Engine, draws: &mut Draws) {
         4 => json!({"Running": true, "Health": {"Status": "healthy"}}),
         _ => json!({"Running": true}),
     };
-    engine.change(&id, Some(container(&id, state, draws)));
+    engine.change(&id, Some(container(&id, state, rng)));
 }
 
-fn container(id: &str, state: Value, draws: &mut Draws) -> Value {
+fn container(id: &str, state: Value, rng: &mut Prng) -> Value {
     json!({
         "Id": id,
-        "Name": format!("/c{}-{}", &id[62..], draws.below(2)),
+        "Name": format!("/c{}-{}", &id[62..], rng.below(2)),
         "State": state,
         "Config": {"Image": "web", "Env": [format!("SERVICE_ZONE={}", &id[62..])], "Labels": null},
         "HostConfig": {"NetworkMode": "default"},
-        "NetworkSettings": {"Ports": {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": (8000 + draws.below(3)).to_string()}]}},
+        "NetworkSettings": {"Ports": {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": (8000 + rng.below(3)).to_string()}]}},
     })
 }
 
-fn expected(engine: &Engine, agent: &WholeAgent) -> Registrations {
+fn expected(engine: &Engine, agent: &RealAgent) -> Registrations {
     let options = RegistrarOptions {
         rules: ContainerRules::default(),
         host: AGENT.to_string(),
@@ -147,8 +147,8 @@ fn expected(engine: &Engine, agent: &WholeAgent) -> Registrations {
     let containers = engine.containers().into_values().map(|container| serde_json::from_value::<Container>(container).expect("is one"));
     let services = containers.filter(Container::is_up).flat_map(|container| services_of(&container, None, &options));
     let shown = services.map(|service| {
-        let says = service.docker_says.as_ref().map(|says| says.status.as_str().to_owned());
-        (service.definition.spec.id.clone(), (service.signature().to_owned(), says))
+        let message = service.docker_says.as_ref().map(|message| message.status.as_str().to_owned());
+        (service.definition.spec.id.clone(), (service.signature().to_owned(), message))
     });
     shown.collect()
 }
@@ -159,8 +159,8 @@ async fn ask(session: &mut Session) -> Option<Registrations> {
     let checks = json_of(session, "/v1/agent/checks").await?;
     let shown = services.as_object()?.iter().map(|(id, service)| {
         let signature = service["Meta"]["docker-registration"].as_str().unwrap_or_default().to_owned();
-        let says = checks[docker_check_id(id)]["Status"].as_str().map(str::to_owned);
-        (id.clone(), (signature, says))
+        let message = checks[docker_check_id(id)]["Status"].as_str().map(str::to_owned);
+        (id.clone(), (signature, message))
     });
     Some(shown.collect())
 }

@@ -5,10 +5,10 @@
 use super::{USER, ask, now, plan, until};
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
-use crate::harness::real_agent::WholeAgent;
+use crate::harness::real_agent::RealAgent;
 use crate::record::fault::Crash;
-use crate::record::prng::Draws;
-use crate::record::{Violation, Who};
+use crate::record::prng::Prng;
+use crate::record::{HostId, Violation};
 use crate::world;
 use crate::world::runtime::KernelWait;
 use bytes::Bytes;
@@ -29,39 +29,40 @@ const COMES_BACK_WITHIN: Duration = Duration::from_secs(45);
 
 /// Numbers of the writes of one key.
 #[derive(Debug, Clone, Copy, Default)]
-struct Written {
+struct KeyWrites {
     acknowledged: u64,
     tried: u64,
 }
 
 /// Plays the run of this world's seed.
 pub async fn full_disk() -> Findings {
-    let mut draws = Draws::new(world::with(|w| w.seed), "full-disk", 0);
-    let servers = *draws.pick(&[1, 3]);
-    let cluster = Cluster::<WholeAgent>::start(&plan(servers));
+    let mut rng = Prng::new(world::with(|w| w.seed), "full-disk", 0);
+    let servers = *rng.pick(&[1, 3]);
+    let cluster = Cluster::<RealAgent>::start(&plan(servers));
     for n in 1..=servers {
-        world::with(|w| w.host(Who(n)).platter.hardware.capacity = draws.within(36 << 20..64 << 20));
+        world::with(|w| w.host(HostId(n)).disk_state.hardware.capacity = rng.within(36 << 20..64 << 20));
     }
-    let (mut keys, mut violations) = (BTreeMap::<u64, Written>::new(), Vec::new());
+    let (mut keys, mut violations) = (BTreeMap::<u64, KeyWrites>::new(), Vec::new());
     let (mut acknowledged, mut refused, mut crashes) = (0, 0, 0);
     let mut last_acknowledged = now();
     while acknowledged < WRITES {
         if now() - last_acknowledged > COMES_BACK_WITHIN.as_nanos() as u64 {
-            let says = format!("no write was acknowledged for {COMES_BACK_WITHIN:?} after {acknowledged} of them, {refused} were refused");
-            violations.push(Violation { id: "F1-writes-come-back", says, at: now() });
+            let message =
+                format!("no write was acknowledged for {COMES_BACK_WITHIN:?} after {acknowledged} of them, {refused} were refused");
+            violations.push(Violation { id: "F1-writes-come-back", message, at: now() });
             return Findings {
                 violations,
                 counts: BTreeMap::from([("acknowledged", acknowledged), ("refused", refused), ("crashes", crashes)]),
             };
         }
-        if draws.chance(30_000) {
-            let who = Who(draws.within(1..u64::from(servers) + 1) as u8);
-            cluster.nodes.crash(who, *draws.pick(&[Crash::Process, Crash::Power]));
-            KernelWait::after(draws.duration(&(Duration::ZERO..Duration::from_secs(2)))).await;
-            cluster.nodes.restart(who);
+        if rng.chance(30_000) {
+            let host = HostId(rng.within(1..u64::from(servers) + 1) as u8);
+            cluster.nodes.crash(host, *rng.pick(&[Crash::Process, Crash::Power]));
+            KernelWait::after(rng.duration(&(Duration::ZERO..Duration::from_secs(2)))).await;
+            cluster.nodes.restart(host);
             crashes += 1;
         }
-        let (key, to) = (draws.below(KEYS), Who(draws.within(1..u64::from(servers) + 1) as u8));
+        let (key, to) = (rng.below(KEYS), HostId(rng.within(1..u64::from(servers) + 1) as u8));
         let written = keys.entry(key).or_default();
         written.tried += 1;
         let mut value = written.tried.to_be_bytes().to_vec();
@@ -86,18 +87,18 @@ pub async fn full_disk() -> Findings {
 }
 
 /// Reads a key back: it must hold the last value acknowledged, or one that was tried later.
-async fn lost(cluster: &Cluster<WholeAgent>, key: u64, written: Written) -> Option<Violation> {
+async fn lost(cluster: &Cluster<RealAgent>, key: u64, written: KeyWrites) -> Option<Violation> {
     let end = now() + COMES_BACK_WITHIN.as_nanos() as u64;
     while now() < end {
-        let answer = ask(cluster, Who(1), Method::GET, &format!("/v1/kv/{key}?raw"), Bytes::new(), TIMEOUT).await;
+        let answer = ask(cluster, HostId(1), Method::GET, &format!("/v1/kv/{key}?raw"), Bytes::new(), TIMEOUT).await;
         let Some(answer) = answer.filter(|answer| matches!(answer.status, 200 | 404)) else {
             KernelWait::after(Duration::from_millis(500)).await;
             continue;
         };
         let found = answer.body.first_chunk::<8>().map_or(0, |number| u64::from_be_bytes(*number));
         let is_kept = (written.acknowledged..=written.tried).contains(&found);
-        let says = format!("key {key} holds write {found}, but {} was acknowledged to {USER}", written.acknowledged);
-        return (!is_kept).then(|| Violation { id: "F4-acknowledged-is-kept", says, at: now() });
+        let message = format!("key {key} holds write {found}, but {} was acknowledged to {USER}", written.acknowledged);
+        return (!is_kept).then(|| Violation { id: "F4-acknowledged-is-kept", message, at: now() });
     }
-    Some(Violation { id: "F5-reads-go-on", says: format!("key {key} could not be read"), at: now() })
+    Some(Violation { id: "F5-reads-go-on", message: format!("key {key} could not be read"), at: now() })
 }

@@ -11,25 +11,25 @@ pub use replaced_log::replaced_log;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::http::{Answer, Session};
-use crate::harness::real_agent::WholeAgent;
+use crate::harness::real_agent::RealAgent;
 use crate::harness::script::until;
 use crate::plan::Plan;
-use crate::record::Who;
+use crate::record::HostId;
 use crate::world::now;
 use bytes::Bytes;
 use hyper::Method;
 use std::time::Duration;
 
 /// Where users are.
-const USER: Who = Who(101);
+const USER: HostId = HostId(101);
 
 fn plan(servers: u8) -> Plan {
-    crate::harness::script::plan(&(1..=servers).map(Who).collect::<Vec<_>>(), &[], &[USER])
+    crate::harness::script::plan(&(1..=servers).map(HostId).collect::<Vec<_>>(), &[], &[USER])
 }
 
 /// A user asks an agent; `None` without an answer in time.
-async fn ask(cluster: &Cluster<WholeAgent>, to: Who, method: Method, path: &str, body: Bytes, patience: Duration) -> Option<Answer> {
+async fn ask(cluster: &Cluster<RealAgent>, to: HostId, method: Method, path: &str, body: Bytes, timeout: Duration) -> Option<Answer> {
     let path = path.to_owned();
-    let asking = cluster.nodes.spawn(USER, async move { Session::new(to.addr(8500)).ask(method, &path, body, patience).await.ok() });
-    asking.await.expect("users' machines have no faults")
+    let kv_client = cluster.nodes.spawn(USER, async move { Session::new(to.addr(8500)).ask(method, &path, body, timeout).await.ok() });
+    kv_client.await.expect("users' machines have no faults")
 }

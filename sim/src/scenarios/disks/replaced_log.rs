@@ -6,18 +6,18 @@
 use super::{ask, now, plan, until};
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
-use crate::harness::real_agent::WholeAgent;
+use crate::harness::real_agent::RealAgent;
 use crate::harness::recovery::Inspected;
-use crate::record::fault::{Aim, Crash, Fault};
-use crate::record::prng::Draws;
-use crate::record::{Violation, Who};
+use crate::record::fault::{Crash, Fault, FaultTarget};
+use crate::record::prng::Prng;
+use crate::record::{HostId, Violation};
 use crate::world;
 use crate::world::runtime::KernelWait;
 use hyper::Method;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const FOLDER: &str = "data/raft/snapshots";
+const DIRECTORY: &str = "data/raft/snapshots";
 /// How often the case is brought about in a run.
 const ROUNDS: u64 = 4;
 /// How long anything is waited for.
@@ -29,13 +29,13 @@ const KEPT: u64 = 30;
 /// How long the others have for their snapshot.
 const SNAPSHOT_WITHIN: Duration = Duration::from_millis(1_500);
 /// A disk takes longer to sync.
-const BETWEEN_LOOKS: Duration = Duration::from_micros(200);
+const POLL_INTERVAL: Duration = Duration::from_micros(200);
 
 /// Plays the run of this world's seed.
 pub async fn replaced_log() -> Findings {
-    let mut draws = Draws::new(world::with(|w| w.seed), "replaced-log", 0);
+    let mut rng = Prng::new(world::with(|w| w.seed), "replaced-log", 0);
     let plan = plan(3);
-    let cluster = Cluster::<WholeAgent>::start(&plan);
+    let cluster = Cluster::<RealAgent>::start(&plan);
     let (mut violations, mut installed) = (Vec::new(), 0);
     for round in 0..ROUNDS {
         if !until(TIMEOUT, || cluster.leader().is_some() && cluster.agents().len() == 3).await {
@@ -43,7 +43,7 @@ pub async fn replaced_log() -> Findings {
         }
         KernelWait::after(Duration::from_secs(2)).await;
         let Some(old) = cluster.leader() else { break };
-        let cut_off = cluster.faults.strike(&Fault::Isolate(Aim::At(old)), None);
+        let cut_off = cluster.faults.inject(&Fault::Isolate(FaultTarget::At(old)), None);
         write_in_vain(&cluster, old, round).await;
         let others = || cluster.leader().filter(|leader| *leader != old);
         until(TIMEOUT, || others().is_some()).await;
@@ -56,16 +56,16 @@ pub async fn replaced_log() -> Findings {
         cluster.faults.heal(cut_off);
         let end = now() + TIMEOUT.as_nanos() as u64;
         while snapshots(old) == before && now() < end {
-            KernelWait::after(BETWEEN_LOOKS).await;
+            KernelWait::after(POLL_INTERVAL).await;
         }
         installed += u64::from(snapshots(old) != before);
-        KernelWait::after(draws.duration(&(Duration::ZERO..Duration::from_micros(500)))).await;
+        KernelWait::after(rng.duration(&(Duration::ZERO..Duration::from_micros(500)))).await;
         cluster.nodes.crash(old, Crash::Power);
         cluster.nodes.restart(old);
-        let applied = |who| Some(cluster.agent(who)?.standing()?.applied);
+        let applied = |host| Some(cluster.agent(host)?.raft_status()?.applied);
         if !until(TIMEOUT, || applied(old).is_some() && applied(old) == applied(new)).await {
-            let says = format!("{old} lost power while it took over a snapshot, and did not come back within {TIMEOUT:?}");
-            violations.push(Violation { id: "F3-starts-again", says, at: now() });
+            let message = format!("{old} lost power while it took over a snapshot, and did not come back within {TIMEOUT:?}");
+            violations.push(Violation { id: "F3-starts-again", message, at: now() });
             break;
         }
     }
@@ -74,7 +74,7 @@ pub async fn replaced_log() -> Findings {
 
 /// Many at once write to a leader that has just been cut off: it still takes entries for a moment, and none is ever
 /// committed.
-async fn write_in_vain(cluster: &Cluster<WholeAgent>, old: Who, round: u64) {
+async fn write_in_vain(cluster: &Cluster<RealAgent>, old: HostId, round: u64) {
     let write = |key: u64| {
         let writes = cluster.agent(old).map(|agent| agent.0);
         cluster.nodes.spawn(old, async move {
@@ -87,8 +87,8 @@ async fn write_in_vain(cluster: &Cluster<WholeAgent>, old: Who, round: u64) {
     KernelWait::after(Duration::from_millis(100)).await;
 }
 
-fn snapshots(who: Who) -> Vec<String> {
-    let names = world::with(|w| w.host(who).platter.files_in(FOLDER));
+fn snapshots(host: HostId) -> Vec<String> {
+    let names = world::with(|w| w.host(host).disk_state.files_in(DIRECTORY));
     names.into_iter().filter(|name| name.ends_with(".snapshot")).collect()
 }
 

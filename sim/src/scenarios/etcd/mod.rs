@@ -5,8 +5,8 @@ mod record;
 
 pub use record::RECORD;
 
-use crate::plan::fault_kind::Kind;
-use crate::plan::overrides::{Logs, Slant};
+use crate::plan::fault_kind::FaultKind;
+use crate::plan::overrides::{Logs, ScenarioOverrides};
 use crate::scenarios::Scenario;
 
 /// One bug.
@@ -37,9 +37,9 @@ pub struct Runs {
     /// The scenario that they are played in.
     pub scenario: &'static str,
     /// With which faults, on what.
-    pub slant: Slant,
+    pub overrides: ScenarioOverrides,
     /// The promises that would be seen broken.
-    pub judged_by: &'static [&'static str],
+    pub checked_by: &'static [&'static str],
     /// What it is here that could go wrong likewise.
     pub about: &'static str,
 }
@@ -51,7 +51,7 @@ impl Runs {
     /// If they name one that is missing.
     pub fn scenario(&self) -> Scenario {
         let base = Scenario::named(self.scenario).expect("the record names scenarios that there are");
-        base.under(self.name, self.about, self.slant)
+        base.under(self.name, self.about, self.overrides)
     }
 }
 
@@ -74,13 +74,13 @@ pub fn runs() -> impl Iterator<Item = &'static Runs> {
 }
 
 /// As many servers as drawn, these faults, and logs as drawn.
-const fn under(kinds: &'static [Kind]) -> Slant {
-    Slant::only(kinds)
+const fn under(kinds: &'static [FaultKind]) -> ScenarioOverrides {
+    ScenarioOverrides::only(kinds)
 }
 
 /// The same on short logs.
-const fn on_short_logs(kinds: &'static [Kind]) -> Slant {
-    Slant { logs: Logs::Short, ..Slant::only(kinds) }
+const fn on_short_logs(kinds: &'static [FaultKind]) -> ScenarioOverrides {
+    ScenarioOverrides { logs: Logs::Short, ..ScenarioOverrides::only(kinds) }
 }
 
 #[cfg(test)]
@@ -97,7 +97,7 @@ mod tests {
             match bug.counterpart {
                 Counterpart::Runs(runs) => {
                     assert_eq!(runs.name, format!("etcd-{}", bug.number));
-                    assert!(!runs.judged_by.is_empty() && !runs.slant.kinds.is_empty(), "{}", bug.number);
+                    assert!(!runs.checked_by.is_empty() && !runs.overrides.kinds.is_empty(), "{}", bug.number);
                 }
                 Counterpart::None(why) => assert!(why.len() > 20, "{}", bug.number),
             }
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn every_run_can_be_played_by_its_name_which_no_other_scenario_has() {
         for runs in runs() {
-            assert_eq!(named(runs.name).unwrap().slant, runs.slant);
+            assert_eq!(named(runs.name).unwrap().overrides, runs.overrides);
             assert_eq!(find(runs.name).unwrap().name, runs.name);
             assert!(ALL.iter().all(|scenario| scenario.name != runs.name));
         }

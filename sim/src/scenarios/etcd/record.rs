@@ -2,8 +2,8 @@
 //! about its leases.
 
 use super::{Bug, Counterpart, Runs, on_short_logs, under};
-use crate::plan::fault_kind::Kind::{Clock, Delay, DiskFull, Freeze, Loss, OneWay, Partition, PowerLoss, ProcessCrash};
-use crate::plan::overrides::Slant;
+use crate::plan::fault_kind::FaultKind::{Clock, Delay, DiskFull, Freeze, Loss, OneWay, Partition, PowerLoss, ProcessCrash};
+use crate::plan::overrides::ScenarioOverrides;
 
 /// All of them, by number.
 pub const RECORD: &[Bug] = &[
@@ -13,8 +13,8 @@ pub const RECORD: &[Bug] = &[
         counterpart: Counterpart::Runs(Runs {
             name: "etcd-12528",
             scenario: "locks",
-            slant: under(&[Partition, OneWay, Delay]),
-            judged_by: &["L4-never-early", "L7-key-never-early", "L2-mutual-exclusion"],
+            overrides: under(&[Partition, OneWay, Delay]),
+            checked_by: &["L4-never-early", "L7-key-never-early", "L2-mutual-exclusion"],
             about: "leaders that are cut off: a deposed one ends no session and no key",
         }),
     },
@@ -24,8 +24,8 @@ pub const RECORD: &[Bug] = &[
         counterpart: Counterpart::Runs(Runs {
             name: "etcd-13766",
             scenario: "chaos",
-            slant: under(&[ProcessCrash, PowerLoss]),
-            judged_by: &["R5-state-machine-safety", "R3-log-matching", "R12-liveness"],
+            overrides: under(&[ProcessCrash, PowerLoss]),
+            checked_by: &["R5-state-machine-safety", "R3-log-matching", "R12-liveness"],
             about: "servers killed and without power under load: digests of their states are equal at every index",
         }),
     },
@@ -35,8 +35,8 @@ pub const RECORD: &[Bug] = &[
         counterpart: Counterpart::Runs(Runs {
             name: "etcd-14370",
             scenario: "chaos",
-            slant: Slant { servers: Some(1), kinds: &[ProcessCrash, PowerLoss, DiskFull], ..Slant::NONE },
-            judged_by: &["R9-acknowledged-is-committed", "K2-real-time-order", "linearizability"],
+            overrides: ScenarioOverrides { servers: Some(1), kinds: &[ProcessCrash, PowerLoss, DiskFull], ..ScenarioOverrides::NONE },
+            checked_by: &["R9-acknowledged-is-committed", "K2-real-time-order", "linearizability"],
             about: "a lone server whose disk loses or tears what was not synced: no acknowledged write is lost",
         }),
     },
@@ -56,8 +56,8 @@ pub const RECORD: &[Bug] = &[
         counterpart: Counterpart::Runs(Runs {
             name: "etcd-15220",
             scenario: "changes",
-            slant: under(&[Delay, Loss, Freeze]),
-            judged_by: &["W1-stream-by-the-log"],
+            overrides: under(&[Delay, Loss, Freeze]),
+            checked_by: &["W1-stream-by-the-log"],
             about: "signs of life on slow streams: each says no more than was told",
         }),
     },
@@ -67,8 +67,8 @@ pub const RECORD: &[Bug] = &[
         counterpart: Counterpart::Runs(Runs {
             name: "etcd-15247",
             scenario: "locks",
-            slant: under(&[Freeze]),
-            judged_by: &["L4-never-early", "L7-key-never-early", "L2-mutual-exclusion"],
+            overrides: under(&[Freeze]),
+            checked_by: &["L4-never-early", "L7-key-never-early", "L2-mutual-exclusion"],
             about: "frozen leaders: what nobody could renew meanwhile is not ended",
         }),
     },
@@ -78,8 +78,8 @@ pub const RECORD: &[Bug] = &[
         counterpart: Counterpart::Runs(Runs {
             name: "etcd-15271",
             scenario: "changes",
-            slant: under(&[Partition, OneWay]),
-            judged_by: &["W1-stream-by-the-log"],
+            overrides: under(&[Partition, OneWay]),
+            checked_by: &["W1-stream-by-the-log"],
             about: "followers of servers that are cut off, and that come to another: nothing older is told",
         }),
     },
@@ -89,8 +89,8 @@ pub const RECORD: &[Bug] = &[
         counterpart: Counterpart::Runs(Runs {
             name: "etcd-17247",
             scenario: "changes",
-            slant: under(&[ProcessCrash, PowerLoss]),
-            judged_by: &["W1-stream-by-the-log"],
+            overrides: under(&[ProcessCrash, PowerLoss]),
+            checked_by: &["W1-stream-by-the-log"],
             about: "followers whose server dies: they go on elsewhere behind the last event",
         }),
     },
@@ -100,8 +100,8 @@ pub const RECORD: &[Bug] = &[
         counterpart: Counterpart::Runs(Runs {
             name: "etcd-17529",
             scenario: "changes",
-            slant: on_short_logs(&[Freeze, Delay]),
-            judged_by: &["W1-stream-by-the-log", "W2-gap", "W4-arrival"],
+            overrides: on_short_logs(&[Freeze, Delay]),
+            checked_by: &["W1-stream-by-the-log", "W2-gap", "W4-arrival"],
             about: "followers that read slowly, of servers that stand still: what is missed is told as a gap",
         }),
     },
@@ -111,8 +111,8 @@ pub const RECORD: &[Bug] = &[
         counterpart: Counterpart::Runs(Runs {
             name: "etcd-17780",
             scenario: "chaos",
-            slant: on_short_logs(&[ProcessCrash, PowerLoss, DiskFull]),
-            judged_by: &["R8-monotonic", "K3-stale-order", "B3-index-rises", "R5-state-machine-safety"],
+            overrides: on_short_logs(&[ProcessCrash, PowerLoss, DiskFull]),
+            checked_by: &["R8-monotonic", "K3-stale-order", "B3-index-rises", "R5-state-machine-safety"],
             about: "crashes while snapshots are written and the log behind them is cut off: no index goes down",
         }),
     },
@@ -122,8 +122,8 @@ pub const RECORD: &[Bug] = &[
         counterpart: Counterpart::Runs(Runs {
             name: "etcd-18055",
             scenario: "changes",
-            slant: on_short_logs(&[ProcessCrash, Partition]),
-            judged_by: &["panic", "R5-state-machine-safety", "S1-archive-is-its-index"],
+            overrides: on_short_logs(&[ProcessCrash, Partition]),
+            checked_by: &["panic", "R5-state-machine-safety", "S1-archive-is-its-index"],
             about: "snapshots written, sent, fetched and restored all at once",
         }),
     },
@@ -133,8 +133,8 @@ pub const RECORD: &[Bug] = &[
         counterpart: Counterpart::Runs(Runs {
             name: "etcd-18089",
             scenario: "changes",
-            slant: on_short_logs(&[ProcessCrash]),
-            judged_by: &["W1-stream-by-the-log", "W2-gap", "W3-read-anew"],
+            overrides: on_short_logs(&[ProcessCrash]),
+            checked_by: &["W1-stream-by-the-log", "W2-gap", "W3-read-anew"],
             about: "followers that stand right where the memory of a server that came back begins",
         }),
     },
@@ -149,8 +149,8 @@ pub const RECORD: &[Bug] = &[
         counterpart: Counterpart::Runs(Runs {
             name: "etcd-19179",
             scenario: "changes",
-            slant: on_short_logs(&[Clock, ProcessCrash]),
-            judged_by: &["W1-stream-by-the-log", "W2-gap", "W3-read-anew"],
+            overrides: on_short_logs(&[Clock, ProcessCrash]),
+            checked_by: &["W1-stream-by-the-log", "W2-gap", "W3-read-anew"],
             about: "clocks that jump ahead, so that all of the past is forgotten at once",
         }),
     },
@@ -160,8 +160,8 @@ pub const RECORD: &[Bug] = &[
         counterpart: Counterpart::Runs(Runs {
             name: "etcd-20221",
             scenario: "changes",
-            slant: under(&[Partition, ProcessCrash, Freeze]),
-            judged_by: &["W1-stream-by-the-log", "W5-future"],
+            overrides: under(&[Partition, ProcessCrash, Freeze]),
+            checked_by: &["W1-stream-by-the-log", "W5-future"],
             about: "followers that name an index which nobody has reached are refused, or hear only what comes after it",
         }),
     },
@@ -176,8 +176,8 @@ pub const RECORD: &[Bug] = &[
         counterpart: Counterpart::Runs(Runs {
             name: "etcd-20418",
             scenario: "chaos",
-            slant: under(&[Freeze]),
-            judged_by: &["K2-real-time-order", "linearizability"],
+            overrides: under(&[Freeze]),
+            checked_by: &["K2-real-time-order", "linearizability"],
             about: "leaders that stand still and go on: no default or consistent read is old",
         }),
     },

@@ -2,12 +2,12 @@
 
 use super::{DATACENTERS, SPARES, servers_of, ways};
 use crate::harness::cluster::{Agent, Cluster};
-use crate::harness::real_agent::WholeAgent;
-use crate::harness::script::tell;
+use crate::harness::real_agent::RealAgent;
+use crate::harness::script::note;
 use crate::invariants::federation::{WanHistory, WanTrouble};
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::fault::Crash;
-use crate::record::prng::Draws;
+use crate::record::prng::Prng;
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use std::sync::Mutex;
@@ -35,7 +35,7 @@ pub enum WanFault {
 }
 
 struct Saboteur<'a> {
-    cluster: &'a Cluster<WholeAgent>,
+    cluster: &'a Cluster<RealAgent>,
     history: &'a Mutex<WanHistory>,
 }
 
@@ -51,9 +51,9 @@ impl WanFault {
         WanFault::PrimaryGone(4),
     ];
 
-    pub(super) async fn strike_and_heal(self, cluster: &Cluster<WholeAgent>, history: &Mutex<WanHistory>, draws: &mut Draws) {
-        let (saboteur, one) = (Saboteur { cluster, history }, *draws.pick(&DATACENTERS));
-        let (other, lasts) = (one % 3 + 1, draws.millis(5_000..60_000));
+    pub(super) async fn inject_and_heal(self, cluster: &Cluster<RealAgent>, history: &Mutex<WanHistory>, rng: &mut Prng) {
+        let (saboteur, one) = (Saboteur { cluster, history }, *rng.pick(&DATACENTERS));
+        let (other, lasts) = (one % 3 + 1, rng.millis(5_000..60_000));
         match self {
             WanFault::FullCut => saboteur.cut(&all_ways_of(one), lasts).await,
             WanFault::OneWayCut => saboteur.cut(&[(one, other)], lasts).await,
@@ -61,8 +61,8 @@ impl WanFault {
             WanFault::PrimaryGone(minutes) => saboteur.cut(&all_ways_of(1), Duration::from_secs(minutes * 60)).await,
             WanFault::Flapping => {
                 for _ in 0..8 {
-                    saboteur.cut(&[(one, other), (other, one)], draws.millis(200..2_500)).await;
-                    KernelWait::after(draws.millis(500..3_000)).await;
+                    saboteur.cut(&[(one, other), (other, one)], rng.millis(200..2_500)).await;
+                    KernelWait::after(rng.millis(500..3_000)).await;
                 }
             }
             WanFault::Frozen => {
@@ -74,8 +74,8 @@ impl WanFault {
             WanFault::NewLeaders => {
                 for datacenter in [2, 1, 3, 2] {
                     let Some(leader) = saboteur.leader_of(datacenter) else { continue };
-                    cluster.nodes.crash(leader, *draws.pick(&[Crash::Process, Crash::Power]));
-                    saboteur.during(&[WanTrouble::Election(datacenter)], draws.millis(2_000..5_000)).await;
+                    cluster.nodes.crash(leader, *rng.pick(&[Crash::Process, Crash::Power]));
+                    saboteur.during(&[WanTrouble::Election(datacenter)], rng.millis(2_000..5_000)).await;
                     cluster.nodes.restart(leader);
                 }
             }
@@ -89,7 +89,7 @@ fn all_ways_of(one: u8) -> Vec<(u8, u8)> {
 
 impl Saboteur<'_> {
     async fn during(&self, troubles: &[WanTrouble], lasts: Duration) {
-        tell(format!("{troubles:?} for {lasts:?}"));
+        note(format!("{troubles:?} for {lasts:?}"));
         let time = now()..now() + lasts.as_nanos() as u64;
         self.history.lock().expect("no panic while held").troubles.extend(troubles.iter().map(|trouble| (*trouble, time.clone())));
         KernelWait::after(lasts).await;
@@ -97,28 +97,28 @@ impl Saboteur<'_> {
 
     async fn cut(&self, links: &[(u8, u8)], lasts: Duration) {
         let all = || links.iter().flat_map(|(from, to)| ways(*from, *to));
-        world::with(|w| all().for_each(|(from, to)| w.weather.cut(from, to)));
+        world::with(|w| all().for_each(|(from, to)| w.network.cut(from, to)));
         self.during(&links.iter().map(|(from, to)| WanTrouble::Cut(*from, *to)).collect::<Vec<_>>(), lasts).await;
-        world::with(|w| all().for_each(|(from, to)| w.weather.mend(from, to)));
+        world::with(|w| all().for_each(|(from, to)| w.network.heal(from, to)));
     }
 
-    async fn freeze(&self, trouble: WanTrouble, servers: &[Who], lasts: Duration) {
-        servers.iter().for_each(|who| self.cluster.nodes.freeze(*who));
+    async fn freeze(&self, trouble: WanTrouble, servers: &[HostId], lasts: Duration) {
+        servers.iter().for_each(|host| self.cluster.nodes.freeze(*host));
         self.during(&[trouble], lasts).await;
-        servers.iter().for_each(|who| self.cluster.nodes.thaw(*who));
+        servers.iter().for_each(|host| self.cluster.nodes.thaw(*host));
     }
 
     async fn move_second(&self, lasts: Duration) {
-        servers_of(2).into_iter().for_each(|who| self.cluster.nodes.crash(who, Crash::Process));
+        servers_of(2).into_iter().for_each(|host| self.cluster.nodes.crash(host, Crash::Process));
         self.during(&[WanTrouble::Away(2)], lasts).await;
         for (old, new) in servers_of(2).into_iter().zip(SPARES) {
-            world::with(|w| w.host(new).platter = w.host(old).platter.clone());
+            world::with(|w| w.host(new).disk_state = w.host(old).disk_state.clone());
             self.cluster.nodes.restart(new);
         }
         self.during(&[WanTrouble::Election(2)], Duration::from_secs(15)).await;
     }
 
-    fn leader_of(&self, datacenter: u8) -> Option<Who> {
-        servers_of(datacenter).into_iter().find(|who| self.cluster.agent(*who).is_some_and(|agent| agent.leads().is_some()))
+    fn leader_of(&self, datacenter: u8) -> Option<HostId> {
+        servers_of(datacenter).into_iter().find(|host| self.cluster.agent(*host).is_some_and(|agent| agent.leads().is_some()))
     }
 }

@@ -8,15 +8,15 @@ pub use faults::WanFault;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
-use crate::harness::real_agent::{TOKEN, WholeAgent};
+use crate::harness::real_agent::{RealAgent, TOKEN};
 use crate::harness::script::{configure, plan, until};
 use crate::invariants::federation::{self as invariants, WanHistory, datacenter_of};
 use crate::plan::Plan;
 use crate::record::fault::Crash;
-use crate::record::prng::Draws;
-use crate::record::{Violation, Who};
+use crate::record::prng::Prng;
+use crate::record::{HostId, Violation};
 use crate::world::runtime::KernelWait;
-use crate::world::{self, Climate, now};
+use crate::world::{self, NetworkConfig, now};
 use serde_json::json;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -24,39 +24,39 @@ use std::time::Duration;
 /// The first is the primary.
 pub const DATACENTERS: [u8; 3] = [1, 2, 3];
 /// Where the servers of dc2 move to.
-const SPARES: [Who; 3] = [Who(25), Who(26), Who(27)];
+const SPARES: [HostId; 3] = [HostId(25), HostId(26), HostId(27)];
 /// Missing servers are searched for once a minute, and the WAN pool compares its tables as often.
 const HEALS_WITHIN: Duration = Duration::from_secs(150);
 
-fn servers_of(datacenter: u8) -> [Who; 3] {
-    [1, 2, 3].map(|number| Who(datacenter * 10 + number))
+fn servers_of(datacenter: u8) -> [HostId; 3] {
+    [1, 2, 3].map(|number| HostId(datacenter * 10 + number))
 }
 
-fn client_of(datacenter: u8) -> Who {
-    Who(datacenter * 10 + 4)
+fn client_of(datacenter: u8) -> HostId {
+    HostId(datacenter * 10 + 4)
 }
 
-fn hosts_of(datacenter: u8) -> impl Iterator<Item = Who> + Clone {
-    (1..=7).map(move |number| Who(datacenter * 10 + number))
+fn hosts_of(datacenter: u8) -> impl Iterator<Item = HostId> + Clone {
+    (1..=7).map(move |number| HostId(datacenter * 10 + number))
 }
 
 /// Plays one run: with `fault`, or with the one that the seed picks.
 pub async fn federation(fault: Option<WanFault>) -> Findings {
-    let servers: Vec<Who> = DATACENTERS.into_iter().flat_map(servers_of).chain(SPARES).collect();
-    let plan = Plan { latency: Climate::calm().latency, ..plan(&servers, &DATACENTERS.map(client_of), &[users::USER]) };
+    let servers: Vec<HostId> = DATACENTERS.into_iter().flat_map(servers_of).chain(SPARES).collect();
+    let plan = Plan { latency: NetworkConfig::healthy().latency, ..plan(&servers, &DATACENTERS.map(client_of), &[users::USER]) };
     let fault = fault.unwrap_or(WanFault::BY_SEED[plan.seed as usize % WanFault::BY_SEED.len()]);
-    let mut draws = Draws::new(plan.seed, "federation", 0);
-    set_up(&plan, fault, &mut draws);
-    let cluster = Cluster::<WholeAgent>::start(&plan);
-    SPARES.into_iter().for_each(|who| cluster.nodes.crash(who, Crash::Power));
+    let mut rng = Prng::new(plan.seed, "federation", 0);
+    set_up(&plan, fault, &mut rng);
+    let cluster = Cluster::<RealAgent>::start(&plan);
+    SPARES.into_iter().for_each(|host| cluster.nodes.crash(host, Crash::Power));
     let history = Arc::new(Mutex::new(WanHistory::default()));
     let unsettled = || {
         let agents = cluster.agents();
-        let pools: Vec<_> = agents.iter().filter_map(|(who, agent)| Some((*who, agent.0.wan()?.members().to_vec()))).collect();
-        let states: Vec<_> = agents.iter().filter_map(|(who, agent)| Some((*who, agent.0.raft()?.view().state.clone()))).collect();
+        let pools: Vec<_> = agents.iter().filter_map(|(host, agent)| Some((*host, agent.0.wan()?.members().to_vec()))).collect();
+        let states: Vec<_> = agents.iter().filter_map(|(host, agent)| Some((*host, agent.0.raft()?.view().state.clone()))).collect();
         invariants::unsettled(&pools, &states)
     };
-    let played = async {
+    let simulated = async {
         until(Duration::from_secs(30), || unsettled().is_none()).await;
         unsettled().map_or(Ok(()), Err)?;
         cluster
@@ -64,58 +64,61 @@ pub async fn federation(fault: Option<WanFault>) -> Findings {
             .spawn(users::USER, users::prepare())
             .await
             .expect("users have no faults")
-            .map_err(|says| (invariants::LOCAL, says))?;
+            .map_err(|message| (invariants::LOCAL, message))?;
         let working = cluster.nodes.spawn(users::USER, users::work(plan.seed, history.clone()));
         KernelWait::after(Duration::from_secs(5)).await;
-        fault.strike_and_heal(&cluster, &history, &mut draws).await;
+        fault.inject_and_heal(&cluster, &history, &mut rng).await;
         KernelWait::after(Duration::from_secs(8)).await;
         history.lock().expect("no panic while held").is_over = true;
         working.await.expect("users have no faults");
         until(HEALS_WITHIN, || unsettled().is_none()).await;
         unsettled().map_or(Ok(()), Err)
     };
-    let ending = played.await;
+    let ending = simulated.await;
     let mut history = history.lock().expect("no panic while held");
     history.take_states(world::with(|w| w.seen.with(|record| record.states.take())).unwrap_or_default());
-    let found = invariants::judge(&history).chain(ending.err());
+    let found = invariants::check(&history).chain(ending.err());
     let answered = history.calls.iter().filter(|call| call.from != call.to && call.status == 200).count() as u64;
     Findings {
-        violations: found.map(|(id, says)| Violation { id, says: format!("{fault:?}: {says}"), at: now() }).collect(),
+        violations: found.map(|(id, message)| Violation { id, message: format!("{fault:?}: {message}"), at: now() }).collect(),
         counts: [("answers-across", answered)].into(),
     }
 }
 
-fn set_up(plan: &Plan, fault: WanFault, draws: &mut Draws) {
+fn set_up(plan: &Plan, fault: WanFault, rng: &mut Prng) {
     // The simulator's certificates are those of dc1.
     world::with(|w| (w.in_tls, w.with_acls) = (false, true));
     world::with(|w| w.seen.with(|record| record.states = Some(Vec::new())));
-    for who in plan.agents() {
-        let (datacenter, is_spare) = (datacenter_of(who), SPARES.contains(&who));
+    for host in plan.agents() {
+        let (datacenter, is_spare) = (datacenter_of(host), SPARES.contains(&host));
         let neighbours = if is_spare { SPARES } else { servers_of(datacenter) };
         let tokens = json!({"initial_management": TOKEN, "agent": TOKEN, "replication": TOKEN});
-        configure(who, "acl", json!({"enabled": true, "default_policy": "deny", "tokens": tokens}));
-        configure(who, "datacenter", json!(format!("dc{datacenter}")));
-        configure(who, "primary_datacenter", json!("dc1"));
-        configure(who, "node_name", json!(Who(who.0 - if is_spare { 4 } else { 0 }).to_string()));
-        configure(who, "retry_join", neighbours.iter().map(|server| server.ip().to_string()).collect());
+        configure(host, "acl", json!({"enabled": true, "default_policy": "deny", "tokens": tokens}));
+        configure(host, "datacenter", json!(format!("dc{datacenter}")));
+        configure(host, "primary_datacenter", json!("dc1"));
+        configure(host, "node_name", json!(HostId(host.0 - if is_spare { 4 } else { 0 }).to_string()));
+        configure(host, "retry_join", neighbours.iter().map(|server| server.ip().to_string()).collect());
         // What 72 hours are to a cut of a week.
-        configure(who, "reconnect_timeout_wan", json!("20s"));
-        if plan.servers.contains(&who) {
-            configure(who, "bootstrap_expect", json!(3));
+        configure(host, "reconnect_timeout_wan", json!("20s"));
+        if plan.servers.contains(&host) {
+            configure(host, "bootstrap_expect", json!(3));
         }
     }
     for (one, other) in [(1, 2), (1, 3), (2, 3)] {
-        let way = draws.millis(10..92);
+        let way = rng.millis(10..92);
         // A lost segment would hide what one frozen server costs.
-        let climate =
-            Climate { latency: way..way + way / 10, loss: if fault == WanFault::Frozen { 0 } else { 3_000 }, ..Climate::default() };
-        world::with(|w| ways(one, other).chain(ways(other, one)).for_each(|way| drop(w.weather.long_ways.insert(way, climate.clone()))));
+        let config = NetworkConfig {
+            latency: way..way + way / 10,
+            loss: if fault == WanFault::Frozen { 0 } else { 3_000 },
+            ..NetworkConfig::default()
+        };
+        world::with(|w| ways(one, other).chain(ways(other, one)).for_each(|way| drop(w.network.wan_configs.insert(way, config.clone()))));
     }
-    configure(Who(21), "retry_join_wan", json!([Who(11).ip().to_string()]));
-    configure(Who(31), "retry_join_wan", json!([Who(12).ip().to_string()]));
+    configure(HostId(21), "retry_join_wan", json!([HostId(11).ip().to_string()]));
+    configure(HostId(31), "retry_join_wan", json!([HostId(12).ip().to_string()]));
 }
 
 /// From each host of one datacenter to each of another.
-fn ways(from: u8, to: u8) -> impl Iterator<Item = (Who, Who)> {
+fn ways(from: u8, to: u8) -> impl Iterator<Item = (HostId, HostId)> {
     hosts_of(from).flat_map(move |from| hosts_of(to).map(move |to| (from, to)))
 }

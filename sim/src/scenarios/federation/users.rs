@@ -4,8 +4,8 @@ use super::{DATACENTERS, client_of};
 use crate::harness::script::insist;
 use crate::harness::workload::Connection;
 use crate::invariants::federation::{WanCall, WanHistory, WanOp};
-use crate::record::Who;
-use crate::record::prng::Draws;
+use crate::record::HostId;
+use crate::record::prng::Prng;
 use crate::world::now;
 use crate::world::runtime::KernelWait;
 use futures_util::future::join_all;
@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// It is near to all agents.
-pub(super) const USER: Who = Who(101);
+pub(super) const USER: HostId = HostId(101);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Stores a query in dc1 for a service that only the others have.
@@ -36,7 +36,7 @@ pub(super) async fn work(seed: u64, history: Arc<Mutex<WanHistory>>) {
             from,
             history,
             connection: Connection::new(client_of(from)),
-            draws: Draws::new(seed, "wan-user", number),
+            rng: Prng::new(seed, "wan-user", number),
             made: Vec::new(),
             index: 0,
         };
@@ -48,7 +48,7 @@ pub(super) async fn work(seed: u64, history: Arc<Mutex<WanHistory>>) {
             }
             // Little is learned in the middle of a long cut.
             let is_dull = history.lock().expect("no panic while held").is_deep_in_trouble(now());
-            KernelWait::after(user.draws.millis(if is_dull { 4_000..5_000 } else { 10..400 })).await;
+            KernelWait::after(user.rng.millis(if is_dull { 4_000..5_000 } else { 10..400 })).await;
         }
     });
     join_all(programs).await;
@@ -58,7 +58,7 @@ struct WanUser<'a> {
     from: u8,
     history: &'a Mutex<WanHistory>,
     connection: Connection,
-    draws: Draws,
+    rng: Prng,
     /// Paths of the ACL rows that it made.
     made: Vec<String>,
     /// Of the last read.
@@ -86,20 +86,19 @@ impl WanUser<'_> {
     }
 
     async fn work_at_home(&mut self) {
-        let (here, value) = (self.from, json!(self.draws.bits()));
+        let (here, value) = (self.from, json!(self.rng.bits()));
         self.call(WanOp::Write, here, Method::PUT, "/v1/kv/own", value).await;
         self.call(WanOp::Read, here, Method::GET, "/v1/kv/own?raw", Value::Null).await;
-        if here != 1 && self.draws.chance(200_000) {
-            let check =
-                json!({"CheckID": "alive", "Name": "alive", "ServiceID": "web", "Status": self.draws.pick(&["passing", "critical"])});
+        if here != 1 && self.rng.chance(200_000) {
+            let check = json!({"CheckID": "alive", "Name": "alive", "ServiceID": "web", "Status": self.rng.pick(&["passing", "critical"])});
             let instance = json!({"Node": "outside", "Address": "192.0.2.1", "Service": {"Service": "web"}, "Check": check});
             self.call(WanOp::Write, here, Method::PUT, "/v1/catalog/register", instance).await;
         }
     }
 
     async fn work_in(&mut self, to: u8) {
-        let (value, read) = (self.draws.bits(), format!("/v1/kv/own?raw&dc=dc{to}"));
-        match self.draws.below(8) {
+        let (value, read) = (self.rng.bits(), format!("/v1/kv/own?raw&dc=dc{to}"));
+        match self.rng.below(8) {
             0 => self.call(WanOp::Read, to, Method::GET, &read, Value::Null).await,
             1 => self.call(WanOp::Wait, to, Method::GET, &format!("{read}&index={}&wait=2s", self.index), Value::Null).await,
             2 if self.from == 1 => self.call(WanOp::Execute, to, Method::GET, "/v1/query/web/execute", Value::Null).await,
@@ -109,16 +108,16 @@ impl WanUser<'_> {
     }
 
     async fn manage_acls(&mut self) {
-        let body = json!({"Name": format!("n{}", self.draws.below(12))});
-        if self.made.len() > self.draws.below(6) as usize {
+        let body = json!({"Name": format!("n{}", self.rng.below(12))});
+        if self.made.len() > self.rng.below(6) as usize {
             let path = self.made.remove(0);
-            if !path.contains("token") && self.draws.chance(500_000) {
+            if !path.contains("token") && self.rng.chance(500_000) {
                 self.call(WanOp::Acl, 1, Method::PUT, &path, body).await;
             }
             self.call(WanOp::Acl, 1, Method::DELETE, &path, Value::Null).await;
             return;
         }
-        let (kind, op, to, body) = match self.draws.below(4) {
+        let (kind, op, to, body) = match self.rng.below(4) {
             0 => ("policy", WanOp::Acl, 1, body),
             1 => ("role", WanOp::Acl, 1, body),
             2 => ("token", WanOp::Acl, 1, json!({})),

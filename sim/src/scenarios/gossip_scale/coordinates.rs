@@ -1,7 +1,7 @@
 //! Coordinates tell round trips: members lie on a plane, each with a way of its own to the network.
 
-use super::report::{Sample, Scenario, Verdict, percentile};
-use super::world::World;
+use super::report::{GossipSample, GossipScenario, Verdict, percentile};
+use super::world::GossipWorld;
 use muster::model::Coordinate;
 use rand::RngExt;
 use std::time::Duration;
@@ -14,17 +14,17 @@ const SIDE: Duration = Duration::from_millis(40);
 const OWN: Duration = Duration::from_millis(3);
 
 /// A quarter of an hour of probes.
-pub const COORDINATES: Scenario = Scenario {
+pub const COORDINATES: GossipScenario = GossipScenario {
     name: "coordinates",
     goal: "after 15 minutes of probes among 40 members on a plane the median error of an estimated round trip is at most 10 %",
     columns: &["median error %", "p90 error %"],
-    play,
-    judge,
+    simulate,
+    check,
 };
 
-fn play(seed: u64) -> Sample {
-    let mut world = World::formed(seed, MEMBERS);
-    let place = |world: &mut World| {
+fn simulate(seed: u64) -> GossipSample {
+    let mut world = GossipWorld::formed(seed, MEMBERS);
+    let place = |world: &mut GossipWorld| {
         let mut within = |longest: Duration| world.rng().random_range(0.0..longest.as_secs_f64());
         [within(SIDE), within(SIDE), within(OWN)]
     };
@@ -39,10 +39,10 @@ fn play(seed: u64) -> Sample {
             errors.push((coordinates[a].seconds(&coordinates[b]) - real).abs() / real * 100.0);
         }
     }
-    Sample { seed, values: [0.5, 0.9].map(|p| percentile(errors.iter().copied(), p)).to_vec() }
+    GossipSample { seed, values: [0.5, 0.9].map(|p| percentile(errors.iter().copied(), p)).to_vec() }
 }
 
-fn judge(samples: &[Sample]) -> Verdict {
+fn check(samples: &[GossipSample]) -> Verdict {
     let worst = |column: usize| percentile(samples.iter().map(|sample| sample.values[column]), 1.0);
     let median = percentile(samples.iter().map(|sample| sample.values[0]), 0.5);
     let summary = format!("median error {median:.1} %, worst run {:.1} % (p90 {:.1} %)", worst(0), worst(1));

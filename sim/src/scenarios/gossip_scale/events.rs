@@ -1,9 +1,9 @@
 //! User events reach everybody, once, soon; through loss, duplicates and a cut; and nobody who comes later hears what
 //! was before.
 
-use super::deliveries::{self, Shot};
-use super::report::{Sample, Scenario, Verdict, percentile};
-use super::world::{World, addr_of};
+use super::deliveries::{self, SentEvent};
+use super::report::{GossipSample, GossipScenario, Verdict, percentile};
+use super::world::{GossipWorld, addr_of};
 use bytes::Bytes;
 use muster::gossip::{GossipInput, Scope, Stats, UserEvent};
 use muster::model::Instant;
@@ -18,7 +18,7 @@ const STORM: u128 = 48;
 const LAST: Duration = Duration::from_millis(650);
 
 /// Eighty members: one event in peace, many in trouble, one newcomer, one that comes back.
-pub const EVENTS: Scenario = Scenario {
+pub const EVENTS: GossipScenario = GossipScenario {
     name: "events-80",
     goal: "an event reaches the last of 80 members within 0.65 s; with 5 % loss, 5 % duplicates and a cut of a minute everybody hears every event \
            exactly once and after all that its origin had heard; a newcomer hears nothing old, and who comes back what it missed and nothing again",
@@ -34,8 +34,8 @@ pub const EVENTS: Scenario = Scenario {
         "replayed",
         "not caught up",
     ],
-    play,
-    judge,
+    simulate,
+    check,
 };
 
 fn event(id: u128) -> UserEvent {
@@ -44,24 +44,24 @@ fn event(id: u128) -> UserEvent {
     UserEvent { id, at: 0, name: "deploy".to_owned(), payload: Bytes::from_static(b"v42"), scope: Scope::default(), after: Vec::new() }
 }
 
-fn play(seed: u64) -> Sample {
-    let mut world = World::formed(seed, MEMBERS);
+fn simulate(seed: u64) -> GossipSample {
+    let mut world = GossipWorld::formed(seed, MEMBERS);
     world.run_for(Duration::from_secs(5));
     let last = peace(&mut world);
-    let shots = storm(&mut world);
-    let (missed, twice) = (deliveries::missed(&world.fired, &shots, MEMBERS), deliveries::twice(&world.fired));
-    let breaks = deliveries::time_breaks(&world.fired, &shots);
-    let (disorder, of_one_origin) = deliveries::disorder(&world.fired, &shots);
+    let sent_events = storm(&mut world);
+    let (missed, twice) = (deliveries::missed(&world.fired, &sent_events, MEMBERS), deliveries::twice(&world.fired));
+    let breaks = deliveries::time_breaks(&world.fired, &sent_events);
+    let (disorder, of_one_origin) = deliveries::disorder(&world.fired, &sent_events);
     let counted = |counter: fn(&Stats) -> u64| (0..MEMBERS).map(|n| counter(&world.machine(n).stats())).sum::<u64>();
     let (early, sought) = (counted(|stats| stats.events_early), counted(|stats| stats.events_sought));
     let new = newcomer(&mut world);
     let (again, lacking) = returner(&mut world);
     let counts = [missed, twice, breaks, disorder, of_one_origin, early as usize, sought as usize, new + again, lacking];
-    Sample { seed, values: [last].into_iter().chain(counts.map(|count| count as f64)).collect() }
+    GossipSample { seed, values: [last].into_iter().chain(counts.map(|count| count as f64)).collect() }
 }
 
 /// Milliseconds until the last member hears an event in a quiet pool.
-fn peace(world: &mut World) -> f64 {
+fn peace(world: &mut GossipWorld) -> f64 {
     let began = world.now();
     world.input(7, GossipInput::Fire { event: event(1) });
     world.run_for(Duration::from_secs(3));
@@ -72,8 +72,8 @@ fn peace(world: &mut World) -> f64 {
 }
 
 /// Fires events all over the pool while it is in trouble.
-fn storm(world: &mut World) -> Vec<Shot> {
-    let mut shots = Vec::new();
+fn storm(world: &mut GossipWorld) -> Vec<SentEvent> {
+    let mut sent_events = Vec::new();
     (world.link.loss, world.link.duplicates) = (0.05, 0.05);
     for n in 0..STORM {
         if n == STORM / 3 {
@@ -85,18 +85,18 @@ fn storm(world: &mut World) -> Vec<Shot> {
         }
         let origin = world.rng().random_range(0..5);
         let fired = event(n + 100);
-        shots.push(Shot::after(&world.fired, origin, fired.id));
+        sent_events.push(SentEvent::after(&world.fired, origin, fired.id));
         world.input(origin, GossipInput::Fire { event: fired });
         let pause = world.rng().random_range(0..400);
         world.run_for(Duration::from_millis(pause));
     }
     world.run_for(Duration::from_secs(300));
     (world.link.loss, world.link.duplicates) = (0.0, 0.0);
-    shots
+    sent_events
 }
 
 /// How many old events a member hears that has just been started, and knows nothing.
-fn newcomer(world: &mut World) -> usize {
+fn newcomer(world: &mut GossipWorld) -> usize {
     let newcomer = MEMBERS - 1;
     world.restart(newcomer);
     heard_after_joining(world, newcomer).len()
@@ -104,7 +104,7 @@ fn newcomer(world: &mut World) -> usize {
 
 /// Of a member that was away while two events were fired, and remembers up to when it was told: how many of those it
 /// was told of it hears again, and how many of the two it does not hear.
-fn returner(world: &mut World) -> (usize, usize) {
+fn returner(world: &mut GossipWorld) -> (usize, usize) {
     let returner = MEMBERS - 2;
     let told = world.fired.iter().filter(|fired| fired.by == returner).map(|fired| fired.event.at).max().unwrap_or(0);
     world.kill(returner);
@@ -120,14 +120,14 @@ fn returner(world: &mut World) -> (usize, usize) {
 }
 
 /// What a member hears that joins now, within two minutes.
-fn heard_after_joining(world: &mut World, member: usize) -> Vec<u128> {
+fn heard_after_joining(world: &mut GossipWorld, member: usize) -> Vec<u128> {
     let before = world.fired.len();
     world.input(member, GossipInput::Join { ticket: 1, addrs: vec![addr_of(0), addr_of(3)] });
     world.run_for(Duration::from_secs(120));
     world.fired[before..].iter().filter(|fired| fired.by == member).map(|fired| fired.event.id).collect()
 }
 
-fn judge(samples: &[Sample]) -> Verdict {
+fn check(samples: &[GossipSample]) -> Verdict {
     let sum = |column: usize| samples.iter().map(|sample| sample.values[column]).sum::<f64>();
     let last = percentile(samples.iter().map(|sample| sample.values[0]), 1.0);
     let median = percentile(samples.iter().map(|sample| sample.values[0]), 0.5);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// Which way a message goes lost or is late.
 #[derive(Debug, Clone)]
-pub struct Link {
+pub struct PoolNetwork {
     /// Shortest and longest time on the way.
     pub latency: (Duration, Duration),
     /// Share of datagrams lost; a stream's segment is retransmitted instead.
@@ -23,11 +23,11 @@ pub struct Link {
 /// How much later a lost segment arrives: TCP's shortest retransmission timeout on Linux.
 const RETRANSMISSION: Duration = Duration::from_millis(200);
 
-impl Link {
+impl PoolNetwork {
     /// A quiet LAN of `members`: 0.3 to 4 ms, nothing lost.
-    pub fn lan(members: usize) -> Link {
+    pub fn lan(members: usize) -> PoolNetwork {
         let latency = (Duration::from_micros(300), Duration::from_millis(4));
-        Link { latency, loss: 0.0, duplicates: 0.0, groups: vec![0; members], places: Vec::new() }
+        PoolNetwork { latency, loss: 0.0, duplicates: 0.0, groups: vec![0; members], places: Vec::new() }
     }
 
     /// Whether they can reach one another.

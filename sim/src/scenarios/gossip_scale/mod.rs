@@ -17,13 +17,13 @@ mod tests;
 mod traffic;
 mod world;
 
-pub use report::{Report, Sample, Scenario, Verdict};
+pub use report::{GossipReport, GossipSample, GossipScenario, Verdict};
 pub use rumors::rumors;
 
 use std::ops::Range;
 
 /// Every scenario, in the order of the goals they check.
-pub fn scenarios() -> &'static [Scenario] {
+pub fn scenarios() -> &'static [GossipScenario] {
     const {
         &[
             detect::SMALL,
@@ -41,7 +41,7 @@ pub fn scenarios() -> &'static [Scenario] {
 }
 
 /// Plays the scenario called `name` once for each seed; `None` if there is none of that name.
-pub fn run(name: &str, seeds: Range<u64>) -> Option<Report> {
+pub fn run(name: &str, seeds: Range<u64>) -> Option<GossipReport> {
     let scenario = scenarios().iter().find(|scenario| scenario.name == name)?;
-    Some(Report::of(scenario, seeds))
+    Some(GossipReport::of(scenario, seeds))
 }

@@ -1,7 +1,7 @@
 //! A pool that was cut apart grows together by itself.
 
-use super::report::{Sample, Scenario, Verdict, percentile};
-use super::world::World;
+use super::report::{GossipSample, GossipScenario, Verdict, percentile};
+use super::world::GossipWorld;
 use rand::RngExt;
 use std::time::Duration;
 
@@ -10,16 +10,16 @@ const CUT: Duration = Duration::from_secs(3600);
 const GIVE_UP: Duration = Duration::from_secs(300);
 
 /// An hour apart: in halves, in thirds, or everybody alone, by turns.
-pub const PARTITION: Scenario = Scenario {
+pub const PARTITION: GossipScenario = GossipScenario {
     name: "partition-hour",
     goal: "after a full partition of an hour (halves, thirds, everybody alone) everyone is alive to everyone within a minute",
     columns: &["parts", "whole again s"],
-    play,
-    judge,
+    simulate,
+    check,
 };
 
-fn play(seed: u64) -> Sample {
-    let mut world = World::formed(seed, MEMBERS);
+fn simulate(seed: u64) -> GossipSample {
+    let mut world = GossipWorld::formed(seed, MEMBERS);
     world.run_for(Duration::from_secs(5));
     let parts = [2, 3, MEMBERS as u32][(seed % 3) as usize];
     let alone = parts as usize == MEMBERS;
@@ -38,10 +38,10 @@ fn play(seed: u64) -> Sample {
         world.all_alive_to_all()
     });
     let took = if world.all_alive_to_all() { world.now().since(healed).as_secs_f64() } else { f64::INFINITY };
-    Sample { seed, values: vec![f64::from(parts), took] }
+    GossipSample { seed, values: vec![f64::from(parts), took] }
 }
 
-fn judge(samples: &[Sample]) -> Verdict {
+fn check(samples: &[GossipSample]) -> Verdict {
     let (median, worst) = [0.5, 1.0].map(|p| percentile(samples.iter().map(|sample| sample.values[1]), p)).into();
     Verdict { summary: format!("p50 {median:.1} s, slowest {worst:.1} s of {} runs", samples.len()), reached: worst <= 60.0 }
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 /// A goal and how it is checked.
 #[derive(Debug, Clone, Copy)]
-pub struct Scenario {
+pub struct GossipScenario {
     /// What it is called on the command line.
     pub name: &'static str,
     /// The goal, in words.
@@ -13,17 +13,17 @@ pub struct Scenario {
     /// What each run measures.
     pub columns: &'static [&'static str],
     /// One run.
-    pub play: fn(seed: u64) -> Sample,
+    pub simulate: fn(seed: u64) -> GossipSample,
     /// All runs together, against the goal.
-    pub judge: fn(&[Sample]) -> Verdict,
+    pub check: fn(&[GossipSample]) -> Verdict,
 }
 
 /// What one run measured.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Sample {
+pub struct GossipSample {
     /// The run's seed.
     pub seed: u64,
-    /// One value for each of [`Scenario::columns`].
+    /// One value for each of [`GossipScenario::columns`].
     pub values: Vec<f64>,
 }
 
@@ -38,21 +38,21 @@ pub struct Verdict {
 
 /// A scenario played for many seeds.
 #[derive(Debug, Clone)]
-pub struct Report {
+pub struct GossipReport {
     /// What was played.
-    pub scenario: Scenario,
+    pub scenario: GossipScenario,
     /// One a seed.
-    pub samples: Vec<Sample>,
+    pub samples: Vec<GossipSample>,
     /// The judgement.
     pub verdict: Verdict,
 }
 
-impl Report {
+impl GossipReport {
     /// Plays `scenario` for every seed.
-    pub fn of(scenario: &Scenario, seeds: Range<u64>) -> Report {
-        let samples: Vec<Sample> = seeds.map(scenario.play).collect();
-        let verdict = (scenario.judge)(&samples);
-        Report { scenario: *scenario, samples, verdict }
+    pub fn of(scenario: &GossipScenario, seeds: Range<u64>) -> GossipReport {
+        let samples: Vec<GossipSample> = seeds.map(scenario.simulate).collect();
+        let verdict = (scenario.check)(&samples);
+        GossipReport { scenario: *scenario, samples, verdict }
     }
 }
 
@@ -65,7 +65,7 @@ pub(super) fn percentile(values: impl Iterator<Item = f64>, p: f64) -> f64 {
 }
 
 /// A table: one line a seed, the judgement last.
-impl fmt::Display for Report {
+impl fmt::Display for GossipReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}: {}", self.scenario.name, self.scenario.goal)?;
         write!(f, "{:>8}", "seed")?;

@@ -1,7 +1,7 @@
 //! A bad network and members that keep standing still: nobody alive may stay called dead for long.
 
-use super::report::{Sample, Scenario, Verdict, percentile};
-use super::world::World;
+use super::report::{GossipSample, GossipScenario, Verdict, percentile};
+use super::world::GossipWorld;
 use muster::gossip::EventKind;
 use muster::model::Instant;
 use rand::RngExt;
@@ -14,16 +14,16 @@ const TIME: Duration = Duration::from_secs(10 * 60);
 const AFTERMATH: Duration = Duration::from_secs(60);
 
 /// Loss and pauses.
-pub const STRESS: Scenario = Scenario {
+pub const STRESS: GossipScenario = GossipScenario {
     name: "stress",
     goal: "5 % loss, pauses up to 5 s on a tenth of the members: no live member stays failed longer than 30 s",
     columns: &["failed episodes", "longest s"],
-    play,
-    judge,
+    simulate,
+    check,
 };
 
-fn play(seed: u64) -> Sample {
-    let mut world = World::formed(seed, MEMBERS);
+fn simulate(seed: u64) -> GossipSample {
+    let mut world = GossipWorld::formed(seed, MEMBERS);
     world.link.loss = 0.05;
     let weak: Vec<usize> = (0..MEMBERS / 10).map(|_| world.rng().random_range(0..MEMBERS)).collect();
     let end = world.now() + TIME;
@@ -36,11 +36,11 @@ fn play(seed: u64) -> Sample {
     }
     world.run_for(AFTERMATH);
     let (episodes, longest) = failed_episodes(&world);
-    Sample { seed, values: vec![episodes as f64, longest.as_secs_f64()] }
+    GossipSample { seed, values: vec![episodes as f64, longest.as_secs_f64()] }
 }
 
 /// How often, and for how long at most, one member called another one failed. Everybody is alive.
-fn failed_episodes(world: &World) -> (usize, Duration) {
+fn failed_episodes(world: &GossipWorld) -> (usize, Duration) {
     let mut since: BTreeMap<(usize, String), Instant> = BTreeMap::new();
     let (mut episodes, mut longest) = (0, Duration::ZERO);
     for noticed in &world.noticed {
@@ -61,7 +61,7 @@ fn failed_episodes(world: &World) -> (usize, Duration) {
     (episodes, longest.max(stuck))
 }
 
-fn judge(samples: &[Sample]) -> Verdict {
+fn check(samples: &[GossipSample]) -> Verdict {
     let longest = percentile(samples.iter().map(|sample| sample.values[1]), 1.0);
     let episodes: f64 = samples.iter().map(|sample| sample.values[0]).sum();
     Verdict { summary: format!("longest {longest:.2} s of {episodes} times somebody alive was called failed"), reached: longest <= 30.0 }

@@ -1,6 +1,6 @@
 //! The goals with a few seeds each; `run` with fifty is for an optimised build.
 
-use super::world::{World, name_of};
+use super::world::{GossipWorld, name_of};
 use super::{run, scenarios};
 use muster::gossip::{GossipInput, MemberStatus};
 use std::ops::Range;
@@ -62,7 +62,7 @@ fn an_unknown_scenario_is_nothing_and_every_known_one_has_a_name_of_its_own() {
 
 #[test]
 fn a_leaver_is_left_to_all_and_failed_to_none() {
-    let mut world = World::formed(2, 20);
+    let mut world = GossipWorld::formed(2, 20);
     world.run_for(Duration::from_secs(5));
     world.input(3, GossipInput::Leave);
     world.run_for(Duration::from_secs(10));

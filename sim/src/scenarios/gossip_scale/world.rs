@@ -1,6 +1,6 @@
 //! The heap: every datagram, segment and timer is an event; members are machines that nobody else drives.
 
-use super::link::Link;
+use super::link::PoolNetwork;
 use bytes::Bytes;
 use muster::config::GossipTuning;
 use muster::gossip::{
@@ -22,7 +22,7 @@ const SOCKET_BUFFER: usize = 512;
 
 /// What happens to a member.
 #[derive(Debug)]
-enum Happening {
+enum PoolEvent {
     /// Its timer rings, unless it was set anew.
     Wake,
     Datagram {
@@ -51,7 +51,7 @@ struct Queued {
     at: Instant,
     order: u64,
     member: usize,
-    what: Happening,
+    what: PoolEvent,
 }
 
 impl PartialEq for Queued {
@@ -75,7 +75,7 @@ impl Ord for Queued {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Condition {
+enum MemberCondition {
     Running,
     Paused,
     Dead,
@@ -83,11 +83,11 @@ enum Condition {
 
 /// One member and its driver.
 #[derive(Debug)]
-struct Node {
+struct PoolMember {
     machine: Gossip,
-    condition: Condition,
+    condition: MemberCondition,
     armed: Option<Instant>,
-    backlog: Vec<Happening>,
+    backlog: Vec<PoolEvent>,
     /// Our streams: the other end, and when the last segment towards it arrives.
     streams: BTreeMap<StreamId, (usize, StreamId, Instant)>,
     accepted: u64,
@@ -116,9 +116,9 @@ pub struct Fired {
 }
 
 /// Members, what is between them, and what is going to happen.
-pub struct World {
+pub struct GossipWorld {
     /// What lies between the members.
-    pub link: Link,
+    pub link: PoolNetwork,
     /// What members noticed since it was last emptied.
     pub noticed: Vec<Noticed>,
     /// Events that members heard since it was last emptied.
@@ -133,35 +133,35 @@ pub struct World {
     rng: ChaCha8Rng,
     heap: BinaryHeap<Reverse<Queued>>,
     order: u64,
-    nodes: Vec<Node>,
+    nodes: Vec<PoolMember>,
     tuning: GossipTuning,
 }
 
-impl World {
+impl GossipWorld {
     /// `members` strangers on a quiet LAN.
-    pub fn strangers(seed: u64, members: usize) -> World {
+    pub fn strangers(seed: u64, members: usize) -> GossipWorld {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let tuning = GossipTuning::lan();
         let now = Instant::ZERO + Duration::from_secs(1);
-        let node = |n: usize| Node {
+        let node = |n: usize| PoolMember {
             machine: Gossip::new(now, setup(n, &tuning, rng.random())),
-            condition: Condition::Running,
+            condition: MemberCondition::Running,
             armed: None,
             backlog: Vec::new(),
             streams: BTreeMap::new(),
             accepted: 0,
         };
-        let nodes: Vec<Node> = (0..members).map(node).collect();
-        let link = Link::lan(members);
+        let nodes: Vec<PoolMember> = (0..members).map(node).collect();
+        let link = PoolNetwork::lan(members);
         let (noticed, fired, replies, heap) = Default::default();
-        let mut world = World { link, noticed, fired, replies, overheard: None, slow: None, now, rng, heap, order: 0, nodes, tuning };
+        let mut world = GossipWorld { link, noticed, fired, replies, overheard: None, slow: None, now, rng, heap, order: 0, nodes, tuning };
         (0..members).for_each(|n| world.arm(n));
         world
     }
 
     /// `members` that have long known one another.
-    pub fn formed(seed: u64, members: usize) -> World {
-        let mut world = World::strangers(seed, members);
+    pub fn formed(seed: u64, members: usize) -> GossipWorld {
+        let mut world = GossipWorld::strangers(seed, members);
         let profiles: Vec<Arc<Profile>> = world.nodes.iter().map(|node| node.machine.local().profile).collect();
         for n in 0..members {
             world.nodes[n].machine.acquaint(world.now, profiles.iter().map(|profile| (profile.clone(), 0)));
@@ -187,12 +187,12 @@ impl World {
 
     /// Members that were not killed.
     pub fn living(&self) -> impl Iterator<Item = usize> {
-        (0..self.nodes.len()).filter(|n| self.nodes[*n].condition != Condition::Dead)
+        (0..self.nodes.len()).filter(|n| self.nodes[*n].condition != MemberCondition::Dead)
     }
 
     /// It vanishes, host and all.
     pub fn kill(&mut self, member: usize) {
-        self.nodes[member].condition = Condition::Dead;
+        self.nodes[member].condition = MemberCondition::Dead;
     }
 
     /// It starts again with nothing remembered and no news of its own.
@@ -209,7 +209,7 @@ impl World {
         let seed = self.rng.random();
         let node = &mut self.nodes[member];
         node.machine = Gossip::new(self.now, GossipSetup { clocks, homecoming, ..setup(member, &self.tuning, seed) });
-        node.condition = Condition::Running;
+        node.condition = MemberCondition::Running;
         node.armed = None;
         node.backlog.clear();
         node.streams.clear();
@@ -218,9 +218,9 @@ impl World {
 
     /// It stands still for a while; what arrives waits, up to a bound.
     pub fn pause(&mut self, member: usize, pause: Duration) {
-        if self.nodes[member].condition == Condition::Running {
-            self.nodes[member].condition = Condition::Paused;
-            self.push(self.now + pause, member, Happening::Resume);
+        if self.nodes[member].condition == MemberCondition::Running {
+            self.nodes[member].condition = MemberCondition::Paused;
+            self.push(self.now + pause, member, PoolEvent::Resume);
         }
     }
 
@@ -246,7 +246,7 @@ impl World {
     }
 
     /// Lets things happen until `until`, or until `done` says so after something did.
-    pub fn run_until(&mut self, until: Instant, mut done: impl FnMut(&World) -> bool) {
+    pub fn run_until(&mut self, until: Instant, mut done: impl FnMut(&GossipWorld) -> bool) {
         while let Some(Reverse(next)) = self.heap.peek() {
             if next.at > until {
                 break;
@@ -262,50 +262,50 @@ impl World {
         self.now = self.now.max(until);
     }
 
-    fn push(&mut self, at: Instant, member: usize, what: Happening) {
+    fn push(&mut self, at: Instant, member: usize, what: PoolEvent) {
         self.order += 1;
-        let is_traffic = matches!(what, Happening::Datagram { .. } | Happening::Stream { .. });
+        let is_traffic = matches!(what, PoolEvent::Datagram { .. } | PoolEvent::Stream { .. });
         let at = self.slow.filter(|(slow, _)| *slow == member && is_traffic).map_or(at, |(_, delay)| at + delay);
         self.heap.push(Reverse(Queued { at, order: self.order, member, what }));
     }
 
-    fn happen(&mut self, member: usize, what: Happening) {
+    fn happen(&mut self, member: usize, what: PoolEvent) {
         match self.nodes[member].condition {
-            Condition::Dead => self.unheard(member, what),
-            Condition::Paused => match what {
-                Happening::Resume => self.resume(member),
-                Happening::Datagram { .. } if self.nodes[member].backlog.len() >= SOCKET_BUFFER => {}
+            MemberCondition::Dead => self.unheard(member, what),
+            MemberCondition::Paused => match what {
+                PoolEvent::Resume => self.resume(member),
+                PoolEvent::Datagram { .. } if self.nodes[member].backlog.len() >= SOCKET_BUFFER => {}
                 what => self.nodes[member].backlog.push(what),
             },
-            Condition::Running => self.deliver(member, what),
+            MemberCondition::Running => self.deliver(member, what),
         }
     }
 
     /// What was on its way to a dead member: only a dialer ever learns of it, by its own patience.
-    fn unheard(&mut self, member: usize, what: Happening) {
-        if let Happening::Syn { from, id } = what {
+    fn unheard(&mut self, member: usize, what: PoolEvent) {
+        if let PoolEvent::Syn { from, id } = what {
             self.time_out(from, id, member);
         }
     }
 
     fn time_out(&mut self, dialer: usize, id: StreamId, to: usize) {
         let reason = format!("{}: timed out", addr_of(to));
-        self.push(self.now + self.tuning.tcp_timeout, dialer, Happening::Stream { id, event: StreamEvent::Closed { reason } });
+        self.push(self.now + self.tuning.tcp_timeout, dialer, PoolEvent::Stream { id, event: StreamEvent::Closed { reason } });
     }
 
     fn resume(&mut self, member: usize) {
-        self.nodes[member].condition = Condition::Running;
+        self.nodes[member].condition = MemberCondition::Running;
         for what in std::mem::take(&mut self.nodes[member].backlog) {
             self.deliver(member, what);
         }
         self.arm(member);
     }
 
-    fn deliver(&mut self, member: usize, what: Happening) {
+    fn deliver(&mut self, member: usize, what: PoolEvent) {
         let now = self.now;
         match what {
-            Happening::Resume => {}
-            Happening::Wake => {
+            PoolEvent::Resume => {}
+            PoolEvent::Wake => {
                 let node = &mut self.nodes[member];
                 if node.armed.is_some_and(|at| at > now) || node.armed.is_none() {
                     return;
@@ -313,11 +313,11 @@ impl World {
                 node.armed = None;
                 node.machine.handle_timeout(now);
             }
-            Happening::Datagram { from, bytes } => {
+            PoolEvent::Datagram { from, bytes } => {
                 self.nodes[member].machine.handle(now, GossipInput::Datagram { from: addr_of(from), bytes });
             }
-            Happening::Syn { from, id } => return self.accept(member, from, id),
-            Happening::Stream { id, event } => {
+            PoolEvent::Syn { from, id } => return self.accept(member, from, id),
+            PoolEvent::Stream { id, event } => {
                 let known = self.nodes[member].streams.contains_key(&id);
                 match &event {
                     StreamEvent::Closed { .. } | StreamEvent::Refused { .. } => drop(self.nodes[member].streams.remove(&id)),
@@ -326,7 +326,7 @@ impl World {
                 }
                 self.nodes[member].machine.handle(now, GossipInput::Stream { id, event });
             }
-            Happening::Expire { id } => {
+            PoolEvent::Expire { id } => {
                 if self.nodes[member].streams.remove(&id).is_none() {
                     return;
                 }
@@ -341,15 +341,15 @@ impl World {
         if !self.link.connected(member, from) {
             return self.time_out(from, id, member);
         }
-        let (now, patience) = (self.now, self.tuning.tcp_timeout);
+        let (now, timeout) = (self.now, self.tuning.tcp_timeout);
         self.nodes[member].accepted += 1;
         let ours = StreamId::Accepted(self.nodes[member].accepted);
         self.nodes[member].streams.insert(ours, (from, id, now));
         self.nodes[from].streams.insert(id, (member, ours, now));
         let back = self.link.segment(&mut self.rng, now);
-        self.push(back, from, Happening::Stream { id, event: StreamEvent::Opened });
-        self.push(now + patience, member, Happening::Expire { id: ours });
-        self.push(now + patience, from, Happening::Expire { id });
+        self.push(back, from, PoolEvent::Stream { id, event: StreamEvent::Opened });
+        self.push(now + timeout, member, PoolEvent::Expire { id: ours });
+        self.push(now + timeout, from, PoolEvent::Expire { id });
         self.nodes[member].machine.handle(now, GossipInput::Stream { id: ours, event: StreamEvent::Opened });
         self.drain(member);
     }
@@ -362,13 +362,13 @@ impl World {
                     let Some(to) = index_of(to).filter(|to| self.link.connected(member, *to)) else { continue };
                     let arrivals: Vec<Instant> = self.link.datagram(&mut self.rng, self.now, (member, to)).collect();
                     for at in arrivals {
-                        self.push(at, to, Happening::Datagram { from: member, bytes: bytes.clone() });
+                        self.push(at, to, PoolEvent::Datagram { from: member, bytes: bytes.clone() });
                     }
                 }
                 GossipOutput::Dial { id, to } => {
                     let Some(to) = index_of(to) else { continue };
                     let at = self.link.segment(&mut self.rng, self.now);
-                    self.push(at, to, Happening::Syn { from: member, id });
+                    self.push(at, to, PoolEvent::Syn { from: member, id });
                 }
                 GossipOutput::StreamSend { id, frame } => self.segment(member, id, StreamEvent::Frame(frame)),
                 GossipOutput::StreamClose { id } => {
@@ -392,7 +392,7 @@ impl World {
         }
         let at = self.link.segment(&mut self.rng, self.now).max(last + Duration::from_nanos(1));
         self.nodes[member].streams.insert(id, (peer, theirs, at));
-        self.push(at, peer, Happening::Stream { id: theirs, event });
+        self.push(at, peer, PoolEvent::Stream { id: theirs, event });
     }
 
     fn arm(&mut self, member: usize) {
@@ -401,7 +401,7 @@ impl World {
         let at = due.at.max(self.now);
         if node.armed.is_none_or(|armed| armed > at) {
             node.armed = Some(at);
-            self.push(at, member, Happening::Wake);
+            self.push(at, member, PoolEvent::Wake);
         }
     }
 }

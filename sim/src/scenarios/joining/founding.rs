@@ -4,12 +4,12 @@
 use super::is_one_cluster;
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
-use crate::harness::real_agent::WholeAgent;
-use crate::harness::script::{configure, cut, mend, plan, until};
-use crate::invariants::judge;
+use crate::harness::real_agent::RealAgent;
+use crate::harness::script::{configure, cut, heal, plan, until};
+use crate::invariants::check;
 use crate::record::fault::Crash;
-use crate::record::prng::Draws;
-use crate::record::{Violation, Who};
+use crate::record::prng::Prng;
+use crate::record::{HostId, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use serde_json::json;
@@ -30,36 +30,37 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// rest.
 pub async fn founding() -> Findings {
     let seed = world::with(|w| w.seed);
-    let mut draws = Draws::new(seed, "founding", 0);
-    let count = draws.within(EXPECTED..6) as u8;
-    let servers: Vec<Who> = (1..=count).map(Who).collect();
-    let first = draws.below(u64::from(count)) as usize;
-    let expecting: Vec<bool> = (0..servers.len()).map(|n| n == first || draws.chance(400_000)).collect();
-    for (who, expects) in servers.iter().zip(&expecting) {
-        configure(*who, "bootstrap_expect", json!(if *expects { EXPECTED } else { 0 }));
+    let mut rng = Prng::new(seed, "founding", 0);
+    let count = rng.within(EXPECTED..6) as u8;
+    let servers: Vec<HostId> = (1..=count).map(HostId).collect();
+    let first = rng.below(u64::from(count)) as usize;
+    let expecting: Vec<bool> = (0..servers.len()).map(|n| n == first || rng.chance(400_000)).collect();
+    for (host, expects) in servers.iter().zip(&expecting) {
+        configure(*host, "bootstrap_expect", json!(if *expects { EXPECTED } else { 0 }));
     }
-    let cluster = Cluster::<WholeAgent>::start(&plan(&servers, &[], &[]));
+    let cluster = Cluster::<RealAgent>::start(&plan(&servers, &[], &[]));
     // Nothing has run yet: each machine starts its agent when its time comes.
-    servers.iter().for_each(|who| cluster.nodes.crash(*who, Crash::Process));
-    let apart: Vec<Who> = servers.iter().copied().filter(|_| draws.chance(350_000)).take(2).collect();
-    let rest: Vec<Who> = servers.iter().copied().filter(|other| !apart.contains(other)).collect();
+    servers.iter().for_each(|host| cluster.nodes.crash(*host, Crash::Process));
+    let apart: Vec<HostId> = servers.iter().copied().filter(|_| rng.chance(350_000)).take(2).collect();
+    let rest: Vec<HostId> = servers.iter().copied().filter(|other| !apart.contains(other)).collect();
     apart.iter().for_each(|one| cut(*one, &rest));
-    let mut starts: Vec<(Duration, Who)> = servers.iter().map(|who| (draws.duration(&(Duration::ZERO..STARTS)), *who)).collect();
+    let mut starts: Vec<(Duration, HostId)> = servers.iter().map(|host| (rng.duration(&(Duration::ZERO..STARTS)), *host)).collect();
     starts.sort();
     let began = now();
     let passed = || Duration::from_nanos(now() - began);
-    for (at, who) in starts {
+    for (at, host) in starts {
         KernelWait::after(at.saturating_sub(passed())).await;
-        cluster.nodes.restart(who);
+        cluster.nodes.restart(host);
     }
     KernelWait::after(CUT.saturating_sub(passed())).await;
-    apart.iter().for_each(|one| mend(*one, &rest));
+    apart.iter().for_each(|one| heal(*one, &rest));
     let formed = until(TIMEOUT, || is_one_cluster(&cluster, &servers)).await;
     let record = world::with(|w| w.seen.take());
-    let mut violations = judge(&record, &Default::default()).violations;
+    let mut violations = check(&record, &Default::default()).violations;
     if !formed {
-        let says = format!("{count} servers, of which {} expect {EXPECTED}, are not one cluster", expecting.iter().filter(|e| **e).count());
-        violations.push(Violation { id: "J1-one-cluster", says, at: now() });
+        let message =
+            format!("{count} servers, of which {} expect {EXPECTED}, are not one cluster", expecting.iter().filter(|e| **e).count());
+        violations.push(Violation { id: "J1-one-cluster", message, at: now() });
     }
     let only_join = expecting.iter().filter(|expects| !**expects).count() as u64;
     Findings { violations, counts: BTreeMap::from([("servers", count.into()), ("only-join", only_join), ("apart", apart.len() as u64)]) }

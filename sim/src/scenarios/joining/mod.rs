@@ -9,25 +9,25 @@ pub use moves::moves;
 pub use replaced::replaced;
 
 use crate::harness::cluster::Cluster;
-use crate::harness::real_agent::WholeAgent;
-use crate::record::Who;
+use crate::harness::real_agent::RealAgent;
+use crate::record::HostId;
 use std::collections::BTreeSet;
 
 /// Whether one server leads, and all of `servers` know it and have a vote in one configuration.
-pub fn is_one_cluster(cluster: &Cluster<WholeAgent>, servers: &[Who]) -> bool {
+pub fn is_one_cluster(cluster: &Cluster<RealAgent>, servers: &[HostId]) -> bool {
     let agents = cluster.agents();
-    let view = |who: &Who| {
-        let raft = agents.get(who)?.0.raft()?;
-        let voters: BTreeSet<Who> = raft.configuration().servers.values().filter_map(voter).collect();
+    let view = |host: &HostId| {
+        let raft = agents.get(host)?.0.raft()?;
+        let voters: BTreeSet<HostId> = raft.configuration().servers.values().filter_map(voter).collect();
         let leadership = raft.leadership();
         Some((leadership.leader?.id, leadership.term, voters))
     };
     let views: Vec<_> = servers.iter().map(view).collect();
-    let all: BTreeSet<Who> = servers.iter().copied().collect();
+    let all: BTreeSet<HostId> = servers.iter().copied().collect();
     views.windows(2).all(|pair| pair[0] == pair[1]) && views.iter().flatten().any(|(_, _, voters)| *voters == all)
 }
 
-fn voter(configured: &muster::raft::ConfiguredServer) -> Option<Who> {
+fn voter(configured: &muster::raft::ConfiguredServer) -> Option<HostId> {
     let votes = configured.suffrage == muster::model::Suffrage::Voter;
-    Who::behind(configured.server.addr.ip(), crate::record::SUPERVISOR).filter(|_| votes)
+    HostId::behind(configured.server.addr.ip(), crate::record::SUPERVISOR).filter(|_| votes)
 }

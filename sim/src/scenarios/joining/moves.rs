@@ -4,45 +4,45 @@
 use super::is_one_cluster;
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
-use crate::harness::real_agent::{WholeAgent, leader_state};
+use crate::harness::real_agent::{RealAgent, leader_state};
 use crate::harness::recovery::Inspected;
-use crate::harness::script::{configure, plan, tell, until};
-use crate::record::Who;
+use crate::harness::script::{configure, note, plan, until};
+use crate::record::HostId;
 use crate::record::fault::Crash;
-use crate::record::prng::Draws;
+use crate::record::prng::Prng;
 use crate::world;
 use crate::world::runtime::KernelWait;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const SERVERS: [Who; 3] = [Who(1), Who(2), Who(3)];
-const CLIENT: Who = Who(11);
+const SERVERS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
+const CLIENT: HostId = HostId(11);
 /// Where a server and the client agent move to, where the copy runs, and the stranger.
-const NEW_SERVER: Who = Who(4);
-const NEW_CLIENT: Who = Who(12);
-const TWIN: Who = Who(13);
-const STRANGER: Who = Who(14);
+const NEW_SERVER: HostId = HostId(4);
+const NEW_CLIENT: HostId = HostId(12);
+const TWIN: HostId = HostId(13);
+const STRANGER: HostId = HostId(14);
 const TIMEOUT: Duration = Duration::from_secs(90);
 const WATCHED: Duration = Duration::from_secs(5);
 
 /// Moves and copies disks, and lets an agent join the wrong datacenter.
 pub async fn moves() -> Findings {
-    Findings::of_script("J5-node-is-its-disk", play().await)
+    Findings::of_script("J5-node-is-its-disk", simulate().await)
 }
 
-async fn play() -> Result<u64, String> {
-    let mut draws = Draws::new(world::with(|w| w.seed), "moves", 0);
+async fn simulate() -> Result<u64, String> {
+    let mut rng = Prng::new(world::with(|w| w.seed), "moves", 0);
     let all = [&SERVERS[..], &[NEW_SERVER]].concat();
-    all.iter().for_each(|who| configure(*who, "bootstrap_expect", json!(SERVERS.len())));
+    all.iter().for_each(|host| configure(*host, "bootstrap_expect", json!(SERVERS.len())));
     configure(STRANGER, "datacenter", json!("dc2"));
-    let cluster = Cluster::<WholeAgent>::start(&plan(&all, &[CLIENT, NEW_CLIENT, TWIN, STRANGER], &[]));
-    [NEW_SERVER, NEW_CLIENT, TWIN, STRANGER].into_iter().for_each(|who| cluster.nodes.crash(who, Crash::Process));
-    let mut places: BTreeMap<Who, Who> = SERVERS.into_iter().chain([CLIENT]).map(|who| (who, who)).collect();
+    let cluster = Cluster::<RealAgent>::start(&plan(&all, &[CLIENT, NEW_CLIENT, TWIN, STRANGER], &[]));
+    [NEW_SERVER, NEW_CLIENT, TWIN, STRANGER].into_iter().for_each(|host| cluster.nodes.crash(host, Crash::Process));
+    let mut places: BTreeMap<HostId, HostId> = SERVERS.into_iter().chain([CLIENT]).map(|host| (host, host)).collect();
     settle(&cluster, &places).await?;
-    for (old, new) in [(CLIENT, NEW_CLIENT), (*draws.pick(&SERVERS), NEW_SERVER)] {
-        cluster.nodes.crash(old, *draws.pick(&[Crash::Process, Crash::Power]));
-        KernelWait::after(draws.millis(20..8_000)).await;
+    for (old, new) in [(CLIENT, NEW_CLIENT), (*rng.pick(&SERVERS), NEW_SERVER)] {
+        cluster.nodes.crash(old, *rng.pick(&[Crash::Process, Crash::Power]));
+        KernelWait::after(rng.millis(20..8_000)).await;
         configure(new, "node_name", json!(old.to_string()));
         start_with_disk_of(&cluster, old, new);
         places.insert(old, new);
@@ -55,31 +55,31 @@ async fn play() -> Result<u64, String> {
     start_with_disk_of(&cluster, NEW_CLIENT, TWIN);
     cluster.nodes.restart(STRANGER);
     // That they are refused is an error for them.
-    world::with(|w| [TWIN, STRANGER].map(|who| w.host(who).has_met_failure = true));
+    world::with(|w| [TWIN, STRANGER].map(|host| w.host(host).has_met_failure = true));
     if until(WATCHED, || listed(&cluster).is_some_and(|nodes| nodes != wanted(&places))).await {
         return Err(format!("beside a copied disk and a stranger the catalog has {:?}", listed(&cluster)));
     }
     Ok(4)
 }
 
-fn start_with_disk_of(cluster: &Cluster<WholeAgent>, from: Who, to: Who) {
-    tell(format!("{to} gets a copy of the disk of {from}"));
+fn start_with_disk_of(cluster: &Cluster<RealAgent>, from: HostId, to: HostId) {
+    note(format!("{to} gets a copy of the disk of {from}"));
     world::with(|w| {
-        w.host(to).platter = w.host(from).platter.clone();
-        w.host(to).platter.owner_ends();
+        w.host(to).disk_state = w.host(from).disk_state.clone();
+        w.host(to).disk_state.owner_ends();
     });
     cluster.nodes.restart(to);
 }
 
-fn wanted(places: &BTreeMap<Who, Who>) -> BTreeMap<String, String> {
+fn wanted(places: &BTreeMap<HostId, HostId>) -> BTreeMap<String, String> {
     places.iter().map(|(name, place)| (name.to_string(), place.ip().to_string())).collect()
 }
 
-fn listed(cluster: &Cluster<WholeAgent>) -> Option<BTreeMap<String, String>> {
+fn listed(cluster: &Cluster<RealAgent>) -> Option<BTreeMap<String, String>> {
     Some(leader_state(cluster)?.nodes().iter().map(|node| (node.spec.name.to_string(), node.spec.address.clone())).collect())
 }
 
-async fn settle(cluster: &Cluster<WholeAgent>, places: &BTreeMap<Who, Who>) -> Result<(), String> {
+async fn settle(cluster: &Cluster<RealAgent>, places: &BTreeMap<HostId, HostId>) -> Result<(), String> {
     let servers = SERVERS.map(|name| places[&name]);
     match until(TIMEOUT, || is_one_cluster(cluster, &servers) && listed(cluster) == Some(wanted(places))).await {
         true => Ok(()),

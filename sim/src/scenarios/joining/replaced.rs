@@ -3,13 +3,13 @@
 use super::is_one_cluster;
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
-use crate::harness::real_agent::WholeAgent;
+use crate::harness::real_agent::RealAgent;
 use crate::harness::recovery::Inspected;
-use crate::harness::script::{configure, cut, insist, mend, plan, tell, until};
+use crate::harness::script::{configure, cut, heal, insist, note, plan, until};
 use crate::record::fault::Crash;
 use crate::record::observation::Liveness;
-use crate::record::prng::Draws;
-use crate::record::{Violation, Who};
+use crate::record::prng::Prng;
+use crate::record::{HostId, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use hyper::Method;
@@ -20,10 +20,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The agents at first, and the machines on which others take their places: a server's, then those of client agents.
-const SERVERS: [Who; 3] = [Who(1), Who(2), Who(3)];
-const CLIENTS: [Who; 2] = [Who(11), Who(12)];
-const NEW_SERVER: Who = Who(4);
-const NEW_CLIENTS: [Who; 3] = [Who(21), Who(22), Who(23)];
+const SERVERS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
+const CLIENTS: [HostId; 2] = [HostId(11), HostId(12)];
+const NEW_SERVER: HostId = HostId(4);
+const NEW_CLIENTS: [HostId; 3] = [HostId(21), HostId(22), HostId(23)];
 
 /// How long the whole may take to come together.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,31 +35,31 @@ const CUT: Duration = Duration::from_secs(25);
 
 /// Whoever plays a part in the run.
 struct Stage {
-    cluster: Cluster<WholeAgent>,
+    cluster: Cluster<RealAgent>,
     violations: Vec<Violation>,
 }
 
 /// Kills and replaces client agents and a server, and has the name of a member claimed that is only cut off.
 pub async fn replaced() -> Findings {
-    let mut draws = Draws::new(world::with(|w| w.seed), "replaced", 0);
+    let mut rng = Prng::new(world::with(|w| w.seed), "replaced", 0);
     let servers = [&SERVERS[..], &[NEW_SERVER]].concat();
-    servers.iter().for_each(|who| configure(*who, "bootstrap_expect", json!(SERVERS.len())));
-    let cluster = Cluster::<WholeAgent>::start(&plan(&servers, &[&CLIENTS[..], &NEW_CLIENTS].concat(), &[]));
+    servers.iter().for_each(|host| configure(*host, "bootstrap_expect", json!(SERVERS.len())));
+    let cluster = Cluster::<RealAgent>::start(&plan(&servers, &[&CLIENTS[..], &NEW_CLIENTS].concat(), &[]));
     // Nothing has run yet: the new machines start when their time comes.
-    [NEW_SERVER].iter().chain(&NEW_CLIENTS).for_each(|who| cluster.nodes.crash(*who, Crash::Process));
+    [NEW_SERVER].iter().chain(&NEW_CLIENTS).for_each(|host| cluster.nodes.crash(*host, Crash::Process));
     let mut stage = Stage { cluster, violations: Vec::new() };
-    let up = until(TIMEOUT, || is_one_cluster(&stage.cluster, &SERVERS) && CLIENTS.iter().all(|who| stage.serves(*who, *who))).await;
+    let up = until(TIMEOUT, || is_one_cluster(&stage.cluster, &SERVERS) && CLIENTS.iter().all(|host| stage.serves(*host, *host))).await;
     if !up {
         stage.broken("J2-replaced-in-time", "the cluster did not come up".to_owned());
         return Findings { violations: stage.violations, counts: BTreeMap::new() };
     }
     // One after the other under the same name.
-    stage.replace(CLIENTS[0], CLIENTS[0], NEW_CLIENTS[0], &mut draws).await;
-    stage.replace(CLIENTS[0], NEW_CLIENTS[0], NEW_CLIENTS[1], &mut draws).await;
-    stage.claim_of_the_living(CLIENTS[1], NEW_CLIENTS[2], &mut draws).await;
-    let dead = *draws.pick(&SERVERS);
-    stage.replace(dead, dead, NEW_SERVER, &mut draws).await;
-    let left: Vec<Who> = SERVERS.iter().copied().filter(|who| *who != dead).chain([NEW_SERVER]).collect();
+    stage.replace(CLIENTS[0], CLIENTS[0], NEW_CLIENTS[0], &mut rng).await;
+    stage.replace(CLIENTS[0], NEW_CLIENTS[0], NEW_CLIENTS[1], &mut rng).await;
+    stage.claim_of_the_living(CLIENTS[1], NEW_CLIENTS[2], &mut rng).await;
+    let dead = *rng.pick(&SERVERS);
+    stage.replace(dead, dead, NEW_SERVER, &mut rng).await;
+    let left: Vec<HostId> = SERVERS.iter().copied().filter(|host| *host != dead).chain([NEW_SERVER]).collect();
     if !until(TIMEOUT, || is_one_cluster(&stage.cluster, &left)).await {
         stage.broken("J2-replaced-in-time", format!("{NEW_SERVER} has not taken the seat of {dead}"));
     }
@@ -67,13 +67,13 @@ pub async fn replaced() -> Findings {
 }
 
 impl Stage {
-    fn broken(&mut self, id: &'static str, says: String) {
-        self.violations.push(Violation { id, says, at: now() });
+    fn broken(&mut self, id: &'static str, message: String) {
+        self.violations.push(Violation { id, message, at: now() });
     }
 
     /// Whether everybody knows the member called `name` at `place` and nowhere else, and the catalog lists it there as
     /// healthy.
-    fn serves(&self, name: Who, place: Who) -> bool {
+    fn serves(&self, name: HostId, place: HostId) -> bool {
         let agents = self.cluster.agents();
         let known = agents.values().all(|agent| agent.view().get(&place) == Some(&Liveness::Alive));
         let listed = self.cluster.leader().and_then(|leader| agents.get(&leader)?.0.raft().map(|raft| raft.view())).is_some_and(|view| {
@@ -85,10 +85,10 @@ impl Stage {
     }
 
     /// The agent called `name` on `old` is killed, and a new one with an empty disk starts on `new` under its name.
-    async fn replace(&mut self, name: Who, old: Who, new: Who, draws: &mut Draws) {
+    async fn replace(&mut self, name: HostId, old: HostId, new: HostId, rng: &mut Prng) {
         configure(new, "node_name", json!(name.to_string()));
         self.cluster.nodes.crash(old, Crash::Process);
-        KernelWait::after(Duration::from_millis(draws.within(20..3_000))).await;
+        KernelWait::after(Duration::from_millis(rng.within(20..3_000))).await;
         self.cluster.nodes.restart(new);
         if !until(SERVES_WITHIN, || self.serves(name, new)).await {
             self.broken("J2-replaced-in-time", format!("{name} is dead on {old}, and not served from {new} after {SERVES_WITHIN:?}"));
@@ -96,18 +96,18 @@ impl Stage {
     }
 
     /// `living` is cut off, and another node claims its name meanwhile: it has to keep it.
-    async fn claim_of_the_living(&mut self, living: Who, claimant: Who, draws: &mut Draws) {
-        let others: Vec<Who> = self.cluster.nodes.everyone().into_iter().filter(|who| *who != living).collect();
+    async fn claim_of_the_living(&mut self, living: HostId, claimant: HostId, rng: &mut Prng) {
+        let others: Vec<HostId> = self.cluster.nodes.everyone().into_iter().filter(|host| *host != living).collect();
         cut(living, &others);
-        KernelWait::after(Duration::from_millis(draws.within(20..3_000))).await;
-        let follows_member = draws.chance(500_000);
+        KernelWait::after(Duration::from_millis(rng.within(20..3_000))).await;
+        let follows_member = rng.chance(500_000);
         if follows_member {
             self.cluster.nodes.restart(claimant);
             until(SERVES_WITHIN, || self.cluster.agent(SERVERS[0]).is_some_and(|agent| agent.view().contains_key(&claimant))).await;
             self.cluster.nodes.crash(claimant, Crash::Process);
-            world::with(|w| w.exchange_disk(claimant));
+            world::with(|w| w.replace_disk(claimant));
         }
-        tell(format!("{claimant} gets an empty disk and the name of {living}"));
+        note(format!("{claimant} gets an empty disk and the name of {living}"));
         configure(claimant, "node_name", json!(living.to_string()));
         self.cluster.nodes.restart(claimant);
         // At the address of a member that has just died it hears gossip, and learns of servers although it is refused.
@@ -116,13 +116,13 @@ impl Stage {
             drop(insist(server, Method::PUT, "/v1/agent/tags", &json!({"Set": {"zone": "b"}})).await);
         }
         KernelWait::after(CUT).await;
-        let mut agents = self.cluster.agents().into_iter().filter(|(who, _)| *who != claimant);
+        let mut agents = self.cluster.agents().into_iter().filter(|(host, _)| *host != claimant);
         if let Some((by, _)) = agents.find(|(_, agent)| agent.view().get(&claimant) == Some(&Liveness::Alive)) {
             self.broken("J3-living-keep-their-names", format!("{living} is cut off, and to {by} its name is {claimant}'s"));
         }
-        mend(living, &others);
+        heal(living, &others);
         // It goes on claiming for a while.
-        KernelWait::after(Duration::from_millis(draws.within(0..10_000))).await;
+        KernelWait::after(Duration::from_millis(rng.within(0..10_000))).await;
         self.cluster.nodes.crash(claimant, Crash::Process);
         if !until(TIMEOUT, || self.serves(living, living)).await {
             self.broken("J3-living-keep-their-names", format!("{living} was cut off for {CUT:?}, and has not got its name back"));

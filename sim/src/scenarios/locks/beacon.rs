@@ -1,12 +1,12 @@
 //! A program that keeps a key with a TTL alive: it writes it, has its time begin anew while it likes to, stalls now and
 //! then until it must be gone, and at times writes it for good and deletes it.
 
-use super::recorder::{Book, now};
+use super::recorder::{LocksRecorder, now};
 use crate::harness::workload::Connection;
-use crate::invariants::locks::observed::{Sign, Told};
+use crate::invariants::locks::observed::{KeyRefresh, Told};
 use crate::plan::{Plan, Schedule};
-use crate::record::prng::Draws;
-use crate::record::syntax::Words;
+use crate::record::prng::Prng;
+use crate::record::syntax::PlanSyntax;
 use crate::world::runtime::Sim;
 use bytes::Bytes;
 use hyper::Method;
@@ -22,19 +22,19 @@ struct Beacon {
     key: String,
     /// The same in all of its lives, so that a late write takes no promise back.
     ttl: Duration,
-    draws: Draws,
+    rng: Prng,
     connection: Connection,
     plan: Arc<Plan>,
-    book: Book,
+    recorder: LocksRecorder,
     written: u64,
 }
 
 /// The life of a beacon.
-pub async fn shine(mut schedule: Schedule, ttl: Duration, book: Book) {
+pub async fn keep_alive(mut schedule: Schedule, ttl: Duration, recorder: LocksRecorder) {
     let (key, plan) = (format!("beacon/{}", schedule.program().number), schedule.plan.clone());
-    let mut beacon = Beacon { key, ttl, draws: schedule.draws(), connection: Connection::new(plan.servers[0]), plan, book, written: 0 };
-    while let Some((step, draws)) = schedule.next().await {
-        beacon.draws = draws;
+    let mut beacon = Beacon { key, ttl, rng: schedule.rng(), connection: Connection::new(plan.servers[0]), plan, recorder, written: 0 };
+    while let Some((step, rng)) = schedule.next().await {
+        beacon.rng = rng;
         beacon.connection.turn_to(step.agent);
         if beacon.write().await == Told::Done {
             beacon.keep().await;
@@ -44,11 +44,11 @@ pub async fn shine(mut schedule: Schedule, ttl: Duration, book: Book) {
 
 impl Beacon {
     fn works(&self) -> bool {
-        self.book.passed() < super::plan::until(&self.plan)
+        self.recorder.passed() < super::plan::until(&self.plan)
     }
 
     async fn pause(&mut self, from: u64, to: u64) {
-        let pause = Duration::from_millis(self.draws.within(from..to));
+        let pause = Duration::from_millis(self.rng.within(from..to));
         sleep::<Sim>(pause).await;
     }
 
@@ -66,8 +66,8 @@ impl Beacon {
 
     async fn keep(&mut self) {
         let ttl = self.ttl.as_millis() as u64;
-        for _ in 0..self.draws.within(1..15) {
-            match self.draws.below(12) {
+        for _ in 0..self.rng.within(1..15) {
+            match self.rng.below(12) {
                 // Stands still for so long that the key is gone, or about to go.
                 0 => self.pause(ttl * 8 / 10, ttl * 2 + 2_000).await,
                 1 => return self.write_for_good().await,
@@ -83,7 +83,7 @@ impl Beacon {
     /// would be long over, which is refused; and deletes it.
     async fn write_for_good(&mut self) {
         let path = format!("/v1/kv/{}", self.key);
-        let value = if self.draws.chance(500_000) { self.value() } else { "for good".to_owned() };
+        let value = if self.rng.chance(500_000) { self.value() } else { "for good".to_owned() };
         if self.connection.ask(Method::PUT, &path, value.into(), TIMEOUT).await.is_ok() {
             sleep::<Sim>(self.ttl + Duration::from_secs(2)).await;
             let anew = Bytes::from_static(b"anew");
@@ -96,19 +96,19 @@ impl Beacon {
         let invoked = now();
         let (path, body) = (format!("/v1/kv/{}?{query}", self.key), value.clone().unwrap_or_default());
         let answered = self.connection.ask(Method::PUT, &path, body.into(), TIMEOUT).await;
-        let told = match answered.as_ref().map(|reply| (reply.status, reply.body.trim_ascii())) {
+        let outcome = match answered.as_ref().map(|reply| (reply.status, reply.body.trim_ascii())) {
             Ok((200, b"true")) => Told::Done,
             Ok((200, b"false")) => Told::Lost,
             Ok((500, _)) | Err(_) => Told::Unknown,
             Ok((status, body)) => {
-                self.book.malformed(format!("a key with a TTL was answered {status} {}", body.escape_ascii()));
+                self.recorder.malformed(format!("a key with a TTL was answered {status} {}", body.escape_ascii()));
                 Told::Unknown
             }
         };
-        if told == Told::Unknown {
-            self.connection = Connection::new(*self.draws.pick(&self.plan.agents()));
+        if outcome == Told::Unknown {
+            self.connection = Connection::new(*self.rng.pick(&self.plan.agents()));
         }
-        self.book.sign(Sign { key: Key::from(self.key.as_str()), ttl: self.ttl, value, invoked, over: now(), told });
-        told
+        self.recorder.sign(KeyRefresh { key: Key::from(self.key.as_str()), ttl: self.ttl, value, invoked, over: now(), outcome });
+        outcome
     }
 }

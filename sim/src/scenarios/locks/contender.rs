@@ -1,12 +1,12 @@
 //! A program that wants a lock: it makes a session, takes the lock, works under the lock's token, stalls now and then
 //! until it must have lost it, and goes on working to see that nothing of it counts.
 
-use super::recorder::{Book, now};
-use crate::harness::workload::{Connection, Reply, Silence};
+use super::recorder::{LocksRecorder, now};
+use crate::harness::workload::{Connection, NoReply, Reply};
 use crate::invariants::locks::observed::{Created, Fenced, Renewal, Taken, Told, Verified};
 use crate::plan::{Op, Schedule, SessionEnd};
-use crate::record::prng::Draws;
-use crate::record::syntax::Words;
+use crate::record::prng::Prng;
+use crate::record::syntax::PlanSyntax;
 use crate::world::runtime::Sim;
 use bytes::Bytes;
 use hyper::Method;
@@ -20,26 +20,26 @@ const TIMEOUT: Duration = Duration::from_secs(9);
 
 struct Contender {
     number: u32,
-    draws: Draws,
+    rng: Prng,
     connection: Connection,
     until: Duration,
-    book: Book,
+    recorder: LocksRecorder,
     written: u64,
 }
 
 /// A session of ours.
-struct Mine {
+struct OwnSession {
     id: SessionId,
     ttl: Duration,
     renewed: u64,
 }
 
 /// The life of a contender.
-pub async fn contend(mut schedule: Schedule, book: Book) {
+pub async fn contend(mut schedule: Schedule, recorder: LocksRecorder) {
     let (number, until, mut written) = (schedule.program().number, super::plan::until(&schedule.plan), 0);
-    while let Some((step, draws)) = schedule.next().await {
+    while let Some((step, rng)) = schedule.next().await {
         let Op::Lock(lock, ttl, delay, end) = step.op else { unreachable!("plans are checked for the operations of their programs") };
-        let mut contender = Contender { number, draws, connection: Connection::new(step.agent), until, book: book.clone(), written };
+        let mut contender = Contender { number, rng, connection: Connection::new(step.agent), until, recorder: recorder.clone(), written };
         if let Some(mine) = contender.create(ttl, delay, end).await {
             contender.live(lock.into(), mine).await;
         }
@@ -49,21 +49,21 @@ pub async fn contend(mut schedule: Schedule, book: Book) {
 
 impl Contender {
     fn works(&self) -> bool {
-        self.book.passed() < self.until
+        self.recorder.passed() < self.until
     }
 
     async fn pause(&mut self, from: u64, to: u64) {
-        let pause = Duration::from_millis(self.draws.within(from..to));
+        let pause = Duration::from_millis(self.rng.within(from..to));
         sleep::<Sim>(pause).await;
     }
 
-    async fn put(&mut self, path: &str, body: impl Into<Bytes>) -> Result<Reply, Silence> {
+    async fn put(&mut self, path: &str, body: impl Into<Bytes>) -> Result<Reply, NoReply> {
         self.connection.ask(Method::PUT, path, body.into(), TIMEOUT).await
     }
 
-    async fn create(&mut self, ttl: Duration, delay: Duration, end: SessionEnd) -> Option<Mine> {
+    async fn create(&mut self, ttl: Duration, delay: Duration, end: SessionEnd) -> Option<OwnSession> {
         let mut body = json!({"Name": format!("c{}", self.number), "TTL": ttl.words(), "LockDelay": delay.words(), "Behavior": end.word()});
-        if self.draws.chance(500_000) {
+        if self.rng.chance(500_000) {
             body["NodeChecks"] = json!([]);
         }
         let invoked = now();
@@ -75,16 +75,16 @@ impl Contender {
             (_, _) => None,
         };
         if id.is_none() {
-            self.book.malformed(format!("session/create {body} was answered {} {}", reply.status, reply.body.escape_ascii()));
+            self.recorder.malformed(format!("session/create {body} was answered {} {}", reply.status, reply.body.escape_ascii()));
         }
         let id = id?;
-        self.book.created(Created { session: id, ttl, invoked });
-        Some(Mine { id, ttl, renewed: now() })
+        self.recorder.created(Created { session: id, ttl, invoked });
+        Some(OwnSession { id, ttl, renewed: now() })
     }
 
     /// Tries to get a lock until the session is lost or the program has had enough.
-    async fn live(&mut self, lock: u64, mut mine: Mine) {
-        for _ in 0..self.draws.within(5..40) {
+    async fn live(&mut self, lock: u64, mut mine: OwnSession) {
+        for _ in 0..self.rng.within(5..40) {
             if !self.works() || !self.renew_if_due(&mut mine).await {
                 return;
             }
@@ -94,18 +94,18 @@ impl Contender {
                 Ok(reply) if reply.status == 200 && reply.body.trim_ascii() == b"true" => {
                     if let Some(token) = self.token(lock, &mine).await {
                         self.work(lock, &mut mine, &token).await;
-                        return self.let_go(lock, &mine).await;
+                        return self.unlock(lock, &mine).await;
                     }
                 }
                 Ok(reply) if reply.status == 200 => self.pause(100, 1_200).await,
                 Ok(_) | Err(_) => self.pause(200, 1_000).await,
             }
         }
-        self.let_go(lock, &mine).await;
+        self.unlock(lock, &mine).await;
     }
 
     /// The token of a lock that the key says is ours.
-    async fn token(&mut self, lock: u64, mine: &Mine) -> Option<LockToken> {
+    async fn token(&mut self, lock: u64, mine: &OwnSession) -> Option<LockToken> {
         let reply = self.connection.ask(Method::GET, &format!("/v1/kv/lock/{lock}"), Bytes::new(), TIMEOUT).await.ok()?;
         if reply.status != 200 {
             return None;
@@ -117,21 +117,21 @@ impl Contender {
         }
         let (create_index, lock_index) = (row["CreateIndex"].as_u64()?, row["LockIndex"].as_u64()?);
         let token = LockToken { session: mine.id, key: Key::new(format!("lock/{lock}").as_bytes()), create_index, lock_index };
-        self.book.taken(Taken { token: token.clone(), returned: now() });
+        self.recorder.taken(Taken { token: token.clone(), returned: now() });
         Some(token)
     }
 
-    async fn work(&mut self, lock: u64, mine: &mut Mine, token: &LockToken) {
-        for _ in 0..self.draws.within(2..12) {
-            if self.draws.chance(120_000) {
+    async fn work(&mut self, lock: u64, mine: &mut OwnSession, token: &LockToken) {
+        for _ in 0..self.rng.within(2..12) {
+            if self.rng.chance(120_000) {
                 // Stands still for so long that the session is over, and does not look before it writes.
-                let stall = mine.ttl * 2 + Duration::from_millis(self.draws.within(0..8_000));
+                let stall = mine.ttl * 2 + Duration::from_millis(self.rng.within(0..8_000));
                 sleep::<Sim>(stall).await;
-            } else if !self.renew_if_due(mine).await && self.draws.chance(500_000) {
+            } else if !self.renew_if_due(mine).await && self.rng.chance(500_000) {
                 return;
             }
             self.write(lock, token).await;
-            if self.draws.chance(400_000) {
+            if self.rng.chance(400_000) {
                 self.verify(token).await;
             }
             self.pause(20, 900).await;
@@ -141,19 +141,19 @@ impl Contender {
     async fn write(&mut self, lock: u64, token: &LockToken) {
         self.written += 1;
         let value = format!("{}-{}", self.number, self.written);
-        let fenced = Fenced { token: token.clone(), value: value.clone(), invoked: now(), told: Told::Unknown };
-        let number = self.book.fenced(fenced);
-        let told = match self.put(&format!("/v1/kv/guarded/{lock}?fence={token}"), value).await {
+        let fenced = Fenced { token: token.clone(), value: value.clone(), invoked: now(), outcome: Told::Unknown };
+        let number = self.recorder.fenced(fenced);
+        let outcome = match self.put(&format!("/v1/kv/guarded/{lock}?fence={token}"), value).await {
             Ok(reply) if reply.status == 200 => Told::Done,
             Ok(reply) if reply.status == 409 => Told::Lost,
             Ok(reply) if reply.status == 500 => Told::Unknown,
             Ok(reply) => {
-                self.book.malformed(format!("a fenced write was answered {} {}", reply.status, reply.body.escape_ascii()));
+                self.recorder.malformed(format!("a fenced write was answered {} {}", reply.status, reply.body.escape_ascii()));
                 Told::Unknown
             }
             Err(_) => Told::Unknown,
         };
-        self.book.fenced_told(number, told);
+        self.recorder.fenced_finished(number, outcome);
     }
 
     async fn verify(&mut self, token: &LockToken) {
@@ -164,38 +164,38 @@ impl Contender {
             200 => true,
             409 => false,
             500 => return,
-            _ => return self.book.malformed(format!("lock/verify was answered {} {}", reply.status, reply.body.escape_ascii())),
+            _ => return self.recorder.malformed(format!("lock/verify was answered {} {}", reply.status, reply.body.escape_ascii())),
         };
-        self.book.verified(Verified { token: token.clone(), invoked, returned: now(), holds });
+        self.recorder.verified(Verified { token: token.clone(), invoked, returned: now(), holds });
     }
 
     /// Whether the session may be there still.
-    async fn renew_if_due(&mut self, mine: &mut Mine) -> bool {
+    async fn renew_if_due(&mut self, mine: &mut OwnSession) -> bool {
         let due = mine.renewed + mine.ttl.as_nanos() as u64 / 2;
         if now() < due {
             return true;
         }
         let invoked = now();
         let answered = self.put(&format!("/v1/session/renew/{}", mine.id), Bytes::new()).await;
-        let told = match answered.as_ref().map(|reply| reply.status) {
+        let outcome = match answered.as_ref().map(|reply| reply.status) {
             Ok(200) => Told::Done,
             Ok(404) => Told::Lost,
             Ok(500) | Err(_) => Told::Unknown,
             Ok(status) => {
-                self.book.malformed(format!("session/renew was answered {status}"));
+                self.recorder.malformed(format!("session/renew was answered {status}"));
                 Told::Unknown
             }
         };
-        self.book.renewal(Renewal { session: mine.id, invoked, over: now(), told });
-        if told == Told::Done {
+        self.recorder.renewal(Renewal { session: mine.id, invoked, over: now(), outcome });
+        if outcome == Told::Done {
             mine.renewed = invoked;
         }
-        told != Told::Lost
+        outcome != Told::Lost
     }
 
     /// Gives the lock back in one of the ways there are, or in none.
-    async fn let_go(&mut self, lock: u64, mine: &Mine) {
-        match self.draws.below(4) {
+    async fn unlock(&mut self, lock: u64, mine: &OwnSession) {
+        match self.rng.below(4) {
             0 => {}
             1 => drop(self.put(&format!("/v1/session/destroy/{}", mine.id), Bytes::new()).await),
             _ => drop(self.put(&format!("/v1/kv/lock/{lock}?release={}", mine.id), Bytes::new()).await),

@@ -4,11 +4,11 @@
 
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
-use crate::harness::real_agent::WholeAgent;
+use crate::harness::real_agent::RealAgent;
 use crate::harness::workload::{Connection, Reply};
 use crate::record::fault::Crash;
-use crate::record::prng::Draws;
-use crate::record::{Violation, Who};
+use crate::record::prng::Prng;
+use crate::record::{HostId, Violation};
 use crate::world::now;
 use crate::world::runtime::{KernelWait, Sim};
 use hyper::Method;
@@ -56,13 +56,13 @@ enum Waited {
 
 /// Plays the run of this world's seed.
 pub async fn dead_holder() -> Findings {
-    let plan = crate::harness::script::drawn_plan();
-    let cluster = Cluster::<WholeAgent>::start(&plan);
-    let mut draws = Draws::new(plan.seed, "dead-holder", 0);
-    let doomed = *draws.pick(&plan.clients);
+    let plan = crate::harness::script::generated_plan();
+    let cluster = Cluster::<RealAgent>::start(&plan);
+    let mut rng = Prng::new(plan.seed, "dead-holder", 0);
+    let doomed = *rng.pick(&plan.clients);
     let mut holders = Vec::new();
     for (number, (asked, ends)) in ASKED.iter().enumerate() {
-        let machine = if draws.chance(750_000) { doomed } else { *draws.pick(&plan.clients) };
+        let machine = if rng.chance(750_000) { doomed } else { *rng.pick(&plan.clients) };
         let due = if machine == doomed { *ends } else { Ends::Never };
         let holding = cluster.nodes.spawn(plan.users[0], hold(machine, number, asked));
         holders.push((*asked, due, holding));
@@ -73,7 +73,7 @@ pub async fn dead_holder() -> Findings {
             Some(held) => taken.push((asked, due, held)),
             None => violations.push(Violation {
                 id: "L8-dead-node-lets-go",
-                says: format!("there was no lock to be had with {asked}"),
+                message: format!("there was no lock to be had with {asked}"),
                 at: now(),
             }),
         }
@@ -81,7 +81,7 @@ pub async fn dead_holder() -> Findings {
     // Only once all are taken: how long is waited counts from here.
     let mut waiting = Vec::new();
     for (asked, due, held) in taken {
-        let server = *draws.pick(&plan.servers);
+        let server = *rng.pick(&plan.servers);
         waiting.push((asked, due, cluster.nodes.spawn(plan.users[1], wait(server, held))));
     }
     KernelWait::after(Duration::from_secs(3)).await;
@@ -89,7 +89,7 @@ pub async fn dead_holder() -> Findings {
     let mut counts = BTreeMap::from([("free", 0), ("kept", 0), ("unknown", 0)]);
     for (asked, due, waiting) in waiting {
         let waited = waiting.await.expect("users' machines have no faults");
-        violations.extend(judge(asked, due, waited, now()));
+        violations.extend(check(asked, due, waited, now()));
         let what = match waited {
             Waited::Got | Waited::Refused => "free",
             Waited::InVain => "kept",
@@ -100,14 +100,14 @@ pub async fn dead_holder() -> Findings {
     Findings { violations, counts }
 }
 
-fn judge(asked: &str, due: Ends, waited: Waited, at: u64) -> Option<Violation> {
-    let (id, says) = match (due, waited) {
+fn check(asked: &str, due: Ends, waited: Waited, at: u64) -> Option<Violation> {
+    let (id, message) = match (due, waited) {
         (_, Waited::Unknown) | (Ends::WithItsNode, Waited::Got) | (Ends::Never, Waited::InVain) => return None,
         (Ends::WithItsNode, Waited::InVain) => ("L8-dead-node-lets-go", "keeps its lock although its machine is dead"),
         (Ends::WithItsNode, Waited::Refused) => ("L9-first-try", "lost its lock, and who was woken by that was refused it"),
         (Ends::Never, Waited::Got | Waited::Refused) => ("L8-dead-node-lets-go", "lost its lock although nothing it stands on failed"),
     };
-    Some(Violation { id, says: format!("the session of {asked} {says}"), at })
+    Some(Violation { id, message: format!("the session of {asked} {message}"), at })
 }
 
 /// A lock that somebody has.
@@ -118,7 +118,7 @@ struct Held {
 }
 
 /// Takes a lock with a session of `machine`.
-async fn hold(machine: Who, number: usize, asked: &'static str) -> Option<Held> {
+async fn hold(machine: HostId, number: usize, asked: &'static str) -> Option<Held> {
     let mut agent = Connection::new(machine);
     let own = json!({"Name": "own", "TTL": "1h", "Status": "passing"}).to_string();
     for attempt in 0..ATTEMPTS {
@@ -138,7 +138,7 @@ async fn hold(machine: Who, number: usize, asked: &'static str) -> Option<Held> 
 }
 
 /// Waits until the lock is free, and asks for it at once.
-async fn wait(server: Who, held: Held) -> Waited {
+async fn wait(server: HostId, held: Held) -> Waited {
     let mut agent = Connection::new(server);
     let Some(session) = create(&mut agent, r#"{"Checks":null,"LockDelay":"1ms"}"#).await else { return Waited::Unknown };
     let path = format!("/v1/kv/{}?index={}&wait={}s", held.key, held.index, WITHIN.as_secs());
@@ -173,11 +173,11 @@ fn index(reply: &Reply) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Ends, Waited, judge};
+    use super::{Ends, Waited, check};
 
     #[test]
     fn a_dead_machine_that_keeps_a_lock_is_blamed_and_so_is_a_refusal_after_waking() {
-        let of = |due, waited| judge("{}", due, waited, 0).map(|violation| violation.id);
+        let of = |due, waited| check("{}", due, waited, 0).map(|violation| violation.id);
         assert_eq!([of(Ends::WithItsNode, Waited::Got), of(Ends::Never, Waited::InVain), of(Ends::Never, Waited::Unknown)], [None; 3]);
         assert_eq!(of(Ends::WithItsNode, Waited::InVain), Some("L8-dead-node-lets-go"));
         assert_eq!(of(Ends::Never, Waited::Got), Some("L8-dead-node-lets-go"));

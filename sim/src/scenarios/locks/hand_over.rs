@@ -4,12 +4,12 @@
 
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
-use crate::harness::real_agent::WholeAgent;
+use crate::harness::real_agent::RealAgent;
 use crate::harness::workload::Connection;
 use crate::plan::Plan;
 use crate::record::fault::Crash;
-use crate::record::prng::Draws;
-use crate::record::{Violation, Who};
+use crate::record::prng::Prng;
+use crate::record::{HostId, Violation};
 use crate::world::now;
 use crate::world::runtime::{KernelWait, Sim};
 use muster::cli::{AgentTransport, HttpRequest, HttpResponse, LockContender};
@@ -31,7 +31,7 @@ const ATTEMPTS: u32 = 80;
 
 /// The way to the agent of a simulated machine.
 #[derive(Clone)]
-struct SimTransport(Who);
+struct SimTransport(HostId);
 
 impl fmt::Display for SimTransport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -42,9 +42,9 @@ impl fmt::Display for SimTransport {
 impl AgentTransport for SimTransport {
     type Runtime = Sim;
 
-    async fn send(&self, request: HttpRequest, patience: Duration) -> io::Result<HttpResponse> {
+    async fn send(&self, request: HttpRequest, timeout: Duration) -> io::Result<HttpResponse> {
         let method = request.method.parse().map_err(io::Error::other)?;
-        let reply = Connection::new(self.0).ask(method, &request.target, request.body.into(), patience).await;
+        let reply = Connection::new(self.0).ask(method, &request.target, request.body.into(), timeout).await;
         let reply = reply.map_err(|silence| io::Error::other(format!("{silence:?}")))?;
         let index = reply.headers.get("x-consul-index").and_then(|index| index.to_str().ok()?.parse().ok());
         Ok(HttpResponse { status: reply.status, index, body: reply.body.to_vec(), ..HttpResponse::default() })
@@ -53,14 +53,14 @@ impl AgentTransport for SimTransport {
 
 /// Plays the run of this world's seed.
 pub async fn hand_over() -> Findings {
-    let plan = crate::harness::script::drawn_plan();
-    let cluster = Cluster::<WholeAgent>::start(&plan);
-    let mut draws = Draws::new(plan.seed, "hand-over", 0);
+    let plan = crate::harness::script::generated_plan();
+    let cluster = Cluster::<RealAgent>::start(&plan);
+    let mut rng = Prng::new(plan.seed, "hand-over", 0);
     let (mut violations, mut counts) = (Vec::new(), BTreeMap::new());
-    for (prefix, restarted) in [("calm", None), ("restart", Some(*draws.pick(&plan.servers)))] {
-        match round(&cluster, &plan, &mut draws, prefix, restarted).await {
+    for (prefix, restarted) in [("calm", None), ("restart", Some(*rng.pick(&plan.servers)))] {
+        match round(&cluster, &plan, &mut rng, prefix, restarted).await {
             Ok(()) => *counts.entry("hand-overs").or_default() += 1,
-            Err(why) => violations.push(Violation { id: "L10-quick-hand-over", says: format!("{prefix}: {why}"), at: now() }),
+            Err(why) => violations.push(Violation { id: "L10-quick-hand-over", message: format!("{prefix}: {why}"), at: now() }),
         }
     }
     Findings { violations, counts }
@@ -68,27 +68,27 @@ pub async fn hand_over() -> Findings {
 
 /// Fills a mutex or a semaphore, has one more wait, and kills a holder.
 async fn round(
-    cluster: &Cluster<WholeAgent>,
+    cluster: &Cluster<RealAgent>,
     plan: &Plan,
-    draws: &mut Draws,
+    rng: &mut Prng,
     prefix: &'static str,
-    restarted: Option<Who>,
+    restarted: Option<HostId>,
 ) -> Result<(), String> {
     const SOUND: &str = "users' machines have no faults";
-    let (nodes, user, limit) = (&cluster.nodes, plan.users[0], *draws.pick(&[1, 1, 2, 3]));
+    let (nodes, user, limit) = (&cluster.nodes, plan.users[0], *rng.pick(&[1, 1, 2, 3]));
     let mut holders = Vec::new();
     for _ in 0..limit {
-        let holder = nodes.spawn(user, contender(*draws.pick(&plan.clients), prefix, limit)).await.expect(SOUND)?;
+        let holder = nodes.spawn(user, contender(*rng.pick(&plan.clients), prefix, limit)).await.expect(SOUND)?;
         let held = nodes.spawn(user, async move { holder.acquire(TIMEOUT).await.then_some(holder) });
         holders.push(held.await.expect(SOUND).ok_or("a free lock was not to be had")?);
     }
-    let waiter = nodes.spawn(user, contender(*draws.pick(&plan.clients), prefix, limit)).await.expect(SOUND)?;
+    let waiter = nodes.spawn(user, contender(*rng.pick(&plan.clients), prefix, limit)).await.expect(SOUND)?;
     let waiting = nodes.spawn(user, async move { waiter.acquire(TIMEOUT).await.then(now) });
-    KernelWait::after(Duration::from_millis(*draws.pick(&[1, 20, 3000]))).await;
+    KernelWait::after(Duration::from_millis(*rng.pick(&[1, 20, 3000]))).await;
     let (killed, guard) = (now(), nodes.spawn(user, holders.remove(0).abandon()));
     if let Some(server) = restarted {
         // Before, between or after the guard's requests.
-        KernelWait::after(Duration::from_millis(*draws.pick(&[0, 1, 3, 10, 30]))).await;
+        KernelWait::after(Duration::from_millis(*rng.pick(&[0, 1, 3, 10, 30]))).await;
         nodes.crash(server, Crash::Process);
         KernelWait::after(Duration::from_secs(2)).await;
         nodes.restart(server);
@@ -100,7 +100,7 @@ async fn round(
     if took <= allowed { Ok(()) } else { Err(format!("the hand-over took {took:?}, more than {allowed:?}")) }
 }
 
-async fn contender(agent: Who, prefix: &'static str, limit: u64) -> Result<LockContender<SimTransport>, String> {
+async fn contender(agent: HostId, prefix: &'static str, limit: u64) -> Result<LockContender<SimTransport>, String> {
     for _ in 0..ATTEMPTS {
         if let Ok(contender) = LockContender::create(SimTransport(agent), prefix, limit, TTL, LOCK_DELAY).await {
             return Ok(contender);

@@ -12,19 +12,19 @@ mod tuple;
 
 pub use dead_holder::dead_holder;
 pub use hand_over::hand_over;
-pub use plan::STORM;
+pub use plan::PROFILE;
 
 use crate::checker::rounds::Budget;
 use crate::checker::{self, History, Verdict};
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
-use crate::harness::real_agent::{WholeAgent, final_states};
-use crate::invariants::locks::observed::{Seen, Told};
+use crate::harness::real_agent::{RealAgent, final_states};
+use crate::invariants::locks::observed::{LockObservations, Told};
 use crate::plan::{Job, Plan, Schedule};
 use crate::record::Violation;
 use crate::world::runtime::KernelWait;
 use crate::{invariants, world};
-use recorder::Book;
+use recorder::LocksRecorder;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,29 +34,29 @@ const WATCHED: Duration = Duration::from_secs(40);
 
 /// Plays a plan.
 pub async fn locks(plan: Arc<Plan>) -> Findings {
-    let book = Book::default();
-    let cluster = Cluster::<WholeAgent>::start(&plan);
+    let recorder = LocksRecorder::default();
+    let cluster = Cluster::<RealAgent>::start(&plan);
     let start = |schedule: Schedule| match (schedule.program().machine, &schedule.program().job) {
-        (machine, Job::Contender) => cluster.nodes.spawn(machine, contender::contend(schedule, book.clone())),
-        (machine, &Job::Beacon(ttl)) => cluster.nodes.spawn(machine, beacon::shine(schedule, ttl, book.clone())),
-        (machine, _) => cluster.nodes.spawn(machine, tuple::tuple(schedule, book.clone())),
+        (machine, Job::Contender) => cluster.nodes.spawn(machine, contender::contend(schedule, recorder.clone())),
+        (machine, &Job::Beacon(ttl)) => cluster.nodes.spawn(machine, beacon::keep_alive(schedule, ttl, recorder.clone())),
+        (machine, _) => cluster.nodes.spawn(machine, tuple::tuple(schedule, recorder.clone())),
     };
     let programs: Vec<_> = Schedule::all(&plan).map(start).collect();
-    cluster.storm(&plan).await;
+    cluster.inject_faults(&plan).await;
     for program in programs {
         program.await.expect("users' machines have no faults");
     }
-    KernelWait::after((plan::until(&plan) + WATCHED).saturating_sub(book.passed())).await;
+    KernelWait::after((plan::until(&plan) + WATCHED).saturating_sub(recorder.passed())).await;
     let ends = final_states(&cluster);
     let record = world::with(|w| w.seen.take());
-    let (mut seen, history) = book.take();
+    let (mut seen, history) = recorder.take();
     seen.ends = ends;
-    seen.struck = cluster.faults.struck();
+    seen.injected = cluster.faults.injected();
     seen.roles.clone_from(&record.roles);
     seen.applied.clone_from(&record.applied);
     seen.end = world::with(|w| w.now());
-    let mut violations = invariants::judge(&record, &History::default()).violations;
-    violations.extend(invariants::locks::judge(&seen));
+    let mut violations = invariants::check(&record, &History::default()).violations;
+    violations.extend(invariants::locks::check(&seen));
     let transactions = checker::check(&history, None, Budget::default());
     crate::world::timeline::history(&history, &transactions);
     let undecided = u64::from(transactions.verdict() == Verdict::Unknown);
@@ -67,10 +67,10 @@ pub async fn locks(plan: Arc<Plan>) -> Findings {
     Findings { violations, counts }
 }
 
-fn counts(seen: &Seen, history: &History, leaders: usize, undecided: u64) -> BTreeMap<&'static str, u64> {
-    let fenced = |told: Told| seen.fenced.iter().filter(|write| write.told == told).count() as u64;
+fn counts(seen: &LockObservations, history: &History, leaders: usize, undecided: u64) -> BTreeMap<&'static str, u64> {
+    let fenced = |outcome: Told| seen.fenced.iter().filter(|write| write.outcome == outcome).count() as u64;
     let invariants::locks::Replay { ended, lives, .. } = invariants::locks::Replay::of(&seen.applied);
-    let lapsed = lives.iter().filter(|life| matches!(life.ended, Some((_, invariants::locks::End::Expired)))).count();
+    let lapsed = lives.iter().filter(|life| matches!(life.ended, Some((_, invariants::locks::LifeEnd::Expired)))).count();
     let expired = ended.iter().filter(|ended| ended.cause == invariants::locks::Cause::Expired).count();
     BTreeMap::from([
         (
@@ -78,18 +78,18 @@ fn counts(seen: &Seen, history: &History, leaders: usize, undecided: u64) -> BTr
             (history.operations.len() + seen.sessions.len() + seen.renewals.len() + seen.fenced.len() + seen.signs.len()) as u64,
         ),
         ("sessions", seen.sessions.len() as u64),
-        ("renewals", seen.renewals.iter().filter(|renewal| renewal.told == Told::Done).count() as u64),
+        ("renewals", seen.renewals.iter().filter(|renewal| renewal.outcome == Told::Done).count() as u64),
         ("locks", seen.taken.len() as u64),
         ("fenced", fenced(Told::Done)),
         ("fenced-off", fenced(Told::Lost)),
         ("verified", seen.verified.len() as u64),
         ("expired", expired as u64),
         ("ended-otherwise", (ended.len() - expired) as u64),
-        ("refreshed", seen.signs.iter().filter(|sign| sign.value.is_none() && sign.told == Told::Done).count() as u64),
+        ("refreshed", seen.signs.iter().filter(|sign| sign.value.is_none() && sign.outcome == Told::Done).count() as u64),
         ("lapsed", lapsed as u64),
         ("transactions", history.operations.iter().filter(|operation| operation.returned().is_some()).count() as u64),
         ("undecided", undecided),
         ("elections", leaders as u64),
-        ("faults", seen.struck.len() as u64),
+        ("faults", seen.injected.len() as u64),
     ])
 }

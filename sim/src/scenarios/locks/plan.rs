@@ -1,51 +1,45 @@
 //! What a seed decides about a run of locks.
 
 use super::tuple::PREFIX;
-use crate::plan::fault_kind::Kind;
-use crate::plan::overrides::Slant;
-use crate::plan::{Job, Op, Plan, SessionEnd, Stints, Storm};
-use crate::record::prng::Draws;
+use crate::plan::fault_kind::FaultKind;
+use crate::plan::overrides::ScenarioOverrides;
+use crate::plan::{FaultProfile, Job, Op, Pacing, Plan, SessionEnd};
+use crate::record::prng::Prng;
 use std::time::Duration;
 
 /// What its plans are like.
-pub const STORM: Storm = Storm {
+pub const PROFILE: FaultProfile = FaultProfile {
     lasts: Duration::from_secs(45),
     afterwards: Duration::from_secs(20),
     clients: 1,
     pause: 1_000..9_000,
-    kinds: &[Kind::COMMON, Kind::SELDOM],
+    kinds: &[FaultKind::COMMON, FaultKind::SELDOM],
     jobs: &["contender", "tuple", "beacon"],
     prefix: PREFIX,
-    finish: draw_programs,
+    finish: generate_programs,
 };
 
 /// When work ends.
 pub fn until(plan: &Plan) -> Duration {
-    plan.storm + STORM.afterwards
+    plan.storm + PROFILE.afterwards
 }
 
-fn draw_programs(plan: &mut Plan, _: &Slant) {
-    let (mut draws, until) = (Draws::new(plan.seed, "locks", 0), until(plan));
-    let locks = draws.within(1..3);
-    for _ in 0..draws.within(3..7) {
-        plan.draw_program(Job::Contender, &Stints { think: 400..2_500, until }, |draws| {
-            let (ttl, delay) = (Duration::from_secs(draws.within(2..8)), Duration::from_millis(*draws.pick(&[0, 500, 3_000])));
-            Op::Lock(draws.below(locks) as u8, ttl, delay, draws.weighted([(2, SessionEnd::Release), (1, SessionEnd::Delete)]))
+fn generate_programs(plan: &mut Plan, _: &ScenarioOverrides) {
+    let (mut rng, until) = (Prng::new(plan.seed, "locks", 0), until(plan));
+    let locks = rng.within(1..3);
+    for _ in 0..rng.within(3..7) {
+        plan.generate_program(Job::Contender, &Pacing { think: 400..2_500, until }, |rng| {
+            let (ttl, delay) = (Duration::from_secs(rng.within(2..8)), Duration::from_millis(*rng.pick(&[0, 500, 3_000])));
+            Op::Lock(rng.below(locks) as u8, ttl, delay, rng.weighted([(2, SessionEnd::Release), (1, SessionEnd::Delete)]))
         });
     }
-    for _ in 0..draws.within(2..5) {
-        plan.draw_program(Job::Tuple, &Stints { think: 20..600, until }, |draws| {
+    for _ in 0..rng.within(2..5) {
+        plan.generate_program(Job::Tuple, &Pacing { think: 20..600, until }, |rng| {
             let key = || PREFIX.into();
-            draws.weighted([
-                (5, Op::Put(key())),
-                (5, Op::Cas(key())),
-                (1, Op::Delete(key())),
-                (1, Op::DeleteCas(key())),
-                (8, Op::Get(key())),
-            ])
+            rng.weighted([(5, Op::Put(key())), (5, Op::Cas(key())), (1, Op::Delete(key())), (1, Op::DeleteCas(key())), (8, Op::Get(key()))])
         });
     }
-    for _ in 0..draws.within(1..4) {
-        plan.draw_program(Job::Beacon(Duration::from_secs(draws.within(1..7))), &Stints { think: 400..2_000, until }, |_| Op::KeepAlive);
+    for _ in 0..rng.within(1..4) {
+        plan.generate_program(Job::Beacon(Duration::from_secs(rng.within(1..7))), &Pacing { think: 400..2_000, until }, |_| Op::KeepAlive);
     }
 }

@@ -2,65 +2,65 @@
 
 use crate::checker::{History, Operation};
 use crate::harness::recorder;
-use crate::invariants::locks::observed::{Created, Fenced, Renewal, Seen, Sign, Taken, Told, Tuple, Verified};
+use crate::invariants::locks::observed::{Created, Fenced, KeyRefresh, LockObservations, Renewal, Taken, Told, Tuple, Verified};
 use crate::record::observation::Malformed;
-use crate::world::say;
+use crate::world::trace_line;
 
 pub use crate::world::now;
 
 /// The book of a run of locks.
-pub type Book = recorder::Book<Pages>;
+pub type LocksRecorder = recorder::Recorder<LocksRecording>;
 
 /// What is in it.
 #[derive(Debug, Default)]
-pub struct Pages {
-    seen: Seen,
+pub struct LocksRecording {
+    seen: LockObservations,
     /// The keys that are only written together, as one register.
     history: History,
 }
 
-impl Book {
+impl LocksRecorder {
     /// Everything so far.
-    pub fn take(&self) -> (Seen, History) {
-        let mut pages = self.lock();
-        (std::mem::take(&mut pages.seen), std::mem::take(&mut pages.history))
+    pub fn take(&self) -> (LockObservations, History) {
+        let mut recording = self.lock();
+        (std::mem::take(&mut recording.seen), std::mem::take(&mut recording.history))
     }
 
     /// A session was created.
     pub fn created(&self, created: Created) {
-        say(format_args!("{created:?}"));
+        trace_line(format_args!("{created:?}"));
         self.lock().seen.sessions.push(created);
     }
 
     /// A sign of life was sent, and answered or given up.
     pub fn renewal(&self, renewal: Renewal) {
-        say(format_args!("{renewal:?}"));
+        trace_line(format_args!("{renewal:?}"));
         self.lock().seen.renewals.push(renewal);
     }
 
     /// A lock was taken.
     pub fn taken(&self, taken: Taken) {
-        say(format_args!("{taken:?}"));
+        trace_line(format_args!("{taken:?}"));
         self.lock().seen.taken.push(taken);
     }
 
     /// A fenced write is sent. Says where it is written.
     pub fn fenced(&self, fenced: Fenced) -> usize {
-        let mut pages = self.lock();
-        pages.seen.fenced.push(fenced);
-        pages.seen.fenced.len() - 1
+        let mut recording = self.lock();
+        recording.seen.fenced.push(fenced);
+        recording.seen.fenced.len() - 1
     }
 
     /// A fenced write was answered.
-    pub fn fenced_told(&self, number: usize, told: Told) {
-        let mut pages = self.lock();
-        pages.seen.fenced[number].told = told;
-        say(format_args!("{:?}", pages.seen.fenced[number]));
+    pub fn fenced_finished(&self, number: usize, outcome: Told) {
+        let mut recording = self.lock();
+        recording.seen.fenced[number].outcome = outcome;
+        trace_line(format_args!("{:?}", recording.seen.fenced[number]));
     }
 
     /// A question was answered.
     pub fn verified(&self, verified: Verified) {
-        say(format_args!("{verified:?}"));
+        trace_line(format_args!("{verified:?}"));
         self.lock().seen.verified.push(verified);
     }
 
@@ -70,8 +70,8 @@ impl Book {
     }
 
     /// A sign of life of a key with a TTL was sent, and answered or given up.
-    pub fn sign(&self, sign: Sign) {
-        say(format_args!("{sign:?}"));
+    pub fn sign(&self, sign: KeyRefresh) {
+        trace_line(format_args!("{sign:?}"));
         self.lock().seen.signs.push(sign);
     }
 
@@ -81,7 +81,7 @@ impl Book {
     }
 
     /// An answer makes no sense.
-    pub fn malformed(&self, says: String) {
-        self.lock().seen.malformed.push(Malformed { at: now(), says });
+    pub fn malformed(&self, message: String) {
+        self.lock().seen.malformed.push(Malformed { at: now(), message });
     }
 }

@@ -3,13 +3,13 @@
 //! Since nobody writes one without the others, they are one register with one version, and the history of transactions
 //! is judged as that register's, whichever of the keys a condition names.
 
-use super::recorder::{Book, now};
+use super::recorder::{LocksRecorder, now};
 use crate::checker::{Action, Found, Headers, Operation, Outcome};
 use crate::harness::workload::txn::{self, Came};
 use crate::harness::workload::{Connection, action};
 use crate::invariants::locks::observed::Tuple;
 use crate::plan::Schedule;
-use crate::record::prng::Draws;
+use crate::record::prng::Prng;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -18,68 +18,68 @@ const KEYS: [&str; 4] = ["tuple/a", "tuple/b", "tuple/c", "tuple/d"];
 const TIMEOUT: Duration = Duration::from_secs(9);
 
 /// The life of such a program.
-pub async fn tuple(mut schedule: Schedule, book: Book) {
+pub async fn tuple(mut schedule: Schedule, recorder: LocksRecorder) {
     let (number, mut connection) = (schedule.program().number, Connection::new(schedule.plan.servers[0]));
     let (mut version, mut written) = (0, 0);
-    while let Some((step, mut draws)) = schedule.next().await {
+    while let Some((step, mut rng)) = schedule.next().await {
         connection.turn_to(step.agent);
         written += 1;
         let action = action(&step.op, format!("{number}-{written}").into(), version);
         let invoked = now();
-        let operations = operations(&action, &mut draws);
+        let operations = operations(&action, &mut rng);
         // One that names no key reads all of them.
         let asked = if operations.len() == 1 { KEYS.len() } else { operations.len() };
         let came = txn::ask(&mut connection, operations, TIMEOUT).await;
-        let outcome = outcome(&action, came, asked, &book);
+        let outcome = outcome(&action, came, asked, &recorder);
         if let Outcome::Read { found, .. } = &outcome {
             version = found.as_ref().map_or(0, |found| found.modify);
         }
         let asked = connection.to().to_string().into();
-        book.operation(Operation { client: number, asked, key: PREFIX.into(), action, invoked, outcome });
+        recorder.operation(Operation { client: number, asked, key: PREFIX.into(), action, invoked, outcome });
     }
 }
 
 /// The transaction, with its condition on any of the keys, in any of the ways to say it.
-fn operations(action: &Action, draws: &mut Draws) -> Vec<Value> {
-    let chosen = draws.below(KEYS.len() as u64) as usize;
+fn operations(action: &Action, rng: &mut Prng) -> Vec<Value> {
+    let chosen = rng.below(KEYS.len() as u64) as usize;
     let others = || KEYS.iter().enumerate().filter(move |(place, _)| *place != chosen).map(|(_, key)| *key);
     let all = |first: Option<Value>, each: &dyn Fn(&str) -> Value| first.into_iter().chain(KEYS.iter().map(|key| each(key))).collect();
     match action {
         Action::Put { value } => all(None, &|key| txn::set(key, value)),
-        Action::Cas { value, expect } if draws.chance(500_000) => all(Some(txn::check(KEYS[chosen], *expect)), &|key| txn::set(key, value)),
+        Action::Cas { value, expect } if rng.chance(500_000) => all(Some(txn::check(KEYS[chosen], *expect)), &|key| txn::set(key, value)),
         Action::Cas { value, expect } => {
             [txn::cas(KEYS[chosen], value, *expect)].into_iter().chain(others().map(|key| txn::set(key, value))).collect()
         }
         Action::Delete => all(None, &txn::delete),
         Action::DeleteCas { expect } => [txn::delete_cas(KEYS[chosen], *expect)].into_iter().chain(others().map(txn::delete)).collect(),
         Action::Transaction(_) => unreachable!("the keys of a tuple are judged as one, by single requests"),
-        Action::Get { .. } if draws.chance(300_000) => vec![txn::show_tree(PREFIX)],
+        Action::Get { .. } if rng.chance(300_000) => vec![txn::show_tree(PREFIX)],
         // Some of them are enough: they are all alike.
         Action::Get { .. } => KEYS[chosen.min(KEYS.len() - 2)..].iter().map(|key| txn::show(key)).collect(),
     }
 }
 
-fn outcome(action: &Action, came: Came, asked: usize, book: &Book) -> Outcome {
+fn outcome(action: &Action, came: Came, asked: usize, recorder: &LocksRecorder) -> Outcome {
     match (came, action.writes()) {
         (Came::NotSent, _) => Outcome::Failed,
         (Came::Unknown, _) => Outcome::Unknown,
-        (Came::Garbled(says), _) => {
-            book.malformed(says);
+        (Came::Garbled(message), _) => {
+            recorder.malformed(message);
             Outcome::Unknown
         }
         (Came::Done(_), true) => Outcome::Wrote { at: now(), took: true },
         (Came::Refused, true) => Outcome::Wrote { at: now(), took: false },
         (Came::Refused, false) => {
-            book.malformed("a transaction that only reads was refused".to_owned());
+            recorder.malformed("a transaction that only reads was refused".to_owned());
             Outcome::Unknown
         }
-        (Came::Done(rows), false) => read(rows, asked, book),
+        (Came::Done(rows), false) => read(rows, asked, recorder),
     }
 }
 
-fn read(rows: Vec<(String, Option<Found>)>, asked: usize, book: &Book) -> Outcome {
+fn read(rows: Vec<(String, Option<Found>)>, asked: usize, recorder: &LocksRecorder) -> Outcome {
     let found = rows.first().and_then(|(_, found)| found.clone());
     let rows = rows.into_iter().map(|(_, found)| found.map(|found| (found.value.to_string(), found.modify))).collect();
-    book.tuple(Tuple { at: now(), asked, rows });
+    recorder.tuple(Tuple { at: now(), asked, rows });
     Outcome::Read { at: now(), found, headers: Headers::default() }
 }

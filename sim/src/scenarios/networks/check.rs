@@ -2,11 +2,11 @@
 
 use crate::checker::Nanos;
 use crate::harness::cluster::Cluster;
-use crate::harness::real_agent::WholeAgent;
+use crate::harness::real_agent::RealAgent;
 use crate::harness::recovery::Inspected;
 use crate::harness::script::until;
 use crate::plan::Plan;
-use crate::record::{Violation, Who};
+use crate::record::{HostId, Violation};
 use crate::scenarios::joining::is_one_cluster;
 use crate::world::now;
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ pub(super) enum Purpose {
 /// A request that is over.
 #[derive(Debug, Clone)]
 pub(super) struct Served {
-    pub(super) agent: Who,
+    pub(super) agent: HostId,
     pub(super) what: String,
     pub(super) purpose: Purpose,
     pub(super) time: Range<Nanos>,
@@ -123,25 +123,25 @@ impl Ledger {
             let allowed = SERVED_WITHIN + beside.map(|other| HOPS * self.transfer(other.bytes)).sum::<Nanos>();
             let was_in_flight = entries.disruptions.iter().any(|at| overlap(&(*at..*at + NOTICED_WITHIN), &it.time));
             let (took, what) = (it.time.end - it.time.start, format!("{} through {}", it.what, it.agent));
-            let says = match &it.error {
+            let message = match &it.error {
                 Some(_) if it.purpose == Purpose::Write && was_in_flight => return None,
                 Some(error) => format!("{what} failed after {} ms: {error}", took / 1_000_000),
                 None if took > allowed => format!("{what} took {} ms, and may take {} ms", took / 1_000_000, allowed / 1_000_000),
                 None => return None,
             };
-            Some(Violation { id: if it.purpose == Purpose::Watch { WATCH_SURVIVES } else { AVAILABLE }, says, at: it.time.end })
+            Some(Violation { id: if it.purpose == Purpose::Watch { WATCH_SURVIVES } else { AVAILABLE }, message, at: it.time.end })
         })
     }
 }
 
 /// Waits until every server has applied what any had when the faults ended.
-pub(super) async fn catch_up(cluster: &Cluster<WholeAgent>, plan: &Plan, ledger: &Ledger) -> Result<(), String> {
-    let applied = |who: &Who| cluster.agent(*who).and_then(|agent| agent.standing()).map_or(0, |standing| standing.applied);
+pub(super) async fn catch_up(cluster: &Cluster<RealAgent>, plan: &Plan, ledger: &Ledger) -> Result<(), String> {
+    let applied = |host: &HostId| cluster.agent(*host).and_then(|agent| agent.raft_status()).map_or(0, |status| status.applied);
     let goal = plan.servers.iter().map(applied).max().unwrap_or_default();
     // A snapshot holds every large value, and the log behind it may hold them again.
     let writes: u64 = ledger.entries().served.iter().filter(|it| it.purpose == Purpose::Write).map(|it| it.bytes).sum();
     let within = Duration::from_nanos(3 * SERVED_WITHIN + HOPS * ledger.transfer(writes));
-    match until(within, || plan.servers.iter().all(|who| applied(who) >= goal) && is_one_cluster(cluster, &plan.servers)).await {
+    match until(within, || plan.servers.iter().all(|host| applied(host) >= goal) && is_one_cluster(cluster, &plan.servers)).await {
         true => Ok(()),
         false => {
             let all: Vec<u64> = plan.servers.iter().map(applied).collect();

@@ -12,12 +12,12 @@ use crate::checker::rounds::Budget;
 use crate::checker::{self, Verdict};
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
-use crate::harness::real_agent::WholeAgent;
-use crate::harness::script::{insist, plan, tell, until};
-use crate::harness::workload::Recorder;
+use crate::harness::real_agent::RealAgent;
+use crate::harness::script::{insist, note, plan, until};
+use crate::harness::workload::HistoryRecorder;
 use crate::plan::Plan;
-use crate::record::prng::Draws;
-use crate::record::{Violation, Who};
+use crate::record::prng::Prng;
+use crate::record::{HostId, Violation};
 use crate::scenarios::joining::is_one_cluster;
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
@@ -28,8 +28,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-const CLIENTS: [Who; 2] = [Who(11), Who(12)];
-const USERS: [Who; 2] = [Who(101), Who(102)];
+const CLIENTS: [HostId; 2] = [HostId(11), HostId(12)];
+const USERS: [HostId; 2] = [HostId(101), HostId(102)];
 const ROUNDS: u64 = 3;
 /// How long a round's faults last. Longer than `rpc_hold_timeout`, so that blocking queries grow old.
 const FAULTS_LAST: Duration = Duration::from_secs(25);
@@ -37,28 +37,28 @@ const FORMS_WITHIN: Duration = Duration::from_secs(120);
 
 /// Plays one run.
 pub async fn networks() -> Findings {
-    let (plan, fsync) = draw();
-    let cluster = Cluster::<WholeAgent>::start(&plan);
-    let set_disks = || plan.servers.iter().for_each(|who| world::with(|w| w.host(*who).platter.hardware.sync_time = fsync / 2..fsync));
+    let (plan, fsync) = generate();
+    let cluster = Cluster::<RealAgent>::start(&plan);
+    let set_disks = || plan.servers.iter().for_each(|host| world::with(|w| w.host(*host).disk_state.hardware.sync_time = fsync / 2..fsync));
     set_disks();
     if !until(FORMS_WITHIN, || is_one_cluster(&cluster, &plan.servers)).await {
-        let says = format!("the servers formed no cluster within {FORMS_WITHIN:?}");
-        return Findings { violations: vec![Violation { id: check::AVAILABLE, says, at: now() }], counts: BTreeMap::new() };
+        let message = format!("the servers formed no cluster within {FORMS_WITHIN:?}");
+        return Findings { violations: vec![Violation { id: check::AVAILABLE, message, at: now() }], counts: BTreeMap::new() };
     }
     for (agent, user) in CLIENTS.into_iter().zip(USERS) {
         let first = cluster.nodes.spawn(user, async move { insist(agent, Method::PUT, users::WATCHED, &json!(0)).await });
-        if let Err(says) = first.await.expect("users have no faults") {
-            return Findings { violations: vec![Violation { id: check::AVAILABLE, says, at: now() }], counts: BTreeMap::new() };
+        if let Err(message) = first.await.expect("users have no faults") {
+            return Findings { violations: vec![Violation { id: check::AVAILABLE, message, at: now() }], counts: BTreeMap::new() };
         }
     }
 
-    let (ledger, recorder) = (Arc::new(Ledger::new(&plan)), Recorder::new());
+    let (ledger, recorder) = (Arc::new(Ledger::new(&plan)), HistoryRecorder::new());
     let programs = users::start(&cluster.nodes, plan.seed, &ledger, &recorder);
     for round in 0..ROUNDS {
         KernelWait::after(Duration::from_secs(3)).await;
-        faults::round(&cluster, &plan, &ledger, Draws::new(plan.seed, "round", round), &set_disks).await;
-        if let Err(says) = check::catch_up(&cluster, &plan, &ledger).await {
-            world::with(|w| w.fail(check::CATCHES_UP, says));
+        faults::round(&cluster, &plan, &ledger, Prng::new(plan.seed, "round", round), &set_disks).await;
+        if let Err(message) = check::catch_up(&cluster, &plan, &ledger).await {
+            world::with(|w| w.fail(check::CATCHES_UP, message));
             break;
         }
     }
@@ -75,15 +75,15 @@ pub async fn networks() -> Findings {
 }
 
 /// Machines, links and settings, and how long an `fsync` takes at most.
-fn draw() -> (Plan, Duration) {
+fn generate() -> (Plan, Duration) {
     let mut plan = plan(&[], &CLIENTS, &USERS);
-    let mut draws = Draws::new(plan.seed, "networks", 0);
-    plan.servers = (1..=*draws.pick(&[3, 3, 5])).map(Who).collect();
-    let (round_trip, fsync) = *draws.pick(&[(2, 4), (150, 4), (500, 4), (2, 500), (150, 500)]);
+    let mut rng = Prng::new(plan.seed, "networks", 0);
+    plan.servers = (1..=*rng.pick(&[3, 3, 5])).map(HostId).collect();
+    let (round_trip, fsync) = *rng.pick(&[(2, 4), (150, 4), (500, 4), (2, 500), (150, 500)]);
     let fsync = Duration::from_millis(fsync);
-    plan.draw_links(Duration::from_millis(round_trip), draws.chance(500_000));
-    plan.draw_agent_settings();
+    plan.generate_links(Duration::from_millis(round_trip), rng.chance(500_000));
+    plan.generate_agent_settings();
     let slowest = plan.links.values().map(|link| link.bandwidth).min().unwrap_or_default();
-    tell(format!("round trips up to {round_trip} ms, bandwidth down to {slowest} B/s, fsync up to {fsync:?}"));
+    note(format!("round trips up to {round_trip} ms, bandwidth down to {slowest} B/s, fsync up to {fsync:?}"));
     (plan, fsync)
 }

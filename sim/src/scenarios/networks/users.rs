@@ -5,9 +5,9 @@ use super::{CLIENTS, USERS};
 use crate::checker::{Action, Mode};
 use crate::harness::nodes::Nodes;
 use crate::harness::script::insist;
-use crate::harness::workload::{Asking, Connection, Recorder, Reply, Went};
-use crate::record::Who;
-use crate::record::prng::Draws;
+use crate::harness::workload::{Connection, HistoryRecorder, KvClient, Reply, RequestResult};
+use crate::record::HostId;
+use crate::record::prng::Prng;
 use crate::world::now;
 use crate::world::runtime::{JoinHandle, KernelWait};
 use bytes::Bytes;
@@ -25,14 +25,14 @@ const LARGE_KEYS: u64 = 3;
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Starts the programs of both client agents. They end when the ledger is closed.
-pub(super) fn start(nodes: &Nodes, seed: u64, ledger: &Arc<Ledger>, recorder: &Recorder) -> Vec<JoinHandle<()>> {
+pub(super) fn start(nodes: &Nodes, seed: u64, ledger: &Arc<Ledger>, recorder: &HistoryRecorder) -> Vec<JoinHandle<()>> {
     let mut programs = Vec::new();
     let mut number = 0;
     for (agent, machine) in CLIENTS.into_iter().zip(USERS) {
         let mut user = || {
             number += 1;
-            let asking = Asking { client: number, connection: Connection::new(agent), recorder: recorder.clone(), patience: TIMEOUT };
-            NetworkUser { agent, asking, ledger: ledger.clone(), draws: Draws::new(seed, "networks-user", number.into()) }
+            let kv_client = KvClient { client: number, connection: Connection::new(agent), recorder: recorder.clone(), timeout: TIMEOUT };
+            NetworkUser { agent, kv_client, ledger: ledger.clone(), rng: Prng::new(seed, "networks-user", number.into()) }
         };
         programs.push(nodes.spawn(machine, user().write_small()));
         programs.push(nodes.spawn(machine, user().read_small()));
@@ -48,21 +48,21 @@ pub(super) fn start(nodes: &Nodes, seed: u64, ledger: &Arc<Ledger>, recorder: &R
 }
 
 struct NetworkUser {
-    agent: Who,
-    asking: Asking,
+    agent: HostId,
+    kv_client: KvClient,
     ledger: Arc<Ledger>,
-    draws: Draws,
+    rng: Prng,
 }
 
 impl NetworkUser {
     /// Pauses, and says whether the run goes on.
     async fn pause(&mut self, millis: Range<u64>) -> bool {
-        KernelWait::after(self.draws.millis(millis)).await;
+        KernelWait::after(self.rng.millis(millis)).await;
         !self.ledger.is_closed()
     }
 
     async fn send(&mut self, method: Method, path: &str, body: Bytes) -> Result<Reply, String> {
-        match self.asking.connection.ask(method, path, body, TIMEOUT).await {
+        match self.kv_client.connection.ask(method, path, body, TIMEOUT).await {
             Ok(reply) if matches!(reply.status, 200 | 404) => Ok(reply),
             Ok(reply) => Err(format!("{} {}", reply.status, String::from_utf8_lossy(&reply.body))),
             Err(silence) => Err(format!("{silence:?}")),
@@ -81,7 +81,8 @@ impl NetworkUser {
     /// Makes a request for the ledger and for the linearizability checker.
     async fn record(&mut self, purpose: Purpose, action: Action) {
         let (began, what) = (now(), format!("{action:?}"));
-        let error = (self.asking.single(&"small".into(), action).await == Went::Badly).then(|| "replay it to see the answer".to_owned());
+        let error = (self.kv_client.single(&"small".into(), action).await == RequestResult::Failed)
+            .then(|| "replay it to see the answer".to_owned());
         self.ledger.note(Served { agent: self.agent, what, purpose, time: began..now(), bytes: 0, error });
     }
 
@@ -95,7 +96,7 @@ impl NetworkUser {
 
     async fn read_small(mut self) {
         while self.pause(100..2_000).await {
-            let mode = *self.draws.pick(&[Mode::Default, Mode::Default, Mode::Consistent]);
+            let mode = *self.rng.pick(&[Mode::Default, Mode::Default, Mode::Consistent]);
             self.record(Purpose::Repeatable, Action::Get { mode }).await;
         }
     }
@@ -110,14 +111,14 @@ impl NetworkUser {
 
     async fn move_large(mut self) {
         while self.pause(5_000..25_000).await {
-            if self.draws.chance(300_000) {
+            if self.rng.chance(300_000) {
                 self.ask(Purpose::Repeatable, (Method::GET, "/v1/kv/large/?recurse"), Bytes::new(), LARGE_BYTES * LARGE_KEYS as usize)
                     .await;
                 continue;
             }
             // Snapshots are compressed.
-            let value: Vec<u8> = (0..LARGE_BYTES / 8).flat_map(|_| self.draws.bits().to_le_bytes()).collect();
-            let path = format!("/v1/kv/large/{}", self.draws.below(LARGE_KEYS));
+            let value: Vec<u8> = (0..LARGE_BYTES / 8).flat_map(|_| self.rng.bits().to_le_bytes()).collect();
+            let path = format!("/v1/kv/large/{}", self.rng.below(LARGE_KEYS));
             self.ask(Purpose::Write, (Method::PUT, &path), value.into(), LARGE_BYTES).await;
         }
     }

@@ -1,32 +1,32 @@
 //! G11: an agent is told of each event once, also if it is killed in between; and what it fires after its restart is
 //! later, in logical time, than all that it had heard.
 
-use super::{draws, wait};
+use super::{rng, wait};
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
-use crate::harness::real_agent::WholeAgent;
+use crate::harness::real_agent::RealAgent;
 use crate::harness::script::{insist, plan};
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::fault::Crash;
 use hyper::Method;
 use serde_json::Value;
 
-const SERVER: Who = Who(1);
-const CLIENTS: [Who; 2] = [Who(11), Who(12)];
+const SERVER: HostId = HostId(1);
+const CLIENTS: [HostId; 2] = [HostId(11), HostId(12)];
 const ROUNDS: u64 = 3;
 
 /// Fires events, and kills a client agent again and again.
 pub async fn events() -> Findings {
-    Findings::of_script("G11-events-once", play().await)
+    Findings::of_script("G11-events-once", simulate().await)
 }
 
-async fn play() -> Result<u64, String> {
-    let (cluster, mut draws) = (Cluster::<WholeAgent>::start(&plan(&[SERVER], &CLIENTS, &[])), draws());
+async fn simulate() -> Result<u64, String> {
+    let (cluster, mut rng) = (Cluster::<RealAgent>::start(&plan(&[SERVER], &CLIENTS, &[])), rng());
     let (victim, mut latest) = (CLIENTS[0], 0);
     for round in 0..ROUNDS {
-        wait(draws.within(3..6)).await;
+        wait(rng.within(3..6)).await;
         let mut fired = Vec::new();
-        for (number, agent) in [victim, SERVER, *draws.pick(&CLIENTS)].into_iter().enumerate() {
+        for (number, agent) in [victim, SERVER, *rng.pick(&CLIENTS)].into_iter().enumerate() {
             fired.push(format!("deploy-{round}-{number}"));
             insist(agent, Method::PUT, &format!("/v1/event/fire/{}", fired[number]), &Value::Null).await?;
         }
@@ -45,7 +45,7 @@ async fn play() -> Result<u64, String> {
         }
         latest = times.max().unwrap_or(latest);
         cluster.nodes.crash(victim, Crash::Process);
-        wait(draws.below(3)).await;
+        wait(rng.below(3)).await;
         cluster.nodes.restart(victim);
     }
     Ok(ROUNDS)

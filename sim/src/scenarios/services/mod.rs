@@ -10,12 +10,12 @@ pub use recursors::recursors;
 pub use stale_dns::stale_dns;
 pub use thresholds::thresholds;
 
-use crate::record::prng::Draws;
+use crate::record::prng::Prng;
 use crate::world::runtime::KernelWait;
 use std::time::Duration;
 
-fn draws() -> Draws {
-    Draws::new(crate::world::with(|w| w.seed), "script", 0)
+fn rng() -> Prng {
+    Prng::new(crate::world::with(|w| w.seed), "script", 0)
 }
 
 async fn wait(seconds: u64) {

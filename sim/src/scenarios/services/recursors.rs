@@ -1,21 +1,21 @@
 //! D4: whatever its first recursor does, an agent passes on nothing but the answer to the question, which its second
 //! recursor knows.
 
-use super::{draws, wait};
+use super::{rng, wait};
 use crate::harness::cluster::Cluster;
-use crate::harness::dns::{self, DNS, Named, Over};
+use crate::harness::dns::{self, DNS, DnsTransport, SrvResponse};
 use crate::harness::findings::Findings;
-use crate::harness::real_agent::WholeAgent;
+use crate::harness::real_agent::RealAgent;
 use crate::harness::script::{configure, plan};
-use crate::record::Who;
+use crate::record::HostId;
 use crate::world::runtime::Sim;
 use muster::runtime::{Runtime, UdpSocket};
 use serde_json::json;
 use std::time::Duration;
 
-const AGENT: Who = Who(1);
-const FAULTY: Who = Who(101);
-const SOUND: Who = Who(102);
+const AGENT: HostId = HostId(1);
+const FAULTY: HostId = HostId(101);
+const SOUND: HostId = HostId(102);
 /// What the faulty recursor does, by the first label of the name that is asked for.
 const FAULTS: [&str; 5] = ["silent", "wrong-id", "stale", "truncated", "garbled"];
 /// The port in a true answer, and in a false one.
@@ -24,16 +24,17 @@ const FALSE_PORT: u16 = 666;
 
 /// Asks for outside names, with each fault of the recursor.
 pub async fn recursors() -> Findings {
-    Findings::of_script("D4-recursors", play().await)
+    Findings::of_script("D4-recursors", simulate().await)
 }
 
-async fn play() -> Result<u64, String> {
+async fn simulate() -> Result<u64, String> {
     configure(AGENT, "recursors", json!([FAULTY.ip(), SOUND.ip()]));
-    let (cluster, mut draws) = (Cluster::<WholeAgent>::start(&plan(&[AGENT], &[], &[FAULTY, SOUND])), draws());
-    drop([FAULTY, SOUND].map(|who| cluster.nodes.spawn(who, serve(who))));
+    let (cluster, mut rng) = (Cluster::<RealAgent>::start(&plan(&[AGENT], &[], &[FAULTY, SOUND])), rng());
+    drop([FAULTY, SOUND].map(|host| cluster.nodes.spawn(host, serve(host))));
     wait(1).await;
-    for fault in FAULTS.iter().cycle().skip(draws.below(5) as usize).take(FAULTS.len()) {
-        let answer = dns::ask(AGENT.addr(DNS), &format!("{fault}.example.com"), Over::Udp, &mut draws, Duration::from_secs(6)).await?;
+    for fault in FAULTS.iter().cycle().skip(rng.below(5) as usize).take(FAULTS.len()) {
+        let answer =
+            dns::ask(AGENT.addr(DNS), &format!("{fault}.example.com"), DnsTransport::Udp, &mut rng, Duration::from_secs(6)).await?;
         if !answer.as_ref().is_some_and(is_true) {
             return Err(format!("behind a recursor whose answer is {fault}, the agent's is {answer:?}"));
         }
@@ -43,16 +44,16 @@ async fn play() -> Result<u64, String> {
 }
 
 /// An empty answer that says it is cut short is true as well: the client asks again over TCP.
-fn is_true(named: &Named) -> bool {
+fn is_true(named: &SrvResponse) -> bool {
     named.rcode == 0 && named.targets.iter().map(|(_, port)| *port).eq((!named.truncated).then_some(TRUE_PORT))
 }
 
-async fn serve(who: Who) -> std::io::Result<()> {
-    let (socket, mut query) = (Sim::udp_bind(who.addr(53)).await?, [0; 512]);
+async fn serve(host: HostId) -> std::io::Result<()> {
+    let (socket, mut query) = (Sim::udp_bind(host.addr(53)).await?, [0; 512]);
     loop {
         let (_, from) = socket.recv_from(&mut query).await?;
-        let fault = FAULTS.into_iter().find(|fault| who == FAULTY && query[13..].to_ascii_lowercase().starts_with(fault.as_bytes()));
-        fault.iter().for_each(|fault| crate::harness::script::tell(format!("the recursor's answer is {fault}")));
+        let fault = FAULTS.into_iter().find(|fault| host == FAULTY && query[13..].to_ascii_lowercase().starts_with(fault.as_bytes()));
+        fault.iter().for_each(|fault| crate::harness::script::note(format!("the recursor's answer is {fault}")));
         // Header, name, type and class; then one SRV record whose owner and target point to that name.
         let end = 12 + query[12..].iter().position(|byte| *byte == 0).unwrap_or(0) + 5;
         let [high, low] = if fault.is_some() { FALSE_PORT } else { TRUE_PORT }.to_be_bytes();

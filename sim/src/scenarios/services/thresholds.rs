@@ -1,12 +1,12 @@
 //! C12: a check changes its status after exactly as many equal results as its thresholds say. C13: an instance that
 //! stays critical is deregistered when its time is over, and at most 30 s later.
 
-use super::{draws, wait};
+use super::{rng, wait};
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
-use crate::harness::real_agent::WholeAgent;
+use crate::harness::real_agent::RealAgent;
 use crate::harness::script::{insist, plan, until};
-use crate::record::{SUPERVISOR, Who};
+use crate::record::{HostId, SUPERVISOR};
 use crate::world::now;
 use crate::world::runtime::{KernelWait, Sim};
 use hyper::Method;
@@ -16,32 +16,32 @@ use serde_json::json;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-const AGENT: Who = Who(1);
+const AGENT: HostId = HostId(1);
 const DEREGISTER_AFTER: Duration = Duration::from_secs(60);
 const RUNS: u64 = 20;
 
 /// Answers a check's runs well and badly, and in the end badly for good.
 pub async fn thresholds() -> Findings {
-    let cluster = Cluster::<WholeAgent>::start(&plan(&[AGENT], &[], &[]));
+    let cluster = Cluster::<RealAgent>::start(&plan(&[AGENT], &[], &[]));
     let passes = || Some(cluster.agent(AGENT)?.0.local().checks.get("service:web")?.status.as_str() == "passing");
     let critical_since = match answer_runs(passes).await {
         Ok(since) => since,
         wrong => return Findings::of_script("C12-thresholds", wrong),
     };
     until(DEREGISTER_AFTER * 2, || passes().is_none()).await;
-    Findings::of_script("C13-deregistered-in-time", judge_removal(Duration::from_nanos(now() - critical_since)))
+    Findings::of_script("C13-deregistered-in-time", check_removal(Duration::from_nanos(now() - critical_since)))
 }
 
 /// Returns when the check turned critical for good.
 async fn answer_runs(passes: impl Fn() -> Option<bool>) -> Result<u64, String> {
-    let (mut draws, addr) = (draws(), SUPERVISOR.addr(80));
+    let (mut rng, addr) = (rng(), SUPERVISOR.addr(80));
     let listener = Sim::tcp_listen(addr).await.map_err(|e| e.to_string())?;
-    let (up, down) = (draws.within(1..4) as usize, draws.within(1..4) as usize);
+    let (up, down) = (rng.within(1..4) as usize, rng.within(1..4) as usize);
     let mut check = json!({"HTTP": format!("http://{addr}/"), "Interval": "1s", "DeregisterCriticalServiceAfter": "1m"});
     (check["SuccessBeforePassing"], check["FailuresBeforeCritical"]) = (up.into(), down.into());
     wait(2).await;
     insist(AGENT, Method::PUT, "/v1/agent/service/register", &json!({"Name": "web", "Check": check})).await?;
-    let results = [(0..RUNS).map(|_| draws.chance(500_000)).collect(), vec![true; up], vec![false; down]].concat();
+    let results = [(0..RUNS).map(|_| rng.chance(500_000)).collect(), vec![true; up], vec![false; down]].concat();
     let (mut shown, mut answered) = (Vec::new(), 0);
     for is_well in &results {
         let run = async {
@@ -55,10 +55,10 @@ async fn answer_runs(passes: impl Fn() -> Option<bool>) -> Result<u64, String> {
         KernelWait::after(Duration::from_millis(50)).await;
         shown.push(passes() == Some(true));
     }
-    judge_counts(&results, &shown, (up, down)).map(|()| answered)
+    check_counts(&results, &shown, (up, down)).map(|()| answered)
 }
 
-fn judge_counts(results: &[bool], shown: &[bool], (up, down): (usize, usize)) -> Result<(), String> {
+fn check_counts(results: &[bool], shown: &[bool], (up, down): (usize, usize)) -> Result<(), String> {
     let mut passes = false;
     for (run, is_well) in results.iter().enumerate() {
         let in_a_row = results[..=run].iter().rev().take_while(|result| *result == is_well).count();
@@ -70,20 +70,20 @@ fn judge_counts(results: &[bool], shown: &[bool], (up, down): (usize, usize)) ->
     Ok(())
 }
 
-fn judge_removal(after: Duration) -> Result<u64, String> {
+fn check_removal(after: Duration) -> Result<u64, String> {
     let is_in_time = (DEREGISTER_AFTER..DEREGISTER_AFTER + Duration::from_millis(30_100)).contains(&after);
     if is_in_time { Ok(RUNS) } else { Err(format!("an instance that may be critical for {DEREGISTER_AFTER:?} was so for {after:?}")) }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{judge_counts, judge_removal};
+    use super::{check_counts, check_removal};
     use std::time::Duration;
 
     #[test]
     fn one_run_too_early_or_too_late_is_wrong() {
-        let judge = |shown: [u8; 4]| judge_counts(&[true, true, false, false], &shown.map(|n| n == 1), (2, 2)).is_ok();
-        assert_eq!([[0, 1, 1, 0], [1, 1, 1, 0], [0, 1, 0, 0], [0, 1, 1, 1]].map(judge), [true, false, false, false]);
-        assert_eq!([59, 60, 90, 91].map(|seconds| judge_removal(Duration::from_secs(seconds)).is_ok()), [false, true, true, false]);
+        let check = |shown: [u8; 4]| check_counts(&[true, true, false, false], &shown.map(|n| n == 1), (2, 2)).is_ok();
+        assert_eq!([[0, 1, 1, 0], [1, 1, 1, 0], [0, 1, 0, 0], [0, 1, 1, 1]].map(check), [true, false, false, false]);
+        assert_eq!([59, 60, 90, 91].map(|seconds| check_removal(Duration::from_secs(seconds)).is_ok()), [false, true, true, false]);
     }
 }

@@ -3,13 +3,13 @@
 
 mod stats;
 
-pub use stats::{Figures, Phase};
+pub use stats::{Phase, RestartStats};
 
 use crate::harness::cluster::{Agent, Cluster};
-use crate::harness::real_agent::{WholeAgent, leader_state};
+use crate::harness::real_agent::{RealAgent, leader_state};
 use crate::harness::workload::Connection;
 use crate::plan::Plan;
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::fault::Crash;
 use crate::scenarios::catalog::differences;
 use crate::world;
@@ -41,31 +41,31 @@ const CHANGED: u32 = 20;
 /// How long a phase may take.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// Time between looks.
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long an agent's answer is waited for.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-const USER: Who = Who(201);
+const USER: HostId = HostId(201);
 
 /// Plays it under this world's seed; an error says what did not come about.
-pub async fn storm(size: Size) -> Result<Figures, String> {
+pub async fn mass_restart(size: Size) -> Result<RestartStats, String> {
     meter::switch_on();
     let plan = plan(size);
-    let cluster = Cluster::<WholeAgent>::start(&plan);
+    let cluster = Cluster::<RealAgent>::start(&plan);
     until("everyone knows everyone", || knows_everyone(&cluster, &plan)).await?;
     let mut phases = Vec::new();
     let meter = Meter::begin(&cluster, &plan);
-    all(plan.clients.iter().map(|who| cluster.nodes.spawn(USER, register(*who, size))).collect()).await?;
+    all(plan.clients.iter().map(|host| cluster.nodes.spawn(USER, register(*host, size))).collect()).await?;
     until("the catalog has what was registered", || agrees(&cluster, &plan)).await?;
     phases.push(meter.end("registering", &cluster, &plan));
-    for who in &plan.servers {
-        cluster.nodes.crash(*who, Crash::Process);
+    for host in &plan.servers {
+        cluster.nodes.crash(*host, Crash::Process);
     }
     KernelWait::after(GONE / 2).await;
-    all(plan.clients.iter().map(|who| cluster.nodes.spawn(USER, change(*who, size))).collect()).await?;
+    all(plan.clients.iter().map(|host| cluster.nodes.spawn(USER, change(*host, size))).collect()).await?;
     KernelWait::after(GONE / 2).await;
     let meter = Meter::begin(&cluster, &plan);
-    for who in &plan.servers {
-        cluster.nodes.restart(*who);
+    for host in &plan.servers {
+        cluster.nodes.restart(*host);
     }
     until("a leader and every change in the catalog", || agrees(&cluster, &plan)).await?;
     phases.push(meter.end("restart", &cluster, &plan));
@@ -73,30 +73,30 @@ pub async fn storm(size: Size) -> Result<Figures, String> {
     KernelWait::after(Duration::from_secs(120)).await;
     phases.push(meter.end("two minutes after", &cluster, &plan));
     let instances = leader_state(&cluster).map_or(0, |state| state.services().len());
-    Ok(Figures { size, instances, changed: u64::from(size.agents) * u64::from(size.each / CHANGED), phases })
+    Ok(RestartStats { size, instances, changed: u64::from(size.agents) * u64::from(size.each / CHANGED), phases })
 }
 
 fn plan(size: Size) -> Plan {
-    crate::harness::script::plan(&[Who(1), Who(2), Who(3)], &(0..size.agents).map(|n| Who(11 + n)).collect::<Vec<_>>(), &[USER])
+    crate::harness::script::plan(&[HostId(1), HostId(2), HostId(3)], &(0..size.agents).map(|n| HostId(11 + n)).collect::<Vec<_>>(), &[USER])
 }
 
-async fn until(what: &str, is_so: impl Fn() -> bool) -> Result<(), String> {
+async fn until(what: &str, condition: impl Fn() -> bool) -> Result<(), String> {
     let end = world::with(|w| w.now()) + TIMEOUT.as_nanos() as u64;
-    while !is_so() {
+    while !condition() {
         if world::with(|w| w.now()) > end {
             return Err(format!("{what}: not within {TIMEOUT:?}"));
         }
-        KernelWait::after(LOOK_AGAIN).await;
+        KernelWait::after(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
-fn knows_everyone(cluster: &Cluster<WholeAgent>, plan: &Plan) -> bool {
+fn knows_everyone(cluster: &Cluster<RealAgent>, plan: &Plan) -> bool {
     let all = plan.agents();
-    leader_state(cluster).is_some_and(|state| all.iter().all(|who| state.nodes().get(&who.to_string()).is_some()))
+    leader_state(cluster).is_some_and(|state| all.iter().all(|host| state.nodes().get(&host.to_string()).is_some()))
 }
 
-fn agrees(cluster: &Cluster<WholeAgent>, plan: &Plan) -> bool {
+fn agrees(cluster: &Cluster<RealAgent>, plan: &Plan) -> bool {
     cluster.agents().values().any(|agent| agent.leads().is_some()) && differences(cluster, plan).is_empty()
 }
 
@@ -108,14 +108,14 @@ async fn all(programs: Vec<JoinHandle<Result<(), String>>>) -> Result<(), String
 }
 
 /// Registers all instances of an agent, one after the other.
-async fn register(who: Who, size: Size) -> Result<(), String> {
-    let mut connection = Connection::new(who);
+async fn register(host: HostId, size: Size) -> Result<(), String> {
+    let mut connection = Connection::new(host);
     for n in 0..size.each {
         let service = format!("service-{}", n % size.services);
         let body = json!({
             "ID": format!("{service}-{n}"),
             "Name": service,
-            "Tags": ["v1", format!("rack-{}", who.0)],
+            "Tags": ["v1", format!("rack-{}", host.0)],
             "Port": 10_000 + n,
             "Check": {"TTL": "24h", "Status": "passing"},
         });
@@ -125,8 +125,8 @@ async fn register(who: Who, size: Size) -> Result<(), String> {
 }
 
 /// Tells an agent that some of its instances are not well.
-async fn change(who: Who, size: Size) -> Result<(), String> {
-    let mut connection = Connection::new(who);
+async fn change(host: HostId, size: Size) -> Result<(), String> {
+    let mut connection = Connection::new(host);
     for n in (0..size.each).filter(|n| n % CHANGED == 0) {
         let path = format!("/v1/agent/check/fail/service:service-{}-{n}", n % size.services);
         put(&mut connection, &path, Bytes::new()).await?;

@@ -2,9 +2,9 @@
 
 use super::Size;
 use crate::harness::cluster::Cluster;
-use crate::harness::real_agent::WholeAgent;
+use crate::harness::real_agent::RealAgent;
 use crate::plan::Plan;
-use crate::record::Who;
+use crate::record::HostId;
 use crate::world;
 use crate::world::runtime::meter::{self, Cost};
 use serde_json::json;
@@ -25,7 +25,7 @@ pub struct Phase {
     /// What it cost the client agents together.
     pub clients: Cost,
     /// Processor time of everybody together, in seconds.
-    pub processor: f64,
+    pub cpu: f64,
     /// Polls of everybody together.
     pub polls: u64,
 }
@@ -33,13 +33,13 @@ pub struct Phase {
 impl Phase {
     /// About how much processor time the leader took, in seconds, if a poll costs it as much as any other agent.
     pub fn leader_seconds(&self) -> f64 {
-        self.processor * self.leader.polls as f64 / self.polls.max(1) as f64
+        self.cpu * self.leader.polls as f64 / self.polls.max(1) as f64
     }
 }
 
 /// What came of a storm.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Figures {
+pub struct RestartStats {
     /// How large it was.
     pub size: Size,
     /// Instances in the catalog at the end, those of the servers too.
@@ -54,25 +54,25 @@ pub struct Figures {
 pub(super) struct Meter {
     began: u64,
     applied: u64,
-    processor: f64,
-    costs: BTreeMap<Who, Cost>,
+    cpu: f64,
+    costs: BTreeMap<HostId, Cost>,
 }
 
-fn applied(cluster: &Cluster<WholeAgent>) -> u64 {
+fn applied(cluster: &Cluster<RealAgent>) -> u64 {
     cluster.agents().values().filter_map(|agent| Some(agent.0.raft()?.stats().applied_index)).max().unwrap_or(0)
 }
 
 impl Meter {
-    pub(super) fn begin(cluster: &Cluster<WholeAgent>, plan: &Plan) -> Meter {
-        let costs = plan.agents().into_iter().map(|who| (who, meter::cost(who))).collect();
+    pub(super) fn begin(cluster: &Cluster<RealAgent>, plan: &Plan) -> Meter {
+        let costs = plan.agents().into_iter().map(|host| (host, meter::cost(host))).collect();
         // Servers that are gone come back with the log they had.
         let applied =
             applied(cluster).max(world::with(|w| w.seen.with(|seen| seen.applied.iter().map(|entry| entry.index).max().unwrap_or(0))));
-        Meter { began: world::with(|w| w.now()), applied, processor: meter::processor_seconds().unwrap_or_default(), costs }
+        Meter { began: world::with(|w| w.now()), applied, cpu: meter::cpu_seconds().unwrap_or_default(), costs }
     }
 
-    pub(super) fn end(self, name: &'static str, cluster: &Cluster<WholeAgent>, plan: &Plan) -> Phase {
-        let since = |who: &Who| meter::cost(*who).since(self.costs[who]);
+    pub(super) fn end(self, name: &'static str, cluster: &Cluster<RealAgent>, plan: &Plan) -> Phase {
+        let since = |host: &HostId| meter::cost(*host).since(self.costs[host]);
         let clients = plan.clients.iter().map(since).fold(Cost::default(), |sum, cost| Cost {
             polls: sum.polls + cost.polls,
             sent: sum.sent + cost.sent,
@@ -82,10 +82,10 @@ impl Meter {
             name,
             took: Duration::from_nanos(world::with(|w| w.now()) - self.began),
             entries: applied(cluster).saturating_sub(self.applied),
-            leader: cluster.leader().map(|who| since(&who)).unwrap_or_default(),
+            leader: cluster.leader().map(|host| since(&host)).unwrap_or_default(),
             clients,
-            processor: meter::processor_seconds().unwrap_or_default() - self.processor,
-            polls: plan.agents().iter().map(|who| since(who).polls).sum(),
+            cpu: meter::cpu_seconds().unwrap_or_default() - self.cpu,
+            polls: plan.agents().iter().map(|host| since(host).polls).sum(),
         }
     }
 }
@@ -98,7 +98,7 @@ const AGREED_WITHIN: Duration = Duration::from_secs(45);
 /// Bytes the leader may exchange for each instance that it compares.
 const BYTES_FOR_EACH: u64 = 1_000;
 
-impl Figures {
+impl RestartStats {
     /// What is too much, each in a sentence: a restart writes what has changed and little else.
     pub fn excesses(&self) -> Vec<String> {
         let mut found = Vec::new();
@@ -131,9 +131,9 @@ impl Figures {
             self.changed
         );
         for phase in &self.phases {
-            let Phase { name, took, entries, leader, clients, processor, .. } = phase;
+            let Phase { name, took, entries, leader, clients, cpu, .. } = phase;
             text.push_str(&format!(
-                "  {name:<18} {:>6.1} s, {entries} log entries; leader {} polls (about {:.2} of {processor:.1} s CPU of all), {:.1} MB out, {:.1} MB in; clients {:.1} MB out\n",
+                "  {name:<18} {:>6.1} s, {entries} log entries; leader {} polls (about {:.2} of {cpu:.1} s CPU of all), {:.1} MB out, {:.1} MB in; clients {:.1} MB out\n",
                 took.as_secs_f64(),
                 leader.polls,
                 phase.leader_seconds(),
@@ -154,7 +154,7 @@ impl Figures {
                 "entries": phase.entries,
                 "leader_polls": phase.leader.polls,
                 "leader_cpu_seconds_about": phase.leader_seconds(),
-                "all_cpu_seconds": phase.processor,
+                "all_cpu_seconds": phase.cpu,
                 "leader_bytes_out": phase.leader.sent,
                 "leader_bytes_in": phase.leader.received,
                 "clients_bytes_out": phase.clients.sent,
@@ -171,21 +171,21 @@ fn megabytes(bytes: u64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{Cost, Figures, Phase, Size};
+    use super::{Cost, Phase, RestartStats, Size};
     use std::time::Duration;
 
-    fn figures(restart: u64, seconds: u64, bytes: u64) -> Figures {
+    fn figures(restart: u64, seconds: u64, bytes: u64) -> RestartStats {
         let phase = |name, entries, seconds| Phase {
             name,
             took: Duration::from_secs(seconds),
             entries,
             leader: Cost { sent: bytes, ..Cost::default() },
             clients: Cost::default(),
-            processor: 1.0,
+            cpu: 1.0,
             polls: 10,
         };
         let size = Size { agents: 2, services: 5, each: 20 };
-        Figures { size, instances: 43, changed: 2, phases: vec![phase("registering", 99, 9), phase("restart", restart, seconds)] }
+        RestartStats { size, instances: 43, changed: 2, phases: vec![phase("registering", 99, 9), phase("restart", restart, seconds)] }
     }
 
     #[test]
@@ -194,6 +194,6 @@ mod tests {
         assert!(figures(18, 30, 1_000).excesses()[0].contains("18 entries for 2 changes"));
         assert!(figures(10, 46, 1_000).excesses()[0].contains("agreement took"));
         assert!(figures(10, 30, 42_001).excesses()[0].contains("bytes"));
-        assert!(Figures { instances: 42, ..figures(10, 30, 0) }.excesses()[0].contains("42 instances"));
+        assert!(RestartStats { instances: 42, ..figures(10, 30, 0) }.excesses()[0].contains("42 instances"));
     }
 }

@@ -2,13 +2,13 @@
 
 use super::file::Story;
 use crate::harness::cluster::Cluster;
-use crate::harness::fault::InForce;
-use crate::harness::real_agent::WholeAgent;
-use crate::record::Who;
-use crate::record::fault::{Aim, Crash, Fault};
+use crate::harness::fault::ActiveFault;
+use crate::harness::real_agent::RealAgent;
+use crate::record::HostId;
+use crate::record::fault::{Crash, Fault, FaultTarget};
 use crate::record::syntax::Line;
 use crate::world::runtime::KernelWait;
-use crate::world::{self, Climate, now};
+use crate::world::{self, NetworkConfig, now};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -18,17 +18,17 @@ const VERBS: &str = "cut, unlink, crash, power-loss, restart, freeze, slow-disk,
 
 /// Whom a fault strikes.
 #[derive(Debug, Clone, PartialEq)]
-enum Target {
+enum StoryTarget {
     /// Whoever leads at that moment.
     Leader,
     /// These machines. A zone has that of its programs among them.
-    Machines(Vec<Who>),
+    Machines(Vec<HostId>),
 }
 
 #[derive(Debug, Clone, PartialEq)]
-enum Deed {
+enum StoryFault {
     Cut,
-    Unlink(Target),
+    Unlink(StoryTarget),
     Crash(Crash),
     Restart,
     Freeze,
@@ -42,85 +42,87 @@ enum Deed {
 
 /// A fault and its time.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Event {
+pub struct StoryEvent {
     during: Range<Duration>,
-    deed: Deed,
-    target: Target,
+    kind: StoryFault,
+    target: StoryTarget,
 }
 
-impl Event {
+impl StoryEvent {
     /// Reads words such as `cut b` or `slow-disk leader 500ms`.
-    pub fn parse(during: Range<Duration>, what: &str, story: &Story) -> Result<Event, String> {
+    pub fn parse(during: Range<Duration>, what: &str, story: &Story) -> Result<StoryEvent, String> {
         if during.is_empty() || during.end > story.duration {
             return Err("a fault must last longer than 0s, and be over within the duration".to_owned());
         }
         let mut line = Line::new(what);
         let (verb, target) = (line.word("a fault")?, read_target(&mut line, story));
-        let deed = match verb {
-            "cut" => Deed::Cut,
-            "unlink" => Deed::Unlink(read_target(&mut line, story)?),
-            "crash" => Deed::Crash(Crash::Process),
-            "power-loss" => Deed::Crash(Crash::Power),
-            "restart" => Deed::Restart,
-            "freeze" => Deed::Freeze,
-            "slow-disk" => Deed::SlowDisk(line.read()?),
-            "slow-cpu" => Deed::SlowCpu(Some(line.read()?).filter(|it| (2..=100).contains(it)).ok_or("slow-cpu must be 2 to 100 times")?),
+        let kind = match verb {
+            "cut" => StoryFault::Cut,
+            "unlink" => StoryFault::Unlink(read_target(&mut line, story)?),
+            "crash" => StoryFault::Crash(Crash::Process),
+            "power-loss" => StoryFault::Crash(Crash::Power),
+            "restart" => StoryFault::Restart,
+            "freeze" => StoryFault::Freeze,
+            "slow-disk" => StoryFault::SlowDisk(line.read()?),
+            "slow-cpu" => {
+                StoryFault::SlowCpu(Some(line.read()?).filter(|it| (2..=100).contains(it)).ok_or("slow-cpu must be 2 to 100 times")?)
+            }
             "loss" => {
                 let word = line.word("a share such as 5%")?;
                 let percent = word.strip_suffix('%').and_then(|it| it.parse::<f64>().ok()).filter(|it| (0.0..100.0).contains(it));
-                Deed::Loss((percent.ok_or_else(|| format!("{word:?} must be a share below 100%, such as 5%"))? * 1e4) as u32)
+                StoryFault::Loss((percent.ok_or_else(|| format!("{word:?} must be a share below 100%, such as 5%"))? * 1e4) as u32)
             }
-            "delay" => Deed::Delay(line.read()?),
+            "delay" => StoryFault::Delay(line.read()?),
             other => return Err(format!("{other:?} must be {VERBS}")),
         };
         let target = target?;
-        line.end().map(|()| Event { during, deed, target })
+        line.end().map(|()| StoryEvent { during, kind, target })
     }
 
     /// The simulator's faults that make it happen to `hosts`.
-    fn faults(&self, hosts: &[Who], story: &Story, leader: Option<Who>) -> Vec<Fault> {
-        let agents = story.agents.iter().filter(|agent| hosts.contains(&agent.who));
-        let each = |fault: &dyn Fn(Aim) -> Fault| agents.clone().map(|agent| fault(Aim::At(agent.who))).collect();
-        match &self.deed {
+    fn faults(&self, hosts: &[HostId], story: &Story, leader: Option<HostId>) -> Vec<Fault> {
+        let agents = story.agents.iter().filter(|agent| hosts.contains(&agent.host));
+        let each = |fault: &dyn Fn(FaultTarget) -> Fault| agents.clone().map(|agent| fault(FaultTarget::At(agent.host))).collect();
+        match &self.kind {
             _ if hosts.is_empty() => Vec::new(),
-            Deed::Cut => vec![Fault::Split(hosts.to_vec())],
-            Deed::Unlink(others) => {
-                let pairs = others.hosts(leader).into_iter().flat_map(|other| hosts.iter().map(move |who| (*who, other)));
-                pairs.filter(|(who, other)| who != other).map(|(who, other)| Fault::Unlink(who, other)).collect()
+            StoryFault::Cut => vec![Fault::Split(hosts.to_vec())],
+            StoryFault::Unlink(others) => {
+                let pairs = others.hosts(leader).into_iter().flat_map(|other| hosts.iter().map(move |host| (*host, other)));
+                pairs.filter(|(host, other)| host != other).map(|(host, other)| Fault::Unlink(host, other)).collect()
             }
-            Deed::Crash(how) => each(&|aim| Fault::Crash(aim, *how)),
-            Deed::Restart => {
-                agents.map(|it| if it.config.leave_on_terminate { Fault::Leave } else { Fault::Stop }(Aim::At(it.who))).collect()
+            StoryFault::Crash(how) => each(&|target| Fault::Crash(target, *how)),
+            StoryFault::Restart => {
+                agents.map(|it| if it.config.leave_on_terminate { Fault::Leave } else { Fault::Stop }(FaultTarget::At(it.host))).collect()
             }
-            Deed::Freeze => each(&Fault::Freeze),
-            Deed::SlowDisk(longest) => each(&|aim| Fault::SlowDisk(aim, *longest)),
-            Deed::SlowCpu(times) => each(&|aim| Fault::SlowCpu(aim, *times)),
+            StoryFault::Freeze => each(&Fault::Freeze),
+            StoryFault::SlowDisk(longest) => each(&|target| Fault::SlowDisk(target, *longest)),
+            StoryFault::SlowCpu(times) => each(&|target| Fault::SlowCpu(target, *times)),
             // These only put it on record: `lay_links` gives each link its own climate.
-            Deed::Loss(share) => vec![Fault::Loss(*share)],
-            Deed::Delay(more) => vec![Fault::Slow(*more..*more)],
+            StoryFault::Loss(share) => vec![Fault::Loss(*share)],
+            StoryFault::Delay(more) => vec![Fault::Slow(*more..*more)],
         }
     }
 }
 
-impl Target {
-    fn hosts(&self, leader: Option<Who>) -> Vec<Who> {
+impl StoryTarget {
+    fn hosts(&self, leader: Option<HostId>) -> Vec<HostId> {
         match self {
-            Target::Leader => leader.into_iter().collect(),
-            Target::Machines(all) => all.clone(),
+            StoryTarget::Leader => leader.into_iter().collect(),
+            StoryTarget::Machines(all) => all.clone(),
         }
     }
 }
 
-fn read_target(line: &mut Line<'_>, story: &Story) -> Result<Target, String> {
+fn read_target(line: &mut Line<'_>, story: &Story) -> Result<StoryTarget, String> {
     let word = line.word("a zone or an agent")?;
     if word == "leader" {
-        return Ok(Target::Leader);
+        return Ok(StoryTarget::Leader);
     }
     let of_name = |name: &str| {
         let is_meant =
-            |it: &&super::file::Placed| it.name == name || ["all", if it.is_server { "servers" } else { "clients" }].contains(&name);
-        let agents = || story.agents.iter().filter(is_meant).map(|agent| agent.who).collect();
-        let machines: Vec<Who> = story.zone(name).map_or_else(|_| agents(), |zone| story.machines(zone).collect());
+            |it: &&super::file::PlacedAgent| it.name == name || ["all", if it.is_server { "servers" } else { "clients" }].contains(&name);
+        let agents = || story.agents.iter().filter(is_meant).map(|agent| agent.host).collect();
+        let machines: Vec<HostId> = story.zone(name).map_or_else(|_| agents(), |zone| story.machines(zone).collect());
         let (zones, agent, groups) = (story.zones.join(", "), &story.agents[0].name, GROUPS.join(", "));
         Some(machines)
             .filter(|it| !it.is_empty())
@@ -129,34 +131,36 @@ fn read_target(line: &mut Line<'_>, story: &Story) -> Result<Target, String> {
     let mut machines = word.split(',').map(of_name).collect::<Result<Vec<_>, _>>()?.concat();
     machines.sort();
     machines.dedup();
-    Ok(Target::Machines(machines))
+    Ok(StoryTarget::Machines(machines))
 }
 
 /// An event in force, the machines that it struck, and its faults.
-pub struct Running<'a>(&'a Event, Vec<Who>, Vec<InForce>);
+pub struct ActiveEvent<'a>(&'a StoryEvent, Vec<HostId>, Vec<ActiveFault>);
 
 /// Gives every way between two machines its latency, and the loss and delay of the events in force.
-pub fn lay_links(story: &Story, running: &[Running<'_>]) {
-    let machines = || (0..story.zones.len()).flat_map(|zone| story.machines(zone).map(move |who| (zone, who)));
-    let climate = |(from_zone, from): (usize, Who), (to_zone, to): (usize, Who)| {
-        let mut climate =
-            Climate { latency: story.links.get(&(from_zone, to_zone)).unwrap_or(&story.within_zone).clone(), ..Climate::default() };
-        for Running(event, ..) in running.iter().filter(|Running(_, hosts, _)| hosts.contains(&from) || hosts.contains(&to)) {
-            match event.deed {
-                Deed::Loss(share) => climate.loss = climate.loss.max(share),
-                Deed::Delay(more) => climate.latency = climate.latency.start + more..climate.latency.end + more,
+pub fn lay_links(story: &Story, running: &[ActiveEvent<'_>]) {
+    let machines = || (0..story.zones.len()).flat_map(|zone| story.machines(zone).map(move |host| (zone, host)));
+    let config = |(from_zone, from): (usize, HostId), (to_zone, to): (usize, HostId)| {
+        let mut config = NetworkConfig {
+            latency: story.links.get(&(from_zone, to_zone)).unwrap_or(&story.within_zone).clone(),
+            ..NetworkConfig::default()
+        };
+        for ActiveEvent(event, ..) in running.iter().filter(|ActiveEvent(_, hosts, _)| hosts.contains(&from) || hosts.contains(&to)) {
+            match event.kind {
+                StoryFault::Loss(share) => config.loss = config.loss.max(share),
+                StoryFault::Delay(more) => config.latency = config.latency.start + more..config.latency.end + more,
                 _ => {}
             }
         }
-        ((from, to), climate)
+        ((from, to), config)
     };
-    let ways = machines().flat_map(|from| machines().map(move |to| climate(from, to))).collect();
-    world::with(|w| w.weather.long_ways = ways);
+    let ways = machines().flat_map(|from| machines().map(move |to| config(from, to))).collect();
+    world::with(|w| w.network.wan_configs = ways);
 }
 
 /// Lets the events of the story begin and end. Its time line begins now.
-pub async fn strike(story: &Story, cluster: &Cluster<WholeAgent>) {
-    let (start, mut running, mut leader) = (now(), Vec::<Running<'_>>::new(), None);
+pub async fn inject(story: &Story, cluster: &Cluster<RealAgent>) {
+    let (start, mut running, mut leader) = (now(), Vec::<ActiveEvent<'_>>::new(), None);
     let mut moments: Vec<Duration> = story.events.iter().flat_map(|event| [event.during.start, event.during.end]).collect();
     moments.sort();
     moments.dedup();
@@ -164,13 +168,13 @@ pub async fn strike(story: &Story, cluster: &Cluster<WholeAgent>) {
         KernelWait::after(moment.saturating_sub(Duration::from_nanos(now() - start))).await;
         // While nobody leads, the last leader is meant.
         leader = cluster.leader().or(leader);
-        for Running(.., faults) in running.extract_if(.., |Running(event, ..)| event.during.end == moment) {
+        for ActiveEvent(.., faults) in running.extract_if(.., |ActiveEvent(event, ..)| event.during.end == moment) {
             faults.into_iter().for_each(|fault| cluster.faults.heal(fault));
         }
         for event in story.events.iter().filter(|event| event.during.start == moment) {
             let hosts = event.target.hosts(leader);
-            let faults = event.faults(&hosts, story, leader).iter().map(|fault| cluster.faults.strike(fault, leader)).collect();
-            running.push(Running(event, hosts, faults));
+            let faults = event.faults(&hosts, story, leader).iter().map(|fault| cluster.faults.inject(fault, leader)).collect();
+            running.push(ActiveEvent(event, hosts, faults));
         }
         lay_links(story, &running);
     }

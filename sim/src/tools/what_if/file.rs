@@ -1,10 +1,10 @@
 //! A scenario file, read and checked. `docs/what-if.md` lists its keys.
 
-use super::faults::Event;
+use super::faults::StoryEvent;
 use super::probes::Request;
 use super::tuning;
-use crate::record::Who;
-use crate::record::syntax::Words;
+use crate::record::HostId;
+use crate::record::syntax::PlanSyntax;
 use muster::config::{Config, ConfigSource, SourceFormat};
 use serde::{Deserialize, Deserializer};
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InWords<T>(pub T);
 
-impl<'de, T: Words> Deserialize<'de> for InWords<T> {
+impl<'de, T: PlanSyntax> Deserialize<'de> for InWords<T> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<InWords<T>, D::Error> {
         T::from_words(&String::deserialize(from)?).map(InWords).map_err(serde::de::Error::custom)
     }
@@ -50,7 +50,7 @@ struct RawStory {
     #[serde(default)]
     fault: Vec<Spanned<RawFault>>,
     #[serde(default)]
-    expect: Expected,
+    expect: Expectations,
 }
 
 #[derive(Default, Deserialize)]
@@ -108,7 +108,7 @@ struct RawFault {
 /// What has to hold in the runs.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Expected {
+pub struct Expectations {
     /// The longest time without a leader.
     pub new_leader: Option<InWords<Duration>>,
     /// The most elections.
@@ -127,9 +127,9 @@ pub struct Expected {
 
 /// One agent of a story.
 #[derive(Debug)]
-pub struct Placed {
+pub struct PlacedAgent {
     /// Its machine.
-    pub who: Who,
+    pub host: HostId,
     /// Such as `a-server-1`.
     pub name: String,
     /// Its zone's number.
@@ -152,7 +152,7 @@ pub struct Story {
     /// The names of the zones.
     pub zones: Vec<String>,
     /// All agents.
-    pub agents: Vec<Placed>,
+    pub agents: Vec<PlacedAgent>,
     /// One-way latency within a zone.
     pub within_zone: Range<Duration>,
     /// One-way latency from one zone to another.
@@ -164,9 +164,9 @@ pub struct Story {
     /// How long they wait for an answer.
     pub timeout: Duration,
     /// The faults.
-    pub events: Vec<Event>,
+    pub events: Vec<StoryEvent>,
     /// What has to hold.
-    pub expected: Expected,
+    pub expected: Expectations,
 }
 
 /// Reads a small text file, in UTF-8 or as Windows saves it.
@@ -182,8 +182,8 @@ pub fn read_text(path: &Path) -> Result<String, String> {
 }
 
 impl Story {
-    /// Reads a scenario. The configuration files that it names are looked for in `folder`.
-    pub fn parse(text: &str, folder: &Path) -> Result<Story, String> {
+    /// Reads a scenario. The configuration files that it names are looked for in `directory`.
+    pub fn parse(text: &str, directory: &Path) -> Result<Story, String> {
         let at = |span: Range<usize>, rule: &str| format!("line {}: {rule}", text[..span.start].matches('\n').count() + 1);
         let raw: RawStory = toml::from_str(text).map_err(|e| at(e.span().unwrap_or(0..0), e.message()))?;
         let time = |given: &Option<InWords<Duration>>, usual| given.as_ref().map_or(Duration::from_millis(usual), |time| time.0);
@@ -207,7 +207,7 @@ impl Story {
         for zone in &raw.zone {
             story.check_zone(zone.get_ref()).map_err(|rule| at(zone.span(), &rule))?;
             story
-                .add_zone(zone.get_ref(), &raw.config, folder)
+                .add_zone(zone.get_ref(), &raw.config, directory)
                 .map_err(|rule| format!("config of zone {}: {rule}", zone.get_ref().name))?;
         }
         let pairs = (0..story.zones.len()).flat_map(|a| (0..raw.zone.len()).filter(move |b| *b != a).map(move |b| (a, b)));
@@ -219,14 +219,14 @@ impl Story {
         }
         for fault in &raw.fault {
             let RawFault { at: begin, lasts, what } = fault.get_ref();
-            story.events.push(Event::parse(begin.0..begin.0 + lasts.0, what, &story).map_err(|rule| at(fault.span(), &rule))?);
+            story.events.push(StoryEvent::parse(begin.0..begin.0 + lasts.0, what, &story).map_err(|rule| at(fault.span(), &rule))?);
         }
         story.check().map(|()| story)
     }
 
     /// The machine of a zone's programs.
-    pub fn programs_of(zone: usize) -> Who {
-        Who((MAX_AGENTS + 1 + zone) as u8)
+    pub fn programs_of(zone: usize) -> HostId {
+        HostId((MAX_AGENTS + 1 + zone) as u8)
     }
 
     /// The number of a zone.
@@ -235,8 +235,8 @@ impl Story {
     }
 
     /// The machines of a zone, with that of its programs.
-    pub fn machines(&self, zone: usize) -> impl Iterator<Item = Who> {
-        self.agents.iter().filter(move |agent| agent.zone == zone).map(|agent| agent.who).chain([Story::programs_of(zone)])
+    pub fn machines(&self, zone: usize) -> impl Iterator<Item = HostId> {
+        self.agents.iter().filter(move |agent| agent.zone == zone).map(|agent| agent.host).chain([Story::programs_of(zone)])
     }
 
     fn check_zone(&self, raw: &RawZone) -> Result<(), String> {
@@ -250,17 +250,17 @@ impl Story {
         Ok(())
     }
 
-    fn add_zone(&mut self, raw: &RawZone, config: &RawConfig, folder: &Path) -> Result<(), String> {
+    fn add_zone(&mut self, raw: &RawZone, config: &RawConfig, directory: &Path) -> Result<(), String> {
         let name = &raw.name;
         for (is_server, count, role, own) in
             [(true, raw.servers, "server", &config.servers), (false, raw.clients, "client", &config.clients)]
         {
-            let files = config.all.iter().chain(own).chain(&raw.config).map(|name| tuning::sources(&folder.join(name)));
+            let files = config.all.iter().chain(own).chain(&raw.config).map(|name| tuning::sources(&directory.join(name)));
             let inline = ConfigSource { name: "config.hcl".to_owned(), format: SourceFormat::Hcl, text: config.hcl.clone() };
             let files = [files.collect::<Result<Vec<_>, _>>()?.concat(), vec![inline]].concat();
             for number in 1..=count {
-                let (who, config) = (Who(self.agents.len() as u8 + 1), Arc::new(tuning::load(files.clone(), is_server)?));
-                self.agents.push(Placed { who, name: format!("{name}-{role}-{number}"), zone: self.zones.len(), is_server, config });
+                let (host, config) = (HostId(self.agents.len() as u8 + 1), Arc::new(tuning::load(files.clone(), is_server)?));
+                self.agents.push(PlacedAgent { host, name: format!("{name}-{role}-{number}"), zone: self.zones.len(), is_server, config });
             }
         }
         self.zones.push(name.clone());

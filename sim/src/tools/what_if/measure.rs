@@ -1,10 +1,10 @@
 //! The figures of one run, from what its programs were told and what was really so.
 
 use super::file::Story;
-use super::probes::{Probe, Request, Sample, Shown};
+use super::probes::{ProbeResult, Request, Sample, ZoneClient};
 use crate::checker::Nanos;
-use crate::record::fault::{Fault, Struck};
-use crate::record::{Violation, Who};
+use crate::record::fault::{Fault, InjectedFault};
+use crate::record::{HostId, Violation};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ const AFTERMATH: Nanos = 30_000_000_000;
 
 /// How one kind of request fared in one zone.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Service {
+pub struct ServiceStats {
     /// How many were sent.
     pub requests: u64,
     /// How many of them got no answer.
@@ -36,27 +36,27 @@ pub struct Measured {
     /// How often an agent that was not away disappeared from the healthy ones, in the zone that saw it most often.
     pub false_alarms: u64,
     /// By zone and kind of request.
-    pub services: BTreeMap<(usize, Request), Service>,
+    pub services: BTreeMap<(usize, Request), ServiceStats>,
     /// Promises of Muster that were broken.
     pub violations: Vec<Violation>,
 }
 
 /// Measures a run.
-pub fn measure(run: Range<Nanos>, leaders: &[(Nanos, Option<Who>)], probes: &[Probe], struck: &[Struck]) -> Measured {
+pub fn measure(run: Range<Nanos>, leaders: &[(Nanos, Option<HostId>)], probes: &[ZoneClient], injected: &[InjectedFault]) -> Measured {
     let ends = leaders.iter().skip(1).map(|(at, _)| *at).chain([run.end]);
     let gaps = leaders.iter().zip(ends).filter(|((_, leader), _)| leader.is_none()).map(|((from, _), to)| to - from);
     let of_health = probes.iter().filter(|probe| probe.request == Request::Health);
     Measured {
         new_leader: gaps.max().unwrap_or(0),
         elections: leaders.iter().skip(1).filter(|(_, leader)| leader.is_some()).count() as u64,
-        false_alarms: of_health.map(|probe| false_alarms(probe, struck)).max().unwrap_or(0),
-        services: probes.iter().map(|probe| ((probe.zone, probe.request), service(probe, probes, struck))).collect(),
+        false_alarms: of_health.map(|probe| false_alarms(probe, injected)).max().unwrap_or(0),
+        services: probes.iter().map(|probe| ((probe.zone, probe.request), service(probe, probes, injected))).collect(),
         violations: Vec::new(),
     }
 }
 
-fn service(probe: &Probe, probes: &[Probe], struck: &[Struck]) -> Service {
-    let (mut service, mut waiting_since) = (Service::default(), None);
+fn service(probe: &ZoneClient, probes: &[ZoneClient], injected: &[InjectedFault]) -> ServiceStats {
+    let (mut service, mut waiting_since) = (ServiceStats::default(), None);
     for sample in &probe.samples {
         service.requests += 1;
         service.unavailable = service.unavailable.max(sample.to - *waiting_since.get_or_insert(sample.from));
@@ -65,14 +65,14 @@ fn service(probe: &Probe, probes: &[Probe], struck: &[Struck]) -> Service {
                 service.failed += 1;
                 continue;
             }
-            Some(Shown::Value(zone, value)) => {
+            Some(ProbeResult::Value(zone, value)) => {
                 let writer = probes.iter().find(|it| it.zone == *zone && it.request == Request::Write);
                 writer.and_then(|writer| overwritten_at(&writer.samples, *value))
             }
-            Some(Shown::Instances(agents)) => {
-                let is_in_force = |it: &&Struck| it.to.is_none_or(|end| end > sample.to);
-                let hides = |it: &&Struck| agents.iter().any(|agent| is_away(it, *agent, Some(Story::programs_of(probe.zone))));
-                struck.iter().filter(is_in_force).filter(hides).map(|it| it.from).min()
+            Some(ProbeResult::Instances(agents)) => {
+                let is_in_force = |it: &&InjectedFault| it.to.is_none_or(|end| end > sample.to);
+                let hides = |it: &&InjectedFault| agents.iter().any(|agent| is_away(it, *agent, Some(Story::programs_of(probe.zone))));
+                injected.iter().filter(is_in_force).filter(hides).map(|it| it.from).min()
             }
         };
         waiting_since = None;
@@ -94,20 +94,22 @@ fn overwritten_at(writes: &[Sample], value: Option<usize>) -> Option<Nanos> {
 }
 
 /// Whether a fault takes an agent away from the programs on a machine, or from anybody.
-fn is_away(struck: &Struck, agent: Who, from: Option<Who>) -> bool {
-    match struck.fault {
-        Fault::Crash(..) | Fault::Stop(_) | Fault::Leave(_) | Fault::Freeze(_) => struck.hosts.contains(&agent),
-        Fault::Split(_) => struck.hosts.contains(&agent) != from.is_some_and(|from| struck.hosts.contains(&from)),
+fn is_away(injected: &InjectedFault, agent: HostId, from: Option<HostId>) -> bool {
+    match injected.fault {
+        Fault::Crash(..) | Fault::Stop(_) | Fault::Leave(_) | Fault::Freeze(_) => injected.hosts.contains(&agent),
+        Fault::Split(_) => injected.hosts.contains(&agent) != from.is_some_and(|from| injected.hosts.contains(&from)),
         _ => false,
     }
 }
 
-fn false_alarms(probe: &Probe, struck: &[Struck]) -> u64 {
-    let answers =
-        probe.samples.iter().filter_map(|it| if let Some(Shown::Instances(agents)) = &it.shown { Some((it.to, agents)) } else { None });
-    let was_away = |agent: Who, at: Nanos| {
-        let is_near = |it: &&Struck| it.from <= at && it.to.is_none_or(|end| at < end + AFTERMATH);
-        struck.iter().filter(is_near).any(|it| is_away(it, agent, None) || is_away(it, agent, Some(Story::programs_of(probe.zone))))
+fn false_alarms(probe: &ZoneClient, injected: &[InjectedFault]) -> u64 {
+    let answers = probe
+        .samples
+        .iter()
+        .filter_map(|it| if let Some(ProbeResult::Instances(agents)) = &it.shown { Some((it.to, agents)) } else { None });
+    let was_away = |agent: HostId, at: Nanos| {
+        let is_near = |it: &&InjectedFault| it.from <= at && it.to.is_none_or(|end| at < end + AFTERMATH);
+        injected.iter().filter(is_near).any(|it| is_away(it, agent, None) || is_away(it, agent, Some(Story::programs_of(probe.zone))))
     };
     let pairs = answers.clone().zip(answers.skip(1));
     pairs.map(|((_, before), (at, after))| before.difference(after).filter(|agent| !was_away(**agent, at)).count() as u64).sum()

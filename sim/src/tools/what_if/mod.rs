@@ -1,6 +1,6 @@
 //! `play`: what happens to a cluster like the user's when something goes wrong, measured as its programs feel it.
 //!
-//! A [`Story`] is read from a file. Each seed plays it once; [`Figures`] sums the runs up.
+//! A [`Story`] is read from a file. Each seed plays it once; [`StoryStats`] sums the runs up.
 
 mod faults;
 mod file;
@@ -12,19 +12,19 @@ mod tests;
 mod tuning;
 
 pub use file::{Story, read_text};
-pub use stats::Figures;
+pub use stats::StoryStats;
 
 use crate::checker::page::Page;
 use crate::checker::rounds::Budget;
 use crate::checker::{self, Nanos, Verdict};
 use crate::harness::cluster::Cluster;
 use crate::harness::fault::is_under;
-use crate::harness::real_agent::WholeAgent;
-use crate::harness::run::{Viewer, play_for, set_plan};
+use crate::harness::real_agent::RealAgent;
+use crate::harness::run::{ViewOptions, set_plan, simulate_with};
 use crate::harness::script::{configure, insist};
-use crate::harness::workload::Recorder;
+use crate::harness::workload::HistoryRecorder;
 use crate::plan::Plan;
-use crate::record::{Violation, Who};
+use crate::record::{HostId, Violation};
 use crate::scenarios::joining;
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now, timeline};
@@ -46,38 +46,39 @@ pub const SHIPPED: [(&str, &str); 7] = [
 ];
 
 /// How often the leader is looked for.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const FORMS_WITHIN: Duration = Duration::from_secs(120);
 
 /// Plays one seed. An error says why nothing could be measured.
-pub fn play(story: &Arc<Story>, seed: u64, is_drawn: bool) -> (Result<Measured, String>, Option<Page>) {
+pub fn simulate(story: &Arc<Story>, seed: u64, is_drawn: bool) -> (Result<Measured, String>, Option<Page>) {
     let shared = story.clone();
-    let played = play_for(seed, Viewer { draws: is_drawn, ..Viewer::default() }, move || run(shared, seed));
-    let mut measured = played.value.and_then(|measured| measured);
-    measured.iter_mut().for_each(|measured| measured.violations.extend(played.footprint.failures.iter().cloned()));
+    let simulated = simulate_with(seed, ViewOptions { timeline: is_drawn, ..ViewOptions::default() }, move || run(shared, seed));
+    let mut measured = simulated.value.and_then(|measured| measured);
+    measured.iter_mut().for_each(|measured| measured.violations.extend(simulated.footprint.failures.iter().cloned()));
     let violation = measured.as_ref().ok().and_then(|measured| measured.violations.first());
     let text = violation.map_or_else(|| story.about.clone(), ToString::to_string);
-    let page = timeline::page(played.footprint.drawing.as_ref(), &played.footprint.struck, format!("Seed {seed}"), text, violation);
+    let page =
+        timeline::page(simulated.footprint.timeline.as_ref(), &simulated.footprint.injected, format!("Seed {seed}"), text, violation);
     (measured, page)
 }
 
 async fn run(story: Arc<Story>, seed: u64) -> Result<Measured, String> {
-    let hosts = |is_server| story.agents.iter().filter(|agent| agent.is_server == is_server).map(|agent| agent.who).collect();
+    let hosts = |is_server| story.agents.iter().filter(|agent| agent.is_server == is_server).map(|agent| agent.host).collect();
     let users = (0..story.zones.len()).map(Story::programs_of).collect();
     let plan = Plan { servers: hosts(true), clients: hosts(false), users, latency: story.within_zone.clone(), ..Plan::empty("play", seed) };
     story.zones.iter().enumerate().for_each(|(zone, name)| timeline::name(Story::programs_of(zone), format!("{name}-programs")));
     for agent in &story.agents {
-        timeline::name(agent.who, agent.name.clone());
-        configure(agent.who, "node_name", agent.name.as_str().into());
+        timeline::name(agent.host, agent.name.clone());
+        configure(agent.host, "node_name", agent.name.as_str().into());
         world::with(|w| {
             w.encrypted |= agent.config.encryption.key.is_some();
             w.in_tls |= agent.config.tls.verify_outgoing;
             w.with_acls |= agent.config.acl.enabled;
-            w.tuned.insert(agent.who, agent.config.clone());
+            w.tuned.insert(agent.host, agent.config.clone());
         });
     }
     set_plan(Arc::new(plan.clone()));
-    let cluster = Cluster::<WholeAgent>::start(&plan);
+    let cluster = Cluster::<RealAgent>::start(&plan);
     faults::lay_links(&story, &[]);
     let is_formed = crate::harness::script::until(FORMS_WITHIN, || joining::is_one_cluster(&cluster, &plan.servers)).await;
     let registering = cluster.nodes.spawn(plan.users[0], register(story.clone()));
@@ -86,10 +87,10 @@ async fn run(story: Arc<Story>, seed: u64) -> Result<Measured, String> {
     }
     registering.await.map_err(|e| e.to_string())??;
 
-    let (begin, recorder) = (now(), Recorder::new());
+    let (begin, recorder) = (now(), HistoryRecorder::new());
     let end = begin + story.duration.as_nanos() as Nanos;
     let probes = probes::start(&story, &cluster.nodes, &recorder, end);
-    let ((), leaders) = tokio::join!(biased; faults::strike(&story, &cluster), follow_leaders(&cluster, &plan.servers, end));
+    let ((), leaders) = tokio::join!(biased; faults::inject(&story, &cluster), follow_leaders(&cluster, &plan.servers, end));
     let mut samples = Vec::new();
     for probe in probes {
         samples.push(probe.await.map_err(|e| e.to_string())?);
@@ -98,16 +99,16 @@ async fn run(story: Arc<Story>, seed: u64) -> Result<Measured, String> {
     let report = checker::check(&history, None, Budget::default());
     timeline::history(&history, &report);
     let violations = Violation::of_history(&report).filter(|_| report.verdict() == Verdict::Illegal).into_iter().collect();
-    Ok(Measured { violations, ..measure::measure(begin..end, &leaders, &samples, &cluster.faults.struck()) })
+    Ok(Measured { violations, ..measure::measure(begin..end, &leaders, &samples, &cluster.faults.injected()) })
 }
 
 /// Gives every agent an instance of `web`, and waits until all are healthy.
 async fn register(story: Arc<Story>) -> Result<(), String> {
     for agent in &story.agents {
-        insist(agent.who, Method::PUT, "/v1/agent/service/register", &json!({"Name": "web", "Port": probes::port_of(agent.who)})).await?;
+        insist(agent.host, Method::PUT, "/v1/agent/service/register", &json!({"Name": "web", "Port": probes::port_of(agent.host)})).await?;
     }
     for _ in 0..FORMS_WITHIN.as_secs() {
-        let healthy = insist(story.agents[0].who, Method::GET, probes::HEALTH, &Value::Null).await?;
+        let healthy = insist(story.agents[0].host, Method::GET, probes::HEALTH, &Value::Null).await?;
         if healthy.as_array().is_some_and(|instances| instances.len() == story.agents.len()) {
             return Ok(());
         }
@@ -117,17 +118,17 @@ async fn register(story: Arc<Story>) -> Result<(), String> {
 }
 
 /// Every change of who leads, until `end`. A server that is frozen, or cut off from the majority, leads nobody.
-async fn follow_leaders(cluster: &Cluster<WholeAgent>, servers: &[Who], end: Nanos) -> Vec<(Nanos, Option<Who>)> {
-    let mut changes: Vec<(Nanos, Option<Who>)> = Vec::new();
+async fn follow_leaders(cluster: &Cluster<RealAgent>, servers: &[HostId], end: Nanos) -> Vec<(Nanos, Option<HostId>)> {
+    let mut changes: Vec<(Nanos, Option<HostId>)> = Vec::new();
     while now() < end {
-        let works = |who: Who| cluster.agent(who).is_some() && !is_under(who, &["freeze"]);
-        let hears = |leader: Who, other: Who| works(other) && world::with(|w| w.reaches(leader, other) && w.reaches(other, leader));
+        let works = |host: HostId| cluster.agent(host).is_some() && !is_under(host, &["freeze"]);
+        let hears = |leader: HostId, other: HostId| works(other) && world::with(|w| w.reaches(leader, other) && w.reaches(other, leader));
         let leader =
             cluster.leader().filter(|it| works(*it) && servers.iter().filter(|other| hears(*it, **other)).count() > servers.len() / 2);
         if changes.last().is_none_or(|(_, last)| *last != leader) {
             changes.push((now(), leader));
         }
-        KernelWait::after(LOOK_AGAIN).await;
+        KernelWait::after(POLL_INTERVAL).await;
     }
     changes
 }

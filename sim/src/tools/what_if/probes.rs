@@ -2,11 +2,11 @@
 
 use super::file::Story;
 use crate::checker::{Action, Mode, Nanos};
-use crate::harness::dns::{self, DNS, Over};
+use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::nodes::Nodes;
-use crate::harness::workload::{Asking, Connection, Recorder, Went};
-use crate::record::Who;
-use crate::record::prng::Draws;
+use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult};
+use crate::record::HostId;
+use crate::record::prng::Prng;
 use crate::world::runtime::{JoinHandle, KernelWait};
 use crate::world::{self, now};
 use hyper::Method;
@@ -52,11 +52,11 @@ impl Request {
 
 /// What an answer showed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Shown {
+pub enum ProbeResult {
     /// The key of this zone has, or has got, the value of its writer's nth request; `None`: it has none.
     Value(usize, Option<usize>),
     /// The instances of these agents are healthy.
-    Instances(BTreeSet<Who>),
+    Instances(BTreeSet<HostId>),
 }
 
 /// One request.
@@ -67,12 +67,12 @@ pub struct Sample {
     /// When it was answered or given up.
     pub to: Nanos,
     /// Its answer.
-    pub shown: Option<Shown>,
+    pub shown: Option<ProbeResult>,
 }
 
 /// All requests of one program.
 #[derive(Debug, Clone)]
-pub struct Probe {
+pub struct ZoneClient {
     /// Its zone's number.
     pub zone: usize,
     /// What it asks.
@@ -82,57 +82,59 @@ pub struct Probe {
 }
 
 /// The port of an agent's instance, by which answers are read.
-pub fn port_of(agent: Who) -> u16 {
+pub fn port_of(agent: HostId) -> u16 {
     FIRST_PORT + u16::from(agent.0)
 }
 
 /// Starts all programs. They ask until `end`.
-pub fn start(story: &Arc<Story>, nodes: &Nodes, recorder: &Recorder, end: Nanos) -> Vec<JoinHandle<Probe>> {
+pub fn start(story: &Arc<Story>, nodes: &Nodes, recorder: &HistoryRecorder, end: Nanos) -> Vec<JoinHandle<ZoneClient>> {
     let all = (0..story.zones.len())
-        .flat_map(|zone| story.requests.iter().map(move |request| Probe { zone, request: *request, samples: Vec::new() }));
+        .flat_map(|zone| story.requests.iter().map(move |request| ZoneClient { zone, request: *request, samples: Vec::new() }));
     (1..)
         .zip(all)
         .map(|(client, it)| nodes.spawn(Story::programs_of(it.zone), ask_until(it, client, story.clone(), recorder.clone(), end)))
         .collect()
 }
 
-async fn ask_until(mut probe: Probe, client: u32, story: Arc<Story>, recorder: Recorder, end: Nanos) -> Probe {
+async fn ask_until(mut probe: ZoneClient, client: u32, story: Arc<Story>, recorder: HistoryRecorder, end: Nanos) -> ZoneClient {
     // Programs run beside a client agent, if their zone has one.
-    let agent = story.agents.iter().filter(|it| it.zone == probe.zone).min_by_key(|it| it.is_server).expect("a zone has an agent").who;
-    let mut asking = Asking { client, connection: Connection::new(agent), recorder, patience: story.timeout };
-    let mut draws = Draws::new(world::with(|w| w.seed), "probe", client.into());
-    KernelWait::after(draws.duration(&(Duration::ZERO..story.every))).await;
+    let agent = story.agents.iter().filter(|it| it.zone == probe.zone).min_by_key(|it| it.is_server).expect("a zone has an agent").host;
+    let mut kv_client = KvClient { client, connection: Connection::new(agent), recorder, timeout: story.timeout };
+    let mut rng = Prng::new(world::with(|w| w.seed), "probe", client.into());
+    KernelWait::after(rng.duration(&(Duration::ZERO..story.every))).await;
     while now() < end {
         let (from, pause) = (now(), KernelWait::after(story.every));
-        let shown = ask(&probe, &story, &mut asking, &mut draws).await;
+        let shown = ask(&probe, &story, &mut kv_client, &mut rng).await;
         probe.samples.push(Sample { from, to: now(), shown });
         pause.await;
     }
     probe
 }
 
-async fn ask(probe: &Probe, story: &Story, asking: &mut Asking, draws: &mut Draws) -> Option<Shown> {
+async fn ask(probe: &ZoneClient, story: &Story, kv_client: &mut KvClient, rng: &mut Prng) -> Option<ProbeResult> {
     let key = |zone: usize| Arc::from(format!("zone/{}", story.zones[zone]));
-    let instances = |ports: Vec<u16>| Shown::Instances(ports.into_iter().map(|port| Who(port.wrapping_sub(FIRST_PORT) as u8)).collect());
+    let instances =
+        |ports: Vec<u16>| ProbeResult::Instances(ports.into_iter().map(|port| HostId(port.wrapping_sub(FIRST_PORT) as u8)).collect());
     let mode = match probe.request {
         Request::Read => Mode::Default,
         Request::ConsistentRead => Mode::Consistent,
         Request::StaleRead => Mode::Stale,
         Request::Write => {
-            let went = asking.single(&key(probe.zone), Action::Put { value: probe.samples.len().to_string().into() }).await;
-            return (went != Went::Badly).then_some(Shown::Value(probe.zone, Some(probe.samples.len())));
+            let went = kv_client.single(&key(probe.zone), Action::Put { value: probe.samples.len().to_string().into() }).await;
+            return (went != RequestResult::Failed).then_some(ProbeResult::Value(probe.zone, Some(probe.samples.len())));
         }
         Request::Health => {
-            let reply = asking.connection.ask(Method::GET, HEALTH, Default::default(), story.timeout).await.ok()?;
+            let reply = kv_client.connection.ask(Method::GET, HEALTH, Default::default(), story.timeout).await.ok()?;
             let rows: Vec<Value> = serde_json::from_slice(&reply.body).ok().filter(|_| reply.status == 200)?;
             return Some(instances(rows.iter().filter_map(|row| row["Service"]["Port"].as_u64()?.try_into().ok()).collect()));
         }
         Request::Dns => {
-            let named = dns::ask(asking.connection.to().addr(DNS), "web.service.consul", Over::Udp, draws, story.timeout).await.ok()??;
+            let named =
+                dns::ask(kv_client.connection.to().addr(DNS), "web.service.consul", DnsTransport::Udp, rng, story.timeout).await.ok()??;
             return matches!(named.rcode, 0 | NXDOMAIN).then(|| instances(named.targets.into_iter().map(|(_, port)| port).collect()));
         }
     };
-    let zone = draws.below(story.zones.len() as u64) as usize;
-    let Went::Answered(found, _) = asking.single(&key(zone), Action::Get { mode }).await else { return None };
-    Some(Shown::Value(zone, found.and_then(|found| found.value.parse().ok())))
+    let zone = rng.below(story.zones.len() as u64) as usize;
+    let RequestResult::Answered(found, _) = kv_client.single(&key(zone), Action::Get { mode }).await else { return None };
+    Some(ProbeResult::Value(zone, found.and_then(|found| found.value.parse().ok())))
 }

@@ -1,15 +1,15 @@
 //! The runs of a story together: distributions, and whether they are as expected.
 
 use super::file::{InWords, Story};
-use super::measure::{Measured, Service};
+use super::measure::{Measured, ServiceStats};
 use super::probes::Request;
-use crate::record::syntax::Words;
+use crate::record::syntax::PlanSyntax;
 use serde_json::{Value, json};
 use std::fmt::Write;
 use std::time::Duration;
 
 /// The runs so far.
-pub struct Figures<'a> {
+pub struct StoryStats<'a> {
     story: &'a Story,
     runs: Vec<(u64, Measured)>,
     /// Runs that broke a promise or could not be measured, in words.
@@ -17,9 +17,9 @@ pub struct Figures<'a> {
 }
 
 /// One figure of every run, ascending, each with its seed.
-struct Spread(Vec<(u64, u64)>);
+struct Distribution(Vec<(u64, u64)>);
 
-impl Spread {
+impl Distribution {
     /// What so many of a hundred runs do not exceed.
     fn percentile(&self, percent: usize) -> u64 {
         self.0.get((self.0.len() * percent).div_ceil(100).saturating_sub(1)).map_or(0, |(value, _)| *value)
@@ -51,10 +51,10 @@ struct Finding {
     text: String,
 }
 
-impl<'a> Figures<'a> {
+impl<'a> StoryStats<'a> {
     /// No run yet.
-    pub fn new(story: &'a Story) -> Figures<'a> {
-        Figures { story, runs: Vec::new(), problems: Vec::new() }
+    pub fn new(story: &'a Story) -> StoryStats<'a> {
+        StoryStats { story, runs: Vec::new(), problems: Vec::new() }
     }
 
     /// Adds the run of a seed.
@@ -69,14 +69,14 @@ impl<'a> Figures<'a> {
         self.problems.is_empty() && self.findings().iter().all(|finding| finding.is_met)
     }
 
-    fn spread(&self, figure: impl Fn(&Measured) -> u64) -> Spread {
+    fn spread(&self, figure: impl Fn(&Measured) -> u64) -> Distribution {
         let mut values: Vec<(u64, u64)> = self.runs.iter().map(|(seed, run)| (figure(run), *seed)).collect();
         values.sort_unstable();
-        Spread(values)
+        Distribution(values)
     }
 
     /// The worst figure of these zones in each run.
-    fn of_service(&self, zones: &[usize], request: Request, figure: fn(&Service) -> u64) -> Spread {
+    fn of_service(&self, zones: &[usize], request: Request, figure: fn(&ServiceStats) -> u64) -> Distribution {
         self.spread(|run| zones.iter().filter_map(|zone| run.services.get(&(*zone, request))).map(figure).max().unwrap_or(0))
     }
 
@@ -87,7 +87,7 @@ impl<'a> Figures<'a> {
     fn findings(&self) -> Vec<Finding> {
         let expected = &self.story.expected;
         let percent = expected.percent_of_seeds.unwrap_or(100).into();
-        let judge = |what: String, spread: Spread, most: u64, show: fn(u64) -> String| {
+        let check = |what: String, spread: Distribution, most: u64, show: fn(u64) -> String| {
             let (held, (worst, seed)) =
                 (spread.0.iter().filter(|(value, _)| *value <= most).count(), spread.0.last().copied().unwrap_or_default());
             let worst = if worst == 0 { String::new() } else { format!("; the worst is {}, with seed {seed}", show(worst)) };
@@ -97,10 +97,10 @@ impl<'a> Figures<'a> {
             }
         };
         let time = |what: String, spread, most: &InWords<Duration>| {
-            judge(format!("{what} at most {}", most.0.words()), spread, most.0.as_nanos() as u64, seconds)
+            check(format!("{what} at most {}", most.0.words()), spread, most.0.as_nanos() as u64, seconds)
         };
         let count =
-            |what: &str, figure: fn(&Measured) -> u64, most| judge(format!("{what} at most {most}"), self.spread(figure), most, number);
+            |what: &str, figure: fn(&Measured) -> u64, most| check(format!("{what} at most {most}"), self.spread(figure), most, number);
         let is_meant = |zone: &usize| expected.zones.is_empty() || expected.zones.contains(&self.story.zones[*zone]);
         let zones: Vec<usize> = (0..self.story.zones.len()).filter(is_meant).collect();
         let place = if expected.zones.is_empty() { String::new() } else { format!(" in {}", expected.zones.join(", ")) };

@@ -1,12 +1,12 @@
-use super::measure::{Service, measure};
-use super::probes::{Probe, Request, Sample, Shown};
+use super::measure::{ServiceStats, measure};
+use super::probes::{ProbeResult, Request, Sample, ZoneClient};
 use super::{SHIPPED, Story};
-use crate::record::Who;
-use crate::record::fault::{Aim, Crash, Fault, Struck};
+use crate::record::HostId;
+use crate::record::fault::{Crash, Fault, FaultTarget, InjectedFault};
 use std::path::Path;
 
-fn probe(request: Request, samples: &[(u64, Option<Shown>)]) -> Probe {
-    Probe {
+fn probe(request: Request, samples: &[(u64, Option<ProbeResult>)]) -> ZoneClient {
+    ZoneClient {
         zone: 0,
         request,
         samples: samples.iter().map(|(from, shown)| Sample { from: *from, to: from + 2, shown: shown.clone() }).collect(),
@@ -15,23 +15,27 @@ fn probe(request: Request, samples: &[(u64, Option<Shown>)]) -> Probe {
 
 #[test]
 fn an_outage_lasts_until_the_next_answer_and_a_value_is_stale_once_a_later_one_was_acknowledged() {
-    let value = |nth| Some(Shown::Value(0, Some(nth)));
+    let value = |nth| Some(ProbeResult::Value(0, Some(nth)));
     let writes = probe(Request::Write, &[(10, value(0)), (20, None), (30, None), (40, value(3)), (50, value(4))]);
     let reads = probe(Request::StaleRead, &[(41, value(0)), (60, value(0)), (70, value(1)), (80, value(4))]);
-    let measured = measure(0..100, &[(0, Some(Who(1))), (20, None), (35, Some(Who(2))), (95, None)], &[writes, reads], &[]);
+    let measured = measure(0..100, &[(0, Some(HostId(1))), (20, None), (35, Some(HostId(2))), (95, None)], &[writes, reads], &[]);
     assert_eq!((measured.new_leader, measured.elections), (15, 1));
-    assert_eq!(measured.services[&(0, Request::Write)], Service { requests: 5, failed: 2, unavailable: 22, ..Service::default() });
+    assert_eq!(
+        measured.services[&(0, Request::Write)],
+        ServiceStats { requests: 5, failed: 2, unavailable: 22, ..ServiceStats::default() }
+    );
     assert_eq!(
         measured.services[&(0, Request::StaleRead)],
-        Service { requests: 4, failed: 0, unavailable: 2, stale_answers: 1, stale: 18 }
+        ServiceStats { requests: 4, failed: 0, unavailable: 2, stale_answers: 1, stale: 18 }
     );
 }
 
 #[test]
 fn a_dead_instance_that_is_listed_is_stale_and_a_living_one_that_is_not_is_a_false_alarm() {
-    let listed = |agents: &[u8]| Some(Shown::Instances(agents.iter().copied().map(Who).collect()));
+    let listed = |agents: &[u8]| Some(ProbeResult::Instances(agents.iter().copied().map(HostId).collect()));
     let health = probe(Request::Health, &[(10, listed(&[1, 2, 3])), (30, listed(&[1, 2, 3])), (40, listed(&[1, 3])), (50, listed(&[1]))]);
-    let crash = Struck { fault: Fault::Crash(Aim::At(Who(2)), Crash::Process), hosts: vec![Who(2)], from: 15, to: Some(90) };
+    let crash =
+        InjectedFault { fault: Fault::Crash(FaultTarget::At(HostId(2)), Crash::Process), hosts: vec![HostId(2)], from: 15, to: Some(90) };
     let measured = measure(0..100, &[], &[health], &[crash]);
     let service = measured.services[&(0, Request::Health)];
     assert_eq!((measured.false_alarms, service.stale_answers, service.stale), (1, 1, 15));

@@ -2,7 +2,7 @@
 
 use super::file::read_text;
 use crate::plan::agent_config::host_of;
-use crate::record::Who;
+use crate::record::HostId;
 use muster::config::{self, Config, ConfigSource, SourceFormat, Sources};
 use serde_json::json;
 use std::path::Path;
@@ -14,20 +14,20 @@ pub fn sources(path: &Path) -> Result<Vec<ConfigSource>, String> {
         let format = SourceFormat::of_file(&name).ok_or_else(|| format!("{name}: must be a folder, or end in .hcl or .json"))?;
         Ok(ConfigSource { name, format, text: read_text(path)? })
     };
-    let Ok(folder) = path.read_dir() else { return source(path).map(|source| vec![source]) };
+    let Ok(directory) = path.read_dir() else { return source(path).map(|source| vec![source]) };
     let mut files: Vec<_> =
-        folder.flatten().map(|it| it.path()).filter(|it| SourceFormat::of_file(&it.to_string_lossy()).is_some()).collect();
+        directory.flatten().map(|it| it.path()).filter(|it| SourceFormat::of_file(&it.to_string_lossy()).is_some()).collect();
     files.sort();
     files.iter().map(|file| source(file)).collect()
 }
 
 /// Reads files as an agent would, on a machine that has none of their addresses.
 pub fn load(mut files: Vec<ConfigSource>, is_server: bool) -> Result<Config, String> {
-    let ip = Who(1).ip();
+    let ip = HostId(1).ip();
     let own = json!({
         "server": is_server, "bootstrap": false, "bootstrap_expect": 0, "data_dir": "/data", "bind_addr": ip, "client_addr": ip,
         "advertise_addr": ip, "advertise_addr_wan": ip, "serf_lan": ip, "serf_wan": ip, "addresses": {"http": ip, "https": ip, "dns": ip},
     });
     files.push(ConfigSource { name: "the simulated machine".to_owned(), format: SourceFormat::Json, text: own.to_string() });
-    config::load(&Sources { files, ..Sources::default() }, &host_of(Who(1))).map_err(|e| e.to_string())
+    config::load(&Sources { files, ..Sources::default() }, &host_of(HostId(1))).map_err(|e| e.to_string())
 }

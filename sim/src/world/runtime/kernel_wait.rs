@@ -24,13 +24,13 @@ impl Future for KernelWait {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let who = world::me();
+        let host_id = world::me();
         world::with(|w| {
             if w.now() >= self.until {
                 return Poll::Ready(());
             }
             if !self.waiting.is_some_and(|key| w.rewake(key, cx.waker())) {
-                self.waiting = Some(w.schedule(self.until, Event::Timer { who, waker: cx.waker().clone() }));
+                self.waiting = Some(w.schedule(self.until, Event::Timer { host_id, waker: cx.waker().clone() }));
             }
             Poll::Pending
         })

@@ -4,7 +4,7 @@
 //! Real time cannot be told apart by machines: whoever reads a clock here is told the world's time. Polls stand for
 //! work; the processor time of all machines together is the process's own.
 
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::trace::Entry;
 use crate::world;
 use std::cell::{Cell, RefCell};
@@ -32,7 +32,7 @@ impl Cost {
 
 thread_local! {
     static ON: Cell<bool> = const { Cell::new(false) };
-    static COSTS: RefCell<BTreeMap<Who, Cost>> = const { RefCell::new(BTreeMap::new()) };
+    static COSTS: RefCell<BTreeMap<HostId, Cost>> = const { RefCell::new(BTreeMap::new()) };
 }
 
 /// Measures from now on, for the rest of this thread.
@@ -41,8 +41,8 @@ pub fn switch_on() {
 }
 
 /// What a machine cost so far.
-pub fn cost(who: Who) -> Cost {
-    COSTS.with_borrow(|costs| costs.get(&who).copied().unwrap_or_default())
+pub fn cost(host_id: HostId) -> Cost {
+    COSTS.with_borrow(|costs| costs.get(&host_id).copied().unwrap_or_default())
 }
 
 /// A task whose polls are measured. It comes in a box because madsim would copy a future of many kilobytes several
@@ -58,7 +58,7 @@ pub(super) async fn metered<T>(mut task: Pin<Box<dyn Future<Output = T> + Send>>
 }
 
 /// An event of a machine's sockets.
-pub(crate) fn note(who: Who, entry: &Entry) {
+pub(crate) fn note(host_id: HostId, entry: &Entry) {
     if !ON.get() {
         return;
     }
@@ -69,14 +69,14 @@ pub(crate) fn note(who: Who, entry: &Entry) {
         _ => return,
     };
     COSTS.with_borrow_mut(|costs| {
-        let cost = costs.entry(who).or_default();
+        let cost = costs.entry(host_id).or_default();
         cost.sent += sent;
         cost.received += received;
     });
 }
 
 /// Processor time of this process in seconds, from `/proc/self/stat` (fields 14 and 15, in ticks of 10 ms).
-pub fn processor_seconds() -> Result<f64, String> {
+pub fn cpu_seconds() -> Result<f64, String> {
     let stat = std::fs::read_to_string("/proc/self/stat").map_err(|e| format!("/proc/self/stat: {e}"))?;
     let fields: Vec<&str> = stat.rsplit_once(')').map(|(_, rest)| rest.split_whitespace().collect()).unwrap_or_default();
     let ticks = |n: usize| fields.get(n).and_then(|field| field.parse::<f64>().ok());

@@ -18,7 +18,7 @@ pub mod udp;
 pub mod unix;
 
 pub use kernel_wait::KernelWait;
-pub use program::Program;
+pub use program::FakeProgram;
 pub use sleep::Sleep;
 pub use task::{JoinError, JoinHandle};
 pub use unix::UnixStream;
@@ -41,11 +41,11 @@ pub(crate) use crate::world::{collide, takes};
 pub struct Sim;
 
 /// Looks at the world and the number of the node whose task is running.
-fn here<T>(f: impl FnOnce(&mut World, world::Who) -> T) -> T {
+fn here<T>(f: impl FnOnce(&mut World, world::HostId) -> T) -> T {
     let id = madsim::plugin::node();
     world::with(|w| {
-        let who = w.who(id);
-        f(w, who)
+        let host_id = w.host_id(id);
+        f(w, host_id)
     })
 }
 
@@ -68,17 +68,17 @@ impl Runtime for Sim {
     type Disk = disk::SimDisk;
 
     fn now() -> Instant {
-        here(|w, who| {
+        here(|w, host_id| {
             let now = w.now();
             watch_for_spinning(now);
-            Instant::from_nanos(w.host(who).clock.monotonic(now))
+            Instant::from_nanos(w.host(host_id).clock.monotonic(now))
         })
     }
 
     fn boot_time() -> Instant {
-        here(|w, who| {
+        here(|w, host_id| {
             let now = w.now();
-            let clock = &w.hosts[&who].clock;
+            let clock = &w.hosts[&host_id].clock;
             if is_planted("wall-clock-lease") {
                 return Instant::from_nanos(clock.wall(now));
             }
@@ -87,9 +87,9 @@ impl Runtime for Sim {
     }
 
     fn wall() -> Timestamp {
-        here(|w, who| {
+        here(|w, host_id| {
             let now = w.now();
-            Timestamp::from_unix_nanos(w.host(who).clock.wall(now))
+            Timestamp::from_unix_nanos(w.host(host_id).clock.wall(now))
         })
     }
 
@@ -119,9 +119,9 @@ impl Runtime for Sim {
     }
 
     fn random() -> u64 {
-        here(|w, who| {
+        here(|w, host_id| {
             let now = w.now();
-            w.host(who).draws.at(now).bits()
+            w.host(host_id).rng.at(now).bits()
         })
     }
 

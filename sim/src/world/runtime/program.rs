@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// What a program does whenever it is run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Program {
+pub struct FakeProgram {
     /// How long it takes.
     pub takes: Duration,
     /// Its exit code.
@@ -19,9 +19,9 @@ pub struct Program {
 
 /// Runs what the running task's host has under exactly these arguments; `NotFound` if it has nothing.
 pub async fn run(command: ProgramSpec) -> io::Result<ProgramOutcome> {
-    let who = world::me();
-    let found = world::with(|w| w.host(who).programs.get(&command.args).cloned());
-    let Program { takes, exit, output } = found.ok_or(io::ErrorKind::NotFound)?;
+    let host_id = world::me();
+    let found = world::with(|w| w.host(host_id).programs.get(&command.args).cloned());
+    let FakeProgram { takes, exit, output } = found.ok_or(io::ErrorKind::NotFound)?;
     let mut tail = OutputTail::new(command.output_limit);
     tail.write(&output);
     if takes > command.timeout {

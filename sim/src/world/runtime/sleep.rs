@@ -1,6 +1,6 @@
 //! Sleeping on a clock that drifts.
 
-use crate::record::Who;
+use crate::record::HostId;
 use crate::world::{self, Event, EventKey};
 use muster::model::Instant;
 use std::future::Future;
@@ -29,15 +29,15 @@ impl Future for Sleep {
         let id = madsim::plugin::node();
         let deadline = self.deadline.as_nanos();
         world::with(|w| {
-            let who: Who = w.who(id);
+            let host_id: HostId = w.host_id(id);
             let now = w.now();
-            let clock = &w.host(who).clock;
+            let clock = &w.host(host_id).clock;
             if clock.monotonic(now) >= deadline {
                 return Poll::Ready(());
             }
             let at = clock.world_time_of(deadline, now);
             if !self.waiting.is_some_and(|key| w.rewake(key, cx.waker())) {
-                self.waiting = Some(w.schedule(at, Event::Timer { who, waker: cx.waker().clone() }));
+                self.waiting = Some(w.schedule(at, Event::Timer { host_id, waker: cx.waker().clone() }));
             }
             Poll::Pending
         })

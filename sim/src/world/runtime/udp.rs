@@ -1,6 +1,6 @@
 //! UDP: a datagram may be lost, doubled, late or overtaken, and nobody tells.
 
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::trace::{Entry, digest};
 use crate::world::runtime::packet_size;
 use crate::world::{self, Event, Host, World};
@@ -42,21 +42,21 @@ pub struct Mailbox {
 /// A bound UDP socket.
 #[derive(Debug)]
 pub struct Socket {
-    who: Who,
+    host_id: HostId,
     process: u64,
     addr: SocketAddr,
 }
 
 /// Binds a socket of the running task's host.
 pub fn bind(addr: SocketAddr) -> io::Result<Socket> {
-    let who = world::me();
+    let host_id = world::me();
     world::with(|w| {
-        let host = w.host(who);
+        let host = w.host(host_id);
         let process = host.process;
         let addr = free_address(host, addr, |host, addr| host.mailboxes.keys().any(|bound| super::collide(*bound, addr)))?;
         host.mailboxes.insert(addr, Mailbox { process, unread: VecDeque::new(), held: 0, peer: None, is_refused: false, reader: None });
-        w.record(who, Entry::plain("udp.bind", u64::from(addr.port()), 0));
-        Ok(Socket { who, process, addr })
+        w.record(host_id, Entry::plain("udp.bind", u64::from(addr.port()), 0));
+        Ok(Socket { host_id, process, addr })
     })
 }
 
@@ -84,7 +84,7 @@ impl UdpSocket for Socket {
 
     async fn connect(&self, peer: SocketAddr) -> io::Result<()> {
         world::with(|w| {
-            let mailbox = w.host(self.who).mailboxes.get_mut(&self.addr).ok_or(io::ErrorKind::NotConnected)?;
+            let mailbox = w.host(self.host_id).mailboxes.get_mut(&self.addr).ok_or(io::ErrorKind::NotConnected)?;
             mailbox.peer = Some(peer);
             Ok(())
         })
@@ -96,12 +96,12 @@ impl UdpSocket for Socket {
         }
         world::with(|w| {
             if w.encrypted && GOSSIP_PORTS.contains(&to.port()) && !is_sealed(bytes) {
-                w.fail("G9-never-in-clear", format!("{} told {to} something in clear", self.who));
+                w.fail("G9-never-in-clear", format!("{} told {to} something in clear", self.host_id));
             }
             if GOSSIP_PORTS.contains(&to.port())
-                && let Some(says) = packet_size::violation(bytes.len())
+                && let Some(message) = packet_size::violation(bytes.len())
             {
-                w.fail(packet_size::ID, format!("{} {says}", self.who));
+                w.fail(packet_size::ID, format!("{} {message}", self.host_id));
             }
             self.send(w, bytes, to);
         });
@@ -111,7 +111,7 @@ impl UdpSocket for Socket {
     async fn recv_from(&self, buf: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         let (content, from) = std::future::poll_fn(|cx| {
             world::with(|w| {
-                let Some(mailbox) = w.host(self.who).mailboxes.get_mut(&self.addr) else {
+                let Some(mailbox) = w.host(self.host_id).mailboxes.get_mut(&self.addr) else {
                     return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
                 };
                 if std::mem::take(&mut mailbox.is_refused) {
@@ -135,23 +135,26 @@ impl UdpSocket for Socket {
 
 impl Socket {
     fn send(&self, w: &mut World, bytes: &[u8], addr: SocketAddr) {
-        let Some(to) = Who::behind(addr.ip(), self.who) else { return };
-        w.record(self.who, Entry::with("udp.send", u64::from(to.0), u64::from(addr.port()), bytes));
+        let Some(to) = HostId::behind(addr.ip(), self.host_id) else { return };
+        w.record(self.host_id, Entry::with("udp.send", u64::from(to.0), u64::from(addr.port()), bytes));
         let now = w.now();
-        let flight =
-            w.weather.queue(now, self.who, to, bytes.len()).map(|leaves| w.weather_now().fly(leaves, self.who, to)).unwrap_or_default();
-        crate::world::timeline::message(w, (self.who, to), addr.port(), bytes.len(), flight.arrivals.first().copied());
+        let flight = w
+            .network
+            .queue(now, self.host_id, to, bytes.len())
+            .map(|leaves| w.network_now().fly(leaves, self.host_id, to))
+            .unwrap_or_default();
+        crate::world::timeline::message(w, (self.host_id, to), addr.port(), bytes.len(), flight.arrivals.first().copied());
         if flight.arrivals.is_empty() {
-            w.record(self.who, Entry::plain("udp.lost", u64::from(to.0), u64::from(addr.port())));
+            w.record(self.host_id, Entry::plain("udp.lost", u64::from(to.0), u64::from(addr.port())));
             return;
         }
         let mut content = bytes.to_vec();
         // DNS has no checksum of its own: nobody could be blamed for a wrong answer.
         if GOSSIP_PORTS.contains(&addr.port()) {
-            w.weather_now().corrupt(self.who, to, &mut content);
+            w.network_now().corrupt(self.host_id, to, &mut content);
         }
         let content = Bytes::from(content);
-        let ip = if addr.ip().is_loopback() { addr.ip() } else { self.who.ip() };
+        let ip = if addr.ip().is_loopback() { addr.ip() } else { self.host_id.ip() };
         let from = SocketAddr::new(if self.addr.ip().is_unspecified() { ip } else { self.addr.ip() }, self.addr.port());
         for at in flight.arrivals {
             w.schedule(at, Event::Datagram { to, addr, from, content: content.clone() });
@@ -162,7 +165,7 @@ impl Socket {
 impl Drop for Socket {
     fn drop(&mut self) {
         world::try_with(|w| {
-            let mailboxes = &mut w.host(self.who).mailboxes;
+            let mailboxes = &mut w.host(self.host_id).mailboxes;
             if mailboxes.get(&self.addr).is_some_and(|mailbox| mailbox.process == self.process) {
                 let mailbox = mailboxes.remove(&self.addr);
                 w.discard(mailbox.and_then(|mailbox| mailbox.reader));
@@ -172,7 +175,7 @@ impl Drop for Socket {
 }
 
 /// A datagram comes to a host: into the mailbox bound there, if there is one with room.
-pub(crate) fn arrive(w: &mut World, to: Who, addr: SocketAddr, from: SocketAddr, content: Bytes) {
+pub(crate) fn arrive(w: &mut World, to: HostId, addr: SocketAddr, from: SocketAddr, content: Bytes) {
     let entry = Entry { kind: "udp.arrive", numbers: [u64::from(addr.port()), 0], len: content.len(), digest: digest(&content) };
     let refused = Entry { kind: "udp.refused", ..entry };
     let Some(host) = w.hosts.get_mut(&to).filter(|host| host.power == crate::world::Power::On) else { return };
@@ -195,20 +198,20 @@ pub(crate) fn arrive(w: &mut World, to: Who, addr: SocketAddr, from: SocketAddr,
 }
 
 /// Host `by` tells `from` that nobody listens at `addr`. Only a socket connected to there is told, as by Linux.
-fn refuse(w: &mut World, by: Who, addr: SocketAddr, from: SocketAddr) {
-    let Some(to) = Who::behind(from.ip(), by) else { return };
+fn refuse(w: &mut World, by: HostId, addr: SocketAddr, from: SocketAddr) {
+    let Some(to) = HostId::behind(from.ip(), by) else { return };
     let is_heard = w.hosts.get_mut(&to).is_some_and(|host| connected(host, from, addr).is_some());
     if !is_heard {
         return;
     }
     let now = w.now();
-    for at in w.weather_now().fly(now, by, to).arrivals {
+    for at in w.network_now().fly(now, by, to).arrivals {
         w.schedule(at, Event::Refusal { to, addr: from, peer: addr });
     }
 }
 
 /// A host learns that nobody listens at `peer`, to which `addr` has sent.
-pub(crate) fn refusal(w: &mut World, to: Who, addr: SocketAddr, peer: SocketAddr) {
+pub(crate) fn refusal(w: &mut World, to: HostId, addr: SocketAddr, peer: SocketAddr) {
     let Some(mailbox) = w.hosts.get_mut(&to).and_then(|host| connected(host, addr, peer)) else { return };
     mailbox.is_refused = true;
     let reader = mailbox.reader.take();

@@ -1,6 +1,6 @@
 //! Unix sockets: a scenario listens on a host's, whose processes connect.
 
-use crate::record::Who;
+use crate::record::HostId;
 use crate::world;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,14 +17,14 @@ const BUFFER: usize = 64 * 1024;
 pub type Incoming = mpsc::UnboundedReceiver<UnixStream>;
 
 /// Listens at a path of a host from now on, in place of whoever did before. Dropping it closes the socket.
-pub fn listen(who: Who, path: &Path) -> Incoming {
+pub fn listen(host_id: HostId, path: &Path) -> Incoming {
     let (accepted, incoming) = mpsc::unbounded_channel();
-    world::with(|w| w.host(who).unix_sockets.insert(PathBuf::from(path), accepted));
+    world::with(|w| w.host(host_id).unix_sockets.insert(PathBuf::from(path), accepted));
     incoming
 }
 
-pub(super) fn connect(who: Who, path: &Path) -> io::Result<UnixStream> {
-    let listener = world::with(|w| w.host(who).unix_sockets.get(path).cloned()).ok_or(io::ErrorKind::ConnectionRefused)?;
+pub(super) fn connect(host_id: HostId, path: &Path) -> io::Result<UnixStream> {
+    let listener = world::with(|w| w.host(host_id).unix_sockets.get(path).cloned()).ok_or(io::ErrorKind::ConnectionRefused)?;
     let (near, far) = tokio::io::duplex(BUFFER);
     listener.send(far).map_err(|_| io::ErrorKind::ConnectionRefused)?;
     Ok(near)

@@ -1,34 +1,34 @@
 use super::wait;
 use crate::harness::cluster::Cluster;
-use crate::harness::real_agent::{WholeAgent, leader_state};
+use crate::harness::real_agent::{RealAgent, leader_state};
 use crate::harness::recovery::Inspected;
-use crate::harness::run::play;
+use crate::harness::run::simulate;
 use crate::harness::script::{plan, until};
 use crate::record::fault::Fault;
 use crate::record::observation::Liveness;
-use crate::record::syntax::Words;
-use crate::record::{SUPERVISOR, Who};
+use crate::record::syntax::PlanSyntax;
+use crate::record::{HostId, SUPERVISOR};
 use crate::world;
 use crate::world::runtime::tcp::SideOf;
 use std::time::Duration;
 
-const CLIENT: Who = Who(11);
+const CLIENT: HostId = HostId(11);
 
 /// Strikes three servers and a client agent for three seconds. What `look` finds has to change by it.
-fn changes<T: PartialEq + 'static>(fault: &'static str, look: fn(&Cluster<WholeAgent>) -> Option<T>) {
-    let played = play(1, None, move || async move {
-        world::with(|w| (w.tells_requests, w.in_tls) = (true, fault.starts_with("reload")));
-        let cluster = Cluster::<WholeAgent>::start(&plan(&[Who(1), Who(2), Who(3)], &[CLIENT], &[]));
+fn changes<T: PartialEq + 'static>(fault: &'static str, look: fn(&Cluster<RealAgent>) -> Option<T>) {
+    let simulated = simulate(1, None, move || async move {
+        world::with(|w| (w.journals_requests, w.in_tls) = (true, fault.starts_with("reload")));
+        let cluster = Cluster::<RealAgent>::start(&plan(&[HostId(1), HostId(2), HostId(3)], &[CLIENT], &[]));
         wait(4_000).await;
         let before = look(&cluster).unwrap();
         let has_changed = async |seconds| until(Duration::from_secs(seconds), || look(&cluster).is_some_and(|now| now != before)).await;
         assert!(!has_changed(1).await, "it changes by itself");
-        let in_force = cluster.faults.strike(&Fault::from_words(fault).unwrap(), cluster.leader());
+        let active = cluster.faults.inject(&Fault::from_words(fault).unwrap(), cluster.leader());
         let under = has_changed(3).await;
-        cluster.faults.heal(in_force);
+        cluster.faults.heal(active);
         under || has_changed(20).await
     });
-    assert_eq!((played.value, played.footprint.failures), (Ok(true), vec![]), "{fault}");
+    assert_eq!((simulated.value, simulated.footprint.failures), (Ok(true), vec![]), "{fault}");
 }
 
 /// Whether the journal has so many lines with this text.
@@ -37,7 +37,7 @@ fn told(text: &str, times: usize) -> Option<bool> {
 }
 
 /// Whether a connection of a crowd has a full window of answers waiting.
-fn is_backed_up(_: &Cluster<WholeAgent>) -> Option<bool> {
+fn is_backed_up(_: &Cluster<RealAgent>) -> Option<bool> {
     Some(world::with(|w| {
         let held = w.connections.held_by(SUPERVISOR);
         held.into_iter().any(|(id, _)| w.connections.find(id).unwrap().side(SideOf::Acceptor).outstanding > 250_000)
@@ -47,20 +47,20 @@ fn is_backed_up(_: &Cluster<WholeAgent>) -> Option<bool> {
 #[test]
 fn agents_stop_leave_and_come_back_as_others() {
     changes("stop n11", |_| Some(told("n11 has stopped", 1)? && told("n11 starts", 1)?));
-    changes("leave n11", |cluster| Some(cluster.agent(Who(1))?.view()[&CLIENT] == Liveness::Left));
-    changes("wipe n2", |cluster| Some(cluster.agent(Who(2))?.0.node_id()));
+    changes("leave n11", |cluster| Some(cluster.agent(HostId(1))?.view()[&CLIENT] == Liveness::Left));
+    changes("wipe n2", |cluster| Some(cluster.agent(HostId(2))?.0.node_id()));
     changes("rename n11", |cluster| Some(leader_state(cluster)?.nodes().with_id(cluster.agent(CLIENT)?.0.node_id())?.spec.name.clone()));
 }
 
 #[test]
 fn what_operators_ask_for_is_done() {
     changes("transfer-leader n11", Cluster::leader);
-    changes("remove-peer n2 via n11", |cluster| Some(cluster.agent(Who(1))?.0.raft()?.configuration().voter_sets.everyone()));
+    changes("remove-peer n2 via n11", |cluster| Some(cluster.agent(HostId(1))?.0.raft()?.configuration().voter_sets.everyone()));
     changes("force-leave n11 via n1", |cluster| {
         Some(cluster.agent(CLIENT)?.0.lan().members().iter().map(|it| it.incarnation).sum::<u64>())
     });
     changes("autopilot n11 3s stabilization", |cluster| Some(format!("{:?}", leader_state(cluster)?.autopilot())));
-    changes("reload n1", |_| Some(told("/v1/agent/reload: 200", 1)? && world::with(|w| w.host(Who(1)).has_next_certificate)));
+    changes("reload n1", |_| Some(told("/v1/agent/reload: 200", 1)? && world::with(|w| w.host(HostId(1)).has_next_certificate)));
 }
 
 #[test]

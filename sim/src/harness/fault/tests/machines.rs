@@ -1,6 +1,6 @@
 use super::{around, wait};
 use crate::harness::nodes::Nodes;
-use crate::record::Who;
+use crate::record::HostId;
 use crate::world::runtime::Sim;
 use crate::world::{self, now};
 use muster::runtime::{Disk, DiskFile, Runtime, timeout};
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// What comes of a write and ten syncs on n1.
 async fn write(nodes: &Nodes) -> String {
-    let writing = nodes.spawn(Who(1), async {
+    let writing = nodes.spawn(HostId(1), async {
         let (began, file) = (now(), Sim::disk("/data".as_ref())?.create(&now().to_string())?);
         file.write_at(0, &[1; 100])?;
         for _ in 0..10 {
@@ -41,11 +41,12 @@ fn each_fault_of_a_disk_shows_while_it_is_in_force() {
 
 /// In 100 s on n1: by how many ms its monotonic clock and its wall clock gain, and how far that one is ahead in s.
 async fn clocks(_: &Nodes) -> [i64; 3] {
-    let read = |who| world::with(|w| [w.hosts[&who].clock.monotonic(w.now()), w.hosts[&who].clock.wall(w.now())].map(|nanos| nanos as i64));
-    let before = read(Who(1));
+    let read =
+        |host| world::with(|w| [w.hosts[&host].clock.monotonic(w.now()), w.hosts[&host].clock.wall(w.now())].map(|nanos| nanos as i64));
+    let before = read(HostId(1));
     wait(100_000).await;
-    let [monotonic, wall] = [0, 1].map(|clock| (read(Who(1))[clock] - before[clock] + 500_000) / 1_000_000 - 100_000);
-    [monotonic, wall, (read(Who(1))[1] - read(Who(2))[1]) / 999_000_000]
+    let [monotonic, wall] = [0, 1].map(|clock| (read(HostId(1))[clock] - before[clock] + 500_000) / 1_000_000 - 100_000);
+    [monotonic, wall, (read(HostId(1))[1] - read(HostId(2))[1]) / 999_000_000]
 }
 
 #[test]
@@ -71,7 +72,7 @@ fn work_on_a_slow_processor_takes_as_much_longer() {
                 wait(1).await;
             }
         };
-        nodes.spawn(Who(1), work).await.unwrap();
+        nodes.spawn(HostId(1), work).await.unwrap();
         (now() - began + 500_000_000) / 1_000_000_000
     });
     assert_eq!(seconds, [1, 5, 1]);

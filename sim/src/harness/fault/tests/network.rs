@@ -1,12 +1,12 @@
 use super::{around, wait};
 use crate::harness::fault::Faults;
 use crate::harness::nodes::Nodes;
-use crate::harness::run::play;
-use crate::record::Who;
+use crate::harness::run::simulate;
+use crate::record::HostId;
 use crate::record::fault::Fault;
-use crate::record::syntax::Words;
+use crate::record::syntax::PlanSyntax;
 use crate::world::runtime::{Sim, tcp};
-use crate::world::{Climate, now};
+use crate::world::{NetworkConfig, now};
 use muster::runtime::{Runtime, TcpListener, UdpSocket, timeout};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +17,8 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// What n2 hears of datagrams that n1 sends 5 ms apart: their numbers if they are whole, and their delays in ms.
 async fn datagrams(nodes: &Nodes) -> Vec<(Option<u8>, u64)> {
-    let (began, addr) = (now(), Who(2).addr(8301));
-    let hearing = nodes.spawn(Who(2), async move {
+    let (began, addr) = (now(), HostId(2).addr(8301));
+    let hearing = nodes.spawn(HostId(2), async move {
         let (socket, mut heard, mut bytes) = (Sim::udp_bind(addr).await.unwrap(), Vec::new(), [0; 500]);
         while timeout::<Sim, _>(11 * SECOND, socket.recv_from(&mut bytes)).await.is_ok() {
             let delay = ((now() - began) / 1_000_000).saturating_sub(u64::from(bytes[0]) * 5);
@@ -26,8 +26,8 @@ async fn datagrams(nodes: &Nodes) -> Vec<(Option<u8>, u64)> {
         }
         heard
     });
-    drop(nodes.spawn(Who(1), async move {
-        let socket = Sim::udp_bind(Who(1).addr(0)).await.unwrap();
+    drop(nodes.spawn(HostId(1), async move {
+        let socket = Sim::udp_bind(HostId(1).addr(0)).await.unwrap();
         for number in 0..SENT as u8 {
             socket.send_to(&[number; 500], addr).await.unwrap();
             wait(5).await;
@@ -61,8 +61,8 @@ fn each_fault_of_datagrams_shows_while_it_is_in_force() {
 
 /// Both ends of a connection from n1 to n2, if it can be made within a second.
 async fn connect(nodes: &Nodes) -> Option<(tcp::Stream, tcp::Stream)> {
-    let listener = nodes.spawn(Who(2), Sim::tcp_listen(Who(2).addr(8300))).await.unwrap().unwrap();
-    let dialing = nodes.spawn(Who(1), async { timeout::<Sim, _>(SECOND, Sim::tcp_connect(Who(2).addr(8300))).await });
+    let listener = nodes.spawn(HostId(2), Sim::tcp_listen(HostId(2).addr(8300))).await.unwrap().unwrap();
+    let dialing = nodes.spawn(HostId(1), async { timeout::<Sim, _>(SECOND, Sim::tcp_connect(HostId(2).addr(8300))).await });
     Some((dialing.await.unwrap().ok()?.ok()?, listener.accept().await.ok()?.0))
 }
 
@@ -86,18 +86,18 @@ fn each_fault_of_open_connections_shows() {
         ("half-open n2", ["nothing", "reset", "reset", "reset"]),
     ];
     for (fault, expected) in cases {
-        let played = play(1, None, move || async move {
+        let simulated = simulate(1, None, move || async move {
             let nodes = Arc::new(Nodes::default());
-            (1..=2).for_each(|n| nodes.add_idle(Who(n)));
-            let (faults, (mut one, mut two)) = (Faults::new(nodes.clone(), Climate::calm()), connect(&nodes).await.unwrap());
+            (1..=2).for_each(|n| nodes.add_idle(HostId(n)));
+            let (faults, (mut one, mut two)) = (Faults::new(nodes.clone(), NetworkConfig::healthy()), connect(&nodes).await.unwrap());
             let read = async |end: &mut tcp::Stream| {
                 timeout::<Sim, _>(SECOND, end.read_u8()).await.map_or("nothing", |it| it.map_or("reset", |_| "byte"))
             };
-            let in_force = faults.strike(&Fault::from_words(fault).unwrap(), None);
+            let active = faults.inject(&Fault::from_words(fault).unwrap(), None);
             let (first, _, second) = (read(&mut one).await, one.write_u8(1).await, read(&mut two).await);
-            faults.heal(in_force);
+            faults.heal(active);
             [first, second, read(&mut one).await, read(&mut two).await]
         });
-        assert_eq!(played.value, Ok(expected), "{fault}");
+        assert_eq!(simulated.value, Ok(expected), "{fault}");
     }
 }

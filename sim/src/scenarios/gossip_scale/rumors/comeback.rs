@@ -1,18 +1,18 @@
 //! G4: a member that lives and reaches others is not declared dead on the word of one that was cut off.
 
 use super::{ABSENT, SECOND, SUBJECT, deliver, is_failed, overhear, wait, with_missed_return};
-use crate::scenarios::gossip_scale::world::{World, name_of};
+use crate::scenarios::gossip_scale::world::{GossipWorld, name_of};
 use muster::gossip::Doubt;
 
-fn is_suspected(world: &World, viewer: usize, member: usize) -> bool {
-    world.machine(viewer).member(&name_of(member)).is_some_and(|member| member.doubt == Doubt::Suspected)
+fn is_suspected(world: &GossipWorld, options: usize, member: usize) -> bool {
+    world.machine(options).member(&name_of(member)).is_some_and(|member| member.doubt == Doubt::Suspected)
 }
 
 pub(super) fn missed_return(seed: u64) -> Result<(), String> {
     let (mut world, _) = with_missed_return(seed)?;
     let living = world.machine(SUBJECT).local().incarnation;
     world.pause(SUBJECT, 600 * SECOND);
-    let is_spread = |world: &World| (2..6).filter(|viewer| is_suspected(world, *viewer, SUBJECT)).count() > 2;
+    let is_spread = |world: &GossipWorld| (2..6).filter(|options| is_suspected(world, *options, SUBJECT)).count() > 2;
     let of_suspicion = overhear(&mut world, |world| wait(world, "the suspicion", is_spread))?;
     deliver(&mut world, ABSENT, &of_suspicion);
     let known = world.machine(ABSENT).member(&name_of(SUBJECT)).map(|member| member.incarnation);
@@ -23,7 +23,7 @@ pub(super) fn missed_return(seed: u64) -> Result<(), String> {
 }
 
 pub(super) fn word_of_a_suspect(seed: u64) -> Result<(), String> {
-    let mut world = World::formed(seed, 6);
+    let mut world = GossipWorld::formed(seed, 6);
     world.link.groups[ABSENT] = 1;
     // The hearer stands still from the moment when it suspects the one that is cut off.
     wait(&mut world, "the suspicion", |world| is_suspected(world, 2, ABSENT))?;

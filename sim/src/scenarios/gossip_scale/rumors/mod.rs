@@ -5,9 +5,9 @@ mod queries;
 mod resurrection;
 mod slow_member;
 
-use super::world::{World, addr_of, name_of};
+use super::world::{GossipWorld, addr_of, name_of};
 use crate::harness::findings::Findings;
-use crate::harness::script::tell;
+use crate::harness::script::note;
 use crate::record::Violation;
 use bytes::Bytes;
 use muster::gossip::{GossipInput, MemberStatus};
@@ -19,23 +19,23 @@ const SECOND: Duration = Duration::from_secs(1);
 type Case = (&'static str, &'static str, fn(u64) -> Result<(), String>);
 
 const CASES: [Case; 6] = [
-    ("G6-no-resurrection", "a member dies twice; another hears of its second life only afterwards", resurrection::play),
+    ("G6-no-resurrection", "a member dies twice; another hears of its second life only afterwards", resurrection::simulate),
     ("G4-living-stay-alive", "a member has missed that another came back, and hears it suspected", comeback::missed_return),
     ("G4-living-stay-alive", "a member that is suspected itself calls a living one dead", comeback::word_of_a_suspect),
     ("G7-membership-converges", "half of 60 members restart at once, and remember nothing", mass_restart),
-    ("G2-slow-member-doubts-itself", "one member gets everything seconds late", slow_member::play),
-    ("G12-answers-count-once", "members answer a question twice, and too late", queries::play),
+    ("G2-slow-member-doubts-itself", "one member gets everything seconds late", slow_member::simulate),
+    ("G12-answers-count-once", "members answer a question twice, and too late", queries::simulate),
 ];
 
 /// Plays all cases.
 pub async fn rumors() -> Findings {
     let seed = crate::world::with(|w| w.seed);
-    let judge = |(id, story, case): Case| {
-        let says = case(seed).err()?;
-        tell(story.to_owned());
-        Some(Violation { id, says, at: crate::world::now() })
+    let check = |(id, story, case): Case| {
+        let message = case(seed).err()?;
+        note(story.to_owned());
+        Some(Violation { id, message, at: crate::world::now() })
     };
-    Findings { violations: CASES.into_iter().filter_map(judge).collect(), counts: [("cases", CASES.len() as u64)].into() }
+    Findings { violations: CASES.into_iter().filter_map(check).collect(), counts: [("cases", CASES.len() as u64)].into() }
 }
 
 fn mass_restart(seed: u64) -> Result<(), String> {
@@ -43,23 +43,23 @@ fn mass_restart(seed: u64) -> Result<(), String> {
     if took <= 30.0 { Ok(()) } else { Err(format!("everyone was alive to everyone after {took:.0} s, and 30 s are allowed")) }
 }
 
-fn is_failed(world: &World, viewer: usize, member: usize) -> bool {
-    world.machine(viewer).member(&name_of(member)).is_some_and(|member| member.status == MemberStatus::Failed)
+fn is_failed(world: &GossipWorld, options: usize, member: usize) -> bool {
+    world.machine(options).member(&name_of(member)).is_some_and(|member| member.status == MemberStatus::Failed)
 }
 
 /// Runs until it is so. If that takes minutes the case has not come about, which is wrong too.
-fn wait(world: &mut World, what: &str, is_so: impl Fn(&World) -> bool) -> Result<(), String> {
-    world.run_until(world.now() + 300 * SECOND, &is_so);
-    if is_so(world) { Ok(()) } else { Err(format!("{what} has not happened in five minutes")) }
+fn wait(world: &mut GossipWorld, what: &str, condition: impl Fn(&GossipWorld) -> bool) -> Result<(), String> {
+    world.run_until(world.now() + 300 * SECOND, &condition);
+    if condition(world) { Ok(()) } else { Err(format!("{what} has not happened in five minutes")) }
 }
 
 /// The datagrams that are sent while `play` runs.
-fn overhear(world: &mut World, play: impl FnOnce(&mut World) -> Result<(), String>) -> Result<Vec<(usize, Bytes)>, String> {
+fn overhear(world: &mut GossipWorld, simulate: impl FnOnce(&mut GossipWorld) -> Result<(), String>) -> Result<Vec<(usize, Bytes)>, String> {
     world.overheard = Some(Vec::new());
-    play(world).map(|()| world.overheard.take().unwrap_or_default())
+    simulate(world).map(|()| world.overheard.take().unwrap_or_default())
 }
 
-fn deliver(world: &mut World, to: usize, datagrams: &[(usize, Bytes)]) {
+fn deliver(world: &mut GossipWorld, to: usize, datagrams: &[(usize, Bytes)]) {
     for (from, bytes) in datagrams.iter().filter(|(from, _)| *from != to) {
         world.input(to, GossipInput::Datagram { from: addr_of(*from), bytes: bytes.clone() });
     }
@@ -71,16 +71,16 @@ const ABSENT: usize = 1;
 
 /// Six members of which [`SUBJECT`] has died and come back. [`ABSENT`] knows of the death alone: since then it is cut
 /// off and stands still. Also the datagrams that told of the return.
-fn with_missed_return(seed: u64) -> Result<(World, Vec<(usize, Bytes)>), String> {
-    let mut world = World::formed(seed, 6);
+fn with_missed_return(seed: u64) -> Result<(GossipWorld, Vec<(usize, Bytes)>), String> {
+    let mut world = GossipWorld::formed(seed, 6);
     world.kill(SUBJECT);
-    wait(&mut world, "the first death", |world| (1..6).all(|viewer| is_failed(world, viewer, SUBJECT)))?;
+    wait(&mut world, "the first death", |world| (1..6).all(|options| is_failed(world, options, SUBJECT)))?;
     world.link.groups[ABSENT] = 1;
     world.pause(ABSENT, 3_600 * SECOND);
     world.restart(SUBJECT);
     let told = overhear(&mut world, |world| {
         world.input(SUBJECT, GossipInput::Join { ticket: 1, addrs: vec![addr_of(2)] });
-        wait(world, "the return", |world| (2..6).all(|viewer| !is_failed(world, viewer, SUBJECT)))
+        wait(world, "the return", |world| (2..6).all(|options| !is_failed(world, options, SUBJECT)))
     })?;
     // Until nobody speaks of it any more.
     world.run_for(60 * SECOND);

@@ -1,14 +1,14 @@
 //! G12: a question to all members brings one answer of each at most, and none after its end.
 
 use super::{SECOND, SUBJECT};
-use crate::scenarios::gossip_scale::world::World;
+use crate::scenarios::gossip_scale::world::GossipWorld;
 use muster::gossip::{GossipInput, GossipOutput, QuestionReply, QuestionSpec};
 use std::collections::BTreeSet;
 
 const MEMBERS: usize = 8;
 
-pub(super) fn play(seed: u64) -> Result<(), String> {
-    let mut world = World::formed(seed, MEMBERS);
+pub(super) fn simulate(seed: u64) -> Result<(), String> {
+    let mut world = GossipWorld::formed(seed, MEMBERS);
     world.link.duplicates = 0.5;
     let (payload, scope) = Default::default();
     let ask = QuestionSpec { name: "load".to_owned(), payload, scope, patience: Some(3 * SECOND), relays: 2, until: 100 };
@@ -21,10 +21,10 @@ pub(super) fn play(seed: u64) -> Result<(), String> {
         world.input(member, GossipInput::Say { question: question.clone(), word: QuestionReply::Answer("1".into()) });
         world.run_for(SECOND / 2);
     }
-    judge(&world.replies)
+    check(&world.replies)
 }
 
-fn judge(replies: &[GossipOutput]) -> Result<(), String> {
+fn check(replies: &[GossipOutput]) -> Result<(), String> {
     let (mut answered, mut is_over) = (BTreeSet::new(), false);
     for reply in replies {
         match reply {
@@ -41,7 +41,7 @@ fn judge(replies: &[GossipOutput]) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::judge;
+    use super::check;
     use crate::scenarios::gossip_scale::world::name_of;
     use muster::gossip::{GossipOutput, QuestionReply, QuestionResult};
 
@@ -49,8 +49,8 @@ mod tests {
     fn a_second_and_a_late_answer_are_wrong() {
         let said = |by| GossipOutput::Said { ticket: 1, by: name_of(by), word: QuestionReply::Answer("1".into()) };
         let end = || GossipOutput::Finished { ticket: 1, tally: QuestionResult { members: 2, silent: Vec::new() } };
-        assert_eq!(judge(&[said(0), said(1), end()]), Ok(()));
-        assert!(judge(&[said(0), said(0), end()]).unwrap_err().contains("twice"));
-        assert!(judge(&[said(0), end(), said(1)]).unwrap_err().contains("after"));
+        assert_eq!(check(&[said(0), said(1), end()]), Ok(()));
+        assert!(check(&[said(0), said(0), end()]).unwrap_err().contains("twice"));
+        assert!(check(&[said(0), end(), said(1)]).unwrap_err().contains("after"));
     }
 }

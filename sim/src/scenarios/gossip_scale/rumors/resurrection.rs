@@ -1,17 +1,17 @@
 //! G6: news from before a member's death does not bring it back, and the incarnation known of it never goes down.
 
 use super::{ABSENT, SECOND, SUBJECT, deliver, is_failed, overhear, wait, with_missed_return};
-use crate::scenarios::gossip_scale::world::{World, name_of};
+use crate::scenarios::gossip_scale::world::{GossipWorld, name_of};
 
-pub(super) fn play(seed: u64) -> Result<(), String> {
+pub(super) fn simulate(seed: u64) -> Result<(), String> {
     let (mut world, of_return) = with_missed_return(seed)?;
     world.kill(SUBJECT);
     let of_death = overhear(&mut world, |world| {
-        wait(world, "the second death", |world| (2..6).all(|viewer| is_failed(world, viewer, SUBJECT)))?;
+        wait(world, "the second death", |world| (2..6).all(|options| is_failed(world, options, SUBJECT)))?;
         world.run_for(SECOND);
         Ok(())
     })?;
-    let incarnation = |world: &World| world.machine(ABSENT).member(&name_of(SUBJECT)).map(|member| member.incarnation);
+    let incarnation = |world: &GossipWorld| world.machine(ABSENT).member(&name_of(SUBJECT)).map(|member| member.incarnation);
     deliver(&mut world, ABSENT, &of_death);
     let before = incarnation(&world);
     deliver(&mut world, ABSENT, &of_return);

@@ -2,14 +2,14 @@
 //! declared dead because of it, and few have to contradict it.
 
 use super::{SECOND, SUBJECT};
-use crate::scenarios::gossip_scale::world::{World, name_of};
+use crate::scenarios::gossip_scale::world::{GossipWorld, name_of};
 use muster::gossip::EventKind;
 
 const MEMBERS: usize = 12;
 const SECONDS: u32 = 120;
 
-pub(super) fn play(seed: u64) -> Result<(), String> {
-    let mut world = World::formed(seed, MEMBERS);
+pub(super) fn simulate(seed: u64) -> Result<(), String> {
+    let mut world = GossipWorld::formed(seed, MEMBERS);
     world.slow = Some((SUBJECT, 2 * SECOND));
     world.run_for(SECONDS * SECOND);
     let mut deaths = world.noticed.iter().filter(|noticed| noticed.event.kind == EventKind::Failed && noticed.by != SUBJECT);

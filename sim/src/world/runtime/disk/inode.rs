@@ -1,7 +1,7 @@
 //! A file without its name: what a read sees, and what a power loss would leave.
 
 use super::content::Content;
-use crate::record::prng::Draws;
+use crate::record::prng::Prng;
 use std::collections::VecDeque;
 
 /// Number of a file's content.
@@ -12,7 +12,7 @@ const SECTOR: u64 = 512;
 
 /// Whether a sync does what it says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Honesty {
+pub enum FsyncMode {
     /// What was synced is on the disk.
     Honest,
     /// It says so and does nothing: a control that a checker must catch.
@@ -20,7 +20,7 @@ pub enum Honesty {
 }
 
 #[derive(Debug, Clone)]
-enum Change {
+enum FileChange {
     Write(u64, Vec<u8>),
     Resize(u64),
 }
@@ -33,7 +33,7 @@ pub struct Inode {
     /// Open handles.
     pub handles: u32,
     durable: Content,
-    unsynced: VecDeque<Change>,
+    unsynced: VecDeque<FileChange>,
     settled: u64,
     reserved: u64,
 }
@@ -53,7 +53,7 @@ impl Inode {
     pub fn write(&mut self, offset: u64, bytes: &[u8]) {
         self.visible.write(offset, bytes);
         self.reserved = self.reserved.max(offset + bytes.len() as u64);
-        self.unsynced.push_back(Change::Write(offset, bytes.to_vec()));
+        self.unsynced.push_back(FileChange::Write(offset, bytes.to_vec()));
     }
 
     /// Reserves space, and grows to it.
@@ -61,7 +61,7 @@ impl Inode {
         self.reserved = self.reserved.max(size);
         if size > self.visible.size() {
             self.visible.set_size(size);
-            self.unsynced.push_back(Change::Resize(size));
+            self.unsynced.push_back(FileChange::Resize(size));
         }
     }
 
@@ -69,7 +69,7 @@ impl Inode {
     pub fn set_size(&mut self, size: u64) {
         self.visible.set_size(size);
         self.reserved = self.reserved.min(size);
-        self.unsynced.push_back(Change::Resize(size));
+        self.unsynced.push_back(FileChange::Resize(size));
     }
 
     /// Makes the first `covered` changes durable. Syncs overlap: some of them may be already.
@@ -82,8 +82,8 @@ impl Inode {
     /// The writes that [`settle`](Inode::settle) would make durable, with their offsets.
     pub fn unsynced_writes(&self, covered: u64) -> impl Iterator<Item = (u64, &[u8])> {
         self.unsynced.iter().take(covered.saturating_sub(self.settled) as usize).filter_map(|change| match change {
-            Change::Write(offset, bytes) => Some((*offset, &bytes[..])),
-            Change::Resize(_) => None,
+            FileChange::Write(offset, bytes) => Some((*offset, &bytes[..])),
+            FileChange::Resize(_) => None,
         })
     }
 
@@ -92,26 +92,26 @@ impl Inode {
         drop(self.take_first(covered));
     }
 
-    fn take_first(&mut self, covered: u64) -> Vec<Change> {
+    fn take_first(&mut self, covered: u64) -> Vec<FileChange> {
         let n = covered.saturating_sub(self.settled).min(self.unsynced.len() as u64);
         self.settled += n;
         self.unsynced.drain(..n as usize).collect()
     }
 
-    /// Power is lost: each unsynced change is kept, dropped or torn, as `draws` has it. True if one was torn.
-    pub fn lose_power(&mut self, draws: &mut Draws) -> bool {
+    /// Power is lost: each unsynced change is kept, dropped or torn, as `rng` has it. True if one was torn.
+    pub fn lose_power(&mut self, rng: &mut Prng) -> bool {
         let changes = self.take_first(u64::MAX);
-        let mode = draws.below(4);
-        let prefix = draws.below(changes.len() as u64 + 1) as usize;
+        let mode = rng.below(4);
+        let prefix = rng.below(changes.len() as u64 + 1) as usize;
         let mut torn = false;
         for (n, change) in changes.into_iter().enumerate() {
             match mode {
                 0 => {}
                 1 => apply(&mut self.durable, change),
                 2 if n < prefix => apply(&mut self.durable, change),
-                2 if n == prefix => torn |= tear(&mut self.durable, change, draws),
+                2 if n == prefix => torn |= tear(&mut self.durable, change, rng),
                 2 => {}
-                _ if draws.chance(500_000) => torn |= tear(&mut self.durable, change, draws),
+                _ if rng.chance(500_000) => torn |= tear(&mut self.durable, change, rng),
                 _ => apply(&mut self.durable, change),
             }
         }
@@ -122,28 +122,28 @@ impl Inode {
     }
 }
 
-fn apply(content: &mut Content, change: Change) {
+fn apply(content: &mut Content, change: FileChange) {
     match change {
-        Change::Write(offset, bytes) => content.write(offset, &bytes),
-        Change::Resize(size) => content.set_size(size),
+        FileChange::Write(offset, bytes) => content.write(offset, &bytes),
+        FileChange::Resize(size) => content.set_size(size),
     }
 }
 
 /// Some sectors of a write get through, in any order; the length may be there before the content. True if anything was
 /// lost.
-fn tear(content: &mut Content, change: Change, draws: &mut Draws) -> bool {
-    let Change::Write(offset, bytes) = change else { return true };
+fn tear(content: &mut Content, change: FileChange, rng: &mut Prng) -> bool {
+    let FileChange::Write(offset, bytes) = change else { return true };
     let end = offset + bytes.len() as u64;
-    if draws.chance(500_000) {
+    if rng.chance(500_000) {
         let size = content.size().max(end);
         content.set_size(size);
     }
-    let kept_of_1024 = draws.below(1024) as u32;
+    let kept_of_1024 = rng.below(1024) as u32;
     let mut at = offset;
     let mut lost = false;
     while at < end {
         let next = (at / SECTOR * SECTOR + SECTOR).min(end);
-        if draws.below(1024) < u64::from(kept_of_1024) {
+        if rng.below(1024) < u64::from(kept_of_1024) {
             content.write(at, &bytes[(at - offset) as usize..(next - offset) as usize]);
         } else {
             lost = true;
@@ -155,7 +155,7 @@ fn tear(content: &mut Content, change: Change, draws: &mut Draws) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Draws, Inode};
+    use super::{Inode, Prng};
 
     fn all(inode: &Inode) -> Vec<u8> {
         let mut bytes = vec![0; inode.visible.size() as usize];
@@ -170,7 +170,7 @@ mod tests {
             inode.write(0, &[1; 3000]);
             inode.settle(inode.written());
             inode.write(3000, &[2; 3000]);
-            inode.lose_power(&mut Draws::new(seed, "test", 0));
+            inode.lose_power(&mut Prng::new(seed, "test", 0));
             let left = all(&inode);
             assert_eq!(left[..3000], [1; 3000]);
             assert!(left.len() <= 6000 && left[3000..].iter().all(|byte| *byte == 2 || *byte == 0));
@@ -183,7 +183,7 @@ mod tests {
         for seed in 0..200 {
             let mut inode = Inode::default();
             inode.write(100, &[2; 3000]);
-            inode.lose_power(&mut Draws::new(seed, "test", 0));
+            inode.lose_power(&mut Prng::new(seed, "test", 0));
             let left = all(&inode);
             match left.iter().filter(|byte| **byte == 2).count() {
                 3000 => kept += 1,
@@ -206,7 +206,7 @@ mod tests {
         inode.forget_unsynced(inode.written());
         assert_eq!(all(&inode), b"abc");
         inode.settle(inode.written());
-        inode.lose_power(&mut Draws::new(1, "test", 0));
+        inode.lose_power(&mut Prng::new(1, "test", 0));
         assert_eq!(all(&inode), b"");
     }
 }

@@ -6,17 +6,17 @@ mod names;
 mod state;
 mod wal;
 
-pub use inode::Honesty;
-pub use state::{Hardware, Platter};
+pub use inode::FsyncMode;
+pub use state::{DiskConfig, DiskState};
 
 use super::KernelWait;
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::observation::{DiskEvent, OnDisk};
 use crate::record::trace::{Entry, digest};
 use crate::world::{self, World};
 use inode::{Inode, InodeId};
 use muster::runtime::{Disk, DiskFile};
-use names::Named;
+use names::DirEntry;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ const READ_ONLY: i32 = 30;
 /// A folder on the disk of one host, held by one process: a later process must mount its own.
 #[derive(Debug, Clone)]
 pub struct SimDisk {
-    who: Who,
+    host_id: HostId,
     process: u64,
     root: Arc<Root>,
 }
@@ -38,53 +38,53 @@ pub struct SimDisk {
 /// The folder's path without slashes around it; the last clone to go gives the folder's lock back.
 #[derive(Debug)]
 struct Root {
-    who: Who,
+    host_id: HostId,
     mount: u64,
     path: String,
 }
 
 impl Drop for Root {
     fn drop(&mut self) {
-        world::try_with(|w| w.host(self.who).platter.unlock(&self.path, self.mount));
+        world::try_with(|w| w.host(self.host_id).disk_state.unlock(&self.path, self.mount));
     }
 }
 
 /// An open file.
 #[derive(Debug)]
 pub struct SimFile {
-    who: Who,
+    host_id: HostId,
     process: u64,
     inode: InodeId,
     /// Whether it is a segment of Raft's log, whose records the invariants follow.
     is_log: bool,
 }
 
-/// The platter of `who`, if `process` is still alive.
-fn platter(w: &mut World, who: Who, process: u64) -> io::Result<&mut Platter> {
-    let (now, host) = (w.now(), w.host(who));
-    host.platter.draws.at(now);
-    if host.process == process { Ok(&mut host.platter) } else { Err(io::ErrorKind::NotConnected.into()) }
+/// The platter of `host_id`, if `process` is still alive.
+fn disk_state(w: &mut World, host_id: HostId, process: u64) -> io::Result<&mut DiskState> {
+    let (now, host) = (w.now(), w.host(host_id));
+    host.disk_state.rng.at(now);
+    if host.process == process { Ok(&mut host.disk_state) } else { Err(io::ErrorKind::NotConnected.into()) }
 }
 
-fn failure(w: &mut World, who: Who, code: i32) -> io::Error {
-    w.host(who).has_met_failure = true;
+fn failure(w: &mut World, host_id: HostId, code: i32) -> io::Error {
+    w.host(host_id).has_met_failure = true;
     io::Error::from_raw_os_error(code)
 }
 
-/// [`platter`], unless this change of it fails.
-fn writable(w: &mut World, who: Who, process: u64) -> io::Result<&mut Platter> {
-    let disk = platter(w, who, process)?;
+/// [`disk_state`], unless this change of it fails.
+fn writable(w: &mut World, host_id: HostId, process: u64) -> io::Result<&mut DiskState> {
+    let disk = disk_state(w, host_id, process)?;
     match (disk.hardware.is_read_only, disk.fails_write()) {
-        (true, _) => Err(failure(w, who, READ_ONLY)),
-        (_, true) => Err(failure(w, who, IO_ERROR)),
-        _ => platter(w, who, process),
+        (true, _) => Err(failure(w, host_id, READ_ONLY)),
+        (_, true) => Err(failure(w, host_id, IO_ERROR)),
+        _ => disk_state(w, host_id, process),
     }
 }
 
 /// Takes the time of a sync, and then as long as the disk stalls.
-async fn syncing(who: Who, time: Duration) {
+async fn syncing(host_id: HostId, time: Duration) {
     KernelWait::after(time).await;
-    while world::with(|w| w.host(who).platter.hardware.is_stalled) {
+    while world::with(|w| w.host(host_id).disk_state.hardware.is_stalled) {
         KernelWait::after(Duration::from_millis(50)).await;
     }
 }
@@ -92,14 +92,14 @@ async fn syncing(who: Who, time: Duration) {
 impl SimDisk {
     /// The folder `root` of the running task's host, created if it is missing; its own name is durable at once.
     pub fn mount(root: &Path) -> io::Result<SimDisk> {
-        let who = world::me();
+        let host_id = world::me();
         let path = root.to_str().ok_or(io::ErrorKind::InvalidInput)?.trim_matches('/').to_owned();
         world::with(|w| {
-            let host = w.host(who);
+            let host = w.host(host_id);
             let process = host.process;
-            host.platter.names.found(&path);
-            let mount = host.platter.mount();
-            Ok(SimDisk { who, process, root: Arc::new(Root { who, mount, path }) })
+            host.disk_state.names.found(&path);
+            let mount = host.disk_state.mount();
+            Ok(SimDisk { host_id, process, root: Arc::new(Root { host_id, mount, path }) })
         })
     }
 
@@ -112,19 +112,19 @@ impl SimDisk {
     }
 
     /// Works on the platter and puts the operation into the trace.
-    fn operate<T>(&self, kind: &'static str, name: &str, f: impl FnOnce(&mut Platter) -> io::Result<T>) -> io::Result<T> {
+    fn operate<T>(&self, kind: &'static str, name: &str, f: impl FnOnce(&mut DiskState) -> io::Result<T>) -> io::Result<T> {
         world::with(|w| {
-            w.record(self.who, Entry::with(kind, 0, 0, name.as_bytes()));
-            f(writable(w, self.who, self.process)?)
+            w.record(self.host_id, Entry::with(kind, 0, 0, name.as_bytes()));
+            f(writable(w, self.host_id, self.process)?)
         })
     }
 
     fn file(&self, path: &str, inode: InodeId) -> SimFile {
-        SimFile { who: self.who, process: self.process, inode, is_log: path.contains("raft/wal/") }
+        SimFile { host_id: self.host_id, process: self.process, inode, is_log: path.contains("raft/wal/") }
     }
 
-    fn look<T>(&self, f: impl FnOnce(&Platter) -> io::Result<T>) -> io::Result<T> {
-        world::with(|w| f(platter(w, self.who, self.process)?))
+    fn look<T>(&self, f: impl FnOnce(&DiskState) -> io::Result<T>) -> io::Result<T> {
+        world::with(|w| f(disk_state(w, self.host_id, self.process)?))
     }
 }
 
@@ -133,43 +133,43 @@ impl Disk for SimDisk {
 
     fn open(&self, name: &str) -> io::Result<SimFile> {
         let path = self.path(name);
-        world::with(|w| platter(w, self.who, self.process)?.open(&path)).map(|inode| self.file(&path, inode))
+        world::with(|w| disk_state(w, self.host_id, self.process)?.open(&path)).map(|inode| self.file(&path, inode))
     }
 
     fn create(&self, name: &str) -> io::Result<SimFile> {
         let path = self.path(name);
         // As in production, where a lack of descriptors is reported as a lack of room.
-        world::with(|w| w.host(self.who).take_descriptor()).map_err(|_| io::ErrorKind::StorageFull)?;
-        self.operate("disk.create", name, |platter| platter.create(&path)).map(|inode| self.file(&path, inode))
+        world::with(|w| w.host(self.host_id).take_descriptor()).map_err(|_| io::ErrorKind::StorageFull)?;
+        self.operate("disk.create", name, |disk_state| disk_state.create(&path)).map(|inode| self.file(&path, inode))
     }
 
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
-        self.look(|platter| platter.content(&self.path(name)))
+        self.look(|disk_state| disk_state.content(&self.path(name)))
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {
-        self.look(|platter| Ok(platter.names.files_in(&self.path(dir))))
+        self.look(|disk_state| Ok(disk_state.names.files_in(&self.path(dir))))
     }
 
     fn create_dir(&self, dir: &str) -> io::Result<()> {
         let path = self.path(dir);
-        self.operate("disk.create-dir", dir, |platter| platter.names.create_dir(&path))
+        self.operate("disk.create-dir", dir, |disk_state| disk_state.names.create_dir(&path))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let (from, to) = (self.path(from), self.path(to));
-        self.operate("disk.rename", &format!("{from} {to}"), |platter| {
-            let replaced = platter.names.rename(&from, &to)?;
-            platter.release(replaced);
+        self.operate("disk.rename", &format!("{from} {to}"), |disk_state| {
+            let replaced = disk_state.names.rename(&from, &to)?;
+            disk_state.release(replaced);
             Ok(())
         })
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let path = self.path(name);
-        self.operate("disk.remove", name, |platter| {
-            let removed = platter.names.remove(&path)?;
-            platter.release(Some(removed));
+        self.operate("disk.remove", name, |disk_state| {
+            let removed = disk_state.names.remove(&path)?;
+            disk_state.release(Some(removed));
             Ok(())
         })
     }
@@ -177,46 +177,46 @@ impl Disk for SimDisk {
     async fn sync_dir(&self, dir: &str) -> io::Result<()> {
         let path = self.path(dir);
         let (covered, time) = world::with(|w| {
-            let platter = platter(w, self.who, self.process)?;
-            Ok::<_, io::Error>((platter.names.changes(), platter.sync_time()))
+            let disk_state = disk_state(w, self.host_id, self.process)?;
+            Ok::<_, io::Error>((disk_state.names.changes(), disk_state.sync_time()))
         })?;
-        syncing(self.who, time).await;
+        syncing(self.host_id, time).await;
         world::with(|w| {
-            w.record(self.who, Entry::with("disk.sync-dir", covered, 0, dir.as_bytes()));
-            let platter = platter(w, self.who, self.process)?;
-            if platter.fails_sync() {
-                return Err(failure(w, self.who, IO_ERROR));
+            w.record(self.host_id, Entry::with("disk.sync-dir", covered, 0, dir.as_bytes()));
+            let disk_state = disk_state(w, self.host_id, self.process)?;
+            if disk_state.fails_sync() {
+                return Err(failure(w, self.host_id, IO_ERROR));
             }
-            if platter.hardware.honesty == Honesty::Honest {
-                platter.settle_names(&path, covered);
+            if disk_state.hardware.fsync_mode == FsyncMode::Honest {
+                disk_state.settle_names(&path, covered);
             }
             Ok(())
         })
     }
 
     fn lock(&self) -> io::Result<()> {
-        world::with(|w| platter(w, self.who, self.process)?.lock(&self.root.path, self.root.mount))
+        world::with(|w| disk_state(w, self.host_id, self.process)?.lock(&self.root.path, self.root.mount))
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        self.look(|platter| Ok(platter.free_bytes()))
+        self.look(|disk_state| Ok(disk_state.free_bytes()))
     }
 }
 
 impl SimFile {
-    fn with<T>(&self, f: impl FnOnce(&mut Platter, InodeId) -> io::Result<T>) -> io::Result<T> {
-        world::with(|w| f(platter(w, self.who, self.process)?, self.inode))
+    fn with<T>(&self, f: impl FnOnce(&mut DiskState, InodeId) -> io::Result<T>) -> io::Result<T> {
+        world::with(|w| f(disk_state(w, self.host_id, self.process)?, self.inode))
     }
 
-    fn operate<T>(&self, entry: Entry, f: impl FnOnce(&mut Platter, InodeId) -> io::Result<T>) -> io::Result<T> {
+    fn operate<T>(&self, entry: Entry, f: impl FnOnce(&mut DiskState, InodeId) -> io::Result<T>) -> io::Result<T> {
         world::with(|w| {
-            w.record(self.who, entry);
-            f(writable(w, self.who, self.process)?, self.inode)
+            w.record(self.host_id, entry);
+            f(writable(w, self.host_id, self.process)?, self.inode)
         })
     }
 
     fn note(&self, w: &mut World, events: Vec<OnDisk>) {
-        let (at, disk, server, process, file) = (w.now(), w.host(self.who).disk, self.who, self.process, self.inode);
+        let (at, disk, server, process, file) = (w.now(), w.host(self.host_id).disk, self.host_id, self.process, self.inode);
         let events = events.into_iter().filter(|_| self.is_log).map(|what| DiskEvent { at, server, disk, process, file, what });
         w.seen.with(|record| record.disks.extend(events));
     }
@@ -228,52 +228,52 @@ impl SimFile {
 
 impl DiskFile for SimFile {
     fn size(&self) -> io::Result<u64> {
-        self.with(|platter, inode| Ok(platter.inode(inode)?.visible.size()))
+        self.with(|disk_state, inode| Ok(disk_state.inode(inode)?.visible.size()))
     }
 
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
-        self.with(|platter, inode| platter.inode(inode)?.visible.read(offset, buf))
+        self.with(|disk_state, inode| disk_state.inode(inode)?.visible.read(offset, buf))
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let entry = Entry { len: bytes.len(), digest: digest(bytes), ..self.entry("disk.write", offset) };
-        self.operate(entry, |platter, inode| {
-            platter.claim(inode, offset + bytes.len() as u64)?;
-            platter.inode_mut(inode)?.write(offset, bytes);
+        self.operate(entry, |disk_state, inode| {
+            disk_state.claim(inode, offset + bytes.len() as u64)?;
+            disk_state.inode_mut(inode)?.write(offset, bytes);
             Ok(())
         })
     }
 
     fn allocate(&self, size: u64) -> io::Result<()> {
-        self.operate(self.entry("disk.allocate", size), |platter, inode| {
-            platter.claim(inode, size)?;
-            platter.inode_mut(inode)?.allocate(size);
+        self.operate(self.entry("disk.allocate", size), |disk_state, inode| {
+            disk_state.claim(inode, size)?;
+            disk_state.inode_mut(inode)?.allocate(size);
             Ok(())
         })
     }
 
     fn set_size(&self, size: u64) -> io::Result<()> {
-        self.operate(self.entry("disk.set-size", size), |platter, inode| {
-            platter.inode_mut(inode)?.set_size(size);
+        self.operate(self.entry("disk.set-size", size), |disk_state, inode| {
+            disk_state.inode_mut(inode)?.set_size(size);
             Ok(())
         })
     }
 
     async fn sync(&self) -> io::Result<()> {
-        let (covered, time) = self.with(|platter, inode| Ok((platter.inode(inode)?.written(), platter.sync_time())))?;
-        syncing(self.who, time).await;
+        let (covered, time) = self.with(|disk_state, inode| Ok((disk_state.inode(inode)?.written(), disk_state.sync_time())))?;
+        syncing(self.host_id, time).await;
         world::with(|w| {
-            w.record(self.who, self.entry("disk.sync", covered));
-            let platter = platter(w, self.who, self.process)?;
-            let (failed, honesty) = (platter.fails_sync(), platter.hardware.honesty);
-            let inode: &mut Inode = platter.inode_mut(self.inode)?;
+            w.record(self.host_id, self.entry("disk.sync", covered));
+            let disk_state = disk_state(w, self.host_id, self.process)?;
+            let (failed, fsync_mode) = (disk_state.fails_sync(), disk_state.hardware.fsync_mode);
+            let inode: &mut Inode = disk_state.inode_mut(self.inode)?;
             if failed {
                 // The pages are clean now and will never be written: a second sync would claim success.
                 inode.forget_unsynced(covered);
                 self.note(w, vec![OnDisk::FailedSync]);
-                return Err(failure(w, self.who, IO_ERROR));
+                return Err(failure(w, self.host_id, IO_ERROR));
             }
-            if honesty == Honesty::Honest {
+            if fsync_mode == FsyncMode::Honest {
                 let writes = inode.unsynced_writes(covered).filter(|_| self.is_log);
                 let records = writes.flat_map(|(offset, bytes)| wal::records(offset, bytes)).collect();
                 inode.settle(covered);
@@ -287,19 +287,19 @@ impl DiskFile for SimFile {
 impl Drop for SimFile {
     fn drop(&mut self) {
         world::try_with(|w| {
-            if let Ok(platter) = platter(w, self.who, self.process) {
-                platter.close(self.inode);
+            if let Ok(disk_state) = disk_state(w, self.host_id, self.process) {
+                disk_state.close(self.inode);
             }
         });
     }
 }
 
-impl Named {
+impl DirEntry {
     /// The file behind the name.
     fn inode(self) -> Option<InodeId> {
         match self {
-            Named::File(inode) => Some(inode),
-            Named::Folder => None,
+            DirEntry::File(inode) => Some(inode),
+            DirEntry::Directory => None,
         }
     }
 }

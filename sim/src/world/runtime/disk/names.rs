@@ -1,22 +1,22 @@
 //! The names of files and folders: changed at once, durable when their folder is synced.
 
 use super::inode::InodeId;
-use crate::record::prng::Draws;
+use crate::record::prng::Prng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 /// What a name stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Named {
+pub enum DirEntry {
     /// A file.
     File(InodeId),
     /// A folder.
-    Folder,
+    Directory,
 }
 
 #[derive(Debug, Clone)]
-enum Change {
-    Set(String, Named),
+enum NameChange {
+    Set(String, DirEntry),
     Unset(String),
     Move(String, String, InodeId),
 }
@@ -24,35 +24,35 @@ enum Change {
 /// A tree of names, by whole path.
 #[derive(Debug, Clone, Default)]
 pub struct Names {
-    visible: BTreeMap<String, Named>,
-    durable: BTreeMap<String, Named>,
+    visible: BTreeMap<String, DirEntry>,
+    durable: BTreeMap<String, DirEntry>,
     /// Changes that are not durable yet, numbered.
-    unsynced: BTreeMap<u64, Change>,
+    unsynced: BTreeMap<u64, NameChange>,
     changes: u64,
 }
 
 /// The folder a path is in.
-fn folder_of(path: &str) -> &str {
-    path.rsplit_once('/').map_or("", |(folder, _)| folder)
+fn directory_of(path: &str) -> &str {
+    path.rsplit_once('/').map_or("", |(directory, _)| directory)
 }
 
-impl Change {
-    fn touches(&self, folder: &str) -> bool {
+impl NameChange {
+    fn touches(&self, directory: &str) -> bool {
         match self {
-            Change::Set(path, _) | Change::Unset(path) => folder_of(path) == folder,
-            Change::Move(from, to, _) => folder_of(from) == folder || folder_of(to) == folder,
+            NameChange::Set(path, _) | NameChange::Unset(path) => directory_of(path) == directory,
+            NameChange::Move(from, to, _) => directory_of(from) == directory || directory_of(to) == directory,
         }
     }
 
-    fn apply(self, names: &mut BTreeMap<String, Named>) {
+    fn apply(self, names: &mut BTreeMap<String, DirEntry>) {
         match self {
-            Change::Set(path, named) => drop(names.insert(path, named)),
-            Change::Unset(path) => drop(names.remove(&path)),
-            Change::Move(from, to, inode) => {
-                if names.get(&from) == Some(&Named::File(inode)) {
+            NameChange::Set(path, named) => drop(names.insert(path, named)),
+            NameChange::Unset(path) => drop(names.remove(&path)),
+            NameChange::Move(from, to, inode) => {
+                if names.get(&from) == Some(&DirEntry::File(inode)) {
                     names.remove(&from);
                 }
-                names.insert(to, Named::File(inode));
+                names.insert(to, DirEntry::File(inode));
             }
         }
     }
@@ -64,7 +64,7 @@ impl Names {
         let ends = path.match_indices('/').map(|(at, _)| at).chain([path.len()]);
         for end in ends {
             for names in [&mut self.visible, &mut self.durable] {
-                names.insert(path[..end].to_owned(), Named::Folder);
+                names.insert(path[..end].to_owned(), DirEntry::Directory);
             }
         }
     }
@@ -78,9 +78,9 @@ impl Names {
     }
 
     /// The files in a folder, sorted, without their path.
-    pub fn files_in(&self, folder: &str) -> Vec<String> {
-        let inside = format!("{folder}/");
-        let start = if folder.is_empty() { "" } else { inside.as_str() };
+    pub fn files_in(&self, directory: &str) -> Vec<String> {
+        let inside = format!("{directory}/");
+        let start = if directory.is_empty() { "" } else { inside.as_str() };
         let below = self.visible.range(start.to_owned()..).take_while(|(path, _)| path.starts_with(start));
         let files = below.filter(|(_, named)| named.inode().is_some()).map(|(path, _)| &path[start.len()..]);
         files.filter(|name| !name.contains('/')).map(str::to_owned).collect()
@@ -89,7 +89,7 @@ impl Names {
     /// Names a new file.
     pub fn create(&mut self, path: &str, inode: InodeId) -> io::Result<()> {
         self.need_folder(path)?;
-        self.change(Change::Set(path.to_owned(), Named::File(inode)));
+        self.change(NameChange::Set(path.to_owned(), DirEntry::File(inode)));
         Ok(())
     }
 
@@ -98,9 +98,9 @@ impl Names {
         let ends: Vec<usize> = path.match_indices('/').map(|(at, _)| at).chain([path.len()]).collect();
         for end in ends {
             match self.visible.get(&path[..end]) {
-                Some(Named::Folder) => {}
-                Some(Named::File(_)) => return Err(io::ErrorKind::NotADirectory.into()),
-                None => self.change(Change::Set(path[..end].to_owned(), Named::Folder)),
+                Some(DirEntry::Directory) => {}
+                Some(DirEntry::File(_)) => return Err(io::ErrorKind::NotADirectory.into()),
+                None => self.change(NameChange::Set(path[..end].to_owned(), DirEntry::Directory)),
             }
         }
         Ok(())
@@ -111,14 +111,14 @@ impl Names {
         let inode = self.file(from)?;
         self.need_folder(to)?;
         let replaced = self.visible.get(to).and_then(|named| named.inode()).filter(|replaced| *replaced != inode);
-        self.change(Change::Move(from.to_owned(), to.to_owned(), inode));
+        self.change(NameChange::Move(from.to_owned(), to.to_owned(), inode));
         Ok(replaced)
     }
 
     /// Removes a file's name.
     pub fn remove(&mut self, path: &str) -> io::Result<InodeId> {
         let inode = self.file(path)?;
-        self.change(Change::Unset(path.to_owned()));
+        self.change(NameChange::Unset(path.to_owned()));
         Ok(inode)
     }
 
@@ -127,9 +127,9 @@ impl Names {
         self.changes
     }
 
-    /// Makes the first `covered` changes durable, those in `folder`.
-    pub fn settle(&mut self, folder: &str, covered: u64) {
-        let due: Vec<u64> = self.unsynced.range(..covered).filter(|(_, change)| change.touches(folder)).map(|(n, _)| *n).collect();
+    /// Makes the first `covered` changes durable, those in `directory`.
+    pub fn settle(&mut self, directory: &str, covered: u64) {
+        let due: Vec<u64> = self.unsynced.range(..covered).filter(|(_, change)| change.touches(directory)).map(|(n, _)| *n).collect();
         for n in due {
             if let Some(change) = self.unsynced.remove(&n) {
                 change.apply(&mut self.durable);
@@ -138,14 +138,14 @@ impl Names {
     }
 
     /// Power is lost: of the unsynced changes of each folder the first few are kept, as with a journal.
-    pub fn lose_power(&mut self, draws: &mut Draws) {
+    pub fn lose_power(&mut self, rng: &mut Prng) {
         let mut ended: BTreeSet<String> = BTreeSet::new();
         for change in std::mem::take(&mut self.unsynced).into_values() {
             let folders: Vec<String> = match &change {
-                Change::Set(path, _) | Change::Unset(path) => vec![folder_of(path).to_owned()],
-                Change::Move(from, to, _) => vec![folder_of(from).to_owned(), folder_of(to).to_owned()],
+                NameChange::Set(path, _) | NameChange::Unset(path) => vec![directory_of(path).to_owned()],
+                NameChange::Move(from, to, _) => vec![directory_of(from).to_owned(), directory_of(to).to_owned()],
             };
-            if folders.iter().any(|folder| ended.contains(folder)) || draws.chance(400_000) {
+            if folders.iter().any(|directory| ended.contains(directory)) || rng.chance(400_000) {
                 ended.extend(folders);
             } else {
                 change.apply(&mut self.durable);
@@ -153,10 +153,10 @@ impl Names {
         }
         // What is in a folder whose name is lost is lost with it. Paths are in order, so a folder comes before its
         // content.
-        let mut kept: BTreeMap<String, Named> = BTreeMap::new();
+        let mut kept: BTreeMap<String, DirEntry> = BTreeMap::new();
         for (path, named) in std::mem::take(&mut self.durable) {
-            let folder = folder_of(&path);
-            if folder.is_empty() || kept.get(folder) == Some(&Named::Folder) {
+            let directory = directory_of(&path);
+            if directory.is_empty() || kept.get(directory) == Some(&DirEntry::Directory) {
                 kept.insert(path, named);
             }
         }
@@ -171,22 +171,23 @@ impl Names {
 
     /// Whether any name stands for the file, now or after a power loss.
     pub fn hold(&self, inode: InodeId) -> bool {
-        let named = Named::File(inode);
-        let later =
-            |change: &Change| matches!(change, Change::Set(_, n) if *n == named) || matches!(change, Change::Move(_, _, i) if *i == inode);
+        let named = DirEntry::File(inode);
+        let later = |change: &NameChange| {
+            matches!(change, NameChange::Set(_, n) if *n == named) || matches!(change, NameChange::Move(_, _, i) if *i == inode)
+        };
         self.visible.values().chain(self.durable.values()).any(|n| *n == named) || self.unsynced.values().any(later)
     }
 
     fn need_folder(&self, path: &str) -> io::Result<()> {
-        match self.visible.get(folder_of(path)) {
-            Some(Named::Folder) => Ok(()),
-            Some(Named::File(_)) => Err(io::ErrorKind::NotADirectory.into()),
-            None if folder_of(path).is_empty() => Ok(()),
+        match self.visible.get(directory_of(path)) {
+            Some(DirEntry::Directory) => Ok(()),
+            Some(DirEntry::File(_)) => Err(io::ErrorKind::NotADirectory.into()),
+            None if directory_of(path).is_empty() => Ok(()),
             None => Err(io::ErrorKind::NotFound.into()),
         }
     }
 
-    fn change(&mut self, change: Change) {
+    fn change(&mut self, change: NameChange) {
         change.clone().apply(&mut self.visible);
         self.unsynced.insert(self.changes, change);
         self.changes += 1;
@@ -195,7 +196,7 @@ impl Names {
 
 #[cfg(test)]
 mod tests {
-    use super::{Draws, Names};
+    use super::{Names, Prng};
 
     fn with_file(path: &str) -> Names {
         let mut names = Names::default();
@@ -211,7 +212,7 @@ mod tests {
             let mut names = with_file("data/a.tmp");
             names.settle("data", names.changes());
             names.rename("data/a.tmp", "data/a").unwrap();
-            names.lose_power(&mut Draws::new(seed, "test", 0));
+            names.lose_power(&mut Prng::new(seed, "test", 0));
             match names.files_in("data").join(" ").as_str() {
                 "a" => new += 1,
                 "a.tmp" => old += 1,
@@ -229,7 +230,7 @@ mod tests {
             names.create_dir("data/raft").unwrap();
             names.create("data/raft/log", 1).unwrap();
             names.settle("data/raft", names.changes());
-            names.lose_power(&mut Draws::new(*seed, "test", 0));
+            names.lose_power(&mut Prng::new(*seed, "test", 0));
             names.file("data/raft/log").is_err()
         });
         assert!((20..60).contains(&lost.count()));
@@ -244,7 +245,7 @@ mod tests {
         let survivors = |seed| {
             let mut names =
                 Names { visible: names.visible.clone(), durable: names.durable.clone(), unsynced: names.unsynced.clone(), changes: 2 };
-            names.lose_power(&mut Draws::new(seed, "test", 0));
+            names.lose_power(&mut Prng::new(seed, "test", 0));
             names.files_in("data").join(" ")
         };
         assert!((0..50).map(survivors).all(|left| left == "a" || left == "a b"));

@@ -1,8 +1,8 @@
 //! One machine's disk: its files, its capacity, its faults.
 
-use super::inode::{Honesty, Inode, InodeId};
+use super::inode::{FsyncMode, Inode, InodeId};
 use super::names::Names;
-use crate::record::prng::Draws;
+use crate::record::prng::Prng;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// How the disk behaves. Chances are in parts per million of the operations.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Hardware {
+pub struct DiskConfig {
     /// Bytes it holds.
     pub capacity: u64,
     /// Time a sync takes.
@@ -24,28 +24,28 @@ pub struct Hardware {
     /// Whether syncs hang.
     pub is_stalled: bool,
     /// Whether a sync does what it says.
-    pub honesty: Honesty,
+    pub fsync_mode: FsyncMode,
 }
 
-impl Default for Hardware {
-    fn default() -> Hardware {
-        Hardware {
+impl Default for DiskConfig {
+    fn default() -> DiskConfig {
+        DiskConfig {
             capacity: 1 << 40,
             sync_time: Duration::from_millis(1)..Duration::from_millis(4),
             write_errors: 0,
             sync_errors: 0,
             is_read_only: false,
             is_stalled: false,
-            honesty: Honesty::Honest,
+            fsync_mode: FsyncMode::Honest,
         }
     }
 }
 
 /// A disk.
 #[derive(Clone)]
-pub struct Platter {
+pub struct DiskState {
     /// How it behaves now.
-    pub hardware: Hardware,
+    pub hardware: DiskConfig,
     /// Names of files.
     pub(super) names: Names,
     inodes: BTreeMap<InodeId, Inode>,
@@ -53,20 +53,20 @@ pub struct Platter {
     mounts: u64,
     /// Locked folders and the mount that has each.
     locks: BTreeMap<String, u64>,
-    pub(super) draws: Draws,
+    pub(super) rng: Prng,
 }
 
-impl Platter {
+impl DiskState {
     /// An empty disk.
-    pub fn new(draws: Draws) -> Platter {
-        Platter {
-            hardware: Hardware::default(),
+    pub fn new(rng: Prng) -> DiskState {
+        DiskState {
+            hardware: DiskConfig::default(),
             names: Names::default(),
             inodes: BTreeMap::new(),
             next_inode: 1,
             mounts: 0,
             locks: BTreeMap::new(),
-            draws,
+            rng,
         }
     }
 
@@ -93,16 +93,16 @@ impl Platter {
     pub fn lose_power(&mut self) -> u64 {
         let mut torn = 0;
         for inode in self.inodes.values_mut() {
-            torn += u64::from(inode.lose_power(&mut self.draws));
+            torn += u64::from(inode.lose_power(&mut self.rng));
         }
-        self.names.lose_power(&mut self.draws);
+        self.names.lose_power(&mut self.rng);
         self.owner_ends();
         torn
     }
 
-    /// The files in `folder`, sorted, without their path.
-    pub fn files_in(&self, folder: &str) -> Vec<String> {
-        self.names.files_in(folder)
+    /// The files in `directory`, sorted, without their path.
+    pub fn files_in(&self, directory: &str) -> Vec<String> {
+        self.names.files_in(directory)
     }
 
     /// The whole content of a file.
@@ -180,10 +180,10 @@ impl Platter {
         }
     }
 
-    /// Makes the first `covered` changes of names in `folder` durable, and frees the files whose last name went with
+    /// Makes the first `covered` changes of names in `directory` durable, and frees the files whose last name went with
     /// them.
-    pub(super) fn settle_names(&mut self, folder: &str, covered: u64) {
-        self.names.settle(folder, covered);
+    pub(super) fn settle_names(&mut self, directory: &str, covered: u64) {
+        self.names.settle(directory, covered);
         self.sweep();
     }
 
@@ -219,14 +219,14 @@ impl Platter {
     }
 
     pub(super) fn sync_time(&mut self) -> Duration {
-        self.draws.duration(&self.hardware.sync_time)
+        self.rng.duration(&self.hardware.sync_time)
     }
 
     pub(super) fn fails_write(&mut self) -> bool {
-        self.draws.chance(self.hardware.write_errors)
+        self.rng.chance(self.hardware.write_errors)
     }
 
     pub(super) fn fails_sync(&mut self) -> bool {
-        self.draws.chance(self.hardware.sync_errors)
+        self.rng.chance(self.hardware.sync_errors)
     }
 }

@@ -1,6 +1,6 @@
 //! What the two kernels know of a connection.
 
-use crate::record::Who;
+use crate::record::HostId;
 use crate::world::Congestion;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
@@ -60,7 +60,7 @@ pub enum Holder {
 #[derive(Debug)]
 pub struct Side {
     /// Its host.
-    pub who: Who,
+    pub host_id: HostId,
     /// Its address.
     pub addr: SocketAddr,
     /// Who holds it.
@@ -92,9 +92,9 @@ pub struct Side {
 }
 
 impl Side {
-    fn new(who: Who, addr: SocketAddr) -> Side {
+    fn new(host_id: HostId, addr: SocketAddr) -> Side {
         Side {
-            who,
+            host_id,
             addr,
             holder: Holder::Process,
             inbox: VecDeque::new(),
@@ -115,12 +115,12 @@ impl Side {
 
 /// A connection.
 #[derive(Debug)]
-pub struct Connection {
+pub struct TcpConnection {
     dialer: Side,
     acceptor: Side,
 }
 
-impl Connection {
+impl TcpConnection {
     /// One side.
     pub fn side(&mut self, side: SideOf) -> &mut Side {
         match side {
@@ -130,8 +130,8 @@ impl Connection {
     }
 
     /// Hosts from one side to the other.
-    pub fn way(&mut self, from: SideOf) -> (Who, Who) {
-        (self.side(from).who, self.side(from.other()).who)
+    pub fn way(&mut self, from: SideOf) -> (HostId, HostId) {
+        (self.side(from).host_id, self.side(from.other()).host_id)
     }
 
     /// Whether no process holds it any more.
@@ -143,36 +143,36 @@ impl Connection {
 /// All connections.
 #[derive(Debug, Default)]
 pub struct Connections {
-    all: BTreeMap<ConnectionId, Connection>,
+    all: BTreeMap<ConnectionId, TcpConnection>,
     made: u64,
 }
 
 impl Connections {
     /// Makes a connection between two addresses.
-    pub fn open(&mut self, dialer: (Who, SocketAddr), acceptor: (Who, SocketAddr)) -> ConnectionId {
+    pub fn open(&mut self, dialer: (HostId, SocketAddr), acceptor: (HostId, SocketAddr)) -> ConnectionId {
         self.made += 1;
-        let connection = Connection { dialer: Side::new(dialer.0, dialer.1), acceptor: Side::new(acceptor.0, acceptor.1) };
+        let connection = TcpConnection { dialer: Side::new(dialer.0, dialer.1), acceptor: Side::new(acceptor.0, acceptor.1) };
         self.all.insert(self.made, connection);
         self.made
     }
 
     /// A connection, unless it is gone.
-    pub fn find(&mut self, id: ConnectionId) -> Option<&mut Connection> {
+    pub fn find(&mut self, id: ConnectionId) -> Option<&mut TcpConnection> {
         self.all.get_mut(&id)
     }
 
     /// Forgets a connection.
-    pub fn forget(&mut self, id: ConnectionId) -> Option<Connection> {
+    pub fn forget(&mut self, id: ConnectionId) -> Option<TcpConnection> {
         self.all.remove(&id)
     }
 
-    /// Both sides of every connection that ends at `who` and is held by a process there.
-    pub fn held_by(&mut self, who: Who) -> Vec<(ConnectionId, SideOf)> {
+    /// Both sides of every connection that ends at `host_id` and is held by a process there.
+    pub fn held_by(&mut self, host_id: HostId) -> Vec<(ConnectionId, SideOf)> {
         let mut held = Vec::new();
         for (id, connection) in &mut self.all {
             for side in [SideOf::Dialer, SideOf::Acceptor] {
                 let this = connection.side(side);
-                if this.who == who && this.holder == Holder::Process {
+                if this.host_id == host_id && this.holder == Holder::Process {
                     held.push((*id, side));
                 }
             }

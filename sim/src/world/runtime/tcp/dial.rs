@@ -3,7 +3,7 @@
 use super::Stream;
 use super::connection::{ConnectionId, SideOf};
 use super::listener::BACKLOG;
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::fault::Traffic;
 use crate::record::trace::Entry;
 use crate::world::runtime::kernel_wait::KernelWait;
@@ -22,7 +22,7 @@ const LAST_WAIT: Duration = Duration::from_secs(64);
 const NEIGHBOUR_WAIT: Duration = Duration::from_secs(3);
 
 /// What a SYN met.
-enum Met {
+enum SynResult {
     Connection(ConnectionId),
     Refusal,
     Silence,
@@ -34,7 +34,7 @@ pub async fn connect(addr: SocketAddr) -> io::Result<Stream> {
     let me = world::me();
     world::with(|w| w.host(me).take_descriptor())?;
     let port = u64::from(addr.port());
-    let known = Who::behind(addr.ip(), me).filter(|to| world::with(|w| w.hosts.contains_key(to)));
+    let known = HostId::behind(addr.ip(), me).filter(|to| world::with(|w| w.hosts.contains_key(to)));
     let Some(to) = known else {
         KernelWait::after(NEIGHBOUR_WAIT).await;
         return Err(io::ErrorKind::HostUnreachable.into());
@@ -44,8 +44,8 @@ pub async fn connect(addr: SocketAddr) -> io::Result<Stream> {
     let mut wait = FIRST_WAIT;
     loop {
         world::record(Entry::plain("tcp.syn", u64::from(to.0), port));
-        let there = world::with(|w| w.reaches(me, to).then(|| w.weather_now().segment_latency(me, to)));
-        let mut met = Met::Silence;
+        let there = world::with(|w| w.reaches(me, to).then(|| w.network_now().segment_latency(me, to)));
+        let mut met = SynResult::Silence;
         let mut spent = Duration::ZERO;
         if let Some(latency) = there {
             spent = Duration::from_nanos(latency);
@@ -53,13 +53,13 @@ pub async fn connect(addr: SocketAddr) -> io::Result<Stream> {
             met = world::with(|w| knock(w, (me, from), (to, addr)));
         }
         match met {
-            Met::Connection(id) => return established(id, me, to).await,
-            Met::Refusal => {
+            SynResult::Connection(id) => return established(id, me, to).await,
+            SynResult::Refusal => {
                 answer_time(to, me).await;
                 world::record(Entry::plain("tcp.refused", u64::from(to.0), port));
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
-            Met::Silence => KernelWait::after(wait.saturating_sub(spent)).await,
+            SynResult::Silence => KernelWait::after(wait.saturating_sub(spent)).await,
         }
         if wait == LAST_WAIT {
             world::record(Entry::plain("tcp.syn-timeout", u64::from(to.0), port));
@@ -70,16 +70,16 @@ pub async fn connect(addr: SocketAddr) -> io::Result<Stream> {
 }
 
 /// A SYN is at its host. The handshake counts as done when the answer can get back.
-fn knock(w: &mut World, dialer: (Who, SocketAddr), acceptor: (Who, SocketAddr)) -> Met {
+fn knock(w: &mut World, dialer: (HostId, SocketAddr), acceptor: (HostId, SocketAddr)) -> SynResult {
     let (to, addr) = acceptor;
-    let is_blocked = [Traffic::Syn, Traffic::Port(addr.port())].iter().any(|traffic| w.weather.blocks(dialer.0, to, *traffic));
+    let is_blocked = [Traffic::Syn, Traffic::Port(addr.port())].iter().any(|traffic| w.network.blocks(dialer.0, to, *traffic));
     if w.host(to).power == Power::Off || is_blocked || !w.reaches(to, dialer.0) {
-        return Met::Silence;
+        return SynResult::Silence;
     }
     let listening = w.host(to).listeners.iter_mut().find(|(bound, _)| crate::world::takes(**bound, addr));
-    let Some((bound, listening)) = listening else { return Met::Refusal };
+    let Some((bound, listening)) = listening else { return SynResult::Refusal };
     if listening.backlog.len() >= BACKLOG {
-        return Met::Silence;
+        return SynResult::Silence;
     }
     let bound = *bound;
     let id = w.connections.open(dialer, acceptor);
@@ -88,18 +88,18 @@ fn knock(w: &mut World, dialer: (Who, SocketAddr), acceptor: (Who, SocketAddr)) 
         let waiting = listening.waiting.take();
         w.wake_any(waiting);
     }
-    Met::Connection(id)
+    SynResult::Connection(id)
 }
 
 /// The dialer's side exists from here on: a dropped dial closes it.
-async fn established(id: ConnectionId, me: Who, to: Who) -> io::Result<Stream> {
+async fn established(id: ConnectionId, me: HostId, to: HostId) -> io::Result<Stream> {
     let stream = world::with(|w| Stream::new(w, id, SideOf::Dialer)).ok_or(io::ErrorKind::ConnectionReset)?;
     answer_time(to, me).await;
     world::record(Entry::plain("tcp.connected", id, u64::from(to.0)));
     Ok(stream)
 }
 
-async fn answer_time(from: Who, to: Who) {
-    let latency = world::with(|w| w.weather_now().latency(from, to));
+async fn answer_time(from: HostId, to: HostId) {
+    let latency = world::with(|w| w.network_now().latency(from, to));
     KernelWait::after(Duration::from_nanos(latency)).await;
 }

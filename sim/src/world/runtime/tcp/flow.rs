@@ -1,7 +1,7 @@
 //! How content gets from one side to the other, and what stops it.
 
-use super::connection::{Connection, ConnectionId, Holder, Segment, SideOf};
-use crate::record::Who;
+use super::connection::{ConnectionId, Holder, Segment, SideOf, TcpConnection};
+use crate::record::HostId;
 use crate::record::fault::Traffic;
 use crate::record::trace::Entry;
 use crate::world::{Event, FIRST_RETRANSMISSION, Host, Power, World};
@@ -27,24 +27,24 @@ pub(super) fn send(w: &mut World, id: ConnectionId, from: SideOf, segment: Segme
 }
 
 /// Whether a segment of this connection gets from one of its hosts to the other now.
-fn gets_through(w: &mut World, id: ConnectionId, from: Who, to: Who) -> bool {
+fn gets_through(w: &mut World, id: ConnectionId, from: HostId, to: HostId) -> bool {
     let port = w.connections.find(id).map_or(0, |connection| connection.side(SideOf::Acceptor).addr.port());
-    w.reaches(from, to) && !w.weather.blocks(from, to, Traffic::Port(port))
+    w.reaches(from, to) && !w.network.blocks(from, to, Traffic::Port(port))
 }
 
 fn fly(w: &mut World, id: ConnectionId, from: SideOf, segment: Segment) {
     let now = w.now();
     let Some((me, peer)) = w.connections.find(id).map(|c| c.way(from)) else { return };
-    let now = w.weather.departure(now, me, peer, entry(id, &segment).len);
-    let latency = w.weather_now().segment_latency(me, peer);
+    let now = w.network.departure(now, me, peer, entry(id, &segment).len);
+    let latency = w.network_now().segment_latency(me, peer);
     let Some(connection) = w.connections.find(id) else { return };
     let side = connection.side(from);
     side.latest_arrival = (now + latency).max(side.latest_arrival + 1);
     let (at, port) = (side.latest_arrival, connection.side(SideOf::Acceptor).addr.port());
     if let Segment::Content(bytes, _) = &segment {
         crate::world::timeline::message(w, (me, peer), port, bytes.len(), Some(at));
-        if w.weather.link(me, peer).is_some() {
-            w.schedule(at + w.weather.distance(peer, me), Event::Acknowledgement { id, side: from, bytes: bytes.len() });
+        if w.network.link(me, peer).is_some() {
+            w.schedule(at + w.network.distance(peer, me), Event::Acknowledgement { id, side: from, bytes: bytes.len() });
         }
     }
     w.schedule(at, Event::Segment { id, side: from.other(), segment });
@@ -54,7 +54,7 @@ fn fly(w: &mut World, id: ConnectionId, from: SideOf, segment: Segment) {
 pub(crate) fn widen(w: &mut World, id: ConnectionId, side: SideOf, bytes: usize) {
     let now = w.now();
     let Some((me, peer)) = w.connections.find(id).map(|c| c.way(side)) else { return };
-    let (Some(link), Some(connection)) = (w.weather.link(me, peer), w.connections.find(id)) else { return };
+    let (Some(link), Some(connection)) = (w.network.link(me, peer), w.connections.find(id)) else { return };
     let side = connection.side(side);
     side.congestion.acknowledged(now, &link, bytes);
     let writer = side.writer.take();
@@ -120,12 +120,12 @@ pub(super) fn acknowledge(w: &mut World, id: ConnectionId, reader: SideOf, bytes
 /// A segment arrives at `side`.
 pub(crate) fn arrive(w: &mut World, id: ConnectionId, side: SideOf, segment: Segment) {
     let Some(connection) = w.connections.find(id) else { return };
-    let who = connection.side(side).who;
-    if w.hosts.get(&who).is_none_or(|host| host.power == Power::Off) {
+    let host_id = connection.side(side).host_id;
+    if w.hosts.get(&host_id).is_none_or(|host| host.power == Power::Off) {
         stall(w, id, side.other(), segment);
         return;
     }
-    w.record(who, entry(id, &segment));
+    w.record(host_id, entry(id, &segment));
     let Some(connection) = w.connections.find(id) else { return };
     let this = connection.side(side);
     match (this.holder, &segment) {
@@ -183,10 +183,10 @@ pub(super) fn close(w: &mut World, id: ConnectionId, side: SideOf) {
     this.holder = Holder::Kernel;
     let (unread, finished, broken) = (!this.inbox.is_empty(), this.finished, this.broken.is_some());
     this.inbox = VecDeque::new();
-    let (who, reader, writer) = (this.who, this.reader.take(), this.writer.take());
+    let (host_id, reader, writer) = (this.host_id, this.reader.take(), this.writer.take());
     w.discard(reader);
     w.discard(writer);
-    w.record(who, Entry::plain("tcp.close", id, u64::from(unread)));
+    w.record(host_id, Entry::plain("tcp.close", id, u64::from(unread)));
     if unread {
         send(w, id, side, Segment::Reset);
     } else if !finished && !broken {
@@ -196,15 +196,15 @@ pub(super) fn close(w: &mut World, id: ConnectionId, side: SideOf) {
 }
 
 fn forget_if_abandoned(w: &mut World, id: ConnectionId) {
-    if w.connections.find(id).is_some_and(|c: &mut Connection| c.is_abandoned()) {
+    if w.connections.find(id).is_some_and(|c: &mut TcpConnection| c.is_abandoned()) {
         w.connections.forget(id);
     }
 }
 
-/// Resets the connections between `who` and others. Unless `both_ends` are told, the other learns of it when it sends.
-pub(crate) fn reset_all(w: &mut World, who: Who, both_ends: bool) {
-    for (id, side) in w.connections.held_by(who) {
-        if w.connections.find(id).is_some_and(|connection| connection.way(side) != (who, who)) {
+/// Resets the connections between `host_id` and others. Unless `both_ends` are told, the other learns of it when it sends.
+pub(crate) fn reset_all(w: &mut World, host_id: HostId, both_ends: bool) {
+    for (id, side) in w.connections.held_by(host_id) {
+        if w.connections.find(id).is_some_and(|connection| connection.way(side) != (host_id, host_id)) {
             take(w, id, side, Segment::Reset);
             if both_ends {
                 take(w, id, side.other(), Segment::Reset);
@@ -213,18 +213,18 @@ pub(crate) fn reset_all(w: &mut World, who: Who, both_ends: bool) {
     }
 }
 
-/// The process on `who` is gone; its kernel closes its sockets.
-pub(crate) fn kill_process(w: &mut World, who: Who) {
-    let _ = forget_sockets(w.host(who));
-    for (id, side) in w.connections.held_by(who) {
+/// The process on `host_id` is gone; its kernel closes its sockets.
+pub(crate) fn kill_process(w: &mut World, host_id: HostId) {
+    let _ = forget_sockets(w.host(host_id));
+    for (id, side) in w.connections.held_by(host_id) {
         close(w, id, side);
     }
 }
 
-/// `who` has lost power: its kernel has forgotten everything, and nobody hears of it.
-pub(crate) fn lose_power(w: &mut World, who: Who) {
-    let _ = forget_sockets(w.host(who));
-    for (id, side) in w.connections.held_by(who) {
+/// `host_id` has lost power: its kernel has forgotten everything, and nobody hears of it.
+pub(crate) fn lose_power(w: &mut World, host_id: HostId) {
+    let _ = forget_sockets(w.host(host_id));
+    for (id, side) in w.connections.held_by(host_id) {
         if let Some(connection) = w.connections.find(id) {
             let this = connection.side(side);
             this.holder = Holder::Nobody;

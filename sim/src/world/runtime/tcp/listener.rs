@@ -2,7 +2,7 @@
 
 use super::connection::{ConnectionId, SideOf};
 use super::{Stream, flow};
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::trace::Entry;
 use crate::world;
 use crate::world::runtime::udp::free_address;
@@ -28,7 +28,7 @@ pub struct Listening {
 /// A listening socket.
 #[derive(Debug)]
 pub struct Listener {
-    who: Who,
+    host_id: HostId,
     process: u64,
     addr: SocketAddr,
 }
@@ -36,14 +36,14 @@ pub struct Listener {
 impl Listener {
     /// Listens on the running task's host.
     pub fn bind(addr: SocketAddr) -> io::Result<Listener> {
-        let who = world::me();
+        let host_id = world::me();
         world::with(|w| {
-            let host = w.host(who);
+            let host = w.host(host_id);
             let process = host.process;
             let addr = free_address(host, addr, |host, addr| host.listeners.keys().any(|bound| crate::world::collide(*bound, addr)))?;
             host.listeners.insert(addr, Listening { process, backlog: VecDeque::new(), waiting: None });
-            w.record(who, Entry::plain("tcp.listen", u64::from(addr.port()), 0));
-            Ok(Listener { who, process, addr })
+            w.record(host_id, Entry::plain("tcp.listen", u64::from(addr.port()), 0));
+            Ok(Listener { host_id, process, addr })
         })
     }
 }
@@ -58,8 +58,8 @@ impl TcpListener for Listener {
     async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
         std::future::poll_fn(|cx| {
             world::with(|w| {
-                w.host(self.who).take_descriptor()?;
-                let Some(listening) = w.host(self.who).listeners.get_mut(&self.addr) else {
+                w.host(self.host_id).take_descriptor()?;
+                let Some(listening) = w.host(self.host_id).listeners.get_mut(&self.addr) else {
                     return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
                 };
                 let Some(id) = listening.backlog.pop_front() else {
@@ -68,7 +68,7 @@ impl TcpListener for Listener {
                     return Poll::Pending;
                 };
                 let stream = Stream::new(w, id, SideOf::Acceptor).ok_or(io::ErrorKind::ConnectionAborted)?;
-                w.record(self.who, Entry::plain("tcp.accept", id, 0));
+                w.record(self.host_id, Entry::plain("tcp.accept", id, 0));
                 let peer = muster::runtime::TcpStream::peer_addr(&stream)?;
                 Poll::Ready(Ok((stream, peer)))
             })
@@ -80,7 +80,7 @@ impl TcpListener for Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         world::try_with(|w| {
-            let listeners = &mut w.host(self.who).listeners;
+            let listeners = &mut w.host(self.host_id).listeners;
             if listeners.get(&self.addr).is_some_and(|listening| listening.process == self.process) {
                 let Some(listening) = listeners.remove(&self.addr) else { return };
                 w.discard(listening.waiting);

@@ -2,7 +2,7 @@
 
 use super::connection::{ConnectionId, Segment, Side, SideOf, WINDOW};
 use super::flow;
-use crate::record::Who;
+use crate::record::HostId;
 use crate::record::trace::{Entry, digest};
 use crate::world::{self, World};
 use bytes::{Buf, Bytes};
@@ -23,8 +23,8 @@ const LINK_SEGMENT: usize = 8 * 1024;
 pub struct Stream {
     id: ConnectionId,
     side: SideOf,
-    who: Who,
-    peer_host: Who,
+    host_id: HostId,
+    peer_host: HostId,
     local: SocketAddr,
     peer: SocketAddr,
     /// Whether the process has written anything.
@@ -43,9 +43,9 @@ impl Stream {
     /// The hold on `side` of connection `id`.
     pub(super) fn new(w: &mut World, id: ConnectionId, side: SideOf) -> Option<Stream> {
         let connection = w.connections.find(id)?;
-        let (who, local) = (connection.side(side).who, connection.side(side).addr);
+        let (host_id, local) = (connection.side(side).host_id, connection.side(side).addr);
         let peer = connection.side(side.other()).addr;
-        Some(Stream { id, side, who, peer_host: connection.side(side.other()).who, local, peer, spoke: false })
+        Some(Stream { id, side, host_id, peer_host: connection.side(side.other()).host_id, local, peer, spoke: false })
     }
 
     fn with_side<T>(&self, w: &mut World, f: impl FnOnce(&mut Side) -> T) -> io::Result<T> {
@@ -54,7 +54,7 @@ impl Stream {
     }
 
     fn read(&self, w: &mut World, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let most = w.weather_now().short_transfer(self.who, self.peer_host).unwrap_or(usize::MAX).min(buf.remaining());
+        let most = w.network_now().short_transfer(self.host_id, self.peer_host).unwrap_or(usize::MAX).min(buf.remaining());
         let taken = self.with_side(w, |side| {
             let mut taken = 0;
             while let Some(first) = side.inbox.front_mut().filter(|_| taken < most) {
@@ -76,7 +76,7 @@ impl Stream {
             Poll::Pending
         })?;
         taken.map_ok(|taken| {
-            w.record(self.who, Entry::plain("tcp.read", self.id, taken as u64));
+            w.record(self.host_id, Entry::plain("tcp.read", self.id, taken as u64));
             if taken > 0 {
                 flow::acknowledge(w, self.id, self.side, taken);
             }
@@ -84,9 +84,9 @@ impl Stream {
     }
 
     fn write(&self, w: &mut World, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let (now, link) = (w.now(), w.weather.link(self.who, self.peer_host));
+        let (now, link) = (w.now(), w.network.link(self.host_id, self.peer_host));
         let segment = if link.is_some() { LINK_SEGMENT } else { MAX_SEGMENT_BYTES };
-        let most = w.weather_now().short_transfer(self.who, self.peer_host).unwrap_or(segment).min(bytes.len());
+        let most = w.network_now().short_transfer(self.host_id, self.peer_host).unwrap_or(segment).min(bytes.len());
         let room = self.with_side(w, |side| {
             if let Some(kind) = side.broken {
                 return Poll::Ready(Err(kind.into()));
@@ -106,7 +106,7 @@ impl Stream {
         room.map_ok(|room| {
             let content = Bytes::copy_from_slice(&bytes[..room]);
             let digest = digest(&content);
-            w.record(self.who, Entry { kind: "tcp.write", numbers: [self.id, 0], len: room, digest });
+            w.record(self.host_id, Entry { kind: "tcp.write", numbers: [self.id, 0], len: room, digest });
             if room > 0 {
                 flow::send(w, self.id, self.side, Segment::Content(content, digest));
             }
@@ -115,10 +115,10 @@ impl Stream {
     }
 
     /// A cluster whose agents verify certificates says nothing in clear.
-    fn judge_first_words(&mut self, w: &mut World, bytes: &[u8]) {
+    fn check_first_words(&mut self, w: &mut World, bytes: &[u8]) {
         let between_agents = [self.local.port(), self.peer.port()].contains(&AGENTS_PORT);
         if w.in_tls && between_agents && !self.spoke && !begins_record(bytes) {
-            w.fail("G9-never-in-clear", format!("{} told {} something in clear", self.who, self.peer));
+            w.fail("G9-never-in-clear", format!("{} told {} something in clear", self.host_id, self.peer));
         }
         self.spoke = true;
     }
@@ -126,7 +126,7 @@ impl Stream {
     fn finish(&self, w: &mut World) -> io::Result<()> {
         let first = self.with_side(w, |side| !std::mem::replace(&mut side.finished, true) && side.broken.is_none())?;
         if first {
-            w.record(self.who, Entry::plain("tcp.finish", self.id, 0));
+            w.record(self.host_id, Entry::plain("tcp.finish", self.id, 0));
             flow::send(w, self.id, self.side, Segment::End);
         }
         Ok(())
@@ -142,7 +142,7 @@ impl AsyncRead for Stream {
 impl AsyncWrite for Stream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         world::with(|w| {
-            self.judge_first_words(w, bytes);
+            self.check_first_words(w, bytes);
             self.write(w, cx, bytes)
         })
     }
