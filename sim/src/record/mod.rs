@@ -3,6 +3,7 @@
 pub mod fault;
 mod host_id;
 pub mod observation;
+mod outcome;
 pub mod prng;
 pub mod syntax;
 pub mod trace;
@@ -10,4 +11,5 @@ mod violation;
 
 pub use host_id::{HostId, SUPERVISOR};
 pub use observation::{Record, Records};
+pub use outcome::Outcome;
 pub use violation::Violation;

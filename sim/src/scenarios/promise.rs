@@ -95,17 +95,17 @@ pub(super) async fn settled_leader<A: Agent>(cluster: &Cluster<A>, plan: &Plan, 
 async fn simulate<A: Agent>(
     cluster: &Cluster<A>,
     recorder: &HistoryRecorder,
-    (round, fate): (u32, Promiser),
+    (round, outcome): (u32, Promiser),
     leader: HostId,
     [promiser, rival]: [HostId; 2],
 ) {
     cut(leader, &[rival]);
     KernelWait::after(DEAF).await;
     cut(leader, &[promiser]);
-    if fate == Promiser::RestartsFaster {
+    if outcome == Promiser::RestartsFaster {
         configure(promiser, "performance", serde_json::json!({"raft_multiplier": 1}));
     }
-    if fate != Promiser::Stays {
+    if outcome != Promiser::Stays {
         cluster.nodes.crash(promiser, Crash::Process);
         cluster.nodes.restart(promiser);
     }

@@ -3,8 +3,9 @@
 use super::connection::{Connection, NoReply, Reply};
 use super::generate::PREFIX;
 use super::recording::HistoryRecorder;
-use super::response::{Said, of_keys, of_list, of_read, of_write};
-use crate::checker::{Action, Found, Headers, Mode, Nanos, Operation, Outcome};
+use super::response::{of_keys, of_list, of_read, of_write};
+use crate::checker::{Action, Found, Headers, Mode, Nanos, Operation, Outcome as Completion};
+use crate::record::Outcome;
 use crate::record::observation::{Listed, Malformed, Watched};
 use crate::world::now;
 use bytes::Bytes;
@@ -48,33 +49,33 @@ impl KvClient {
         went
     }
 
-    fn wrote(&self, reply: Result<Reply, NoReply>) -> (Outcome, RequestResult) {
+    fn wrote(&self, reply: Result<Reply, NoReply>) -> (Completion, RequestResult) {
         let reply = match reply {
             Ok(reply) => reply,
-            Err(NoReply::NotSent) => return (Outcome::Failed, RequestResult::Failed),
-            Err(NoReply::Unknown) => return (Outcome::Unknown, RequestResult::Failed),
+            Err(NoReply::NotSent) => return (Completion::Failed, RequestResult::Failed),
+            Err(NoReply::Unknown) => return (Completion::Unknown, RequestResult::Failed),
         };
         match of_write(&reply) {
-            Said::Yes(took) => (Outcome::Wrote { at: now(), took }, RequestResult::Answered(None, Headers::default())),
-            Said::Never => (Outcome::Failed, RequestResult::Failed),
-            Said::Refused => (Outcome::Unknown, RequestResult::Failed),
-            Said::Garbled(message) => {
+            Ok(Outcome::Ok(took)) => (Completion::Wrote { at: now(), took }, RequestResult::Answered(None, Headers::default())),
+            Ok(Outcome::Failed) => (Completion::Failed, RequestResult::Failed),
+            Ok(Outcome::Unknown) => (Completion::Unknown, RequestResult::Failed),
+            Err(message) => {
                 self.garbled(message);
-                (Outcome::Unknown, RequestResult::Failed)
+                (Completion::Unknown, RequestResult::Failed)
             }
         }
     }
 
-    fn read(&self, key: &str, reply: Result<Reply, NoReply>) -> (Outcome, RequestResult) {
-        let Ok(reply) = reply else { return (Outcome::Unknown, RequestResult::Failed) };
+    fn read(&self, key: &str, reply: Result<Reply, NoReply>) -> (Completion, RequestResult) {
+        let Ok(reply) = reply else { return (Completion::Unknown, RequestResult::Failed) };
         match of_read(&reply, key) {
-            Said::Yes((found, headers)) => {
-                (Outcome::Read { at: now(), found: found.clone(), headers }, RequestResult::Answered(found, headers))
+            Ok(Outcome::Ok((found, headers))) => {
+                (Completion::Read { at: now(), found: found.clone(), headers }, RequestResult::Answered(found, headers))
             }
-            Said::Never | Said::Refused => (Outcome::Unknown, RequestResult::Failed),
-            Said::Garbled(message) => {
+            Ok(Outcome::Failed | Outcome::Unknown) => (Completion::Unknown, RequestResult::Failed),
+            Err(message) => {
                 self.garbled(message);
-                (Outcome::Unknown, RequestResult::Failed)
+                (Completion::Unknown, RequestResult::Failed)
             }
         }
     }
@@ -87,12 +88,12 @@ impl KvClient {
         };
         let invoked = now();
         let Ok(reply) = self.connection.ask(Method::GET, &path, Bytes::new(), self.timeout).await else { return RequestResult::Failed };
-        let said = match what {
+        let parsed = match what {
             Listing::Entries => of_list(&reply),
             Listing::Keys => of_keys(&reply),
         };
-        match said {
-            Said::Yes((keys, headers)) => {
+        match parsed {
+            Ok(Outcome::Ok((keys, headers))) => {
                 let returned = now();
                 if what == Listing::Entries {
                     self.list_as_reads(known, &keys, invoked, returned);
@@ -100,8 +101,8 @@ impl KvClient {
                 self.recorder.listed(Listed { prefix: PREFIX.into(), invoked, returned, keys, headers });
                 RequestResult::Answered(None, headers)
             }
-            Said::Never | Said::Refused => RequestResult::Failed,
-            Said::Garbled(message) => {
+            Ok(Outcome::Failed | Outcome::Unknown) => RequestResult::Failed,
+            Err(message) => {
                 self.garbled(message);
                 RequestResult::Failed
             }
@@ -112,7 +113,7 @@ impl KvClient {
         for key in known {
             let found = keys.iter().find(|(name, _)| name == key).and_then(|(_, found)| found.clone());
             // The index of the list is not that of the key, so it is left out.
-            let outcome = Outcome::Read { at, found, headers: Headers::default() };
+            let outcome = Completion::Read { at, found, headers: Headers::default() };
             let (asked, action) = (self.connection.to().to_string().into(), Action::Get { mode: Mode::Default });
             self.recorder.operation(Operation { client: self.client, asked, key: key.clone(), action, invoked, outcome });
         }
@@ -125,14 +126,14 @@ impl KvClient {
         let timeout = self.timeout + wait + wait / 16;
         let Ok(reply) = self.connection.ask(Method::GET, &path, Bytes::new(), timeout).await else { return RequestResult::Failed };
         match of_read(&reply, key) {
-            Said::Yes((found, headers)) => {
+            Ok(Outcome::Ok((found, headers))) => {
                 let (asked, wait) = (self.connection.to(), wait.as_millis() as u64 * 1_000_000);
                 let (key, found, returned) = (key.clone(), found.clone(), now());
                 self.recorder.watched(Watched { asked, key, after, wait, invoked, returned, found: found.clone(), headers });
                 RequestResult::Answered(found, headers)
             }
-            Said::Never | Said::Refused => RequestResult::Failed,
-            Said::Garbled(message) => {
+            Ok(Outcome::Failed | Outcome::Unknown) => RequestResult::Failed,
+            Err(message) => {
                 self.garbled(message);
                 RequestResult::Failed
             }

@@ -2,23 +2,14 @@
 
 use super::connection::Reply;
 use crate::checker::{Found, Headers};
+use crate::record::Outcome;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 use std::sync::Arc;
 
-/// What came of a request.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Said<T> {
-    /// What the server answered.
-    Yes(T),
-    /// Not now; whether a write happened is not known.
-    Refused,
-    /// Never: the request itself was refused, so nothing happened.
-    Never,
-    /// Something that is not Consul's shape.
-    Garbled(String),
-}
+/// The error describes a response that does not have Consul's shape.
+type Parsed<T> = Result<Outcome<T>, String>;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
@@ -34,18 +25,18 @@ struct RowJson {
 }
 
 /// The answer to a write.
-pub fn of_write(reply: &Reply) -> Said<bool> {
+pub fn of_write(reply: &Reply) -> Parsed<bool> {
     match (reply.status, reply.body.trim_ascii()) {
-        (200, b"true") => Said::Yes(true),
-        (200, b"false") => Said::Yes(false),
-        (400..500, _) => Said::Never,
-        (500.., _) => Said::Refused,
-        (status, body) => Said::Garbled(format!("a write was answered {status} {}", body.escape_ascii())),
+        (200, b"true") => Ok(Outcome::Ok(true)),
+        (200, b"false") => Ok(Outcome::Ok(false)),
+        (400..500, _) => Ok(Outcome::Failed),
+        (500.., _) => Ok(Outcome::Unknown),
+        (status, body) => Err(format!("a write was answered {status} {}", body.escape_ascii())),
     }
 }
 
 /// The answer to a read of one key.
-pub fn of_read(reply: &Reply, key: &str) -> Said<(Option<Found>, Headers)> {
+pub fn of_read(reply: &Reply, key: &str) -> Parsed<(Option<Found>, Headers)> {
     of_rows(reply, |rows| match <[(Arc<str>, Found); 1]>::try_from(rows) {
         Ok([(name, found)]) if *name == *key => Ok(Some(found)),
         Ok([(name, _)]) => Err(format!("a read of {key} was answered with {name}")),
@@ -54,30 +45,30 @@ pub fn of_read(reply: &Reply, key: &str) -> Said<(Option<Found>, Headers)> {
 }
 
 /// The answer to a read of a prefix.
-pub fn of_list(reply: &Reply) -> Said<(Keys, Headers)> {
-    let said = of_rows(reply, |rows| Ok(Some(rows.into_iter().map(|(key, found)| (key, Some(found))).collect())));
-    match said {
-        Said::Yes((rows, headers)) => Said::Yes((rows.unwrap_or_default(), headers)),
-        Said::Refused => Said::Refused,
-        Said::Never => Said::Never,
-        Said::Garbled(message) => Said::Garbled(message),
+pub fn of_list(reply: &Reply) -> Parsed<(Keys, Headers)> {
+    let parsed = of_rows(reply, |rows| Ok(Some(rows.into_iter().map(|(key, found)| (key, Some(found))).collect())));
+    match parsed {
+        Ok(Outcome::Ok((rows, headers))) => Ok(Outcome::Ok((rows.unwrap_or_default(), headers))),
+        Ok(Outcome::Unknown) => Ok(Outcome::Unknown),
+        Ok(Outcome::Failed) => Ok(Outcome::Failed),
+        Err(message) => Err(message),
     }
 }
 
 /// The answer to `?keys`.
-pub fn of_keys(reply: &Reply) -> Said<(Keys, Headers)> {
+pub fn of_keys(reply: &Reply) -> Parsed<(Keys, Headers)> {
     let keys = match reply.status {
         200 => match serde_json::from_slice::<Vec<Arc<str>>>(&reply.body) {
             Ok(keys) => keys,
-            Err(e) => return Said::Garbled(format!("?keys was answered with no list of keys: {e}")),
+            Err(e) => return Err(format!("?keys was answered with no list of keys: {e}")),
         },
         404 => Vec::new(),
-        400..500 => return Said::Never,
-        _ => return Said::Refused,
+        400..500 => return Ok(Outcome::Failed),
+        _ => return Ok(Outcome::Unknown),
     };
     match headers(reply) {
-        Ok(headers) => Said::Yes((keys.into_iter().map(|key| (key, None)).collect(), headers)),
-        Err(message) => Said::Garbled(message),
+        Ok(headers) => Ok(Outcome::Ok((keys.into_iter().map(|key| (key, None)).collect(), headers))),
+        Err(message) => Err(message),
     }
 }
 
@@ -86,17 +77,17 @@ pub type Keys = Vec<(Arc<str>, Option<Found>)>;
 
 type KvRows = Vec<(Arc<str>, Found)>;
 
-fn of_rows<T>(reply: &Reply, check: impl FnOnce(KvRows) -> Result<Option<T>, String>) -> Said<(Option<T>, Headers)> {
+fn of_rows<T>(reply: &Reply, check: impl FnOnce(KvRows) -> Result<Option<T>, String>) -> Parsed<(Option<T>, Headers)> {
     let shown = match reply.status {
         200 => rows(reply).and_then(check),
         404 if reply.body.is_empty() => Ok(None),
         404 => Err(format!("a 404 has a body: {}", reply.body.escape_ascii())),
-        400..500 => return Said::Never,
-        _ => return Said::Refused,
+        400..500 => return Ok(Outcome::Failed),
+        _ => return Ok(Outcome::Unknown),
     };
     match shown.and_then(|shown| Ok((shown, headers(reply)?))) {
-        Ok(said) => Said::Yes(said),
-        Err(message) => Said::Garbled(message),
+        Ok(parsed) => Ok(Outcome::Ok(parsed)),
+        Err(message) => Err(message),
     }
 }
 

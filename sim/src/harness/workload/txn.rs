@@ -2,6 +2,7 @@
 
 use super::connection::{Connection, NoReply, Reply};
 use crate::checker::Found;
+use crate::record::Outcome;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::Method;
@@ -9,20 +10,9 @@ use muster::model::Index;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// What came of a transaction.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Came {
-    /// All of it was done; what it showed, key by key, `None` where there is no such key.
-    Done(Vec<(String, Option<Found>)>),
-    /// Nothing was done: a condition did not hold.
-    Refused,
-    /// It never left.
-    NotSent,
-    /// The answer was lost, so it may have been done.
-    Unknown,
-    /// An answer that makes no sense.
-    Garbled(String),
-}
+/// The keys that a transaction read, with `None` for an absent one. `Ok(None)` is a rollback because a condition
+/// failed. The error describes a malformed response.
+pub type TxnResponse = Result<Outcome<Option<Vec<(String, Option<Found>)>>>, String>;
 
 fn kv(verb: &str, key: &str) -> Value {
     json!({"KV": {"Verb": verb, "Key": key}})
@@ -67,30 +57,30 @@ pub fn check(key: &str, index: Index) -> Value {
 }
 
 /// Sends one and reads its answer.
-pub async fn ask(connection: &mut Connection, operations: Vec<Value>, timeout: Duration) -> Came {
+pub async fn ask(connection: &mut Connection, operations: Vec<Value>, timeout: Duration) -> TxnResponse {
     let body = Value::Array(operations).to_string();
     match connection.ask(Method::PUT, "/v1/txn", body.into(), timeout).await {
         Ok(reply) => read(&reply),
-        Err(NoReply::NotSent) => Came::NotSent,
-        Err(NoReply::Unknown) => Came::Unknown,
+        Err(NoReply::NotSent) => Ok(Outcome::Failed),
+        Err(NoReply::Unknown) => Ok(Outcome::Unknown),
     }
 }
 
-fn read(reply: &Reply) -> Came {
-    let garbled = || Came::Garbled(format!("a transaction was answered {} {}", reply.status, reply.body.escape_ascii()));
+fn read(reply: &Reply) -> TxnResponse {
+    let garbled = || Err(format!("a transaction was answered {} {}", reply.status, reply.body.escape_ascii()));
     match reply.status {
         200 => {}
-        409 => return Came::Refused,
-        500 => return Came::Unknown,
+        409 => return Ok(Outcome::Ok(None)),
+        500 => return Ok(Outcome::Unknown),
         _ => return garbled(),
     }
     let parsed: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
     let rows = parsed["Results"].as_array().map(|rows| rows.iter().map(|row| shown(&row["KV"])).collect::<Option<Vec<_>>>());
     match rows {
-        Some(Some(rows)) => Came::Done(rows),
+        Some(Some(rows)) => Ok(Outcome::Ok(Some(rows))),
         Some(None) => garbled(),
         // One that only wrote or asked shows nothing.
-        None if parsed["Results"].is_null() && parsed["Errors"].is_null() => Came::Done(Vec::new()),
+        None if parsed["Results"].is_null() && parsed["Errors"].is_null() => Ok(Outcome::Ok(Some(Vec::new()))),
         None => garbled(),
     }
 }

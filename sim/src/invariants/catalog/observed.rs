@@ -3,9 +3,9 @@
 
 use crate::checker::Nanos;
 use crate::plan::catalog::{EndpointBehavior, Probe, Staleness, Subject};
-use crate::record::HostId;
 use crate::record::fault::InjectedFault;
 use crate::record::observation::{Applied, Boot, Malformed};
+use crate::record::{HostId, Outcome};
 use muster::model::{CheckStatus, Index, NodeId};
 use muster::state::CatalogCommand;
 use std::collections::BTreeSet;
@@ -95,18 +95,7 @@ pub struct Heartbeat {
     /// What it said.
     pub status: CheckStatus,
     /// What came of it.
-    pub outcome: Told,
-}
-
-/// What came of a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Told {
-    /// It was done.
-    Done,
-    /// It was refused, so nothing happened.
-    Refused,
-    /// The answer was lost, so the write may have been done.
-    Unknown,
+    pub outcome: Outcome,
 }
 
 /// What is asked of an agent about an instance.

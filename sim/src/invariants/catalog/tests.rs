@@ -1,12 +1,12 @@
 use super::check;
 use super::observed::{
     BehaviorChange, CatalogObservations, CatalogWrite, CheckTransition, Heartbeat, Instance, InstanceOp, InstanceRequest, ObservedLookup,
-    ObservedRead, Told, Union, Wipe,
+    ObservedRead, Union, Wipe,
 };
 use crate::plan::catalog::{EndpointBehavior, InstanceFilter, Probe, Staleness, Subject};
-use crate::record::HostId;
 use crate::record::fault::{Fault, FaultTarget, InjectedFault};
 use crate::record::observation::Boot;
+use crate::record::{HostId, Outcome};
 use muster::model::{CheckStatus, NodeId, NodeName, ServiceSpec};
 use muster::state::checks::CheckSpec;
 use muster::state::nodes::NodeSpec;
@@ -68,7 +68,7 @@ fn ttl() -> CatalogObservations {
         invoked: second * SECOND,
         over: second * SECOND + MS,
         status: CheckStatus::Passing,
-        outcome: Told::Done,
+        outcome: Outcome::Ok(()),
     };
     let inside = |at, status| CheckTransition { at, agent: AGENT, process: 0, check: "service:web-0".into(), status: Some(status) };
     let expired = 104 * SECOND + 2 * MS;

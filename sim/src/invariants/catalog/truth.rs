@@ -1,8 +1,9 @@
 //! How an instance really was: what its endpoint answered, what it said of itself, and what was ordered.
 
-use super::observed::{CatalogObservations, Heartbeat, Instance, InstanceOp, InstanceRequest, Told};
+use super::observed::{CatalogObservations, Heartbeat, Instance, InstanceOp, InstanceRequest};
 use crate::checker::Nanos;
 use crate::plan::catalog::{EndpointBehavior, Probe};
+use crate::record::Outcome;
 use muster::model::CheckStatus;
 
 /// Clocks of hosts may be a tenth fast or slow at most; checks run by them.
@@ -109,8 +110,8 @@ impl<'a> GroundTruth<'a> {
     /// begins anew.
     fn silent(&self) -> Vec<UnhealthySpan> {
         // One that nobody answered may still arrive until its sender gives up, and a moment later.
-        let late = |beat: &Heartbeat| beat.over + if beat.outcome == Told::Unknown { SPREAD } else { 0 };
-        let beats = self.heartbeats().filter(|beat| beat.outcome != Told::Refused).map(|beat| (beat.invoked, late(beat)));
+        let late = |beat: &Heartbeat| beat.over + if beat.outcome == Outcome::Unknown { SPREAD } else { 0 };
+        let beats = self.heartbeats().filter(|beat| beat.outcome != Outcome::Failed).map(|beat| (beat.invoked, late(beat)));
         let registered = self.orders().filter(|order| matches!(order.action, InstanceOp::Register(_)));
         let registered = registered.map(|order| (order.invoked, order.done.unwrap_or(self.seen.end)));
         let mut news: Vec<(Nanos, Nanos)> = beats.chain(registered).collect();
@@ -160,7 +161,7 @@ impl<'a> GroundTruth<'a> {
         if let Some(beat) = said {
             return Some(format!("it said {}", beat.status));
         }
-        let heard = self.heartbeats().filter(|beat| beat.status == CheckStatus::Passing && beat.outcome == Told::Done);
+        let heard = self.heartbeats().filter(|beat| beat.status == CheckStatus::Passing && beat.outcome == Outcome::Ok(()));
         let mut heard: Vec<&Heartbeat> = heard.collect();
         heard.sort_by_key(|beat| beat.invoked);
         let gap = |n: usize, beat: &Heartbeat| {

@@ -1,12 +1,12 @@
 //! C5: a TTL never expires early, nor later than one turn of its agent's driver: it turns critical its TTL after the
 //! last news, on the agent's own clock.
 
-use super::observed::{CatalogObservations, CheckTransition, Heartbeat, InstanceOp, InstanceRequest, Told};
+use super::observed::{CatalogObservations, CheckTransition, Heartbeat, InstanceOp, InstanceRequest};
 use super::truth::{GroundTruth, at_least, at_most};
 use crate::checker::Nanos;
 use crate::plan::catalog::Probe;
-use crate::record::Violation;
 use crate::record::fault::{Fault, InjectedFault};
+use crate::record::{Outcome, Violation};
 use muster::model::CheckStatus;
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ fn early(
     if !same_process || before.status != Some(CheckStatus::Passing) || after.status != Some(CheckStatus::Critical) {
         return None;
     }
-    let mut failed = truth.heartbeats().filter(|beat| beat.status == CheckStatus::Critical && beat.outcome != Told::Refused);
+    let mut failed = truth.heartbeats().filter(|beat| beat.status == CheckStatus::Critical && beat.outcome != Outcome::Failed);
     if failed.any(|beat| beat.invoked <= after.at && beat.over + TURN >= after.at) {
         return None;
     }
@@ -56,8 +56,9 @@ fn early(
     if truth.orders().any(|order| anew(order) && order.done.is_none_or(|done| done >= before.at)) {
         return None;
     }
-    let heard =
-        truth.heartbeats().filter(|beat| beat.outcome == Told::Done && beat.over <= after.at && beat.invoked >= before.at.min(after.at));
+    let heard = truth
+        .heartbeats()
+        .filter(|beat| beat.outcome == Outcome::Ok(()) && beat.over <= after.at && beat.invoked >= before.at.min(after.at));
     let last = heard.map(|beat| beat.invoked).chain((!resumed).then_some(before.at)).max()?;
     (after.at < last + at_least(ttl.as_nanos() as Nanos)).then(|| {
         let message = format!(
@@ -81,7 +82,7 @@ fn late(
     next: Nanos,
 ) -> Option<Violation> {
     let due = beat.over + at_most(ttl.as_nanos() as Nanos) + TURN;
-    if beat.outcome != Told::Done
+    if beat.outcome != Outcome::Ok(())
         || beat.status == CheckStatus::Critical
         || next <= due
         || due > seen.end

@@ -3,8 +3,8 @@
 use crate::checker::Nanos;
 use crate::invariants::FinalState;
 use crate::invariants::state_model::StateModel;
-use crate::record::HostId;
 use crate::record::observation::{Applied, Malformed};
+use crate::record::{HostId, Outcome};
 use muster::model::{Index, SessionId};
 use std::collections::BTreeMap;
 
@@ -173,17 +173,6 @@ pub struct Saved {
     pub model: StateModel,
 }
 
-/// What a program was told of a restore.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
-    /// It is in place.
-    Done,
-    /// The restore was refused, so nothing changed.
-    Refused,
-    /// Nothing: it may be, or become so.
-    Unknown,
-}
-
 /// An archive that was sent to be restored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
@@ -194,5 +183,5 @@ pub struct Restored {
     /// When it was answered, or given up.
     pub over: Nanos,
     /// What the answer was.
-    pub fate: Fate,
+    pub outcome: Outcome,
 }

@@ -1,11 +1,11 @@
 //! S2: what is put in place is what an archive held that somebody sent, whole, while he waited or after he gave up; and
 //! once for each.
 
-use super::observed::{Fate, Restored};
+use super::observed::Restored;
 use crate::checker::Nanos;
 use crate::invariants::state_model;
-use crate::record::Violation;
 use crate::record::observation::Applied;
+use crate::record::{Outcome, Violation};
 
 const ID: &str = "S2-restore";
 
@@ -15,15 +15,16 @@ pub(super) fn violations(restored: &[Restored], applied: &[Applied]) -> Vec<Viol
     let mut found = Vec::new();
     let mut unclaimed: Vec<&Restored> = restored.iter().collect();
     for (at, state) in placed {
-        let fits = |one: &&Restored| one.state == Some(state) && one.invoked <= at && (one.fate != Fate::Done || at <= one.over);
+        let fits = |one: &&Restored| one.state == Some(state) && one.invoked <= at && (one.outcome != Outcome::Ok(()) || at <= one.over);
         // Whoever was told that it is done has the first claim.
-        let claim = unclaimed.iter().position(|one| fits(one) && one.fate == Fate::Done).or_else(|| unclaimed.iter().position(fits));
+        let claim =
+            unclaimed.iter().position(|one| fits(one) && one.outcome == Outcome::Ok(())).or_else(|| unclaimed.iter().position(fits));
         match claim {
             Some(claim) => drop(unclaimed.remove(claim)),
             None => found.push(Violation { id: ID, message: "a state was put in place that nobody sent, or twice".to_owned(), at }),
         }
     }
-    for feed_event in unclaimed.iter().filter(|one| one.fate == Fate::Done) {
+    for feed_event in unclaimed.iter().filter(|one| one.outcome == Outcome::Ok(())) {
         found.push(Violation { id: ID, message: "an archive was said to be in place, and is not".to_owned(), at: feed_event.over });
     }
     found

@@ -1,13 +1,13 @@
 use super::check;
 use super::observed::{
-    ChangeObservations, Fate, FeedEvent, FollowedStream, Freshness, KeyRow, Reread, Restored, ResumeRequest, ResumeResult, Saved, TxnRead,
+    ChangeObservations, FeedEvent, FollowedStream, Freshness, KeyRow, Reread, Restored, ResumeRequest, ResumeResult, Saved, TxnRead,
 };
 use crate::checker::Nanos;
 use crate::invariants::FinalState;
 use crate::invariants::state_model::StateModel;
-use crate::record::HostId;
 use crate::record::observation::{Applied, Tables};
 use crate::record::trace::digest;
+use crate::record::{HostId, Outcome};
 use muster::model::{Index, Timestamp};
 use muster::state::txn::{TxnOp, TxnReply};
 use muster::state::{Command, Condition, KvCommand, Reply, RestoreCommand, Stamped, State};
@@ -242,7 +242,7 @@ fn restored(log: &mut Log) -> Restored {
     log.apply(Command::Restore(RestoreCommand::Piece { restore, offset: 0, bytes: bytes.into() }));
     let at = log.apply(Command::Restore(RestoreCommand::Commit { restore }));
     log.apply(Command::Kv(put("s/d", "4")));
-    Restored { state: Some(state), invoked: (at - 3) * SECOND, over: (at + 1) * SECOND, fate: Fate::Done }
+    Restored { state: Some(state), invoked: (at - 3) * SECOND, over: (at + 1) * SECOND, outcome: Outcome::Ok(()) }
 }
 
 #[test]
@@ -254,9 +254,9 @@ fn a_restore_that_somebody_sent_is_right_and_another_or_one_that_never_came_is_f
     };
     assert_eq!(checked(vec![restored.clone()], &log.applied), [""; 0]);
     assert_eq!(checked(vec![], &log.applied), ["S2-restore"]);
-    assert_eq!(checked(vec![Restored { state: Some(1), fate: Fate::Unknown, ..restored.clone() }], &log.applied), ["S2-restore"]);
+    assert_eq!(checked(vec![Restored { state: Some(1), outcome: Outcome::Unknown, ..restored.clone() }], &log.applied), ["S2-restore"]);
     assert_eq!(checked(vec![restored.clone()], &story().applied), ["S2-restore"]);
-    assert_eq!(checked(vec![Restored { fate: Fate::Unknown, ..restored }], &story().applied), [""; 0]);
+    assert_eq!(checked(vec![Restored { outcome: Outcome::Unknown, ..restored }], &story().applied), [""; 0]);
 }
 
 #[test]

@@ -1,11 +1,11 @@
 //! L13: a session that has ended stays so: it cannot be renewed, and its ID is not given again.
 
 use super::Replay;
-use super::observed::{LockObservations, Told};
-use crate::record::Violation;
+use super::observed::LockObservations;
+use crate::record::{Outcome, Violation};
 
 pub(super) fn violations(seen: &LockObservations, replay: &Replay) -> Option<Violation> {
-    let renewed = seen.renewals.iter().filter(|renewal| renewal.outcome == Told::Done).map(|it| (it.session, it.invoked, "renewed"));
+    let renewed = seen.renewals.iter().filter(|renewal| renewal.outcome == Outcome::Ok(())).map(|it| (it.session, it.invoked, "renewed"));
     let created = seen.sessions.iter().map(|created| (created.session, created.invoked, "created"));
     renewed.chain(created).find_map(|(session, at, how)| {
         let ended = replay.ended.iter().find(|ended| ended.session == session && ended.at < at)?;

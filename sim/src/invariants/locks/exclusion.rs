@@ -4,12 +4,12 @@
 //! A holder without a fence may overlap with the next one, since it may learn late that it lost the lock; a fenced
 //! write may not.
 
-use super::observed::{LockObservations, Told};
-use crate::record::Violation;
+use super::observed::LockObservations;
+use crate::record::{Outcome, Violation};
 
 pub(super) fn violations(seen: &LockObservations) -> Vec<Violation> {
     let mut found = Vec::new();
-    for write in seen.fenced.iter().filter(|write| write.outcome == Told::Done) {
+    for write in seen.fenced.iter().filter(|write| write.outcome == Outcome::Ok(())) {
         let rank = |token: &muster::model::LockToken| (token.create_index, token.lock_index);
         let later = |taken: &&super::observed::Taken| {
             taken.token.key == write.token.key && rank(&taken.token) > rank(&write.token) && taken.returned < write.invoked

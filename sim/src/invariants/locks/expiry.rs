@@ -2,11 +2,11 @@
 //! servers are left alone.
 
 use super::Replay;
-use super::observed::{Created, LockObservations, Told};
+use super::observed::{Created, LockObservations};
 use super::replay::{Cause, Ended};
 use crate::checker::Nanos;
 use crate::invariants::catalog::truth::{at_least, at_most};
-use crate::record::Violation;
+use crate::record::{Outcome, Violation};
 
 const SECOND: Nanos = 1_000_000_000;
 /// How much later than its deadline a session may expire: the promise, and a round of the log.
@@ -35,7 +35,7 @@ fn early(seen: &LockObservations, created: &Created, ended: &Ended) -> Option<Vi
     if ended.cause != Cause::Expired {
         return None;
     }
-    let renewed = |renewal: &&super::observed::Renewal| renewal.session == created.session && renewal.outcome == Told::Done;
+    let renewed = |renewal: &&super::observed::Renewal| renewal.session == created.session && renewal.outcome == Outcome::Ok(());
     let last = seen.renewals.iter().filter(renewed).map(|renewal| renewal.invoked).max().unwrap_or(created.invoked);
     let due = last + at_least(life(created));
     (ended.at < due).then(|| {

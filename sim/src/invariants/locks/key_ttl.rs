@@ -2,11 +2,11 @@
 //! second later if one leader had the time of it; and whoever has its time begin anew is told whether it was there.
 
 use super::expiry::undisturbed_from;
-use super::observed::{KeyRefresh, LockObservations, Told};
+use super::observed::{KeyRefresh, LockObservations};
 use super::replay::{Life, LifeEnd, Replay};
 use crate::checker::Nanos;
 use crate::invariants::catalog::truth::{at_least, at_most};
-use crate::record::Violation;
+use crate::record::{Outcome, Violation};
 
 const SECOND: Nanos = 1_000_000_000;
 /// How much later than its TTL a key may go: the promise, and a round of the log.
@@ -36,7 +36,7 @@ fn refreshes<'a>(seen: &'a LockObservations, life: &'a Life) -> impl Iterator<It
 /// It began when it was applied, and anew some time after each refresh was sent.
 fn early(life: &Life, written: &KeyRefresh, refreshed: &[&KeyRefresh]) -> Option<Violation> {
     let Some((at, LifeEnd::Expired)) = life.ended else { return None };
-    let acknowledged = refreshed.iter().filter(|sign| sign.outcome == Told::Done && sign.invoked < at).map(|sign| sign.invoked);
+    let acknowledged = refreshed.iter().filter(|sign| sign.outcome == Outcome::Ok(()) && sign.invoked < at).map(|sign| sign.invoked);
     let last = acknowledged.max().unwrap_or(0).max(life.at);
     let due = last + at_least(written.ttl.as_nanos() as Nanos);
     (at < due).then(|| {
@@ -62,14 +62,14 @@ fn late(seen: &LockObservations, life: &Life, written: &KeyRefresh, refreshed: &
 /// A key was there at some time between question and answer, or was not. What is applied may have been true since it
 /// was committed, a moment that nobody sees, so that the later end of a life is open by the answer alone.
 fn mistold(sign: &KeyRefresh, replay: &Replay) -> Option<Violation> {
-    if sign.value.is_some() || sign.outcome == Told::Unknown {
+    if sign.value.is_some() || sign.outcome == Outcome::Unknown {
         return None;
     }
     let span = |life: &Life| (life.at, life.ended.map_or(Nanos::MAX, |(at, _)| at));
     let lives: Vec<(Nanos, Nanos)> = replay.lives.iter().filter(|life| life.key == sign.key).map(span).collect();
     let was = lives.iter().any(|(from, to)| *from <= sign.over && *to >= sign.invoked);
     let was_all_the_time = lives.iter().any(|(from, to)| *from <= sign.invoked && *to > sign.over);
-    let possible = if sign.outcome == Told::Done { was } else { !was_all_the_time };
+    let possible = if sign.outcome == Outcome::Ok(()) { was } else { !was_all_the_time };
     (!possible).then(|| {
         let message = format!("{:?} was said to be there: {:?}, at {}; it was over {lives:?}", sign.key, sign.outcome, sign.invoked);
         Violation { id: "L7-key-refresh", message, at: sign.over }

@@ -2,6 +2,7 @@
 
 use crate::checker::Nanos;
 use crate::invariants::FinalState;
+use crate::record::Outcome;
 use crate::record::fault::InjectedFault;
 use crate::record::observation::{Applied, Malformed, RoleChange};
 use muster::model::{Index, Key, LockToken, SessionId};
@@ -59,18 +60,7 @@ pub struct Renewal {
     /// When it was answered, or given up.
     pub over: Nanos,
     /// What the answer was.
-    pub outcome: Told,
-}
-
-/// What a program was told.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Told {
-    /// It is done.
-    Done,
-    /// It was refused, since the session or the lock is gone.
-    Lost,
-    /// Nothing: it may have been done, or may be done later.
-    Unknown,
+    pub outcome: Outcome,
 }
 
 /// A lock that was taken.
@@ -92,7 +82,7 @@ pub struct Fenced {
     /// When it was sent.
     pub invoked: Nanos,
     /// What the answer was.
-    pub outcome: Told,
+    pub outcome: Outcome,
 }
 
 /// An answered question whether a token holds.
@@ -133,6 +123,6 @@ pub struct KeyRefresh {
     pub invoked: Nanos,
     /// When it was answered, or given up.
     pub over: Nanos,
-    /// What the answer was; [`Told::Lost`]: there is no such key, or it has no TTL.
-    pub outcome: Told,
+    /// What the answer was; [`Outcome::Failed`]: there is no such key, or it has no TTL.
+    pub outcome: Outcome,
 }

@@ -1,8 +1,8 @@
 use super::check;
-use super::observed::{Created, Fenced, KeyRefresh, LockObservations, Renewal, Taken, Told, Tuple, Verified};
+use super::observed::{Created, Fenced, KeyRefresh, LockObservations, Renewal, Taken, Tuple, Verified};
 use crate::checker::Nanos;
-use crate::record::HostId;
 use crate::record::observation::{Applied, RoleChange};
+use crate::record::{HostId, Outcome};
 use muster::model::{Index, Key, LockToken, NodeName, SessionId};
 use muster::state::sessions::{Behavior, SessionCommand, SessionSpec, SessionTtl};
 use muster::state::timers::{Expiry, Timer};
@@ -96,7 +96,7 @@ fn seen(applied: Vec<Applied>) -> LockObservations {
 fn a_story_that_keeps_every_promise_is_not_blamed() {
     let mut seen = seen(story());
     seen.taken = vec![Taken { token: token(1, 1), returned: 12 * SECOND + 1 }, Taken { token: token(2, 2), returned: 15 * SECOND + 1 }];
-    seen.fenced = vec![Fenced { token: token(1, 1), value: "v".to_owned(), invoked: 13 * SECOND, outcome: Told::Done }];
+    seen.fenced = vec![Fenced { token: token(1, 1), value: "v".to_owned(), invoked: 13 * SECOND, outcome: Outcome::Ok(()) }];
     seen.verified = vec![
         Verified { token: token(1, 1), invoked: 13 * SECOND, returned: 13 * SECOND + 1, holds: true },
         Verified { token: token(1, 1), invoked: 16 * SECOND, returned: 16 * SECOND + 1, holds: false },
@@ -125,7 +125,7 @@ fn a_lock_that_two_have_is_seen_in_the_log() {
 fn a_fenced_write_after_the_next_holder_was_told_is_seen_without_the_log() {
     let mut seen = seen(story());
     seen.taken = vec![Taken { token: token(2, 2), returned: 15 * SECOND }];
-    seen.fenced = vec![Fenced { token: token(1, 1), value: "v".to_owned(), invoked: 16 * SECOND, outcome: Told::Done }];
+    seen.fenced = vec![Fenced { token: token(1, 1), value: "v".to_owned(), invoked: 16 * SECOND, outcome: Outcome::Ok(()) }];
     assert_eq!(ids(&seen), ["L2-mutual-exclusion"]);
 }
 
@@ -151,9 +151,9 @@ fn a_session_that_expires_before_its_time_is_seen_and_a_renewal_moves_that() {
     seen.end = 18 * SECOND;
     seen.sessions = vec![created];
     assert_eq!(check(&seen), []);
-    seen.renewals = vec![Renewal { session: session(1), invoked: 12 * SECOND, over: 12 * SECOND, outcome: Told::Unknown }];
+    seen.renewals = vec![Renewal { session: session(1), invoked: 12 * SECOND, over: 12 * SECOND, outcome: Outcome::Unknown }];
     assert_eq!(check(&seen), [], "nobody knows of a renewal that was not answered");
-    seen.renewals[0].outcome = Told::Done;
+    seen.renewals[0].outcome = Outcome::Ok(());
     assert_eq!(ids(&seen), ["L4-never-early"]);
 }
 
@@ -162,7 +162,7 @@ fn a_session_that_nobody_renews_has_to_end() {
     let mut seen = seen(expiring(90));
     seen.applied.truncate(1);
     seen.sessions = vec![Created { session: session(1), ttl: TTL, invoked: 10 * SECOND }];
-    seen.renewals = vec![Renewal { session: session(1), invoked: 12 * SECOND, over: 13 * SECOND, outcome: Told::Done }];
+    seen.renewals = vec![Renewal { session: session(1), invoked: 12 * SECOND, over: 13 * SECOND, outcome: Outcome::Ok(()) }];
     seen.end = 22 * SECOND;
     assert_eq!(check(&seen), []);
     seen.end = 23 * SECOND;
@@ -182,7 +182,7 @@ fn half_of_a_transaction_is_seen() {
     }
 }
 
-fn brief(at: Nanos, value: Option<&str>, outcome: Told) -> KeyRefresh {
+fn brief(at: Nanos, value: Option<&str>, outcome: Outcome) -> KeyRefresh {
     let ttl = Duration::from_secs(4);
     KeyRefresh { key: key("b"), ttl, value: value.map(str::to_owned), invoked: at * SECOND, over: at * SECOND + SECOND / 2, outcome }
 }
@@ -198,19 +198,19 @@ fn lapsing(at: Index) -> Vec<Applied> {
 #[test]
 fn a_key_that_goes_before_its_time_is_seen_and_a_refresh_moves_that() {
     let checked = |at, signs: &[KeyRefresh]| {
-        let written = [brief(10, Some("v"), Told::Done)];
+        let written = [brief(10, Some("v"), Outcome::Ok(()))];
         ids(&LockObservations { signs: [&written, signs].concat(), applied: lapsing(at), end: at * SECOND, ..LockObservations::default() })
     };
     assert_eq!(checked(14, &[]), [""; 0]);
     assert_eq!(checked(13, &[]), ["L7-key-never-early"]);
-    assert_eq!(checked(14, &[brief(12, None, Told::Unknown)]), [""; 0], "nobody knows of a refresh that was not answered");
-    assert_eq!(checked(14, &[brief(12, None, Told::Done)]), ["L7-key-never-early"]);
-    assert_eq!(checked(16, &[brief(12, None, Told::Done)]), [""; 0]);
+    assert_eq!(checked(14, &[brief(12, None, Outcome::Unknown)]), [""; 0], "nobody knows of a refresh that was not answered");
+    assert_eq!(checked(14, &[brief(12, None, Outcome::Ok(()))]), ["L7-key-never-early"]);
+    assert_eq!(checked(16, &[brief(12, None, Outcome::Ok(()))]), [""; 0]);
 }
 
 #[test]
 fn a_key_that_stays_after_its_time_is_seen_unless_there_was_an_election() {
-    let signs = vec![brief(10, Some("v"), Told::Done), brief(12, None, Told::Done)];
+    let signs = vec![brief(10, Some("v"), Outcome::Ok(())), brief(12, None, Outcome::Ok(()))];
     let mut seen = LockObservations { signs, applied: lapsing(18), end: 18 * SECOND, ..LockObservations::default() };
     assert_eq!(check(&seen), []);
     seen.applied = lapsing(19);
@@ -226,27 +226,27 @@ fn a_key_that_stays_after_its_time_is_seen_unless_there_was_an_election() {
 fn whoever_has_a_keys_time_begin_anew_is_told_the_truth() {
     let checked =
         |sign| ids(&LockObservations { signs: vec![sign], applied: lapsing(14), end: 20 * SECOND, ..LockObservations::default() });
-    assert_eq!(checked(brief(9, None, Told::Done)), ["L7-key-refresh"]);
-    assert_eq!(checked(brief(11, None, Told::Done)), [""; 0]);
-    assert_eq!(checked(brief(11, None, Told::Lost)), ["L7-key-refresh"]);
-    assert_eq!(checked(brief(15, None, Told::Done)), ["L7-key-refresh"]);
-    assert_eq!(checked(brief(15, None, Told::Lost)), [""; 0]);
+    assert_eq!(checked(brief(9, None, Outcome::Ok(()))), ["L7-key-refresh"]);
+    assert_eq!(checked(brief(11, None, Outcome::Ok(()))), [""; 0]);
+    assert_eq!(checked(brief(11, None, Outcome::Failed)), ["L7-key-refresh"]);
+    assert_eq!(checked(brief(15, None, Outcome::Ok(()))), ["L7-key-refresh"]);
+    assert_eq!(checked(brief(15, None, Outcome::Failed)), [""; 0]);
 }
 
 #[test]
 fn a_session_that_is_renewed_after_its_end_is_seen() {
     let mut seen = seen(expiring(18));
-    seen.renewals = vec![Renewal { session: session(1), invoked: 19 * SECOND, over: 19 * SECOND, outcome: Told::Lost }];
+    seen.renewals = vec![Renewal { session: session(1), invoked: 19 * SECOND, over: 19 * SECOND, outcome: Outcome::Failed }];
     assert_eq!(check(&seen), []);
-    seen.renewals[0].outcome = Told::Done;
+    seen.renewals[0].outcome = Outcome::Ok(());
     assert_eq!(ids(&seen), ["L13-ended-stays-ended"]);
 }
 
 #[test]
 fn a_refresh_that_waited_may_be_that_of_a_key_which_a_late_write_brought_back() {
     let mut seen = seen(lapsing(14));
-    let waited = KeyRefresh { over: 16 * SECOND, ..brief(13, None, Told::Done) };
-    seen.signs = vec![brief(10, Some("v"), Told::Done), waited];
+    let waited = KeyRefresh { over: 16 * SECOND, ..brief(13, None, Outcome::Ok(())) };
+    seen.signs = vec![brief(10, Some("v"), Outcome::Ok(())), waited];
     assert!(ids(&seen).contains(&"L7-key-never-early"));
     seen.applied.push(Applied { index: 15, at: 15 * SECOND, ..seen.applied[0].clone() });
     assert!(!ids(&seen).contains(&"L7-key-never-early"));

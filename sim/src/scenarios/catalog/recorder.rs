@@ -4,9 +4,10 @@ use super::plan::CatalogPlan;
 use crate::checker::Nanos;
 use crate::harness::recorder;
 use crate::invariants::catalog::observed::{
-    BehaviorChange, CatalogObservations, CheckTransition, Heartbeat, InstanceOp, InstanceRequest, ObservedLookup, ObservedRead, Told, Wipe,
+    BehaviorChange, CatalogObservations, CheckTransition, Heartbeat, InstanceOp, InstanceRequest, ObservedLookup, ObservedRead, Wipe,
 };
 use crate::plan::catalog::EndpointBehavior;
+use crate::record::Outcome;
 use crate::record::observation::Malformed;
 use crate::world::trace_line;
 use muster::model::CheckStatus;
@@ -60,15 +61,15 @@ impl CatalogRecorder {
     /// News is sent; its sender gives up at `over`. Says where it is written.
     pub fn heartbeat(&self, instance: usize, status: CheckStatus, over: Nanos) -> usize {
         let mut recording = self.lock();
-        recording.seen.heartbeats.push(Heartbeat { instance, invoked: now(), over, status, outcome: Told::Unknown });
+        recording.seen.heartbeats.push(Heartbeat { instance, invoked: now(), over, status, outcome: Outcome::Unknown });
         recording.seen.heartbeats.len() - 1
     }
 
     /// News was answered.
-    pub fn heartbeat_finished(&self, number: usize, outcome: Told) {
+    pub fn heartbeat_finished(&self, number: usize, outcome: Outcome) {
         let mut recording = self.lock();
         let heartbeat = &mut recording.seen.heartbeats[number];
-        (heartbeat.outcome, heartbeat.over) = (outcome, if outcome == Told::Unknown { heartbeat.over } else { now() });
+        (heartbeat.outcome, heartbeat.over) = (outcome, if outcome == Outcome::Unknown { heartbeat.over } else { now() });
     }
 
     /// Something is ordered. Says where it is written.

@@ -4,9 +4,8 @@
 use super::plan::{CatalogPlan, FIRST_PORT, SilentSpan};
 use super::recorder::{CatalogRecorder, now};
 use crate::harness::workload::{Connection, NoReply};
-use crate::invariants::catalog::observed::Told;
 use crate::plan::catalog::{EndpointBehavior, Probe};
-use crate::record::HostId;
+use crate::record::{HostId, Outcome};
 use crate::world::runtime::{Sim, tcp};
 use bytes::Bytes;
 use hyper::Method;
@@ -90,9 +89,9 @@ async fn send_heartbeats(host: HostId, number: usize, ttl: Duration, plan: Arc<C
         if !plan.silences[number].iter().any(|silence| covers(silence, passed)) {
             let written = recorder.heartbeat(number, CheckStatus::Passing, now() + TIMEOUT.as_nanos() as u64);
             let outcome = match connection.ask(Method::PUT, &path, Bytes::new(), TIMEOUT).await {
-                Ok(reply) if reply.status == 200 => Told::Done,
-                Ok(_) | Err(NoReply::NotSent) => Told::Refused,
-                Err(NoReply::Unknown) => Told::Unknown,
+                Ok(reply) if reply.status == 200 => Outcome::Ok(()),
+                Ok(_) | Err(NoReply::NotSent) => Outcome::Failed,
+                Err(NoReply::Unknown) => Outcome::Unknown,
             };
             recorder.heartbeat_finished(written, outcome);
         }

@@ -3,14 +3,14 @@
 
 use super::plan::{BRIEF, PREFIX};
 use super::recorder::{Archive, ChangesRecorder, now};
-use crate::checker::{Action, Operation, Outcome};
+use crate::checker::{Action, Operation, Outcome as Completion};
 use crate::harness::workload::{Connection, HistoryRecorder, NoReply};
-use crate::invariants::changes::observed::{Fate, Freshness, Restored, Saved};
+use crate::invariants::changes::observed::{Freshness, Restored, Saved};
 use crate::invariants::state_model::StateModel;
 use crate::plan::{Op, Schedule};
-use crate::record::HostId;
 use crate::record::prng::Prng;
 use crate::record::trace::digest;
+use crate::record::{HostId, Outcome};
 use bytes::Bytes;
 use hyper::Method;
 use muster::model::Index;
@@ -78,18 +78,18 @@ impl Keeper {
             return;
         }
         let archive = self.rng.pick(&archives).clone();
-        let (invoked, fate) = (now(), self.send(archive.file.clone()).await);
-        self.observations.restored(Restored { state: Some(archive.state), invoked, over: now(), fate });
+        let (invoked, outcome) = (now(), self.send(archive.file.clone()).await);
+        self.observations.restored(Restored { state: Some(archive.state), invoked, over: now(), outcome });
         // For each key it is a write of what the archive holds.
-        let outcome = match fate {
-            Fate::Done => Outcome::Wrote { at: now(), took: true },
-            Fate::Refused => Outcome::Failed,
-            Fate::Unknown => Outcome::Unknown,
+        let completion = match outcome {
+            Outcome::Ok(()) => Completion::Wrote { at: now(), took: true },
+            Outcome::Failed => Completion::Failed,
+            Outcome::Unknown => Completion::Unknown,
         };
         for key in &self.keys {
             let held = archive.rows.iter().find(|(name, _)| **name == **key);
             let action = held.map_or(Action::Delete, |(_, value)| Action::Put { value: value.as_str().into() });
-            let (asked, outcome) = ("".into(), outcome.clone());
+            let (asked, outcome) = ("".into(), completion.clone());
             self.recorder.operation(Operation { client: CLIENT, asked, key: key.clone(), action, invoked, outcome });
         }
     }
@@ -109,20 +109,20 @@ impl Keeper {
         if open(&file).is_ok() {
             return;
         }
-        let (invoked, fate) = (now(), self.send(file.into()).await);
-        if fate == Fate::Done {
+        let (invoked, outcome) = (now(), self.send(file.into()).await);
+        if outcome == Outcome::Ok(()) {
             self.observations.malformed("a damaged archive was restored".to_owned());
         }
-        self.observations.restored(Restored { state: None, invoked, over: now(), fate });
+        self.observations.restored(Restored { state: None, invoked, over: now(), outcome });
     }
 
-    async fn send(&mut self, file: Bytes) -> Fate {
+    async fn send(&mut self, file: Bytes) -> Outcome {
         let answered = Connection::new(self.agent).ask(Method::PUT, "/v1/snapshot", file, TIMEOUT).await;
         match answered.as_ref().map(|reply| reply.status) {
-            Ok(200) => Fate::Done,
-            Ok(400..500) | Err(NoReply::NotSent) => Fate::Refused,
+            Ok(200) => Outcome::Ok(()),
+            Ok(400..500) | Err(NoReply::NotSent) => Outcome::Failed,
             // What went through the log before it failed may go on.
-            Ok(_) | Err(NoReply::Unknown) => Fate::Unknown,
+            Ok(_) | Err(NoReply::Unknown) => Outcome::Unknown,
         }
     }
 }

@@ -19,9 +19,9 @@ use crate::harness::findings::Findings;
 use crate::harness::real_agent::{RealAgent, final_states};
 use crate::harness::workload::HistoryRecorder;
 use crate::invariants;
-use crate::invariants::changes::observed::{ChangeObservations, Fate, FeedEvent, ResumeResult};
+use crate::invariants::changes::observed::{ChangeObservations, FeedEvent, ResumeResult};
 use crate::plan::{Job, Op, Plan, Schedule};
-use crate::record::Violation;
+use crate::record::{Outcome, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, Archives};
 use recorder::ChangesRecorder;
@@ -91,7 +91,7 @@ fn counts(seen: &ChangeObservations) -> BTreeMap<&'static str, u64> {
     let feed_event = |wanted: fn(&FeedEvent) -> bool| {
         seen.streams.iter().flat_map(|followed| &followed.events).filter(|(_, feed_event)| wanted(feed_event)).count() as u64
     };
-    let restored = |fate: Fate| seen.restored.iter().filter(|one| one.state.is_some() && one.fate == fate).count() as u64;
+    let restored = |outcome: Outcome| seen.restored.iter().filter(|one| one.state.is_some() && one.outcome == outcome).count() as u64;
     BTreeMap::from([
         ("streams", seen.streams.len() as u64),
         ("fell-silent", seen.streams.iter().filter(|followed| followed.silent.is_some()).count() as u64),
@@ -103,8 +103,8 @@ fn counts(seen: &ChangeObservations) -> BTreeMap<&'static str, u64> {
         ("read-anew", seen.reread.len() as u64),
         ("looks", seen.txn_reads.len() as u64),
         ("archives", seen.saved.len() as u64),
-        ("restored", restored(Fate::Done)),
-        ("restored-perhaps", restored(Fate::Unknown)),
+        ("restored", restored(Outcome::Ok(()))),
+        ("restored-perhaps", restored(Outcome::Unknown)),
         ("replaced", invariants::changes::ChangeHistory::of(&seen.applied).replacements().len() as u64),
     ])
 }

@@ -3,11 +3,12 @@
 
 use super::plan::{BRIEF, PREFIX, RARE};
 use super::recorder::{ChangesRecorder, now};
-use crate::checker::{Action, Found, Mode, Nanos, Operation, Outcome};
-use crate::harness::workload::txn::{self, Came};
+use crate::checker::{Action, Found, Mode, Nanos, Operation, Outcome as Completion};
+use crate::harness::workload::txn::{self, TxnResponse};
 use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult, action};
 use crate::invariants::changes::observed::TxnRead;
 use crate::plan::{Op, Schedule};
+use crate::record::Outcome;
 use crate::record::observation::Malformed;
 use crate::record::prng::Prng;
 use crate::record::syntax::PlanSyntax;
@@ -97,25 +98,25 @@ impl Writer {
             Action::Get { .. } | Action::DeleteCas { .. } | Action::Transaction(_) => None,
         });
         let (invoked, operations) = (now(), operations.collect());
-        let came = txn::ask(&mut self.kv_client.connection, operations, TIMEOUT).await;
+        let response = txn::ask(&mut self.kv_client.connection, operations, TIMEOUT).await;
         for (key, action) in actions {
-            let refused = Outcome::Wrote { at: now(), took: false };
-            let outcome = match &came {
-                Came::Done(_) => Outcome::Wrote { at: now(), took: true },
+            let refused = Completion::Wrote { at: now(), took: false };
+            let outcome = match &response {
+                Ok(Outcome::Ok(Some(_))) => Completion::Wrote { at: now(), took: true },
                 // The one condition did not hold, and nothing else was done.
-                Came::Refused if matches!(action, Action::Cas { .. }) => refused,
-                Came::Refused | Came::NotSent => Outcome::Failed,
-                Came::Unknown | Came::Garbled(_) => Outcome::Unknown,
+                Ok(Outcome::Ok(None)) if matches!(action, Action::Cas { .. }) => refused,
+                Ok(Outcome::Ok(None)) | Ok(Outcome::Failed) => Completion::Failed,
+                Ok(Outcome::Unknown) | Err(_) => Completion::Unknown,
             };
             self.record(invoked, key, action, outcome);
         }
-        self.check_shape(&came);
+        self.check_shape(&response);
     }
 
     async fn look(&mut self, keys: Vec<Arc<str>>) {
         let (invoked, operations) = (now(), keys.iter().map(|key| txn::show(key)).collect());
-        let came = txn::ask(&mut self.kv_client.connection, operations, TIMEOUT).await;
-        if let Came::Done(rows) = &came {
+        let response = txn::ask(&mut self.kv_client.connection, operations, TIMEOUT).await;
+        if let Ok(Outcome::Ok(Some(rows))) = &response {
             let row = |(key, found): &(String, Option<Found>)| (key.clone(), found.as_ref().map(|f| (f.value.to_string(), f.modify)));
             self.observations.txn_read(TxnRead { invoked, returned: now(), rows: rows.iter().map(row).collect() });
             for (key, (named, found)) in keys.into_iter().zip(rows) {
@@ -123,16 +124,16 @@ impl Writer {
                     self.garbled(format!("a transaction shows {named} in place of {key}"));
                 }
                 self.versions.insert(key.clone(), found.as_ref().map_or(0, |found| found.modify));
-                let outcome = Outcome::Read { at: now(), found: found.clone(), headers: Default::default() };
+                let outcome = Completion::Read { at: now(), found: found.clone(), headers: Default::default() };
                 self.record(invoked, key, Action::Get { mode: Mode::Default }, outcome);
             }
         }
-        self.check_shape(&came);
+        self.check_shape(&response);
     }
 
     /// Whether there was an answer; one that makes no sense is written down.
-    fn check_shape(&mut self, came: &Came) {
-        if let Came::Garbled(message) = came {
+    fn check_shape(&mut self, response: &TxnResponse) {
+        if let Err(message) = response {
             self.garbled(message.clone());
         }
     }
@@ -143,7 +144,7 @@ impl Writer {
         let replied = self.kv_client.connection.ask(Method::DELETE, &path, Bytes::new(), TIMEOUT).await;
         let done = replied.is_ok_and(|reply| reply.status == 200);
         for key in self.keys.clone() {
-            let outcome = if done { Outcome::Wrote { at: now(), took: true } } else { Outcome::Unknown };
+            let outcome = if done { Completion::Wrote { at: now(), took: true } } else { Completion::Unknown };
             self.record(invoked, key, Action::Delete, outcome);
         }
     }
@@ -154,7 +155,7 @@ impl Writer {
         drop(self.kv_client.connection.ask(Method::PUT, &path, Bytes::copy_from_slice(value.as_bytes()), TIMEOUT).await);
     }
 
-    fn record(&self, invoked: Nanos, key: Arc<str>, action: Action, outcome: Outcome) {
+    fn record(&self, invoked: Nanos, key: Arc<str>, action: Action, outcome: Completion) {
         let asked = self.kv_client.connection.to().to_string().into();
         self.kv_client.recorder.operation(Operation { client: self.kv_client.client, asked, key, action, invoked, outcome });
     }

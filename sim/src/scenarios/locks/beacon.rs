@@ -3,8 +3,9 @@
 
 use super::recorder::{LocksRecorder, now};
 use crate::harness::workload::Connection;
-use crate::invariants::locks::observed::{KeyRefresh, Told};
+use crate::invariants::locks::observed::KeyRefresh;
 use crate::plan::{Plan, Schedule};
+use crate::record::Outcome;
 use crate::record::prng::Prng;
 use crate::record::syntax::PlanSyntax;
 use crate::world::runtime::Sim;
@@ -36,7 +37,7 @@ pub async fn keep_alive(mut schedule: Schedule, ttl: Duration, recorder: LocksRe
     while let Some((step, rng)) = schedule.next().await {
         beacon.rng = rng;
         beacon.connection.turn_to(step.agent);
-        if beacon.write().await == Told::Done {
+        if beacon.write().await == Outcome::Ok(()) {
             beacon.keep().await;
         }
     }
@@ -52,7 +53,7 @@ impl Beacon {
         sleep::<Sim>(pause).await;
     }
 
-    async fn write(&mut self) -> Told {
+    async fn write(&mut self) -> Outcome {
         self.written += 1;
         let value = self.value();
         let query = format!("ttl={}", self.ttl.words());
@@ -73,7 +74,7 @@ impl Beacon {
                 1 => return self.write_for_good().await,
                 _ => self.pause(ttl / 4, ttl * 7 / 10).await,
             }
-            if !self.works() || self.sign("ttl-refresh", None).await == Told::Lost {
+            if !self.works() || self.sign("ttl-refresh", None).await == Outcome::Failed {
                 return;
             }
         }
@@ -92,20 +93,20 @@ impl Beacon {
         drop(self.connection.ask(Method::DELETE, &path, Bytes::new(), TIMEOUT).await);
     }
 
-    async fn sign(&mut self, query: &str, value: Option<String>) -> Told {
+    async fn sign(&mut self, query: &str, value: Option<String>) -> Outcome {
         let invoked = now();
         let (path, body) = (format!("/v1/kv/{}?{query}", self.key), value.clone().unwrap_or_default());
         let answered = self.connection.ask(Method::PUT, &path, body.into(), TIMEOUT).await;
         let outcome = match answered.as_ref().map(|reply| (reply.status, reply.body.trim_ascii())) {
-            Ok((200, b"true")) => Told::Done,
-            Ok((200, b"false")) => Told::Lost,
-            Ok((500, _)) | Err(_) => Told::Unknown,
+            Ok((200, b"true")) => Outcome::Ok(()),
+            Ok((200, b"false")) => Outcome::Failed,
+            Ok((500, _)) | Err(_) => Outcome::Unknown,
             Ok((status, body)) => {
                 self.recorder.malformed(format!("a key with a TTL was answered {status} {}", body.escape_ascii()));
-                Told::Unknown
+                Outcome::Unknown
             }
         };
-        if outcome == Told::Unknown {
+        if outcome == Outcome::Unknown {
             self.connection = Connection::new(*self.rng.pick(&self.plan.agents()));
         }
         self.recorder.sign(KeyRefresh { key: Key::from(self.key.as_str()), ttl: self.ttl, value, invoked, over: now(), outcome });

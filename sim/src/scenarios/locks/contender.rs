@@ -3,8 +3,9 @@
 
 use super::recorder::{LocksRecorder, now};
 use crate::harness::workload::{Connection, NoReply, Reply};
-use crate::invariants::locks::observed::{Created, Fenced, Renewal, Taken, Told, Verified};
+use crate::invariants::locks::observed::{Created, Fenced, Renewal, Taken, Verified};
 use crate::plan::{Op, Schedule, SessionEnd};
+use crate::record::Outcome;
 use crate::record::prng::Prng;
 use crate::record::syntax::PlanSyntax;
 use crate::world::runtime::Sim;
@@ -141,17 +142,17 @@ impl Contender {
     async fn write(&mut self, lock: u64, token: &LockToken) {
         self.written += 1;
         let value = format!("{}-{}", self.number, self.written);
-        let fenced = Fenced { token: token.clone(), value: value.clone(), invoked: now(), outcome: Told::Unknown };
+        let fenced = Fenced { token: token.clone(), value: value.clone(), invoked: now(), outcome: Outcome::Unknown };
         let number = self.recorder.fenced(fenced);
         let outcome = match self.put(&format!("/v1/kv/guarded/{lock}?fence={token}"), value).await {
-            Ok(reply) if reply.status == 200 => Told::Done,
-            Ok(reply) if reply.status == 409 => Told::Lost,
-            Ok(reply) if reply.status == 500 => Told::Unknown,
+            Ok(reply) if reply.status == 200 => Outcome::Ok(()),
+            Ok(reply) if reply.status == 409 => Outcome::Failed,
+            Ok(reply) if reply.status == 500 => Outcome::Unknown,
             Ok(reply) => {
                 self.recorder.malformed(format!("a fenced write was answered {} {}", reply.status, reply.body.escape_ascii()));
-                Told::Unknown
+                Outcome::Unknown
             }
-            Err(_) => Told::Unknown,
+            Err(_) => Outcome::Unknown,
         };
         self.recorder.fenced_finished(number, outcome);
     }
@@ -178,19 +179,19 @@ impl Contender {
         let invoked = now();
         let answered = self.put(&format!("/v1/session/renew/{}", mine.id), Bytes::new()).await;
         let outcome = match answered.as_ref().map(|reply| reply.status) {
-            Ok(200) => Told::Done,
-            Ok(404) => Told::Lost,
-            Ok(500) | Err(_) => Told::Unknown,
+            Ok(200) => Outcome::Ok(()),
+            Ok(404) => Outcome::Failed,
+            Ok(500) | Err(_) => Outcome::Unknown,
             Ok(status) => {
                 self.recorder.malformed(format!("session/renew was answered {status}"));
-                Told::Unknown
+                Outcome::Unknown
             }
         };
         self.recorder.renewal(Renewal { session: mine.id, invoked, over: now(), outcome });
-        if outcome == Told::Done {
+        if outcome == Outcome::Ok(()) {
             mine.renewed = invoked;
         }
-        outcome != Told::Lost
+        outcome != Outcome::Failed
     }
 
     /// Gives the lock back in one of the ways there are, or in none.

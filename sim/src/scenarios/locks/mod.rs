@@ -19,9 +19,9 @@ use crate::checker::{self, History, Verdict};
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
 use crate::harness::real_agent::{RealAgent, final_states};
-use crate::invariants::locks::observed::{LockObservations, Told};
+use crate::invariants::locks::observed::LockObservations;
 use crate::plan::{Job, Plan, Schedule};
-use crate::record::Violation;
+use crate::record::{Outcome, Violation};
 use crate::world::runtime::KernelWait;
 use crate::{invariants, world};
 use recorder::LocksRecorder;
@@ -68,7 +68,7 @@ pub async fn locks(plan: Arc<Plan>) -> Findings {
 }
 
 fn counts(seen: &LockObservations, history: &History, leaders: usize, undecided: u64) -> BTreeMap<&'static str, u64> {
-    let fenced = |outcome: Told| seen.fenced.iter().filter(|write| write.outcome == outcome).count() as u64;
+    let fenced = |outcome: Outcome| seen.fenced.iter().filter(|write| write.outcome == outcome).count() as u64;
     let invariants::locks::Replay { ended, lives, .. } = invariants::locks::Replay::of(&seen.applied);
     let lapsed = lives.iter().filter(|life| matches!(life.ended, Some((_, invariants::locks::LifeEnd::Expired)))).count();
     let expired = ended.iter().filter(|ended| ended.cause == invariants::locks::Cause::Expired).count();
@@ -78,14 +78,14 @@ fn counts(seen: &LockObservations, history: &History, leaders: usize, undecided:
             (history.operations.len() + seen.sessions.len() + seen.renewals.len() + seen.fenced.len() + seen.signs.len()) as u64,
         ),
         ("sessions", seen.sessions.len() as u64),
-        ("renewals", seen.renewals.iter().filter(|renewal| renewal.outcome == Told::Done).count() as u64),
+        ("renewals", seen.renewals.iter().filter(|renewal| renewal.outcome == Outcome::Ok(())).count() as u64),
         ("locks", seen.taken.len() as u64),
-        ("fenced", fenced(Told::Done)),
-        ("fenced-off", fenced(Told::Lost)),
+        ("fenced", fenced(Outcome::Ok(()))),
+        ("fenced-off", fenced(Outcome::Failed)),
         ("verified", seen.verified.len() as u64),
         ("expired", expired as u64),
         ("ended-otherwise", (ended.len() - expired) as u64),
-        ("refreshed", seen.signs.iter().filter(|sign| sign.value.is_none() && sign.outcome == Told::Done).count() as u64),
+        ("refreshed", seen.signs.iter().filter(|sign| sign.value.is_none() && sign.outcome == Outcome::Ok(())).count() as u64),
         ("lapsed", lapsed as u64),
         ("transactions", history.operations.iter().filter(|operation| operation.returned().is_some()).count() as u64),
         ("undecided", undecided),

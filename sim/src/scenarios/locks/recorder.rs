@@ -2,7 +2,8 @@
 
 use crate::checker::{History, Operation};
 use crate::harness::recorder;
-use crate::invariants::locks::observed::{Created, Fenced, KeyRefresh, LockObservations, Renewal, Taken, Told, Tuple, Verified};
+use crate::invariants::locks::observed::{Created, Fenced, KeyRefresh, LockObservations, Renewal, Taken, Tuple, Verified};
+use crate::record::Outcome;
 use crate::record::observation::Malformed;
 use crate::world::trace_line;
 
@@ -52,7 +53,7 @@ impl LocksRecorder {
     }
 
     /// A fenced write was answered.
-    pub fn fenced_finished(&self, number: usize, outcome: Told) {
+    pub fn fenced_finished(&self, number: usize, outcome: Outcome) {
         let mut recording = self.lock();
         recording.seen.fenced[number].outcome = outcome;
         trace_line(format_args!("{:?}", recording.seen.fenced[number]));

@@ -4,11 +4,12 @@
 //! is judged as that register's, whichever of the keys a condition names.
 
 use super::recorder::{LocksRecorder, now};
-use crate::checker::{Action, Found, Headers, Operation, Outcome};
-use crate::harness::workload::txn::{self, Came};
+use crate::checker::{Action, Found, Headers, Operation, Outcome as Completion};
+use crate::harness::workload::txn::{self, TxnResponse};
 use crate::harness::workload::{Connection, action};
 use crate::invariants::locks::observed::Tuple;
 use crate::plan::Schedule;
+use crate::record::Outcome;
 use crate::record::prng::Prng;
 use serde_json::Value;
 use std::time::Duration;
@@ -29,9 +30,9 @@ pub async fn tuple(mut schedule: Schedule, recorder: LocksRecorder) {
         let operations = operations(&action, &mut rng);
         // One that names no key reads all of them.
         let asked = if operations.len() == 1 { KEYS.len() } else { operations.len() };
-        let came = txn::ask(&mut connection, operations, TIMEOUT).await;
-        let outcome = outcome(&action, came, asked, &recorder);
-        if let Outcome::Read { found, .. } = &outcome {
+        let response = txn::ask(&mut connection, operations, TIMEOUT).await;
+        let outcome = outcome(&action, response, asked, &recorder);
+        if let Completion::Read { found, .. } = &outcome {
             version = found.as_ref().map_or(0, |found| found.modify);
         }
         let asked = connection.to().to_string().into();
@@ -59,27 +60,27 @@ fn operations(action: &Action, rng: &mut Prng) -> Vec<Value> {
     }
 }
 
-fn outcome(action: &Action, came: Came, asked: usize, recorder: &LocksRecorder) -> Outcome {
-    match (came, action.writes()) {
-        (Came::NotSent, _) => Outcome::Failed,
-        (Came::Unknown, _) => Outcome::Unknown,
-        (Came::Garbled(message), _) => {
+fn outcome(action: &Action, response: TxnResponse, asked: usize, recorder: &LocksRecorder) -> Completion {
+    match (response, action.writes()) {
+        (Ok(Outcome::Failed), _) => Completion::Failed,
+        (Ok(Outcome::Unknown), _) => Completion::Unknown,
+        (Err(message), _) => {
             recorder.malformed(message);
-            Outcome::Unknown
+            Completion::Unknown
         }
-        (Came::Done(_), true) => Outcome::Wrote { at: now(), took: true },
-        (Came::Refused, true) => Outcome::Wrote { at: now(), took: false },
-        (Came::Refused, false) => {
+        (Ok(Outcome::Ok(Some(_))), true) => Completion::Wrote { at: now(), took: true },
+        (Ok(Outcome::Ok(None)), true) => Completion::Wrote { at: now(), took: false },
+        (Ok(Outcome::Ok(None)), false) => {
             recorder.malformed("a transaction that only reads was refused".to_owned());
-            Outcome::Unknown
+            Completion::Unknown
         }
-        (Came::Done(rows), false) => read(rows, asked, recorder),
+        (Ok(Outcome::Ok(Some(rows))), false) => read(rows, asked, recorder),
     }
 }
 
-fn read(rows: Vec<(String, Option<Found>)>, asked: usize, recorder: &LocksRecorder) -> Outcome {
+fn read(rows: Vec<(String, Option<Found>)>, asked: usize, recorder: &LocksRecorder) -> Completion {
     let found = rows.first().and_then(|(_, found)| found.clone());
     let rows = rows.into_iter().map(|(_, found)| found.map(|found| (found.value.to_string(), found.modify))).collect();
     recorder.tuple(Tuple { at: now(), asked, rows });
-    Outcome::Read { at: now(), found, headers: Headers::default() }
+    Completion::Read { at: now(), found, headers: Headers::default() }
 }
