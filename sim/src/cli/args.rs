@@ -113,23 +113,7 @@ pub fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
 }
 
 fn nearest(name: &str, flags: &[Flag]) -> String {
-    let best = flags.iter().map(|flag| (distance(name, flag.name), flag.name)).min();
-    best.filter(|(distance, _)| *distance <= 2).map_or_else(String::new, |(_, best)| format!("; did you mean --{best}?"))
-}
-
-/// Levenshtein's distance.
-fn distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.chars().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, y) in b.iter().enumerate() {
-            let replaced = diagonal + usize::from(x != *y);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
+    muster::config::nearest(name, flags.iter().map(|flag| flag.name)).map_or_else(String::new, |best| format!("; did you mean --{best}?"))
 }
 
 #[cfg(test)]

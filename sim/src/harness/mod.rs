@@ -7,7 +7,6 @@ mod contract_tests;
 pub mod dns;
 pub mod fault;
 pub mod findings;
-pub mod http;
 pub mod nodes;
 pub mod real_agent;
 pub mod recorder;

@@ -5,10 +5,10 @@ mod engine;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
-use crate::harness::http::Session;
 use crate::harness::nodes::Condition;
-use crate::harness::real_agent::{HTTP, RealAgent};
+use crate::harness::real_agent::RealAgent;
 use crate::harness::script::{configure, note, plan};
+use crate::harness::workload::Connection;
 use crate::record::fault::Crash;
 use crate::record::prng::Prng;
 use crate::record::{HostId, Violation};
@@ -59,7 +59,7 @@ pub async fn containers() -> Findings {
     engine.start();
     cluster.nodes.restart(AGENT);
     last_blow(&cluster, &engine, &mut rng).await;
-    let (began, mut session) = (now(), Session::new(AGENT.addr(HTTP)));
+    let (began, mut connection) = (now(), Connection::new(AGENT));
     let mut registered = None;
     let mut violations = Vec::new();
     loop {
@@ -73,7 +73,7 @@ pub async fn containers() -> Findings {
             break;
         }
         KernelWait::after(Duration::from_millis(500)).await;
-        registered = ask(&mut session).await;
+        registered = ask(&mut connection).await;
     }
     let running = registered.map_or(0, |registered| registered.len() as u64);
     Findings { violations, counts: BTreeMap::from([("changes", changes), ("registered", running)]) }
@@ -154,9 +154,9 @@ fn expected(engine: &Engine, agent: &RealAgent) -> Registrations {
 }
 
 /// What the agent says is registered; `None` if it does not.
-async fn ask(session: &mut Session) -> Option<Registrations> {
-    let services = json_of(session, "/v1/agent/services").await?;
-    let checks = json_of(session, "/v1/agent/checks").await?;
+async fn ask(connection: &mut Connection) -> Option<Registrations> {
+    let services = json_of(connection, "/v1/agent/services").await?;
+    let checks = json_of(connection, "/v1/agent/checks").await?;
     let shown = services.as_object()?.iter().map(|(id, service)| {
         let signature = service["Meta"]["docker-registration"].as_str().unwrap_or_default().to_owned();
         let message = checks[docker_check_id(id)]["Status"].as_str().map(str::to_owned);
@@ -165,7 +165,7 @@ async fn ask(session: &mut Session) -> Option<Registrations> {
     Some(shown.collect())
 }
 
-async fn json_of(session: &mut Session, path: &str) -> Option<Value> {
-    let answer = session.ask(Method::GET, path, Bytes::new(), Duration::from_secs(10)).await.ok()?;
+async fn json_of(connection: &mut Connection, path: &str) -> Option<Value> {
+    let answer = connection.ask(Method::GET, path, Bytes::new(), Duration::from_secs(10)).await.ok()?;
     serde_json::from_slice(&answer.body).ok()
 }

@@ -10,9 +10,9 @@ pub use full_disk::full_disk;
 pub use replaced_log::replaced_log;
 
 use crate::harness::cluster::Cluster;
-use crate::harness::http::{Answer, Session};
 use crate::harness::real_agent::RealAgent;
 use crate::harness::script::until;
+use crate::harness::workload::{Connection, Reply};
 use crate::plan::Plan;
 use crate::record::HostId;
 use crate::world::now;
@@ -28,8 +28,8 @@ fn plan(servers: u8) -> Plan {
 }
 
 /// A user asks an agent; `None` without an answer in time.
-async fn ask(cluster: &Cluster<RealAgent>, to: HostId, method: Method, path: &str, body: Bytes, timeout: Duration) -> Option<Answer> {
+async fn ask(cluster: &Cluster<RealAgent>, to: HostId, method: Method, path: &str, body: Bytes, timeout: Duration) -> Option<Reply> {
     let path = path.to_owned();
-    let kv_client = cluster.nodes.spawn(USER, async move { Session::new(to.addr(8500)).ask(method, &path, body, timeout).await.ok() });
-    kv_client.await.expect("users' machines have no faults")
+    let request = cluster.nodes.spawn(USER, async move { Connection::new(to).ask(method, &path, body, timeout).await.ok() });
+    request.await.expect("users' machines have no faults")
 }
