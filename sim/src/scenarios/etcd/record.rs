@@ -43,7 +43,13 @@ pub const RECORD: &[Bug] = &[
     Bug {
         number: 14_571,
         what: "with permissions turned on, a restored member differed from the others",
-        counterpart: Counterpart::None("the replicated state holds no permissions that a snapshot could leave out"),
+        counterpart: Counterpart::Runs(Runs {
+            name: "etcd-14571",
+            scenario: "tokens",
+            overrides: crate::scenarios::tokens::OVERRIDES,
+            checked_by: &["R11-snapshot-is-the-log"],
+            about: "servers restart and install snapshots while ACLs change: each snapshot has the tokens, policies and roles of its index",
+        }),
     },
     Bug {
         number: 14_685,
