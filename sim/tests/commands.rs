@@ -4,11 +4,11 @@ use serde_json::Value;
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Command, Stdio};
 
-const FOLDER: &str = env!("CARGO_TARGET_TMPDIR");
+const DIRECTORY: &str = env!("CARGO_TARGET_TMPDIR");
 
 fn command(line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));
-    command.args(line.split(' ')).current_dir(FOLDER);
+    command.args(line.split(' ')).current_dir(DIRECTORY);
     command
 }
 
@@ -27,7 +27,7 @@ fn json(line: &str, code: i32) -> Value {
 /// Writes the manual's example with more lines at its end.
 fn write_example(name: &str, more: &str) {
     let example = include_str!("../../docs/plans.md").split("```").nth(1).unwrap().trim_start_matches("text\n");
-    let path = std::path::Path::new(FOLDER).join(name);
+    let path = std::path::Path::new(DIRECTORY).join(name);
     std::fs::create_dir_all(path.parent().unwrap()).unwrap();
     std::fs::write(path, format!("{example}{more}")).unwrap();
 }
@@ -87,7 +87,7 @@ fn a_kept_plan_is_played_with_and_without_its_repair() {
 
 #[test]
 fn bad_input_is_told_what_is_wrong() {
-    std::fs::write(format!("{FOLDER}/bad.plan"), "scenario chaos\n\nstorm soon\n").unwrap();
+    std::fs::write(format!("{DIRECTORY}/bad.plan"), "scenario chaos\n\nstorm soon\n").unwrap();
     assert!(sim("replay bad.plan", 2).starts_with("bad.plan:3: \"soon\" must be a time"));
     assert!(sim("explain missing.plan", 2).starts_with("missing.plan: No such file"));
     assert!(sim("run --only wipe", 2).contains("--scenario one of turnover"));
@@ -105,7 +105,7 @@ fn ctrl_c_ends_a_run_with_what_it_has_found() {
     assert!(Command::new("sh").args(["-c", &format!("kill -INT {}", running.id())]).status().unwrap().success());
     output.read_to_string(&mut text).unwrap();
     assert_eq!(running.wait().unwrap().code(), Some(1));
-    assert!(text.starts_with("fresh seeds: ") && text.contains("wrong seeds: [") && text.contains("interrupted: played"), "{text}");
+    assert!(text.starts_with("fresh seeds: ") && text.contains("failed seeds: [") && text.contains("interrupted: ran"), "{text}");
 }
 
 #[test]
@@ -118,11 +118,11 @@ fn a_history_is_judged_by_either_command_and_its_exit_code_is_the_verdict() {
     let log = "INFO  jepsen.util - 0\t:invoke\t:write\t1\nINFO  jepsen.util - 0\t:ok\t:write\t1\n\
                INFO  jepsen.util - 1\t:invoke\t:read\tnil\nINFO  jepsen.util - 1\t:ok\t:read\t";
     for (name, end) in [("right.log", "1"), ("wrong.log", "nil"), ("broken.log", "[")] {
-        std::fs::write(format!("{FOLDER}/{name}"), format!("{log}{end}\n")).unwrap();
+        std::fs::write(format!("{DIRECTORY}/{name}"), format!("{log}{end}\n")).unwrap();
     }
     assert!(sim("check history right.log", 0).contains("Right: "));
     assert!(sim("check right.log wrong.log --html wrong.html", 1).contains("b has no place: get: nothing"));
-    assert!(std::fs::read_to_string(format!("{FOLDER}/wrong.html")).unwrap().contains("wrong.log: WRONG"));
+    assert!(std::fs::read_to_string(format!("{DIRECTORY}/wrong.html")).unwrap().contains("wrong.log: WRONG"));
     assert!(sim("check history wrong.log --budget 1", 6).contains("Try --budget 4"));
     assert!(sim("check right.log --html ./right.log", 2).contains("would overwrite"));
     let full = std::fs::File::create("/dev/full").unwrap();
@@ -134,8 +134,8 @@ fn a_history_is_judged_by_either_command_and_its_exit_code_is_the_verdict() {
 fn a_replay_is_drawn_with_roles_messages_and_its_violation_and_plays_the_same() {
     write_example("drawn.plan", "");
     assert_eq!(json("replay drawn.plan --html drawn.html", 1)["trace_hash"], json("replay drawn.plan", 1)["trace_hash"]);
-    let page = std::fs::read_to_string(format!("{FOLDER}/drawn.html")).unwrap();
-    for part in ["leader, term 2", "Raft or a call", "gossip, ", "block n", "\"violation\",\"get: nothing", "K2-real-time-order"] {
+    let page = std::fs::read_to_string(format!("{DIRECTORY}/drawn.html")).unwrap();
+    for part in ["leader, term 2", "Raft or RPC", "gossip, ", "block n", "\"violation\",\"get: nothing", "K2-real-time-order"] {
         assert!(page.contains(part), "{part}");
     }
 }
@@ -144,10 +144,10 @@ fn a_replay_is_drawn_with_roles_messages_and_its_violation_and_plays_the_same() 
 fn a_scenario_is_played_with_the_users_configuration_and_held_against_its_expectations() {
     let story = "duration = \"6s\"\nseeds = 1\n[config]\nservers = [\"slow.hcl\"]\n[workload]\nrequests = [\"write\", \"dns\"]\n\
                  [[zone]]\nname = \"a\"\nservers = 3\nclients = 1\n[[fault]]\nat = \"1s\"\nfor = \"5s\"\nwhat = \"freeze leader\"\n";
-    std::fs::write(format!("{FOLDER}/story.toml"), format!("{story}[expect]\nnew_leader = \"1.2s\"")).unwrap();
+    std::fs::write(format!("{DIRECTORY}/story.toml"), format!("{story}[expect]\nnew_leader = \"1.2s\"")).unwrap();
     let new_leader = |multiplier: u8, code| {
         let config = format!("bind_addr = \"192.0.2.1\"\nretry_join = [\"elsewhere\"]\nperformance {{ raft_multiplier = {multiplier} }}");
-        std::fs::write(format!("{FOLDER}/slow.hcl"), config).unwrap();
+        std::fs::write(format!("{DIRECTORY}/slow.hcl"), config).unwrap();
         let played = json("play story.toml", code);
         assert!(played["requests"][0]["unavailable"]["max"].as_f64() > Some(0.4) && played["elections"]["max"] == 1.0, "{played}");
         played["new_leader"]["median"].as_f64().unwrap()

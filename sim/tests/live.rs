@@ -33,7 +33,7 @@ fn interrupt_after(faults: usize, line: &str) -> (i32, String) {
     kill_process(Pid::from_child(&check), Signal::INT).unwrap();
     remarks.read_to_string(&mut text).unwrap();
     let output = check.wait_with_output().unwrap();
-    assert!(text.contains("interrupted: the history so far is judged"), "{text}");
+    assert!(text.contains("interrupted: checking the history so far"), "{text}");
     (output.status.code().unwrap(), text + &String::from_utf8_lossy(&output.stdout))
 }
 

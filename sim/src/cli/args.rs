@@ -109,7 +109,7 @@ pub fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
             (seed, seed.checked_add(1).ok_or_else(wrong)?)
         }
     };
-    if from < to { Ok(from..to) } else { Err(format!("seeds {text:?} are none: the end must be above the start")) }
+    if from < to { Ok(from..to) } else { Err(format!("the range of seeds {text:?} is empty: the end must be above the start")) }
 }
 
 fn nearest(name: &str, flags: &[Flag]) -> String {

@@ -37,7 +37,7 @@ impl<'a> HistoryChecker<'a> {
     /// Judges the recording in the file `name`, and prints the verdict.
     pub fn check(&mut self, name: &str, recording: &Recording) -> Result<(), Failure> {
         let budget = self.budget.unwrap_or(Budget::for_recording(recording.history.operations.len()));
-        terminal::progress(&[format!("judging {} operations of {name}", recording.history.operations.len())]);
+        terminal::progress(&[format!("checking {} operations of {name}", recording.history.operations.len())]);
         let report = recording.check(budget);
         let (verdict, mut text) = (report.verdict(), report.to_string());
         let shown = || report.counterexample.iter().flat_map(|example| &example.parts);
@@ -80,7 +80,7 @@ pub fn page_path(args: &Args) -> Result<Option<&str>, String> {
         return Err(format!("--html {path} would overwrite what it is made from; name another file"));
     }
     let is_in_folder = real(path).parent().is_some_and(Path::is_dir) && !real(path).is_dir();
-    if is_in_folder { Ok(Some(path)) } else { Err(format!("--html {path} must be a file in a folder that exists")) }
+    if is_in_folder { Ok(Some(path)) } else { Err(format!("--html {path} must be a file in an existing directory")) }
 }
 
 /// Writes the file of `--html`.

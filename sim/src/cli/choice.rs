@@ -49,7 +49,7 @@ pub fn plan_of(args: &Args) -> Result<(Plan, Option<PathBuf>), Failure> {
         return Ok((in_turn(&scenarios_of(args)?, seed).plan(seed), None));
     }
     if let Some(flag) = ["scenario", "only", "without"].into_iter().find(|flag| args.has(flag)) {
-        return Err(format!("--{flag} goes with a seed; to change a plan file, edit it").into());
+        return Err(format!("--{flag} needs a seed; to change a plan file, edit it").into());
     }
     let mut plan = Plan::load(Path::new(word), lookup).map_err(Failure::File)?;
     if args.has("plant") {

@@ -128,12 +128,16 @@ fn first_difference(scenario: Scenario, seed: u64) -> String {
     match parting {
         Some((n, (a, b))) => {
             let before: Vec<&str> = one.lines().skip(n.saturating_sub(3)).take(n.min(3)).collect();
-            format!("  seed {seed} parts at line {} of its trace, after\n    {}\n  one:   {a}\n  other: {b}", n + 1, before.join("\n    "))
+            format!(
+                "  seed {seed} diverges at line {} of its trace, after\n    {}\n  one:   {a}\n  other: {b}",
+                n + 1,
+                before.join("\n    ")
+            )
         }
         None if one == other => {
             format!("  seed {seed}: two more runs in this process had the same trace; compare `run --seed {seed} --trace` of two processes")
         }
-        None => format!("  seed {seed}: one trace is the beginning of the other"),
+        None => format!("  seed {seed}: one trace is a prefix of the other"),
     }
 }
 

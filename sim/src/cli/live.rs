@@ -37,7 +37,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     let kept = File::create(&path).map(BufWriter::new).and_then(|mut file| recording.write(&mut file).and_then(|()| file.flush()));
     tell(StatusLine::Remark(&summary(&recording)));
     if recording.history.operations.iter().all(|operation| operation.returned().is_none()) {
-        return Err(Failure::File("no request was answered, so there is nothing to judge".to_owned()));
+        return Err(Failure::File("no request was answered, so there is nothing to check".to_owned()));
     }
     check.check(&path, &recording)?;
     kept.map_err(unwritable)?;
@@ -69,7 +69,7 @@ fn count(args: &Args, flag: &str, usual: u32, allowed: RangeInclusive<u32>) -> R
 
 fn own(args: &Args, api: Api, harms: &[LiveFault], seed: u64) -> Result<Target, String> {
     if let Some(flag) = ["http", "pid"].into_iter().find(|flag| args.has(flag)) {
-        return Err(format!("--{flag} names a cluster that runs, --start makes a new one; give one of them"));
+        return Err(format!("--{flag} names a running cluster, --start creates a new one; give one of them"));
     }
     let are_apart = harms.contains(&LiveFault::Partition);
     let count = count(args, "start", 3, if are_apart { 2..=9 } else { 1..=9 })? as u8;
@@ -87,7 +87,7 @@ fn running(args: &Args, api: Api, harms: &[LiveFault]) -> Result<Target, Failure
     let endpoints: Vec<Endpoint> = args.items("http").map(|text| Endpoint::parse(text, port)).collect::<Result<_, _>>()?;
     let refusal = match ["binary", "plant"].into_iter().find(|flag| args.has(flag)) {
         _ if endpoints.is_empty() => "which cluster? Name its agents with --http, or let --start 3 make one".to_owned(),
-        Some(flag) => format!("--{flag} goes with --start"),
+        Some(flag) => format!("--{flag} needs --start"),
         None if harms.contains(&LiveFault::Partition) => {
             "--nemesis partition is refused with --http: it would change the network of a cluster that this command did not start. \
              Give --start 3 instead"
@@ -96,7 +96,7 @@ fn running(args: &Args, api: Api, harms: &[LiveFault]) -> Result<Target, Failure
         None if !harms.is_empty() && !args.has("pid") => {
             "--nemesis touches only processes that this command started or was given; name them with --pid, or give --start 3".to_owned()
         }
-        None if harms.is_empty() && args.has("pid") => "--pid goes with --nemesis kill or pause".to_owned(),
+        None if harms.is_empty() && args.has("pid") => "--pid needs --nemesis kill or pause".to_owned(),
         None => {
             return Ok(Target::Running(
                 endpoints,

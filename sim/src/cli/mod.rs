@@ -66,8 +66,7 @@ impl<T: Into<String>> From<T> for Failure {
 }
 
 const HELP: [&str; 3] = ["--help", "-h", "-help"];
-const EXIT_CODES: &str =
-    "Exit codes: 0 all is right, 1 a run is wrong, 2 bad flags or a bad file, 3 a run did not repeat, 6 a history is undecided";
+const EXIT_CODES: &str = "Exit codes: 0 passed, 1 a run failed, 2 bad flags or a bad file, 3 nondeterminism, 6 a history is undecided";
 
 impl From<Exit> for ExitCode {
     fn from(ending: Exit) -> ExitCode {
@@ -151,19 +150,19 @@ fn usage() -> String {
     for command in COMMANDS {
         text.push_str(&format!("  {:<14} {}\n", command.name, command.about));
     }
-    text.push_str("\n`agent [--plant FAULT] FLAGS` runs a real agent, perhaps with a planted fault, for `check live`.\n");
-    text.push_str("\nScenarios of run, determinism and speed:\n");
+    text.push_str("\nDeterministic simulation: a seed decides the cluster, the faults and the workload of a run, so every failure can be replayed.\nStart with `run`. A failed run leaves a plan file for `replay`, `shrink` and `explain`.\n`agent [--plant FAULT] FLAGS` runs a real agent for `check live`, optionally with a planted fault.\n");
+    text.push_str("\nScenarios for run, determinism and speed:\n");
     for scenario in scenarios::ALL {
         text.push_str(&format!("  {:<16} {}\n", scenario.name, scenario.about));
     }
     text.push_str(&format!("\nFor speed:\n  {:<16} {}\n", scenarios::STEADY.name, scenarios::STEADY.about));
     text.push_str("\nKinds of faults for --only and --without:\n");
     FaultKind::WORDS.chunks(9).for_each(|kinds| text.push_str(&format!("  {}\n", kinds.join(" "))));
-    text.push_str("\nFaults to plant:\n");
+    text.push_str("\nPlanted faults (deliberate bugs) for --plant:\n");
     for planted in ALL {
         text.push_str(&format!("  {:<28} {}\n", planted.name, planted.about));
     }
-    text.push_str("\nScenarios of gossip:\n");
+    text.push_str("\nScenarios for gossip:\n");
     for scenario in crate::scenarios::gossip_scale::scenarios() {
         text.push_str(&format!("  {:<16} {}\n", scenario.name, scenario.goal));
     }

@@ -14,14 +14,14 @@ use serde_json::json;
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/planted.md");
 const HEAD: &str = "# Planted faults
 
-Each of these bugs can be switched on in the [simulator](simulator.md), to show that it is noticed. `cargo sim -- planted`
-writes this page. It plays seeds from 0 until the invariant notices, and fails if that takes more than are allowed.
-Where kinds of faults are named, runs draw only those.
+A planted fault is a deliberate bug that can be enabled in the [simulator](simulator.md), to prove that an invariant detects it.
+`cargo sim -- planted` runs seeds from 0 until each bug is detected, fails if that exceeds the seed limit, and writes this page.
+Where a scenario lists kinds of faults, its runs inject only those.
 
-A *kept plan* stands where drawn plans bring the case about too seldom: `cargo sim -- regressions` plays it.
+*Regression plan* marks a bug that generated plans trigger too rarely: `cargo sim -- regressions` runs its plan.
 
-| planted | what is wrong | scenario | noticed by | seeds needed | allowed |
-|---|---|---|---|---|---|
+| planted | bug | scenario | detected by | seed limit |
+|---|---|---|---|---|
 ";
 
 /// The runs with one fault.
@@ -74,7 +74,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
                 json!({"planted": name, "played": simulated, "caught": caught, "needed": simulated.min(1), "enough": enough}).to_string()
             }
             Some(by) => format!("{name}: caught in {} of {simulated} runs by {by}; seeds {caught:?}", caught.len()),
-            None if enough => format!("{name}: has a kept plan, which `regressions` plays"),
+            None if enough => format!("{name}: covered by a regression plan; run `regressions`"),
             None => format!("{name}: MISSED in {simulated} runs"),
         });
         true
@@ -94,9 +94,9 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
 fn row(planted: &Planted, by: Option<&str>, simulated: u64) -> String {
     let kinds = planted.overrides.map(|overrides| format!(": {}", overrides.kinds.to_vec().words().replace(',', ", "))).unwrap_or_default();
     let seeds = match by {
-        Some(_) => format!("{simulated} | {}", planted.seeds),
-        None if simulated == 0 => "kept plan |".to_owned(),
-        None => format!("**missed** | {}", planted.seeds),
+        Some(_) => planted.seeds.to_string(),
+        None if simulated == 0 => "regression plan".to_owned(),
+        None => format!("**missed** in {}", planted.seeds),
     };
     format!("| `{}` | {} | {}{kinds} | {} | {seeds} |\n", planted.name, planted.about, planted.scenario, by.unwrap_or(planted.caught_by[0]))
 }

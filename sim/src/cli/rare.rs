@@ -23,7 +23,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
             has_passed = false;
             terminal::print(if json { report.json().to_string() } else { format!("{}\n{}", report.line(), report.explanation()) });
         }
-        terminal::progress(&[format!("seed {seed}: {} of {} rare places", first.len(), places.len())]);
+        terminal::progress(&[format!("seed {seed}: {} of {} rare paths", first.len(), places.len())]);
         first.len() < places.len()
     };
     parallel::each(args.seeds("seeds")?.unwrap_or(RUNS.1), jobs_of(args)?, |seed| in_turn(&scenarios, seed).simulate(seed), note);

@@ -28,9 +28,9 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         } else if !repaired.has_passed() {
             terminal::print(format!("{file}: {}\n{}", repaired.line(), repaired.explanation()));
         } else if let (Some(false), Some(planted)) = (bites, plan.planted) {
-            terminal::print(format!("{file}: NO LONGER FAILS without its repair; find another run: cargo sim run --plant {planted}"));
+            terminal::print(format!("{file}: NO LONGER FAILS without its fix; find another run: cargo sim run --plant {planted}"));
         } else if repaired.plan.seed != plan.seed {
-            terminal::print(format!("{file}: its timing has changed; with `seed {}` it fails at the first try", repaired.plan.seed));
+            terminal::print(format!("{file}: its timing has changed; with `seed {}` it fails on the first attempt", repaired.plan.seed));
         }
         terminal::progress(&[format!("{simulated} of {} plans", plans.len())]);
         true
@@ -38,7 +38,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     parallel::each(0..plans.len() as u64, jobs, |number| check(&plans[number as usize].1, terminal::goes_on), report);
     terminal::progress(&[]);
     if !json {
-        terminal::print(format!("{simulated} regression seeds, {wrong} wrong, {blunt} that no longer fail without their repair"));
+        terminal::print(format!("{simulated} regression seeds, {wrong} failed, {blunt} that no longer fail without their fix"));
     }
     Ok(Exit::of(wrong + blunt == 0))
 }

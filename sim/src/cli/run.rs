@@ -52,8 +52,8 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         _ => terminal::print(tally.summary(name)),
     }
     if seeds.start + tally.done < seeds.end {
-        let why = if terminal::goes_on() { "the time is over" } else { "interrupted" };
-        remark(format, &format!("{why}: played --seeds {}..{}", seeds.start, seeds.start + tally.done));
+        let why = if terminal::goes_on() { "time limit reached" } else { "interrupted" };
+        remark(format, &format!("{why}: ran --seeds {}..{}", seeds.start, seeds.start + tally.done));
     }
     Ok(Exit::of(tally.wrong.is_empty()))
 }
@@ -82,6 +82,6 @@ pub fn keep_if_failed(report: &mut Report, directory: &Path) {
     if !report.has_passed()
         && let Err(why) = report.keep(&directory.join(format!("{}.plan", report.name())))
     {
-        eprintln!("{why}; --out names another folder");
+        eprintln!("{why}; --out names another directory");
     }
 }

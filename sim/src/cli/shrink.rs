@@ -22,7 +22,11 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     terminal::catch_interrupt();
     let first = simulate(plan, ViewOptions::default());
     let Some(id) = first.main_violation().map(|violation| violation.id) else {
-        terminal::print(if json { first.json().to_string() } else { format!("{}\nNothing is wrong, so nothing is shrunk.", first.line()) });
+        terminal::print(if json {
+            first.json().to_string()
+        } else {
+            format!("{}\nThe run passes, so there is nothing to shrink.", first.line())
+        });
         return Ok(Exit::Success);
     };
     let failing = |report: Report| Some(Failing { at: Duration::from_nanos(report.breaks(id)?.at), plan: report.plan });
@@ -37,7 +41,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     let mut report = simulate(Plan { breaks: Some(id.to_owned()), ..small }, ViewOptions { requests: true, ..ViewOptions::default() });
     let name = file.and_then(|file| Some(file.file_stem()?.to_string_lossy().into_owned())).unwrap_or_else(|| first.name());
     let path = out_of(args).join(format!("{name}-shrunk.plan"));
-    report.keep(&path).map_err(|why| Failure::File(format!("{why}; --out names another folder")))?;
+    report.keep(&path).map_err(|why| Failure::File(format!("{why}; --out names another directory")))?;
     if json {
         let size =
             |plan: &Plan| json!({"agents": plan.agents().len(), "faults": plan.scheduled_faults.len(), "operations": plan.steps().count()});
@@ -47,7 +51,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         terminal::print(object);
     } else {
         terminal::print(format!("{}\n\nbefore: {}\nafter:  {}", explain(&report).join("\n"), first.plan.size(), report.plan.size()));
-        let more = if is_finished { "" } else { "; shrink that file to go on" };
+        let more = if is_finished { "" } else { "; shrink that file to continue" };
         terminal::print(format!("written to {} after {} s{more}", path.display(), passed().as_secs()));
     }
     Ok(Exit::Violation)

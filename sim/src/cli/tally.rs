@@ -38,8 +38,8 @@ impl Tally {
     pub fn progress(&self, share: f64, passed: Duration) -> [String; 3] {
         let (bar, rate) = ("#".repeat((share.min(1.0) * 30.0) as usize), self.done as f64 * 60.0 / passed.as_secs_f64().max(0.001));
         [
-            format!("[{bar:-<30}] {} runs, {} wrong, {rate:.0} a minute", self.done, self.wrong.len()),
-            format!("operations judged: {}", self.counts.get("operations").unwrap_or(&0)),
+            format!("[{bar:-<30}] {} runs, {} failed, {rate:.0} per minute", self.done, self.wrong.len()),
+            format!("operations checked: {}", self.counts.get("operations").unwrap_or(&0)),
             format!("faults: {}", most_first(&self.faults)),
         ]
     }
@@ -54,9 +54,9 @@ impl Tally {
             text += &format!("\nfaults: {}", most_first(&self.faults));
         }
         if !self.reached.is_empty() {
-            text += &format!("\nrare places, {} of {}: {}", self.reached.len(), TURNS.len() + PLACES.len(), most_first(&self.reached));
+            text += &format!("\nrare paths, {} of {}: {}", self.reached.len(), TURNS.len() + PLACES.len(), most_first(&self.reached));
         }
-        if wrong.is_empty() { text } else { format!("{text}\nwrong seeds: {wrong:?}") }
+        if wrong.is_empty() { text } else { format!("{text}\nfailed seeds: {wrong:?}") }
     }
 
     /// The whole document around the [`junit_case`]s of all runs.

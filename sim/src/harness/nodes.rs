@@ -65,7 +65,7 @@ impl Nodes {
 
     /// Starts a task on a machine.
     pub fn spawn<T: Send + 'static>(&self, host: HostId, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-        let node = Handle::current().get_node(self.id(host)).expect("a machine of this run");
+        let node = Handle::current().get_node(self.id(host)).expect("a host of this run");
         JoinHandle::spawn_on(&node, task)
     }
 
@@ -247,7 +247,7 @@ impl Nodes {
     }
 
     fn change<T>(&self, host: HostId, change: impl FnOnce(&mut Node) -> T) -> T {
-        change(self.lock().get_mut(&host).expect("a machine of this run"))
+        change(self.lock().get_mut(&host).expect("a host of this run"))
     }
 
     fn set(&self, host: HostId, condition: Condition) {

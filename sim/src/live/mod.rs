@@ -265,7 +265,7 @@ impl LiveRun<'_> {
         while !self.is_over.get() && self.began.elapsed() < self.settings.duration {
             let ((answered_at, answers), operations) = (self.answers.get(), self.recording.borrow().history.operations.len());
             let (passed, all) = (self.began.elapsed().as_secs(), self.settings.duration.as_secs());
-            (self.tell)(StatusLine::Progress(&format!("{passed} of {all} s, {operations} requests, {answers} answers to judge")));
+            (self.tell)(StatusLine::Progress(&format!("{passed} of {all} s, {operations} requests, {answers} responses to check")));
             let reason = tokio::select! {
                 biased;
                 _ = &mut interrupted => "interrupted".to_owned(),
@@ -275,7 +275,7 @@ impl LiveRun<'_> {
                     () => format!("the cluster has not served for {GONE_AFTER:?} ({})", self.last_failure.borrow()),
                 },
             };
-            self.remark(&format!("{reason}: the history so far is judged"));
+            self.remark(&format!("{reason}: checking the history so far"));
             break;
         }
         self.is_over.set(true);

@@ -60,7 +60,7 @@ impl Drop for GivenServer {
 fn refusal(id: Pid, error: Errno) -> String {
     match error {
         Errno::PERM => format!("process {id} may not be signalled; run this as the user who owns it"),
-        Errno::SRCH => format!("there is no process {id} on this machine"),
+        Errno::SRCH => format!("there is no process {id} on this host"),
         other => format!("process {id}: {other}"),
     }
 }
@@ -92,7 +92,7 @@ pub async fn inject(run: &LiveRun<'_>, victims: &mut Victims) {
             Victims::Given { processes, killed } => strike_given(run, processes, killed, *harm, &mut rng).await,
         };
         if let Err(reason) = injected {
-            run.remark(&format!("{reason}: the history so far is judged"));
+            run.remark(&format!("{reason}: checking the history so far"));
             return run.is_over.set(true);
         }
     }

@@ -41,7 +41,7 @@ impl Servers {
         DirBuilder::new()
             .mode(0o700)
             .create(&directory)
-            .map_err(|e| format!("{}: {e}; set TMPDIR to another folder", directory.display()))?;
+            .map_err(|e| format!("{}: {e}; set TMPDIR to another directory", directory.display()))?;
         let mut servers = Servers { launch, api, directory, network, running: Vec::new() };
         for at in 0..servers.launch.count.into() {
             let child = servers.spawn(at)?;

@@ -93,7 +93,7 @@ pub enum Staleness {
     Cached,
 }
 
-words!(EndpointBehavior, "a way to answer"; "well" => Well, "busy" => Busy, "broken" => Broken, "mute" => Mute);
+words!(EndpointBehavior, "an endpoint's behavior"; "well" => Well, "busy" => Busy, "broken" => Broken, "mute" => Mute);
 words!(Probe, "a check"; "http" => Http { interval "timeout", timeout }, "ttl" => Ttl(ttl));
 words!(Staleness, "a mode of reading"; "default" => Fresh, "stale" => Stale, "cached" => Cached);
 words!(InstanceFilter, "a choice of instances"; "all" => All, "passing" => Passing, "tag" => Tagged(tag), "filter" => Filtered(tag));

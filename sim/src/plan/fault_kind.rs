@@ -177,7 +177,7 @@ impl FaultKind {
                 }]
             }
             _ => {
-                let (lasts, choices) = dice.of_network(self).or_else(|| dice.of_hosts(self)).expect("each kind is drawn somewhere");
+                let (lasts, choices) = dice.of_network(self).or_else(|| dice.of_hosts(self)).expect("each kind has a generator");
                 let fault = (!choices.is_empty()).then(|| rng.pick(&choices).clone());
                 fault.map(|fault| ScheduledFault { at, lasts: rng.millis(lasts), fault }).into_iter().collect()
             }

@@ -51,7 +51,7 @@ pub(super) fn drift(plan: &Plan, host: HostId, ppm: i64) -> Result<(), String> {
 
 pub(super) fn scheduled_fault(plan: &Plan, profile: &FaultProfile, scheduled_fault: &ScheduledFault) -> Result<(), String> {
     if (scheduled_fault.fault.removes_voter() || matches!(scheduled_fault.fault, Fault::Crowd(..))) && profile.jobs != ["user"] {
-        return Err(format!("{:?} must stand in chaos or turnover: {} cannot judge it", scheduled_fault.fault.word(), plan.scenario));
+        return Err(format!("{:?} needs the scenario chaos or turnover: {} cannot check it", scheduled_fault.fault.word(), plan.scenario));
     }
     among("agents", &scheduled_fault.fault.named_hosts(), &plan.agents())?;
     within("the end of the fault", scheduled_fault.at + scheduled_fault.lasts, Duration::ZERO..=plan.storm).map_err(longer_storm)?;

@@ -147,7 +147,7 @@ words!(Fault, "a fault";
     "reload" => Reload(target), "force-leave" => ForceLeave(host "via", via), "remove-peer" => RemovePeer(host "via", via),
     "autopilot" => Autopilot(via, time "stabilization"), "crowd" => Crowd(size, crowd "at", target),
 );
-words!(Crash, "a way to crash"; "process" => Process, "power" => Power);
+words!(Crash, "a kind of crash"; "process" => Process, "power" => Power);
 words!(Traffic, "a kind of traffic"; "udp" => Udp, "syn" => Syn, "port" => Port(port));
 
 impl Fault {

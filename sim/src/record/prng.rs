@@ -58,7 +58,7 @@ impl Prng {
             passed += weight;
             drawn < passed
         };
-        choices.into_iter().find(reaches).expect("what was drawn is below the sum").1
+        choices.into_iter().find(reaches).expect("the pick is below the sum").1
     }
 
     /// 64 random bits.

@@ -196,7 +196,7 @@ impl<T: PlanSyntax> PlanSyntax for Vec<T> {
     fn read(line: &mut Line<'_>) -> Result<Self, String> {
         match line.word("a list")? {
             "none" => Ok(Vec::new()),
-            list if list.split(',').any(str::is_empty) => Err(format!("{list:?} must be a list with commas and without blanks")),
+            list if list.split(',').any(str::is_empty) => Err(format!("{list:?} must be a list with commas and without spaces")),
             list => list.split(',').map(|text| line.part(text)).collect(),
         }
     }

@@ -84,7 +84,7 @@ pub async fn chaos(plan: Arc<Plan>) -> Findings {
     }
     let recovery = settle(&cluster, &plan, || prove(&cluster.nodes, &plan, &recorder)).await;
     for user in users {
-        user.await.expect("users' machines have no faults");
+        user.await.expect("users' hosts have no faults");
     }
     let mut record = world::with(|w| w.seen.take());
     record.recovery = Some(recovery);
@@ -101,7 +101,7 @@ pub async fn chaos(plan: Arc<Plan>) -> Findings {
 async fn prove(nodes: &Nodes, plan: &Plan, recorder: &HistoryRecorder) -> Vec<Trial> {
     let (agents, recorder) = (plan.agents(), recorder.clone());
     let trying = nodes.spawn(plan.users[0], async move { workload::trials(&agents, &recorder).await });
-    trying.await.expect("users' machines have no faults")
+    trying.await.expect("users' hosts have no faults")
 }
 
 async fn is_whole_again(cluster: &Cluster<RealAgent>, plan: &Plan) -> bool {

@@ -78,87 +78,81 @@ const fn with_profile(name: &'static str, profile: &'static FaultProfile, run: R
 /// All that look for bugs.
 pub const ALL: &[Scenario] = &[
     with_profile("chaos", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
-        .about("whole agents, users and a storm of faults, then calm, then judgement"),
+        .about("a KV workload under random faults, then recovery; checks Raft's invariants and linearizability"),
     with_profile("catalog", &catalog::PROFILE, |plan| Box::pin(catalog::catalog(plan)))
-        .about("services registered on whole agents, checks that flap, faults, watchers; then the catalog must be what the agents have"),
+        .about("registrations, flapping checks and watchers under faults; the catalog must converge to the agents' state"),
     with_profile("locks", &locks::PROFILE, |plan| Box::pin(locks::locks(plan)))
-        .about("sessions, locks with fencing tokens, holders that stall, transactions, faults; then every session has to end"),
-    with_profile("changes", &changes::PROFILE, |plan| Box::pin(changes::changes(plan))).about(
-        "keys written in every way, followers of the changes, archives fetched and restored, faults; then all has to reach everybody",
-    ),
+        .about("sessions, fenced locks, stalled holders and transactions under faults; every session must expire in the end"),
+    with_profile("changes", &changes::PROFILE, |plan| Box::pin(changes::changes(plan)))
+        .about("KV writes, change streams, and snapshot save and restore under faults; every change must reach every follower"),
     with_profile("turnover", &chaos::TURNOVER, |plan| Box::pin(chaos::chaos(plan)))
-        .about("chaos in which agents leave, are removed or renamed, and come back with empty disks"),
+        .about("chaos with membership changes: agents leave, are removed or renamed, and return with empty disks"),
     with_profile("chaos-suspend", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
         .with_overrides(ScenarioOverrides::only(&[FaultKind::Suspension, FaultKind::Partition, FaultKind::Delay]))
-        .about("chaos in which machines are suspended and wake, beside partitions and a slow network"),
+        .about("chaos with suspended hosts, partitions and a slow network"),
     with_profile("tokens", &tokens::PROFILE, |plan| Box::pin(tokens::tokens(plan)))
         .with_overrides(tokens::OVERRIDES)
-        .about("ACLs are bootstrapped, tokens made and revoked in a storm: one management token, none honoured past its bound"),
+        .about("ACL bootstrap, token creation and revocation under faults: one management token, and none accepted past its limit"),
     with_script("networks", |_| Box::pin(crate::scenarios::networks::networks()))
-        .about("long and narrow links, slow disks, and faults that stay in force outside a majority: requests must succeed meanwhile"),
-    with_script("dead-holder", |_| Box::pin(locks::dead_holder())).about(
-        "a machine dies with the locks that its programs hold: those of sessions that stand on its health go to whoever waits, no others",
-    ),
+        .about("slow links and disks, and lasting faults outside a quorum: requests must keep succeeding"),
+    with_script("dead-holder", |_| Box::pin(locks::dead_holder()))
+        .about("a host dies holding locks: sessions tied to its health release them to waiters, and no others do"),
     with_script("hand-over", |_| Box::pin(locks::hand_over()))
-        .about("a `muster lock` is killed, also while a server restarts: its guard releases the lock, and a waiter has it at once"),
-    with_script("promise", |_| Box::pin(promise())).about(
-        "a follower restarts right after it promised its leader to elect nobody else: only the vote fence keeps default reads fresh",
-    ),
+        .about("`muster lock` is killed, also while a server restarts: its guard releases the lock and a waiter gets it at once"),
+    with_script("promise", |_| Box::pin(promise()))
+        .about("a follower restarts right after extending its leader's lease: the vote fence must keep default reads fresh"),
     with_script("mixed-timers", |_| Box::pin(mixed_timers()))
-        .about("servers differ in raft_multiplier, and the leader is cut off: its lease must not outlast what its followers promised"),
-    with_script("suspended", |_| Box::pin(suspended())).about(
-        "a leader's machine is suspended until another leads, and wakes: only a lease that ran on meanwhile keeps its default reads fresh",
-    ),
+        .about("servers differ in raft_multiplier and the leader is partitioned: its lease must not outlast what followers granted"),
+    with_script("suspended", |_| Box::pin(suspended()))
+        .about("a leader's host is suspended until another is elected: on resume its lease must have expired"),
     with_script("comeback", |_| Box::pin(catalog::comeback()))
-        .about("a server that was cut off and found everybody dead is elected as soon as it is back: it must hide nobody"),
+        .about("a partitioned server that declared everyone dead is elected on its return: it must mark no live node as failed"),
     with_script("half-made-change", |_| Box::pin(voters::half_made_change()))
-        .about("a leader dies between the two steps of a change of voters, later a server that old and new voters need: writes must go on"),
+        .about("a leader dies in joint consensus, then a server that both voter sets need: writes must continue"),
     with_script("second-death", |_| Box::pin(voters::second_death()))
-        .about("one of three servers dies and another comes in its place, half a minute later a second one dies: writes must go on"),
-    with_script("founding", |_| Box::pin(joining::founding())).about(
-        "servers that expect others and servers that only join start one after the other, partly cut off: one cluster must come of it",
-    ),
+        .about("one of three servers is replaced, and a second dies 30 s later: writes must continue"),
+    with_script("founding", |_| Box::pin(joining::founding()))
+        .about("servers with and without bootstrap_expect start in any order, partly partitioned: exactly one cluster must form"),
     with_script("replaced", |_| Box::pin(joining::replaced()))
-        .about("agents die and are back with empty disks at new addresses, others are only cut off while somebody claims their names"),
+        .about("agents return with empty disks at new addresses, and the names of partitioned agents are claimed by others"),
     with_script("moves", |_| Box::pin(joining::moves()))
-        .about("disks move to other addresses and are copied, and an agent joins the wrong datacenter"),
+        .about("data directories move to other addresses or are copied, and an agent joins the wrong datacenter"),
     with_script("new-keys", |_| Box::pin(rotation::new_keys()))
-        .about("gossip keys are changed while agents die and are cut off: whoever comes back must still be understood"),
+        .about("gossip keys are rotated while agents crash and are partitioned: the pool must not split"),
     with_script("outage", |_| Box::pin(outage::outage()))
-        .about("servers die for a minute: an agent's own checks go on counting, and a watch hears at once when they are back"),
+        .about("servers are down for a minute: an agent's own checks still apply, and a watch fires as soon as they are back"),
     with_script("federation", |_| Box::pin(federation(None)))
-        .about("three datacenters: links are cut or flap, one freezes or moves, leaders die while ACLs are copied"),
+        .about("three datacenters: links are cut or flap, one freezes or moves, leaders die during ACL replication"),
     with_script("proxy", |_| Box::pin(crate::scenarios::proxy::proxy()))
-        .about("a program connects through a proxy while checks flap and links are cut: never to a critical instance past its bound"),
+        .about("a client connects through a proxy while checks flap and links are cut: critical instances must be dropped in time"),
     with_script("containers", |_| Box::pin(containers::containers()))
-        .about("containers come and go at a Docker engine that loses and repeats events and is exchanged: what runs has to be registered"),
-    with_script("full-disk", |_| Box::pin(disks::full_disk())).about(
-        "large values over few keys on disks of a few dozen megabytes, crashes and power losses: writes must come back by themselves",
-    ),
+        .about("containers come and go on a Docker engine that loses and repeats events: registrations must match what runs"),
+    with_script("full-disk", |_| Box::pin(disks::full_disk()))
+        .about("large values on disks of a few dozen megabytes, with crashes and power losses: writes must recover unaided"),
     with_script("cut-log", |_| Box::pin(disks::cut_log()))
-        .about("a segment of a server's log is cut short while it is down: it must not start as if nothing were missing"),
+        .about("a log segment is truncated while its server is down: the server must refuse to start"),
     with_script("rotten-log", |_| Box::pin(disks::rotten_log()))
-        .about("a bit or a sector of a server's log goes bad while it is down: it must not start"),
+        .about("a bit or sector of the log is corrupted while its server is down: the server must refuse to start"),
     with_script("replaced-log", |_| Box::pin(disks::replaced_log()))
         .with_overrides(ScenarioOverrides { logs: Logs::Short, ..ScenarioOverrides::NONE })
-        .about("a deposed leader loses power just as a snapshot has replaced the entries that nobody else has: it must start again"),
+        .about("a deposed leader loses power just as a snapshot replaces its uncommitted entries: it must start again"),
     with_script("thresholds", |_| Box::pin(services::thresholds()))
         .about("a check with thresholds flaps, then stays critical until its instance is deregistered"),
     with_script("stale-dns", |_| Box::pin(services::stale_dns()))
-        .about("a server with max_stale is cut off while an instance fails: its DNS must not name it"),
+        .about("a server with max_stale is partitioned while an instance fails: its DNS must stop returning the instance"),
     with_script("recursors", |_| Box::pin(services::recursors()))
         .about("a recursor is silent, or its answers are wrong, stale, truncated or garbled"),
     with_script("events", |_| Box::pin(services::events()))
-        .about("events are fired while an agent is killed again and again: it must hear each once"),
+        .about("user events are fired while an agent is killed repeatedly: it must receive each once"),
     with_script("rumors", |_| Box::pin(gossip_scale::rumors()))
-        .about("gossip alone: news comes late, twice, or from a member that is slow or was cut off"),
+        .about("gossip only: messages arrive late, twice, or from a slow or partitioned member"),
     with_script("hello", |_| Box::pin(greetings()))
-        .about("the Runtime alone: HTTP, gossip and a journal of hello-world agents through every kind of fault"),
+        .about("the simulated Runtime only: toy agents use HTTP, gossip and a journal under every kind of fault"),
 ];
 
 /// The one that only measures.
 pub const STEADY: Scenario = with_profile("steady", &chaos::STEADY, |plan| Box::pin(chaos::chaos(plan)))
-    .about("three servers at 100 operations a second, without faults: what speed is measured by");
+    .about("three servers at 100 operations per second without faults: the benchmark of `speed`");
 
 /// Too long to be among [`ALL`].
 const PRIMARY_GONE: Scenario = with_script("primary-gone", |_| Box::pin(federation(Some(WanFault::PrimaryGone(60)))))

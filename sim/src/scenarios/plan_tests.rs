@@ -95,7 +95,7 @@ fn a_mistake_is_told_with_its_line_and_its_rule() {
         ("seed 3", "plant weeds", 3, "no fault \"weeds\" to plant"),
         ("seed 3", "set raft_trailing_logs \"x\"", 3, "raft_trailing_logs"),
         ("seed 3", "latency 5ms..1ms", 3, "the shorter one first"),
-        ("n1,n2,n3", "n1, n2", 4, "without blanks"),
+        ("n1,n2,n3", "n1, n2", 4, "without spaces"),
         ("users n101", "users n3", 5, "n3 must be named once"),
         ("freeze n2", "freeze n4", 7, "n4 must be one of the agents"),
         ("freeze n2", "freeze", 7, "where a node must follow"),

@@ -113,7 +113,7 @@ async fn simulate<A: Agent>(
     let reading = cluster.nodes.spawn(READER, read(2, leader, recorder.clone(), until));
     let writing = cluster.nodes.spawn(WRITER, write(rival, recorder.clone(), round, until));
     for user in [reading, writing] {
-        user.await.expect("users' machines have no faults");
+        user.await.expect("users' hosts have no faults");
     }
     heal(leader, &[rival]);
     heal(leader, &[promiser]);

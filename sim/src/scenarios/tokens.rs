@@ -128,7 +128,7 @@ pub async fn tokens(plan: Arc<Plan>) -> Findings {
     KernelWait::after(CALM).await;
     shared.lock().expect("no panic while held").is_over = true;
     for task in tasks {
-        task.await.expect("users' machines have no faults");
+        task.await.expect("users' hosts have no faults");
     }
     let mut shared = shared.lock().expect("no panic while held");
     let state = cluster.leader().and_then(|leader| Some(cluster.agent(leader)?.0.raft()?.view().state.clone())).unwrap_or_default();

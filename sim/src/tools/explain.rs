@@ -26,13 +26,13 @@ pub fn explain(report: &Report) -> Vec<String> {
         lines.push(shorten(&format!("The plan says that it breaks {id}, and it does not.")));
     }
     let Some(violation) = report.main_violation() else {
-        lines.push("Nothing is wrong in this run.".to_owned());
+        lines.push("The run passes.".to_owned());
         return lines;
     };
     let sentence = violation.message.lines().next().unwrap_or_default();
-    lines.extend(wrap(&format!("Wrong at {} s, by {}: {sentence}.", seconds(violation.at), violation.id), SENTENCE_LINES));
+    lines.extend(wrap(&format!("Failed at {} s, by {}: {sentence}.", seconds(violation.at), violation.id), SENTENCE_LINES));
     if let Some(first) = report.violations.first().filter(|first| first.at < violation.at) {
-        lines.extend(wrap(&format!("Wrong before that, at {} s, by {}: {}", seconds(first.at), first.id, first.message), 1));
+        lines.extend(wrap(&format!("Failed before that, at {} s, by {}: {}", seconds(first.at), first.id, first.message), 1));
     }
     let (chosen, all) = causes(report, violation, MAX_LINES - lines.len() - 1);
     match chosen.len() {
@@ -55,7 +55,7 @@ fn causes(report: &Report, violation: &Violation, room: usize) -> (Vec<(u64, Str
     for injected in report.footprint.injected.iter().filter(|injected| injected.from <= violation.at) {
         let lasted =
             injected.to.filter(|to| *to <= violation.at).map(|to| Duration::from_millis((to - injected.from + 500_000) / 1_000_000));
-        let end = lasted.map_or_else(|| "still in force".to_owned(), |lasted| format!("for {}", lasted.words()));
+        let end = lasted.map_or_else(|| "still active".to_owned(), |lasted| format!("for {}", lasted.words()));
         let text = format!("fault: {}, {end}", injected.fault.words());
         faults.push((usize::from(lasted.is_none()) + shares(&text).min(1), injected.from, text));
     }

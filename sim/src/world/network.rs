@@ -132,7 +132,7 @@ impl Network {
 
     /// Takes back one [`cut`](Weather::cut); the way is open when all are taken back.
     pub fn heal(&mut self, from: HostId, to: HostId) {
-        let cuts = self.cuts.get_mut(&(from, to)).expect("a way is mended as often as it was cut");
+        let cuts = self.cuts.get_mut(&(from, to)).expect("a link is healed as often as it was cut");
         *cuts -= 1;
         if *cuts == 0 {
             self.cuts.remove(&(from, to));

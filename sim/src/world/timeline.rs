@@ -40,7 +40,7 @@ pub fn name(host_id: HostId, name: String) {
 pub fn message(world: &mut World, (from, to): (HostId, HostId), port: u16, bytes: usize, arrives: Option<Nanos>) {
     let what = match port {
         _ if world.timeline.as_ref().is_none_or(|it| it.page.messages.len() >= MAX_MESSAGES) => return,
-        8300 => "Raft or a call",
+        8300 => "Raft or RPC",
         8301 | 8302 => "gossip",
         _ => return,
     };
@@ -55,7 +55,7 @@ pub fn role(world: &mut World, host_id: HostId, role: RaftRole, term: u64) {
         RaftRole::Leader => (Shade::Leader, "leader"),
         RaftRole::Candidate => (Shade::Candidate, "candidate"),
         RaftRole::Follower => (Shade::Follower, "follower"),
-        RaftRole::NonVoter => (Shade::Follower, "without a vote"),
+        RaftRole::NonVoter => (Shade::Follower, "non-voter"),
         RaftRole::Stopped => return,
     };
     let (now, lane, text) = (world.now(), lane(world, host_id), format!("{word}, term {term}"));

@@ -2,7 +2,7 @@
 const element = (id) => document.getElementById(id);
 const run = JSON.parse(element("run").textContent);
 const SHADES = {
-  answered: ["#8fcf9b", "answered"], unjudged: ["#b9d4ee", "not judged"], failed: ["#c5c9cf", "had no effect"],
+  answered: ["#8fcf9b", "answered"], unjudged: ["#b9d4ee", "not checked"], failed: ["#c5c9cf", "had no effect"],
   unknown: ["#f2d16b", "outcome unknown"], undecided: ["#cdb4ea", "undecided"], follower: ["#dde5ee", "follower"],
   candidate: ["#e6b9dc", "candidate"], leader: ["#7fb0ea", "leader"], involved: ["#ff9f43", "in the counterexample"],
   violation: ["#ef5350", "has no place"],

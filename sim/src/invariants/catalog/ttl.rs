@@ -62,7 +62,7 @@ fn early(
     let last = heard.map(|beat| beat.invoked).chain((!resumed).then_some(before.at)).max()?;
     (after.at < last + at_least(ttl.as_nanos() as Nanos)).then(|| {
         let message = format!(
-            "the TTL of {} on {} expired {} ms after news, not {} ms",
+            "the TTL of {} on {} expired {} ms after a heartbeat, not {} ms",
             truth.instance.id,
             truth.instance.agent,
             (after.at - last) / 1_000_000,
@@ -94,7 +94,7 @@ fn late(
     let then = inside.iter().rev().find(|inside| inside.at <= due)?;
     (!ordered && matches!(then.status, Some(CheckStatus::Passing | CheckStatus::Warning))).then(|| {
         let message = format!(
-            "the TTL of {} on {} has not expired {} ms after the last news, only {} ms are its TTL",
+            "the TTL of {} on {} has not expired {} ms after the last heartbeat, although it is {} ms",
             truth.instance.id,
             truth.instance.agent,
             (due - beat.over) / 1_000_000,

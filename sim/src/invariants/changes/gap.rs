@@ -24,9 +24,8 @@ fn dishonest(followed: &FollowedStream, reached: &Reached) -> Option<Violation> 
                 let honest = last && id == resume && oldest <= resume && (position < *oldest || nowhere);
                 return (!honest).then(|| {
                     let (host, asked) = (followed.follower, followed.asked);
-                    let message = format!(
-                        "follower {host}, who stood at {position}, was told by {asked} of a gap up to {oldest}, to go on at {resume}"
-                    );
+                    let message =
+                        format!("follower {host} at index {position} got a gap from {asked} up to {oldest}, to resume at {resume}");
                     Violation { id: "W2-gap", message, at: *at }
                 });
             }

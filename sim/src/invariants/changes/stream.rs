@@ -23,7 +23,7 @@ fn broken(followed: &FollowedStream, past: &ChangeHistory) -> Option<Violation> 
             }
             FeedEvent::Alive { id } => {
                 let missed = past.next(&followed.prefix, position).filter(|(index, _)| index <= id);
-                missed.map(|(missed, rows)| format!("that all up to {id} was told after {position}, but not {missed}: {rows:?}"))
+                missed.map(|(missed, rows)| format!("a keep-alive at {id} after {position}, but not the change at {missed}: {rows:?}"))
             }
             // What is told of the gap has a judge of its own.
             FeedEvent::Gap { .. } => return None,
@@ -32,7 +32,7 @@ fn broken(followed: &FollowedStream, past: &ChangeHistory) -> Option<Violation> 
         let skipped =
             past.replaced_within(position, *id).map(|index| format!("{id} after {position}, though another state came at {index}"));
         if let Some(wrong) = wrong.or(skipped) {
-            let message = format!("follower {} of {:?} was told by {} {wrong}", followed.follower, followed.prefix, followed.asked);
+            let message = format!("follower {} of {:?} received from {} {wrong}", followed.follower, followed.prefix, followed.asked);
             return Some(Violation { id: "W1-stream-by-the-log", message, at: *at });
         }
         position = *id;

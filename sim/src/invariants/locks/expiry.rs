@@ -40,7 +40,7 @@ fn early(seen: &LockObservations, created: &Created, ended: &Ended) -> Option<Vi
     let due = last + at_least(life(created));
     (ended.at < due).then(|| {
         let (after, promised) = (ended.at.saturating_sub(last) / 1_000_000, life(created) / 1_000_000);
-        let message = format!("session {} expired {after} ms after its last renewal, and {promised} ms are promised", created.session);
+        let message = format!("session {} expired {after} ms after its last renewal, but {promised} ms are guaranteed", created.session);
         Violation { id: "L4-never-early", message, at: ended.at }
     })
 }

@@ -53,7 +53,7 @@ pub async fn catalog(plan: Arc<Plan>) -> Findings {
     cluster.inject_faults(&plan.base).await;
     KernelWait::after(plan.until.saturating_sub(recorder.passed())).await;
     for program in programs {
-        program.await.expect("users' machines have no faults");
+        program.await.expect("users' hosts have no faults");
     }
     let union = union::settle(&cluster, &plan, &recorder).await;
     let record = world::with(|w| w.seen.take());

@@ -93,7 +93,7 @@ fn check(id: &str, service: &str, status: &str) -> String {
 
 fn whole(state: &State, node: &str) -> Option<WholeNode> {
     let answer = Query::WholeNode { node: node.to_owned() }.answer(state);
-    let Rows::WholeNode(found) = answer.rows.into_rows() else { unreachable!("a question about a whole node is answered with one") };
+    let Rows::WholeNode(found) = answer.rows.into_rows() else { unreachable!("a query for a whole node returns one") };
     found
 }
 

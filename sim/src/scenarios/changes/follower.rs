@@ -153,7 +153,7 @@ impl Follower {
             spoke = now();
             let feed_event = match reader.take(&bytes) {
                 Ok(feed_event) => feed_event,
-                Err(why) => return self.observations.malformed(format!("{} told a follower {why}", followed.asked)),
+                Err(why) => return self.observations.malformed(format!("{} sent a follower {why}", followed.asked)),
             };
             for feed_event in feed_event {
                 self.note(&feed_event);
@@ -190,7 +190,7 @@ impl Follower {
                 self.missed = None;
                 self.observations.reread(Reread { prefix: self.prefix.to_string(), resume, rows, returned: now() });
             }
-            Err(why) => self.observations.malformed(format!("keys were read anew as {why}")),
+            Err(why) => self.observations.malformed(format!("keys were reread as {why}")),
         }
     }
 }

@@ -37,7 +37,7 @@ pub async fn changes(plan: Arc<Plan>) -> Findings {
     cluster.inject_faults(&plan).await;
     let recovery_from = world::with(|w| w.now());
     for program in programs {
-        program.await.expect("users' machines have no faults");
+        program.await.expect("users' hosts have no faults");
     }
     KernelWait::after(plan::end(&plan).saturating_sub(observations.passed())).await;
     let ends = final_states(&cluster);

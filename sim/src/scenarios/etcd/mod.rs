@@ -50,7 +50,7 @@ impl Runs {
     /// # Panics
     /// If they name one that is missing.
     pub fn scenario(&self) -> Scenario {
-        let base = Scenario::named(self.scenario).expect("the record names scenarios that there are");
+        let base = Scenario::named(self.scenario).expect("the record names existing scenarios");
         base.under(self.name, self.about, self.overrides)
     }
 }

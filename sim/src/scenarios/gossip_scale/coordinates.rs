@@ -16,7 +16,7 @@ const OWN: Duration = Duration::from_millis(3);
 /// A quarter of an hour of probes.
 pub const COORDINATES: GossipScenario = GossipScenario {
     name: "coordinates",
-    goal: "after 15 minutes of probes among 40 members on a plane the median error of an estimated round trip is at most 10 %",
+    goal: "40 members on a plane: after 15 minutes of probes the median error of estimated round trips is at most 10 %",
     columns: &["median error %", "p90 error %"],
     simulate,
     check,

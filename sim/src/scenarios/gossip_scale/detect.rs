@@ -9,7 +9,7 @@ use std::time::Duration;
 /// Thirty members.
 pub const SMALL: GossipScenario = GossipScenario {
     name: "detect-30",
-    goal: "30 members: a killed one is known to all at p50 <= 8.5 s and p99 <= 12.5 s",
+    goal: "30 members: all detect a killed one at p50 <= 8.5 s and p99 <= 12.5 s",
     columns: &["first knows s", "all know s"],
     simulate: |seed| simulate(seed, 30),
     check: |samples| check(samples, 8.5, 12.5),
@@ -18,7 +18,7 @@ pub const SMALL: GossipScenario = GossipScenario {
 /// A thousand members.
 pub const LARGE: GossipScenario = GossipScenario {
     name: "detect-1000",
-    goal: "1,000 members: a killed one is known to all at p50 <= 16 s and p99 <= 20 s",
+    goal: "1,000 members: all detect a killed one at p50 <= 16 s and p99 <= 20 s",
     simulate: |seed| simulate(seed, 1000),
     check: |samples| check(samples, 16.0, 20.0),
     ..SMALL

@@ -20,8 +20,8 @@ const LAST: Duration = Duration::from_millis(650);
 /// Eighty members: one event in peace, many in trouble, one newcomer, one that comes back.
 pub const EVENTS: GossipScenario = GossipScenario {
     name: "events-80",
-    goal: "an event reaches the last of 80 members within 0.65 s; with 5 % loss, 5 % duplicates and a cut of a minute everybody hears every event \
-           exactly once and after all that its origin had heard; a newcomer hears nothing old, and who comes back what it missed and nothing again",
+    goal: "a user event reaches all of 80 members within 0.65 s; under 5 % loss, 5 % duplicates and a partition of a minute each is delivered \
+           exactly once, in causal order; a new member gets no old events, and a restarted one exactly those that it missed",
     columns: &[
         "last ms",
         "missed",

@@ -12,7 +12,7 @@ const GIVE_UP: Duration = Duration::from_secs(300);
 /// An hour apart: in halves, in thirds, or everybody alone, by turns.
 pub const PARTITION: GossipScenario = GossipScenario {
     name: "partition-hour",
-    goal: "after a full partition of an hour (halves, thirds, everybody alone) everyone is alive to everyone within a minute",
+    goal: "after a full partition of an hour (halves, thirds, all isolated) membership converges within a minute",
     columns: &["parts", "whole again s"],
     simulate,
     check,

@@ -11,7 +11,7 @@ const TIME: Duration = Duration::from_secs(20 * 60);
 /// No false positive without faults.
 pub const QUIET: GossipScenario = GossipScenario {
     name: "quiet",
-    goal: "no faults: no live member is ever called failed, in 1,000 member-hours (20 a seed)",
+    goal: "no faults: no false positive in 1,000 member-hours (20 per seed)",
     columns: &["member-hours", "false positives", "suspicions"],
     simulate,
     check,

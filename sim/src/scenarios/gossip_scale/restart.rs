@@ -10,7 +10,7 @@ const GIVE_UP: Duration = Duration::from_secs(300);
 /// Strangers that know one address.
 pub const FORM: GossipScenario = GossipScenario {
     name: "form",
-    goal: "200 strangers join one of them at once: everyone is alive to everyone within 30 s",
+    goal: "200 new members join one of them at once: membership converges within 30 s",
     columns: &["all know all s"],
     simulate: form,
     check,
@@ -19,7 +19,7 @@ pub const FORM: GossipScenario = GossipScenario {
 /// Restarted members have forgotten their incarnation, and the others hold them for alive or failed at a later one.
 pub const MASS_RESTART: GossipScenario = GossipScenario {
     name: "mass-restart",
-    goal: "half of 60 members restart at once, half of those after they were given up, remembering nothing: alive to all within 30 s",
+    goal: "half of 60 members restart at once without state, half of those after being declared dead: membership converges within 30 s",
     simulate: mass_restart,
     ..FORM
 };

@@ -64,5 +64,5 @@ fn failed_episodes(world: &GossipWorld) -> (usize, Duration) {
 fn check(samples: &[GossipSample]) -> Verdict {
     let longest = percentile(samples.iter().map(|sample| sample.values[1]), 1.0);
     let episodes: f64 = samples.iter().map(|sample| sample.values[0]).sum();
-    Verdict { summary: format!("longest {longest:.2} s of {episodes} times somebody alive was called failed"), reached: longest <= 30.0 }
+    Verdict { summary: format!("longest {longest:.2} s of {episodes} false positives"), reached: longest <= 30.0 }
 }

@@ -9,7 +9,7 @@ const TIME: Duration = Duration::from_secs(360);
 /// The same bytes a second a member, whatever the pool's size.
 pub const TRAFFIC: GossipScenario = GossipScenario {
     name: "traffic",
-    goal: "bytes a second a member at 1,000 members are within 20 % of those at 30",
+    goal: "bytes per second and member at 1,000 members are within 20 % of those at 30",
     columns: &["B/s at 30", "B/s at 1000", "ratio"],
     simulate,
     check,

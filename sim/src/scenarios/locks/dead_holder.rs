@@ -69,7 +69,7 @@ pub async fn dead_holder() -> Findings {
     }
     let (mut taken, mut violations) = (Vec::new(), Vec::new());
     for (asked, due, holding) in holders {
-        match holding.await.expect("users' machines have no faults") {
+        match holding.await.expect("users' hosts have no faults") {
             Some(held) => taken.push((asked, due, held)),
             None => violations.push(Violation {
                 id: "L8-dead-node-lets-go",
@@ -88,7 +88,7 @@ pub async fn dead_holder() -> Findings {
     cluster.nodes.crash(doomed, Crash::Power);
     let mut counts = BTreeMap::from([("free", 0), ("kept", 0), ("unknown", 0)]);
     for (asked, due, waiting) in waiting {
-        let waited = waiting.await.expect("users' machines have no faults");
+        let waited = waiting.await.expect("users' hosts have no faults");
         violations.extend(check(asked, due, waited, now()));
         let what = match waited {
             Waited::Got | Waited::Refused => "free",
@@ -103,7 +103,7 @@ pub async fn dead_holder() -> Findings {
 fn check(asked: &str, due: Ends, waited: Waited, at: u64) -> Option<Violation> {
     let (id, message) = match (due, waited) {
         (_, Waited::Unknown) | (Ends::WithItsNode, Waited::Got) | (Ends::Never, Waited::InVain) => return None,
-        (Ends::WithItsNode, Waited::InVain) => ("L8-dead-node-lets-go", "keeps its lock although its machine is dead"),
+        (Ends::WithItsNode, Waited::InVain) => ("L8-dead-node-lets-go", "keeps its lock although its host is dead"),
         (Ends::WithItsNode, Waited::Refused) => ("L9-first-try", "lost its lock, and who was woken by that was refused it"),
         (Ends::Never, Waited::Got | Waited::Refused) => ("L8-dead-node-lets-go", "lost its lock although nothing it stands on failed"),
     };

@@ -74,7 +74,7 @@ async fn round(
     prefix: &'static str,
     restarted: Option<HostId>,
 ) -> Result<(), String> {
-    const SOUND: &str = "users' machines have no faults";
+    const SOUND: &str = "users' hosts have no faults";
     let (nodes, user, limit) = (&cluster.nodes, plan.users[0], *rng.pick(&[1, 1, 2, 3]));
     let mut holders = Vec::new();
     for _ in 0..limit {

@@ -44,7 +44,7 @@ pub async fn locks(plan: Arc<Plan>) -> Findings {
     let programs: Vec<_> = Schedule::all(&plan).map(start).collect();
     cluster.inject_faults(&plan).await;
     for program in programs {
-        program.await.expect("users' machines have no faults");
+        program.await.expect("users' hosts have no faults");
     }
     KernelWait::after((plan::until(&plan) + WATCHED).saturating_sub(recorder.passed())).await;
     let ends = final_states(&cluster);

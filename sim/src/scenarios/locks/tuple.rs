@@ -53,7 +53,7 @@ fn operations(action: &Action, rng: &mut Prng) -> Vec<Value> {
         }
         Action::Delete => all(None, &txn::delete),
         Action::DeleteCas { expect } => [txn::delete_cas(KEYS[chosen], *expect)].into_iter().chain(others().map(txn::delete)).collect(),
-        Action::Transaction(_) => unreachable!("the keys of a tuple are judged as one, by single requests"),
+        Action::Transaction(_) => unreachable!("the keys of a tuple are checked as one register, by single requests"),
         Action::Get { .. } if rng.chance(300_000) => vec![txn::show_tree(PREFIX)],
         // Some of them are enough: they are all alike.
         Action::Get { .. } => KEYS[chosen.min(KEYS.len() - 2)..].iter().map(|key| txn::show(key)).collect(),

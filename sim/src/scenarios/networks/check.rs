@@ -71,7 +71,7 @@ pub(super) struct LedgerEntries {
 
 impl Ledger {
     pub(super) fn new(plan: &Plan) -> Ledger {
-        let bandwidth = plan.links.values().map(|link| link.bandwidth.into()).min().expect("the scenario draws links");
+        let bandwidth = plan.links.values().map(|link| link.bandwidth.into()).min().expect("the scenario generates links");
         let round_trip = plan.links.values().map(|link| link.round_trip.as_nanos() as Nanos).max().unwrap_or_default();
         Ledger { bandwidth, round_trip, entries: Mutex::default() }
     }

@@ -37,7 +37,7 @@ async fn simulate() -> Result<u64, String> {
         let mut heard: Vec<&str> = events.iter().filter_map(|event| event["Name"].as_str()).collect();
         heard.sort_unstable();
         if heard != fired {
-            return Err(format!("since its start {victim} was told of {}, and new are {}", heard.join(", "), fired.join(", ")));
+            return Err(format!("since its start {victim} received {}, and new are {}", heard.join(", "), fired.join(", ")));
         }
         let times = events.iter().map(|event| event["LTime"].as_u64().unwrap_or(0));
         if let Some(time) = times.clone().find(|time| *time <= latest) {

@@ -11,7 +11,7 @@ use std::path::Path;
 pub fn sources(path: &Path) -> Result<Vec<ConfigSource>, String> {
     let source = |path: &Path| {
         let name = path.display().to_string();
-        let format = SourceFormat::of_file(&name).ok_or_else(|| format!("{name}: must be a folder, or end in .hcl or .json"))?;
+        let format = SourceFormat::of_file(&name).ok_or_else(|| format!("{name}: must be a directory, or end in .hcl or .json"))?;
         Ok(ConfigSource { name, format, text: read_text(path)? })
     };
     let Ok(directory) = path.read_dir() else { return source(path).map(|source| vec![source]) };
@@ -28,6 +28,6 @@ pub fn load(mut files: Vec<ConfigSource>, is_server: bool) -> Result<Config, Str
         "server": is_server, "bootstrap": false, "bootstrap_expect": 0, "data_dir": "/data", "bind_addr": ip, "client_addr": ip,
         "advertise_addr": ip, "advertise_addr_wan": ip, "serf_lan": ip, "serf_wan": ip, "addresses": {"http": ip, "https": ip, "dns": ip},
     });
-    files.push(ConfigSource { name: "the simulated machine".to_owned(), format: SourceFormat::Json, text: own.to_string() });
+    files.push(ConfigSource { name: "the simulated host".to_owned(), format: SourceFormat::Json, text: own.to_string() });
     config::load(&Sources { files, ..Sources::default() }, &host_of(HostId(1))).map_err(|e| e.to_string())
 }

@@ -96,7 +96,7 @@ impl UdpSocket for Socket {
         }
         world::with(|w| {
             if w.encrypted && GOSSIP_PORTS.contains(&to.port()) && !is_sealed(bytes) {
-                w.fail("G9-never-in-clear", format!("{} told {to} something in clear", self.host_id));
+                w.fail("G9-never-in-clear", format!("{} sent plaintext to {to}", self.host_id));
             }
             if GOSSIP_PORTS.contains(&to.port())
                 && let Some(message) = packet_size::violation(bytes.len())

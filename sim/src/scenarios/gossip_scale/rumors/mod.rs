@@ -22,9 +22,9 @@ const CASES: [Case; 6] = [
     ("G6-no-resurrection", "a member dies twice; another hears of its second life only afterwards", resurrection::simulate),
     ("G4-living-stay-alive", "a member has missed that another came back, and hears it suspected", comeback::missed_return),
     ("G4-living-stay-alive", "a member that is suspected itself calls a living one dead", comeback::word_of_a_suspect),
-    ("G7-membership-converges", "half of 60 members restart at once, and remember nothing", mass_restart),
+    ("G7-membership-converges", "half of 60 members restart at once without state", mass_restart),
     ("G2-slow-member-doubts-itself", "one member gets everything seconds late", slow_member::simulate),
-    ("G12-answers-count-once", "members answer a question twice, and too late", queries::simulate),
+    ("G12-answers-count-once", "members answer a query twice, and too late", queries::simulate),
 ];
 
 /// Plays all cases.

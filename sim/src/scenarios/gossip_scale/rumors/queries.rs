@@ -16,7 +16,7 @@ pub(super) fn simulate(seed: u64) -> Result<(), String> {
     world.run_for(SECOND);
     let asked =
         world.replies.iter().find_map(|reply| if let GossipOutput::Asked(question) = reply { Some(question.clone()) } else { None });
-    let question = asked.ok_or("nobody has heard the question")?;
+    let question = asked.ok_or("no member received the query")?;
     for member in 0..MEMBERS {
         world.input(member, GossipInput::Say { question: question.clone(), word: QuestionReply::Answer("1".into()) });
         world.run_for(SECOND / 2);
@@ -28,7 +28,7 @@ fn check(replies: &[GossipOutput]) -> Result<(), String> {
     let (mut answered, mut is_over) = (BTreeSet::new(), false);
     for reply in replies {
         match reply {
-            GossipOutput::Said { by, .. } if is_over => return Err(format!("the answer of {by} came after the question's end")),
+            GossipOutput::Said { by, .. } if is_over => return Err(format!("the response of {by} came after the query's deadline")),
             GossipOutput::Said { by, word: QuestionReply::Answer(_), .. } if !answered.insert(by) => {
                 return Err(format!("the answer of {by} came twice"));
             }
@@ -36,7 +36,7 @@ fn check(replies: &[GossipOutput]) -> Result<(), String> {
             _ => {}
         }
     }
-    if is_over && !answered.is_empty() { Ok(()) } else { Err("the question had no answer, or no end".to_owned()) }
+    if is_over && !answered.is_empty() { Ok(()) } else { Err("the query got no response, or did not finish".to_owned()) }
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ pub(super) fn simulate(seed: u64) -> Result<(), String> {
     // It probes once a second, and with its usual patience every probe would end in a suspicion.
     let refutations: u64 = (1..MEMBERS).map(|member| world.machine(member).stats().refutations).sum();
     match refutations > u64::from(SECONDS / 4) {
-        true => Err(format!("healthy members had to contradict {refutations} suspicions in {SECONDS} s")),
+        true => Err(format!("healthy members had to refute {refutations} suspicions in {SECONDS} s")),
         false => Ok(()),
     }
 }

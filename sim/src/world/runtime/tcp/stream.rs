@@ -118,7 +118,7 @@ impl Stream {
     fn check_first_words(&mut self, w: &mut World, bytes: &[u8]) {
         let between_agents = [self.local.port(), self.peer.port()].contains(&AGENTS_PORT);
         if w.in_tls && between_agents && !self.spoke && !begins_record(bytes) {
-            w.fail("G9-never-in-clear", format!("{} told {} something in clear", self.host_id, self.peer));
+            w.fail("G9-never-in-clear", format!("{} sent plaintext to {}", self.host_id, self.peer));
         }
         self.spoke = true;
     }
