@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-/// A run allocates millions of small things.
+/// A run makes millions of small allocations.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,4 +1,4 @@
-//! How long the two judges take on made histories: `cargo bench -p muster-checker`.
+//! Benchmarks both checkers on synthetic histories: `cargo bench -p muster-checker`.
 #![allow(clippy::disallowed_methods, reason = "it measures real time")]
 
 use muster_checker::rounds::Budget;
@@ -6,17 +6,17 @@ use muster_checker::{Action, Found, Headers, History, Mode, Operation, Outcome, 
 use std::sync::Arc;
 use std::time::Instant;
 
-/// That of `muster-sim`.
+/// The same allocator as `muster-sim`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// What a history is like.
+/// Parameters of a synthetic history.
 #[derive(Clone, Copy)]
 struct Shape {
     operations: u64,
     clients: u64,
     keys: u64,
-    /// Of so many writes one is not answered.
+    /// One in this many writes gets no response.
     unanswered: u64,
     /// Five values that are written again and again and compared by value, as in Jepsen's test of a register.
     has_few_values: bool,
@@ -27,7 +27,7 @@ fn chance(turn: u64, purpose: u64) -> u64 {
     (mixed ^ mixed >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 24
 }
 
-/// A right history in which all clients always have a request under way, in the order of its answers.
+/// A linearizable history in which every client always has a request in flight, ordered by response time.
 fn history(shape: Shape) -> History {
     let mut entries: Vec<Option<Found>> = vec![None; shape.keys as usize];
     let mut free_at = vec![0; shape.clients as usize];

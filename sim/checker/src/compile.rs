@@ -1,18 +1,18 @@
-//! From operations to the steps of searches. Keys that no transaction and no session ties together are searched apart.
+//! Compiles operations into search steps. Keys that no transaction or session connects are searched separately.
 
 use crate::Table;
 use crate::history::{Action, Found, History, Nanos, Operation, Outcome, SessionRules, Verb};
 use crate::store::{ABSENT, ANY, Cell, Effect, NAMELESS, NOBODY};
 use std::sync::Arc;
 
-/// Whether a step has to find a place in the order, and when.
+/// Whether and when a step must be linearized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need {
-    /// Between its request and its answer.
+    /// Between its invocation and its response.
     Required,
-    /// Between its request and its answer, or never: a write that a counterexample can do without.
+    /// Between its invocation and its response, or never: a write that the counterexample does not need.
     Possible,
-    /// At any time after its request, or never: its outcome is unknown.
+    /// Any time after its invocation, or never: its outcome is unknown.
     Unanswered,
 }
 
@@ -21,20 +21,20 @@ pub enum Need {
 pub struct Step {
     /// Its operation's position in the history.
     pub source: usize,
-    /// What it does, as a position in [`Problem::deeds`]. Steps with the same deed can stand for each other.
+    /// Index into [`Problem::deeds`]. Steps with the same index are interchangeable.
     pub deed: u32,
-    /// Whether it must find a place.
+    /// Whether it must be linearized.
     pub need: Need,
-    /// It takes its place after this time.
+    /// Earliest linearization point.
     pub invoked: Nanos,
-    /// And before this one.
+    /// Latest linearization point.
     pub returned: Nanos,
 }
 
-/// What a step does.
+/// The conditions and effects of a step.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Deed {
-    /// Cells, and what it asks of them or does to them.
+    /// Each cell with a condition or an effect on it.
     pub effects: Vec<(u32, Effect)>,
     /// Whether one of its conditions failed.
     pub is_refused: bool,
@@ -60,7 +60,7 @@ pub struct Problem {
     pub cell_of: Vec<u32>,
     /// What steps do.
     pub deeds: Vec<Deed>,
-    /// The steps by the time of their answer; those without one by the time of their request.
+    /// The steps by the time of their response; those without one by the time of their request.
     pub steps: Vec<Step>,
 }
 
@@ -70,7 +70,7 @@ impl Problem {
         &self.deeds[step.deed as usize]
     }
 
-    /// What reports call it.
+    /// The name used in reports.
     pub fn name(&self) -> Arc<str> {
         const NAMED: usize = 4;
         let more = if self.keys.len() > NAMED { format!(" and {} more", self.keys.len() - NAMED) } else { String::new() };
@@ -78,7 +78,7 @@ impl Problem {
     }
 }
 
-/// The problems of a history. Left out is what says nothing: failed requests, unanswered reads, stale reads.
+/// Partitions a history into independent problems. Failed requests, unanswered reads and stale reads are omitted.
 pub fn problems(history: &History) -> Vec<Problem> {
     let mut ties = Ties::default();
     let firsts: Vec<(usize, usize)> =
@@ -90,7 +90,7 @@ pub fn problems(history: &History) -> Vec<Problem> {
     sources.iter().filter(|all| !all.is_empty()).map(|all| Compiler::default().compile(history, all)).collect()
 }
 
-/// Whether the search has to give it a place, or may.
+/// Whether the search must or may linearize the operation.
 pub fn is_judged(operation: &Operation) -> bool {
     match operation.outcome {
         Outcome::Failed => false,
@@ -99,7 +99,7 @@ pub fn is_judged(operation: &Operation) -> bool {
     }
 }
 
-/// What has a cell.
+/// A key or a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Subject<'a> {
     Key(&'a Arc<str>),
@@ -124,7 +124,7 @@ struct Ties<'a> {
 }
 
 impl<'a> Ties<'a> {
-    /// Ties the subjects of an operation together, and returns one of them.
+    /// Unites the subjects of an operation and returns one of them.
     fn tie(&mut self, operation: &'a Operation) -> usize {
         let mut common = None;
         for subject in subjects(operation) {
@@ -145,7 +145,7 @@ impl<'a> Ties<'a> {
     }
 }
 
-/// A value that somebody compares.
+/// A value that some operation reads or compares.
 #[derive(Debug, Clone, Copy)]
 struct Value {
     number: u32,
@@ -188,7 +188,7 @@ impl<'a> Compiler<'a> {
                 Subject::Key(key) => problem.keys.push(key.clone()),
                 Subject::Session(_) => problem.has_sessions = true,
             }
-            // A session whose creation is not in the history was there before.
+            // A session that the history does not create existed before it.
             problem.start.push(Cell { value: if matches!(subject, Subject::Key(_)) { ABSENT } else { NAMELESS }, ..Cell::EMPTY });
             problem.start.len() as u32 - 1
         })
@@ -236,7 +236,7 @@ impl<'a> Compiler<'a> {
         self.push(source, deed, invoked, returned);
         for clause in operation.action.clauses() {
             if let Verb::CreateSession(SessionRules { expires: true, .. }) = clause.verb {
-                // Its expiry is a request to destroy it that was never answered.
+                // Its expiry is modelled as a destroy request with an unknown outcome.
                 let effects = self.end_of(&clause.key);
                 self.push(source, Deed { effects, is_refused: false }, invoked, None);
             }
@@ -317,7 +317,7 @@ impl<'a> Compiler<'a> {
     }
 }
 
-/// Whether a transaction's reads were answered.
+/// Whether a transaction's reads returned results.
 fn has_results(operation: &Operation) -> bool {
     matches!(operation.outcome, Outcome::Wrote { took: true, .. })
 }

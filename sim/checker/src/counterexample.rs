@@ -1,4 +1,4 @@
-//! A few operations that no order explains, and how far one gets.
+//! A small set of operations that cannot be linearized, and the longest legal prefix.
 
 use crate::compile::{Need, Problem, Step};
 use crate::history::{Clock, History, Operation};
@@ -17,24 +17,24 @@ pub struct Part {
     pub at: usize,
 }
 
-/// Operations without a legal order, as few as could be found.
+/// Operations without a legal order, minimized as far as the budget allowed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Counterexample {
     /// Their key, or keys.
     pub key: Arc<str>,
-    /// The operations by the time of their requests.
+    /// Sorted by invocation time.
     pub parts: Vec<Part>,
-    /// How many more writes could have happened in between, and do not help.
+    /// How many other writes could have happened in between without making the history legal.
     pub useless: usize,
     /// The longest legal order, as positions in `parts`.
     pub longest: Vec<usize>,
     /// The operation that had to be placed next and cannot be, as a position in `parts`.
     pub stuck: usize,
-    /// What the times count.
+    /// The unit of the times.
     pub clock: Clock,
 }
 
-/// The counterexample in an excerpt that a search by fingerprints found illegal. `None` if exact memory does not
+/// The counterexample in an excerpt that a search by fingerprints found illegal. `None` if an exact search does not
 /// confirm it: two fingerprints collided, or the budget ran out.
 pub(crate) fn explain(history: &History, problem: &Problem, found: Excerpt, budget: Budget) -> Option<Counterexample> {
     let is_confirmed = |excerpt: &Excerpt| {
@@ -56,7 +56,7 @@ pub(crate) fn explain(history: &History, problem: &Problem, found: Excerpt, budg
     })
 }
 
-/// How far these steps alone get. A start that is not known tells the better story, if it is enough to stop them.
+/// The longest legal order of these steps alone. Prefers an unknown initial state if that already makes them illegal.
 fn longest_order(problem: &Problem, steps: &[Step], budget: Budget) -> Deepest {
     let ends = [Start::Unknown, Start::Empty].into_iter().filter_map(|start| {
         let mut search = Search::<Exact>::new(problem, steps.to_vec(), start, budget.room).explaining();
@@ -66,7 +66,7 @@ fn longest_order(problem: &Problem, steps: &[Step], budget: Budget) -> Deepest {
     { ends }.next().unwrap_or(Deepest { placed: Vec::new(), stuck: last })
 }
 
-/// As lanes of text.
+/// A text timeline with one lane per client.
 impl std::fmt::Display for Counterexample {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&crate::lanes::render(self))

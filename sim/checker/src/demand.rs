@@ -1,11 +1,11 @@
-//! Looking ahead: a value that is still to be read, and that nobody is left to write, must not be overwritten.
+//! Lookahead: a value that must still be read, and that no remaining step writes, must not be overwritten.
 //!
-//! Where each value is written once, this leaves the search few wrong turns to take.
+//! If each value is written once, this prunes most of the search.
 
 use crate::compile::{Need, Problem, Step};
 use crate::store::{ANY, Store, is_named};
 
-/// Who among the steps without a place needs each value, and who writes it.
+/// How many unplaced steps read and write each value.
 #[derive(Debug)]
 pub struct Demand {
     /// Readers and writers by the value's number.
@@ -15,14 +15,14 @@ pub struct Demand {
 }
 
 impl Demand {
-    /// Of these steps, none of which has a place.
+    /// Counts these steps, all unplaced.
     pub fn new(problem: &Problem, steps: &[Step]) -> Demand {
         let mut demand = Demand { counts: vec![(0, 0); problem.cell_of.len()], orphans: vec![0; problem.start.len()] };
         steps.iter().for_each(|step| demand.count(problem, step, 1));
         demand
     }
 
-    /// A step has got its place (-1) or lost it (1).
+    /// A step was placed (-1) or unplaced (1).
     pub fn count(&mut self, problem: &Problem, step: &Step, change: i32) {
         let deed = problem.deed(step);
         for (cell, effect) in deed.effects.iter().filter(|_| !deed.is_refused) {
@@ -35,7 +35,7 @@ impl Demand {
         }
     }
 
-    /// Whether a change since `mark` has left a reader without its value for good.
+    /// Whether a change since `mark` destroyed a value that a reader still needs.
     pub fn is_hopeless(&self, store: &Store, mark: usize) -> bool {
         store.changed(mark).any(|cell| {
             let value = store.cells()[cell as usize].value;

@@ -1,4 +1,4 @@
-//! What clients did and what they were told.
+//! Client histories: invocations and their results.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ pub type Index = u64;
 /// Time since the start of the run, in nanoseconds, by one clock for all clients.
 pub type Nanos = u64;
 
-/// What the times of a history count.
+/// The unit of a history's times.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Clock {
     /// Nanoseconds.
@@ -25,41 +25,41 @@ pub enum Clock {
 pub enum Mode {
     /// Linearizable under the leader's lease.
     Default,
-    /// Linearizable after a round to a quorum.
+    /// Linearizable by a round trip to a quorum.
     Consistent,
-    /// Whatever the asked server has; not part of any linearizability claim.
+    /// Served from any server's local state; not claimed to be linearizable.
     Stale,
 }
 
-/// What a client asked for.
+/// The request of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Write a value.
     Put {
-        /// The value; within one history each value is best written once.
+        /// Checking is fastest if each value is written once per history.
         value: Arc<str>,
     },
     /// Write a value if the key's `ModifyIndex` is `expect`; 0: if there is no such key.
     Cas {
-        /// The value.
+        /// The value to write.
         value: Arc<str>,
-        /// The index asked for.
+        /// The expected `ModifyIndex`.
         expect: Index,
     },
     /// Read the key.
     Get {
-        /// How current the answer had to be.
+        /// The consistency mode.
         mode: Mode,
     },
     /// Remove the key.
     Delete,
     /// Remove the key if its `ModifyIndex` is `expect`.
     DeleteCas {
-        /// The index asked for.
+        /// The expected `ModifyIndex`.
         expect: Index,
     },
-    /// These clauses take effect one after the other at one moment, or none does. Compare-and-set by value, locks and
-    /// sessions are written as transactions, too. Its outcome is [`Outcome::Wrote`], even if it only reads.
+    /// These clauses apply in order and atomically. Compare-and-set by value, locks and sessions are written as
+    /// transactions, too. Its outcome is [`Outcome::Wrote`], even if it only reads.
     Transaction(Arc<[Clause]>),
 }
 
@@ -68,20 +68,20 @@ pub enum Action {
 pub struct Clause {
     /// The key; the session's ID for [`Verb::CreateSession`] and [`Verb::DestroySession`].
     pub key: Arc<str>,
-    /// What is done with it.
+    /// The operation on that key.
     pub verb: Verb,
 }
 
-/// What a clause does. A transaction is refused if a check, an acquire or a release in it fails.
+/// What a clause does. A transaction is rolled back if a check, an acquire or a release in it fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verb {
-    /// Writes a value. Whoever holds the key keeps it.
+    /// Writes a value. A lock on the key is kept.
     Put(Arc<str>),
     /// Removes the key, and with it its lock.
     Delete,
-    /// Showed this entry, or that there is none.
+    /// Returned this entry; `None` if the key was absent.
     Read(Option<Found>),
-    /// Showed that this session holds the key, or that none does.
+    /// Returned this session as the key's holder; `None` if it was unlocked.
     ReadHolder(Option<Arc<str>>),
     /// The key has to have this value, or not to exist.
     CheckValue(Option<Arc<str>>),
@@ -91,9 +91,9 @@ pub enum Verb {
     Acquire(Arc<str>),
     /// Unlocks the key, which this session has to hold.
     Release(Arc<str>),
-    /// The session begins.
+    /// Creates the session.
     CreateSession(SessionRules),
-    /// The session ends, and loses its locks.
+    /// Destroys the session and releases its locks.
     DestroySession,
 }
 
@@ -112,7 +112,7 @@ impl Verb {
         !matches!(self, Verb::Read(_) | Verb::ReadHolder(_) | Verb::CheckValue(_) | Verb::CheckIndex(_))
     }
 
-    /// Whether it can be the reason for a refusal.
+    /// Whether it can fail the transaction.
     pub fn is_condition(&self) -> bool {
         matches!(self, Verb::CheckValue(_) | Verb::CheckIndex(_) | Verb::Acquire(_) | Verb::Release(_))
     }
@@ -147,18 +147,18 @@ impl Action {
     }
 }
 
-/// An entry as a read showed it.
+/// An entry as a read returned it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// The value.
+    /// The value that was read.
     pub value: Arc<str>,
-    /// `ModifyIndex`; 0 if it was not told.
+    /// `ModifyIndex`; 0 if unknown.
     pub modify: Index,
     /// `CreateIndex`.
     pub create: Index,
 }
 
-/// What the answer's headers said.
+/// Consul's response headers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Headers {
     /// `X-Consul-Index`; 0 if there was none.
@@ -174,21 +174,21 @@ pub struct Headers {
 pub enum Outcome {
     /// A write was answered.
     Wrote {
-        /// When the answer arrived.
+        /// When the response arrived.
         at: Nanos,
         /// Whether it says that the write took effect.
         took: bool,
     },
     /// A read was answered.
     Read {
-        /// When the answer arrived.
+        /// When the response arrived.
         at: Nanos,
         /// The entry, `None` if there was no such key.
         found: Option<Found>,
-        /// The answer's headers.
+        /// The response's headers.
         headers: Headers,
     },
-    /// It certainly did not happen and never will.
+    /// It certainly had no effect and never will.
     Failed,
     /// It may have happened, may happen later, or never.
     Unknown,
@@ -197,15 +197,15 @@ pub enum Outcome {
 /// One request of one client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
-    /// Who asked. A client has one request under way at a time.
+    /// The client's number. A client has one request in flight at a time.
     pub client: u32,
-    /// The agent that was asked.
+    /// The agent that received the request.
     pub asked: Arc<str>,
     /// The key; the first one of a transaction.
     pub key: Arc<str>,
     /// The request.
     pub action: Action,
-    /// When it was sent.
+    /// When the request was sent.
     pub invoked: Nanos,
     /// How it ended.
     pub outcome: Outcome,
@@ -220,14 +220,14 @@ impl Operation {
         }
     }
 
-    /// The keys and values that it asks to write.
+    /// The keys and values that it writes if it succeeds.
     pub fn puts(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<str>)> {
         let clauses = self.action.clauses().iter();
         let put = clauses.filter_map(|clause| if let Verb::Put(value) = &clause.verb { Some((&clause.key, value)) } else { None });
         self.action.value().map(|value| (&self.key, value)).into_iter().chain(put)
     }
 
-    /// Whether it was answered that it had no effect, because a condition failed.
+    /// Whether the response reported a failed condition, so that it had no effect.
     pub fn is_refused(&self) -> bool {
         matches!(self.outcome, Outcome::Wrote { took: false, .. })
     }
@@ -238,7 +238,7 @@ impl Operation {
     }
 }
 
-/// Everything that clients did in one run, in no particular order.
+/// All client operations of one run, in no particular order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct History {
     /// The operations.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::Arc;
 
-/// The operation and its answer in a few words, such as `put 1-7` or `get: 1-7 @12`.
+/// The operation and its response in a few words, such as `put 1-7` or `get: 1-7 @12`.
 pub fn label(operation: &Operation) -> String {
     let asked = match &operation.action {
         Action::Put { value } => format!("put {value}"),
@@ -28,7 +28,7 @@ pub fn label(operation: &Operation) -> String {
     printable(&text)
 }
 
-/// A text from a history, safe to show in a terminal and not endless.
+/// Escapes and truncates a text for display in a terminal.
 pub fn printable(text: &str) -> String {
     const MAX_LEN: usize = 200;
     let shown: String = text.chars().take(MAX_LEN).map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect();
@@ -72,9 +72,9 @@ pub fn letter(part: usize) -> String {
 }
 
 const COLUMN: usize = 4;
-/// More parts than this are listed, and not drawn.
+/// Larger counterexamples are listed without a timeline.
 const DRAWN: usize = 20;
-/// Of more than this, the last ones are listed.
+/// Only the last this many operations are listed.
 const LISTED: usize = 100;
 
 /// The counterexample as text.
@@ -107,7 +107,7 @@ pub fn render(counterexample: &Counterexample) -> String {
     out
 }
 
-/// A lane shows the order of requests and answers, not their length.
+/// A lane shows the order of invocations and responses, not durations.
 fn lane(counterexample: &Counterexample, client: u32) -> String {
     let times = counterexample.parts.iter().flat_map(|part| [Some(part.operation.invoked), part.operation.returned()]).flatten();
     let columns: BTreeMap<Nanos, usize> = times.collect::<BTreeSet<_>>().into_iter().zip(0..).collect();

@@ -1,16 +1,20 @@
-//! Was it linearizable? Two independent answers about one [`History`], and a short counterexample when it was not.
+//! A linearizability checker: two independent checks of one [`History`], and a short counterexample if it fails.
 //!
 //! - [`witness`] trusts the indexes in the answers: they propose an order, which only needs to be verified, over all
 //!   keys at once and in `O(n log n)`.
 //! - The black-box search ignores the order of the indexes and looks for any legal order (Wing and Gong 1993, Lowe
-//!   2017, with the memory of Horn and Kroening 2015). [`rounds`] shares a budget of steps fairly between the keys.
+//!   2017, with the memoization of Horn and Kroening 2015). [`rounds`] shares a budget of steps fairly between the
+//!   keys.
 //!
-//! A verdict of [`Verdict::Illegal`] is never given on a spent budget, nor on the word of a hash: the counterexample
-//! itself has been searched with exact memory. Nothing here reads a clock or draws chance: the same history gives the
-//! same report.
+//! A verdict of [`Verdict::Illegal`] is never given because the budget ran out or a hash collided: the counterexample
+//! is confirmed by an exact search. Nothing here reads a clock or uses randomness: the same history gives the same
+//! report.
 //!
 //! ```
-//! let log = "0 :invoke :write 1\n0 :ok :write 1\n1 :invoke :read nil\n1 :ok :read nil";
+//! let log = "0 :invoke :write 1
+//! 0 :ok :write 1
+//! 1 :invoke :read nil
+//! 1 :ok :read nil";
 //! let report = muster_checker::Recording::parse(log).unwrap().check(Default::default());
 //! assert_eq!(report.verdict(), muster_checker::Verdict::Illegal);
 //! ```
@@ -43,6 +47,6 @@ pub use formats::{FailedCas, FaultSpan, FileError, LineError, Recording, read_li
 pub use history::{Action, Clause, Clock, Found, Headers, History, Index, Mode, Nanos, Operation, Outcome, SessionRules, Verb};
 pub use report::{Report, Verdict, check, check_apart_from_indexes};
 
-/// For looking up only: nothing may depend on its order.
+/// For lookups only: nothing may depend on its iteration order.
 #[expect(clippy::disallowed_types, reason = "its hasher has a fixed seed, and a tree is five times slower for a million values")]
 type Table<K, V> = std::collections::HashMap<K, V, foldhash::fast::FixedState>;

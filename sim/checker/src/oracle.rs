@@ -1,12 +1,12 @@
-//! The definition of linearizability, tried literally: every order of a few operations on a plain store. Slow, too
-//! simple to be wrong, and sharing no code with the search.
+//! A brute-force oracle for tests: tries every order of a few operations on a plain store. It shares no code with the
+//! search.
 
 use crate::history::{Action, Clause, Found, Headers, History, Mode, Operation, Outcome, SessionRules, Verb};
 use proptest::prelude::{Just, Strategy, any, prop_oneof};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A store that knows everything.
+/// A store whose state is fully known.
 #[derive(Debug, Clone, Default)]
 struct Plain {
     entries: BTreeMap<Arc<str>, Found>,
@@ -15,11 +15,11 @@ struct Plain {
     delayed: BTreeSet<Arc<str>>,
 }
 
-/// Sessions whose ID begins so delete their keys when they end.
+/// Sessions with this ID prefix delete their keys when they end.
 const DELETING: &str = "deleting";
 
 impl Plain {
-    /// Carries out clauses at `index`, and fills in what they read. `None` if a condition fails.
+    /// Applies clauses at `index`, and fills in what they read. `None` if a condition fails.
     fn run(&self, clauses: &[Clause], index: u64) -> Option<(Plain, Vec<Clause>)> {
         let (mut next, mut told) = (self.clone(), Vec::new());
         for Clause { key, verb } in clauses {
@@ -79,14 +79,15 @@ fn place(store: &Plain, left: Vec<&Operation>) -> bool {
     })
 }
 
-/// One request of a generated run: what, how long before and after its turn it is under way, and what becomes of it.
+/// One request of a generated run: its action, how long it is in flight around its linearization point, and its
+/// outcome.
 #[derive(Debug, Clone)]
 pub struct Ask<T> {
     what: T,
     before: u64,
     after: u64,
     is_answered: bool,
-    /// Whether one that is not answered happens.
+    /// Whether it takes effect if it gets no response.
     arrives: bool,
 }
 
@@ -97,7 +98,7 @@ pub fn asks<T: std::fmt::Debug>(what: impl Strategy<Value = T>, most: usize) -> 
     proptest::collection::vec(ask, 1..most)
 }
 
-/// Transactions on so many keys with few values, which are written again and again; with `locks` also on two sessions.
+/// Transactions on `keys` keys with few, repeated values; with `locks` also on two sessions.
 pub fn transaction(keys: usize, locks: bool) -> impl Strategy<Value = Vec<Clause>> {
     let value = || (0..3u8).prop_map(|n| Arc::<str>::from(n.to_string()));
     let session = || prop_oneof![Just(Arc::<str>::from("s")), Just(DELETING.into())];
@@ -125,7 +126,7 @@ fn operation<T>(turn: u64, ask: &Ask<T>, key: Arc<str>, action: Action, outcome:
     Operation { client: turn as u32, asked: "".into(), key, action, invoked: now - ask.before, outcome }
 }
 
-/// A run against a real store: each transaction takes effect at its turn, somewhere between request and answer.
+/// A linearizable run: each transaction takes effect between its invocation and its response.
 pub fn run_of_transactions(asks: &[Ask<Vec<Clause>>]) -> History {
     let create = Action::on_key(&DELETING.into(), [Verb::CreateSession(SessionRules { expires: false, deletes: true })]);
     let outcome = Outcome::Wrote { at: 1, took: true };
@@ -141,7 +142,7 @@ pub fn run_of_transactions(asks: &[Ask<Vec<Clause>>]) -> History {
     History { operations }
 }
 
-/// The same of single requests with indexes. Each is a number for its kind, and whether its condition is to hold.
+/// The same for single requests with indexes. Each is a number for its kind, and whether its condition holds.
 pub fn run_with_indexes(asks: &[Ask<(u8, bool)>]) -> History {
     let (key, mut store, mut operations): (Arc<str>, _, _) = ("k".into(), Plain::default(), Vec::new());
     for (turn, ask) in (1..).zip(asks) {
@@ -165,7 +166,7 @@ pub fn run_with_indexes(asks: &[Ask<(u8, bool)>]) -> History {
     History { operations }
 }
 
-/// Lets two operations change places in time: what stale answers and lost writes look like.
+/// Swaps the times of two operations, which imitates stale reads and lost writes.
 pub fn swap_times(history: &mut History, one: usize, other: usize) {
     let count = history.operations.len() - 1;
     let [one, other] = [one, other].map(|at| 1 + at % count);

@@ -1,4 +1,4 @@
-//! Both judges, one verdict.
+//! Combines both checks into one verdict.
 
 use crate::compile::{is_judged, problems};
 use crate::counterexample::{Counterexample, explain};
@@ -8,36 +8,36 @@ use crate::witness::{self, Broken, Log};
 use std::fmt;
 use std::sync::Arc;
 
-/// What is certain about a history.
+/// The result of checking a history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// Every key has a legal order, and the indexes agree with it.
     Linearizable,
     /// There is a counterexample.
     Illegal,
-    /// The budget was spent before it was certain.
+    /// The budget ran out before the search decided.
     Unknown,
 }
 
-/// The judgement of one history.
+/// The verdict on one history, with its evidence.
 #[derive(Debug, Clone)]
 pub struct Report {
-    /// How many operations were judged: all but failed requests, unanswered reads and stale reads.
+    /// How many operations were checked: all but failed requests, unanswered reads and stale reads.
     pub operations: usize,
-    /// On how many keys.
+    /// The number of distinct keys.
     pub keys: usize,
     /// Search steps taken.
     pub steps: u64,
-    /// What the index-guided judge found.
+    /// The violation that the index-guided check found.
     pub broken: Option<Broken>,
-    /// What the search found.
+    /// The counterexample that the search found.
     pub counterexample: Option<Counterexample>,
-    /// Keys for which the budget was spent first.
+    /// Keys on which the budget ran out.
     pub undecided: Vec<Arc<str>>,
 }
 
-/// Judges the history by both ways. With `log`, what the servers applied is the order to verify; without, what readers
-/// were told.
+/// Runs both checks. The index-guided one verifies the order of `log` if given, and otherwise the order that readers
+/// observed.
 pub fn check(history: &History, log: Option<&Log>, budget: Budget) -> Report {
     let broken = match log {
         Some(log) => witness::verify_with(history, log),
@@ -46,7 +46,7 @@ pub fn check(history: &History, log: Option<&Log>, budget: Budget) -> Report {
     Report { broken: broken.err(), ..check_apart_from_indexes(history, budget) }
 }
 
-/// Judges the history by the search alone: where a restore brought older indexes back, they propose no order.
+/// Runs only the search. Use it after a restore, when indexes no longer imply an order.
 pub fn check_apart_from_indexes(history: &History, budget: Budget) -> Report {
     let problems = problems(history);
     let outcomes = search_fairly(&problems, budget);
@@ -78,7 +78,7 @@ impl Report {
         }
     }
 
-    /// What a command that judged this exits with: 0, 1 for illegal, 6 for unknown.
+    /// The exit code for the verdict: 0, 1 for illegal, 6 for unknown.
     pub fn exit_code(&self) -> u8 {
         match self.verdict() {
             Verdict::Linearizable => 0,
@@ -96,7 +96,7 @@ impl Report {
         }
     }
 
-    /// The position in the history of the operation that shows it wrong.
+    /// The position in the history of the operation that exposes the violation.
     pub fn culprit(&self) -> Option<usize> {
         let stuck = self.counterexample.as_ref().map(|example| example.parts[example.stuck].at);
         stuck.or(self.broken.as_ref().map(|broken| broken.operation))

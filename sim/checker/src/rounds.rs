@@ -1,16 +1,16 @@
-//! Many keys, one budget: each key gets its portion in turn, and portions double, so that one hard key starves nobody.
+//! Shares one budget between keys: round-robin with doubling slices, so that one hard key does not starve the others.
 
 use crate::compile::Problem;
 use crate::search::{Progress, Search, Start};
 use crate::seen::Fingerprints;
 use crate::shrink::{Excerpt, locate};
 
-/// What a check may spend.
+/// Resource limits of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Budget {
     /// Search steps over all keys. Steps, not seconds: the same history always gives the same verdict.
     pub steps: u64,
-    /// Configurations remembered over all keys, at about 48 bytes each.
+    /// Memoized configurations over all keys, at about 48 bytes each.
     pub room: usize,
 }
 
@@ -22,19 +22,17 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// So many steps, and the memory that they usually need.
+    /// This many steps, and the memory that they usually need.
     pub fn of(steps: u64) -> Budget {
         Budget { steps, room: (steps / 12).clamp(100_000, 100_000_000) as usize }
     }
 
-    /// What somebody who waits for the verdict on so many operations can afford: half a minute and 1 GB, unless they
-    /// are very many.
+    /// A budget for interactive use: half a minute and 1 GB, unless there are very many operations.
     pub fn for_recording(operations: usize) -> Budget {
         Budget::of(250_000_000 + 200 * operations as u64)
     }
 }
 
-/// What came of all problems.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Outcomes {
     /// The first problem found without a legal order, and the part of it that shows so. The search stops there.

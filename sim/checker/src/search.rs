@@ -1,12 +1,12 @@
-//! The search for a legal order of steps, in portions.
+//! The search for a legal order of steps, resumable in slices.
 //!
 //! Calls and returns stand in one list ordered by time. The calls before the first return are *open*: one of them comes
 //! next. The search places one that fits, takes it and its return out of the list and starts over; if none is left to
-//! try, it takes the last placement back. A configuration (placed set, state) that was left once is not entered again.
+//! try, it backtracks. A configuration (placed set, state) that was left once is not entered again.
 //!
-//! Four rules spare it orders that cannot be the only legal ones:
+//! Four rules prune orders that cannot be the only legal ones:
 //!
-//! 1. A step that only looks, and fits, is placed at once, and nothing is tried in its stead.
+//! 1. A step that only reads, and fits, is placed at once, and no alternative is tried.
 //! 2. Of open steps that do the same, only the one that returns first is tried.
 //! 3. An unanswered step comes as late as it can, and only where it matters: see [`Search::is_idle_before`].
 //! 4. No value is lost that is still needed: see [`Demand`].
@@ -18,7 +18,7 @@ use crate::seen::{Seen, Visit};
 use crate::store::{Cell, Effect, Store, scatter};
 use std::collections::BTreeMap;
 
-/// How far a search has come.
+/// The state of a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Progress {
     /// Steps are left to try.
@@ -27,7 +27,7 @@ pub enum Progress {
     Linearizable,
     /// There is none.
     Illegal,
-    /// The memory is full: there may be one.
+    /// The memo table is full, so the result is unknown.
     OutOfRoom,
 }
 
@@ -40,19 +40,19 @@ pub enum Start {
     Unknown,
 }
 
-/// The deepest the search came before it had to turn back.
+/// The longest prefix found before backtracking.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Deepest {
     /// The steps placed, in order.
     pub placed: Vec<u32>,
-    /// The step whose return came before it had a place.
+    /// The step that returned before it could be placed.
     pub stuck: u32,
 }
 
 /// What is tried next in a configuration, in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Cursor {
-    /// Whether the call of this node only looks, and fits.
+    /// Whether the call of this node only reads, and fits.
     Looking(u32),
     /// The call of this node.
     Open(u32),
@@ -62,7 +62,7 @@ enum Cursor {
     Spent,
 }
 
-/// A placement, and what is needed to take it back.
+/// A placement with its undo information.
 #[derive(Debug, Clone, Copy)]
 struct Placed {
     step: u32,
@@ -70,7 +70,7 @@ struct Placed {
     resume: Cursor,
 }
 
-/// Unanswered steps that do the same, by the time of their request. They are used in that order.
+/// Equivalent unanswered steps, used in the order of their invocation.
 #[derive(Debug, Default)]
 struct Queue {
     steps: Vec<u32>,
@@ -80,7 +80,7 @@ struct Queue {
 const HEAD: u32 = 0;
 const END: u32 = u32::MAX;
 
-/// A search under way.
+/// A search in progress.
 #[derive(Debug)]
 pub struct Search<'a, S> {
     problem: &'a Problem,
@@ -134,7 +134,7 @@ impl<'a, S: Seen> Search<'a, S> {
         search
     }
 
-    /// Keeps the longest order that is found. It does not look ahead, so that it gets as far as a reader would.
+    /// Records the longest order found. Disables lookahead, so that the order is as long as a person would find it.
     pub fn explaining(self) -> Search<'a, S> {
         Search { deepest: Some(Deepest::default()), demand: None, ..self }
     }
@@ -162,7 +162,7 @@ impl<'a, S: Seen> Search<'a, S> {
         }
     }
 
-    /// Takes steps for as long as `budget` lasts, and counts it down. What is decided stays decided.
+    /// Takes steps and counts `budget` down until it is used up. A decided result is final.
     pub fn run(&mut self, budget: &mut u64) -> Progress {
         while self.progress == Progress::Going && *budget > 0 {
             *budget -= 1;
@@ -171,7 +171,7 @@ impl<'a, S: Seen> Search<'a, S> {
         self.progress
     }
 
-    /// The latest time at which it had to turn back.
+    /// The latest time at which it backtracked.
     pub fn furthest(&self) -> Nanos {
         self.furthest
     }
@@ -210,7 +210,7 @@ impl<'a, S: Seen> Search<'a, S> {
         }
     }
 
-    /// Rule 1. A step that teaches the store a version or a value does more than look.
+    /// Rule 1. A step that reveals a version or a value does not count as read-only.
     fn look(&mut self, at: u32) {
         let mark = self.store.mark();
         if self.problem.deed(&self.steps[at as usize]).writes() || !self.apply(at) {
@@ -242,7 +242,7 @@ impl<'a, S: Seen> Search<'a, S> {
         self.remember();
     }
 
-    /// The return of `due` has come, and nothing else fits before it.
+    /// `due` has returned, and nothing else fits before it.
     fn give_up(&mut self, due: u32) {
         self.cursor = Cursor::Spent;
         self.furthest = self.furthest.max(self.steps[due as usize].returned);
@@ -329,7 +329,7 @@ impl<'a, S: Seen> Search<'a, S> {
         }
     }
 
-    /// Turns back if the configuration is known. What rule 3 forbids next is a part of it.
+    /// Backtracks if the configuration was visited. The restriction of rule 3 is part of the configuration.
     fn remember(&mut self) {
         if self.progress != Progress::Going {
             return;
@@ -346,7 +346,7 @@ impl<'a, S: Seen> Search<'a, S> {
         }
     }
 
-    /// The open steps tell which are placed: all others that were requested before the first of them returns.
+    /// The open steps determine the placed ones: all others that were invoked before the first open one returns.
     fn configuration(&self, last: u64) -> Vec<u64> {
         let cells = (0..).zip(self.store.cells()).flat_map(|(at, cell)| cell.words(at));
         let used = self.queues.iter().map(|queue| queue.used as u64);

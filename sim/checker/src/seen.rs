@@ -1,21 +1,21 @@
-//! What a search remembers of where it has been: quickly, by 128-bit fingerprints, or exactly.
+//! Memoization of visited configurations: by 128-bit fingerprints, or exactly.
 
 use std::collections::BTreeSet;
 
 /// Whether a configuration is new.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Visit {
-    /// Not been here.
+    /// Not visited before.
     New,
-    /// Been here, and it led nowhere.
+    /// Visited before, without success.
     Known,
-    /// There is no room to remember it.
+    /// The table is full.
     Full,
 }
 
-/// A memory of configurations: which steps have been placed, and the state they led to.
+/// A set of visited configurations: the placed steps and the resulting state.
 pub trait Seen: Default {
-    /// Remembers a configuration by its fingerprint or by the `whole` of it, unless `room` others are remembered.
+    /// Inserts a configuration by its fingerprint or as a `whole`, unless the set already has `room` entries.
     fn visit(&mut self, fingerprint: u128, whole: impl FnOnce() -> Vec<u64>, room: usize) -> Visit;
 }
 
@@ -68,7 +68,7 @@ fn find(cells: &[u128], fingerprint: u128) -> usize {
     at
 }
 
-/// Whole configurations: no two are ever taken for one.
+/// Stores whole configurations, so there are no collisions.
 #[derive(Debug, Default)]
 pub struct Exact {
     been: BTreeSet<Vec<u64>>,

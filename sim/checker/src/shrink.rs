@@ -1,8 +1,8 @@
-//! From a history without a legal order to a few steps that still have none.
+//! Minimizes a non-linearizable history.
 //!
-//! A part of a history is no proof by itself: a read without its write is always wrong. So what is not kept is not
-//! removed but given freedom. A read is left out, a write may happen in its time or never, and before the first kept
-//! step the store may hold anything. If even that has no legal order, the whole has none.
+//! A subset of a history proves nothing by itself: a read without its write is always illegal. So omitted steps are
+//! relaxed instead of removed. A read is dropped, a write becomes optional, and the state before the first kept step is
+//! unknown. If even the relaxed history has no legal order, the original has none.
 
 use crate::compile::{Need, Problem, Step};
 use crate::history::Nanos;
@@ -10,7 +10,7 @@ use crate::search::{Progress, Search, Start};
 use crate::seen::Fingerprints;
 use std::collections::BTreeSet;
 
-/// The steps that have to find a place, while all others are given freedom.
+/// The steps that must be linearized, while all others are relaxed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Excerpt {
     /// Positions in [`Problem::steps`], ascending.
@@ -19,7 +19,7 @@ pub struct Excerpt {
     pub start: Start,
 }
 
-/// Configurations that one try remembers.
+/// Memo table size of one attempt.
 const ROOM: usize = 1_000_000;
 
 impl Excerpt {
@@ -44,7 +44,7 @@ impl Excerpt {
         relaxed.collect()
     }
 
-    /// Whether it is certain to have no legal order: a search that ends early is not. One try gets a share of `budget`.
+    /// Whether it certainly has no legal order; false if the search ends early. One attempt gets a share of `budget`.
     fn is_illegal(&self, problem: &Problem, budget: &mut u64) -> bool {
         if *budget == 0 {
             return false;
@@ -64,8 +64,8 @@ fn answered(problem: &Problem) -> usize {
     problem.steps.partition_point(|step| step.need == Need::Required)
 }
 
-/// Looks for the cause just before `stuck`, where a search could not get past. To prove the whole history illegal takes
-/// every order of all that came before; to prove its end illegal takes only the orders of that end.
+/// Looks for the cause just before `stuck`, where a search failed. Proving a short window illegal is far cheaper than
+/// proving the whole prefix illegal.
 pub fn locate(problem: &Problem, stuck: Nanos, budget: &mut u64) -> Option<Excerpt> {
     let (at, end) = (problem.steps.partition_point(|step| step.returned < stuck), answered(problem));
     let firsts = std::iter::successors(Some(8usize), |before| before.checked_mul(4)).take_while(|before| before / 4 <= at);
@@ -73,7 +73,7 @@ pub fn locate(problem: &Problem, stuck: Nanos, budget: &mut u64) -> Option<Excer
     tries.find(|excerpt| excerpt.is_illegal(problem, budget))
 }
 
-/// Makes an illegal excerpt small. When the budget ends, the smallest one found so far stands.
+/// Minimizes an illegal excerpt. If the budget runs out, returns the smallest so far.
 pub fn shrink(problem: &Problem, excerpt: Excerpt, budget: u64) -> Excerpt {
     let mut shrinking = Shrinking { problem, best: excerpt, budget };
     shrinking.cut_tail();
@@ -83,16 +83,16 @@ pub fn shrink(problem: &Problem, excerpt: Excerpt, budget: u64) -> Excerpt {
         chunk = if chunk == 1 && is_smaller { 1 } else { (chunk / 2).min(shrinking.best.kept.len()) };
     }
     shrinking.prefer_writers();
-    // A step may be kept only to say what the store held. The real beginning says that as well.
+    // A step may be kept only to fix the initial state, which the real start of the history does as well.
     for at in (0..shrinking.best.kept.len()).rev().filter(|_| problem.steps.len() < 1_000) {
         shrinking.drop(at..at + 1, Start::Empty);
     }
     shrinking.best
 }
 
-/// The kept steps, and the write that each of them saw. The proof does not need it, but whoever reads it does.
+/// The kept steps, and the write that each of them observed. The proof does not need those, but a reader does.
 pub fn with_writers(problem: &Problem, kept: &[usize]) -> BTreeSet<usize> {
-    /// A longer list is no help to anybody.
+    /// Longer lists are unreadable.
     const EXPLAINED: usize = 50;
     let mut shown: BTreeSet<usize> = kept.iter().copied().collect();
     for reader in kept.iter().map(|at| &problem.steps[*at]).filter(|step| !problem.deed(step).is_refused && kept.len() <= EXPLAINED) {
@@ -130,7 +130,7 @@ impl Shrinking<'_> {
         }
     }
 
-    /// Tries to do without each run of `chunk` steps; whether any went.
+    /// Tries to drop each run of `chunk` steps. Returns whether any was dropped.
     fn drop_chunks(&mut self, chunk: usize) -> bool {
         let (mut from, before) = (0, self.best.kept.len());
         while from < self.best.kept.len() && self.budget > 0 {
@@ -142,8 +142,7 @@ impl Shrinking<'_> {
         self.best.kept.len() < before
     }
 
-    /// A read may be kept only to prove that a write had happened. If that write proves it too, it is one step less
-    /// to show.
+    /// A read may be kept only to prove that a write happened. Keeping the write instead saves a step.
     fn prefer_writers(&mut self) {
         let (problem, kept) = (self.problem, self.best.kept.clone());
         for read in kept.iter().filter(|at| kept.len() < 10 && !problem.deed(&problem.steps[**at]).writes()) {
@@ -156,7 +155,7 @@ impl Shrinking<'_> {
         }
     }
 
-    /// Does without these kept steps if the rest is still illegal.
+    /// Drops these kept steps if the rest is still illegal.
     fn drop(&mut self, gone: std::ops::Range<usize>, start: Start) -> bool {
         let rest = Excerpt { kept: [&self.best.kept[..gone.start], &self.best.kept[gone.end..]].concat(), start };
         let is_illegal = rest.is_illegal(self.problem, &mut self.budget);

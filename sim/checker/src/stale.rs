@@ -1,10 +1,10 @@
-//! What even a stale read promises: it shows a value that somebody wrote.
+//! The one guarantee of a stale read: it returns a value that was written.
 
 use crate::Table;
 use crate::history::{History, Nanos, Outcome};
 use crate::witness::{Broken, Law};
 
-/// The first stale read of a value that nobody had asked to write by then, or whose write had no effect.
+/// The first stale read of a value whose write was not yet invoked, or had no effect.
 pub fn invented(history: &History) -> Option<Broken> {
     let mut first: Table<(&str, &str), Nanos> = Table::default();
     for operation in history.operations.iter().filter(|it| it.outcome != Outcome::Failed && !it.is_refused()) {

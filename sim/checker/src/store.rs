@@ -1,13 +1,13 @@
 //! The sequential specification: keys with values, versions and locks, and the sessions that hold them.
 //!
-//! A version is an opaque token here (Consul's `ModifyIndex`), compared for equality only. Writers are not told the
-//! version they made, so it is learned from whoever reads it. What is not known is never held against anyone.
+//! A version is an opaque token here (Consul's `ModifyIndex`), compared for equality only. A write does not return its
+//! version, so that is learned from readers. An unknown never causes a violation.
 
 /// The value of a key that does not exist, and of a session that is not alive.
 pub const ABSENT: u32 = 0;
-/// Any value that nobody compares: all of them are alike. Also that of a session that is alive.
+/// Stands for all values that no operation compares, and for a live session.
 pub const NAMELESS: u32 = 1;
-/// A value or holder that is not known: it is whatever the next step finds.
+/// An unknown value or holder: it matches whatever the next step finds.
 pub const ANY: u32 = u32::MAX;
 /// The holder of a key that is not locked.
 pub const NOBODY: u32 = u32::MAX - 1;
@@ -21,23 +21,24 @@ pub struct Cell {
     pub version: u64,
     /// The cell of the session that holds it.
     pub holder: u32,
-    /// A session has ended while it held the key, so a lock-delay may refuse the next ones. How long is not judged.
+    /// A session ended while it held the key, so a lock-delay may reject the next acquires. The duration is not
+    /// checked.
     pub is_delayed: bool,
 }
 
 impl Cell {
-    /// Nothing is there.
+    /// An absent key.
     pub const EMPTY: Cell = Cell { value: ABSENT, version: 0, holder: NOBODY, is_delayed: false };
-    /// Anything may be there.
+    /// A cell about which nothing is known.
     pub const UNKNOWN: Cell = Cell { value: ANY, version: 0, holder: ANY, is_delayed: true };
 
-    /// It and its place as three words.
+    /// The cell and its position, packed for hashing.
     pub fn words(self, at: u32) -> [u64; 3] {
         [u64::from(self.value) << 32 | u64::from(self.holder), self.version, u64::from(at) << 1 | u64::from(self.is_delayed)]
     }
 }
 
-/// What a step asks of one cell, or does to it. Versions are 0 where they are not known.
+/// A condition or an effect on one cell. A version of 0 is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Effect {
     /// It has this value.
@@ -59,25 +60,25 @@ pub enum Effect {
 }
 
 impl Effect {
-    /// Whether it can change more than what is known of the cell.
+    /// Whether it can change the cell, rather than only refine what is known.
     pub fn writes(self) -> bool {
         !matches!(self, Effect::Holds { .. } | Effect::HasVersion { .. } | Effect::HeldBy(_))
     }
 
-    /// The value without which it cannot happen, if that has a name.
+    /// The named value that it requires, if any.
     pub fn needs(self) -> Option<u32> {
         let (Effect::Holds { value, .. } | Effect::HasVersion { value, or_is_absent: false, .. }) = self else { return None };
         is_named(value).then_some(value)
     }
 
-    /// The value that it writes, if that has a name.
+    /// The named value that it writes, if any.
     pub fn provides(self) -> Option<u32> {
         let Effect::Write { value, .. } = self else { return None };
         is_named(value).then_some(value)
     }
 }
 
-/// Whether it is one certain value that somebody compares.
+/// Whether it is a specific value that some operation compares.
 pub fn is_named(value: u32) -> bool {
     value > NAMELESS && value != ANY
 }
@@ -100,7 +101,7 @@ impl Fit {
     }
 }
 
-/// All cells of a search, and the way back to every earlier state.
+/// All cells of a search, with an undo log.
 #[derive(Debug)]
 pub struct Store {
     cells: Vec<Cell>,
@@ -125,7 +126,7 @@ impl Store {
         self.fingerprint
     }
 
-    /// The present state, for [`Store::rewind`].
+    /// A checkpoint for [`Store::rewind`].
     pub fn mark(&self) -> usize {
         self.undo.len()
     }
@@ -150,7 +151,7 @@ impl Store {
         }
     }
 
-    /// Lets all effects happen. If one cannot, nothing is changed.
+    /// Applies all effects, or none if one does not fit.
     pub fn apply(&mut self, effects: &[(u32, Effect)]) -> bool {
         let mark = self.mark();
         let happened = self.apply_while(effects, Fit::Maybe);
@@ -194,7 +195,7 @@ impl Store {
             Effect::Holds { value, .. } => Fit::of_number(cell.value, value),
             Effect::HasVersion { or_is_absent, .. } if cell.value == ABSENT => Fit::of(or_is_absent),
             Effect::HasVersion { version, .. } if cell.version != 0 => Fit::of(cell.version == version),
-            // Nobody read this write. Still it is not the one that was read under `version` with another value.
+            // This write was never read, but it cannot be the one that was read under `version` with another value.
             Effect::HasVersion { value, .. } => Fit::of_number(cell.value, value).min(Fit::Maybe),
             Effect::HeldBy(session) | Effect::Release(session) => Fit::of_number(cell.holder, session),
             Effect::Acquire(session) => {
@@ -207,7 +208,7 @@ impl Store {
     }
 }
 
-/// The cell after an effect that fits. A condition teaches what was not known.
+/// The cell after an effect that fits. A condition also fills in unknowns.
 fn after(cell: Cell, effect: Effect) -> Cell {
     match effect {
         Effect::Holds { value, version } => Cell { value, version: version.max(cell.version), ..cell },

@@ -108,7 +108,7 @@ fn a_stale_read_of_a_value_that_nobody_wrote_is_wrong_in_a_recording() {
     assert_eq!([verdict("a"), verdict("z")], [Verdict::Linearizable, Verdict::Illegal]);
 }
 
-/// The verdict on operations that follow each other, each given by the fields that say what it is.
+/// The verdict on sequential operations, each given by its JSON fields.
 fn in_turn(fields: &[&str]) -> Verdict {
     let line = |(n, fields): (u64, &&str)| {
         let (fields, invoked, returned) = (fields.replace('\'', "\""), n * 10, n * 10 + 5);

@@ -1,4 +1,4 @@
-//! The simulator under the name by which it is installed.
+//! The simulator under its installed name.
 
 #[path = "../main.rs"]
 mod program;

@@ -10,22 +10,21 @@ use std::str::FromStr;
 pub struct Flag {
     /// Its name without dashes.
     pub name: &'static str,
-    /// What its value is called in the usage; empty if it takes none.
+    /// The placeholder for its value in help; empty if it takes none.
     pub value: &'static str,
-    /// What it does.
     pub about: &'static str,
 }
 
-/// What was given.
+/// Parsed arguments.
 #[derive(Debug, Default)]
 pub struct Args {
     flags: BTreeMap<&'static str, Vec<String>>,
-    /// What is no flag.
+    /// Positional arguments.
     pub words: Vec<String>,
 }
 
 impl Args {
-    /// Reads `given` by the flags of a command; an error names what is wrong.
+    /// Parses `given` against a command's flags.
     pub fn parse(given: &[String], flags: &[Flag]) -> Result<Args, String> {
         let mut args = Args::default();
         let mut given = given.iter();
@@ -68,17 +67,17 @@ impl Args {
         self.text(name).map(T::from_words).transpose().map_err(|rule| format!("--{name}: {rule}"))
     }
 
-    /// The texts of a flag that may be repeated, or list them with commas.
+    /// The values of a flag that may be repeated or comma-separated.
     pub fn items(&self, name: &str) -> impl Iterator<Item = &str> {
         self.flags.get(name).into_iter().flatten().flat_map(|text| text.split(','))
     }
 
-    /// The values of such a flag.
+    /// [`items`](Self::items), parsed as in a plan file.
     pub fn list<T: PlanSyntax>(&self, name: &str) -> Result<Vec<T>, String> {
         self.items(name).map(|text| T::from_words(text).map_err(|rule| format!("--{name}: {rule}"))).collect()
     }
 
-    /// Which of `choices` a flag names; the first unless it is given.
+    /// The one of `choices` that a flag names. Default: the first.
     pub fn one_of(&self, name: &str, choices: &[&'static str]) -> Result<&'static str, String> {
         let given = self.text(name).unwrap_or(choices[0]);
         choices

@@ -1,4 +1,4 @@
-//! `check` and `check history`: judge recorded histories.
+//! `check` and `check history`: check recorded histories.
 
 use super::{Args, Exit, Failure, json_of, terminal};
 use crate::checker::page::Page;
@@ -7,7 +7,7 @@ use crate::checker::{FailedCas, Recording, Verdict};
 use serde_json::json;
 use std::path::Path;
 
-/// Judges each file; the worst verdict is the ending, and the first file that has it gets the page.
+/// Checks each file. The worst verdict sets the exit code, and the first file with it gets the HTML page.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     if args.words.is_empty() {
         return Err("which file?".into());
@@ -20,7 +20,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     Ok(check.ending())
 }
 
-/// Gives verdicts as the flags ask for them.
+/// Checks histories and prints verdicts as the flags say.
 pub struct HistoryChecker<'a> {
     json: bool,
     html: Option<&'a str>,
@@ -29,12 +29,12 @@ pub struct HistoryChecker<'a> {
 }
 
 impl<'a> HistoryChecker<'a> {
-    /// By `--format`, `--html` and `--budget`.
+    /// Configured by `--format`, `--html` and `--budget`.
     pub fn new(args: &'a Args) -> Result<HistoryChecker<'a>, String> {
         Ok(HistoryChecker { json: json_of(args)?, html: page_path(args)?, budget: args.number("budget")?.map(Budget::of), worst: None })
     }
 
-    /// Judges the recording in the file `name`, and prints the verdict.
+    /// Checks the recording in the file `name`, and prints the verdict.
     pub fn check(&mut self, name: &str, recording: &Recording) -> Result<(), Failure> {
         let budget = self.budget.unwrap_or(Budget::for_recording(recording.history.operations.len()));
         terminal::progress(&[format!("checking {} operations of {name}", recording.history.operations.len())]);
@@ -72,7 +72,7 @@ impl<'a> HistoryChecker<'a> {
     }
 }
 
-/// The file of `--html`, unless it is plain before any work that it cannot be written, or must not be.
+/// The path of `--html`, validated before any work: it must be writable and not an input.
 pub fn page_path(args: &Args) -> Result<Option<&str>, String> {
     let Some(path) = args.text("html") else { return Ok(None) };
     let real = |path: &str| std::fs::canonicalize(path).or_else(|_| std::path::absolute(path)).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What the flags that several commands share choose.
+//! Flags that several commands share.
 
 use super::Failure;
 use super::args::Args;
@@ -17,7 +17,7 @@ pub fn scenarios_of(args: &Args) -> Result<Vec<Scenario>, String> {
     if let Some(kind) = only.iter().find(|kind| without.contains(kind)) {
         return Err(format!("--only and --without both name {}", kind.word()));
     }
-    // A script makes its faults whatever is asked for.
+    // A scripted scenario ignores the choice of faults.
     let obeys = |it: &Scenario| only.iter().all(|kind| it.kinds().contains(kind)) && (without.is_empty() || it.profile.is_some());
     let fitting: Vec<Scenario> = scenarios::ALL.iter().copied().filter(obeys).collect();
     let named = match args.text("scenario").unwrap_or(planted.map_or(DEFAULT_SCENARIO, |planted| planted.scenario)) {
@@ -37,7 +37,7 @@ pub fn scenarios_of(args: &Args) -> Result<Vec<Scenario>, String> {
     Ok(named.into_iter().map(with_overrides).collect())
 }
 
-/// Several scenarios take turns by the seed.
+/// Several scenarios alternate by seed.
 pub fn in_turn(scenarios: &[Scenario], seed: u64) -> &Scenario {
     &scenarios[(seed % scenarios.len() as u64) as usize]
 }
@@ -63,18 +63,18 @@ pub fn planted_of(args: &Args) -> Result<Option<&'static Planted>, String> {
     args.text("plant").filter(|name| *name != "none").map(Planted::find).transpose()
 }
 
-/// The folder for plan files.
+/// The directory for plan files.
 pub fn out_of(args: &Args) -> PathBuf {
     args.text("out").unwrap_or("target/plans").into()
 }
 
-/// How many runs are played at once.
+/// The number of parallel runs.
 pub fn jobs_of(args: &Args) -> Result<usize, String> {
     let all = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     Ok(args.number("jobs")?.unwrap_or(all).clamp(1, 1_024))
 }
 
-/// Whether programs read the output.
+/// Whether `--format json` was given.
 pub fn json_of(args: &Args) -> Result<bool, String> {
     Ok(args.one_of("format", &["human", "json"])? == "json")
 }

@@ -5,10 +5,9 @@ use super::{
     Exit, Failure, check, determinism, etcd, gossip, live, mass_restart, planted, rare, regressions, replay, run, shrink, speed, what_if,
 };
 
-/// One command.
 pub struct Command {
     pub name: &'static str,
-    /// What it takes beside flags.
+    /// Its positional arguments, as help shows them.
     pub words: &'static str,
     pub about: &'static str,
     /// What follows its name in an example.
@@ -66,7 +65,7 @@ const OF_LIVE: &[Flag] = &[
     FORMAT,
 ];
 
-/// All of them.
+/// In the order of `help`.
 pub const COMMANDS: &[Command] = &[
     Command {
         name: "run",

@@ -1,4 +1,4 @@
-//! `cargo sim determinism`: does every run repeat?
+//! `cargo sim determinism`: checks that runs are reproducible.
 
 use super::{Args, Exit, Failure, in_turn, scenarios_of, terminal};
 use crate::harness::report::{DEFAULT_SCENARIO, Report};
@@ -12,10 +12,9 @@ use std::ops::Range;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
-/// Seeds compared when none are given.
 const DEFAULT_SEEDS: Range<u64> = 0..20;
 
-/// Runs at once in the parallel comparison.
+/// Threads of the parallel comparison.
 const AT_ONCE: usize = 4;
 
 /// A seed's trace hash and number of events.
@@ -35,10 +34,10 @@ pub fn footprints(args: &Args) -> Result<Exit, Failure> {
     Ok(Exit::Success)
 }
 
-/// Scenarios of whole agents, which are compared when none is named.
+/// Default scenarios.
 const WHOLE: [&str; 4] = [DEFAULT_SCENARIO, "catalog", "locks", "changes"];
 
-/// Plays every seed twice in this process and once in another one, and compares.
+/// Runs every seed twice in this process and once in another one, and compares.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     let seeds = args.seeds("seeds")?.unwrap_or(DEFAULT_SEEDS);
     let mut repeats = true;
@@ -76,7 +75,7 @@ fn compare(name: &str, scenarios: &[Scenario], seeds: &Range<u64>) -> Result<boo
             terminal::print(format!("  seeds that differ: {differing:?}\n{}", first_difference(*in_turn(scenarios, seed), seed)));
         }
     }
-    // One number to compare with another build or machine.
+    // One number to compare with another build or host.
     let all = crate::record::trace::digest(format!("{first:?}").as_bytes());
     let events: u64 = first.values().map(|(_, events)| events).sum();
     terminal::print(format!("{name}: {total} seeds, {events} events each time, hash of all {all:032x}"));
@@ -99,7 +98,7 @@ fn parse_print(line: &str) -> Option<(u64, (String, u64))> {
     Some((seed.parse().ok()?, (hash.to_owned(), events.parse().ok()?)))
 }
 
-/// Text that two owners can reach: the trace of a run writes it, the comparison reads it.
+/// A buffer that a run's trace writes and the comparison reads.
 #[derive(Clone, Default)]
 struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 
@@ -121,7 +120,7 @@ fn text_of(scenario: Scenario, seed: u64) -> String {
     String::from_utf8_lossy(&text).into_owned()
 }
 
-/// Plays `seed` twice more, with its trace, and shows where the two part.
+/// Runs `seed` twice more with a trace, and shows where the two diverge.
 fn first_difference(scenario: Scenario, seed: u64) -> String {
     let (one, other) = (text_of(scenario, seed), text_of(scenario, seed));
     let parting = one.lines().zip(other.lines()).enumerate().find(|(_, (a, b))| a != b);

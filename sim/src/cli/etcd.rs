@@ -1,4 +1,4 @@
-//! `cargo sim etcd`: etcd's record, bug by bug.
+//! `cargo sim etcd`: the scenarios modelled on known etcd bugs.
 
 use super::choice::out_of;
 use super::run::keep_if_failed;
@@ -9,10 +9,9 @@ use crate::tools::parallel;
 use serde_json::json;
 use std::ops::Range;
 
-/// Seeds played of each when none are given.
 const DEFAULT_SEEDS: Range<u64> = 0..3;
 
-/// Plays what stands against each bug, and prints a table of it.
+/// Runs the scenario for each bug, and prints a table.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     let (jobs, json) = (jobs_of(args)?, json_of(args)?);
     let seeds = args.seeds("seeds")?.unwrap_or(DEFAULT_SEEDS);
@@ -34,7 +33,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     Ok(ending)
 }
 
-/// The runs that are wrong.
+/// Returns the failed runs.
 fn simulate(runs: &Runs, seeds: Range<u64>, jobs: usize) -> Vec<Report> {
     let (scenario, mut wrong) = (runs.scenario(), Vec::new());
     parallel::each(

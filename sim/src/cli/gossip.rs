@@ -1,4 +1,4 @@
-//! `cargo sim gossip`: thousands of gossip machines on one event heap.
+//! `cargo sim gossip`: thousands of gossip state machines on one event queue.
 
 use super::{Args, Exit, Failure, jobs_of, json_of, terminal};
 use crate::scenarios::gossip_scale::{GossipReport, GossipScenario, scenarios};
@@ -7,10 +7,9 @@ use serde_json::{Map, Value, json};
 use std::io::{IsTerminal, Write};
 use std::ops::Range;
 
-/// Seeds played when none are given.
 const DEFAULT_SEEDS: Range<u64> = 0..5;
 
-/// Plays one scenario, or all of them, and judges the goal.
+/// Runs one scenario, or all, and checks the targets.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     let seeds = args.seeds("seeds")?.unwrap_or(DEFAULT_SEEDS);
     let (jobs, json) = (jobs_of(args)?, json_of(args)?);

@@ -1,4 +1,4 @@
-//! `check live`: records what clients of a running cluster are told, and judges it.
+//! `check live`: records a client history on a real cluster, and checks it.
 
 use super::check::HistoryChecker;
 use super::choice::planted_of;
@@ -15,7 +15,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Runs the check, keeps its history and judges it.
+/// Runs the workload, saves its history and checks it.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     let (seed, mut check) = (terminal::fresh_seed(), HistoryChecker::new(args)?);
     let api = if args.has("etcd") { Api::Etcd } else { Api::Consul };
@@ -25,7 +25,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     if settings.harms.contains(&LiveFault::Partition) {
         live::enter_own_network().map_err(Failure::File)?;
     }
-    // A file that cannot be written is found before the run, and an older one is kept until there is a new history.
+    // Fail early on an unwritable file, but keep an old history until there is a new one.
     let path = args.text("history").map_or_else(|| format!("history-{seed}.jsonl"), str::to_owned);
     let unwritable = |e: std::io::Error| Failure::File(format!("{path}: {e}; name another file with --history"));
     let is_new = !std::path::Path::new(&path).exists();

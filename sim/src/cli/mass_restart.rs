@@ -1,13 +1,12 @@
-//! `cargo sim storm`: what a restart of all servers costs.
+//! `cargo sim storm`: measures the cost of restarting all servers.
 
 use super::{Args, Exit, Failure, json_of, terminal};
 use crate::harness::run::simulate;
 use crate::tools::mass_restart::{FULL, RestartStats, mass_restart};
 
-/// Seeds played when none are given.
 const DEFAULT_SEEDS: std::ops::Range<u64> = 0..1;
 
-/// Plays the storm and prints its figures; one that costs too much is a violation.
+/// Runs the mass restart and prints its statistics. Exceeding a cost limit is a violation.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     let json = json_of(args)?;
     let mut ending = Exit::Success;

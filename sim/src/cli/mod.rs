@@ -29,18 +29,18 @@ use choice::{in_turn, jobs_of, json_of, scenarios_of};
 use commands::{COMMANDS, Command};
 use std::process::ExitCode;
 
-/// How a command ends.
+/// The exit status of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
-    /// Nothing was found wrong.
+    /// No violation was found.
     Success,
-    /// A run was wrong.
+    /// A run failed.
     Violation,
-    /// The command line was not understood.
+    /// Bad flags or a bad file.
     Usage,
-    /// A run did not repeat.
+    /// A run was not reproducible.
     Nondeterminism,
-    /// A history could not be judged in the time allowed.
+    /// The search ran out of budget.
     Undecided,
 }
 
@@ -80,8 +80,8 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// Runs the command that `given` names. Exit codes: 0 fine, 1 a run was wrong, 2 not understood, 3 a run did not
-/// repeat, 6 a history was too hard to judge.
+/// Runs the command that `given` names. Exit codes: 0 passed, 1 a run failed, 2 bad usage, 3 nondeterminism, 6 a
+/// history is undecided.
 ///
 /// `muster` is Muster's own command line. It is passed in so that this crate does not link `sim-agent`: the compiler
 /// would reuse the unoptimised generic code of that crate here.

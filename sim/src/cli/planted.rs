@@ -1,4 +1,4 @@
-//! `cargo sim planted`: a judge that never finds anything is worth nothing.
+//! `cargo sim planted`: proves that the invariants detect each deliberate bug.
 
 use super::args::Args;
 use super::choice::{jobs_of, json_of, out_of, planted_of};
@@ -27,14 +27,14 @@ Where a scenario lists kinds of faults, its runs inject only those.
 /// The runs with one fault.
 #[derive(Default)]
 struct FaultTrial {
-    /// The seeds that noticed it.
+    /// The seeds that detected it.
     caught: Vec<u64>,
     simulated: u64,
-    /// The invariant that did so first.
+    /// The invariant that detected it first.
     by: Option<&'static str>,
 }
 
-/// Plays every planted fault, or the one asked for, until it is noticed. With `--seeds` it plays all of those.
+/// Runs every planted fault, or the one given, until it is detected. With `--seeds` it runs all of those seeds.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     let (jobs, json, seeds, one) = (jobs_of(args)?, json_of(args)?, args.seeds("seeds")?, planted_of(args)?);
     let (mut page, mut are_all_caught) = (HEAD.to_owned(), true);
@@ -42,7 +42,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     let faults = one.map_or(ALL, std::slice::from_ref);
     let scenarios =
         faults.iter().map(|planted| Ok(Scenario::find(planted.scenario)?.planting(planted))).collect::<Result<Vec<_>, Failure>>()?;
-    // Most faults are noticed with their first seed. A second job would play the next in vain.
+    // Most faults are detected with their first seed, so parallelize over faults instead of seeds.
     let (jobs_for_faults, jobs_for_seeds) = if one.is_some() { (1, jobs) } else { (jobs, 1) };
     let out = out_of(args);
     let try_fault = |number: u64| {

@@ -1,4 +1,4 @@
-//! `cargo sim rare`: do runs still get to every rare place?
+//! `cargo sim rare`: checks the coverage of rare code paths.
 
 use super::args::Args;
 use super::choice::{in_turn, jobs_of, json_of, out_of};
@@ -11,7 +11,7 @@ use crate::tools::parallel;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// Plays the fixed seeds until each place was reached, and prints by which.
+/// Runs the fixed seeds until each path was reached, and prints by which seed.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     let scenarios = RUNS.0.iter().copied().map(Scenario::find).collect::<Result<Vec<_>, _>>()?;
     let (places, json) = ([TURNS, PLACES].concat(), json_of(args)?);

@@ -8,7 +8,7 @@ use crate::tools::parallel;
 use crate::tools::regressions::{DIRECTORY, RegressionResult, check, load};
 use std::path::Path;
 
-/// Plays every kept plan, with and without its repair.
+/// Runs every regression plan, with and without its planted fault.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     let plans = load(Path::new(args.text("from").unwrap_or(DIRECTORY))).map_err(Failure::File)?;
     let (jobs, json, out) = (jobs_of(args)?, json_of(args)?, out_of(args));

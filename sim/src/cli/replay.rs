@@ -1,4 +1,4 @@
-//! `cargo sim plan`, `replay` and `explain`: one run, looked at closely.
+//! `cargo sim plan`, `replay` and `explain`: inspect one run.
 
 use super::args::Args;
 use super::check::{page_path, write_page};
@@ -14,13 +14,13 @@ use crate::world::log::Capture;
 use std::io::{BufWriter, Write, stderr, stdout};
 use tracing::Level;
 
-/// Prints a plan without playing it.
+/// Prints a plan without running it.
 pub fn plan(args: &Args) -> Result<Exit, Failure> {
     terminal::print(plan_of(args)?.0.to_string().trim_end());
     Ok(Exit::Success)
 }
 
-/// Plays a plan, and prints what happens.
+/// Runs a plan, and prints what happens.
 pub fn replay(args: &Args) -> Result<Exit, Failure> {
     let ((plan, file), json) = (plan_of(args)?, json_of(args)?);
     let (traces, mut logs) = (args.has("trace"), logs_of(args, &plan)?);
@@ -62,7 +62,7 @@ fn logs_of(args: &Args, plan: &Plan) -> Result<Capture, String> {
     args.items("log").map(read).collect::<Result<_, _>>().map(Capture).map_err(|rule| format!("--log: {rule}"))
 }
 
-/// Plays a plan, and prints what went wrong first.
+/// Runs a plan and prints the first violation.
 pub fn explain(args: &Args) -> Result<Exit, Failure> {
     let report = simulate(plan_of(args)?.0, ViewOptions { requests: true, ..ViewOptions::default() });
     terminal::print(crate::tools::explain::explain(&report).join("\n"));

@@ -15,7 +15,7 @@ use std::time::Duration;
 /// Runs of each scenario when neither seeds nor a time are given.
 const DEFAULT_SEEDS: u64 = 20;
 
-/// Plays seeds and reports them, or prints the trace of one.
+/// Runs seeds and reports them, or prints the trace of one.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     let (scenarios, limit, out) = (scenarios_of(args)?, args.value::<Duration>("for")?, out_of(args));
     let (format, jobs) = (args.one_of("format", &["human", "json", "junit"])?, jobs_of(args)?);
@@ -72,12 +72,12 @@ fn fresh_seeds(count: Option<u64>, format: &str) -> Range<u64> {
     first..count.map_or(u64::MAX, |count| first + count)
 }
 
-/// A line for people, which stays out of what programs read.
+/// Prints a remark without disturbing host-readable output.
 fn remark(format: &str, line: &str) {
     if format == "human" { terminal::print(line) } else { eprintln!("{line}") }
 }
 
-/// Leaves the plan of a wrong run in `directory`. The run is reported even if that fails.
+/// Saves the plan of a failed run in `directory`. The run is reported even if saving fails.
 pub fn keep_if_failed(report: &mut Report, directory: &Path) {
     if !report.has_passed()
         && let Err(why) = report.keep(&directory.join(format!("{}.plan", report.name())))

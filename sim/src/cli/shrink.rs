@@ -12,10 +12,10 @@ use crate::tools::shrink::{Failing, Shrinker};
 use serde_json::json;
 use std::time::Duration;
 
-/// With the runs that are under way then, it is over within a minute.
+/// Leaves time for the runs in progress, so that it ends within a minute.
 const USUAL_LIMIT: Duration = Duration::from_secs(50);
 
-/// Shrinks a wrong run, and writes the smallest plan that it finds.
+/// Shrinks a failing run, and writes the smallest plan that it finds.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     let ((plan, file), jobs, json) = (plan_of(args)?, jobs_of(args)?, json_of(args)?);
     let (limit, passed) = (args.value("for")?.unwrap_or(USUAL_LIMIT), terminal::stopwatch());

@@ -4,10 +4,9 @@ use super::{Args, Exit, Failure, in_turn, json_of, scenarios_of};
 use crate::world::runtime::meter::cpu_seconds;
 use serde_json::json;
 
-/// Seeds measured when none are given.
 const DEFAULT_SEEDS: std::ops::Range<u64> = 0..10;
 
-/// Plays seeds one after the other and divides virtual time by processor time.
+/// Runs seeds one after the other and divides virtual time by CPU time.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     let scenarios = scenarios_of(args)?;
     let name = args.text("scenario").unwrap_or(scenarios[0].name);

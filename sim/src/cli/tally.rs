@@ -1,4 +1,4 @@
-//! Sums over runs, for people and as JUnit's XML.
+//! Totals over runs, as text and as JUnit XML.
 
 use crate::harness::report::Report;
 use crate::plan::rare::{PLACES, TURNS};
@@ -7,14 +7,13 @@ use std::time::Duration;
 
 type Sums = BTreeMap<&'static str, u64>;
 
-/// Sums over runs.
 #[derive(Debug, Default)]
 pub struct Tally {
-    /// Runs that are over.
+    /// Finished runs.
     pub done: u64,
-    /// The seeds of those that were wrong.
+    /// The seeds of the failed runs.
     pub wrong: Vec<u64>,
-    /// How often each rare place was reached.
+    /// How often each rare path was reached.
     pub reached: Sums,
     virtual_seconds: f64,
     events: u64,
@@ -89,7 +88,7 @@ fn escape(text: &str) -> String {
 fn add(sums: &mut Sums, more: &Sums) {
     for (name, n) in more {
         let sum = sums.entry(name).or_default();
-        // What never came about is counted as having taken for ever.
+        // A time that was never reached is counted as `u64::MAX`.
         *sum = sum.saturating_add(*n);
     }
 }

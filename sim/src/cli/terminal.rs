@@ -1,4 +1,4 @@
-//! The person at the terminal: real time, Ctrl-C, a line of progress, and output that may be closed early.
+//! Terminal handling: wall-clock time, Ctrl-C, the progress line, and output that may be closed early.
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 use std::io::{IsTerminal, Write};
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, SystemTime};
 
-/// A line of progress must not wrap: it could not be written over.
+/// A progress line that wraps cannot be overwritten.
 const WIDTH: usize = 79;
 
 static ENDED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
@@ -20,12 +20,12 @@ pub fn catch_interrupt() {
     }
 }
 
-/// Whether to go on: nobody has pressed Ctrl-C, and the output is read.
+/// False after Ctrl-C, or once the output is closed.
 pub fn goes_on() -> bool {
     !ENDED.load(Ordering::Relaxed)
 }
 
-/// Prints a line in the place of the progress.
+/// Prints a line over the progress display.
 pub fn print(line: impl std::fmt::Display) {
     progress(&[]);
     match writeln!(std::io::stdout(), "{line}") {
@@ -38,13 +38,13 @@ pub fn print(line: impl std::fmt::Display) {
     }
 }
 
-/// Prints a line on standard error. If that cannot be written, there is nobody to tell.
+/// Prints a line on standard error, ignoring write errors.
 pub fn complain(line: impl std::fmt::Display) {
     progress(&[]);
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-/// Shows these lines in the place of the last ones, if somebody looks.
+/// Replaces the progress display, if there is a terminal.
 pub fn progress(lines: &[String]) {
     if std::io::stderr().is_terminal() {
         let text: String = lines.iter().flat_map(|line| line.chars().take(WIDTH).chain(['\n'])).collect();
@@ -52,14 +52,14 @@ pub fn progress(lines: &[String]) {
     }
 }
 
-/// Tells how much real time has passed since this call.
+/// Returns a function that gives the wall-clock time since this call.
 #[expect(clippy::disallowed_methods, reason = "outside of any run")]
 pub fn stopwatch() -> impl Fn() -> Duration {
     let began = Instant::now();
     move || began.elapsed()
 }
 
-/// A seed that nobody has played: the microseconds since 1970, which JSON still holds exactly.
+/// An unused seed: the microseconds since 1970, which JSON still holds exactly.
 #[expect(clippy::disallowed_methods, reason = "outside of any run")]
 pub fn fresh_seed() -> u64 {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_micros() as u64

@@ -1,4 +1,4 @@
-//! `play`: what happens to a cluster, over many seeds.
+//! `play`: measures a cluster under faults, over many seeds.
 
 use super::check::{page_path, write_page};
 use super::choice::{jobs_of, json_of};
@@ -8,7 +8,7 @@ use crate::tools::what_if::{self, SHIPPED, Story, StoryStats};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Plays a file or a shipped scenario, and prints the distributions.
+/// Runs a file or a shipped scenario, and prints the distributions.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     let names = || SHIPPED.map(|(name, _)| name).join(", ");
     let [word] = &args.words[..] else { return Err(format!("name one file, or one of {}", names()).into()) };

@@ -1,18 +1,18 @@
-//! Certificates of simulated agents. They were made once: an authority's and two that it signed, with Ed25519 keys,
-//! whose signatures are the same each time. A second such set is what a reload changes to; agents trust both.
+//! Fixed certificates of simulated agents: a CA and two leaves with Ed25519 keys, whose signatures are deterministic. A
+//! reload switches to a second set; agents trust both.
 
 use crate::world;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The authority that all agents trust.
+/// The CA bundle that all agents trust.
 pub const CA: &str = "/certificates/authority.pem";
 /// The certificate of servers, and its key.
 pub const SERVER: &str = "/certificates/server.pem";
-/// That of client agents.
+/// The certificate of client agents, and its key.
 pub const CLIENT: &str = "/certificates/client.pem";
 
-/// The file at `path` of any simulated machine.
+/// The file at `path` of any simulated host.
 pub fn read(path: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
     let host = world::me();
     let is_next = world::with(|w| w.host(host).has_next_certificate);

@@ -1,4 +1,4 @@
-//! Agents on the machines of a run: started, started again when they die, and looked at.
+//! The agents of a run: starts them, restarts them when they exit, and gives access to them.
 
 use crate::harness::fault::Faults;
 use crate::harness::nodes::Nodes;
@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// What part an agent plays.
+/// Server or client agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// It takes part in Raft.
@@ -28,16 +28,16 @@ pub enum Role {
     Client,
 }
 
-/// Which agent is to be started.
+/// The identity of an agent to start.
 #[derive(Debug, Clone)]
 pub struct Member {
-    /// Its host.
+    /// The host that it runs on.
     pub host: HostId,
-    /// Its part.
+    /// Server or client.
     pub role: Role,
     /// Hosts of all servers.
     pub servers: Vec<HostId>,
-    /// Takes the hosts and numbers of processes that end by themselves.
+    /// Receives the host and process number when the process exits by itself.
     exits: mpsc::UnboundedSender<(HostId, u64)>,
 }
 
@@ -59,16 +59,16 @@ pub trait Agent: Clone + Send + Sync + 'static {
     /// Why it did not start.
     type Error: Display;
 
-    /// Starts it on the machine of `member`, where this runs.
+    /// Starts it. Must be called on the host of `member`.
     fn start(member: Member) -> impl Future<Output = Result<Self, Self::Error>>;
 
-    /// Completes when it has stopped by itself. It is started again after a pause, as a supervisor of services would.
+    /// Completes when it has stopped by itself. It is then restarted after a delay, as by a service manager.
     fn stopped(&self) -> impl Future<Output = ()>;
 
-    /// Stops it in order.
+    /// Shuts it down gracefully.
     fn stop(&self, mode: ShutdownMode) -> impl Future<Output = ()>;
 
-    /// The term it leads in, if it leads.
+    /// Its term, if it is the leader.
     fn leads(&self) -> Option<u64>;
 }
 
@@ -78,25 +78,25 @@ const STOPS_WITHIN: Duration = Duration::from_secs(45);
 /// The agents that run, each with the number of its process.
 type RunningAgents<A> = Arc<Mutex<BTreeMap<HostId, (u64, A)>>>;
 
-/// What runs beside the agent of a machine.
+/// Creates the task that runs next to a host's agent.
 pub type Sidecar = Arc<dyn Fn(HostId) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
 
-/// A cluster and its surroundings.
+/// The hosts, agents and fault injector of a run.
 pub struct Cluster<A> {
-    /// All machines.
+    /// All hosts.
     pub nodes: Arc<Nodes>,
-    /// What can be made to go wrong.
+    /// The fault injector.
     pub faults: Faults,
     running: RunningAgents<A>,
 }
 
 impl<A: Agent> Cluster<A> {
-    /// Switches on every machine of `plan` and starts the agents.
+    /// Powers on every host of `plan` and starts the agents.
     pub fn start(plan: &Plan) -> Cluster<A> {
         Cluster::launch(plan, None)
     }
 
-    /// The same, with a program of our own beside each agent: it lives and dies with the agent's machine.
+    /// Like [`start`](Self::start), with a sidecar next to each agent that lives and dies with its process.
     pub fn start_with(plan: &Plan, sidecar: Sidecar) -> Cluster<A> {
         Cluster::launch(plan, Some(sidecar))
     }
@@ -148,13 +148,13 @@ impl<A: Agent> Cluster<A> {
         running.iter().filter(|(host, (process, _))| alive(host, *process)).map(|(host, (_, agent))| (*host, agent.clone())).collect()
     }
 
-    /// Who leads in the newest term.
+    /// The leader of the highest term.
     pub fn leader(&self) -> Option<HostId> {
         let leaders = self.agents().into_iter().filter_map(|(host, agent)| Some((agent.leads()?, host)));
         leaders.max().map(|(_, host)| host)
     }
 
-    /// Lets the faults of `plan` strike and end, and returns when all have.
+    /// Injects and heals the faults of `plan` on schedule. Returns after the last has ended.
     pub async fn inject_faults(&self, plan: &Plan) {
         let start = world::with(|w| w.now());
         let mut active: BTreeMap<(Duration, usize), crate::harness::fault::ActiveFault> = BTreeMap::new();
@@ -174,7 +174,7 @@ impl<A: Agent> Cluster<A> {
             }
         }
 
-        // A stop that is under way is a fault that has not ended.
+        // A shutdown in progress counts as a fault that has not ended.
         let is_stopping = |w: &mut world::World| w.hosts.values().any(|host| host.is_stopping);
         if !crate::harness::script::until(STOPS_WITHIN, || !world::with(is_stopping)).await {
             world::with(|w| w.fail("R12-liveness", format!("an agent has not stopped {STOPS_WITHIN:?} after the last fault")));

@@ -1,4 +1,4 @@
-//! The Runtime's own suite on this side, and openraft's on the adapter over it.
+//! Runs the contract tests of `Runtime`, and openraft's on its adapter, in the simulator.
 
 use crate::harness::nodes::Nodes;
 use crate::harness::run::simulate;

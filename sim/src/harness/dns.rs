@@ -1,5 +1,4 @@
-//! A DNS client for the users of a run: asks for SRV records over UDP or TCP and reads them with a parser of its own,
-//! so that a fault of the agent's writer shows.
+//! A DNS client for SRV queries over UDP or TCP. It has its own parser, so that bugs in the agent's encoder show.
 
 use crate::record::prng::Prng;
 use crate::world;
@@ -15,10 +14,10 @@ pub const DNS: u16 = 8600;
 
 const SRV: u16 = 33;
 const OPT: u16 = 41;
-/// Datagrams we say we take.
+/// The EDNS payload size that we advertise.
 const UDP_SIZE: u16 = 4096;
 
-/// How a question travels.
+/// The transport of a query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DnsTransport {
     /// One datagram each way.
@@ -27,19 +26,18 @@ pub enum DnsTransport {
     Tcp,
 }
 
-/// A reply, as far as users of SRV records read it.
+/// The parts of a response that SRV clients use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SrvResponse {
-    /// The code.
+    /// The response code.
     pub rcode: u8,
-    /// Whether it is cut short.
+    /// The TC bit.
     pub truncated: bool,
     /// Targets with their ports, sorted.
     pub targets: Vec<(String, u16)>,
 }
 
-/// Asks `at` for the SRV records of `name`. `None`: there is no answer within `timeout`. An error: there is one that
-/// makes no sense.
+/// Queries `at` for the SRV records of `name`. Returns `None` on timeout, and an error for a malformed response.
 pub async fn ask(at: SocketAddr, name: &str, over: DnsTransport, rng: &mut Prng, timeout: Duration) -> Result<Option<SrvResponse>, String> {
     let id = rng.below(65_536) as u16;
     let query = question(id, name);
@@ -93,7 +91,7 @@ fn number(bytes: &[u8], at: usize) -> Option<u16> {
     Some(u16::from_be_bytes([*bytes.get(at)?, *bytes.get(at + 1)?]))
 }
 
-/// The whole of a reply to a question of ours: every record of every section must be there, and nothing behind them.
+/// Parses a response strictly: every record of every section must be present, with no trailing bytes.
 fn read(reply: &[u8], id: u16, name: &str) -> Option<SrvResponse> {
     let flags = number(reply, 2)?;
     if number(reply, 0)? != id || flags & 0x8000 == 0 || number(reply, 4)? != 1 {
@@ -122,10 +120,10 @@ fn read(reply: &[u8], id: u16, name: &str) -> Option<SrvResponse> {
     (at == reply.len()).then_some(SrvResponse { rcode: (flags & 0xf) as u8, truncated: flags & 0x0200 != 0, targets })
 }
 
-/// A name, and where what follows it begins.
+/// A name, and the offset after it.
 fn read_name(bytes: &[u8], mut at: usize) -> Option<(String, usize)> {
     let (mut name, mut end) = (String::new(), None);
-    // Each pointer goes back, so there are fewer than bytes.
+    // Each compression pointer goes backwards, so there are fewer pointers than bytes.
     for _ in 0..bytes.len() {
         match usize::from(*bytes.get(at)?) {
             0 => return Some((name, end.unwrap_or(at + 1))),

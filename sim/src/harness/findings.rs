@@ -1,21 +1,20 @@
-//! What a scenario found out about its run.
+//! The result of a scenario.
 
 use crate::record::Violation;
 use crate::world::now;
 use std::collections::BTreeMap;
 
-/// What a scenario found out about its run.
+/// Violations and counters. The `Debug` text is hashed into the trace, so renaming a field changes every hash.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// What was found wrong. Empty: nothing.
+    /// Empty if the run passed.
     pub violations: Vec<Violation>,
-    /// What was counted: requests acknowledged, read, unknown, ...
+    /// Counters for the report, such as acknowledged or unknown requests.
     pub counts: BTreeMap<&'static str, u64>,
 }
 
 impl Findings {
-    /// Of a script about the one promise `id`, which ends with the number of cases that it has tried, or with what
-    /// went wrong.
+    /// The result of a script that tests the one invariant `id`: the number of cases tried, or a failure message.
     pub fn of_script(id: &'static str, ending: Result<u64, String>) -> Findings {
         match ending {
             Ok(cases) => Findings { violations: Vec::new(), counts: BTreeMap::from([("cases", cases)]) },

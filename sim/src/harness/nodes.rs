@@ -1,4 +1,4 @@
-//! The machines of a run and what can be done to them.
+//! The lifecycle of hosts and their processes.
 
 use crate::harness::fault::{DEATHS, is_under};
 use crate::harness::run::current_plan;
@@ -16,39 +16,39 @@ use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// What a node is doing.
+/// The state of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
     /// Its process runs.
     Running,
-    /// Its process stands still; its kernel goes on.
+    /// Its process is paused; its kernel keeps running.
     Frozen,
-    /// The whole machine stands still.
+    /// The whole host is suspended.
     Suspended,
     /// Its process is gone.
     Dead,
 }
 
-/// Pause before a process that ended by itself is started again.
+/// Delay before a process that exited by itself is restarted.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 struct Node {
     id: NodeId,
     condition: Condition,
-    /// How its process is asked to stop.
+    /// Requests a graceful shutdown.
     signal: Option<oneshot::Sender<ShutdownMode>>,
-    /// How many faults want it to stay stopped.
+    /// How many active faults keep it stopped.
     holds: u32,
 }
 
-/// All machines of a run, and the only place that starts, stops and freezes them.
+/// All hosts of a run, and the only place that starts, stops and freezes them.
 #[derive(Default)]
 pub struct Nodes {
     all: Mutex<BTreeMap<HostId, Node>>,
 }
 
 impl Nodes {
-    /// Switches on a machine whose process is `main`, run again at every [`restart`](Nodes::restart).
+    /// Powers on a host whose process is `main`, which runs again at every [`restart`](Nodes::restart).
     pub fn add<F>(&self, host: HostId, main: impl Fn() -> F + Send + Sync + 'static)
     where
         F: Future<Output = ()> + 'static,
@@ -58,28 +58,28 @@ impl Nodes {
         self.lock().insert(host, Node { id: node.id(), condition: Condition::Running, signal: None, holds: 0 });
     }
 
-    /// Switches on a machine without a process of its own.
+    /// Powers on a host without a process of its own.
     pub fn add_idle(&self, host: HostId) {
         self.add(host, std::future::pending);
     }
 
-    /// Starts a task on a machine.
+    /// Starts a task on a host.
     pub fn spawn<T: Send + 'static>(&self, host: HostId, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
         let node = Handle::current().get_node(self.id(host)).expect("a host of this run");
         JoinHandle::spawn_on(&node, task)
     }
 
-    /// What a machine is doing.
+    /// The current state of a host.
     pub fn condition(&self, host: HostId) -> Condition {
         self.lock()[&host].condition
     }
 
-    /// Every machine, in order.
+    /// Every host, in order.
     pub fn everyone(&self) -> Vec<HostId> {
         self.lock().keys().copied().collect()
     }
 
-    /// Tells the process on `host` when it is asked to stop.
+    /// The channel on which the host's process receives a shutdown request.
     pub fn signals(&self, host: HostId) -> oneshot::Receiver<ShutdownMode> {
         let (signal, signals) = oneshot::channel();
         self.change(host, |node| node.signal = Some(signal));
@@ -95,12 +95,12 @@ impl Nodes {
         }
     }
 
-    /// Takes a [`stop`](Nodes::stop) back.
+    /// Undoes a [`stop`](Nodes::stop).
     pub fn release(&self, host: HostId) {
         self.change(host, |node| node.holds -= 1);
     }
 
-    /// A process has ended by itself. It is started again after a pause, as a supervisor of services would.
+    /// Restarts a process that exited by itself after a delay, as a service manager would.
     pub async fn exited(&self, host: HostId, process: u64) {
         let is_at = |process| world::with(|w| w.host(host).process == process);
         if is_at(process) {
@@ -113,7 +113,7 @@ impl Nodes {
         }
     }
 
-    /// Ends a node's process, or its whole machine. One whose process is dead can still lose power.
+    /// Kills a host's process or cuts its power. A host whose process is dead can still lose power.
     pub fn crash(&self, host: HostId, crash: Crash) {
         if self.condition(host) != Condition::Dead || crash == Crash::Power && world::with(|w| w.host(host).power == Power::On) {
             note_if_scripted(host, if crash == Crash::Power { "loses power" } else { "is killed" });
@@ -122,7 +122,7 @@ impl Nodes {
     }
 
     fn kill(&self, host: HostId, crash: Crash) {
-        // madsim drops what a paused node had ready while it holds a lock that those drops may need.
+        // Resume first: madsim drops a paused node's ready tasks under a lock that their destructors may need.
         self.thaw(host);
         self.wake(host);
         world::with(|w| {
@@ -139,14 +139,14 @@ impl Nodes {
                     w.record(host, Entry::plain("disk.power-loss", torn, 0));
                 }
             }
-            // From here on nothing that the dying tasks do in their drops reaches a socket or the disk.
+            // From here on, the destructors of the dying tasks cannot reach a socket or the disk.
             w.host(host).process += 1;
         });
         Handle::current().kill(self.id(host));
         self.set(host, Condition::Dead);
     }
 
-    /// Starts a dead node's process again, after its machine if that is off.
+    /// Restarts a dead process, and powers its host on if needed.
     pub fn restart(&self, host: HostId) {
         if self.condition(host) != Condition::Dead {
             return;
@@ -160,7 +160,7 @@ impl Nodes {
                 state.clock.reboot(now);
             }
             if std::mem::take(&mut state.is_stopping) {
-                // A stop lasts until the agent starts again, however short its plan had it.
+                // A stop fault lasts until the agent restarts, even if the plan gave it less time.
                 let stop = w
                     .injected
                     .iter_mut()
@@ -174,7 +174,7 @@ impl Nodes {
         self.set(host, Condition::Running);
     }
 
-    /// Stops a running node's tasks where they are. Its kernel goes on: it accepts, receives, acknowledges.
+    /// Pauses a process, like SIGSTOP. Its kernel still accepts, receives and acknowledges.
     pub fn freeze(&self, host: HostId) {
         if self.condition(host) == Condition::Running {
             world::with(|w| w.record(host, Entry::plain("fault.freeze", 0, 0)));
@@ -183,7 +183,7 @@ impl Nodes {
         }
     }
 
-    /// Lets a frozen node go on; everything that fell due comes at once.
+    /// Resumes a frozen process. All overdue timers fire at once.
     pub fn thaw(&self, host: HostId) {
         if self.condition(host) == Condition::Frozen {
             world::with(|w| w.record(host, Entry::plain("fault.thaw", 0, 0)));
@@ -192,8 +192,7 @@ impl Nodes {
         }
     }
 
-    /// Suspends a machine whose process runs: its monotonic clock stands still, the time of the others goes on. Nothing
-    /// reaches it meanwhile if whoever calls cuts its network, which is not done here.
+    /// Suspends a running host: its monotonic clock stops. The caller has to cut its network.
     pub fn suspend(&self, host: HostId) {
         if self.condition(host) == Condition::Running {
             world::with(|w| {
@@ -206,7 +205,7 @@ impl Nodes {
         }
     }
 
-    /// Wakes a suspended machine: whoever slept on it sleeps on for as long as was left.
+    /// Resumes a suspended host. Its sleeps continue with the time that they had left.
     pub fn wake(&self, host: HostId) {
         if self.condition(host) == Condition::Suspended {
             world::with(|w| {
@@ -220,7 +219,7 @@ impl Nodes {
         }
     }
 
-    /// Lets a machine's clocks run fast by `ppm` parts per million from now on (negative: slow).
+    /// Lets a host's clocks run fast by `ppm` parts per million from now on (negative: slow).
     pub fn drift(&self, host: HostId, ppm: i64) {
         world::with(|w| {
             w.record(host, Entry::plain("fault.drift", ppm as u64, 0));
@@ -230,7 +229,7 @@ impl Nodes {
         });
     }
 
-    /// Sets a machine's wall clock forward or back by `nanos`.
+    /// Sets a host's wall clock forward or back by `nanos`.
     pub fn step_wall(&self, host: HostId, nanos: i64) {
         world::with(|w| {
             w.record(host, Entry::plain("fault.wall-step", nanos as u64, 0));
@@ -255,7 +254,7 @@ impl Nodes {
     }
 }
 
-/// In other runs the fault has said it.
+/// With generated plans, the fault's own journal entry covers this.
 fn note_if_scripted(host: HostId, what: &str) {
     world::with(|w| {
         if current_plan().is_scripted() {

@@ -1,4 +1,4 @@
-//! The real agent, whole, on a simulated machine.
+//! The real agent on a simulated host.
 
 use crate::harness::certificates;
 use crate::harness::cluster::Cluster;
@@ -31,7 +31,7 @@ pub const HTTP: u16 = 8500;
 /// The token of agents and users in runs with ACLs.
 pub const TOKEN: &str = "simulated-token";
 
-/// The beginning of a user's request, with the token if the run has ACLs.
+/// A request builder with the ACL token, if the run has ACLs.
 pub fn user_request() -> hyper::http::request::Builder {
     let request = hyper::Request::builder();
     if world::with(|w| w.with_acls) { request.header("x-consul-token", TOKEN) } else { request }
@@ -41,7 +41,7 @@ pub fn user_request() -> hyper::http::request::Builder {
 #[derive(Clone)]
 pub struct RealAgent(pub muster::agent::Agent<Sim>);
 
-/// Why a whole agent did not start.
+/// Why an agent did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum RealAgentError {
     /// Its configuration was refused.
@@ -96,7 +96,7 @@ impl Agent for RealAgent {
 /// The key of encrypted runs.
 const GOSSIP_KEY: &str = "c2ltdWxhdGVkIGdvc3NpcA==";
 
-/// What an operator would have written for this agent.
+/// The configuration that an operator would write for this agent.
 fn configure(member: &Member) -> Result<Config, ConfigError> {
     let host = member.host;
     let others: Vec<String> = member.servers.iter().filter(|server| **server != host).map(|server| server.ip().to_string()).collect();
@@ -135,13 +135,13 @@ fn configure(member: &Member) -> Result<Config, ConfigError> {
     })
 }
 
-/// A simulated machine tells nothing of itself.
+/// A simulated host reports no hardware facts.
 fn unknown_host() -> HostReport {
     let (memory, host) = (MemoryShape::default(), HostFacts::default());
     HostReport { memory, cpu: Vec::new(), host, disk: None, collection_time: 0, errors: None }
 }
 
-/// The log has failed: the process ends. That is right only if its disk did fail.
+/// Exits after a failure of the Raft log. That is a violation unless the disk did fail.
 fn fatal(member: &Member, why: &str) {
     world::with(|w| {
         if !w.host(member.host).has_met_failure {
@@ -166,7 +166,7 @@ impl Inspected for RealAgent {
         let seen = members
             .iter()
             .filter_map(|member| Some((HostId::behind(member.addr().ip(), crate::record::SUPERVISOR)?, liveness(member.status))));
-        // A member that was renamed is there twice under one address. The living one counts.
+        // A renamed member appears twice under one address. The live entry wins.
         let mut seen: Vec<(HostId, Liveness)> = seen.collect();
         seen.sort();
         seen.into_iter().rev().collect()
@@ -215,7 +215,7 @@ pub fn final_states(cluster: &Cluster<RealAgent>) -> Vec<FinalState> {
     cluster.agents().into_iter().filter_map(end).collect()
 }
 
-/// The state of whoever leads in the newest term.
+/// The state of the leader of the highest term.
 pub fn leader_state(cluster: &Cluster<RealAgent>) -> Option<State> {
     let mut leaders: Vec<(u64, RealAgent)> = cluster.agents().into_values().filter_map(|agent| Some((agent.leads()?, agent))).collect();
     leaders.sort_by_key(|(term, _)| *term);

@@ -1,15 +1,15 @@
-//! What the programs of a run write down together.
+//! A shared recording of what the clients of a run observe.
 
 use crate::checker::Nanos;
 use crate::world::now;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// A handle to the book of a run, one for every program.
+/// A cloneable handle to a run's recording.
 #[derive(Debug)]
 pub struct Recorder<T> {
     recording: Arc<Mutex<T>>,
-    /// When the run's clock began.
+    /// When the run started.
     start: Nanos,
 }
 
@@ -19,7 +19,6 @@ impl<T> Clone for Recorder<T> {
     }
 }
 
-/// A book for a run that starts now.
 impl<T: Default> Default for Recorder<T> {
     fn default() -> Recorder<T> {
         Recorder::begin(T::default())
@@ -27,7 +26,7 @@ impl<T: Default> Default for Recorder<T> {
 }
 
 impl<T> Recorder<T> {
-    /// A book for a run that starts now.
+    /// Starts recording now.
     pub fn begin(recording: T) -> Recorder<T> {
         Recorder { recording: Arc::new(Mutex::new(recording)), start: now() }
     }
@@ -37,7 +36,7 @@ impl<T> Recorder<T> {
         Duration::from_nanos(now() - self.start)
     }
 
-    /// Its pages.
+    /// Locks the recording.
     pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
         self.recording.lock().expect("no panic while held")
     }

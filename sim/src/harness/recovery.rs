@@ -1,4 +1,4 @@
-//! After the storm: the faults have stopped, and the cluster has to come together and serve.
+//! The recovery phase: after the last fault the cluster must converge and serve requests.
 
 use crate::harness::cluster::{Agent, Cluster};
 use crate::plan::Plan;
@@ -10,37 +10,36 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::time::Duration;
 
-/// Time between looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long anything is waited for: longer than any invariant allows, so that a violation says how late it was.
+/// Longer than any invariant allows, so that a violation can say how late the cluster was.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Ten times the longest election timeout.
 const ELECTION_BOUND: Duration = Duration::from_millis(4_000);
 
-/// What a server shows of itself.
+/// A server's Raft status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftStatus {
-    /// Its newest term.
+    /// Its current term.
     pub term: u64,
-    /// Whether it leads.
+    /// Whether it is the leader.
     pub leads: bool,
     /// Last index applied.
     pub applied: u64,
 }
 
-/// An agent whose inside can be looked at.
+/// An agent whose internal state can be inspected.
 pub trait Inspected: Agent {
-    /// How its log stands, if it is a server.
+    /// `None` on a client agent.
     fn raft_status(&self) -> Option<RaftStatus>;
 
     /// Digest of its state.
     fn state_digest(&self) -> Option<u128>;
 
-    /// What it thinks of every agent it knows.
+    /// Its gossip view of all members.
     fn view(&self) -> BTreeMap<HostId, Liveness>;
 }
 
-/// Waits until `condition`, and says when; `None` if it never is.
+/// Polls until `condition` holds, and returns the time; `None` on timeout.
 async fn until(condition: impl Fn() -> bool) -> Option<u64> {
     let end = now() + TIMEOUT.as_nanos() as u64;
     while !condition() {
@@ -52,7 +51,7 @@ async fn until(condition: impl Fn() -> bool) -> Option<u64> {
     Some(now())
 }
 
-/// Watches the cluster come together. `prove` then makes the requests that show that it serves.
+/// Waits for the cluster to converge. `prove` makes the requests that show that it serves.
 pub async fn settle<A: Inspected, F>(cluster: &Cluster<A>, plan: &Plan, prove: impl FnOnce() -> F) -> Recovery
 where
     F: Future<Output = Vec<Trial>>,
@@ -61,7 +60,7 @@ where
     let one_leader = until(|| has_one_leader(cluster, plan)).await;
     let trials = prove().await;
     let equal_states = until(|| states_are_equal(cluster, plan)).await;
-    // Everyone sees everyone, or the last look tells who does not.
+    // On timeout, the final views show which members are missing.
     until(|| sees_everyone(cluster, plan)).await;
     let agents = cluster.agents();
     Recovery {
@@ -92,7 +91,7 @@ fn states_are_equal<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) -> bool {
     applied.len() == 1 && servers.iter().map(A::state_digest).collect::<BTreeSet<_>>().len() == 1
 }
 
-/// Whether every agent runs, and takes all others for alive.
+/// Whether every agent runs and sees all others as alive.
 pub fn sees_everyone<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) -> bool {
     let agents = cluster.agents();
     let everyone: BTreeSet<HostId> = plan.agents().into_iter().collect();

@@ -1,4 +1,4 @@
-//! What a run comes to, for people and for programs.
+//! The report of a run, as text and as JSON.
 
 use crate::harness::findings::Findings;
 use crate::harness::run::{FinishedRun, Footprint};
@@ -9,35 +9,35 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// The scenario that is played when none is named.
+/// The scenario that is run when none is named.
 pub const DEFAULT_SCENARIO: &str = "chaos";
-/// Violations that people are shown. Later ones mostly follow from the first.
+/// Violations shown in text output. Later ones mostly follow from the first.
 const SHOWN: usize = 5;
 
-/// How commands begin: `cargo sim` in a checkout, else with the name under which the simulator is installed.
+/// The command's name for messages: `cargo sim` in a checkout, `muster-sim` when installed.
 pub fn invocation() -> &'static str {
     if std::env::args_os().next().is_some_and(|program| Path::new(&program).ends_with("muster-sim")) { "muster-sim" } else { "cargo sim" }
 }
 
-/// A judged run.
+/// A checked run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Report {
-    /// What was played, without the operations that were overdue.
+    /// The plan as it ran, without the operations that were skipped as overdue.
     pub plan: Plan,
-    /// The file that has the plan, if one has.
+    /// The plan's file, if it has one.
     pub file: Option<PathBuf>,
-    /// What was found wrong, in the order of time. Empty: nothing.
+    /// In order of time. Empty if the run passed.
     pub violations: Vec<Violation>,
-    /// Whether a viewer broke it off, so that most promises were not judged.
+    /// Whether the run was stopped early, before most invariants were checked.
     pub is_truncated: bool,
-    /// What was counted: requests acknowledged, read, unknown, ...
+    /// Counters, such as acknowledged or unknown requests.
     pub counts: BTreeMap<&'static str, u64>,
-    /// What it left behind.
+    /// The trace hash, faults and journal.
     pub footprint: Footprint,
 }
 
 impl Report {
-    /// Puts together what was found and what was left behind. A panic and an error in a log are violations.
+    /// Combines findings and footprint. A panic and a logged error are violations.
     pub fn new(mut plan: Plan, simulated: FinishedRun<Option<Findings>>) -> Report {
         let FinishedRun { value, footprint } = simulated;
         let is_truncated = value == Ok(None);
@@ -50,7 +50,7 @@ impl Report {
         Report { plan, file: None, violations, is_truncated, counts: findings.counts, footprint }
     }
 
-    /// Whether nothing was found wrong.
+    /// Whether no invariant was violated.
     pub fn has_passed(&self) -> bool {
         self.violations.is_empty()
     }
@@ -66,27 +66,27 @@ impl Report {
         named.or_else(|| Planted::find(self.plan.planted?).ok()?.catch(&self.violations)).or(self.violations.first())
     }
 
-    /// What its plan file is called, without the ending.
+    /// The name of its plan file, without the extension.
     pub fn name(&self) -> String {
         let planted = self.plan.planted.map(|name| format!("-{name}")).unwrap_or_default();
         format!("{}{planted}-{}", self.plan.scenario, self.plan.seed)
     }
 
-    /// How commands are told this run.
+    /// The arguments that select this run on the command line.
     fn arguments(&self) -> String {
         let plant = self.plan.planted.map(|name| format!(" --plant {name}")).unwrap_or_default();
         let by_seed = || format!("{} --scenario {}{plant}", self.plan.seed, self.plan.scenario);
         self.file.as_ref().map_or_else(by_seed, |file| format!("{}{plant}", file.display()))
     }
 
-    /// How many faults of each kind struck.
+    /// The number of injected faults by kind.
     pub fn faults(&self) -> BTreeMap<&'static str, u64> {
         let mut faults = BTreeMap::new();
         self.footprint.injected.iter().for_each(|injected| *faults.entry(injected.fault.word()).or_default() += 1);
         faults
     }
 
-    /// What it comes to, in a word.
+    /// The verdict as one word.
     pub fn verdict(&self) -> &'static str {
         match (self.has_passed(), self.is_truncated) {
             (false, _) => "WRONG",
@@ -95,7 +95,7 @@ impl Report {
         }
     }
 
-    /// One line for people.
+    /// A one-line summary.
     pub fn line(&self) -> String {
         let counts: Vec<String> = self.counts.iter().map(|(name, n)| format!("{name}={n}")).collect();
         let Footprint { hash, events, lasted, .. } = &self.footprint;
@@ -103,7 +103,7 @@ impl Report {
         format!("seed {:>5} {verdict} {seconds:.1} s, {events} events, hash {hash:032x} {}", self.plan.seed, counts.join(" "))
     }
 
-    /// The first violations, and the commands that tell more.
+    /// The first violations, and the commands to replay and shrink the run.
     pub fn explanation(&self) -> String {
         let mut lines: Vec<String> = self.violations.iter().take(SHOWN).map(|it| format!("  seed {}: {it}\n", self.plan.seed)).collect();
         lines.extend((self.violations.len() > SHOWN).then(|| format!("  and {} more\n", self.violations.len() - SHOWN)));
@@ -115,7 +115,7 @@ impl Report {
         )
     }
 
-    /// One JSON object for programs.
+    /// The report as one JSON object.
     pub fn json(&self) -> serde_json::Value {
         json!({
             "seed": self.plan.seed,

@@ -1,4 +1,4 @@
-//! One run: a seed, a fresh thread, a world, and what came of it.
+//! Runs one simulation in a fresh thread with a fresh world.
 
 use crate::plan::Plan;
 use crate::record::Violation;
@@ -19,45 +19,45 @@ use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-/// What a run left behind.
+/// What a run produced, apart from the scenario's findings.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Footprint {
     /// Hash of the whole trace.
     pub hash: u128,
-    /// Events in it.
+    /// The number of trace events.
     pub events: u64,
-    /// How many of each kind.
+    /// Trace events by kind.
     pub by_kind: BTreeMap<&'static str, u64>,
     /// Virtual time it took.
     pub lasted: Duration,
-    /// Invariants that were found broken while it ran.
+    /// Violations detected during the run.
     pub failures: Vec<Violation>,
-    /// The faults that struck.
+    /// The injected faults.
     pub injected: Vec<InjectedFault>,
-    /// What happened, in words.
+    /// The human-readable event log.
     pub journal: Vec<JournalEntry>,
-    /// How often each rare place of the product was reached.
+    /// How often each rare path of the product was reached.
     pub reached: BTreeMap<&'static str, u64>,
-    /// Operations that were overdue: the place of the program in the plan, and theirs in it.
+    /// Operations skipped as overdue: the index of the client in the plan, and of its step.
     pub left_out: BTreeSet<(usize, usize)>,
-    /// What a page of it shows, if the viewer asked for one.
+    /// The HTML timeline, if requested.
     pub timeline: Option<Timeline>,
 }
 
-/// What somebody wants to see of a run. None of it changes the run.
+/// What to output of a run. None of it affects the run.
 #[derive(Default)]
 pub struct ViewOptions {
-    /// Where lines go.
+    /// The destination of text output.
     pub text: Option<Box<dyn Write + Send>>,
     /// Whether every event is printed.
     pub traces: bool,
-    /// Whose logs are printed.
+    /// Log levels by host.
     pub logs: Capture,
-    /// Whether the journal has the requests of programs.
+    /// Whether the journal includes client requests.
     pub requests: bool,
-    /// Whether what a page shows is kept.
+    /// Whether to record the HTML timeline.
     pub timeline: bool,
-    /// When the run is broken off.
+    /// The simulated time at which to stop early.
     pub until: Option<Duration>,
 }
 
@@ -69,12 +69,12 @@ impl ViewOptions {
     }
 }
 
-/// A run that is over.
+/// The result of a simulation.
 #[derive(Debug)]
 pub struct FinishedRun<T> {
     /// What it returned, or what it panicked with.
     pub value: Result<T, String>,
-    /// What it left behind.
+    /// The trace hash, faults and journal.
     pub footprint: Footprint,
 }
 
@@ -86,7 +86,7 @@ thread_local! {
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Plays `scenario` under `seed` in a thread of its own; trace lines go to `text`.
+/// Runs `scenario` under `seed` in a thread of its own; trace lines go to `text`.
 ///
 /// A fresh thread, because thread-local caches of libraries would carry something from one run into the next.
 ///
@@ -100,7 +100,7 @@ where
     simulate_with(seed, ViewOptions::of_all(text), scenario)
 }
 
-/// [`play`] for a viewer.
+/// [`simulate`] with explicit output options.
 pub fn simulate_with<T, F>(seed: u64, options: ViewOptions, scenario: impl FnOnce() -> F + Send + 'static) -> FinishedRun<T>
 where
     T: Send + 'static,
@@ -133,10 +133,10 @@ pub fn set_plan(plan: Arc<Plan>) {
     PLAN.set(Some(plan));
 }
 
-/// How the threads of runs are called, before the seed.
+/// Prefix of the names of simulation threads.
 const THREAD: &str = "seed ";
 
-/// Keeps a run's panic for its report, in place of a print in the middle of the others.
+/// Captures a run's panic for its report instead of printing it among other output.
 fn remember(panic: &PanicHookInfo<'_>) -> bool {
     let run = std::thread::current().name().is_some_and(|name| name.starts_with(THREAD));
     if run {
@@ -168,7 +168,7 @@ where
                 scenario().await
             })
         }));
-        // Only now: what was ready when the scenario ended still ran, and saw the world.
+        // Taken only now, because tasks that were ready when the scenario ended still ran.
         let (footprint, nodes) = world::with(|w| (footprint(w), w.nodes()));
         clear(runtime, nodes);
         drop(world::end());
@@ -179,9 +179,8 @@ where
     simulated
 }
 
-/// Drops what still runs. Tasks that wait for one another hold one another: they would outlive their runtime, some
-/// megabytes of every run. Nothing of it is told any more, but its disks and sockets are there to the last: with the
-/// runtime goes what lies in its nodes' memory.
+/// Drops the remaining tasks. Tasks that wait for each other form reference cycles and would leak megabytes per run.
+/// The world stays, because their destructors still use its disks and sockets.
 fn clear(runtime: Runtime, nodes: Vec<NodeId>) {
     world::with(|w| w.trace = Trace::new(None));
     runtime.block_on(async move {
@@ -223,7 +222,7 @@ mod tests {
             let nodes = Nodes::default();
             nodes.add_idle(HostId(1));
             let bell = Arc::new(Notify::new());
-            // The bell holds who waits for it, who holds the bell.
+            // A reference cycle: the bell holds its waiter, which holds the bell.
             drop(nodes.spawn(HostId(1), async move {
                 bell.notified().await;
                 drop((bell, theirs));
@@ -234,7 +233,7 @@ mod tests {
         assert_eq!(Arc::strong_count(&held), 1);
     }
 
-    /// Asks the world as it goes, as a file does that is removed by whoever holds it.
+    /// Uses the world in its destructor, as a temporary file does.
     struct Farewell;
 
     impl Drop for Farewell {

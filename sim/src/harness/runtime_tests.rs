@@ -1,4 +1,4 @@
-//! Each thing the simulator adds to a plain network and disk, shown to take effect.
+//! Tests that each simulated network and disk behaviour takes effect.
 
 use crate::harness::nodes::Nodes;
 use crate::harness::run::simulate;
@@ -21,7 +21,7 @@ fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
 }
 
-/// Runs `scenario` on two idle machines.
+/// Runs `scenario` on two idle hosts.
 fn on_two<F>(scenario: impl FnOnce(Arc<Nodes>) -> F + Send + 'static)
 where
     F: Future<Output = ()>,
@@ -207,7 +207,7 @@ async fn a_reads_from_b(nodes: &Nodes) -> impl Future<Output = (Result<usize, Er
     let reading = nodes.spawn(A, async {
         let mut stream = Sim::tcp_connect(B.addr(PORT)).await.unwrap();
         let mut buf = [0; 8];
-        // A beat a second, as every protocol with a dead peer in mind has.
+        // One heartbeat per second, as in any protocol that must detect a dead peer.
         loop {
             match timeout::<Sim, _>(secs(1), stream.read(&mut buf)).await {
                 Ok(read) => return (read.map_err(|e| e.kind()), world_time()),

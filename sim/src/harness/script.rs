@@ -1,4 +1,4 @@
-//! What scenarios with a script have in common. They make their own faults, at moments that depend on the cluster.
+//! Building blocks for scripted scenarios, which inject their own faults depending on the cluster's state.
 
 use crate::harness::run::current_plan;
 use crate::harness::workload::Connection;
@@ -11,15 +11,14 @@ use hyper::Method;
 use serde_json::Value;
 use std::time::Duration;
 
-/// Time between looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The plan of this run, with the script's machines.
+/// The plan of this run, with the script's hosts.
 pub fn plan(servers: &[HostId], clients: &[HostId], users: &[HostId]) -> Plan {
     Plan { servers: servers.to_vec(), clients: clients.to_vec(), users: users.to_vec(), ..Plan::clone(&current_plan()) }
 }
 
-/// The same with machines that the seed draws, among them two client agents and two users at least.
+/// Like [`plan`], with hosts generated from the seed: at least two client agents and two users.
 pub fn generated_plan() -> Plan {
     let mut plan = plan(&[], &[], &[]);
     let latency = plan.latency.clone();
@@ -32,7 +31,7 @@ pub fn configure(host: HostId, key: &str, value: Value) {
     world::with(|w| w.settings.entry(host).or_default().insert(key.to_owned(), value));
 }
 
-/// Waits until it is so, at most for `timeout`; says whether it came to be.
+/// Polls until `condition` holds. Returns false on timeout.
 pub async fn until(timeout: Duration, condition: impl Fn() -> bool) -> bool {
     let end = now() + timeout.as_nanos() as u64;
     while !condition() {
@@ -44,12 +43,12 @@ pub async fn until(timeout: Duration, condition: impl Fn() -> bool) -> bool {
     true
 }
 
-/// Cuts both ways between one host and others.
+/// Partitions one host from the others, in both directions.
 pub fn cut(one: HostId, others: &[HostId]) {
     relink(one, others, world::Network::cut, "is cut off from");
 }
 
-/// Takes a [`cut`] back.
+/// Undoes a [`cut`].
 pub fn heal(one: HostId, others: &[HostId]) {
     relink(one, others, world::Network::heal, "is connected again to");
 }
@@ -65,12 +64,12 @@ fn relink(one: HostId, others: &[HostId], change: fn(&mut world::Network, HostId
     });
 }
 
-/// Tells what the script does.
+/// Adds a line to the journal.
 pub fn note(text: String) {
     world::with(|w| w.note(Topic::Script, text));
 }
 
-/// Asks an agent for up to half a minute until it answers 200, and returns the JSON of that answer.
+/// Retries a request for up to 30 s until it returns 200, and returns its JSON body.
 pub async fn insist(agent: HostId, method: Method, path: &str, body: &Value) -> Result<Value, String> {
     let end = now() + 30_000_000_000;
     loop {

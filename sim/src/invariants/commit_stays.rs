@@ -1,4 +1,4 @@
-//! R7: a server never drops an entry from the end of its log that it knows to be committed.
+//! R7: a server never truncates an entry that it knows to be committed.
 
 use crate::record::observation::OnDisk;
 use crate::record::{HostId, Record, Violation};
@@ -10,7 +10,7 @@ pub(super) fn violations(record: &Record) -> Option<Violation> {
     for event in &record.disks {
         let (log, seen) = logs.entry((event.server, event.disk)).or_default();
         let dropped = match event.what {
-            // A start writes the last records again.
+            // Startup rewrites the last records.
             what if !seen.insert(what) => continue,
             OnDisk::Entry(_, index, term) => {
                 log.insert(index, term);

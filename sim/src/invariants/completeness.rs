@@ -1,5 +1,4 @@
-//! R4: a new leader's log holds what was committed before: it does not end before the last entry of older terms that
-//! anybody had applied.
+//! R4, leader completeness: a new leader's log reaches the last entry of older terms that any server had applied.
 
 use crate::record::Violation;
 use crate::record::observation::{Applied, RoleChange};
@@ -20,7 +19,7 @@ pub(super) fn violations(roles: &[RoleChange], applied: &[Applied]) -> Vec<Viola
                 *last = entry;
             }
         }
-        // It may have led for a moment before it was seen to, so entries of its own term tell nothing.
+        // It may have been the leader shortly before it was observed, so entries of its own term prove nothing.
         if let Some((_, entry)) = newest.range(..change.term).next_back()
             && (change.last.1 < entry.index || change.last.0 < entry.term)
         {

@@ -1,5 +1,5 @@
-//! R6: when an entry is first applied, it is on the disks of a majority of the voters. Servers without a vote do not
-//! count, and nobody counts twice.
+//! R6: when an entry is first applied, it is durable on a quorum of the voters. Non-voters do not count, and no server
+//! counts twice.
 
 use super::state_model;
 use crate::checker::Nanos;
@@ -17,7 +17,7 @@ pub(super) fn violations(record: &Record) -> Option<Violation> {
     }
     state_model::entries(&record.applied).into_values().find_map(|entry| {
         let (since, sets) = record.voters.range(..=entry.index).next_back()?;
-        // Behind a joint configuration the leader may have gone on to the new voters alone.
+        // After a joint configuration the leader may already use the new voters alone.
         let sets = if *since == entry.index { &sets[..] } else { &sets[sets.len() - 1..] };
         let has = |id: &&NodeId| durable.get(&(entry.index, entry.term, **id)).is_some_and(|at| *at <= entry.at);
         let (held, voters) = sets.iter().map(|set| (set.iter().filter(has).count(), set.len())).find(|(held, all)| held * 2 <= *all)?;

@@ -1,4 +1,4 @@
-//! F6: a vote is on the disk before it is granted, and term and candidate get there together.
+//! F6: a vote is durable before it is granted, and term and candidate are written atomically.
 
 use crate::record::observation::OnDisk;
 use crate::record::{Record, Violation};

@@ -1,4 +1,5 @@
-//! F7: after a sync of the log has failed, the process does not go on in that file: what the sync covered is lost.
+//! F7: after a failed `fsync` of the log, the process stops writing to that file, since the pages that it covered are
+//! lost.
 
 use crate::record::Violation;
 use crate::record::observation::{DiskEvent, OnDisk};

@@ -1,5 +1,4 @@
-//! S3: at the end every server has what the log makes of keys, sessions and what ends by itself; after a restore, of
-//! the archive and of everything that came later.
+//! S3: at the end, every server's keys, sessions and timers match the model of the log, including restores.
 
 use super::state_model::{self, StateModel};
 use crate::checker::Nanos;
@@ -7,14 +6,14 @@ use crate::record::observation::Applied;
 use crate::record::{HostId, Violation};
 use muster::model::Index;
 
-/// What a server had when the run ended.
+/// A server's state at the end of a run.
 #[derive(Debug, Clone)]
 pub struct FinalState {
-    /// The server that was looked at.
+    /// The server that holds it.
     pub server: HostId,
     /// The last entry it had applied.
     pub log: Index,
-    /// What it had.
+    /// Its keys, sessions and timers.
     pub model: StateModel,
 }
 

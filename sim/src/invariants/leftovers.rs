@@ -1,16 +1,16 @@
-//! M3: an agent that has stopped in order listens nowhere.
+//! M3: after a graceful shutdown an agent has no listening socket left.
 
 use crate::record::HostId;
 use crate::world;
 use crate::world::runtime::KernelWait;
 use std::time::Duration;
 
-/// The agent's ports. Programs beside it have others.
+/// The agent's ports. Sidecars use others.
 const PORTS: std::ops::RangeInclusive<u16> = 8300..=8600;
 
-/// Looks at a machine whose agent says that it has stopped.
+/// Checks a host whose agent has finished its shutdown.
 pub async fn check(host: HostId) {
-    // Tasks that were aborted are dropped when their turn comes.
+    // Let the executor drop the aborted tasks.
     KernelWait::after(Duration::from_millis(1)).await;
     world::with(|w| {
         let state = w.host(host);

@@ -1,4 +1,4 @@
-//! B4, K5: the answer to a prefix read is one state of the store, the one at its index.
+//! B4, K5: a prefix read returns exactly the state at its index.
 
 use super::Reference;
 use crate::record::Violation;

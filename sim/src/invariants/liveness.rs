@@ -1,12 +1,12 @@
-//! R12: once the faults have stopped there is one leader within ten election timeouts, all servers are equal within 30
-//! s, and the cluster answers: every trial within 10 s.
+//! R12, liveness: after the last fault there is one leader within ten election timeouts, all servers converge within 30
+//! s, and every trial request succeeds within 10 s.
 
 use crate::checker::Nanos;
 use crate::record::Violation;
 use crate::record::observation::Recovery;
 
 const SECOND: Nanos = 1_000_000_000;
-/// When all servers have to be equal.
+/// Deadline for equal states on all servers.
 const EQUAL_WITHIN: Nanos = 30 * SECOND;
 /// How long one trial may take.
 const TRIAL_WITHIN: Nanos = 10 * SECOND;
@@ -14,7 +14,7 @@ const TRIAL_WITHIN: Nanos = 10 * SECOND;
 pub(super) fn violations(recovery: &Recovery) -> Vec<Violation> {
     let mut found = Vec::new();
     found.extend(late(recovery, "one leader", recovery.one_leader, recovery.election_bound));
-    // States are compared after the trials, so trials that fail say nothing about them.
+    // States are compared after the trials, so failed trials make that time meaningless.
     if recovery.trials.iter().all(|trial| trial.succeeded.is_some()) {
         found.extend(late(recovery, "equal states", recovery.equal_states, EQUAL_WITHIN));
     }

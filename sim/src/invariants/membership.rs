@@ -1,4 +1,4 @@
-//! G7: after the calm every running agent sees every running agent alive, and nobody else.
+//! G7: after recovery, every running agent sees exactly the running agents as alive.
 
 use crate::record::Violation;
 use crate::record::observation::{Liveness, Recovery};

@@ -1,8 +1,8 @@
-//! What must hold in every run, one promise a file. `docs/simulator.md` says what the letters of the ids stand for.
+//! The invariants, one per file. `docs/invariants.md` lists their IDs.
 //!
-//! Each promise takes plain records ([`crate::record::observation`]) and returns what breaks it, so each is tested with a few records
-//! made by hand, and the simulator only has to hand over what it saw. Linearizability, acknowledged writes and index
-//! honesty of single answers are [`crate::checker`]'s; [`check`] asks both.
+//! Each is a function from plain records ([`crate::record::observation`]) to violations, so it can be tested with a few
+//! constructed records. [`crate::checker`] covers linearizability, acknowledged writes and the indexes of single
+//! responses. [`check`] runs both.
 
 mod blocking;
 pub mod catalog;
@@ -42,7 +42,7 @@ use crate::checker::{self, History, Report, Verdict};
 use crate::record::{Record, Violation};
 
 impl Violation {
-    /// What the checker holds against a history, unless it found it linearizable.
+    /// The checker's finding as a violation; `None` if the history is linearizable.
     pub fn of_history(report: &Report) -> Option<Violation> {
         let picture = report.counterexample.as_ref().map(|example| format!("\n{example}")).unwrap_or_default();
         let (id, message, at) = match (&report.broken, &report.counterexample) {
@@ -58,23 +58,23 @@ impl Violation {
     }
 }
 
-/// A whole run, judged.
+/// The result of checking a run.
 #[derive(Debug)]
 pub struct CheckResult {
-    /// Broken promises, by the time they showed.
+    /// In order of time.
     pub violations: Vec<Violation>,
     /// The checker's report on the clients' history.
     pub report: Report,
 }
 
 impl CheckResult {
-    /// Whether nothing is broken and everything was decided.
+    /// Illegal on any violation, otherwise the checker's verdict.
     pub fn verdict(&self) -> Verdict {
         if self.violations.is_empty() { self.report.verdict() } else { Verdict::Illegal }
     }
 }
 
-/// Judges everything that was seen of a run.
+/// Checks the Raft, KV and recovery invariants, and linearizability.
 pub fn check(record: &Record, history: &History) -> CheckResult {
     let reference = Reference::of(&record.applied);
     let mut violations = Vec::new();

@@ -1,5 +1,5 @@
-//! R8: a server's term never goes back; within one process neither do its indexes; and no snapshot is of what is not
-//! applied.
+//! R8: a server's term never decreases, nor do its indexes within one process, and no snapshot is ahead of the applied
+//! index.
 
 use crate::record::observation::Gauge;
 use crate::record::{HostId, Violation};

@@ -1,12 +1,11 @@
-//! R3, R5: what is applied at an index, and the state it leads to, is one function of the index: over all servers,
-//! restarts and snapshots.
+//! R3, R5: the entry at an index and the resulting state are the same across all servers, restarts and snapshots.
 
 use crate::record::observation::{Applied, Installed};
 use crate::record::{HostId, Violation};
 use muster::model::Index;
 use std::collections::BTreeMap;
 
-/// The first account of an index, and whose it was.
+/// The first record of an index, and its server.
 struct First {
     server: HostId,
     term: u64,
@@ -53,7 +52,7 @@ fn compare(log: &mut BTreeMap<Index, First>, index: Index, now: First) -> Option
     None
 }
 
-/// A process applies entry after entry, unless a snapshot brings it further.
+/// A process applies consecutive entries, except after installing a snapshot.
 fn gaps(applied: &[Applied], installed: &[Installed]) -> Vec<Violation> {
     let mut last: BTreeMap<(HostId, u64), Index> = BTreeMap::new();
     let mut found = Vec::new();

@@ -1,4 +1,4 @@
-//! R2: a voter grants its vote to one candidate a term, restarts included.
+//! R2: a server votes for at most one candidate per term, even across restarts.
 
 use crate::record::Violation;
 use crate::record::observation::Granted;

@@ -1,4 +1,4 @@
-//! The KV store as it must be, by the log: what every key was at every index, and what clients had to be told.
+//! A reference model of the KV store: every key at every index, and the expected replies.
 
 use super::state_model::{self, Expected, StateModel};
 use crate::checker::witness::{Change, Log, Written};
@@ -10,7 +10,7 @@ use muster::state::{Command, KvCommand};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What the log makes of the KV store, index by index, and when each index was first applied.
+/// The KV store at each index according to the log, and when each index was first applied.
 pub struct Reference {
     log: Log,
     replies: BTreeMap<Index, Expected>,
@@ -18,8 +18,7 @@ pub struct Reference {
 }
 
 impl Reference {
-    /// Plays what the servers applied; of several accounts of one index the first counts (`one_log` compares
-    /// them).
+    /// Replays the applied entries. The first record of each index counts; `one_log` compares the others.
     pub fn of(applied: &[Applied]) -> Reference {
         let (mut written, mut replies) = (Vec::new(), BTreeMap::new());
         state_model::replay_log(applied, |entry, after, expected| {
@@ -66,7 +65,7 @@ impl Reference {
         self.first_applied.get(&index).copied()
     }
 
-    /// Where servers answered otherwise than the reference (K4).
+    /// K4: replies of servers that differ from the model.
     pub(super) fn disagreements(&self, applied: &[Applied]) -> Vec<Violation> {
         let mut found = Vec::new();
         for entry in applied {
@@ -81,7 +80,7 @@ impl Reference {
     }
 }
 
-/// What a command made of a key.
+/// The effect of a command on a key.
 fn changed(index: Index, key: &Key, after: &StateModel) -> Written {
     let change = after.row(key).map_or(Change::Delete, |row| Change::Put(text(&row.value)));
     Written { index, key: text(key), change, took: true }
@@ -106,7 +105,7 @@ fn asked(command: &Command) -> impl Iterator<Item = (&Key, Change)> {
     asked.into_iter()
 }
 
-/// Whether what a client is told of it is judged here. Locks have a judge of their own ([`super::locks`]).
+/// Whether its reply is checked here. [`super::locks`] checks those of locks.
 fn is_checked(command: &Command) -> bool {
     match command {
         Command::Kv(KvCommand::Put { .. } | KvCommand::PutFor { .. } | KvCommand::Delete { .. } | KvCommand::DeleteTree { .. }) => true,
@@ -124,7 +123,7 @@ fn is_checked(command: &Command) -> bool {
     }
 }
 
-/// Workloads write text; anything else is shown as near to it as can be.
+/// Lossy, but workloads write only UTF-8.
 fn text(bytes: &[u8]) -> Arc<str> {
     String::from_utf8_lossy(bytes).into()
 }

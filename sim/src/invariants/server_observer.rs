@@ -1,4 +1,4 @@
-//! The observer's seat in a simulated server: what happens inside it becomes records.
+//! Observes a simulated server from inside, and records what it does.
 
 use super::rows::Rows;
 use super::snapshot_equality::acl_rows;
@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// The seat in one process of one server.
+/// The observer of one server process.
 #[derive(Debug, Clone)]
 pub struct ServerObserver {
     host: HostId,
@@ -27,23 +27,23 @@ pub struct ServerObserver {
     rows: Arc<Mutex<Rows>>,
 }
 
-/// A larger catalog is there to be measured: to judge its rows after each entry would take most of the time.
+/// Larger catalogs are benchmarks, in which checking the rows after each entry would dominate the time.
 const MAX_INSTANCES: usize = 500;
 
-/// Every so many entries the whole state is digested. The same ones on every server, so that digests meet.
+/// The state is digested at multiples of this index, so that all servers' digests are comparable.
 const DIGEST_EVERY: Index = 8;
-/// How often a server's progress is read when nothing happens.
+/// How often an idle server's progress is sampled.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
 impl ServerObserver {
-    /// A seat in the process that runs on `host` now. Take one at every start of an agent: it writes the start down.
+    /// Creates the observer of the host's current process, and records the start. Call it at every start of an agent.
     pub fn take(host: HostId, records: &Records) -> ServerObserver {
         let (process, at) = world::with(|w| (w.host(host).process, w.now()));
         records.with(|r| r.boots.push(Boot { at, agent: host }));
         ServerObserver { host, process, disk: world::with(|w| w.host(host).disk), records: records.clone(), rows: Arc::default() }
     }
 
-    /// Writes down that it is the seat of the server `id`.
+    /// Records the server's node ID.
     pub fn of_server(self, id: NodeId) -> ServerObserver {
         self.records.with(|r| r.identities.insert((self.host, self.disk), id));
         self
@@ -67,14 +67,14 @@ impl ServerObserver {
         if world::try_with(|w| w.journals_requests) == Some(true) {
             for session in before.sessions.keys().filter(|session| !rows.sessions.contains_key(session)) {
                 let text = format!("session {session} ends at index {index}");
-                // Every server applies it.
+                // Every server applies it, so journal it once.
                 world::with(|w| w.journal.iter().all(|told| told.text != text).then(|| w.note(Topic::Cluster, text)));
             }
         }
         *before = rows;
     }
 
-    /// Follows a server's role and progress until it stops. To be spawned on its machine.
+    /// Samples a server's role and progress until it stops. Spawn it on the server's host.
     pub async fn follow(self, raft: Raft<Sim>) {
         let mut leadership = raft.watch_leadership();
         let mut led = 0;
@@ -167,7 +167,7 @@ fn tables(state: &State) -> Tables {
     Tables { last_change: state.last_change(), digest: digest(&state.archived().collect::<Vec<_>>().concat()) }
 }
 
-/// A line for whoever reads the trace.
+/// Adds a line to a full trace.
 fn trace_line(host: HostId, line: std::fmt::Arguments<'_>) {
     world::try_with(|w| {
         let now = w.now();
@@ -175,7 +175,7 @@ fn trace_line(host: HostId, line: std::fmt::Arguments<'_>) {
     });
 }
 
-/// True time; 0 when the world has ended and only drops are left.
+/// Virtual time; 0 in destructors that run after the world has ended.
 fn now() -> Nanos {
     world::try_with(|w| w.now()).unwrap_or(0)
 }

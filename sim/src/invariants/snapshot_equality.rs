@@ -1,4 +1,4 @@
-//! R11: a snapshot that a server takes over or starts from holds what the log up to its index makes of keys, sessions,
+//! R11: a snapshot that a server installs or starts from matches the log up to its index in keys, sessions,
 //! lock-delays, TTLs, tokens, policies and roles.
 
 use super::state_model::{self, StateModel};

@@ -1,8 +1,8 @@
-//! K3: a stale read is a state that really was; on one server's process they never go backwards; and in a settled
-//! cluster it is no older than its `X-Consul-Lastcontact` says.
+//! K3: a stale read returns a state that existed, never goes backwards on one server process, and in a settled cluster
+//! is no older than its `X-Consul-Lastcontact` says.
 //!
-//! While faults strike the header can mislead without anyone's fault: what the leader sent may have waited in a frozen
-//! server's sockets. A client agent asks one server after the other, so its answers may go back.
+//! During faults the header can mislead, because the leader's message may have waited in a frozen server's socket. A
+//! client agent changes servers, so its results may go backwards.
 
 use super::Reference;
 use crate::checker::{Action, Found, Headers, History, Mode, Nanos, Operation, Outcome};
@@ -12,7 +12,7 @@ use muster::model::Index;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What the leader's message, applying and the way of the answer may add to the age that the headers tell.
+/// Allowance for replication, applying and the response, on top of the age in the header.
 const SLACK: Nanos = 500_000_000;
 
 struct StaleRead<'a> {
@@ -58,11 +58,10 @@ fn unreal(read: &StaleRead<'_>, reference: &Reference) -> Option<Violation> {
     })
 }
 
-/// The answer holds every change that was committed before its server last heard from the leader, as the headers tell
-/// it.
+/// The result must include every change committed before the last contact that the header reports.
 fn older_than_told(read: &StaleRead<'_>, reference: &Reference) -> Option<Violation> {
     let age = read.headers.last_contact_ms?.saturating_mul(1_000_000).saturating_add(SLACK);
-    // The age is of some moment between request and answer; the request's is the safe one.
+    // The age refers to some moment during the request. Its start is the conservative choice.
     let told = read.operation.invoked.checked_sub(age)?;
     let missed = reference.changed_after(&read.operation.key, read.headers.index)?;
     (reference.first_applied(missed)? < told).then(|| {
@@ -80,7 +79,7 @@ fn older_than_told(read: &StaleRead<'_>, reference: &Reference) -> Option<Violat
 type ReadStream<'a> = (&'a Arc<str>, &'a Arc<str>, usize);
 
 fn backwards(reads: &[StaleRead<'_>], boots: &[Boot]) -> Vec<Violation> {
-    // The answers so far, of which only those before a request count.
+    // The responses so far. Only those before a request constrain it.
     let mut answered: BTreeMap<ReadStream<'_>, Vec<(Nanos, Index)>> = BTreeMap::new();
     let mut found = Vec::new();
     for read in reads {

@@ -1,4 +1,4 @@
-//! R14: a leader that is left alone stays. A follower that hears nobody and asks for votes all the time unseats nobody.
+//! R14: a healthy leader stays. A follower that receives nothing and keeps campaigning does not depose it.
 
 use super::catalog::exemptions::ELECTION;
 use crate::record::fault::{Fault, InjectedFault};
@@ -12,7 +12,7 @@ pub(super) fn violations(record: &Record) -> Option<Violation> {
         let near: Vec<&InjectedFault> = injected.iter().filter(|injected| injected.disturbs(new.at - ELECTION, new.at)).collect();
         let hosts: BTreeSet<_> = near.iter().flat_map(|injected| &injected.hosts).collect();
         let is_one_deaf = near.iter().all(|injected| matches!(injected.fault, Fault::Deafen(_))) && hosts.len() <= 1;
-        // A server that has left or was removed may be missed for long.
+        // After a server has left or was removed, the cluster may be degraded for a long time.
         let is_whole = !injected.iter().any(|injected| injected.fault.removes_voter()) && record.servers().len() >= 3;
         (is_one_deaf && is_whole && !hosts.contains(&old.server)).then(|| {
             let message = format!("{} was elected for term {}, although nothing troubled the leader {}", new.server, new.term, old.server);

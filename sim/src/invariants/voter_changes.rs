@@ -1,5 +1,5 @@
-//! R10: majorities before and after a change of voters overlap, and a leader changes nothing before it has an entry of
-//! its own term.
+//! R10: the quorums before and after a membership change overlap, and a leader changes no membership before it has an
+//! entry of its own term.
 
 use super::state_model;
 use crate::record::{Record, Violation};

@@ -1,4 +1,4 @@
-//! What the clients ask. Each stays with one agent, so that one that is cut off keeps its clients.
+//! The workloads. Each client stays with one agent, so that a partitioned agent keeps receiving requests.
 
 use super::{Api, LiveRun};
 use crate::checker::{Action, Clause, Found, Mode, Operation, Outcome, SessionRules, Verb};
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What clients do.
+/// The mix of operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Workload {
     /// They write, delete, compare-and-set, and read in every mode.
@@ -21,7 +21,7 @@ pub enum Workload {
 
 words!(Workload, "a workload"; "keys" => Keys, "transactions" => Transactions, "locks" => Locks);
 
-/// After a request without an answer. Each such write makes the search longer.
+/// Delay after a request without a response. Each such write makes the search longer.
 const BACK_OFF: Duration = Duration::from_millis(250);
 
 struct Client<'a> {
@@ -29,16 +29,16 @@ struct Client<'a> {
     number: u32,
     rng: Prng,
     written: u64,
-    /// What it last read of each key that was there.
+    /// The last entry read of each existing key.
     seen: BTreeMap<Arc<str>, Found>,
     session: Option<Arc<str>>,
-    /// The key that it holds, or may.
+    /// The key that it holds, or may hold.
     locked: Option<Arc<str>>,
-    /// Whether its session is to be destroyed, as it is after any doubt.
+    /// Whether to destroy its session, which it does after any unknown outcome.
     gives_up: bool,
 }
 
-/// The life of one client.
+/// Runs one client until the check ends.
 pub async fn work(run: &LiveRun<'_>, number: u32) {
     let rng = Prng::new(run.settings.seed, "client", number.into());
     let mut client = Client { run, number, rng, written: 0, seen: BTreeMap::new(), session: None, locked: None, gives_up: false };
@@ -63,7 +63,7 @@ impl Client<'_> {
         self.run.key(self.rng.below(self.run.settings.keys.into()))
     }
 
-    /// A value that nobody else writes.
+    /// A value that is unique in the history.
     fn value(&mut self) -> Arc<str> {
         self.written += 1;
         format!("{}-{}", self.number, self.written).into()

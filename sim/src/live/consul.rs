@@ -1,4 +1,4 @@
-//! Requests in Consul's HTTP API. Fields that are not needed may be missing, or be more: it may be anybody's server.
+//! Requests in Consul's HTTP API. Parsing is lenient, since the server may be any implementation.
 
 use super::http::{LiveConnection, in_short};
 use super::{LiveResponse, RequestError};
@@ -10,7 +10,7 @@ use hyper::{Method, Response};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// The TTL only removes what a check that was cut short leaves behind.
+/// The TTL only cleans up after an interrupted check.
 const SESSION: &str = r#"{"Name":"muster-sim check live","TTL":"600s","LockDelay":"1ms","Checks":[],"NodeChecks":[]}"#;
 
 /// Sends one request. A transaction comes back with what it has read, a new session with its ID.
@@ -45,7 +45,7 @@ pub async fn ask(connection: &mut LiveConnection, key: &Arc<str>, action: Action
     Ok((action, answer))
 }
 
-/// Whether the agent says that it leads.
+/// Whether the agent reports itself as the leader.
 pub async fn leads(connection: &mut LiveConnection) -> bool {
     let leader = send(connection, Method::GET, "status/leader", "", &[200]).await;
     leader.is_ok_and(|leader| leader.body().starts_with(format!("\"{}:", connection.host()).as_bytes()))
@@ -78,7 +78,7 @@ async fn write(connection: &mut LiveConnection, method: Method, path: &str, body
         .ok_or_else(|| RequestError::unknown(format!("neither true nor false: {}", in_short(&answer))))
 }
 
-/// The row of a key, and the index of the answer.
+/// The row of a key, and the index of the response.
 async fn read(connection: &mut LiveConnection, key: &str, mode: Mode) -> Result<(Option<Value>, u64), RequestError> {
     let mode = match mode {
         Mode::Default => "",
@@ -88,7 +88,7 @@ async fn read(connection: &mut LiveConnection, key: &str, mode: Mode) -> Result<
     let answer = send(connection, Method::GET, &format!("kv/{key}{mode}"), "", &[200, 404]).await?;
     let index = answer.headers().get("x-consul-index").and_then(|index| index.to_str().ok()?.parse().ok());
     match (answer.status().as_u16(), index) {
-        // That of a proxy in between says nothing about the key.
+        // A 404 from a proxy says nothing about the key.
         (404, None) => Err(RequestError::failed("404 without X-Consul-Index")),
         (404, Some(index)) => Ok((None, index)),
         _ => Ok((Some(document(&answer)?[0].clone()), index.unwrap_or(0))),

@@ -28,7 +28,7 @@ pub async fn ask(connection: &mut LiveConnection, key: &str, action: &Action) ->
     Ok(LiveResponse::Took(answer["succeeded"] == true))
 }
 
-/// Whether the server says that it leads.
+/// Whether the server reports itself as the leader.
 pub async fn leads(connection: &mut LiveConnection) -> bool {
     send(connection, "maintenance/status", json!({})).await.is_ok_and(|status| status["leader"] == status["header"]["member_id"])
 }

@@ -18,14 +18,14 @@ use tokio_rustls::TlsConnector;
 
 const MAX_ANSWER_BYTES: usize = 1 << 20;
 
-/// Where an agent answers.
+/// The address of an agent.
 #[derive(Debug, Clone)]
 pub struct Endpoint {
-    /// What the history calls it.
+    /// Its name in the history.
     pub name: Arc<str>,
     /// Its name or address.
     pub host: String,
-    /// Its port.
+    /// The HTTP port.
     pub port: u16,
     /// Whether it speaks HTTPS.
     pub is_secure: bool,
@@ -45,18 +45,18 @@ impl Endpoint {
     }
 }
 
-/// What every request needs.
+/// Credentials and timeout of all requests.
 #[derive(Clone)]
 pub struct Access {
     /// The ACL token.
     pub token: Option<HeaderValue>,
     /// Certificates, if an endpoint speaks HTTPS.
     pub tls: Option<Arc<ClientConfig>>,
-    /// How long an answer is waited for.
+    /// Timeout per request.
     pub timeout: Duration,
 }
 
-/// A connection that is made when it is needed.
+/// A connection that is opened on demand.
 pub struct LiveConnection {
     to: Endpoint,
     access: Access,
@@ -64,12 +64,12 @@ pub struct LiveConnection {
 }
 
 impl LiveConnection {
-    /// One to be made to `to`.
+    /// Does not connect until the first request.
     pub fn new(to: Endpoint, access: Access) -> LiveConnection {
         LiveConnection { to, access, open: None }
     }
 
-    /// What the history calls the agent.
+    /// The agent's name in the history.
     pub fn name(&self) -> Arc<str> {
         self.to.name.clone()
     }
@@ -79,7 +79,7 @@ impl LiveConnection {
         &self.to.host
     }
 
-    /// Sends a request with the token in the header `token_in`. Without an answer the connection is closed.
+    /// Sends a request with the token in the header `token_in`. Without a response the connection is closed.
     pub async fn ask(&mut self, method: Method, path: &str, token_in: &'static str, body: String) -> Result<Response<Bytes>, RequestError> {
         let timeout = self.access.timeout;
         let mut request = Request::builder().method(method).uri(path).header("host", format!("{}:{}", self.to.host, self.to.port));
@@ -122,7 +122,7 @@ impl LiveConnection {
     }
 }
 
-/// An answer that was not expected, in a line.
+/// A one-line summary of an unexpected response.
 pub fn in_short(answer: &Response<Bytes>) -> String {
     format!("{} {}", answer.status().as_u16(), answer.body()[..answer.body().len().min(200)].trim_ascii().escape_ascii())
 }

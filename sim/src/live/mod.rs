@@ -1,6 +1,6 @@
-//! `check live`: clients work on a cluster that really runs, a nemesis harms it, and what they were told is recorded.
+//! `check live`: a Jepsen-style test. Clients record a history on a real cluster while a nemesis injects faults.
 //!
-//! Nothing here is simulated. All clients run on one thread, so their times are those of one clock.
+//! Nothing here is simulated. All clients run on one thread, so they share one clock.
 #![allow(clippy::disallowed_methods, reason = "it lives on the real clock and on real sockets, outside of any run")]
 
 mod clients;
@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
-/// The language of a cluster.
+/// The API that a cluster speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Api {
     /// Consul's HTTP API.
@@ -47,7 +47,7 @@ impl Api {
     }
 }
 
-/// What a request was answered.
+/// A successful response.
 enum LiveResponse {
     /// Whether a write or a transaction took effect.
     Took(bool),
@@ -55,7 +55,7 @@ enum LiveResponse {
     Found(Option<crate::checker::Found>, crate::checker::Headers),
 }
 
-/// Why a request was not answered.
+/// Why a request has no result.
 #[derive(Debug)]
 struct RequestError {
     /// Whether it may have had an effect all the same.
@@ -81,13 +81,13 @@ pub enum Target {
     Own(Launch),
 }
 
-/// What a check does.
+/// The parameters of a check.
 pub struct Settings {
-    /// The language of the cluster.
+    /// The API that the cluster speaks.
     pub api: Api,
-    /// How its agents are asked.
+    /// Credentials and timeout.
     pub access: Access,
-    /// What clients do.
+    /// The mix of operations.
     pub workload: Workload,
     /// How many clients there are.
     pub clients: u32,
@@ -95,46 +95,46 @@ pub struct Settings {
     pub prefix: String,
     /// How many keys there are.
     pub keys: u32,
-    /// Requests of all clients in a second, at most.
+    /// The maximum of requests per second, over all clients.
     pub rate: u32,
-    /// How long they work.
+    /// The duration of the workload.
     pub duration: Duration,
-    /// What the nemesis does, in turn.
+    /// The faults that the nemesis injects in turn.
     pub harms: Vec<LiveFault>,
-    /// Decides what is asked and who is harmed, though not the timing.
+    /// Seeds the operations and the choice of victims, but not the timing.
     pub seed: u64,
 }
 
-/// More operations than these do not fit into memory with their search.
+/// The search over a longer history does not fit in memory.
 const MAX_OPERATIONS: usize = 3_000_000;
-/// After so long without any answer the cluster counts as gone.
+/// After so long without any response the cluster counts as gone.
 const GONE_AFTER: Duration = Duration::from_secs(30);
-/// How long a cluster that was just started may take to serve.
+/// How long a new cluster may take to serve.
 const FORMS_WITHIN: Duration = Duration::from_secs(60);
 const TICK: Duration = Duration::from_millis(50);
 
-/// What clients, nemesis and overseer share.
+/// State shared by the clients, the nemesis and the progress display.
 struct LiveRun<'a> {
     settings: &'a Settings,
     endpoints: Vec<Endpoint>,
     began: Instant,
     recording: RefCell<Recording>,
-    /// When the last answer came, and how many there were.
+    /// When the last response came, and how many there were.
     answers: Cell<(Nanos, u64)>,
     last_failure: RefCell<String>,
     is_over: Cell<bool>,
     tell: &'a dyn Fn(StatusLine<'_>),
 }
 
-/// What the person who waits is told.
+/// A message for the terminal.
 pub enum StatusLine<'a> {
-    /// Something happened.
+    /// An event.
     Remark(&'a str),
-    /// How far it is.
+    /// A progress update.
     Progress(&'a str),
 }
 
-/// Runs the check. An error means that no client has begun; whatever goes wrong later ends the run with a remark.
+/// Runs the workload. An error means that no client has started; later failures end the run with a remark.
 pub fn record(settings: &Settings, target: Target, tell: &dyn Fn(StatusLine<'_>)) -> Result<Recording, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
     runtime.block_on(async {
@@ -183,7 +183,7 @@ impl LiveRun<'_> {
         format!("{}{number}", self.settings.prefix).into()
     }
 
-    /// Waits for so long, or until the run is over. Whether it goes on.
+    /// Sleeps, but not past the end of the run. Returns whether the run continues.
     async fn pause(&self, time: Duration) -> bool {
         let until = Instant::now() + time;
         while !self.is_over.get() && Instant::now() < until {
@@ -221,7 +221,7 @@ impl LiveRun<'_> {
         self.recording.borrow_mut().faults.push(FaultSpan { fault, from: self.now(), to: None });
     }
 
-    /// Asks for each permission that the workload needs.
+    /// Probes each permission that the workload needs.
     async fn try_out(&self, connection: &mut LiveConnection, key: &Arc<str>) -> Result<(), RequestError> {
         let api = self.settings.api;
         api.ask(connection, key, Action::Delete).await?;
@@ -234,7 +234,7 @@ impl LiveRun<'_> {
         Ok(())
     }
 
-    /// Waits until every agent serves. Of a running cluster one has to, at once.
+    /// Waits until every agent of a new cluster serves. In a running cluster, one must serve at once.
     async fn wait_for_cluster(&self, victims: &mut Victims) -> Result<(), String> {
         loop {
             let tries = (0..self.endpoints.len()).map(|to| async move {

@@ -26,7 +26,7 @@ words!(LiveFault, "a nemesis"; "kill" => Kill, "pause" => Pause, "partition" => 
 const CALM_MS: Range<u64> = 1_500..4_000;
 const FAULT_MS: Range<u64> = 3_000..6_000;
 
-/// A process that the user has named. It is held by a descriptor, so that no signal goes to a later one with its ID.
+/// A process that the user named. It is held by a pidfd, so that no signal reaches a later process with its ID.
 pub struct GivenServer {
     id: Pid,
     handle: OwnedFd,
@@ -34,7 +34,7 @@ pub struct GivenServer {
 }
 
 impl GivenServer {
-    /// Takes hold of a process that may be signalled.
+    /// Opens a process that may be signalled.
     pub fn open(text: &str) -> Result<GivenServer, String> {
         let id = text.parse().ok().filter(|id| *id > 1).and_then(Pid::from_raw).filter(|id| *id != getpid());
         let id = id.ok_or_else(|| format!("--pid {text:?} must be the ID of a server's process"))?;
@@ -65,7 +65,7 @@ fn refusal(id: Pid, error: Errno) -> String {
     }
 }
 
-/// Whom faults may strike.
+/// The processes that faults may target.
 pub enum Victims {
     /// Servers that were started for this check.
     Own(Servers),
@@ -80,7 +80,7 @@ impl Victims {
     }
 }
 
-/// Lets the faults strike in turn until the run is over. A fault that cannot be made ends the run.
+/// Injects the faults in turn until the run is over. A fault that cannot be injected ends the run.
 pub async fn inject(run: &LiveRun<'_>, victims: &mut Victims) {
     let mut rng = Prng::new(run.settings.seed, "nemesis", 0);
     for (turn, harm) in run.settings.harms.iter().cycle().enumerate() {
@@ -98,7 +98,7 @@ pub async fn inject(run: &LiveRun<'_>, victims: &mut Victims) {
     }
 }
 
-/// Lets a fault that has struck last.
+/// Keeps an injected fault active for its duration.
 async fn last(run: &LiveRun<'_>, fault: String, rng: &mut Prng) {
     run.begin_fault(fault);
     run.pause(rng.millis(FAULT_MS)).await;
@@ -130,7 +130,7 @@ async fn strike_given(
     harm: LiveFault,
     rng: &mut Prng,
 ) -> Result<(), String> {
-    // Nobody here can start them again, so a majority is left alive.
+    // We cannot restart these processes, so leave a quorum alive.
     if processes.is_empty() || (harm == LiveFault::Kill && *killed >= (run.endpoints.len() - 1).max(2) / 2) {
         return Ok(());
     }

@@ -1,23 +1,23 @@
-//! A private network in which servers can be cut off from each other.
+//! A private network in which servers can be partitioned from each other.
 //!
-//! The check starts itself anew in an empty network namespace, which gets a bridge. Each server has a namespace of its
-//! own on that bridge. None has a name, so the machine's network is not touched and nothing is left behind.
+//! The check re-executes itself in an empty network namespace, which gets a bridge. Each server has a namespace of its
+//! own on that bridge. None has a name, so the host's network is not touched and nothing is left behind.
 
 use std::io::{Read, Write};
 use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 
-/// Names the namespace that the check came from.
+/// Identifies the parent's network namespace.
 const CAME_FROM: &str = "MUSTER_SIM_OUTER_NETWORK";
-/// Packets for this hardware address arrive nowhere, and their sender is not told.
+/// Packets to this MAC address are dropped silently.
 const NOWHERE: &str = "02:00:00:00:00:ff";
 const NEEDS: &str = "--nemesis partition needs unshare and nsenter (util-linux), ip (iproute2), and root or user namespaces";
 
-/// Starts this command anew in an empty network, unless it is there.
+/// Re-executes this command in an empty network namespace, unless it is already in one.
 pub fn enter_own_network() -> Result<(), String> {
     let here = std::fs::read_link("/proc/self/ns/net").map_err(|e| format!("/proc/self/ns/net: {e}. {NEEDS}"))?;
-    // The variable alone is no proof: a namespace that has a route is somebody else's.
+    // The variable alone is no proof: a namespace with a route is not ours.
     let has_no_route = std::fs::read_to_string("/proc/self/net/route").is_ok_and(|routes| routes.lines().count() <= 1);
     if std::env::var_os(CAME_FROM).is_some_and(|outer| outer != here.as_os_str()) && has_no_route {
         return Ok(());
@@ -36,7 +36,7 @@ pub fn enter_own_network() -> Result<(), String> {
 
 /// The namespaces of the servers.
 pub struct Namespaces {
-    /// A process in each that keeps it while its server is dead. It ends when its input is closed.
+    /// One process per namespace, which keeps it alive while its server is dead. It exits when its stdin closes.
     keepers: Vec<Child>,
 }
 
@@ -49,7 +49,7 @@ impl Namespaces {
             let mut keeper = Command::new("unshare");
             keeper.args(["--net", "sh", "-c", "echo && exec cat"]).stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0);
             let mut keeper = keeper.spawn().map_err(|e| format!("unshare: {e}. {NEEDS}"))?;
-            // It speaks once it is in its namespace.
+            // It prints once it is in its namespace.
             keeper.stdout.as_mut().expect("it is piped").read_exact(&mut [0]).map_err(|_| format!("unshare failed. {NEEDS}"))?;
             let id = keeper.id();
             network.keepers.push(keeper);
@@ -65,17 +65,17 @@ impl Namespaces {
         Ipv4Addr::new(10, 77, 0, 1 + at as u8)
     }
 
-    /// The words before a command that is to run in a server's namespace.
+    /// The command prefix that enters a server's namespace.
     pub fn entrance(&self, at: usize) -> [String; 2] {
         ["nsenter".to_owned(), format!("--net=/proc/{}/ns/net", self.keepers[at].id())]
     }
 
-    /// Cuts these servers off from the others, both ways. Clients still reach all.
+    /// Partitions these servers from the others, in both directions. Clients still reach all.
     pub fn cut(&self, side: &[usize]) -> Result<(), String> {
         self.for_other_side(side, |peer| format!("neigh replace {peer} lladdr {NOWHERE} dev eth0 nud permanent\n"))
     }
 
-    /// Takes a [`cut`](Network::cut) back.
+    /// Undoes a [`cut`](Namespaces::cut).
     pub fn heal(&self, side: &[usize]) -> Result<(), String> {
         self.for_other_side(side, |peer| format!("neigh del {peer} dev eth0\n"))
     }

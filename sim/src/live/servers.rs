@@ -10,17 +10,17 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-/// What is to be started.
+/// The servers to start.
 pub struct Launch {
     /// How many servers.
     pub count: u8,
-    /// The program.
+    /// The server binary.
     pub program: PathBuf,
-    /// The fault to plant, if the program is this one.
+    /// The fault to plant, if the binary is this one.
     pub planted: Option<&'static str>,
-    /// Whether each gets a network of its own, so that they can be cut off.
+    /// Whether each gets its own network namespace, so that they can be partitioned.
     pub are_apart: bool,
-    /// Tells this check's folder and addresses from those of others.
+    /// Makes this check's directory and addresses unique.
     pub seed: u64,
 }
 
@@ -50,14 +50,14 @@ impl Servers {
         Ok(servers)
     }
 
-    /// Where they answer.
+    /// Their HTTP endpoints.
     pub fn endpoints(&self) -> Vec<Endpoint> {
         let port = if self.api == Api::Etcd { 2379 } else { 8500 };
         let endpoint = |at| Endpoint { name: name(at).into(), host: self.address(at).to_string(), port, is_secure: false };
         (0..self.launch.count.into()).map(endpoint).collect()
     }
 
-    /// An error, with the end of its log, if one has ended by itself.
+    /// Fails with the tail of its log if a server has exited by itself.
     pub fn all_run(&mut self) -> Result<(), String> {
         let Some((at, status)) = self.running.iter_mut().enumerate().find_map(|(at, child)| Some((at, child.try_wait().ok()??))) else {
             return Ok(());
@@ -72,7 +72,7 @@ impl Servers {
         ))
     }
 
-    /// Lets a fault strike these servers.
+    /// Injects a fault into these servers.
     pub fn harm(&mut self, harm: LiveFault, some: &[usize]) -> Result<(), String> {
         match harm {
             LiveFault::Kill => some.iter().try_for_each(|at| self.running[*at].kill().and_then(|()| self.running[*at].wait().map(drop))),
@@ -96,7 +96,7 @@ impl Servers {
     }
 
     fn address(&self, at: usize) -> Ipv4Addr {
-        // By the process ID, so that checks at the same time do not meet.
+        // Derived from the process ID, so that concurrent checks do not collide.
         let [.., high, low] = std::process::id().to_be_bytes();
         if self.network.is_some() { Namespaces::address(at) } else { Ipv4Addr::new(127, high | 0x80, low, 201 + at as u8) }
     }
@@ -140,7 +140,7 @@ fn name(at: usize) -> String {
 
 impl Drop for Servers {
     fn drop(&mut self) {
-        // What fails here has ended, or is gone, already.
+        // A failure here means that it is already gone.
         for child in &mut self.running {
             let _ = child.kill().and_then(|()| child.wait());
         }

@@ -4,7 +4,7 @@ use crate::record::HostId;
 use muster::config::{self, Config, ConfigError, ConfigSource, Host, HostAddress, SourceFormat, Sources};
 use serde_json::{Map, Value, json};
 
-/// Whether an agent would take these keys of a plan.
+/// Whether an agent would accept these settings of a plan.
 pub fn check_settings(settings: &Map<String, Value>) -> Result<(), String> {
     let mut text = json!({"data_dir": "/data"});
     settings.iter().for_each(|(key, value)| text[key] = value.clone());
@@ -17,7 +17,7 @@ pub fn load(host: HostId, text: &Value) -> Result<Config, ConfigError> {
     config::load(&Sources { files: vec![file], ..Sources::default() }, &host_of(host))
 }
 
-/// What an agent finds out about its simulated machine.
+/// The name and interfaces that an agent detects on its simulated host.
 pub fn host_of(host: HostId) -> Host {
     let addresses = vec![HostAddress {
         interface: "eth0".to_owned(),

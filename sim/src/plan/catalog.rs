@@ -8,22 +8,22 @@ use std::time::Duration;
 /// How an instance is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Probe {
-    /// By HTTP.
+    /// An HTTP check.
     Http {
         /// Time between runs.
         interval: Duration,
         /// How long a run may take.
         timeout: Duration,
     },
-    /// It has to say that it is well.
+    /// A TTL check.
     Ttl(Duration),
 }
 
 impl Probe {
-    /// The longest that a verdict may take after the truth has changed.
+    /// The longest time from a change of health to the check's result.
     ///
-    /// HTTP: the truth changes right after a run has asked; the next begins an interval after the last, and takes up to
-    /// the timeout to fail. TTL: the whole TTL after the last news.
+    /// HTTP: the change comes right after a run, the next run starts one interval later, and may take the timeout to
+    /// fail. TTL: the whole TTL after the last update.
     pub fn verdict_within(self) -> Nanos {
         let longest = match self {
             Probe::Http { interval, timeout } => interval + timeout,
@@ -33,7 +33,7 @@ impl Probe {
     }
 }
 
-/// How an endpoint answers.
+/// How the endpoint of an HTTP check responds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EndpointBehavior {
     /// 200.
@@ -46,21 +46,21 @@ pub enum EndpointBehavior {
     Mute,
 }
 
-/// What a read is about.
+/// The endpoint and filter of a catalog read.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     /// `health/service`.
     Health {
         /// The service.
         service: Arc<str>,
-        /// Which of its instances.
+        /// The filter on its instances.
         which: InstanceFilter,
     },
     /// `catalog/service`.
     Instances {
         /// The service.
         service: Arc<str>,
-        /// Which of its instances.
+        /// The filter on its instances.
         which: InstanceFilter,
     },
     /// `catalog/services`.
@@ -69,7 +69,7 @@ pub enum Subject {
     Nodes,
 }
 
-/// Which instances are asked for.
+/// A filter on the instances of a service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum InstanceFilter {
     /// Instances of any status.
@@ -82,14 +82,14 @@ pub enum InstanceFilter {
     Filtered(Arc<str>),
 }
 
-/// Whether a read may be answered from the past.
+/// The consistency mode of a catalog read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Staleness {
-    /// It may not.
+    /// The default mode.
     Fresh,
-    /// It may, by any server.
+    /// `?stale`: any server's local state.
     Stale,
-    /// It may, by the agent that is asked, from what it keeps (`cached`).
+    /// `?cached`: the agent's cache.
     Cached,
 }
 

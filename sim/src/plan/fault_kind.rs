@@ -1,4 +1,4 @@
-//! Kinds of faults, and how a seed draws one of each.
+//! Kinds of faults, and how each is generated from a seed.
 
 use crate::plan::{Plan, ScheduledFault};
 use crate::record::HostId;
@@ -11,23 +11,23 @@ use std::time::Duration;
 /// What `--only` and `--without` choose among. Some kinds are patterns of several [`Fault`]s.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FaultKind {
-    /// One host, a random side or one link is cut off.
+    /// One host, a random group or one link is partitioned.
     Partition,
-    /// A host is deaf or mute.
+    /// A host can only send, or only receive.
     OneWay,
     /// Packets are lost.
     Loss,
-    /// Datagrams come twice.
+    /// Datagrams are duplicated.
     Duplication,
-    /// Datagrams overtake one another.
+    /// Datagrams are reordered.
     Reordering,
     /// The network is slow.
     Delay,
     /// `kill -9`.
     ProcessCrash,
-    /// One machine, or all servers, lose power.
+    /// One host, or all servers, lose power.
     PowerLoss,
-    /// A process stands still for seconds.
+    /// A process is paused for seconds.
     Freeze,
     /// Clocks drift, and wall clocks jump, crawl or stand still.
     Clock,
@@ -37,11 +37,11 @@ pub enum FaultKind {
     Bridge,
     /// Each server reaches only its neighbours.
     Ring,
-    /// The leader is cut off with a minority.
+    /// The leader is partitioned with a minority.
     Minority,
-    /// A firewall drops UDP, calls between agents, HTTP or new connections.
+    /// A firewall drops UDP, RPC, HTTP or new connections.
     Protocol,
-    /// A host is cut off again and again.
+    /// A host is partitioned repeatedly.
     Flapping,
     /// Traffic is held, and arrives all at once.
     Clog,
@@ -57,31 +57,31 @@ pub enum FaultKind {
     Bandwidth,
     /// Connections are reset, at both ends or at one.
     Reset,
-    /// A machine is suspended.
+    /// A host is suspended.
     Suspension,
-    /// An agent is restarted in order.
+    /// An agent shuts down gracefully and restarts.
     Stop,
-    /// A process stands still for up to a minute.
+    /// A process is paused for up to a minute.
     LongFreeze,
-    /// A process gets a small part of the time.
+    /// A process is throttled to a fraction of a CPU.
     SlowCpu,
     /// A process is out of file descriptors.
     Descriptors,
     /// An agent starts later than the others.
     LateStart,
-    /// An agent dies again and again, also while it starts.
+    /// An agent crashes repeatedly, also during startup.
     CrashLoop,
     /// Syncs or writes fail, or the file system is read-only.
     DiskErrors,
     /// Syncs are slow, or do not return.
     SlowDisk,
-    /// An operator asks for another leader.
+    /// An operator transfers leadership.
     Transfer,
     /// An operator reloads configuration and certificates.
     Reload,
     /// A clock is 5 % off, the most that leases allow for.
     HighDrift,
-    /// Rude clients.
+    /// Abusive clients.
     Crowd,
     /// An agent leaves and joins again.
     Leave,
@@ -106,14 +106,14 @@ words!(FaultKind, "a kind of fault";
     "crowd" => Crowd, "leave" => Leave, "wipe" => Wipe, "rename" => Rename, "removal" => Removal, "autopilot" => Autopilot,
 );
 
-/// How long faults last, in milliseconds: of links, of processes, of conditions, and what takes no time.
+/// Durations in milliseconds: of partitions, of process faults, of degradations, and of instantaneous faults.
 const CUT: Range<u64> = 500..8_000;
 const DOWN: Range<u64> = 100..6_000;
 const SPELL: Range<u64> = 2_000..15_000;
 const MOMENT: Range<u64> = 1..2;
 
 impl FaultKind {
-    /// What happens to every cluster.
+    /// Faults that every cluster sees.
     pub const COMMON: &[FaultKind] = &[
         FaultKind::Partition,
         FaultKind::OneWay,
@@ -127,7 +127,7 @@ impl FaultKind {
         FaultKind::Clock,
         FaultKind::DiskFull,
     ];
-    /// What happens more seldom.
+    /// Less frequent faults.
     pub const SELDOM: &[FaultKind] = &[
         FaultKind::Bridge,
         FaultKind::Ring,
@@ -153,12 +153,12 @@ impl FaultKind {
         FaultKind::Transfer,
         FaultKind::Reload,
     ];
-    /// What only the judges of keys can bear: the others measure times, or account for all that is in the state.
+    /// Faults that only the KV invariants tolerate: the others measure time, or account for the whole state.
     pub const ROUGH: &[FaultKind] = &[FaultKind::HighDrift, FaultKind::Crowd];
-    /// What changes who belongs to the cluster.
+    /// Faults that change the cluster's membership.
     pub const MEMBERSHIP: &[FaultKind] = &[FaultKind::Leave, FaultKind::Wipe, FaultKind::Rename, FaultKind::Removal, FaultKind::Autopilot];
 
-    /// A fault of this kind among the machines of `plan`, which begins `at`.
+    /// Generates a fault of this kind on the hosts of `plan`, starting at `at`.
     pub fn generate(self, plan: &Plan, at: Duration, rng: &mut Prng) -> Vec<ScheduledFault> {
         let (server, agent) = (*rng.pick(&plan.servers), *rng.pick(&plan.agents()));
         let target = if rng.chance(500_000) { FaultTarget::AtLeaderOr(server) } else { FaultTarget::At(agent) };
@@ -185,7 +185,7 @@ impl FaultKind {
     }
 }
 
-/// The draws of one fault, and whom it may strike.
+/// The random stream of one fault, and its possible targets.
 struct FaultGenerator<'a> {
     plan: &'a Plan,
     at: Duration,
@@ -195,7 +195,7 @@ struct FaultGenerator<'a> {
     target: FaultTarget,
 }
 
-/// How long it may last, and the faults to pick one from.
+/// A range of durations, and the faults to pick one from.
 type Choices = Option<(Range<u64>, Vec<Fault>)>;
 
 impl FaultGenerator<'_> {
@@ -314,7 +314,7 @@ impl FaultGenerator<'_> {
         (0..times).map(once).collect()
     }
 
-    /// A sync takes a few milliseconds, so a power loss seldom finds anything to tear. Here the disk hangs before it.
+    /// A sync takes a few milliseconds, so a power loss rarely finds anything to tear. Here the disk stalls first.
     fn loss_of_unsynced(&mut self) -> Vec<ScheduledFault> {
         let (at, hangs) = (self.at, self.rng.millis(100..1_500));
         let stall = ScheduledFault { at, lasts: hangs + Duration::from_millis(1), fault: Fault::StallDisk(self.target) };

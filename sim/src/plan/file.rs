@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// Far more than the operations of any run take.
 const MAX_BYTES: u64 = 64 << 20;
-/// Statements that a plan has once at most.
+/// Statements that may appear at most once.
 const SINGLE: [&str; 11] = ["scenario", "seed", "plant", "breaks", "latency", "protection", "rare", "servers", "clients", "users", "storm"];
 
 /// Resolves the name of a scenario to its static name and its fault profile, or to an error message.
@@ -59,13 +59,13 @@ impl Plan {
         Plan::parse(&text, find).map_err(|(line, rule)| format!("{name}:{line}: {rule}"))
     }
 
-    /// Writes a file, and the folders above it.
+    /// Writes a file, and the directories above it.
     pub fn save(&self, path: &Path) -> Result<(), String> {
         let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
         directory.and_then(|()| std::fs::write(path, self.to_string())).map_err(|e| format!("cannot write {}: {e}", path.display()))
     }
 
-    /// Reads a text. An error is the number of a line and the rule that it breaks.
+    /// Parses a plan. An error has the line number and a message.
     pub fn parse(text: &str, find: FindScenario) -> Result<Plan, (usize, String)> {
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
         let mut lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));

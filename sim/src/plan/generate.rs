@@ -1,4 +1,4 @@
-//! How a seed becomes a plan.
+//! Generates a plan from a seed.
 
 use super::{Job, Op, Plan, Program, Protection, ScheduledFault, Step};
 use crate::plan::fault_kind::FaultKind;
@@ -12,36 +12,36 @@ use serde_json::json;
 use std::ops::Range;
 use std::time::Duration;
 
-/// First number of client agents' machines.
+/// The host number of the first client agent.
 const FIRST_CLIENT: u8 = 11;
-/// First number of users' machines.
+/// The host number of the first user.
 const FIRST_USER: u8 = 101;
 /// Pause between the start and the first fault.
 const SETTLING: Duration = Duration::from_secs(3);
 
-/// What the plans of a scenario with drawn faults are like.
+/// The parameters from which a scenario's plans are generated.
 #[derive(Debug)]
 pub struct FaultProfile {
-    /// How long faults strike.
+    /// The length of the fault phase.
     pub lasts: Duration,
-    /// How long work goes on after that.
+    /// How long the workload continues after it.
     pub afterwards: Duration,
-    /// Fewest client agents.
+    /// The minimum of client agents.
     pub clients: u8,
     /// Pause of a lane between two of its faults, in milliseconds.
     pub pause: Range<u64>,
-    /// The kinds of faults that its judges know, in groups. Those of the first group are the most likely.
+    /// The kinds of faults that its invariants tolerate, in groups. Those of the first group are the most likely.
     pub kinds: &'static [&'static [FaultKind]],
-    /// Its kinds of programs.
+    /// The kinds of clients that its plans may have.
     pub jobs: &'static [&'static str],
-    /// What the keys of its operations begin with.
+    /// The prefix of its keys.
     pub prefix: &'static str,
-    /// Draws the programs, and whatever else is the scenario's own.
+    /// Generates the clients, and whatever else is specific to the scenario.
     pub finish: fn(&mut Plan, &ScenarioOverrides),
 }
 
 impl Plan {
-    /// The plan of `seed`. Without a storm, all but the agents' settings is left to the scenario's script.
+    /// The plan of `seed`. Without a profile, only the agents' settings are generated; the script does the rest.
     pub fn generate(scenario: &'static str, seed: u64, profile: Option<&FaultProfile>, overrides: &ScenarioOverrides) -> Plan {
         let mut plan = Plan::empty(scenario, seed);
         let is_on = |what: &Protection| Prng::new(seed, what.word(), 0).chance(500_000);
@@ -69,7 +69,7 @@ impl Plan {
         }
     }
 
-    /// Draws machines, and the latency between them.
+    /// Generates hosts, and the latency between them.
     pub fn generate_nodes(&mut self, servers: Option<u8>, min_clients: u8) {
         let mut rng = Prng::new(self.seed, "shape", 0);
         self.servers = (1..=servers.unwrap_or(*rng.pick(&[3, 3, 5]))).map(HostId).collect();
@@ -78,7 +78,7 @@ impl Plan {
         self.latency = Duration::from_micros(100)..Duration::from_micros(rng.within(500..5_000));
     }
 
-    /// Draws a link between each two agents. Half of them are at the limit, since that is where deadlines break.
+    /// Generates a link between each two agents. Half of them are at the limit, since that is where deadlines break.
     pub fn generate_links(&mut self, max_round_trip: Duration, are_narrow: bool) {
         let agents = self.agents();
         for (one, other) in agents.iter().flat_map(|one| agents.iter().filter(move |other| one < other).map(move |other| (*one, *other))) {
@@ -91,7 +91,7 @@ impl Plan {
         }
     }
 
-    /// Draws for each agent apart the settings on which a safety argument or a deadline rests.
+    /// Generates, per agent, the settings that a safety argument or a deadline depends on.
     pub fn generate_agent_settings(&mut self) {
         for host in self.agents() {
             let mut rng = Prng::new(self.seed, "agent-settings", host.0.into());
@@ -102,7 +102,7 @@ impl Plan {
         }
     }
 
-    /// Two lanes of faults, each with pauses, so that some overlap and the cluster breathes now and then.
+    /// Two independent lanes of faults with pauses, so that some faults overlap and the cluster sometimes recovers.
     fn generate_faults(&mut self, profile: &FaultProfile, overrides: &ScenarioOverrides) {
         let kinds = if overrides.kinds.is_empty() { generate_kinds(self.seed, profile.kinds) } else { overrides.kinds.to_vec() };
         if kinds.contains(&FaultKind::Clock) && !overrides.without.contains(&FaultKind::Clock) {
@@ -120,7 +120,7 @@ impl Plan {
                 let scheduled_faults = kind.generate(self, at, &mut rng);
                 at = scheduled_faults.iter().map(|scheduled| scheduled.at + scheduled.lasts).fold(at, Duration::max)
                     + rng.millis(profile.pause.clone());
-                // What is left out keeps its place in the lane, so that the other faults stay where they were.
+                // An omitted fault keeps its slot in the lane, so that the other faults keep their times.
                 for scheduled in
                     scheduled_faults.into_iter().filter(|scheduled| scheduled.at < profile.lasts && !overrides.without.contains(&kind))
                 {
@@ -131,7 +131,7 @@ impl Plan {
         self.scheduled_faults.sort_by_key(|scheduled| scheduled.at);
     }
 
-    /// A cluster that loses one server's disk, and another server's disk or vote, may lose its majority for good.
+    /// A cluster that loses one server's disk, and another server's disk or vote, may lose its quorum for good.
     fn add_if_survivable(&mut self, scheduled: ScheduledFault) {
         let takes_server = |fault: &Fault| fault.removes_voter() && fault.hosts(None).iter().any(|host| self.servers.contains(host));
         let wipes = |fault: &Fault| matches!(fault, Fault::Wipe(_));
@@ -141,13 +141,13 @@ impl Plan {
         }
     }
 
-    /// Adds a program under the next number.
+    /// Adds a client under the next number.
     pub fn add_program(&mut self, job: Job, steps: Vec<Step>) {
         let (number, machine) = (self.programs.len() as u32 + 1, self.users[self.programs.len() % self.users.len()]);
         self.programs.push(Program { number, machine, job, steps });
     }
 
-    /// Adds a program whose operations `op` draws one by one.
+    /// Adds a client whose operations `op` generates one by one.
     pub fn generate_program(&mut self, job: Job, pacing: &Pacing, mut op: impl FnMut(&mut Prng) -> Op) {
         let (agents, all) = (self.agents(), Prng::new(self.seed, "operations", self.programs.len() as u64));
         let (mut steps, mut at, mut agent, mut moves_at) = (Vec::new(), Duration::ZERO, agents[0], Duration::ZERO);
@@ -165,7 +165,7 @@ impl Plan {
     }
 }
 
-/// The pace of a program that stays with one agent for a few seconds, and then goes to another.
+/// The pacing of a client that switches agents every few seconds.
 #[derive(Debug, Clone)]
 pub struct Pacing {
     /// Time between two operations, in milliseconds.
@@ -174,8 +174,8 @@ pub struct Pacing {
     pub until: Duration,
 }
 
-/// One seed in ten is without faults, and one in ten has one kind. The others have a random part of the kinds, since
-/// faults hide one another (swarm testing).
+/// One seed in ten is without faults, and one in ten has one kind. The others have a random subset of the kinds, since
+/// faults mask one another (swarm testing).
 fn generate_kinds(seed: u64, groups: &[&[FaultKind]]) -> Vec<FaultKind> {
     let (mut rng, all) = (Prng::new(seed, "kinds", 0), groups.concat());
     let is_on = |kind: &FaultKind| Prng::new(seed, kind.word(), 0).chance(if groups[0].contains(kind) { 500_000 } else { 150_000 });

@@ -1,7 +1,7 @@
-//! A run, decided: its nodes, its network, which faults strike when, and what its programs do.
+//! The plan of a run: its hosts, its network, its faults and its clients' operations.
 //!
-//! A seed only draws a plan; it is the plan that is played. So a plan that was kept as a file tells the same story
-//! after the draws have changed. What is left to its seed is the timing: single latencies, and the order of tasks.
+//! A seed only generates a plan, and the simulator runs the plan. So a saved plan keeps its meaning when the generator
+//! changes. Its seed still decides the timing: individual latencies, and the order of tasks.
 
 pub mod agent_config;
 pub mod catalog;
@@ -35,16 +35,16 @@ pub struct ScheduledFault {
     pub at: Duration,
     /// How long it lasts.
     pub lasts: Duration,
-    /// What it is.
+    /// The fault to inject.
     pub fault: Fault,
 }
 
-/// What guards the cluster.
+/// A security feature that a run enables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protection {
     /// Agents have a gossip key.
     GossipKey,
-    /// Agents have certificates, and take no call without one.
+    /// Agents use mTLS for RPC.
     Tls,
     /// ACLs deny by default; agents and users have a token.
     Acls,
@@ -52,49 +52,49 @@ pub enum Protection {
 
 words!(Protection, "a protection"; "gossip-key" => GossipKey, "tls" => Tls, "acls" => Acls);
 
-/// A run, decided.
+/// Everything about a run except its timing.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Plan {
     /// The comment at the top of its file, line by line.
     pub notes: Vec<String>,
-    /// The scenario that plays and judges it.
+    /// The scenario that runs and checks it.
     pub scenario: &'static str,
-    /// What decides its timing.
+    /// Decides latencies and the order of tasks.
     pub seed: u64,
-    /// The fault that is planted.
+    /// The deliberate bug to enable.
     pub planted: Option<&'static str>,
-    /// The invariant that it is known to break.
+    /// The invariant that it is known to violate.
     pub breaks: Option<String>,
     /// Server agents. None if the scenario has a script, which sets up its own.
     pub servers: Vec<HostId>,
     /// Client agents.
     pub clients: Vec<HostId>,
-    /// Machines whose programs use the cluster.
+    /// The hosts of the workload's clients.
     pub users: Vec<HostId>,
     /// One-way latency without faults.
     pub latency: Range<Duration>,
-    /// The links that are not those of a LAN, by their hosts, the lower first.
+    /// WAN links by pair of hosts, the lower first.
     pub links: BTreeMap<(HostId, HostId), LinkConfig>,
-    /// Clock drift of machines, in parts per million.
+    /// Clock drift of hosts, in parts per million.
     pub drifts: Vec<(HostId, i64)>,
-    /// What guards the cluster.
+    /// The enabled security features.
     pub protection: Vec<Protection>,
     /// Keys of every agent's configuration.
     pub settings: serde_json::Map<String, serde_json::Value>,
-    /// Keys that single agents have instead, as during a rolling change.
+    /// Per-agent overrides, as during a rolling change.
     pub agent_settings: BTreeMap<HostId, serde_json::Map<String, serde_json::Value>>,
-    /// The rare turns of the product that are made likely.
+    /// The enabled buggify points.
     pub rare: Vec<&'static str>,
-    /// How long faults may strike. Work goes on for a while after it.
+    /// The length of the fault phase. The workload continues for a while after it.
     pub storm: Duration,
-    /// The faults, by their begin.
+    /// Sorted by start time.
     pub scheduled_faults: Vec<ScheduledFault>,
-    /// Who uses the cluster, and how.
+    /// The workload.
     pub programs: Vec<Program>,
 }
 
 impl Plan {
-    /// Nobody and nothing, in a quiet network.
+    /// A plan without hosts, faults or clients.
     pub fn empty(scenario: &'static str, seed: u64) -> Plan {
         Plan {
             notes: Vec::new(),
@@ -118,12 +118,12 @@ impl Plan {
         }
     }
 
-    /// Every agent's machine.
+    /// The hosts of all servers and client agents.
     pub fn agents(&self) -> Vec<HostId> {
         self.servers.iter().chain(&self.clients).copied().collect()
     }
 
-    /// The operations of all programs.
+    /// The operations of all clients.
     pub fn steps(&self) -> impl Iterator<Item = &Step> {
         self.programs.iter().flat_map(|program| &program.steps)
     }
@@ -139,7 +139,7 @@ impl Plan {
         self.servers.is_empty()
     }
 
-    /// How large it is, in words.
+    /// Its numbers of agents, faults, clients and operations, as text.
     pub fn size(&self) -> String {
         if self.is_scripted() {
             return "nodes, faults and operations are those of its script".to_owned();

@@ -1,32 +1,31 @@
-//! What a scenario asks of its runs beyond what their seeds draw.
+//! Constraints that a scenario puts on its generated plans.
 
 use crate::plan::fault_kind::FaultKind;
 
-/// A slant, the same in all runs of a scenario.
+/// Overrides that apply to all seeds of a scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScenarioOverrides {
-    /// How many servers there are; `None`: as drawn.
+    /// The number of servers; `None`: random.
     pub servers: Option<u8>,
-    /// The kinds of faults; none: as drawn.
+    /// The kinds of faults; empty: random.
     pub kinds: &'static [FaultKind],
-    /// Kinds that are drawn, and then left out.
+    /// Kinds that are generated and then omitted, so that the others keep their times.
     pub without: &'static [FaultKind],
-    /// How servers handle their logs.
+    /// The snapshot settings.
     pub logs: Logs,
 }
 
-/// How servers handle their logs.
+/// The snapshot settings of the servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Logs {
-    /// As the seed has drawn it.
+    /// Chosen by the seed.
     Drawn,
-    /// A snapshot every half a second as long as anything happens, and next to no entries behind it: a server that
-    /// comes back has to be sent one, and remembers nothing of what was before.
+    /// A snapshot every 500 ms and almost no trailing log, so that a returning server has to install a snapshot.
     Short,
 }
 
 impl ScenarioOverrides {
-    /// All as drawn.
+    /// No overrides.
     pub const NONE: ScenarioOverrides = ScenarioOverrides { servers: None, kinds: &[], without: &[], logs: Logs::Drawn };
 
     /// Only these kinds of faults.

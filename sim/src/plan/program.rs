@@ -1,4 +1,4 @@
-//! The programs of a plan, and their operations.
+//! The clients of a plan (`program` in plan files), and their operations.
 
 use crate::plan::catalog::{EndpointBehavior, Probe, Staleness, Subject};
 use crate::record::HostId;
@@ -9,13 +9,13 @@ use std::time::Duration;
 /// A client of the cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Program {
-    /// From 1. It keeps its number, and with it its draws, when others are taken out.
+    /// From 1. It keeps its number, and so its random stream, when others are removed.
     pub number: u32,
     /// Where it runs.
     pub machine: HostId,
-    /// What kind of program it is.
+    /// The kind of client.
     pub job: Job,
-    /// What it does, in the order of time.
+    /// Its operations in order of time.
     pub steps: Vec<Step>,
 }
 
@@ -24,18 +24,18 @@ pub struct Program {
 pub struct Step {
     /// When it is due, counted from the start of the run.
     pub at: Duration,
-    /// The agent that is asked.
+    /// The agent that receives the request.
     pub agent: HostId,
-    /// What is done.
+    /// The operation to run.
     pub op: Op,
 }
 
-/// Kinds of programs. Those that only look on have no operations: they ask again and again.
+/// Kinds of clients. Observers have no operations: they poll or block in a loop.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Job {
-    /// Reads and writes single keys, and waits so long for an answer.
+    /// Reads and writes single keys, with this timeout.
     User(Duration),
-    /// Changes keys in every way there is.
+    /// Changes keys with every kind of write.
     Writer,
     /// Follows the changes below a prefix.
     Follower(Arc<str>),
@@ -53,7 +53,7 @@ pub enum Job {
     Instance(Arc<str>, Arc<str>, HostId, Probe),
     /// Writes external nodes to the catalog.
     Meddler,
-    /// Watches the catalog at an agent, by blocking queries that wait so long. With zero it polls.
+    /// Watches the catalog at an agent by blocking queries with this wait. With zero it polls.
     Watcher(Subject, HostId, Staleness, Duration),
     /// Finds instances by DNS at this agent.
     Resolver(HostId),
@@ -67,7 +67,7 @@ words!(Job, "a kind of program";
 );
 
 impl Job {
-    /// The operations that it knows.
+    /// The names of the operations that it supports.
     pub fn ops(&self) -> &'static [&'static str] {
         match self {
             Job::User(_) => &["put", "cas", "get", "get-consistent", "get-stale", "delete", "delete-cas", "list", "keys", "watch"],
@@ -85,12 +85,12 @@ impl Job {
     }
 }
 
-/// What a program does. A value that is written is never written again.
+/// A client's operation. Every written value is unique.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Op {
     /// Writes a key.
     Put(Arc<str>),
-    /// Writes it if it has the version that the program saw last.
+    /// Writes it if it has the version that the client saw last.
     Cas(Arc<str>),
     /// Reads it in default mode.
     Get(Arc<str>),
@@ -100,13 +100,13 @@ pub enum Op {
     GetStale(Arc<str>),
     /// Deletes it.
     Delete(Arc<str>),
-    /// Deletes it if it has the version that the program saw last.
+    /// Deletes it if it has the version that the client saw last.
     DeleteCas(Arc<str>),
     /// Reads all keys with their values.
     List,
     /// Reads the names of all keys.
     Keys,
-    /// Waits so long for a change of the key.
+    /// Blocks on the key for up to this long.
     Watch(Arc<str>, Duration),
     /// Changes these keys in one transaction.
     WriteTogether(Vec<Arc<str>>),
@@ -126,7 +126,7 @@ pub enum Op {
     Restore,
     /// Tries to restore a damaged one.
     RestoreDamaged,
-    /// The life of a session with this TTL and lock-delay: it takes the lock of this number and works under it.
+    /// Creates a session with this TTL and lock-delay, acquires the lock of this number, and works under it.
     Lock(u8, Duration, Duration, SessionEnd),
     /// Writes the beacon's key, and refreshes it for a while.
     KeepAlive,
@@ -134,19 +134,19 @@ pub enum Op {
     Register(u32),
     /// Deregisters it.
     Deregister,
-    /// Takes it out of use.
+    /// Turns maintenance mode on.
     MaintenanceOn,
-    /// Puts it back.
+    /// Turns maintenance mode off.
     MaintenanceOff,
-    /// Its endpoint answers in this manner for so long. One with a TTL falls silent.
+    /// Its endpoint behaves this way for this long. An instance with a TTL check stops its heartbeats.
     Fail(EndpointBehavior, Duration),
-    /// Somebody takes it out of the catalog, past its agent.
+    /// Removes it from the catalog, bypassing its agent.
     RemoveFromCatalog,
     /// Writes the external node of this number, with a passing check.
     ExternalPassing(u8),
     /// The same with a critical one.
     ExternalCritical(u8),
-    /// Takes it out.
+    /// Removes the external node.
     ExternalGone(u8),
 }
 

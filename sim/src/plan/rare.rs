@@ -1,9 +1,9 @@
-//! Rare places of the product, and the turns that bring runs there on purpose, as FoundationDB's BUGGIFY does.
+//! Rare code paths of the product, and the buggify points that force them, like FoundationDB's BUGGIFY.
 
 use crate::record::prng::Prng;
 use std::ops::Range;
 
-/// Places that a run can make likely, mostly by a small bound: the name, and what happens there.
+/// Buggify points, most of which lower a limit: the name, and the path that it makes likely.
 pub const TURNS: &[(&str, &str)] = &[
     ("append-bytes", "a follower gets the log in several appends"),
     ("apply-batch", "committed entries are applied in several batches"),
@@ -31,7 +31,7 @@ pub const TURNS: &[(&str, &str)] = &[
     ("view-names", "a subscription's request is full"),
 ];
 
-/// Places that have no turn of their own: faults or other turns lead there.
+/// Rare paths without a buggify point: faults or other points lead there.
 pub const PLACES: &[(&str, &str)] = &[
     ("log-truncated", "a follower drops entries that its leader does not have"),
     ("snapshot-installed", "a follower installs its leader's snapshot"),
@@ -40,15 +40,15 @@ pub const PLACES: &[(&str, &str)] = &[
     ("updated-answer", "a list is built from an earlier one and the changes since"),
 ];
 
-/// The runs that together have to reach every place: `cargo sim -- rare`. It stops as soon as they have.
+/// The runs that must together reach every path in `cargo sim -- rare`, which stops as soon as they have.
 pub const RUNS: (&[&str], Range<u64>) = (&["catalog", "changes", "locks", "chaos"], 0..200);
 
-/// The turns of a seed: each in one run of four.
+/// The buggify points of a seed: each is enabled in one run of four.
 pub fn generate(seed: u64) -> Vec<&'static str> {
     TURNS.iter().map(|(name, _)| *name).filter(|name| Prng::new(seed, name, 0).chance(250_000)).collect()
 }
 
-/// The turn called `name`.
+/// The buggify point called `name`.
 pub fn find(name: &str) -> Result<&'static str, String> {
     let names: Vec<&str> = TURNS.iter().map(|(name, _)| *name).collect();
     names.iter().copied().find(|known| *known == name).ok_or_else(|| format!("{name:?} must be a rare turn: {}", names.join(", ")))

@@ -1,4 +1,4 @@
-//! What the statements of a plan must keep to, so that it can be played.
+//! Validation of a plan's statements.
 
 use super::{FaultProfile, Job, Op, Plan, Program, ScheduledFault, Step};
 use crate::plan::catalog::Probe;

@@ -1,4 +1,4 @@
-//! A program's way through its operations.
+//! Iterates over a client's operations in virtual time.
 
 use super::{Plan, Program, Step};
 use crate::record::prng::Prng;
@@ -7,10 +7,10 @@ use crate::world::{self, now};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A program does one thing at a time. After a long wait for an answer it leaves out what is more overdue than this.
+/// A client runs one operation at a time. After a slow response it skips operations that are later than this.
 const OVERDUE: Duration = Duration::from_millis(500);
 
-/// Hands out the operations of one program, each at its time.
+/// Hands out the operations of one client, each at its time.
 pub struct Schedule {
     /// The whole plan.
     pub plan: Arc<Plan>,
@@ -19,33 +19,33 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// One for each program of `plan`.
+    /// One for each client of `plan`.
     pub fn all(plan: &Arc<Plan>) -> impl Iterator<Item = Schedule> {
         (0..plan.programs.len()).map(|program| Schedule { plan: plan.clone(), program, next: 0 })
     }
 
-    /// Whose it is.
+    /// The client that it belongs to.
     pub fn program(&self) -> &Program {
         &self.plan.programs[self.program]
     }
 
-    /// The program's own draws.
+    /// The client's own random stream.
     pub fn rng(&self) -> Prng {
         Prng::new(self.plan.seed, "program", self.program().number.into())
     }
 
-    /// Waits for the next operation. Its draws do not depend on which operations came before.
+    /// Waits for the next operation. Its random stream is independent of earlier operations.
     pub async fn next(&mut self) -> Option<(Step, Prng)> {
         loop {
             let (step, passed) = (self.program().steps.get(self.next)?.clone(), Duration::from_nanos(now()));
             self.next += 1;
             if step.at + OVERDUE < passed {
-                // This takes no time and no draw, so the plan without the operation plays the same.
+                // Skipping consumes no time and no randomness, so the plan without this operation runs identically.
                 world::with(|w| w.left_out.insert((self.program, self.next - 1)));
                 continue;
             }
             KernelWait::after(step.at.saturating_sub(passed)).await;
-            // By the fraction of the second, so that it keeps its draws when a plan is moved by whole seconds.
+            // Keyed by the fraction of the second, so that shifting a plan by whole seconds keeps the stream.
             let rng = self.rng().of(step.at.subsec_nanos().into());
             return Some((step, rng));
         }

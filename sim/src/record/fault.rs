@@ -5,12 +5,12 @@ use crate::record::syntax::{Line, PlanSyntax, words};
 use std::ops::Range;
 use std::time::Duration;
 
-/// Whom a fault strikes.
+/// The host that a fault hits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultTarget {
     /// One host.
     At(HostId),
-    /// Whoever leads when it strikes; this host if nobody does.
+    /// The leader at the time of injection, or this host if there is none.
     AtLeaderOr(HostId),
 }
 
@@ -34,22 +34,22 @@ impl PlanSyntax for FaultTarget {
     }
 }
 
-/// One fault. Shares are in parts per million. Each has an end.
+/// A fault that can be injected and healed. Rates are in parts per million.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Fault {
-    /// Nothing gets from or to the host.
+    /// Partitions the host from all others.
     Isolate(FaultTarget),
-    /// The hosts reach one another, and the others one another, and no one of these any of those.
+    /// Partitions these hosts from the rest.
     Split(Vec<HostId>),
     /// A split with the first host and these others on one side.
     Minority(FaultTarget, Vec<HostId>),
-    /// What others send does not reach the host; what it sends gets through.
+    /// The host can send, but not receive.
     Deafen(FaultTarget),
-    /// What the host sends does not get through; it hears all.
+    /// The host can receive, but not send.
     Mute(FaultTarget),
     /// Two hosts do not reach each other; everyone else reaches both.
     Unlink(HostId, HostId),
-    /// One kind of traffic gets neither from nor to the host.
+    /// A firewall drops one kind of traffic to and from the host.
     Block(FaultTarget, Traffic),
     /// What is sent to the host is held, and arrives all at once in the end.
     ClogIn(FaultTarget),
@@ -57,13 +57,13 @@ pub enum Fault {
     ClogOut(FaultTarget),
     /// The same for what the first host sends to the second.
     ClogLink(HostId, FaultTarget),
-    /// A share of what is sent is lost.
+    /// Packet loss.
     Loss(u32),
     /// A share of the datagrams arrives twice.
     Duplicate(u32),
     /// A share of the datagrams arrives again seconds later.
     Echo(u32),
-    /// A share of the datagrams is overtaken.
+    /// A share of the datagrams is reordered.
     Reorder(u32),
     /// A share of gossip's datagrams has a bit flipped.
     Corrupt(u32),
@@ -71,11 +71,11 @@ pub enum Fault {
     Slow(Range<Duration>),
     /// An exponential delay with this mean is added.
     Jitter(Duration),
-    /// A delay is added that is mostly tiny, and seldom up to this long.
+    /// A heavy-tailed delay of up to this long is added.
     HeavyTail(Duration),
-    /// Each link carries so many bytes a second, and drops datagrams when its queue is long.
+    /// Limits each link to this many bytes per second. A long queue drops datagrams.
     Bandwidth(u32),
-    /// The host's connections are reset at both ends, with whatever is under way.
+    /// The host's connections are reset at both ends, which loses the bytes in flight.
     Reset(FaultTarget),
     /// They are reset at its own end only, as when a NAT forgets them.
     HalfOpen(FaultTarget),
@@ -83,7 +83,7 @@ pub enum Fault {
     Crash(FaultTarget, Crash),
     /// All of these lose power at once, and come back.
     Blackout(Vec<HostId>),
-    /// The agent is stopped in order, and started again.
+    /// The agent shuts down gracefully, and restarts.
     Stop(FaultTarget),
     /// It leaves the cluster, and is started again.
     Leave(FaultTarget),
@@ -91,19 +91,19 @@ pub enum Fault {
     Wipe(FaultTarget),
     /// It dies and comes back with its disk under another name.
     Rename(HostId),
-    /// The node stands still, and goes on.
+    /// The process is paused, like SIGSTOP.
     Freeze(FaultTarget),
-    /// The process gets one part in so many of the time, as under a quota.
+    /// The process is throttled by this factor, as under a CPU quota.
     SlowCpu(FaultTarget, u32),
     /// The process can open no connection and create no file.
     NoDescriptors(FaultTarget),
-    /// The machine is suspended, and wakes: nothing reaches it meanwhile, and its monotonic clock stands still.
+    /// The host is suspended, and wakes: nothing reaches it meanwhile, and its monotonic clock stops.
     Suspend(FaultTarget),
     /// The host's clocks run fast (negative: slow).
     Drift(HostId, i64),
     /// The host's wall clock is set forward or back by milliseconds; it stays so.
     WallStep(FaultTarget, i64),
-    /// Its wall clock alone runs fast or slow: -12 smears a leap second, -1,000,000 stands still.
+    /// Its wall clock alone runs fast or slow: -12 smears a leap second, -1,000,000 stops.
     WallRate(FaultTarget, i64),
     /// The host's disk has this many bytes left.
     FillDisk(FaultTarget, u64),
@@ -117,17 +117,17 @@ pub enum Fault {
     SlowDisk(FaultTarget, Duration),
     /// None of its syncs returns.
     StallDisk(FaultTarget),
-    /// An operator asks this agent for another leader.
+    /// An operator requests a leadership transfer through this agent.
     TransferLeader(HostId),
-    /// An operator has it read its configuration again. With TLS it finds another certificate.
+    /// An operator reloads its configuration. With TLS it gets another certificate.
     Reload(FaultTarget),
     /// An operator forces the first to leave, through the second.
     ForceLeave(HostId, HostId),
     /// An operator takes the first out of Raft's configuration, through the second.
     RemovePeer(HostId, HostId),
-    /// An operator sets, through this agent, how long autopilot lets a new server prove itself.
+    /// An operator sets autopilot's server stabilization time through this agent.
     Autopilot(HostId, Duration),
-    /// So many rude clients fall upon an agent.
+    /// This many abusive clients load an agent.
     Crowd(u32, Crowd, FaultTarget),
 }
 
@@ -151,7 +151,7 @@ words!(Crash, "a kind of crash"; "process" => Process, "power" => Power);
 words!(Traffic, "a kind of traffic"; "udp" => Udp, "syn" => Syn, "port" => Port(port));
 
 impl Fault {
-    /// The same fault, aimed at the very host that it strikes while `leader` leads.
+    /// The same fault, with a leader target resolved to a host.
     pub fn resolved(&self, leader: Option<HostId>) -> Fault {
         let host = |word: &str| match (word.strip_prefix(LEADER_OR), leader) {
             (Some(_), Some(leader)) => leader.words(),
@@ -160,7 +160,7 @@ impl Fault {
         Fault::from_words(&self.words().split(' ').map(host).collect::<Vec<_>>().join(" ")).expect("a host is a target")
     }
 
-    /// The hosts it strikes while `leader` leads; empty if it is the network of all.
+    /// The hosts that it hits, given the current `leader`. Empty if it affects the whole network.
     pub fn hosts(&self, leader: Option<HostId>) -> Vec<HostId> {
         match self {
             Fault::TransferLeader(via) => vec![leader.unwrap_or(*via)],
@@ -169,38 +169,38 @@ impl Fault {
         }
     }
 
-    /// Whether it excuses anything. Wrong clocks, datagrams that come twice or late, and a reload excuse nothing.
+    /// Whether it exempts from any invariant. Clock faults, duplicated or reordered datagrams and reloads do not.
     pub fn harms(&self) -> bool {
         let of_clocks = matches!(self, Fault::Drift(..) | Fault::WallStep(..) | Fault::WallRate(..));
         !of_clocks && !matches!(self, Fault::Duplicate(_) | Fault::Echo(_) | Fault::Reorder(_) | Fault::Reload(_) | Fault::Autopilot(..))
     }
 
-    /// Whether a server that it strikes has to earn its vote again.
+    /// Whether a server that it hits loses its vote.
     pub fn removes_voter(&self) -> bool {
         matches!(self, Fault::Wipe(_) | Fault::Leave(_) | Fault::ForceLeave(..) | Fault::RemovePeer(..) | Fault::Rename(_))
     }
 }
 
-/// A fault that struck, and whom: what judges excuse.
+/// A fault that was injected, with its hosts and its time span. Invariants derive their exemptions from these.
 #[derive(Debug, Clone, PartialEq)]
 pub struct InjectedFault {
-    /// What it was.
+    /// The injected fault.
     pub fault: Fault,
-    /// The hosts it struck. Empty: the network of all.
+    /// The hosts that it hit. Empty if it affected the whole network.
     pub hosts: Vec<HostId>,
-    /// When it began, in the world's time.
+    /// When it began, in virtual time.
     pub from: u64,
-    /// When it was healed; `None` while it is in force.
+    /// When it was healed; `None` while it is active.
     pub to: Option<u64>,
 }
 
 impl InjectedFault {
-    /// Whether an agent was stopping in order between `from` and `to`. It answers its blocking queries at once then.
+    /// Whether an agent was shutting down between `from` and `to`, which ends its blocking queries at once.
     pub fn stops(&self, from: u64, to: u64) -> bool {
         matches!(self.fault, Fault::Stop(_) | Fault::Leave(_)) && self.disturbs(from, to)
     }
 
-    /// Whether it did harm at some time between `from` and `to`.
+    /// Whether it was active and harmful at some time between `from` and `to`.
     pub fn disturbs(&self, from: u64, to: u64) -> bool {
         self.fault.harms() && self.from <= to && self.to.is_none_or(|end| end >= from)
     }
@@ -209,13 +209,13 @@ impl InjectedFault {
 /// How a node dies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Crash {
-    /// The process is killed. Its kernel closes its sockets, and what it wrote stays on its way to the disk.
+    /// The process is killed. Its kernel closes its sockets, and its unsynced writes stay in the page cache.
     Process,
-    /// The machine loses power. Nobody hears of it, and what was not synced is lost, kept or torn.
+    /// The host loses power. Peers are not notified, and unsynced writes are lost, kept or torn.
     Power,
 }
 
-/// What a firewall can tell apart.
+/// A class of traffic that a firewall can block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Traffic {
     /// All datagrams.
@@ -226,7 +226,7 @@ pub enum Traffic {
     Port(u16),
 }
 
-/// What each member of a crowd does, all at the same moment and then every second.
+/// The behaviour of abusive clients. All start at once and repeat every second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Crowd {
     /// Watches the one service that the first of them changes.
@@ -235,9 +235,9 @@ pub enum Crowd {
     Churn,
     /// Creates a session, and never renews it.
     Sessions,
-    /// Connects anew, and asks for the leader.
+    /// Opens a new connection, and asks for the leader.
     Reconnects,
-    /// Asks DNS.
+    /// Sends a DNS query.
     Dns,
     /// Writes the largest value there may be, and deletes it.
     HugeValues,
@@ -265,7 +265,7 @@ impl Crowd {
         Crowd::DeafReaders,
     ];
 
-    /// A drawn crowd is smaller than this, so that runs stay short. A plan may name a larger one.
+    /// Generated crowds are smaller than this, so that runs stay short. A plan file may name a larger one.
     pub(crate) fn max_generated(self) -> u64 {
         match self {
             Crowd::HugeValues | Crowd::SlowReaders | Crowd::DeafReaders => 3,

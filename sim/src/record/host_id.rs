@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostId(pub u8);
 
-/// Whoever runs the world: it has no faults.
+/// The host that runs the scenario itself. Faults never hit it.
 pub const SUPERVISOR: HostId = HostId(254);
 
 impl fmt::Display for HostId {
@@ -27,7 +27,7 @@ impl HostId {
         SocketAddr::new(self.ip(), port)
     }
 
-    /// The host that `me` reaches under `ip`; `None` if there can be none.
+    /// The host that `ip` refers to from `me`; `None` outside the simulated network.
     pub fn behind(ip: IpAddr, me: HostId) -> Option<HostId> {
         match ip {
             IpAddr::V4(v4) if v4.is_loopback() || v4.is_unspecified() => Some(me),

@@ -1,4 +1,4 @@
-//! What can be seen of a run from outside and from the servers' own accounts. Times are the world's, in nanoseconds.
+//! Observations of a run by clients and by the servers' observers. Times are virtual nanoseconds.
 
 use crate::checker::{Found, Headers, Nanos};
 use crate::record::HostId;
@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-/// Everything that was seen, each list in the order of time.
+/// All observations of a run, each list in order of time.
 #[derive(Debug, Clone, Default)]
 pub struct Record {
     /// Every state that a server had, with the time and the log index, if the scenario asks for them.
     pub states: Option<Vec<(HostId, u64, Index, State)>>,
-    /// Servers taking up and laying down leadership.
+    /// Elections of leaders.
     pub roles: Vec<RoleChange>,
     /// Votes that were granted.
     pub votes: Vec<Granted>,
@@ -22,17 +22,17 @@ pub struct Record {
     pub applied: Vec<Applied>,
     /// Snapshots installed instead of entries.
     pub installed: Vec<Installed>,
-    /// What those snapshots held, and when they were installed.
+    /// The states of those snapshots, each with its time, server and index.
     pub loaded: Vec<(Nanos, HostId, Index, State)>,
     /// The ACL rows after each entry that may have changed them.
     pub acls: BTreeMap<Index, Vec<String>>,
     /// The sets of voters that entries name, by index.
     pub voters: BTreeMap<Index, Vec<BTreeSet<NodeId>>>,
-    /// What got to the servers' disks.
+    /// Log records that became durable.
     pub disks: Vec<DiskEvent>,
-    /// Disks that were exchanged for empty ones.
+    /// Disks that were replaced by empty ones.
     pub wipes: Vec<(Nanos, HostId)>,
-    /// The ID of each server, with each of its disks.
+    /// The node ID of each server, by host and disk number.
     pub identities: BTreeMap<(HostId, u32), NodeId>,
     /// All faults of the run; `None` if a script made them.
     pub injected: Option<Vec<InjectedFault>>,
@@ -46,27 +46,27 @@ pub struct Record {
     pub listings: Vec<Listed>,
     /// Answered blocking reads of one key.
     pub watches: Vec<Watched>,
-    /// Answers that no client of Consul would understand.
+    /// Responses that do not have Consul's shape.
     pub malformed: Vec<Malformed>,
-    /// What came after the faults; `None` if the run ended before.
+    /// The recovery phase; `None` if the run ended before it.
     pub recovery: Option<Recovery>,
 }
 
 impl Record {
-    /// From when on promises about time are held against the cluster: the faults have stopped, it has a leader again,
-    /// and what was under way has had [`SETTLING`] to arrive. The end of time if that never came.
+    /// When time limits start to apply: [`SETTLING`] after the last fault has ended and there is a leader. `Nanos::MAX`
+    /// if that never happened.
     pub fn settled_from(&self) -> Nanos {
         let one_leader = |recovery: &Recovery| Some(recovery.from.max(recovery.one_leader?) + SETTLING);
         self.recovery.as_ref().and_then(one_leader).unwrap_or(Nanos::MAX)
     }
 
-    /// Who answers stale reads itself: every server seen applying entries.
+    /// The hosts that were seen applying entries.
     pub fn servers(&self) -> BTreeSet<HostId> {
         self.applied.iter().map(|entry| entry.server).collect()
     }
 }
 
-/// What late retransmissions and a follower that catches up may take after the faults.
+/// Allowance after the faults for late retransmissions and for followers to catch up.
 pub const SETTLING: Nanos = 2_000_000_000;
 
 /// A server was seen leading a term for the first time.
@@ -76,7 +76,7 @@ pub struct RoleChange {
     pub at: Nanos,
     /// The server whose role changed.
     pub server: HostId,
-    /// Leader of which term.
+    /// The term that it leads.
     pub term: u64,
     /// The last entry of its log then, perhaps already one of its own: term and index.
     pub last: (u64, Index),
@@ -85,13 +85,13 @@ pub struct RoleChange {
 /// A vote was granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Granted {
-    /// When the answer left.
+    /// When the response was sent.
     pub at: Nanos,
     /// The server that voted.
     pub voter: HostId,
     /// How often the voter's disk had been wiped: a wiped disk is another voter.
     pub disk: u32,
-    /// In which term.
+    /// The term of the election.
     pub term: u64,
     /// The server that it voted for.
     pub candidate: NodeId,
@@ -104,7 +104,7 @@ pub struct Applied {
     pub at: Nanos,
     /// The server that applied it.
     pub server: HostId,
-    /// How often the server's process had been started before.
+    /// The server's process number.
     pub process: u64,
     /// The entry's index.
     pub index: Index,
@@ -114,15 +114,15 @@ pub struct Applied {
     pub command: u128,
     /// Digest of the state after it, `None` where it was not taken.
     pub state: Option<u128>,
-    /// The tables after it, where archives are judged.
+    /// The state's archive digest, if the scenario checks archives.
     pub tables: Option<Tables>,
     /// The whole command, if it was one that changes something.
     pub whole: Option<Arc<Command>>,
-    /// What the state answered.
+    /// The state machine's reply.
     pub reply: Reply,
 }
 
-/// What an archive of a state would hold.
+/// A summary of a state as an archive would hold it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tables {
     /// The last change in it.
@@ -151,14 +151,14 @@ impl Applied {
     }
 }
 
-/// A snapshot took the place of entries.
+/// A server installed a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Installed {
     /// When the snapshot was installed.
     pub at: Nanos,
     /// The server that installed it.
     pub server: HostId,
-    /// How often the server's process had been started before.
+    /// The server's process number.
     pub process: u64,
     /// The last entry in it.
     pub index: Index,
@@ -168,14 +168,14 @@ pub struct Installed {
     pub state: u128,
 }
 
-/// How far a server's log is.
+/// A sample of a server's Raft progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gauge {
     /// When it was read.
     pub at: Nanos,
     /// The server that was measured.
     pub server: HostId,
-    /// Of which of its processes.
+    /// The server's process number.
     pub process: u64,
     /// Current term; it outlives the process.
     pub term: u64,
@@ -201,20 +201,20 @@ pub struct Boot {
 pub struct Listed {
     /// The prefix.
     pub prefix: Arc<str>,
-    /// When it was asked.
+    /// When the request was sent.
     pub invoked: Nanos,
-    /// When it was answered.
+    /// When the response arrived.
     pub returned: Nanos,
-    /// What was found, in the order of the answer. With `?keys` the entries are not told.
+    /// The result, in the order of the response. With `?keys` the entries are `None`.
     pub keys: Vec<(Arc<str>, Option<Found>)>,
-    /// The answer's headers.
+    /// The response's headers.
     pub headers: Headers,
 }
 
 /// A blocking read of one key was answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Watched {
-    /// The agent asked.
+    /// The agent that received the request.
     pub asked: HostId,
     /// The key.
     pub key: Arc<str>,
@@ -222,33 +222,33 @@ pub struct Watched {
     pub after: Index,
     /// `wait=`, in nanoseconds.
     pub wait: Nanos,
-    /// When it was asked.
+    /// When the request was sent.
     pub invoked: Nanos,
-    /// When it was answered.
+    /// When the response arrived.
     pub returned: Nanos,
-    /// What was found.
+    /// The entry; `None` if the key was absent.
     pub found: Option<Found>,
-    /// The answer's headers.
+    /// The response's headers.
     pub headers: Headers,
 }
 
-/// An answer that is not Consul's shape.
+/// A response that does not have Consul's shape.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Malformed {
     /// When it came.
     pub at: Nanos,
-    /// Who answered, and what is wrong with it.
+    /// The agent, and what is wrong with the response.
     pub message: String,
 }
 
-/// What happened once all faults had stopped.
+/// Observations of the recovery phase.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// When they had.
+    /// When the last fault ended.
     pub from: Nanos,
     /// Ten times the longest election timeout of the configuration.
     pub election_bound: Nanos,
-    /// When every server agreed on one leader that led, and stayed so.
+    /// When all servers were in one term with exactly one leader.
     pub one_leader: Option<Nanos>,
     /// When all servers had the same applied index and state digest.
     pub equal_states: Option<Nanos>,
@@ -260,7 +260,7 @@ pub struct Recovery {
     pub views: BTreeMap<HostId, BTreeMap<HostId, Liveness>>,
 }
 
-/// One request of the proof that the cluster serves.
+/// A request that probes liveness after the faults.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Trial {
     /// The request in a few words.
@@ -271,23 +271,23 @@ pub struct Trial {
     pub succeeded: Option<Nanos>,
 }
 
-/// What an agent thinks of another.
+/// A member's status in an agent's gossip view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Liveness {
-    /// It is there; suspects are.
+    /// Alive or suspected.
     Alive,
-    /// It counts as failed.
+    /// Declared dead.
     Failed,
-    /// It said goodbye.
+    /// Left gracefully.
     Left,
 }
 
-/// The record of a run, filled from many seats.
+/// A shared handle to the record of a run.
 #[derive(Debug, Clone, Default)]
 pub struct Records(Arc<Mutex<Record>>);
 
 impl Records {
-    /// Everything so far.
+    /// Takes everything recorded so far.
     pub fn take(&self) -> Record {
         std::mem::take(&mut self.lock())
     }
@@ -307,19 +307,19 @@ impl Records {
 pub struct DiskEvent {
     /// When the sync ended.
     pub at: Nanos,
-    /// Whose disk it is.
+    /// The disk's host.
     pub server: HostId,
-    /// How often that disk had been exchanged.
+    /// How often that disk had been replaced.
     pub disk: u32,
     /// The process that asked for the sync.
     pub process: u64,
     /// The inode of the segment.
     pub file: u64,
-    /// What it was.
+    /// The record, or the failure.
     pub what: OnDisk,
 }
 
-/// What a sync did.
+/// The effect of an `fsync` of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OnDisk {
     /// The record with this sequence holds the entry of this index and term.

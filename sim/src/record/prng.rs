@@ -1,7 +1,7 @@
-//! Chance in streams of its own: one for each purpose, all from the seed.
+//! Independent random streams, one per purpose, all derived from the seed.
 //!
-//! Each number is a function of the seed, a purpose, an entity (a link, a disk, a fault, an operation) and a count. So
-//! leaving out one fault or operation leaves the draws of all others as they were.
+//! Each number is a function of the seed, a purpose, an entity (a link, a disk, a fault, an operation) and a counter.
+//! So removing one fault or operation does not change the numbers of the others.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -12,7 +12,7 @@ pub struct Prng {
     state: u64,
     /// The state that it began with.
     origin: u64,
-    /// The slot of time that it draws for: see [`at`](Draws::at).
+    /// The current time slot: see [`at`](Prng::at).
     slot: u64,
 }
 
@@ -20,7 +20,7 @@ pub struct Prng {
 const SLOT: u64 = 20_000_000;
 
 impl Prng {
-    /// The stream of `seed` for `purpose` and `number` (a node, a client; 0 if there is but one).
+    /// The stream of `seed` for `purpose` and `number` (a node or a client; 0 if there is only one).
     pub fn new(seed: u64, purpose: &str, number: u64) -> Prng {
         let mut state = seed ^ 0x6d75_7374_6572;
         for byte in purpose.bytes() {
@@ -29,14 +29,14 @@ impl Prng {
         Prng { state, origin: state, slot: 0 }.of(number)
     }
 
-    /// The stream of this one's `n`th part, such as one fault of a lane. It takes no draw from this one.
+    /// The `n`th substream, such as that of one fault in a lane. It does not advance this stream.
     pub fn of(&self, n: u64) -> Prng {
         let state = mix(self.origin ^ mix(n.wrapping_add(0x9e37_79b9_7f4a_7c15)));
         Prng { state, origin: state, slot: 0 }
     }
 
-    /// The stream as of `now`, which never goes back. It begins anew in each slot of time. So one packet less on a link
-    /// changes the lot of others for a moment, and not for the rest of the run: a shrunk plan mostly keeps its timing.
+    /// The stream at `now`, which must not decrease. It is reseeded in each time slot, so one packet less on a link
+    /// affects the others only briefly, and a shrunk plan mostly keeps its timing.
     pub fn at(&mut self, now: u64) -> &mut Prng {
         if now / SLOT > self.slot {
             self.slot = now / SLOT;
@@ -87,7 +87,7 @@ impl Prng {
         Duration::from_nanos(if from < to { self.within(from..to) } else { from })
     }
 
-    /// True in `per_million` of a million cases.
+    /// True with a probability of `per_million` in a million.
     pub fn chance(&mut self, per_million: u32) -> bool {
         per_million > 0 && self.below(1_000_000) < u64::from(per_million)
     }

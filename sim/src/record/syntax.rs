@@ -1,4 +1,4 @@
-//! Values as the words of a plan file. What is written reads back as the same value.
+//! The syntax of values in plan files. Printing and parsing round-trip.
 
 use crate::record::HostId;
 use muster::model::duration;
@@ -10,20 +10,20 @@ use std::time::Duration;
 /// The longest time that a plan may name.
 const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
 
-/// What is left of a line.
+/// A cursor over the words of a line.
 pub struct Line<'a> {
     words: SplitWhitespace<'a>,
-    /// The machines that were read from it so far.
+    /// The hosts parsed so far.
     pub hosts: Vec<HostId>,
 }
 
 impl<'a> Line<'a> {
-    /// All of `text`.
+    /// Starts at the beginning of `text`.
     pub fn new(text: &'a str) -> Line<'a> {
         Line { words: text.split_whitespace(), hosts: Vec::new() }
     }
 
-    /// The next word, which is to be `what`.
+    /// The next word. `what` describes it in the error.
     pub fn word(&mut self, what: &str) -> Result<&'a str, String> {
         self.words.next().ok_or_else(|| format!("the line ends where {what} must follow"))
     }
@@ -33,18 +33,18 @@ impl<'a> Line<'a> {
         T::read(self)
     }
 
-    /// Passes a word that has to stand here.
+    /// Consumes a required keyword.
     pub fn expect(&mut self, wanted: &str) -> Result<(), String> {
         let word = self.word(&format!("{wanted:?}"))?;
         if word == wanted { Ok(()) } else { Err(format!("{word:?} must be {wanted:?}")) }
     }
 
-    /// Nothing may follow.
+    /// Fails if any word is left.
     pub fn end(&mut self) -> Result<(), String> {
         self.words.next().map_or(Ok(()), |word| Err(format!("{word:?} is one word too many")))
     }
 
-    /// A value that is part of a word.
+    /// Parses a value from a part of a word.
     pub fn part<T: PlanSyntax>(&mut self, text: &str) -> Result<T, String> {
         let mut part = Line::new(text);
         let value = part.read()?;
@@ -55,7 +55,7 @@ impl<'a> Line<'a> {
 
 /// A value of a plan file.
 pub trait PlanSyntax: Sized {
-    /// As it is written.
+    /// Prints it as in a plan file.
     fn words(&self) -> String;
 
     /// Reads it. An error names the word and the rule.
@@ -68,7 +68,7 @@ pub trait PlanSyntax: Sized {
         line.end().map(|()| value)
     }
 
-    /// The machines that it names.
+    /// The hosts that it names.
     fn named_hosts(&self) -> Vec<HostId> {
         let text = self.words();
         let mut line = Line::new(&text);

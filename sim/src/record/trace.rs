@@ -1,9 +1,8 @@
-//! The trace: every observable event of a run, folded into 128 bits as it happens.
+//! The trace: every observable event of a run, hashed into 128 bits as it happens.
 //!
-//! Two runs with the same hash did the same things at the same virtual times. What is folded: every send, delivery,
+//! Two runs with the same hash did the same things at the same virtual times. The hash covers every send, delivery,
 //! timer, connection change, disk operation and fault, with its virtual time, its node, two numbers and the content's
-//! digest. Log lines are printed with the trace but not folded, so that the hash does not depend on whether anyone
-//! looks.
+//! digest. Log lines are printed with the trace but not hashed, so that log levels do not affect the hash.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -58,7 +57,7 @@ impl Entry {
     }
 }
 
-/// The running hash, the counts, and the text if somebody reads it.
+/// The running hash, the event counts, and the optional text output.
 pub struct Trace {
     hash: u128,
     events: u64,

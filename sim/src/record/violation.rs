@@ -3,14 +3,14 @@
 use crate::checker::Nanos;
 use std::fmt;
 
-/// A broken promise.
+/// A violated invariant, with a message and a time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Which promise, such as `R1-election-safety`.
+    /// The invariant's ID, such as `R1-election-safety`.
     pub id: &'static str,
-    /// One sentence, perhaps with a picture in the lines below.
+    /// One sentence, optionally followed by a diagram on further lines.
     pub message: String,
-    /// When it showed.
+    /// When it was detected, in virtual time.
     pub at: Nanos,
 }
 

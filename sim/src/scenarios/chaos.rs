@@ -1,5 +1,4 @@
-//! The scenario of every seed: users work while faults strike, then the faults stop, and everything that was seen is
-//! judged.
+//! The default scenario: a KV workload under random faults, then a recovery phase, then all checks.
 
 use crate::checker::{Action, Mode, Operation, Outcome, Verdict};
 use crate::harness::cluster::Cluster;
@@ -23,11 +22,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Of the links between agents. The scenario `networks` has longer and narrower ones.
+/// Of the links between agents. The `networks` scenario has slower ones.
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(150);
 
-/// What its plans are like. Users go on after the faults: promises about time are only held against a cluster that has
-/// had time to settle.
+/// The workload continues after the faults, because time limits apply only to a settled cluster.
 pub const PROFILE: FaultProfile = FaultProfile {
     lasts: Duration::from_secs(45),
     afterwards: Duration::from_secs(8),
@@ -48,11 +46,11 @@ pub const PROFILE: FaultProfile = FaultProfile {
     },
 };
 
-/// The same while agents leave, are removed, renamed and wiped.
+/// The same with agents that leave, are removed, renamed and wiped.
 pub const TURNOVER: FaultProfile =
     FaultProfile { lasts: Duration::from_secs(25), clients: 1, kinds: &[FaultKind::MEMBERSHIP, FaultKind::COMMON], ..PROFILE };
 
-/// What the simulator's speed is measured by: three servers and a steady load, nothing else.
+/// The simulator's benchmark: three servers under a steady load, without faults.
 pub const STEADY: FaultProfile = FaultProfile {
     kinds: &[],
     finish: |plan, _| {
@@ -67,7 +65,7 @@ pub const STEADY: FaultProfile = FaultProfile {
 /// a new server for a while.
 const SEATED_WITHIN: Duration = Duration::from_secs(120);
 
-/// Plays a plan.
+/// Runs a plan.
 pub async fn chaos(plan: Arc<Plan>) -> Findings {
     let cluster = Cluster::<RealAgent>::start(&plan);
     for host in plan.agents().into_iter().filter(|_| is_planted("lying-fsync")) {
@@ -97,7 +95,7 @@ pub async fn chaos(plan: Arc<Plan>) -> Findings {
     Findings { violations: violations(&checked), counts }
 }
 
-/// The trials, made from a user's machine.
+/// Runs the liveness trials on a user's host.
 async fn prove(nodes: &Nodes, plan: &Plan, recorder: &HistoryRecorder) -> Vec<Trial> {
     let (agents, recorder) = (plan.agents(), recorder.clone());
     let trying = nodes.spawn(plan.users[0], async move { workload::trials(&agents, &recorder).await });
@@ -105,14 +103,14 @@ async fn prove(nodes: &Nodes, plan: &Plan, recorder: &HistoryRecorder) -> Vec<Tr
 }
 
 async fn is_whole_again(cluster: &Cluster<RealAgent>, plan: &Plan) -> bool {
-    // What an operator asked last may still wait for a leader.
+    // An operator's last request may still be waiting for a leader.
     crate::world::runtime::KernelWait::after(Duration::from_secs(8)).await;
     until(SEATED_WITHIN, || is_one_cluster(cluster, &plan.servers) && crate::harness::recovery::sees_everyone(cluster, plan)).await
 }
 
 fn violations(checked: &CheckResult) -> Vec<Violation> {
-    // The order in which the servers applied the writes was verified against every answer and against real time. That
-    // is a legal order, which is what the search looks for: if it gives up, only the second opinion is missing.
+    // The servers' apply order was verified against every response and against real time, so a legal order exists. If
+    // the search gives up, only the second opinion is missing.
     let counts = checked.report.verdict() != Verdict::Unknown;
     checked.violations.iter().cloned().chain(Violation::of_history(&checked.report).filter(|_| counts)).collect()
 }

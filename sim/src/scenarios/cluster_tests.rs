@@ -77,7 +77,7 @@ fn a_storm_leaves_everyone_running_every_way_open_and_the_climate_as_it_was() {
             let plan = plan(seed);
             let cluster = Cluster::<Toy>::start(&plan);
             cluster.inject_faults(&plan).await;
-            // The one that stops by itself may be between two lives.
+            // The one that stops by itself may be waiting for its restart.
             KernelWait::after(Duration::from_secs(u64::from(cluster.agent(HostId(2)).is_none()))).await;
             for host in cluster.nodes.everyone() {
                 assert_eq!(cluster.nodes.condition(host), Condition::Running);

@@ -1,5 +1,4 @@
-//! The smallest agent there is: it answers every HTTP request with its number. If runs of this repeat, the Runtime
-//! below it does.
+//! A minimal agent that answers every HTTP request with its number. It tests the determinism of the `Runtime` alone.
 
 use crate::harness::nodes::Nodes;
 use crate::record::HostId;

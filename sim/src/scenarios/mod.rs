@@ -1,4 +1,4 @@
-//! The scenarios that `cargo sim` plays by name.
+//! All scenarios, and their registry.
 
 use crate::harness::run::set_plan;
 pub mod catalog;
@@ -51,18 +51,18 @@ use std::sync::Arc;
 
 type RunFn = fn(Arc<Plan>) -> Pin<Box<dyn Future<Output = Findings>>>;
 
-/// A scenario: it draws a plan for each seed, plays plans and judges them.
+/// A scenario generates a plan from each seed, runs plans, and checks the results.
 #[derive(Debug, Clone, Copy)]
 pub struct Scenario {
     /// What `--scenario` calls it.
     pub name: &'static str,
-    /// What happens in it, in a line.
+    /// A one-line description.
     pub about: &'static str,
-    /// A fault planted on purpose: runs are then meant to be wrong.
+    /// A deliberate bug, with which runs are expected to fail.
     pub planted: Option<&'static Planted>,
-    /// What it asks of its plans.
+    /// Constraints on its generated plans.
     pub overrides: ScenarioOverrides,
-    /// What they are like; `None` if a script makes the faults.
+    /// The parameters of its plans; `None` if a script injects the faults.
     pub profile: Option<&'static FaultProfile>,
     run: RunFn,
 }
@@ -75,7 +75,7 @@ const fn with_profile(name: &'static str, profile: &'static FaultProfile, run: R
     Scenario { profile: Some(profile), ..with_script(name, run) }
 }
 
-/// All that look for bugs.
+/// The scenarios of `--scenario all`.
 pub const ALL: &[Scenario] = &[
     with_profile("chaos", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
         .about("a KV workload under random faults, then recovery; checks Raft's invariants and linearizability"),
@@ -150,7 +150,7 @@ pub const ALL: &[Scenario] = &[
         .about("the simulated Runtime only: toy agents use HTTP, gossip and a journal under every kind of fault"),
 ];
 
-/// The one that only measures.
+/// The benchmark of `speed`.
 pub const STEADY: Scenario = with_profile("steady", &chaos::STEADY, |plan| Box::pin(chaos::chaos(plan)))
     .about("three servers at 100 operations per second without faults: the benchmark of `speed`");
 
@@ -167,7 +167,7 @@ impl Scenario {
         Scenario { overrides, ..self }
     }
 
-    /// The scenario called `name`, unless it is one of etcd's record.
+    /// The scenario called `name`, excluding those of [`etcd`].
     pub fn named(name: &str) -> Option<Scenario> {
         ALL.iter().copied().chain([STEADY, PRIMARY_GONE]).find(|scenario| scenario.name == name)
     }
@@ -178,13 +178,13 @@ impl Scenario {
         etcd::find(name).ok_or_else(|| format!("there is no scenario {name:?}; there are {}", names.join(", ")))
     }
 
-    /// The same scenario with a fault planted. If it is the fault's own, also with the slant that gives it occasions.
+    /// The same scenario with a planted fault. In the fault's own scenario, its overrides apply too.
     pub fn planting(self, planted: &'static Planted) -> Scenario {
         let overrides = planted.overrides.filter(|_| planted.scenario == self.name).unwrap_or(self.overrides);
         Scenario { planted: Some(planted), overrides, ..self }
     }
 
-    /// The same under another name, with a slant.
+    /// A variant with another name and other overrides.
     pub fn under(self, name: &'static str, about: &'static str, overrides: ScenarioOverrides) -> Scenario {
         Scenario { name, about, overrides, ..self }
     }
@@ -201,16 +201,16 @@ impl Scenario {
         Plan { planted: Some(planted.name), protection: Vec::new(), ..plan }
     }
 
-    /// Plays the plan of a seed.
+    /// Runs the plan of a seed.
     pub fn simulate(&self, seed: u64) -> Report {
         simulate(self.plan(seed), ViewOptions::default())
     }
 }
 
-/// Plays a plan and judges the run.
+/// Runs a plan and checks the run.
 ///
 /// # Panics
-/// If it names a scenario or a planted fault that there is not. Plans that were drawn or parsed do not.
+/// If it names a scenario or a planted fault that does not exist. Plans that were generated or parsed do not.
 pub fn simulate(plan: Plan, options: ViewOptions) -> Report {
     let run = Scenario::find(plan.scenario).expect("a plan names a scenario").run;
     let switch = plan.planted.map(|name| Planted::find(name).expect("a plan names a planted fault").switch);
@@ -243,7 +243,7 @@ async fn suspended() -> Findings {
     second_leaders(&suspended_leader::<RealAgent>().await)
 }
 
-/// Judges what users saw while a leader that did not know of it had a successor.
+/// Checks the history of a run in which a deposed leader overlapped with its successor.
 fn second_leaders(history: &History) -> Findings {
     let report = checker::check(history, None, Budget::default());
     crate::world::timeline::history(history, &report);

@@ -1,6 +1,6 @@
-//! All servers, or a majority, die for most of a minute. Meanwhile an instance on a surviving agent fails, recovers and
+//! All servers, or a quorum, die for most of a minute. Meanwhile an instance on a surviving agent fails, recovers and
 //! fails again: DNS, HTTP and a stream of that agent must follow. When the servers are back, the instance must not
-//! reappear, and a watch must hear of a new value at once.
+//! reappear, and a watch must see a new value at once.
 
 use crate::harness::cluster::Cluster;
 use crate::harness::dns::{self, DNS, DnsTransport};
@@ -22,18 +22,18 @@ const CLIENT: HostId = HostId(11);
 const USER: HostId = HostId(101);
 const SERVERS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
 const PASSING: &str = "/v1/health/service/web?passing&cached";
-/// How long a verdict, or a watch's news, may take.
+/// How long a check result, or a watch's update, may take.
 const SOON: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 type OutageStep<T> = Result<T, (&'static str, String)>;
 
-/// Plays one run.
+/// Runs the scenario.
 pub async fn outage() -> Findings {
     let plan = plan(&SERVERS, &[CLIENT], &[USER]);
     let mut rng = Prng::new(plan.seed, "outage", 0);
     let (agent, dying) = *rng.pick(&[(CLIENT, &SERVERS[..]), (CLIENT, &SERVERS[1..]), (SERVERS[0], &SERVERS[1..])]);
-    // The handler writes what it was told into another key.
+    // The handler writes its input into another key.
     let token = crate::harness::real_agent::TOKEN;
     let handler = json!({"path": format!("http://{}/v1/kv/told?token={token}", agent.addr(8500)), "method": "PUT"});
     configure(

@@ -1,10 +1,10 @@
-//! The cases in which nothing but a follower's promise keeps default reads fresh.
+//! Cases in which only a follower's promise not to vote keeps lease reads fresh.
 //!
-//! A leader answers default reads for as long as a quorum has promised to elect nobody else. Here it is cut off from
-//! one follower, hears the other's promise, is cut off from that one too, and the promiser restarts at that very
-//! moment. The follower that was cut off before asks it for its vote. A promiser that has forgotten its promise elects
-//! a second leader, which takes writes while the first still answers reads from before them. So does one
-//! that does not restart, if the leader takes its promise for longer than it is.
+//! A leader serves default reads while a quorum has promised to elect no other. Here it is partitioned from one
+//! follower, receives the other's promise, and is partitioned from that one too, which restarts at that moment. The
+//! first follower then requests its vote. If the restarted one has forgotten its promise, it elects a second leader,
+//! which accepts writes while the first still serves older reads. The same happens without a restart if the leader
+//! overestimates the promise.
 
 use crate::checker::{Action, History, Mode, Nanos};
 use crate::harness::cluster::{Agent, Cluster};
@@ -18,11 +18,10 @@ use crate::world::runtime::{KernelWait, Sim};
 use muster::runtime::sleep;
 use std::time::Duration;
 
-/// How often the case is brought about in a run.
 const ROUNDS: u32 = 6;
 /// How long a cluster may take to have a leader that serves.
 const LEADER_WITHIN: Duration = Duration::from_secs(20);
-/// How long the first follower is cut off: it has given up on its leader by then.
+/// How long the first follower is partitioned: it has given up on its leader by then.
 const DEAF: Duration = Duration::from_millis(900);
 /// How long both leaders are watched: longer than any lease.
 const WATCHED: Duration = Duration::from_millis(1_500);
@@ -30,13 +29,12 @@ const KEY: &str = "promise";
 pub(super) const READER: HostId = HostId(101);
 pub(super) const WRITER: HostId = HostId(102);
 
-/// Three servers in a calm network, to which no faults happen but those that the scenario makes.
+/// Three servers on a healthy network, with only the scenario's own faults.
 pub(super) fn on_three() -> Plan {
     crate::harness::script::plan(&[HostId(1), HostId(2), HostId(3)], &[], &[READER, WRITER])
 }
 
-/// Brings the case about several times and returns what users were told. Fewer rounds than wanted are played if there
-/// is no leader.
+/// Runs the case several times and returns the history. Rounds without a leader are skipped.
 pub async fn forgotten_promise<A: Agent>() -> History {
     rounds::<A>(on_three(), Promiser::Restarts).await
 }
@@ -69,8 +67,7 @@ async fn rounds<A: Agent>(plan: Plan, promiser: Promiser) -> History {
     recorder.take().history
 }
 
-/// A leader that every server has followed to the last entry: a write through it was acknowledged and there was time to
-/// pass it on.
+/// A leader whose followers have all caught up: a write was acknowledged and had time to replicate.
 pub(super) async fn settled_leader<A: Agent>(cluster: &Cluster<A>, plan: &Plan, recorder: &HistoryRecorder, round: u32) -> Option<HostId> {
     let given_up = now() + LEADER_WITHIN.as_nanos() as u64;
     for attempt in 0.. {
@@ -119,7 +116,7 @@ async fn simulate<A: Agent>(
     heal(leader, &[promiser]);
 }
 
-/// Asks `leader` for the key until then, as user number `client`.
+/// Reads the key from `leader` until `until`, as client number `client`.
 pub(super) async fn read(client: u32, leader: HostId, recorder: HistoryRecorder, until: Nanos) {
     let mut kv_client = kv_client(client, leader, &recorder, Duration::from_millis(300));
     while now() < until {
@@ -130,8 +127,7 @@ pub(super) async fn read(client: u32, leader: HostId, recorder: HistoryRecorder,
 
 /// Writes to the key through `rival` until then.
 pub(super) async fn write(rival: HostId, recorder: HistoryRecorder, round: u32, until: Nanos) {
-    // Until it leads, the rival passes writes on to a leader it cannot reach, so the one that counts has to be asked
-    // anew.
+    // Until it is elected, the rival forwards writes to a leader that it cannot reach, so they must be retried.
     let mut kv_client = kv_client(3, rival, &recorder, Duration::from_millis(40));
     for number in 0.. {
         if now() >= until {

@@ -1,6 +1,6 @@
-//! A program connects through its agent's proxy to three instances, whose checks flap while links are cut.
+//! A client connects through its agent's proxy to three instances, whose checks flap while links are cut.
 //!
-//! P1: while one instance passes, no connection fails or reaches one that has been critical for longer than its bound,
+//! P1: while one instance passes, no connection fails or reaches one that has been critical for longer than its limit,
 //! and every byte comes back in order. While the proxy's agent has no server, the last known instances go on serving.
 
 use crate::harness::cluster::Cluster;
@@ -24,12 +24,12 @@ const BACKENDS: [HostId; 3] = [HostId(11), HostId(12), HostId(13)];
 const FRONT: HostId = HostId(14);
 const USER: HostId = HostId(101);
 const PORT: u16 = 5432;
-/// From a check's verdict to the proxy: a write and a push.
+/// From a check's result to the proxy: a write and a push.
 const BOUND: Duration = Duration::from_secs(1);
 /// The same if an agent on the way first has to notice that its server is gone, and a leader has to be elected.
 const BOUND_AFTER_CUT: Duration = Duration::from_secs(10);
 
-/// Plays one run.
+/// Runs the scenario.
 pub async fn proxy() -> Findings {
     let plan = plan(&SERVERS, &[&BACKENDS[..], &[FRONT]].concat(), &[USER]);
     configure(FRONT, "proxy", json!({"listen": FRONT.addr(PORT).to_string(), "service": "db", "token": crate::harness::real_agent::TOKEN}));
@@ -80,7 +80,7 @@ async fn flap_and_connect(mut rng: Prng) -> Result<u64, String> {
         let verb = if critical.remove(&host).is_some() { "pass" } else { "fail" };
         insist(host, Method::PUT, &format!("/v1/agent/check/{verb}/service:db"), &json!({})).await?;
         critical.extend((verb == "fail").then(|| (host, now() + BOUND.as_nanos() as u64)));
-        // News that was still on its way may have been held up.
+        // An update that was in flight may have been delayed.
         critical.values_mut().filter(|due| **due + lasts >= end).for_each(|due| *due = settled.max(*due));
         while now() < end {
             let (began, reached) = (now(), connect(&mut rng).await.map_err(|error| format!("a connection failed: {error}"))?);
@@ -95,7 +95,7 @@ async fn flap_and_connect(mut rng: Prng) -> Result<u64, String> {
     Ok(connections)
 }
 
-/// Says which instance answered.
+/// Returns the instance that responded.
 async fn connect(rng: &mut Prng) -> io::Result<HostId> {
     let length = if rng.chance(20_000) { 300_000 } else { rng.within(1..200) };
     let (sent, mut received): (Vec<u8>, _) = ((0..length).map(|at| (at % 251) as u8).collect(), Vec::new());

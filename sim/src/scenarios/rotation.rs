@@ -1,8 +1,8 @@
-//! Gossip keys are changed while agents die and are cut off.
+//! Gossip keys are rotated while agents crash and are partitioned.
 //!
-//! An operator installs a new key, uses it and removes the old one, and takes the next step only when every agent has
-//! taken the last. In between, one agent dies and another is cut off for a while. Whoever comes back must still be
-//! understood: afterwards everybody is alive to everybody and has the new key alone.
+//! An operator installs a new key, makes it primary and removes the old one, taking each step only after every agent
+//! has taken the last. Meanwhile one agent dies and another is partitioned for a while. Afterwards every agent must see
+//! all others as alive, and have only the new key.
 
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
@@ -25,11 +25,10 @@ use std::time::Duration;
 
 /// How often the keys are changed in a run.
 const ROUNDS: u8 = 2;
-/// How long anything may take once nothing is broken any more.
+/// Time limit after the last fault.
 const TIMEOUT: Duration = Duration::from_secs(180);
-/// Time between attempts of the operator.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// How long an agent stays down or cut off.
+/// How long an agent stays down or partitioned.
 const TROUBLE: std::ops::Range<Duration> = Duration::from_secs(1)..Duration::from_secs(25);
 
 /// Changes the keys a few times.
@@ -55,7 +54,7 @@ pub async fn new_keys() -> Findings {
             broken.heal(&cluster, &plan);
             if !done && !everywhere(&cluster, &plan, &mut rng, &change, TIMEOUT).await {
                 violations.push(violation(format!("{change:?} did not reach everybody")));
-                // The next step would part those who missed this one.
+                // The next step would split off the agents that missed this one.
                 break;
             }
         }
@@ -68,7 +67,7 @@ pub async fn new_keys() -> Findings {
     Findings { violations, counts: BTreeMap::from([("keys-changed", changed)]) }
 }
 
-/// Who is down and who is cut off.
+/// The crashed and the partitioned agent.
 struct Trouble {
     down: HostId,
     cut_off: HostId,

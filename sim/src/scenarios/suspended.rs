@@ -1,9 +1,8 @@
-//! The one case in which nothing but the clock of leases keeps default reads fresh.
+//! The one case in which only the choice of clock keeps lease reads fresh.
 //!
-//! A leader's machine is suspended, as a laptop that is closed or a virtual machine that is sent to sleep. The others
-//! elect another leader, which takes writes. Then the machine wakes, with a program on it that asks its own agent. The
-//! agent last heard a quorum a few milliseconds ago by a clock that stood still meanwhile: measured on that one its
-//! lease would be good, and it would answer from before.
+//! A leader's host is suspended, like a laptop or a virtual machine. The others elect a new leader, which accepts
+//! writes. Then the host resumes, and a local client reads from its agent. By a clock that stopped during the suspend,
+//! the agent heard from a quorum milliseconds ago, so its lease would look valid and it would serve a stale read.
 
 use super::promise::{READER, WRITER, on_three, read, settled_leader, write};
 use crate::checker::History;
@@ -16,15 +15,13 @@ use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use std::time::Duration;
 
-/// How often the case is brought about in a run.
 const ROUNDS: u32 = 6;
-/// For how long the machine is suspended, in milliseconds: the others have elected by then, or are about to.
+/// For how long the host is suspended, in milliseconds: the others have elected by then, or are about to.
 const ASLEEP: std::ops::Range<u64> = 400..4_000;
 /// For how long its agent is asked afterwards.
 const WATCHED: Duration = Duration::from_millis(1_500);
 
-/// Brings the case about several times and returns what users were told. Fewer rounds than wanted are played if there
-/// is no leader.
+/// Runs the case several times and returns the history. Rounds without a leader are skipped.
 pub async fn suspended_leader<A: Agent>() -> History {
     let plan = on_three();
     let cluster = Cluster::<A>::start(&plan);
@@ -40,8 +37,8 @@ pub async fn suspended_leader<A: Agent>() -> History {
 
 async fn simulate<A: Agent>(cluster: &Cluster<A>, recorder: &HistoryRecorder, round: u32, [leader, other]: [HostId; 2], asleep: Duration) {
     let until = now() + (asleep + WATCHED).as_nanos() as u64;
-    // One on the leader's machine sleeps and wakes with it, and has its connection already. One from outside comes as
-    // soon as it gets through.
+    // A client on the leader's host is suspended with it, and already has its connection. A remote one arrives as soon
+    // as it gets through.
     let beside = cluster.nodes.spawn(leader, read(2, leader, recorder.clone(), until));
     let outside = cluster.nodes.spawn(READER, read(4, leader, recorder.clone(), until));
     KernelWait::after(Duration::from_millis(50)).await;

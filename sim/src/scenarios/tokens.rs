@@ -1,5 +1,5 @@
-//! ACLs in a storm: several operators bootstrap at once, the winner makes and revokes tokens, and others try those
-//! tokens, a made-up one and none at every agent.
+//! ACLs under faults: several operators bootstrap at once, the winner creates and revokes tokens, and other clients try
+//! those tokens, an invented one and none at every agent.
 
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
@@ -21,14 +21,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// What keeps news from an agent. Wall clocks stay right: tokens expire by them.
+/// Faults that keep updates from an agent. Wall clocks stay correct, since tokens expire by them.
 const KINDS: &[FaultKind] =
     &[FaultKind::Partition, FaultKind::OneWay, FaultKind::ProcessCrash, FaultKind::PowerLoss, FaultKind::Freeze, FaultKind::Suspension];
-/// All of them are in every run.
+/// Every run has all of these kinds.
 pub const OVERRIDES: ScenarioOverrides = ScenarioOverrides::only(KINDS);
 
 const SECOND: u64 = 1_000_000_000;
-/// What its plans are like. Its programs are its own.
+/// The scenario starts its own clients, so its plans have none.
 pub const PROFILE: FaultProfile = FaultProfile {
     lasts: Duration::from_secs(25),
     clients: 2,
@@ -37,7 +37,8 @@ pub const PROFILE: FaultProfile = FaultProfile {
     finish: |_, _| (),
     ..crate::scenarios::chaos::PROFILE
 };
-/// How long a server and a client agent are cut off after the storm. Few of its faults outlast the tokens' TTL.
+/// How long a server and a client agent are partitioned after the fault phase, few of whose faults outlast the tokens'
+/// TTL.
 const CUT_OFF: Duration = Duration::from_secs(12);
 /// After that: until agents have found each other again, and how long they are watched then.
 const SETTLING: Duration = Duration::from_secs(35);
@@ -46,7 +47,7 @@ const CALM: Duration = Duration::from_secs(10);
 const TTL: u64 = 3;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What is tried, and whether the leader answers it.
+/// The probe requests, and whether the leader serves each.
 const PROBES: [(Method, &str, bool); 5] = [
     (Method::PUT, "/v1/kv/k?", true),
     (Method::GET, "/v1/kv/k?", true),
@@ -55,7 +56,7 @@ const PROBES: [(Method, &str, bool); 5] = [
     (Method::GET, "/v1/catalog/service/consul?cached&", false),
 ];
 
-/// What that token asks, while a node that it may not read comes, changes and goes.
+/// The requests of the narrow token, while a node that it may not read is added, changed and removed.
 const GUESSES: [&str; 7] = [
     "/v1/catalog/services?filter=ServiceMeta.pin==even&",
     "/v1/catalog/services?node-meta=pin:odd&cached&",
@@ -66,16 +67,16 @@ const GUESSES: [&str; 7] = [
     "/v1/kv/?keys&",
 ];
 
-/// What the users of a run know together.
+/// State shared by the clients of a run.
 #[derive(Default)]
 struct TokenState {
     /// The tokens whose creation was acknowledged, with the times at which their deletion began and was acknowledged.
     tokens: Vec<(u128, Option<u64>, Option<u64>)>,
     /// The operators whose secrets manage the cluster.
     managers: Vec<HostId>,
-    /// The secret of a token that reads all services and one node, and its first answer to each of [`GUESSES`].
+    /// The secret of a token that reads all services and one node, and its first response to each of [`GUESSES`].
     narrow: Option<(String, BTreeMap<&'static str, Reply>)>,
-    /// Since when nothing is broken.
+    /// When the last fault ended.
     healed_since: Option<u64>,
     is_over: bool,
     violations: Vec<Violation>,
@@ -94,11 +95,12 @@ struct TokenUser {
     shared: Arc<Mutex<TokenState>>,
     agents: Vec<HostId>,
     rng: Prng,
-    /// Whether the down policy is `deny`. Otherwise an agent that is cut off honours a token for as long as that lasts.
+    /// Whether the down policy is `deny`. Otherwise an agent that is partitioned honours a token for as long as that
+    /// lasts.
     denies_in_outage: bool,
 }
 
-/// Plays one run.
+/// Runs the scenario.
 pub async fn tokens(plan: Arc<Plan>) -> Findings {
     let seed = plan.seed;
     let down_policy = *Prng::new(seed, "down policy", 0).pick(&["deny", "deny", "extend-cache"]);
@@ -152,7 +154,7 @@ impl TokenUser {
         self.shared.lock().expect("no panic while held")
     }
 
-    /// Pauses; whether the run goes on.
+    /// Sleeps, and returns whether the run continues.
     async fn pause(&mut self, millis: std::ops::Range<u64>) -> bool {
         KernelWait::after(Duration::from_millis(self.rng.within(millis))).await;
         !self.shared().is_over
@@ -177,7 +179,7 @@ impl TokenUser {
         KernelWait::after(Prng::new(world::with(|w| w.seed), "bootstrap", 0).duration(&(Duration::ZERO..PROFILE.lasts / 3))).await;
         let own = secret(host.0.into());
         let won = self.insist(Method::PUT, "/v1/acl/bootstrap", &json!({"BootstrapSecret": own})).await;
-        // The answer to an earlier attempt may have been lost.
+        // The response to an earlier attempt may have been lost.
         if !won && !self.insist(Method::GET, &format!("/v1/acl/tokens?token={own}"), &Value::Null).await {
             return;
         }

@@ -1,8 +1,8 @@
-//! Who votes must follow who is there, so that of three voters any one may die.
+//! The set of voters must track the live servers, so that any one of three may die.
 //!
-//! Two cases in which it once did not. A leader dies between the two steps of a change of voters: unless the next one
-//! takes the second, the old and the new voters count for ever. And a server fails, another one comes in its place,
-//! half a minute later a second one fails: unless the first has lost its vote by then, two of four are left.
+//! In the first case a leader dies in joint consensus: unless its successor completes the change, the old and the new
+//! voters count forever. In the second a server fails and is replaced, and half a minute later another fails: unless
+//! the first has lost its vote by then, only two of four are left.
 
 use crate::checker::Action;
 use crate::harness::cluster::Cluster;
@@ -21,19 +21,16 @@ use muster::runtime::sleep;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How often a case is brought about in a run.
 const ROUNDS: usize = 2;
-/// How long anything is waited for.
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// Time between looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Time between looks at what a leader has just begun: less than the network takes.
+/// Shorter than the network's latency, to catch a leader in the middle of a change.
 const FAST_POLL_INTERVAL: Duration = Duration::from_micros(50);
 /// How long the cluster has until the next server dies.
 const UNTIL_THE_NEXT: Duration = Duration::from_secs(30);
-/// How long writes may stand still after a death.
+/// How long writes may stall after a death.
 const FAILOVER: Duration = Duration::from_secs(20);
-/// The machine whose program writes.
+/// The host whose client writes.
 const WRITER: HostId = HostId(101);
 
 /// A leader dies between the two steps of a change of voters and comes back; then a server dies that the old and the
@@ -94,11 +91,11 @@ pub async fn second_death() -> Findings {
     trial.end()
 }
 
-/// A cluster of servers and a program that writes.
+/// A cluster of servers and a client that writes.
 struct VoterTest {
     cluster: Cluster<RealAgent>,
     recorder: HistoryRecorder,
-    /// How often the case came about.
+    /// How often the case was triggered.
     cases: u64,
     written: u64,
     violations: Vec<Violation>,
@@ -148,7 +145,7 @@ impl VoterTest {
         running.len() >= 3 && agents.values().all(agrees) && self.cluster.leader().is_some()
     }
 
-    /// One of the voters dies, and is started again after a write has gone through, or has not in time.
+    /// Kills a voter, and restarts it after a write has succeeded or timed out.
     async fn survives(&mut self, dies: HostId) -> bool {
         let died = now();
         self.cluster.nodes.crash(dies, Crash::Power);
@@ -191,7 +188,7 @@ mod tests {
     use crate::plan::planted::Planted;
     use crate::scenarios::Scenario;
 
-    /// A run is right, and with the fault it is wrong for the reason named.
+    /// A run passes, and with the planted fault it violates the expected invariant.
     fn is_noticed(planted: &str) {
         let planted = Planted::find(planted).expect("it is listed");
         let scenario = Scenario::named(planted.scenario).expect("it is listed");

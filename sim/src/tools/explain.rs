@@ -1,4 +1,4 @@
-//! The first wrong event of a run and what came before it, on one screen.
+//! The first violation of a run and the events before it, on one screen.
 
 use crate::harness::report::Report;
 use crate::plan::Plan;
@@ -46,8 +46,8 @@ pub fn explain(report: &Report) -> Vec<String> {
 
 /// At most `room` events before the violation, in the order of time, and how many there were.
 ///
-/// Faults, events of the cluster and requests take turns. Of each, those come first that share a node, a key or a value
-/// with the violation or are still in force, and among these the latest.
+/// Faults, events of the cluster and requests alternate. Of each, it prefers the latest that share a node, a key or a
+/// value with the violation or are still active.
 fn causes(report: &Report, violation: &Violation, room: usize) -> (Vec<(u64, String)>, usize) {
     let named: Vec<&str> = names(violation.message.lines().next().unwrap_or_default()).collect();
     let shares = |text: &str| names(text).filter(|name| named.iter().any(|it| name == it || name.ends_with(&format!("/{it}")))).count();
@@ -72,7 +72,7 @@ fn causes(report: &Report, violation: &Violation, room: usize) -> (Vec<(u64, Str
     let all = groups.iter().map(Vec::len).sum::<usize>();
     let turns = [0, 2, 1, 0, 2].into_iter().cycle().filter_map(|group| groups[group].pop());
     let mut chosen: Vec<(u64, String)> = turns.take(room.min(all)).map(|(_, at, text)| (at, text)).collect();
-    // Events of one moment were taken last first.
+    // Events with the same time were picked in reverse order.
     chosen.reverse();
     chosen.sort_by_key(|(at, _)| *at);
     (chosen, all)

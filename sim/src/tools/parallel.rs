@@ -1,4 +1,4 @@
-//! Many runs, some at once, reported in the order of their seeds.
+//! Runs seeds in parallel, and reports them in order.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Plans that once found something. Each must stay right, and must still go wrong when its repair is taken out.
+//! Regression plans. Each must pass, and must still fail with its bug planted.
 
 use crate::harness::report::Report;
 use crate::harness::run::ViewOptions;
@@ -6,10 +6,10 @@ use crate::plan::Plan;
 use crate::scenarios::{lookup, simulate};
 use std::path::{Path, PathBuf};
 
-/// Where they are kept.
+/// The directory of the regression plans.
 pub const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/regressions");
-/// A change of the product changes the timing of a plan, such as who is elected first. So a plan whose own seed no
-/// longer brings its case about is tried with so many others.
+/// Changes to the product shift a plan's timing, such as who is elected first. So a plan whose own seed no longer
+/// triggers its bug is tried with this many others.
 const OTHER_SEEDS: u64 = 200;
 /// How far apart these are. Some scripts pick their fault by the seed's remainder, and 840 keeps that for up to eight.
 const SEED_STEP: u64 = 840;
@@ -26,16 +26,16 @@ pub fn load(directory: &Path) -> Result<Vec<(PathBuf, Plan)>, String> {
     files.into_iter().map(|file| Plan::load(&file, lookup).map(|plan| (file, plan))).collect()
 }
 
-/// What came of a kept plan.
+/// The result of a regression plan.
 #[derive(Debug)]
 pub struct RegressionResult {
-    /// The run with the repair in place.
+    /// The run without the planted fault.
     pub repaired: Report,
-    /// Whether a run without the repair went wrong as the plan says; `None` if it plants nothing.
+    /// Whether a run with the planted fault failed as the plan says; `None` if it plants nothing.
     pub bites: Option<bool>,
 }
 
-/// Plays a plan without its repair until it goes wrong, and then with the repair under the same seed.
+/// Runs a plan with its planted fault until it fails, and then without it under the same seed.
 pub fn check(plan: &Plan, goes_on: impl Fn() -> bool) -> RegressionResult {
     let goes_wrong = |seed: &u64| {
         let report = simulate(Plan { seed: *seed, ..plan.clone() }, ViewOptions::default());

@@ -1,4 +1,4 @@
-//! Makes a plan smaller while it breaks the same invariant (delta debugging: Zeller and Hildebrandt, 2002).
+//! Minimizes a plan while it violates the same invariant (delta debugging: Zeller and Hildebrandt, 2002).
 //!
 //! Any change of a plan changes its timing, so a smaller one may pass by luck. That is why all steps are tried again
 //! for as long as one of them gains something, and then under other seeds.
@@ -17,16 +17,16 @@ const SECOND: Duration = Duration::from_secs(1);
 const START: Duration = Duration::from_secs(2);
 /// Rounds without gain after which it ends.
 const IDLE_ROUNDS: u64 = 2;
-/// The same while the plan has more operations than anybody wants to read.
+/// The same while the plan is still too long to read.
 const IDLE_ROUNDS_IF_LONG: u64 = 20;
 const READABLE: usize = 20;
 
-/// A plan that breaks the invariant.
+/// A plan that violates the invariant.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Failing {
-    /// The plan as it was played.
+    /// The plan as it was run.
     pub plan: Plan,
-    /// When it broke the invariant.
+    /// When it violated the invariant.
     pub at: Duration,
 }
 
@@ -34,9 +34,9 @@ pub struct Failing {
 pub struct Shrinker<'a> {
     /// The smallest so far.
     pub best: Failing,
-    /// Plays a plan; `None` unless it breaks the invariant.
+    /// Runs a plan; `None` unless it violates the invariant.
     pub fails: &'a (dyn Fn(Plan) -> Option<Failing> + Sync),
-    /// Shown the smallest plan before each try; ends the search with `false`.
+    /// Receives the smallest plan before each attempt; `false` ends the search.
     pub goes_on: &'a dyn Fn(&Plan) -> bool,
     /// Plans that are tried at once. The result does not depend on it.
     pub jobs: usize,
@@ -45,7 +45,7 @@ pub struct Shrinker<'a> {
 }
 
 impl Shrinker<'_> {
-    /// Shrinks until nothing more is gained, or it is told to end.
+    /// Shrinks until there is no more progress, or `goes_on` returns false.
     pub fn shrink(mut self) -> Failing {
         let timeout = |plan: &Plan| if plan.steps().count() > READABLE { IDLE_ROUNDS_IF_LONG } else { IDLE_ROUNDS };
         while self.idle_rounds < timeout(&self.best.plan) && (self.goes_on)(&self.best.plan) {
@@ -94,7 +94,7 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Takes away all of a list, then halves, quarters and so on, until the list has `max_parts`.
+    /// Tries to remove a whole list, then halves, quarters and so on, down to `max_parts` parts.
     fn thin(&mut self, count: fn(&Plan) -> usize, remove: fn(&mut Plan, Range<usize>), max_parts: usize) {
         let mut size = count(&self.best.plan);
         while size > 0 && count(&self.best.plan).div_ceil(size) <= max_parts {
@@ -156,7 +156,7 @@ fn keep_steps(plan: &mut Plan, is_kept: impl Fn(&Step) -> bool) {
     plan.programs.iter_mut().for_each(|program| program.steps.retain(&is_kept));
 }
 
-/// The storm is as short as its faults and operations allow.
+/// Shortens the fault phase as far as its faults and operations allow.
 fn fit_storm(plan: &mut Plan) {
     let afterwards =
         Scenario::find(plan.scenario).ok().and_then(|scenario| scenario.profile).map_or(Duration::ZERO, |profile| profile.afterwards);
@@ -175,7 +175,7 @@ fn drop_steps(plan: &mut Plan, part: Range<usize>) {
     places[part].iter().rev().for_each(|(_, of, n)| drop(plan.programs[*of].steps.remove(*n)));
 }
 
-/// Faults and programs of these agents go with them. Operations turn to a server that stays.
+/// Their faults and clients go with them. Operations are redirected to a remaining server.
 fn drop_agents(gone: Vec<HostId>, plan: &mut Plan) {
     let stays = |host: &HostId| !gone.contains(host);
     plan.servers.retain(stays);

@@ -1,13 +1,13 @@
-//! A node's clocks: a monotonic one whose rate drifts and which stands still while the machine is suspended, one that
-//! goes on then, a wall clock that steps.
+//! A node's clocks: a monotonic clock that drifts and stops during suspend, a boot clock that keeps running then, and a
+//! wall clock that can step.
 
 /// 2026-01-01T00:00:00Z, when every run begins.
 const EPOCH_NANOS: u64 = 1_767_225_600_000_000_000;
 
-/// A node's clocks, as functions of the world's time. All times in nanoseconds.
+/// A node's clocks, as functions of virtual time. All times in nanoseconds.
 #[derive(Debug, Clone)]
 pub struct NodeClock {
-    /// World time of the last change of rate, and the monotonic reading then.
+    /// Virtual time of the last change of rate, and the monotonic reading then.
     since: u64,
     reading: u64,
     /// Parts per million by which the node's clocks run fast (negative: slow).
@@ -16,40 +16,40 @@ pub struct NodeClock {
     wall_step: i64,
     /// Since when the wall clock alone runs fast, and by how many parts per million.
     wall_rate: (u64, i64),
-    /// World time since when the machine is suspended, if it is.
+    /// Virtual time since when the host is suspended, if it is.
     suspended: Option<u64>,
-    /// For how long it was suspended before.
+    /// Total time of earlier suspensions.
     slept: u64,
 }
 
 impl NodeClock {
-    /// A clock that shows `reading` at world time `now`.
+    /// A clock that shows `reading` at virtual time `now`.
     pub fn new(now: u64, reading: u64) -> NodeClock {
         NodeClock { since: now, reading, drift_ppm: 0, wall_step: 0, wall_rate: (now, 0), suspended: None, slept: 0 }
     }
 
-    /// The monotonic reading at world time `now`.
+    /// The monotonic reading at virtual time `now`.
     pub fn monotonic(&self, now: u64) -> u64 {
         let passed = u128::from(self.suspended.map_or(now, |since| since.min(now)).saturating_sub(self.since));
         self.reading + (passed * self.rate() / 1_000_000) as u64
     }
 
-    /// What the monotonic clock would show at world time `now`, had the machine never been suspended.
+    /// What the monotonic clock would show at virtual time `now`, had the host never been suspended.
     pub fn boot_time(&self, now: u64) -> u64 {
         self.monotonic(now) + self.slept + self.nap(now)
     }
 
-    /// For how long the machine has been suspended this time.
+    /// The length of the current suspension.
     fn nap(&self, now: u64) -> u64 {
         self.suspended.map_or(0, |since| now.saturating_sub(since))
     }
 
-    /// The machine is suspended: its monotonic clock stands still until [`wake`](NodeClock::wake).
+    /// The host is suspended: its monotonic clock stops until [`wake`](NodeClock::wake).
     pub fn suspend(&mut self, now: u64) {
         self.suspended.get_or_insert(now);
     }
 
-    /// It goes on.
+    /// Resumes after a suspension.
     pub fn wake(&mut self, now: u64) {
         let wall = self.wall(now);
         self.reading = self.monotonic(now);
@@ -58,14 +58,14 @@ impl NodeClock {
         self.wall_step += wall.wrapping_sub(self.wall(now)) as i64;
     }
 
-    /// World time at which the monotonic clock first shows `reading`; never before `now`.
+    /// Virtual time at which the monotonic clock first shows `reading`; never before `now`.
     pub fn world_time_of(&self, reading: u64, now: u64) -> u64 {
         let wait = u128::from(reading.saturating_sub(self.reading));
         let wait = (wait * 1_000_000).div_ceil(self.rate());
         u64::try_from(u128::from(self.since) + wait).unwrap_or(u64::MAX).max(now)
     }
 
-    /// The wall clock at world time `now`: it drifts with the monotonic one and keeps its steps.
+    /// The wall clock at virtual time `now`: it drifts with the monotonic one and keeps its steps.
     pub fn wall(&self, now: u64) -> u64 {
         let drifted = self.monotonic(now).wrapping_sub(self.reading).wrapping_add(self.since);
         let gained = (now.saturating_sub(self.wall_rate.0) / 1_000) as i64 * self.wall_rate.1 / 1_000;
@@ -94,7 +94,7 @@ impl NodeClock {
         self.wall_step += nanos;
     }
 
-    /// The machine was off: the monotonic clock starts again, the wall clock goes on.
+    /// After a power loss the monotonic clock restarts, and the wall clock continues.
     pub fn reboot(&mut self, now: u64) {
         let wall = self.wall(now);
         self.reading = 1_000_000_000;

@@ -1,7 +1,7 @@
-//! What waits for a time: deliveries, retransmissions, sleeping tasks. One madsim timer serves them all.
+//! The event queue: deliveries, retransmissions and sleeping tasks. One madsim timer serves them all.
 //!
-//! madsim's timers cannot be taken back and last a millisecond at least. These can be taken back, and last as long as
-//! they were set for: its `Sleep::reset` takes any time.
+//! madsim's timers cannot be cancelled and last at least a millisecond. These events can be cancelled and are exact,
+//! because madsim's `Sleep::reset` accepts any time.
 
 use super::{NetworkConfig, World, with};
 use crate::record::HostId;
@@ -19,29 +19,29 @@ use std::time::Duration;
 /// Time and order of an event.
 pub type EventKey = (u64, u64);
 
-/// Something that happens at a time.
+/// An entry of the event queue.
 pub enum Event {
     /// A sleep of `host_id` is over.
     Timer {
-        /// The process that sleeps.
+        /// The sleeping host.
         host_id: HostId,
         /// The sleeping task.
         waker: Waker,
     },
     /// A datagram arrives at its host.
     Datagram {
-        /// The host.
+        /// The receiving host.
         to: HostId,
         /// The address it was sent to.
         addr: SocketAddr,
         /// The sender's address.
         from: SocketAddr,
-        /// The content.
+        /// The payload.
         content: Bytes,
     },
-    /// A host is told that nobody listens where it has sent a datagram.
+    /// An ICMP port-unreachable arrives for a datagram.
     Refusal {
-        /// The host.
+        /// The host that sent the datagram.
         to: HostId,
         /// The address it was sent from.
         addr: SocketAddr,
@@ -57,16 +57,16 @@ pub enum Event {
         /// What arrives at the other end.
         segment: Segment,
     },
-    /// One side of a connection over a [`LinkConfig`](super::Link) hears that bytes have arrived.
+    /// One side of a connection over a [`LinkConfig`](super::LinkConfig) link receives an ACK.
     Acknowledgement {
         /// The connection.
         id: ConnectionId,
         /// The sending side.
         side: SideOf,
-        /// How many.
+        /// The acknowledged bytes.
         bytes: usize,
     },
-    /// One side of a connection tries again to send what did not get through.
+    /// One side of a connection retransmits.
     Retransmission {
         /// The connection.
         id: ConnectionId,
@@ -87,7 +87,7 @@ pub(super) struct Events {
     armed: Option<u64>,
 }
 
-/// Lets events happen when their time has come, for ever.
+/// Runs events when they are due, forever.
 pub async fn drive() {
     std::future::poll_fn(|cx| {
         with(|w| {
@@ -109,7 +109,7 @@ pub async fn drive() {
 }
 
 impl World {
-    /// Lets `event` happen at time `at`, or as soon as possible if that is past.
+    /// Schedules `event` for time `at`, or as soon as possible if that has passed.
     pub fn schedule(&mut self, at: u64, event: Event) -> EventKey {
         let key = (at, self.events.next);
         self.events.next += 1;
@@ -118,19 +118,19 @@ impl World {
         key
     }
 
-    /// Lets `event` happen `after` some time.
+    /// Schedules `event` after a delay.
     pub fn schedule_after(&mut self, after: Duration, event: Event) -> EventKey {
         self.schedule(self.now() + after.as_nanos() as u64, event)
     }
 
-    /// Takes back an event that has not happened; no effect if it has.
+    /// Cancels an event, unless it has happened.
     pub fn unschedule(&mut self, key: EventKey) {
         if let Some(Event::Timer { waker, .. }) = self.events.queue.remove(&key) {
             self.discard(Some(waker));
         }
     }
 
-    /// Has the sleep behind `key` wake `waker`. `false` if it is over already.
+    /// Replaces the waker of a sleep. Returns false if it has already fired.
     pub fn rewake(&mut self, key: EventKey, waker: &Waker) -> bool {
         let Some(Event::Timer { waker: present, .. }) = self.events.queue.get_mut(&key) else { return false };
         if !present.will_wake(waker) {
@@ -140,7 +140,7 @@ impl World {
         true
     }
 
-    /// Wakes all sleeps of `host_id`: its clock has changed its rate, so they look again when they are over.
+    /// Wakes all sleeps of a host after its clock changed rate, so that they recompute their deadlines.
     pub fn wake_sleepers(&mut self, host_id: HostId) {
         let mine = |event: &Event| matches!(event, Event::Timer { host_id: sleeper, .. } if *sleeper == host_id);
         let sleepers: Vec<EventKey> = self.events.queue.iter().filter(|(_, e)| mine(e)).map(|(key, _)| *key).collect();
@@ -151,7 +151,7 @@ impl World {
         }
     }
 
-    /// Changes what the network does. What clogs no longer hold arrives at once, in order.
+    /// Changes the network's configuration. Packets that are no longer held arrive at once, in order.
     pub fn reconfigure_network(&mut self, config: NetworkConfig) {
         self.network.config = config;
         std::mem::take(&mut self.events.held).into_iter().for_each(|event| self.happen(event));

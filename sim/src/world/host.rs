@@ -1,4 +1,4 @@
-//! A machine: its clock, its disk, its sockets, whether it has power.
+//! A simulated host: its clock, disk, sockets and power.
 
 use super::NodeClock;
 use crate::record::HostId;
@@ -12,35 +12,35 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use tokio::sync::mpsc::UnboundedSender;
 
-/// Whether a machine runs.
+/// Whether a host runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Power {
-    /// It runs, though perhaps no process on it.
+    /// Powered on, though its process may be dead.
     On,
-    /// Off: it answers nothing, and it has forgotten what was only in memory.
+    /// It responds to nothing, and has lost its memory.
     Off,
 }
 
 /// First port given to a socket bound to port 0, as Linux has it.
 const FIRST_EPHEMERAL: u16 = 32_768;
 
-/// A machine.
+/// The state of a host that outlives its processes.
 pub struct Host {
-    /// Whether it runs.
+    /// Whether it is powered on.
     pub power: Power,
-    /// Its clocks.
+    /// Its monotonic and wall clocks.
     pub clock: NodeClock,
-    /// What [`muster::runtime::Runtime::random`] draws from.
+    /// The source of [`muster::runtime::Runtime::random`].
     pub rng: Prng,
-    /// Its disk.
+    /// The contents and faults of its disk.
     pub disk_state: DiskState,
-    /// Number of the present process: handles of an earlier one are dead.
+    /// The current process number. Handles of earlier processes are invalid.
     pub process: u64,
-    /// How often its disk was exchanged for an empty one.
+    /// How often its disk was replaced by an empty one.
     pub disk: u32,
     /// Whether its process is out of file descriptors.
     pub lacks_descriptors: bool,
-    /// Whether its process was given an error of the disk, or no descriptor. It may log errors then, and give up.
+    /// Whether its process got a disk error or ran out of descriptors, after which it may log errors and exit.
     pub has_met_failure: bool,
     /// Whether the present process was asked to stop.
     pub is_stopping: bool,
@@ -50,19 +50,19 @@ pub struct Host {
     pub mailboxes: BTreeMap<SocketAddr, Mailbox>,
     /// Listening TCP sockets.
     pub listeners: BTreeMap<SocketAddr, Listening>,
-    /// What its programs do, by their names and arguments. A scenario puts them here.
+    /// Fake child processes by their arguments. Scenarios install them.
     pub programs: BTreeMap<Vec<String>, FakeProgram>,
-    /// Who listens at its Unix sockets. A scenario puts them here.
+    /// The listeners on its Unix sockets. Scenarios install them.
     pub unix_sockets: BTreeMap<PathBuf, UnboundedSender<UnixStream>>,
     host_id: HostId,
     next_port: u16,
 }
 
 impl Host {
-    /// A new machine, switched on.
+    /// A new host, switched on.
     pub fn new(host_id: HostId, seed: u64, now: u64) -> Host {
         let number = u64::from(host_id.0);
-        // It has been up for a while: monotonic clocks of different hosts have nothing to do with one another.
+        // A random uptime, so that the monotonic clocks of different hosts are unrelated.
         let uptime = Prng::new(seed, "uptime", number).within(1_000_000_000..1_000_000_000_000);
         Host {
             power: Power::On,
@@ -103,7 +103,7 @@ impl Host {
     }
 }
 
-/// Whether a socket at `bound` takes what is sent to `addr`.
+/// Whether a socket bound to `bound` receives what is sent to `addr`.
 pub(crate) fn takes(bound: SocketAddr, addr: SocketAddr) -> bool {
     bound.port() == addr.port() && (bound.ip() == addr.ip() || bound.ip().is_unspecified())
 }

@@ -6,14 +6,14 @@ use std::time::Duration;
 /// Linux's initial congestion window: ten segments.
 const INITIAL_WINDOW: usize = 14_600;
 
-/// What lies between two hosts. Faults add to it.
+/// The fixed properties of a link. Faults add to them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LinkConfig {
-    /// There and back.
+    /// The round-trip time.
     pub round_trip: Duration,
-    /// Bytes a second, each way.
+    /// Bytes per second, each way.
     pub bandwidth: u32,
-    /// How long a queue one TCP connection builds up at most.
+    /// The longest queueing delay that one TCP connection builds up.
     pub queue: Duration,
 }
 
@@ -55,7 +55,7 @@ impl Default for Congestion {
 }
 
 impl Congestion {
-    /// Puts up to `wanted` bytes in flight, and says how many.
+    /// Puts up to `wanted` bytes in flight, and returns how many.
     pub fn send(&mut self, now: u64, link: &LinkConfig, wanted: usize) -> usize {
         if self.in_flight == 0 && now - self.last_active > (link.round_trip + super::FIRST_RETRANSMISSION).as_nanos() as u64 {
             self.window = INITIAL_WINDOW;

@@ -1,4 +1,4 @@
-//! What the nodes log: part of the printed trace, and a failure of the run if it is an error.
+//! Captures the nodes' logs: prints them with the trace, and fails the run on an error.
 
 use crate::record::HostId;
 use crate::world;
@@ -12,8 +12,8 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::Interest;
 use tracing::{Event, Level, Metadata, Subscriber};
 
-/// A subscriber for the thread of one run: down to which level each node's log is printed. `None` stands for all
-/// other nodes. Errors always are.
+/// The tracing subscriber of one run, with the printed level per host. `None` stands for all other hosts. Errors are
+/// always printed.
 #[derive(Debug, Clone, Default)]
 pub struct Capture(pub BTreeMap<Option<HostId>, Level>);
 
@@ -38,7 +38,7 @@ const WARNINGS: [(&str, &str); 2] =
 
 impl Subscriber for Capture {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        // Other runs in other threads may want other levels, so the answer may not be remembered for all.
+        // Runs in other threads may want other levels, so the interest must not be cached.
         if metadata.is_event() { Interest::sometimes() } else { Interest::never() }
     }
 
@@ -52,7 +52,7 @@ impl Subscriber for Capture {
     }
 
     fn event(&self, event: &Event<'_>) {
-        // What a node's memory held is dropped with the runtime, when no task runs and nobody reads the trace any more.
+        // Destructors may log while the runtime is dropped, when no task runs and the trace is closed.
         if Handle::try_current().is_err() || world::try_with(|_| ()).is_none() {
             return;
         }

@@ -1,8 +1,8 @@
-//! The world a run happens in: hosts, their clocks, disks and sockets, the network between them, and the trace.
+//! The simulated world: hosts with their clocks, disks and sockets, the network, and the trace.
 //!
-//! One world a thread, and each run in a fresh thread, so nothing of an earlier run reaches a later one. The world
-//! belongs to the kernel side of things: it goes on while a node is frozen, and it outlives a node's processes. madsim
-//! gives the tasks, their random order and the virtual time; everything that waits for a time is an [`Event`] here.
+//! Each run has a fresh thread with its own world, so runs cannot affect each other. The world plays the kernel's part:
+//! it keeps running while a node is frozen, and outlives its processes. madsim provides the tasks, their random order
+//! and virtual time. Everything that waits for a time is an [`Event`] here.
 
 mod clock;
 mod events;
@@ -45,7 +45,7 @@ use std::task::Waker;
 pub struct World {
     /// The run's seed.
     pub seed: u64,
-    /// What happened in the run.
+    /// The hash of all events so far.
     pub trace: Trace,
     /// The network's state.
     pub network: Network,
@@ -53,31 +53,31 @@ pub struct World {
     pub hosts: BTreeMap<HostId, Host>,
     /// TCP connections.
     pub connections: Connections,
-    /// Invariants that were found broken at once, such as by an error in a log.
+    /// Violations detected during the run, such as a logged error.
     pub failures: Vec<Violation>,
-    /// What invariants are judged from.
+    /// The observations that invariants check.
     pub seen: Records,
-    /// The faults that struck so far.
+    /// The faults injected so far.
     pub injected: Vec<InjectedFault>,
-    /// What happened so far, in words.
+    /// The human-readable event log.
     pub journal: Vec<JournalEntry>,
-    /// Whether the journal has the requests of programs.
+    /// Whether the journal includes client requests.
     pub journals_requests: bool,
-    /// Operations that were overdue: the place of the program in the plan, and theirs in it.
+    /// Operations skipped as overdue: the index of the client in the plan, and of its step.
     pub left_out: BTreeSet<(usize, usize)>,
-    /// Whether archives of servers' states are judged, for which each state is digested.
+    /// Whether archives are checked, which needs a digest of every state.
     pub archives: Archives,
     /// Whether agents have a gossip key.
     pub encrypted: bool,
-    /// Whether agents have certificates, and take none without.
+    /// Whether agents use mTLS.
     pub in_tls: bool,
     /// Whether ACLs deny by default, and agents and users have a token.
     pub with_acls: bool,
-    /// What is written into the configuration of a host's agent beside the usual.
+    /// Extra configuration keys per host.
     pub settings: BTreeMap<HostId, serde_json::Map<String, serde_json::Value>>,
-    /// The user's configuration of a host's agent, whose timing it takes over.
+    /// The user's configuration per host, whose timing settings are applied.
     pub tuned: BTreeMap<HostId, Arc<muster::config::Config>>,
-    /// What a page of the run shows, if one is asked for.
+    /// The HTML timeline, if requested.
     pub timeline: Option<Timeline>,
     time: TimeHandle,
     events: Events,
@@ -90,16 +90,16 @@ thread_local! {
     static WORLD: RefCell<Option<World>> = const { RefCell::new(None) };
 }
 
-/// Whether archives of servers' states are judged.
+/// Whether archives of servers' states are checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Archives {
     /// The tables of each applied state are kept, to be compared with the archives.
     Checked,
-    /// There are none.
+    /// The scenario has no archives.
     Ignored,
 }
 
-/// Begins this thread's world and its driver. Call it inside madsim's runtime; trace lines go to `text`.
+/// Creates this thread's world and starts its driver. Call it inside madsim's runtime. Trace lines go to `text`.
 pub fn begin(seed: u64, text: Option<Box<dyn Write + Send>>) {
     let mut world = World {
         seed,
@@ -131,23 +131,23 @@ pub fn begin(seed: u64, text: Option<Box<dyn Write + Send>>) {
     drop(madsim::task::spawn(drive()));
 }
 
-/// Ends this thread's world and hands it over.
+/// Ends this thread's world and returns it.
 ///
 /// # Panics
-/// If no world was begun.
+/// Without a world.
 pub fn end() -> World {
     WORLD.take().expect("a world was begun")
 }
 
-/// Works on this thread's world. What `f` woke runs after it.
+/// Calls `f` with this thread's world. Wake-ups are deferred until it returns.
 ///
 /// # Panics
-/// If no world was begun, or from within another call.
+/// Without a world, or from within another call.
 pub fn with<T>(f: impl FnOnce(&mut World) -> T) -> T {
     try_with(f).expect("a world was begun")
 }
 
-/// [`with`], or `None` when the world has ended: for what is dropped late.
+/// Like [`with`], but `None` after the world has ended. For destructors.
 pub fn try_with<T>(f: impl FnOnce(&mut World) -> T) -> Option<T> {
     let (value, wakes, discarded) = WORLD.with_borrow_mut(|world| {
         let world = world.as_mut()?;
@@ -165,12 +165,12 @@ pub fn me() -> HostId {
     with(|w| w.host_id(id))
 }
 
-/// True time.
+/// Virtual time in nanoseconds, unaffected by any host's clock.
 pub fn now() -> Nanos {
     with(|w| w.now())
 }
 
-/// A line for whoever reads the trace.
+/// Adds a line to a full trace.
 pub fn trace_line(line: std::fmt::Arguments<'_>) {
     let host_id = me();
     with(|w| {
@@ -222,18 +222,18 @@ impl World {
         self.hosts.get_mut(&host_id).expect("a host of this world")
     }
 
-    /// Whether what `from` sends to `to` now would reach a machine that runs.
+    /// Whether what `from` sends to `to` now would reach a host that runs.
     pub fn reaches(&self, from: HostId, to: HostId) -> bool {
         self.network.is_open(from, to) && self.hosts.get(&to).is_some_and(|host| host.power == Power::On)
     }
 
-    /// The network, to draw what becomes of something that is sent now.
+    /// The network, with its random streams advanced to the current time.
     pub fn network_now(&mut self) -> &mut Network {
         self.network.now = self.now();
         &mut self.network
     }
 
-    /// Gives a machine whose process is dead an empty disk.
+    /// Gives a host whose process is dead an empty disk.
     pub fn replace_disk(&mut self, host_id: HostId) {
         let (rng, at) = (Prng::new(self.seed, "disk", host_id.0.into()), self.now());
         self.seen.with(|record| record.wipes.push((at, host_id)));
@@ -250,7 +250,7 @@ impl World {
         self.trace.record(now, host_id.0, entry);
     }
 
-    /// Wakes a task when the present call into the world is over.
+    /// Wakes a task after the current call into the world.
     pub fn wake(&mut self, waker: Waker) {
         self.wakes.push(waker);
     }
@@ -260,8 +260,7 @@ impl World {
         self.wakes.extend(waker);
     }
 
-    /// Drops a waker when the present call into the world is over: with it may go a task, and with that sockets and
-    /// sleeps.
+    /// Drops a waker after the current call into the world, since that may drop a task with its sockets and sleeps.
     pub fn discard(&mut self, waker: Option<Waker>) {
         self.discarded.extend(waker);
     }

@@ -1,4 +1,4 @@
-//! What the network does to what is sent: cuts, latency, loss, duplicates, reordering.
+//! The simulated network: partitions, latency, loss, duplication and reordering.
 
 use super::LinkConfig;
 use crate::record::HostId;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-/// Chances and times of all links. Chances are in parts per million of the datagrams or segments.
+/// Latencies and fault rates. Rates are in parts per million of the datagrams or segments.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct NetworkConfig {
     /// One-way latency.
@@ -17,7 +17,7 @@ pub struct NetworkConfig {
     pub loss: u32,
     /// Datagrams that arrive twice.
     pub duplication: u32,
-    /// Datagrams that stay behind while later ones pass them.
+    /// Datagrams that are delayed past later ones.
     pub reordering: u32,
     /// Datagrams that arrive again seconds later.
     pub echoes: u32,
@@ -25,13 +25,13 @@ pub struct NetworkConfig {
     pub corruption: u32,
     /// The mean of an exponential delay.
     pub jitter: Duration,
-    /// The longest of a delay with a heavy tail.
+    /// The maximum of a heavy-tailed delay.
     pub tail: Duration,
-    /// Bytes a second on each link.
+    /// Bytes per second on each link.
     pub bandwidth: Option<u32>,
     /// What the firewalls of hosts drop.
     pub blocked: Vec<(HostId, Traffic)>,
-    /// Ways on which everything is held; `None` stands for every host.
+    /// Directed links on which everything is held; `None` stands for every host.
     pub clogged: Vec<(Option<HostId>, Option<HostId>)>,
 }
 
@@ -45,7 +45,7 @@ impl NetworkConfig {
 /// Latency within one host.
 const LOOPBACK: Range<Duration> = Duration::from_micros(5)..Duration::from_micros(30);
 
-/// A reordered datagram stays behind for up to this long beyond the latency.
+/// The extra delay of a reordered datagram.
 const STRAGGLE: Range<Duration> = Duration::from_millis(1)..Duration::from_millis(200);
 
 /// How much later an echo comes.
@@ -55,7 +55,7 @@ const MAX_QUEUE: u64 = 200_000_000;
 /// Shortest retransmission timeout of TCP, as Linux has it.
 pub const FIRST_RETRANSMISSION: Duration = Duration::from_millis(200);
 
-/// Where one datagram's copies end up.
+/// The fate of one datagram.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Flight {
     /// When each copy arrives. Empty: lost.
@@ -65,33 +65,33 @@ pub struct Flight {
 /// The network's present state.
 #[derive(Debug)]
 pub struct Network {
-    /// What all links do now.
+    /// The current configuration of all links.
     pub config: NetworkConfig,
-    /// The ways between datacenters, which have a climate of their own.
+    /// Separate configurations for directed links between datacenters.
     pub wan_configs: BTreeMap<(HostId, HostId), NetworkConfig>,
-    /// The links that are not those of a LAN, by their hosts, the lower first.
+    /// WAN links by pair of hosts, the lower first.
     pub links: BTreeMap<(HostId, HostId), LinkConfig>,
-    /// How many faults cut the way from one host to another.
+    /// How many active faults cut each directed link.
     cuts: BTreeMap<(HostId, HostId), u32>,
     ways: BTreeMap<(HostId, HostId), Link>,
-    /// The time that it draws for.
+    /// The time that selects the slot of the random streams.
     pub(super) now: u64,
     rng: Prng,
 }
 
-/// From one host to another. Each has draws of its own: more traffic on one changes nothing on the others.
+/// A directed link. Each has its own random streams, so traffic on one does not affect the others.
 #[derive(Debug)]
 struct Link {
     datagrams: Prng,
     segments: Prng,
-    /// Latest arrival of a datagram: without reordering they stay in line.
+    /// The latest arrival of a datagram, which keeps them in order unless they are reordered.
     latest: u64,
-    /// When a narrow link has sent all that it was given.
+    /// When a link with limited bandwidth has drained its queue.
     free_at: u64,
 }
 
 impl NetworkConfig {
-    /// One-way latency in nanoseconds. Whole numbers only: logarithms differ between platforms.
+    /// One-way latency in nanoseconds. Integer arithmetic only: logarithms differ between platforms.
     fn generate_latency(&self, rng: &mut Prng) -> u64 {
         let mut latency = rng.duration(&self.latency);
         while !self.jitter.is_zero() && rng.chance(888_889) {
@@ -105,7 +105,7 @@ impl NetworkConfig {
 }
 
 impl Network {
-    /// Calm, drawing from `rng`.
+    /// A healthy network.
     pub fn new(rng: Prng) -> Network {
         let (wan_configs, links, cuts, ways) = Default::default();
         Network { config: NetworkConfig::healthy(), wan_configs, links, cuts, ways, now: 0, rng }
@@ -116,7 +116,7 @@ impl Network {
         self.links.get(&(one.min(other), one.max(other))).copied()
     }
 
-    /// What the link adds to the latency of each way, in nanoseconds.
+    /// The link's one-way latency in nanoseconds.
     pub fn distance(&self, from: HostId, to: HostId) -> u64 {
         self.link(from, to).map_or(0, |link| link.round_trip.as_nanos() as u64 / 2)
     }
@@ -125,12 +125,12 @@ impl Network {
         self.config.bandwidth.into_iter().chain(self.link(from, to).map(|link| link.bandwidth)).min().filter(|_| from != to)
     }
 
-    /// Cuts the way `from` one host `to` another, one fault more.
+    /// Cuts a directed link. Cuts are counted, so that faults can overlap.
     pub fn cut(&mut self, from: HostId, to: HostId) {
         *self.cuts.entry((from, to)).or_default() += 1;
     }
 
-    /// Takes back one [`cut`](Weather::cut); the way is open when all are taken back.
+    /// Undoes one [`cut`](Network::cut). The link is open when all are undone.
     pub fn heal(&mut self, from: HostId, to: HostId) {
         let cuts = self.cuts.get_mut(&(from, to)).expect("a link is healed as often as it was cut");
         *cuts -= 1;
@@ -149,7 +149,7 @@ impl Network {
         from != to && [from, to].iter().any(|host_id| self.config.blocked.contains(&(*host_id, traffic)))
     }
 
-    /// Whether what is sent this way is held.
+    /// Whether packets on this directed link are held.
     pub fn is_clogged(&self, from: HostId, to: HostId) -> bool {
         from != to && self.config.clogged.iter().any(|(a, b)| a.is_none_or(|a| a == from) && b.is_none_or(|b| b == to))
     }
@@ -170,7 +170,7 @@ impl Network {
         latency + FIRST_RETRANSMISSION.as_nanos() as u64 * ((1 << lost) - 1)
     }
 
-    /// One-way latency of TCP, drawn anew.
+    /// A random one-way latency for TCP.
     pub fn latency(&mut self, from: HostId, to: HostId) -> u64 {
         let distance = self.distance(from, to);
         let (way, config) = self.way(from, to);
@@ -192,7 +192,7 @@ impl Network {
         (!is_full).then(|| self.departure(now, from, to, bytes))
     }
 
-    /// What becomes of a datagram that leaves at `now`.
+    /// Decides the arrivals of a datagram that leaves at `now`.
     pub fn fly(&mut self, now: u64, from: HostId, to: HostId) -> Flight {
         let is_open = self.is_open(from, to) && !self.blocks(from, to, Traffic::Udp);
         let now = now + self.distance(from, to);
@@ -215,7 +215,7 @@ impl Network {
         flight
     }
 
-    /// Flips a bit of a datagram, if that is its lot.
+    /// Flips a bit of a datagram, at the configured rate.
     pub fn corrupt(&mut self, from: HostId, to: HostId, bytes: &mut [u8]) {
         let (Link { datagrams: rng, .. }, config) = self.way(from, to);
         if !bytes.is_empty() && rng.chance(config.corruption) {
@@ -223,7 +223,7 @@ impl Network {
         }
     }
 
-    /// Whether a read or write of a stream at `host_id` is to be a short one, and how many bytes it takes at most.
+    /// Occasionally returns a small limit, to make a read or write of a stream a short one.
     pub fn short_transfer(&mut self, host_id: HostId, peer: HostId) -> Option<usize> {
         let roll = self.way(host_id, peer).0.segments.bits();
         roll.is_multiple_of(16).then_some(1 + (roll >> 8) as usize % 64)

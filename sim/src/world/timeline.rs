@@ -1,4 +1,4 @@
-//! A run as a page: roles and terms of servers, messages between agents, requests, faults. It does not change the run.
+//! The HTML timeline of a run: roles and terms of servers, messages, requests and faults. It does not affect the run.
 
 use crate::checker::page::{Bar, Lane, Message, Page, Shade};
 use crate::checker::{self, FaultSpan, History, Nanos};
@@ -9,20 +9,20 @@ use crate::world::{self, World};
 use muster::raft::RaftRole;
 use std::collections::BTreeMap;
 
-/// A page holds far fewer; it is not known yet which ones it will want.
+/// A page shows far fewer, but which ones is not known until the run ends.
 const MAX_MESSAGES: usize = 2_000_000;
 /// A server whose role was not seen for longer was dead or frozen meanwhile.
 const UNSEEN: Nanos = 600_000_000;
 
-/// What was seen so far.
+/// The timeline recorded so far.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Timeline {
     page: Page,
     /// The bar of each server's latest role.
     roles: BTreeMap<HostId, usize>,
-    /// Requests about keys. The history tells them better, if there is one.
+    /// KV requests. The history replaces them, if there is one.
     of_keys: Vec<Bar>,
-    /// What machines such as `n1` are called instead.
+    /// Display names for hosts such as `n1`.
     names: BTreeMap<String, String>,
 }
 
@@ -31,12 +31,12 @@ fn lane(world: &World, host_id: HostId) -> Lane {
     Lane::Node(world.timeline.as_ref().and_then(|timeline| timeline.names.get(&name).cloned()).unwrap_or(name))
 }
 
-/// From now on a machine is drawn under this name.
+/// Sets the display name of a host.
 pub fn name(host_id: HostId, name: String) {
     world::with(|world| world.timeline.as_mut().map(|timeline| timeline.names.insert(host_id.to_string(), name)));
 }
 
-/// A message leaves now, and arrives then or never.
+/// Records a message that leaves now. `arrives` is `None` if it is lost.
 pub fn message(world: &mut World, (from, to): (HostId, HostId), port: u16, bytes: usize, arrives: Option<Nanos>) {
     let what = match port {
         _ if world.timeline.as_ref().is_none_or(|it| it.page.messages.len() >= MAX_MESSAGES) => return,
@@ -48,7 +48,7 @@ pub fn message(world: &mut World, (from, to): (HostId, HostId), port: u16, bytes
     world.timeline.iter_mut().for_each(|timeline| timeline.page.messages.push(message.clone()));
 }
 
-/// A server is seen in a role.
+/// Records a server's role.
 pub fn role(world: &mut World, host_id: HostId, role: RaftRole, term: u64) {
     let (shade, word) = match role {
         _ if world.timeline.is_none() => return,
@@ -70,7 +70,7 @@ pub fn role(world: &mut World, host_id: HostId, role: RaftRole, term: u64) {
     page.bars.push(Bar { lane, asked: None, from: now, to: Some(now), shade, text });
 }
 
-/// A request of the program on `from` is over. `text` tells it and its answer.
+/// Records a finished request. `text` describes it and its response.
 pub fn request(world: &mut World, (from, to): (HostId, HostId), sent: Nanos, status: Option<u16>, text: String) {
     let shade = if status.is_some_and(|status| status < 500) { Shade::Unjudged } else { Shade::Unknown };
     let bar = Bar { lane: lane(world, from), asked: Some(lane(world, to)), from: sent, to: Some(world.now()), shade, text };
@@ -79,7 +79,7 @@ pub fn request(world: &mut World, (from, to): (HostId, HostId), sent: Nanos, sta
     }
 }
 
-/// The checker has judged a history.
+/// Adds a checked history.
 pub fn history(history: &History, report: &checker::Report) {
     world::try_with(|world| {
         let Some(timeline) = world.timeline.as_mut().filter(|_| !history.operations.is_empty()) else { return };
@@ -93,7 +93,7 @@ pub fn history(history: &History, report: &checker::Report) {
     });
 }
 
-/// The page of a run that was drawn. `violation` is what it is about.
+/// The page of a run; `None` if no timeline was recorded. It marks `violation`.
 pub fn page(
     timeline: Option<&Timeline>,
     injected: &[InjectedFault],

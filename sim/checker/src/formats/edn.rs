@@ -1,4 +1,4 @@
-//! As much of EDN as Jepsen writes, with the line of each value. Tags are skipped: a record is read as its map.
+//! The subset of EDN that Jepsen writes, with line numbers. Tags are skipped: a record is read as its map.
 
 use super::LineError;
 use std::fmt;
@@ -14,12 +14,12 @@ pub enum Edn<'a> {
     Text(&'a str),
     /// A vector or list; or a set, sorted.
     List(Vec<Edn<'a>>),
-    /// Keys and values in turn.
+    /// Alternating keys and values.
     Map(Vec<Edn<'a>>),
 }
 
 impl<'a> Edn<'a> {
-    /// What a map has under a keyword; `nil` if nothing.
+    /// The map's value for a keyword; `nil` if absent.
     pub fn at(&self, keyword: &str) -> &Edn<'a> {
         let Edn::Map(entries) = self else { return &Edn::Nil };
         entries.chunks_exact(2).find(|entry| matches!(entry[0], Edn::Atom(key) if key == keyword)).map_or(&Edn::Nil, |entry| &entry[1])
@@ -31,7 +31,7 @@ impl<'a> Edn<'a> {
         if let [first, second] = &values[..] { Some((first, second)) } else { None }
     }
 
-    /// Its number, if it is a whole one and not negative.
+    /// Its value, if it is a non-negative integer.
     pub fn number(&self) -> Option<u64> {
         if let Edn::Atom(text) = self { text.trim_end_matches('N').parse().ok() } else { None }
     }
@@ -56,16 +56,16 @@ impl fmt::Display for Edn<'_> {
 
 const DEEPEST: usize = 100;
 
-/// Reads one value after the other.
+/// A streaming EDN parser.
 pub struct Reader<'a> {
-    /// What is not read yet.
+    /// Unparsed input.
     pub rest: &'a str,
-    /// The line on which that begins.
+    /// The line number at the start of `rest`.
     pub line: usize,
 }
 
 impl<'a> Reader<'a> {
-    /// The first byte of the next value, behind blanks, commas and comments.
+    /// The first byte of the next value, after whitespace, commas and comments.
     pub fn peek(&mut self) -> Option<u8> {
         loop {
             match *self.rest.as_bytes().first()? {
@@ -76,7 +76,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The same behind values that `#_` discards.
+    /// Like `peek`, but also skips values that `#_` discards.
     pub fn peek_value(&mut self, depth: usize) -> Result<Option<u8>, LineError> {
         while self.peek().is_some() && self.rest.starts_with("#_") && depth <= DEEPEST {
             self.take(2);
@@ -85,7 +85,7 @@ impl<'a> Reader<'a> {
         Ok(self.peek())
     }
 
-    /// Passes so many bytes.
+    /// Consumes this many bytes.
     pub fn take(&mut self, bytes: usize) -> &'a str {
         let taken;
         (taken, self.rest) = self.rest.split_at(bytes);

@@ -12,12 +12,12 @@ use crate::lanes::printable;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What it means if a `:cas` ends in `:fail`, and no error is named.
+/// The meaning of a `:cas` that ends in `:fail` without an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailedCas {
     /// The register had another value.
     Refused,
-    /// Nothing: it did not happen, for whatever reason.
+    /// It did not happen, for an unknown reason.
     Ignored,
 }
 
@@ -45,7 +45,7 @@ impl<'a> Entry<'a> {
 /// Reads a log, EDN, or operations without the log's prefix.
 pub fn read(text: &str, failed_cas: FailedCas) -> Result<Recording, LineError> {
     let numbered = || (1..).zip(text.lines());
-    // A log has other lines too, and may repeat operations without the prefix in its analysis.
+    // A log has other lines too, and its analysis may repeat operations without the prefix.
     let logged: Vec<(usize, &str)> = numbered().filter_map(|(line, text)| Some((line, behind_prefix(text)?))).collect();
     // A line of a log may begin with a bracket too, as in `[main] INFO`.
     let first = text.trim_start().trim_start_matches(['[', '(']).trim_start();
@@ -67,7 +67,7 @@ fn behind_prefix(line: &str) -> Option<&str> {
     is_operation(rest).then_some(rest)
 }
 
-/// Whether a text is meant as an operation, even if it has a mistake.
+/// Whether a text looks like an operation, even a malformed one.
 fn is_operation(text: &str) -> bool {
     let mut words = text.split_whitespace();
     let (is_number, kind) = (words.next().is_some_and(|process| process.parse::<u64>().is_ok()), words.next().unwrap_or_default());
@@ -83,7 +83,7 @@ fn from_line((line, text): (usize, &str)) -> Result<Entry<'_>, LineError> {
         fields.extend([Edn::Atom(keyword), value.ok_or_else(|| LineError { line, rule: format!("{:?} {rule}", printable(text.trim())) })?]);
     }
     let (rest, is_exact) = (reader.rest.trim(), fields[1].number().is_some() && matches!(fields[3], Edn::Atom(":invoke" | ":ok")));
-    // A failure or a fault may be told in any words.
+    // The value of a failure or a fault may be free text.
     let value = reader.value().or_else(|e| if is_exact { Err(e) } else { Ok(Edn::Text(rest)) })?;
     if is_exact && fields[3] == Edn::Atom(":invoke") && reader.peek().is_some() {
         return Err(LineError { line, rule: format!("{:?} must not follow the value of an :invoke", printable(reader.rest)) });
@@ -93,7 +93,7 @@ fn from_line((line, text): (usize, &str)) -> Result<Entry<'_>, LineError> {
     Ok(Entry { line, fields: Edn::Map(fields) })
 }
 
-/// Operations without a prefix. The error of one that did not end well may go on over further lines.
+/// Operations without a prefix. The error of a failed one may span several lines.
 fn from_bare_lines<'a>(lines: impl Iterator<Item = (usize, &'a str)>) -> Result<Vec<Entry<'a>>, LineError> {
     let mut entries: Vec<Entry<'a>> = Vec::new();
     for (line, text) in lines.filter(|(_, text)| !text.trim().is_empty()) {
@@ -126,13 +126,13 @@ fn from_edn(text: &str) -> Result<Vec<Entry<'_>>, LineError> {
     closer.map_or(Ok(entries), |closer| Err(unclosed(closer)))
 }
 
-/// Puts requests and their endings together.
+/// Pairs invocations with their completions.
 struct Pairing<'e, 'a> {
     entries: &'e [Entry<'a>],
     failed_cas: FailedCas,
     /// Values are `[key value]`: Jepsen's independent registers.
     has_keys: bool,
-    /// Within that they are `[version value]`. These versions count for each key apart, and are not judged.
+    /// Within that they are `[version value]`. These versions are per key, and are not checked.
     has_versions: bool,
     recording: Recording,
 }
@@ -140,7 +140,8 @@ struct Pairing<'e, 'a> {
 impl<'e, 'a> Pairing<'e, 'a> {
     fn new(entries: &'e [Entry<'a>], failed_cas: FailedCas) -> Pairing<'e, 'a> {
         let mut pairing = Pairing { entries, failed_cas, has_keys: false, has_versions: false, recording: Recording::default() };
-        // A read is requested with `nil` and a cas with a pair of plain values, so one more pair around them shows.
+        // A read is invoked with `nil` and a cas with a pair of plain values, so an extra pair around them is
+        // detectable.
         let is_wrapped = |pairing: &Pairing<'_, '_>| {
             entries.iter().filter(|entry| entry.word(":type") == ":invoke").any(|entry| {
                 match (entry.word(":f"), pairing.value(entry).pair()) {
@@ -162,7 +163,7 @@ impl<'e, 'a> Pairing<'e, 'a> {
         pairing
     }
 
-    /// The order of the entries counts. Their times are only shown.
+    /// Only the order of the entries matters. Their times are for display.
     fn pair(mut self) -> Result<Recording, LineError> {
         let (mut now, mut open): (Nanos, BTreeMap<u32, (&Entry<'_>, Nanos)>) = (0, BTreeMap::new());
         for entry in self.entries {
@@ -253,7 +254,7 @@ impl<'e, 'a> Pairing<'e, 'a> {
         Ok(())
     }
 
-    /// Older clients put their error in the place of the value.
+    /// Older clients put the error in the value field.
     fn is_refusal(&self, request: &Entry<'_>, end: &Entry<'_>) -> bool {
         let names_no_error = [":error", ":exception"].iter().all(|keyword| *end.fields.at(keyword) == Edn::Nil);
         let is_cas = matches!(request.word(":f"), ":cas" | ":cas-index");

@@ -246,7 +246,7 @@ pub fn read(text: &str) -> Result<Recording, LineError> {
     let mut recording = Recording::default();
     for (line, text) in (1..).zip(text.lines()).filter(|(_, text)| !text.trim().is_empty()) {
         let refuse = |rule: String| LineError { line, rule };
-        // To the parser each line is its first.
+        // The parser sees one line at a time, so its line number is always 1.
         let in_words = |e: serde_json::Error| refuse(e.to_string().replace(" at line 1 column ", " at column "));
         match serde_json::from_str::<Line>(text) {
             Ok(raw) => recording.history.operations.push(raw.parse().map_err(refuse)?),
@@ -259,7 +259,7 @@ pub fn read(text: &str) -> Result<Recording, LineError> {
     Ok(recording)
 }
 
-/// Writes one object and the end of its line.
+/// Writes one object and a newline.
 pub fn write_line(object: &impl Serialize, to: &mut impl Write) -> io::Result<()> {
     serde_json::to_writer(&mut *to, object)?;
     to.write_all(b"\n")

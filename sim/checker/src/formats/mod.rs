@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use std::io::{self, BufRead, Read, Write};
 use std::path::{Path, PathBuf};
 
-/// Why a line was refused.
+/// A parse error in a history file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {rule}")]
 pub struct LineError {
@@ -25,7 +25,7 @@ pub struct LineError {
     pub rule: String,
 }
 
-/// Why a file could not be judged.
+/// A history file that could not be loaded.
 #[derive(Debug, thiserror::Error)]
 #[error("{path}: {reason}")]
 pub struct FileError {
@@ -35,11 +35,11 @@ pub struct FileError {
     pub reason: String,
 }
 
-/// A fault, and when it was in force. It excuses nothing: it is only drawn.
+/// A fault and when it was active. It is only displayed, and does not affect the verdict.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FaultSpan {
-    /// What was done, in words.
+    /// A description of the fault.
     pub fault: String,
     /// When it began.
     pub from: Nanos,
@@ -48,14 +48,14 @@ pub struct FaultSpan {
     pub to: Option<Nanos>,
 }
 
-/// What a file holds.
+/// The contents of a history file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Recording {
     /// The operations.
     pub history: History,
-    /// The faults meanwhile.
+    /// Faults injected during the recording.
     pub faults: Vec<FaultSpan>,
-    /// What the times count.
+    /// The unit of the times.
     pub clock: Clock,
     /// Whether Jepsen's `:fail` of a `:cas` was taken as a failed comparison.
     pub has_assumed_refusals: bool,
@@ -70,7 +70,7 @@ impl Recording {
         Recording::parse_as(text, FailedCas::Refused)
     }
 
-    /// The same, with this meaning of a `:cas` that failed.
+    /// Like [`parse`](Self::parse), with an explicit meaning for a failed `:cas`.
     pub fn parse_as(text: &str, failed_cas: FailedCas) -> Result<Recording, LineError> {
         let text = text.trim_start_matches('\u{feff}');
         if text.contains('\r') && !text.contains('\n') {
@@ -80,7 +80,7 @@ impl Recording {
         if is_json { jsonl::read(text) } else { jepsen::read(text, failed_cas) }
     }
 
-    /// Reads a file. One without an operation is refused, since a verdict on it would say nothing.
+    /// Reads a file. An empty history is an error, since its verdict would be meaningless.
     pub fn load(path: &Path, failed_cas: FailedCas) -> Result<Recording, FileError> {
         let refuse = |reason: String| FileError { path: path.to_owned(), reason };
         let mut bytes = Vec::new();
@@ -103,7 +103,7 @@ impl Recording {
         self.faults.iter().try_for_each(|fault| jsonl::write_line(fault, &mut to))
     }
 
-    /// Judges it by the indexes and by the search. Of stale reads it asks only that their values were written.
+    /// Checks it by indexes and by search. A stale read only has to return a value that was written.
     pub fn check(&self, budget: Budget) -> Report {
         let mut report = check(&self.history, None, budget);
         report.broken = report.broken.or_else(|| crate::stale::invented(&self.history));

@@ -1,4 +1,4 @@
-//! A run as one HTML page that needs nothing else: a time axis, lanes, faults as bands, and the violation.
+//! A run as a self-contained HTML page: a time axis, lanes, faults as bands, and the violation.
 
 #[cfg(test)]
 mod tests;
@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// No page is larger, in bytes.
+/// Size limit of a page.
 pub const MAX_PAGE_BYTES: usize = 2_000_000;
 /// Renamed to [`MAX_PAGE_BYTES`].
 #[deprecated(since = "0.3.0", note = "renamed to `MAX_PAGE_BYTES`")]
@@ -23,13 +23,13 @@ const MAX_LANES: usize = 300;
 /// The longest text under the title, in characters.
 const MAX_TEXT_LEN: usize = 20_000;
 
-/// The colour of a bar. Where many are drawn as one, the later kind wins.
+/// The colour of a bar. Where bars are merged, the later variant wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Shade {
-    /// A stale read, or a request that the checker does not judge.
+    /// A stale read, or a request that the checker does not check.
     Unjudged,
-    /// It was answered, and nothing speaks against it.
+    /// It completed, and is consistent with the history.
     Answered,
     /// It certainly had no effect.
     Failed,
@@ -37,33 +37,33 @@ pub enum Shade {
     Unknown,
     /// The search did not decide its key.
     Undecided,
-    /// A server follows.
+    /// A server in the follower role.
     Follower,
-    /// A server wants to be elected.
+    /// A server in the candidate role.
     Candidate,
-    /// A server leads.
+    /// A server in the leader role.
     Leader,
     /// It is a part of the counterexample.
     Involved,
-    /// It has no place in any order.
+    /// It cannot be linearized.
     Violation,
 }
 
 /// A row of the picture. Nodes come first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
-    /// An agent or machine.
+    /// An agent or host.
     Node(String),
     /// A client, by its number.
     Client(u32),
 }
 
-/// Something that lasted.
+/// An interval on a lane.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bar {
     /// Where it is drawn.
     pub lane: Lane,
-    /// The node that was asked, which shows it as a thin line.
+    /// The node that received the request, on whose lane it appears as a thin line.
     pub asked: Option<Lane>,
     /// When it began.
     pub from: Nanos,
@@ -71,29 +71,29 @@ pub struct Bar {
     pub to: Option<Nanos>,
     /// Its colour.
     pub shade: Shade,
-    /// What it was.
+    /// Its label.
     pub text: String,
 }
 
 /// A message between two nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// Who sent it, and when.
+    /// Sender and time of sending.
     pub from: (Lane, Nanos),
-    /// Who was to get it, and when it arrived; `None` if it was lost.
+    /// Receiver and time of arrival; `None` if it was lost.
     pub to: (Lane, Option<Nanos>),
-    /// What it was.
+    /// Its label.
     pub text: String,
 }
 
-/// What a page shows.
+/// The contents of a page.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Page {
     /// Its heading.
     pub title: String,
     /// The verdict and its reasons.
     pub text: String,
-    /// What the times count.
+    /// The unit of the times.
     pub clock: Clock,
     /// Operations and roles.
     pub bars: Vec<Bar>,
@@ -101,12 +101,12 @@ pub struct Page {
     pub messages: Vec<Message>,
     /// Faults.
     pub faults: Vec<FaultSpan>,
-    /// When it went wrong.
+    /// The time span of the violation.
     pub violation: Option<(Nanos, Nanos)>,
 }
 
 impl Page {
-    /// The page of a judged recording.
+    /// The page of a checked recording.
     pub fn of(name: &str, recording: &Recording, report: &Report) -> Page {
         let verdict = match report.verdict() {
             Verdict::Linearizable => "right",
@@ -143,8 +143,7 @@ impl Page {
         }
     }
 
-    /// The HTML. What is too much for [`MAX_PAGE_BYTES`] is summed up, beginning with what is furthest from the
-    /// violation.
+    /// The HTML. Detail beyond [`MAX_PAGE_BYTES`] is aggregated, starting furthest from the violation.
     pub fn html(&self) -> String {
         let lanes = self.lanes();
         let focus = self.violation.map(|(_, last)| last).or(self.faults.first().map(|fault| fault.from)).unwrap_or(0);
@@ -154,7 +153,7 @@ impl Page {
         messages.sort_by_cached_key(|message| message.from.1.abs_diff(focus));
         let mut detail = 24_000;
         loop {
-            // No text of a history can end the script element.
+            // Escaped, so that no text of a history can close the script element.
             let content = self.content(&lanes, &bars, &messages, detail).to_string().replace('<', "\\u003c");
             let html = TEMPLATE.replace("/*SCRIPT*/", SCRIPT).replace("/*RUN*/", &content);
             if html.len() <= MAX_PAGE_BYTES || detail == 0 {
@@ -174,13 +173,13 @@ impl Page {
         all.into_iter().zip((0..).map(|n: usize| n.min(MAX_LANES))).collect()
     }
 
-    /// What the script draws, with the first `detail` bars and messages one by one.
+    /// The script's input, with the first `detail` bars and messages unaggregated.
     fn content(&self, lanes: &BTreeMap<&Lane, usize>, bars: &[&Bar], messages: &[&Message], detail: usize) -> serde_json::Value {
         let times = || {
             let of_bars = bars.iter().flat_map(|bar| [Some(bar.from), bar.to]);
             of_bars.chain(messages.iter().map(|it| Some(it.from.1))).chain(self.faults.iter().map(|it| Some(it.from))).flatten()
         };
-        // A script's numbers are exact only to 53 bits, so times count from the first.
+        // JavaScript's numbers are exact only to 53 bits, so times are relative to the first.
         let (first, last) = (times().min().unwrap_or(0), times().max().unwrap_or(0));
         let since = |at: Nanos| at.saturating_sub(first);
         let mut names = vec![String::new(); lanes.len().min(MAX_LANES + 1)];

@@ -3,7 +3,7 @@ use crate::Recording;
 use serde_json::Value;
 use std::process::Command;
 
-/// So many right operations, and a stale read in their middle.
+/// This many correct operations, with a stale read in the middle.
 fn page(operations: usize, value: &str) -> String {
     let write = |n: usize| format!("{0} :invoke :write \"{n}{value}\"\n{0} :ok :write \"{n}{value}\"\n", n % 1_000);
     let stale = format!(":nemesis :info :start nil\n7 :invoke :read nil\n7 :ok :read \"{}{value}\"\n", operations / 2 - 1);

@@ -1,4 +1,4 @@
-//! The order that indexes propose: what each key was, from index to index.
+//! The order that the indexes imply: the versions of each key.
 
 use super::{Broken, Law, broken};
 use crate::history::{Found, History, Outcome};
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
-/// What an applied command asked for.
+/// The requested change of an applied command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     /// The key has this value.
@@ -24,7 +24,7 @@ pub struct Written {
     pub index: Index,
     /// The key.
     pub key: Arc<str>,
-    /// What was asked.
+    /// The requested change.
     pub change: Change,
     /// Whether it changed the key: not if a condition failed, if there was nothing to delete, or if the value was there
     /// already.
@@ -34,9 +34,9 @@ pub struct Written {
 /// How much of the log is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Coverage {
-    /// All of it, refused commands included: servers were watched applying it.
+    /// All of it, including rejected commands, as observed on the servers.
     Whole,
-    /// What readers saw.
+    /// Only the versions that readers saw.
     Observed,
 }
 
@@ -58,7 +58,7 @@ impl Version {
     }
 }
 
-/// What a write and its version are matched by.
+/// Matches a write to its version.
 pub(super) fn hash(key: &str, value: &str) -> u64 {
     FixedState::default().hash_one((key, value))
 }
@@ -71,7 +71,7 @@ fn reads(history: &History) -> impl Iterator<Item = (usize, &Arc<str>, &Found)> 
     })
 }
 
-/// The versions of every key by index, and what was refused.
+/// The versions of every key by index, and the rejected writes.
 #[derive(Debug, Clone)]
 pub struct Log {
     pub(super) coverage: Coverage,
@@ -79,11 +79,11 @@ pub struct Log {
     /// The [`hash`] and the index of every version that has a value.
     pub(super) hashes: Vec<(u64, Index)>,
     pub(super) deletes: BTreeMap<Arc<str>, Vec<Index>>,
-    /// Where the servers put each value of each key. Empty if they were not watched.
+    /// The indexes at which each value of each key was applied. Empty unless the servers were observed.
     pub(super) puts: Table<(Arc<str>, Arc<str>), Attempts>,
 }
 
-/// Where one value was put under one key.
+/// The log entries that put one value under one key.
 #[derive(Debug, Clone, Default)]
 pub struct Attempts {
     /// Indexes at which it took effect.
@@ -178,7 +178,7 @@ impl Log {
     }
 }
 
-/// Looks versions up near the one that it last found of their key, where the next operation's mostly is.
+/// Caches the last position per key, since the next lookup is usually nearby.
 pub struct Bookmarks<'a>(Table<&'a str, (&'a [Version], usize)>);
 
 impl<'a> Bookmarks<'a> {

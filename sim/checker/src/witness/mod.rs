@@ -1,10 +1,11 @@
-//! The quick judge: the Raft indexes in the answers propose an order; it is replayed once and held against real time.
+//! The index-guided check: the Raft indexes in the responses imply an order, which is replayed once and compared with
+//! real time.
 //!
-//! Every answered operation stands for a position in the log: a write its own index, a read any index at which it would
-//! have seen what it saw. One sweep over time carries a floor, the greatest position answered so far; an operation that
-//! was requested after that and stands below is stale. Positions are over the whole store, so this is strict
-//! serializability, stronger than key by key. Taking the least possible position for each operation is exact: a lower
-//! position never forbids what a higher one allows.
+//! Every completed operation has a position in the log: a write its own index, a read any index at which it would have
+//! seen its result. One sweep over time maintains a floor, the greatest position returned so far. An operation invoked
+//! after that with a lower position is stale. Positions span the whole store, so this checks strict serializability,
+//! which is stronger than per-key linearizability. Choosing the least possible position for each operation is exact: a
+//! lower position never forbids what a higher one allows.
 
 mod log;
 mod position;
@@ -18,16 +19,16 @@ use crate::Index;
 use position::{Place, Positions};
 use std::fmt;
 
-/// The promise that was broken.
+/// The invariants that this check covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Law {
-    /// R9: what was acknowledged is in the log.
+    /// R9: every acknowledged write is in the log.
     AcknowledgedIsCommitted,
     /// K6: no request is applied twice, a refused one never.
     AtMostOnce,
-    /// K1, K2: an answer is not older than what was answered before it was asked.
+    /// K1, K2: a result is not older than one that returned before its invocation.
     RealTime,
-    /// K4: what is read was written, under the indexes that are shown.
+    /// K4: a read returns a value that was written, with its true indexes.
     IndexHonesty,
     /// K4: a conditional write takes effect exactly if the version is the one it names.
     CasHonesty,
@@ -46,16 +47,16 @@ impl Law {
     }
 }
 
-/// A broken promise and who saw it.
+/// A violation, and the operation that exposed it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Broken {
-    /// The promise that was broken.
+    /// The violated invariant.
     pub law: Law,
-    /// One sentence.
+    /// A one-sentence description.
     pub says: String,
     /// The operation that shows it, as a position in the history.
     pub operation: usize,
-    /// When it was requested.
+    /// When that operation was invoked.
     pub at: Nanos,
 }
 
@@ -65,13 +66,13 @@ impl fmt::Display for Broken {
     }
 }
 
-/// Judges the history by its indexes alone.
+/// Checks the history by its indexes alone.
 pub fn verify(history: &History) -> Result<(), Broken> {
     let log = Log::observed(history)?;
     verify_with(history, &log)
 }
 
-/// Judges the history by the log that the cluster really applied.
+/// Checks the history by the log that the cluster really applied.
 pub fn verify_with(history: &History, log: &Log) -> Result<(), Broken> {
     let writers = writers::Writers::of(history, log);
     writers::check(history, log, &writers)?;
@@ -79,17 +80,17 @@ pub fn verify_with(history: &History, log: &Log) -> Result<(), Broken> {
     swaps::check(history, &writers)
 }
 
-/// The greatest position answered so far, and by whom.
+/// The greatest position returned so far, and by which operation.
 #[derive(Debug, Clone, Copy, Default)]
 struct Floor {
     index: Index,
     by: Option<usize>,
 }
 
-/// Requests come before answers of the same time: operations that touch are concurrent.
+/// Invocations sort before responses of the same time: operations that touch are concurrent.
 fn sweep(history: &History, positions: &Positions<'_>) -> Result<(), Broken> {
     let placed = history.operations.iter().enumerate().filter(|(at, _)| positions.place(*at) != Place::Anywhere);
-    // By their answers: whatever was answered before a request comes before it, and recorders write in this order.
+    // Sorted by response time: what returned before an invocation precedes it, and recorders write in this order.
     let mut order: Vec<(Nanos, usize)> = placed.map(|(at, it)| (it.returned().unwrap_or(it.invoked), at)).collect();
     order.sort();
     let mut floors: Vec<(Nanos, Floor)> = Vec::new();
@@ -107,7 +108,7 @@ fn sweep(history: &History, positions: &Positions<'_>) -> Result<(), Broken> {
     Ok(())
 }
 
-/// The least position the operation can stand at.
+/// The least possible position of the operation.
 fn settle(history: &History, positions: &Positions<'_>, at: usize, floor: Floor) -> Result<Index, Broken> {
     let stale = |stands: Index| {
         let operation = &history.operations[at];

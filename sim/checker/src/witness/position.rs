@@ -1,4 +1,4 @@
-//! Where in the log an operation can stand.
+//! The possible positions of an operation in the log.
 
 use super::log::{Bookmarks, Coverage, Log, Version};
 use super::writers::Writers;
@@ -6,7 +6,7 @@ use super::{Broken, Law, broken, told};
 use crate::Index;
 use crate::history::{Action, Found, Headers, History, Operation, Outcome};
 
-/// Where an operation can stand.
+/// The possible positions of one operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
     /// Nothing is known.
@@ -24,7 +24,7 @@ pub enum Place {
     Search,
 }
 
-/// The places of all operations.
+/// The positions of all operations.
 pub struct Positions<'a> {
     history: &'a History,
     log: &'a Log,
@@ -44,7 +44,7 @@ impl<'a> Positions<'a> {
         Ok(positions)
     }
 
-    /// Where the operation stands.
+    /// The possible positions of operation `at`.
     pub fn place(&self, at: usize) -> Place {
         self.places[at]
     }
@@ -63,7 +63,7 @@ impl<'a> Positions<'a> {
         }
     }
 
-    /// The index at which a write took effect, if its value tells.
+    /// The index at which a write took effect, if its value identifies it.
     fn own_index(&mut self, at: usize, writers: &Writers) -> Option<Index> {
         let operation = &self.history.operations[at];
         let (version, _) = self.bookmarks.find(&operation.key, writers.index(at)?)?;
@@ -127,8 +127,8 @@ impl<'a> Positions<'a> {
 
     /// The least index above or at `floor` where the operation, which has no index of its own, fits.
     ///
-    /// A delete is one of the deletes in the log after `floor`. It is not known which, so it is the first one: too low
-    /// never accuses.
+    /// A delete is one of the deletes in the log after `floor`. It is not known which, so it is the first one: a
+    /// position that is too low cannot cause a false violation.
     pub fn search(&self, at: usize, floor: Index) -> Option<Index> {
         let operation = &self.history.operations[at];
         let key = operation.key.as_ref();

@@ -1,5 +1,5 @@
-//! An index is good for one compare-and-set: the one that takes effect gives its key a higher index. This holds even
-//! if nobody ever reads either.
+//! At most one compare-and-set succeeds per index, since it raises the key's index. This holds even if neither result
+//! is ever read.
 
 use super::writers::Writers;
 use super::{Broken, Law, broken, told};
@@ -7,9 +7,9 @@ use crate::Index;
 use crate::history::{Action, History, Nanos, Outcome};
 use std::cmp::Reverse;
 
-/// Finds two that took effect over one index, or over a lower index after a higher one.
+/// Finds two that succeeded on the same index, or on a lower index after a higher one.
 pub fn check(history: &History, writers: &Writers) -> Result<(), Broken> {
-    // One that may have written what was there already is left out: that keeps the index.
+    // Skips one that may have written the current value, which keeps the index.
     let swaps = history.operations.iter().enumerate().filter_map(|(at, it)| match (&it.action, &it.outcome) {
         (Action::Cas { expect: expect @ 1.., .. }, Outcome::Wrote { at: returned, took: true }) if writers.is_unique(at) => {
             Some((&*it.key, Reverse(*expect), *returned, at))

@@ -1,11 +1,11 @@
-//! Every acknowledged write is in the log once, every refused one never.
+//! Every acknowledged write is in the log once, and no rejected one is.
 
 use super::log::{Attempts, Coverage, Log, hash};
 use super::{Broken, Law, broken, told};
 use crate::Index;
 use crate::history::{History, Operation, Outcome, Verb};
 
-/// The requests whose value is their own: no other asked to write it under that key.
+/// The requests that write a unique value: no other request writes it under that key.
 pub struct Writers {
     /// By position in the history: `None` if it is no such request, else the index of its write, 0 if the log has none.
     own: Vec<Option<Index>>,
@@ -14,10 +14,11 @@ pub struct Writers {
 impl Writers {
     /// Finds them in a history, and their values in the log.
     pub fn of(history: &History, log: &Log) -> Writers {
-        // Two sorted lists of hashes are matched sooner than a table of a million values is filled.
+        // Merging two sorted lists of hashes is faster than filling a table of a million values.
         let (mut own, mut asked) = (vec![None; history.operations.len()], Vec::new());
         for (at, operation) in history.operations.iter().enumerate() {
-            // The end of a session gives its keys new versions with their old values, so a value names no write.
+            // The end of a session gives its keys new versions with their old values, so a value does not identify a
+            // write.
             if operation.action.clauses().iter().any(|clause| matches!(clause.verb, Verb::Acquire(_))) {
                 return Writers { own };
             }
@@ -36,18 +37,18 @@ impl Writers {
         Writers { own }
     }
 
-    /// Whether the value of this request is its own.
+    /// Whether this request writes a unique value.
     pub fn is_unique(&self, at: usize) -> bool {
         self.own[at].is_some()
     }
 
-    /// The index at which it first took effect, if its value tells. This rests on a hash: see what the log has there.
+    /// The index at which it first took effect, if its value is unique. Found by hash, so verify it against the log.
     pub fn index(&self, at: usize) -> Option<Index> {
         self.own[at].filter(|index| *index > 0)
     }
 }
 
-/// Holds every request whose value is its own against the log.
+/// Checks every request with a unique value against the log.
 pub fn check(history: &History, log: &Log, writers: &Writers) -> Result<(), Broken> {
     if log.coverage == Coverage::Observed {
         return Ok(());

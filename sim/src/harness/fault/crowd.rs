@@ -1,4 +1,4 @@
-//! Rude clients. Nothing is promised to them; what is promised to the others must hold beside them.
+//! Abusive clients. They get no guarantees, but those of the other clients must still hold.
 
 use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::real_agent::{HTTP, TOKEN};
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest value that a key may have.
 const HUGE: usize = 512 * 1024;
 
-/// The life of member `number`, until its task is aborted.
+/// Runs client `number` of the crowd until its task is aborted.
 pub(super) async fn member(crowd: Crowd, number: u32, agent: HostId) {
     let (mut rng, mut index) = (Prng::new(0, "crowd", number.into()), "0".to_owned());
     let ask =

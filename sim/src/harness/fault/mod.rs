@@ -1,4 +1,4 @@
-//! How faults are made, and taken back.
+//! Injects and heals faults.
 
 mod crowd;
 mod operator;
@@ -18,10 +18,10 @@ use muster::agent::ShutdownMode;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A process on a slow processor runs for a part of each such period.
+/// A throttled process runs for a fraction of each period.
 const QUOTA_PERIOD: Duration = Duration::from_millis(100);
 
-/// What is to be undone when a fault ends, beside what [`Faults::apply_conditions`] works out anew.
+/// What to undo when a fault ends, beyond what [`Faults::apply_conditions`] recomputes.
 #[derive(Debug)]
 enum Undo {
     Mend(Vec<(HostId, HostId)>),
@@ -35,29 +35,29 @@ enum Undo {
     Nothing,
 }
 
-/// A fault in force.
+/// A handle to an injected fault, with which it is healed.
 #[derive(Debug)]
 #[must_use = "a fault ends when it is healed"]
 pub struct ActiveFault {
     undo: Undo,
-    /// Its place in [`Faults::injected`].
+    /// Index into [`Faults::injected`].
     number: usize,
 }
 
-/// Makes faults on the machines of a run.
+/// The fault injector of a run.
 pub struct Faults {
     nodes: Arc<Nodes>,
     base: NetworkConfig,
 }
 
 impl Faults {
-    /// On `nodes`, in a network that is otherwise `base`.
+    /// `base` is the network without faults.
     pub fn new(nodes: Arc<Nodes>, base: NetworkConfig) -> Faults {
         world::with(|w| w.network.config = base.clone());
         Faults { nodes, base }
     }
 
-    /// Makes `fault` happen; `leader` leads now.
+    /// Injects `fault`. `leader` resolves targets that name the leader.
     pub fn inject(&self, fault: &Fault, leader: Option<HostId>) -> ActiveFault {
         let (fault, hosts) = (fault.resolved(leader), fault.hosts(leader));
         world::record(Entry::with("fault", 0, 0, fault.words().as_bytes()));
@@ -71,12 +71,12 @@ impl Faults {
         ActiveFault { undo, number }
     }
 
-    /// Everything that struck so far, in order.
+    /// All faults injected so far, in order.
     pub fn injected(&self) -> Vec<InjectedFault> {
         world::with(|w| w.injected.clone())
     }
 
-    /// What a fault does at the moment when it strikes.
+    /// The immediate effect of a fault.
     fn act(&self, fault: &Fault, hosts: &[HostId], has_leader: bool, number: usize) -> Undo {
         let host = hosts[0];
         match *fault {
@@ -157,7 +157,7 @@ impl Faults {
         }
     }
 
-    /// Works out the network, and these hosts, from all faults in force: several at once each have their effect.
+    /// Recomputes the network and these hosts from all active faults, so that overlapping faults combine.
     fn apply_conditions(&self, hosts: &[HostId]) {
         let active: Vec<InjectedFault> = self.injected().into_iter().filter(|injected| injected.to.is_none()).collect();
         let mut config = self.base.clone();
@@ -170,7 +170,7 @@ impl Faults {
         }
     }
 
-    /// Cuts the ways into and out of `side`, from and to every machine that is not in it.
+    /// Cuts the links between `side` and all other hosts, in the given directions.
     fn cut(&self, side: &[HostId], inward: bool, outward: bool) -> Vec<(HostId, HostId)> {
         let mut ways = Vec::new();
         for other in self.nodes.everyone().into_iter().filter(|host| !side.contains(host)) {
@@ -191,12 +191,12 @@ impl Faults {
 /// The faults under which a node stays dead.
 pub const DEATHS: &[&str] = &["crash", "blackout", "wipe", "rename"];
 
-/// Whether one of these faults is in force on `host`. Of two that overlap, the one that ends last ends their effect.
+/// Whether one of these faults is active on the host. Of overlapping faults, only the last to end undoes the effect.
 pub fn is_under(host: HostId, faults: &[&str]) -> bool {
     world::with(|w| w.injected.iter().any(|it| it.to.is_none() && it.hosts.contains(&host) && faults.contains(&it.fault.word())))
 }
 
-/// That of the newest fault in force, or the machine's own.
+/// The drift of the newest active fault, or else the host's own.
 fn drift_of(host: HostId) -> i64 {
     world::with(|w| {
         let active = w.injected.iter().filter(|injected| injected.to.is_none());

@@ -1,4 +1,4 @@
-//! What operators do to a running cluster. They ask once, and do not mind the answer.
+//! Operator actions as faults. Each request is sent once, and its response is ignored.
 
 use crate::harness::workload::Connection;
 use crate::record::HostId;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Short, so that an operator does not get through long after the faults are over.
 const TIMEOUT: Duration = Duration::from_millis(900);
 
-/// Sends the request of `fault`, if it is an operator's. `host` is whom it strikes.
+/// Sends the request of `fault`, if it is an operator action. `host` is its target.
 pub(super) fn act(fault: &Fault, host: HostId) {
     let mut body = String::new();
     let (via, method, path) = match *fault {

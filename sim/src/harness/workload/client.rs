@@ -1,4 +1,4 @@
-//! The requests: their paths, and what their answers mean for the record.
+//! The KV client: sends requests and records their outcomes.
 
 use super::connection::{Connection, NoReply, Reply};
 use super::generate::PREFIX;
@@ -13,16 +13,16 @@ use hyper::Method;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How one request of a user went, for what the user does next.
+/// The result of a request, as far as the client's next step depends on it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RequestResult {
-    /// It was answered, with the entry if it was a read that found one.
+    /// It succeeded, with the entry if it was a read that found one.
     Answered(Option<Found>, Headers),
-    /// It was not, or not with what was asked for: try another agent.
+    /// It failed or timed out: try another agent.
     Failed,
 }
 
-/// One user's way to an agent, and the book it is written down in.
+/// A client that records every KV request in the history.
 pub struct KvClient {
     /// The user's number.
     pub client: u32,
@@ -30,7 +30,7 @@ pub struct KvClient {
     pub connection: Connection,
     /// Where requests and answers are recorded.
     pub recorder: HistoryRecorder,
-    /// How long to wait for an answer.
+    /// Timeout per request.
     pub timeout: Duration,
 }
 
@@ -80,7 +80,7 @@ impl KvClient {
         }
     }
 
-    /// All keys, with their entries or without. Each key's part of an answer with entries is a read of its own as well.
+    /// Lists all keys, with or without entries. Each returned entry is also recorded as a read of its key.
     pub async fn list(&mut self, known: &[Arc<str>], what: Listing) -> RequestResult {
         let path = match what {
             Listing::Entries => format!("/v1/kv/{PREFIX}?recurse"),

@@ -1,4 +1,4 @@
-//! One program's HTTP connection, kept open while it works.
+//! The simulator's HTTP client: one keep-alive connection to an agent.
 
 use crate::harness::real_agent::user_request;
 use crate::record::HostId;
@@ -17,7 +17,7 @@ use std::time::Duration;
 /// The port agents answer HTTP on.
 pub const HTTP_PORT: u16 = 8500;
 
-/// An answer as it came.
+/// A complete HTTP response.
 #[derive(Debug, Clone)]
 pub struct Reply {
     /// The status code.
@@ -37,13 +37,13 @@ impl Reply {
     }
 }
 
-/// The beginning of a body behind a blank, if it is text.
+/// The start of a body with a leading space, if it is text.
 fn preview(body: &[u8]) -> String {
     let begin: String = body.iter().take(48).take_while(|byte| (b' '..=b'~').contains(byte)).map(|byte| char::from(*byte)).collect();
     if begin.is_empty() { begin } else { format!(" {begin}{}", if body.trim_ascii().len() > begin.len() { "..." } else { "" }) }
 }
 
-/// Why there is no answer.
+/// Why a request got no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NoReply {
     /// There was no connection, so the request never left.
@@ -52,13 +52,13 @@ pub enum NoReply {
     Unknown,
 }
 
-/// A connection to an agent, made when it is needed.
+/// A connection to an agent, opened on demand.
 pub struct Connection {
     to: HostId,
     open: Option<SendRequest<Full<Bytes>>>,
 }
 
-/// An answer that is being read.
+/// A streaming response.
 pub struct ResponseStream {
     to: HostId,
     /// The status code.
@@ -66,23 +66,23 @@ pub struct ResponseStream {
     /// The headers.
     pub headers: HeaderMap,
     body: Incoming,
-    /// Whose end would end the answer.
+    /// Dropping it would end the stream.
     _connection: Connection,
 }
 
-/// What came of waiting for more of an answer.
+/// The result of waiting for more of a stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NextChunk {
-    /// These bytes.
+    /// More of the body.
     Bytes(Bytes),
-    /// Nothing in time.
+    /// The wait timed out.
     Nothing,
-    /// It is over: its end, or that of the connection.
+    /// The body or the connection ended.
     Over,
 }
 
 impl ResponseStream {
-    /// The next bytes, waited for for at most `timeout`.
+    /// Waits up to `timeout` for the next bytes.
     pub async fn more(&mut self, timeout: Duration) -> NextChunk {
         let Ok(frame) = runtime::timeout::<Sim, _>(timeout, self.body.frame()).await else { return NextChunk::Nothing };
         let bytes = frame.and_then(Result::ok).and_then(|frame| frame.into_data().ok());
@@ -92,24 +92,25 @@ impl ResponseStream {
 }
 
 impl Connection {
-    /// A connection to be made to `to`.
+    /// Does not connect until the first request.
     pub fn new(to: HostId) -> Connection {
         Connection { to, open: None }
     }
 
-    /// Goes to `agent` from now on; the connection stays if it is the same.
+    /// Switches to `agent`. Keeps the connection if it is the same one.
     pub fn turn_to(&mut self, agent: HostId) {
         if agent != self.to {
             *self = Connection::new(agent);
         }
     }
 
-    /// The agent it goes to.
+    /// The agent that requests go to.
     pub fn to(&self) -> HostId {
         self.to
     }
 
-    /// Sends a request and waits for its answer for at most `timeout`. After a silence the connection is closed.
+    /// Sends a request. `timeout` applies to connecting and again to the response. Closes the connection if none
+    /// arrives.
     pub async fn ask(&mut self, method: Method, path: &str, body: Bytes, timeout: Duration) -> Result<Reply, NoReply> {
         let sent = now();
         runtime::timeout::<Sim, _>(timeout, self.connect()).await.map_err(|_| NoReply::NotSent)??;
@@ -139,8 +140,7 @@ impl Connection {
         answered.ok_or(NoReply::Unknown)
     }
 
-    /// Asks for an answer that comes while it is read, over a connection of its own; its head is waited for for at most
-    /// `timeout`.
+    /// Opens a streaming response on its own connection. `timeout` applies to connecting and again to the headers.
     pub async fn follow(to: HostId, path: &str, headers: &[(&'static str, String)], timeout: Duration) -> Result<ResponseStream, NoReply> {
         let mut connection = Connection::new(to);
         runtime::timeout::<Sim, _>(timeout, connection.connect()).await.map_err(|_| NoReply::NotSent)??;

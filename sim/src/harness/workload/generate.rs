@@ -1,17 +1,17 @@
-//! What a seed decides about the users.
+//! Generates the KV workload from a seed.
 
 use crate::plan::{Job, Op, Pacing, Plan};
 use crate::record::prng::Prng;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Under what all keys of a run begin, so that prefix reads see all of them.
+/// The common prefix of all keys, so that one prefix read returns them all.
 pub const PREFIX: &str = "w/";
-/// More on one key than this, and the search for a legal order may not end.
+/// With more clients on one key the linearizability search may not finish.
 const MAX_USERS: u64 = 10;
 
-/// Draws users that work `until` then. One run in four leaves some operations out, so that the others meet more often.
-/// In one of eight all are idle for a while, and then begin together.
+/// Generates users that work until `until`. One run in four omits some kinds of operations, so that the others collide
+/// more often. In one of eight, all users idle and then start in a burst.
 pub fn generate_users(plan: &mut Plan, until: Duration) {
     let mut rng = Prng::new(plan.seed, "work", 0);
     let pacing = Pacing { think: 15..*rng.pick(&[100, 200, 400]), until };
@@ -29,7 +29,7 @@ pub fn generate_users(plan: &mut Plan, until: Duration) {
     }
 }
 
-/// Draws five users that together ask 100 times a second, and never block.
+/// Generates five users that together send 100 requests per second, and never block.
 pub fn generate_steady_users(plan: &mut Plan, until: Duration) {
     for _ in 0..5 {
         plan.generate_program(Job::User(Duration::from_secs(5)), &Pacing { think: 25..76, until }, |rng| generate_op(rng, 6, 0x1ff));

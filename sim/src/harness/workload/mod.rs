@@ -1,8 +1,7 @@
-//! Users of a cluster: programs on machines of their own that speak HTTP to any agent, many at once on a few keys.
+//! The KV workload: concurrent HTTP clients on their own hosts that contend for a few keys through any agent.
 //!
-//! What each of them does stands in the plan; what they asked and were told is written down
-//! ([`HistoryRecording`]) for the checker and the invariants. Every value is written once. Nothing is assumed of a request
-//! without an answer.
+//! The plan lists their operations, and a [`HistoryRecording`] collects the results for the checker and the invariants.
+//! Every value is written once. A request without a response has an unknown outcome.
 
 mod client;
 mod connection;
@@ -25,7 +24,7 @@ use crate::plan::{Plan, Schedule};
 use crate::world::runtime::JoinHandle;
 use std::sync::Arc;
 
-/// Starts all users of `plan`. Their tasks end with the answer, or its absence, to the last request.
+/// Starts all users of `plan`. Each task ends when its last request completes or times out.
 pub fn start(nodes: &Nodes, plan: &Arc<Plan>, recorder: &HistoryRecorder) -> Vec<JoinHandle<()>> {
     let keys = plan.keys();
     Schedule::all(plan)

@@ -1,11 +1,11 @@
-//! What all users together asked and were told.
+//! The client history of a run.
 
 use crate::checker::{History, Operation};
 use crate::record::Record;
 use crate::record::observation::{Listed, Malformed, Watched};
 use std::sync::{Arc, Mutex};
 
-/// The users' side of a run.
+/// All requests and responses of the KV workload.
 #[derive(Debug, Clone, Default)]
 pub struct HistoryRecording {
     /// Single-key requests.
@@ -14,12 +14,12 @@ pub struct HistoryRecording {
     pub listings: Vec<Listed>,
     /// Answered blocking reads.
     pub watches: Vec<Watched>,
-    /// Answers that no client of Consul would understand.
+    /// Responses that do not have Consul's shape.
     pub malformed: Vec<Malformed>,
 }
 
 impl HistoryRecording {
-    /// Hands the history over and puts the rest into the record of the run.
+    /// Returns the history and moves the rest into `record`.
     pub fn into_record(self, record: &mut Record) -> History {
         record.listings.extend(self.listings);
         record.watches.extend(self.watches);
@@ -28,22 +28,22 @@ impl HistoryRecording {
     }
 }
 
-/// A handle to the recording of a run, one for every user.
+/// A cloneable handle to the client history.
 #[derive(Debug, Clone, Default)]
 pub struct HistoryRecorder(Arc<Mutex<HistoryRecording>>);
 
 impl HistoryRecorder {
-    /// An empty one.
+    /// Starts an empty history.
     pub fn new() -> HistoryRecorder {
         HistoryRecorder::default()
     }
 
-    /// Everything so far.
+    /// Takes everything recorded so far.
     pub fn take(&self) -> HistoryRecording {
         std::mem::take(&mut self.lock())
     }
 
-    /// A request is over.
+    /// Records a completed or abandoned request.
     pub fn operation(&self, operation: Operation) {
         self.lock().history.operations.push(operation);
     }
@@ -56,7 +56,7 @@ impl HistoryRecorder {
         self.lock().watches.push(watched);
     }
 
-    /// An answer makes no sense.
+    /// Records a malformed response.
     pub fn malformed(&self, malformed: Malformed) {
         self.lock().malformed.push(malformed);
     }

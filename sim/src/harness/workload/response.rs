@@ -1,4 +1,4 @@
-//! What an answer says, read as strictly as a client of Consul reads it.
+//! Parses KV responses as strictly as a Consul client does.
 
 use super::connection::Reply;
 use crate::checker::{Found, Headers};
@@ -24,7 +24,7 @@ struct RowJson {
     modify_index: u64,
 }
 
-/// The answer to a write.
+/// The response to a write.
 pub fn of_write(reply: &Reply) -> Parsed<bool> {
     match (reply.status, reply.body.trim_ascii()) {
         (200, b"true") => Ok(Outcome::Ok(true)),
@@ -35,7 +35,7 @@ pub fn of_write(reply: &Reply) -> Parsed<bool> {
     }
 }
 
-/// The answer to a read of one key.
+/// The response to a read of one key.
 pub fn of_read(reply: &Reply, key: &str) -> Parsed<(Option<Found>, Headers)> {
     of_rows(reply, |rows| match <[(Arc<str>, Found); 1]>::try_from(rows) {
         Ok([(name, found)]) if *name == *key => Ok(Some(found)),
@@ -44,7 +44,7 @@ pub fn of_read(reply: &Reply, key: &str) -> Parsed<(Option<Found>, Headers)> {
     })
 }
 
-/// The answer to a read of a prefix.
+/// The response to a read of a prefix.
 pub fn of_list(reply: &Reply) -> Parsed<(Keys, Headers)> {
     let parsed = of_rows(reply, |rows| Ok(Some(rows.into_iter().map(|(key, found)| (key, Some(found))).collect())));
     match parsed {
@@ -55,7 +55,7 @@ pub fn of_list(reply: &Reply) -> Parsed<(Keys, Headers)> {
     }
 }
 
-/// The answer to `?keys`.
+/// The response to `?keys`.
 pub fn of_keys(reply: &Reply) -> Parsed<(Keys, Headers)> {
     let keys = match reply.status {
         200 => match serde_json::from_slice::<Vec<Arc<str>>>(&reply.body) {

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// How the store of a test goes wrong.
+/// A bug of the test store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Flaw {
     None,
@@ -29,7 +29,7 @@ enum Flaw {
     OldRead,
     /// Now and then a write is acknowledged and forgotten.
     LostWrite,
-    /// Conditions are not looked at.
+    /// Conditions are ignored.
     BlindCas,
     /// The index in the header is newer than the body.
     LateIndex,
@@ -42,7 +42,7 @@ struct Entry {
     modify: Index,
 }
 
-/// One key-value store on one machine that answers like Consul, with a log of what it did.
+/// A single-host KV store with Consul's API and a log of what it applied.
 #[derive(Default)]
 struct Store {
     entries: BTreeMap<String, Entry>,
@@ -174,7 +174,7 @@ async fn serve(store: Shared, flaw: Flaw) {
     }
 }
 
-/// Eight seconds of work on the store through cuts between it and a user's machine, then the trials; judged.
+/// Runs eight seconds of workload under partitions, then the trials, and checks the result.
 fn run(seed: u64, flaw: Flaw) -> (CheckResult, HistoryRecording) {
     let simulated = simulate(seed, None, move || async move {
         let nodes = Nodes::default();

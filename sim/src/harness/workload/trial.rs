@@ -1,5 +1,4 @@
-//! The proof that a cluster serves after the faults: ten writes and ten consistent reads, each asked again until it
-//! succeeds.
+//! The liveness probe after the faults: ten writes and ten consistent reads, each retried until it succeeds.
 
 use super::client::{KvClient, RequestResult};
 use super::connection::Connection;
@@ -13,17 +12,16 @@ use muster::runtime::sleep;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How many of each.
+/// The number of writes, and of reads.
 const EACH: usize = 10;
-/// How long one trial may take with all its attempts; a little over what is judged.
+/// Deadline of one trial with all its attempts; slightly above the invariant's limit.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(11);
 /// Pause between attempts.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The number of the program that tries: no user has it.
+/// A client number that no user has.
 const CLIENT: u32 = 0;
 
-/// Makes the trials against `agents` in turn; what was asked goes into `recorder` with everything else. Run it on a
-/// user's machine.
+/// Runs the trials against `agents` in turn, and records them in the history. Must be called on a user's host.
 pub async fn trials(agents: &[HostId], recorder: &HistoryRecorder) -> Vec<Trial> {
     let mut trials = Vec::new();
     for number in 0..EACH * 2 {

@@ -1,4 +1,4 @@
-//! Transactions: operations as clients send them, and what the answers show.
+//! Builds transactions and parses their responses.
 
 use super::connection::{Connection, NoReply, Reply};
 use crate::checker::Found;
@@ -38,17 +38,17 @@ pub fn delete_cas(key: &str, index: Index) -> Value {
     json!({"KV": {"Verb": "delete-cas", "Key": key, "Index": index}})
 }
 
-/// Shows a key, or that it is not there.
+/// Reads a key, which may be absent.
 pub fn show(key: &str) -> Value {
     kv("get-or-empty", key)
 }
 
-/// Shows all keys that begin so.
+/// Reads all keys with a prefix.
 pub fn show_tree(prefix: &str) -> Value {
     kv("get-tree", prefix)
 }
 
-/// Asks that a key was last changed at `index`; 0: that it is not there.
+/// Requires that a key's `ModifyIndex` is `index`; 0: that it is absent.
 pub fn check(key: &str, index: Index) -> Value {
     match index {
         0 => kv("check-not-exists", key),
@@ -56,7 +56,7 @@ pub fn check(key: &str, index: Index) -> Value {
     }
 }
 
-/// Sends one and reads its answer.
+/// Sends a transaction and parses the response.
 pub async fn ask(connection: &mut Connection, operations: Vec<Value>, timeout: Duration) -> TxnResponse {
     let body = Value::Array(operations).to_string();
     match connection.ask(Method::PUT, "/v1/txn", body.into(), timeout).await {
@@ -79,7 +79,7 @@ fn read(reply: &Reply) -> TxnResponse {
     match rows {
         Some(Some(rows)) => Ok(Outcome::Ok(Some(rows))),
         Some(None) => garbled(),
-        // One that only wrote or asked shows nothing.
+        // A transaction without reads has no results.
         None if parsed["Results"].is_null() && parsed["Errors"].is_null() => Ok(Outcome::Ok(Some(Vec::new()))),
         None => garbled(),
     }

@@ -1,4 +1,4 @@
-//! One program: it asks what its plan says, and remembers the versions it saw.
+//! One user: runs its planned operations, and remembers the versions that it saw.
 
 use super::client::{KvClient, Listing, RequestResult};
 use super::{Connection, HistoryRecorder};
@@ -8,10 +8,10 @@ use muster::model::Index;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How often it names another version than the one it saw, in a million conditional requests.
+/// How often a conditional request deliberately names a wrong version, in parts per million.
 const MISTAKEN: u32 = 200_000;
 
-/// The life of a user. `keys` are those of all users.
+/// Runs a user. `keys` are those of all users.
 pub async fn live(mut schedule: Schedule, keys: Vec<Arc<str>>, recorder: HistoryRecorder) {
     let Job::User(timeout) = schedule.program().job else { unreachable!("plans are checked for their kinds of programs") };
     let client = schedule.program().number;

@@ -1,4 +1,4 @@
-//! B2: a blocking read ends when its wait is over.
+//! B2: a blocking query returns when its wait is over.
 
 use super::{SLACK, longest, ms};
 use crate::record::Violation;

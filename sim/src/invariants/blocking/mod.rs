@@ -1,4 +1,4 @@
-//! What must hold of blocking reads of keys.
+//! Invariants of blocking queries on keys.
 
 mod deadline;
 mod one_state;
@@ -11,7 +11,7 @@ use crate::checker::Nanos;
 use crate::record::observation::Watched;
 use crate::record::{Record, Violation};
 
-/// What scheduling, forwarding and replication to the answering server may take in a calm cluster.
+/// Allowance for scheduling, forwarding and replication in a healthy cluster.
 const SLACK: Nanos = 1_000_000_000;
 
 pub(super) fn violations(record: &Record, reference: &Reference) -> Vec<Violation> {
@@ -30,7 +30,7 @@ pub(super) fn violations(record: &Record, reference: &Reference) -> Vec<Violatio
     found
 }
 
-/// A node's clock may be a tenth fast or slow at most, and it is that clock which measures the wait.
+/// The node's clock, which measures the wait, is off by at most one part in this many.
 const DRIFT: Nanos = 10;
 
 /// The longest that a read may block: its wait and up to a sixteenth more, on a slow clock.

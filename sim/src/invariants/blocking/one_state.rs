@@ -1,4 +1,4 @@
-//! B4: body and index of a blocking read are of one state.
+//! B4: the body and the index of a blocking query come from the same state.
 
 use crate::invariants::Reference;
 use crate::record::Violation;

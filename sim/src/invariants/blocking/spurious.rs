@@ -1,10 +1,10 @@
-//! B3: a blocking read comes back early only with news.
+//! B3: a blocking query returns early only after a change.
 
 use super::DRIFT;
 use crate::record::Violation;
 use crate::record::observation::Watched;
 
-/// An answer before the wait is over has news; no answer has index 0.
+/// An early response has a newer index, and no response has index 0.
 pub(super) fn violation(watch: &Watched) -> Option<Violation> {
     let early = watch.returned < watch.invoked + watch.wait - watch.wait / DRIFT;
     let message = if watch.headers.index == 0 {

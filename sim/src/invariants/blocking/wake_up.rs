@@ -1,4 +1,4 @@
-//! B1: a blocking read is woken by the change that it waits for.
+//! B1: a blocking query is woken by the change that it waits for.
 
 use super::{SLACK, ms};
 use crate::invariants::Reference;

@@ -1,5 +1,5 @@
-//! C7: the index that a watcher is told never goes back. Where any server may answer from what it has, it is the same
-//! process of one server that must not; where an agent may answer from what it keeps, the same process of that agent.
+//! C7: the index that a watcher receives never decreases. For stale reads this holds per server process, and for cached
+//! reads per agent process.
 
 use super::observed::{CatalogObservations, ObservedRead};
 use crate::checker::Nanos;

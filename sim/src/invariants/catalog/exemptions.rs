@@ -1,8 +1,8 @@
-//! What a fault excuses.
+//! When faults exempt the cluster from an invariant.
 //!
-//! A promise about an instance is held when its agent and the network around it were left alone, and a majority of the
-//! servers was too. What happens to a minority of servers, the leader included, excuses nothing but a few seconds of
-//! election where time is promised, and nothing at all where something must not happen.
+//! An invariant about an instance applies while its agent, the network around it and a quorum of the servers are
+//! healthy. Faults in a minority of the servers, including the leader, only add a few seconds for an election to time
+//! limits, and never exempt from a safety invariant.
 
 use super::observed::CatalogObservations;
 use crate::checker::Nanos;
@@ -12,36 +12,36 @@ use std::collections::BTreeSet;
 
 const SECOND: Nanos = 1_000_000_000;
 
-/// After a fault of an agent or of the network: members that were buried are dialled once in a while, so finding one
-/// another again may take half a minute, and what an agent could not tell the servers it tells them a little later.
+/// Exemption after a fault of an agent or the network. Dead members are redialled only periodically, so rejoining may
+/// take half a minute, and anti-entropy follows a little later.
 pub const RECOVERY: Nanos = 45 * SECOND;
 
-/// After something happened to a minority of the servers: an election, and everyone finding the new leader.
+/// Exemption after a fault in a minority of the servers: an election, and all agents finding the new leader.
 pub const ELECTION: Nanos = 12 * SECOND;
 
-/// How long servers may take to find their majority again is part of [`RECOVERY`].
+/// The exemptions of a run. The time that servers need to regain a quorum is part of [`RECOVERY`].
 pub struct Exemptions<'a> {
     seen: &'a CatalogObservations,
-    /// Times in which no majority of the servers may have been able to work together.
+    /// Periods in which there may have been no quorum.
     quorum_outages: Vec<(Nanos, Nanos)>,
 }
 
-/// Whose troubles count.
+/// Whether elections are an exemption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Strictness {
-    /// Elections are excused: a bound is held.
+    /// They are: the invariant is a time limit.
     Bound,
-    /// Elections are not excused: something must not happen at all.
+    /// They are not: the invariant is a safety property.
     Never,
 }
 
 impl<'a> Exemptions<'a> {
-    /// Those of a run.
+    /// Derives them from the injected faults.
     pub fn of(seen: &'a CatalogObservations) -> Exemptions<'a> {
         Exemptions { seen, quorum_outages: quorum_outages(seen) }
     }
 
-    /// Whether a promise about `host`, as the servers see it, holds from `from` to `to`.
+    /// Whether no exemption applies to `host` between `from` and `to`.
     pub fn none(&self, host: HostId, from: Nanos, to: Nanos, strictness: Strictness) -> bool {
         let meets = |begin: Nanos, end: Nanos| begin <= to && end.saturating_add(RECOVERY) >= from;
         let injected = |injected: &InjectedFault| {
@@ -60,13 +60,12 @@ impl<'a> Exemptions<'a> {
     }
 }
 
-/// Whether a fault is about this host: it struck it, or everybody.
+/// Whether a fault affects this host, directly or through the whole network.
 fn concerns(injected: &InjectedFault, host: HostId) -> bool {
     injected.fault.harms() && (injected.hosts.is_empty() || injected.hosts.contains(&host))
 }
 
-/// Times in which so many servers were struck at once, each counted for a while after its fault, that the others were
-/// no majority.
+/// Periods in which the healthy servers were no quorum. A server counts as unhealthy for a while after its fault.
 fn quorum_outages(seen: &CatalogObservations) -> Vec<(Nanos, Nanos)> {
     let hits = |injected: &&InjectedFault| injected.fault.harms() && injected.hosts.iter().any(|host| seen.servers.contains(host));
     let hits: Vec<(Nanos, Nanos, &InjectedFault)> = seen

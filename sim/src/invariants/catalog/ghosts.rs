@@ -1,4 +1,4 @@
-//! C11: an instance that its agent has taken out of the catalog stays away until it is registered again.
+//! C11: an instance that its agent deregistered stays out of the catalog until it is registered again.
 
 use super::history::History;
 use super::observed::{CatalogObservations, InstanceOp};
@@ -8,7 +8,7 @@ pub(super) fn violations(seen: &CatalogObservations, history: &History) -> Optio
     seen.orders.iter().enumerate().filter(|(_, order)| order.action == InstanceOp::Deregister).find_map(|(place, order)| {
         let (instance, done) = (&seen.instances[order.instance], order.done?);
         let next = seen.orders[place + 1..].iter().find(|next| next.instance == order.instance).map_or(u64::MAX, |next| next.invoked);
-        // Where somebody else took it out, an older write of its agent may rightly still come.
+        // If it was removed behind the agent's back, an older write of the agent may legitimately still arrive.
         if seen.wipes.iter().any(|wipe| wipe.instance == order.instance) {
             return None;
         }

@@ -1,6 +1,5 @@
-//! C2: a live, passing instance is never hidden: not by a leader change, not because servers were gone, not because of
-//! anything that happened to others. When an instance stops passing in the catalog there is a reason for it in what it
-//! did or in what befell its agent.
+//! C2: a live, passing instance is never hidden, whether by a leader change, an outage of the servers or faults of
+//! other nodes. If it stops passing in the catalog, its own behaviour or a fault of its agent explains that.
 
 use super::exemptions::{Exemptions, Strictness};
 use super::history::History;
@@ -8,7 +7,7 @@ use super::observed::CatalogObservations;
 use super::truth::GroundTruth;
 use crate::record::Violation;
 
-/// How long before the change a fault of the agent or of the network may lie.
+/// How long before the change a fault of the agent or the network may explain it.
 const BEFORE: u64 = 1_000_000_000;
 
 pub(super) fn violations(seen: &CatalogObservations, history: &History, exemptions: &Exemptions<'_>) -> Vec<Violation> {

@@ -1,4 +1,4 @@
-//! What the log makes of the catalog, index by index, and when each index was applied where.
+//! The catalog at every index according to the log, and when each server applied that index.
 
 use super::observed::CatalogWrite;
 use super::reference::{Catalog, CatalogNode};
@@ -23,12 +23,12 @@ struct CatalogStep {
     changed: Vec<Pair>,
 }
 
-/// Where what a subject's answers are made of changed.
+/// The indexes at which the result of a query, or its inputs, changed.
 #[derive(Default)]
 struct Marks {
-    /// Indexes at which the answer itself became another.
+    /// Indexes at which the result changed.
     answers: Vec<Index>,
-    /// Indexes at which something changed that the answer could have come from.
+    /// Indexes at which a row changed that the result depends on.
     grounds: Vec<Index>,
 }
 
@@ -37,13 +37,13 @@ pub struct History {
     start: Catalog,
     steps: Vec<CatalogStep>,
     first_applied: BTreeMap<Index, Nanos>,
-    /// Of each server, when it was how far: both rise.
+    /// Each server's applied index over time. Both values increase.
     progress: BTreeMap<HostId, Vec<(Nanos, Index)>>,
     marks: RefCell<BTreeMap<Subject, Rc<Marks>>>,
 }
 
 impl History {
-    /// Plays what the servers applied; of several accounts of one index the first counts.
+    /// Replays the applied commands. The first record of each index counts.
     pub fn of(applied: &[CatalogWrite]) -> History {
         let mut entries: BTreeMap<Index, &CatalogWrite> = BTreeMap::new();
         let mut first_applied: BTreeMap<Index, Nanos> = BTreeMap::new();
@@ -106,7 +106,7 @@ impl History {
         marks
     }
 
-    /// The stretches after `after` in which the answer is not what it was there: from which index on, and until which.
+    /// The index ranges after `after` in which the result differs from the one at `after`.
     pub fn differences(&self, subject: &Subject, after: Index) -> Vec<(Index, Option<Index>)> {
         let marks = self.marks(subject);
         let known = self.at(after).answer(subject);
@@ -123,7 +123,7 @@ impl History {
         found
     }
 
-    /// Whether after `after`, up to `to`, anything changed that an answer could have come from.
+    /// Whether a row that the result depends on changed in `after + 1..=to`.
     pub fn is_grounded(&self, subject: &Subject, after: Index, to: Index) -> bool {
         let marks = self.marks(subject);
         marks.grounds.get(marks.grounds.partition_point(|index| *index <= after)).is_some_and(|index| *index <= to)
@@ -134,13 +134,13 @@ impl History {
         self.first_applied.get(&index).copied()
     }
 
-    /// When `server` had come as far as `index`; the end of time if it never had.
+    /// When `server` reached `index`; `Nanos::MAX` if never.
     pub fn applied_at(&self, server: HostId, index: Index) -> Nanos {
         let line = self.progress.get(&server).map_or(&[][..], Vec::as_slice);
         line.get(line.partition_point(|(_, applied)| *applied < index)).map_or(Nanos::MAX, |(at, _)| *at)
     }
 
-    /// How far `server` was at a time.
+    /// The applied index of `server` at a time.
     pub fn reached(&self, server: HostId, at: Nanos) -> Index {
         let line = self.progress.get(&server).map_or(&[][..], Vec::as_slice);
         match line.partition_point(|(when, _)| *when <= at) {

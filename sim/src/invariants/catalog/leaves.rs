@@ -1,6 +1,6 @@
-//! C1: a critical instance leaves every healthy view within its bound: interval + timeout + 1 s (TTL + 1 s; 1 s after
-//! an order), as long as its agent is well and a majority of the servers too. See
-//! [`Probe::verdict_within`](crate::plan::catalog::Probe::verdict_within) for where it comes from.
+//! C1: a critical instance leaves every healthy view within a time limit: interval + timeout + 1 s (TTL + 1 s; 1 s
+//! after a request), as long as its agent and a quorum of the servers are healthy. See
+//! [`Probe::verdict_within`](crate::plan::catalog::Probe::verdict_within) for the derivation.
 
 use super::exemptions::{Exemptions, Strictness};
 use super::history::History;
@@ -25,7 +25,7 @@ pub(super) fn violations(seen: &CatalogObservations, history: &History, exemptio
     found
 }
 
-/// Every server that is well has applied the change by then.
+/// Every healthy server has applied the change by the deadline.
 fn on_servers(
     seen: &CatalogObservations,
     history: &History,
@@ -39,7 +39,7 @@ fn on_servers(
     shows.map(|server| violation(truth, bad, &format!("server {server}"), bad.seen_by)).collect()
 }
 
-/// No answer that was asked for afterwards shows it.
+/// No read that starts after the deadline returns the instance.
 fn in_answers(seen: &CatalogObservations, exemptions: &Exemptions<'_>, truth: &GroundTruth<'_>, bad: &UnhealthySpan) -> Vec<Violation> {
     let (node, id) = (truth.instance.agent.to_string(), &truth.instance.id);
     let begins = format!("{node}/{id}:");

@@ -1,4 +1,4 @@
-//! What must hold of the catalog and of health in every run, one promise a file.
+//! Invariants of the catalog and of health checks, one per file.
 
 mod backwards;
 pub mod exemptions;
@@ -21,7 +21,7 @@ use exemptions::Exemptions;
 use history::History;
 use observed::CatalogObservations;
 
-/// Judges everything that was seen of the catalog; broken promises by the time they showed.
+/// Checks all catalog observations. Returns violations in order of time.
 pub fn check(seen: &CatalogObservations) -> Vec<Violation> {
     let history = History::of(&seen.applied);
     let exemptions = Exemptions::of(seen);

@@ -1,8 +1,8 @@
-//! D1: what DNS answers is what the catalog, hence HTTP, has at one index: all instances of a service but the critical
-//! ones. A server answers from an index that it had reached; no agent answers from an index that nobody had.
-//! Around an outage, this holds for all but the instances of the agent that is asked: its own checks decide about them.
+//! D1: a DNS response equals the catalog at one index: all instances of a service except the critical ones. A server
+//! uses an index that it has reached, and no agent uses one that no server has reached. Around an outage, the queried
+//! agent's own instances are exempt, since its local checks decide about them.
 //!
-//! D2: a critical instance is not answered after its bound, see [`super::leaves`].
+//! D2: a critical instance is not returned after its time limit; see [`super::leaves`].
 
 use super::exemptions::{Exemptions, Strictness};
 use super::history::History;
@@ -26,7 +26,7 @@ const CATCHING_UP: Nanos = 40_000_000_000;
 fn disagreement(seen: &CatalogObservations, history: &History, exemptions: &Exemptions<'_>, lookup: &ObservedLookup) -> Option<Violation> {
     let from = least_index(seen, history, lookup);
     let known = |index: Index| history.first_applied(index).is_some_and(|at| at <= lookup.returned);
-    // Its state at `from`, and every one it may have come to since.
+    // Its state at `from`, and every later one that it may have reached.
     let later = history.states().filter(|(index, _)| *index > from && known(*index)).map(|(_, catalog)| catalog);
     let since = lookup.invoked.checked_sub(CATCHING_UP);
     let is_calm = since.is_some_and(|since| {
@@ -43,7 +43,7 @@ fn disagreement(seen: &CatalogObservations, history: &History, exemptions: &Exem
     })
 }
 
-/// What a server had applied in this life when it was asked; of other agents nothing is known.
+/// The index that a server's current process had applied at the query. Unknown for client agents.
 fn least_index(seen: &CatalogObservations, history: &History, lookup: &ObservedLookup) -> Index {
     let lives = seen.boots.iter().filter(|boot| boot.agent == lookup.asked && boot.at <= lookup.returned).count();
     if lives == 1 && seen.servers.contains(&lookup.asked) { history.reached(lookup.asked, lookup.invoked) } else { 0 }

@@ -1,5 +1,4 @@
-//! What was seen of the catalog of a run: by the programs that used it, by those who are in it, and from inside the
-//! agents. Times are the world's, in nanoseconds.
+//! Observations of the catalog by clients, by services and inside the agents. Times are virtual nanoseconds.
 
 use crate::checker::Nanos;
 use crate::plan::catalog::{EndpointBehavior, Probe, Staleness, Subject};
@@ -11,36 +10,36 @@ use muster::state::CatalogCommand;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Everything that was seen of the catalog, each list in the order of time.
+/// All catalog observations of a run, each list in order of time.
 #[derive(Debug, Clone, Default)]
 pub struct CatalogObservations {
     /// Server agents.
     pub servers: BTreeSet<HostId>,
     /// Commands to the catalog that took effect, by every server that applied them.
     pub applied: Vec<CatalogWrite>,
-    /// The instances that programs registered on agents.
+    /// The instances that clients registered on agents.
     pub instances: Vec<Instance>,
-    /// What became of the endpoints that HTTP checks ask.
+    /// Behaviour changes of the endpoints of HTTP checks.
     pub behavior_changes: Vec<BehaviorChange>,
-    /// News that services sent to their TTL checks.
+    /// Updates that services sent to their TTL checks.
     pub heartbeats: Vec<Heartbeat>,
-    /// What was asked of agents about their instances.
+    /// Requests to agents about their instances.
     pub orders: Vec<InstanceRequest>,
-    /// Writes to the catalog past the agents.
+    /// Removals from the catalog that bypassed the agents.
     pub wipes: Vec<Wipe>,
-    /// Checks of agents as they changed inside.
+    /// Status changes of checks inside the agents.
     pub inside: Vec<CheckTransition>,
     /// Answered reads.
     pub reads: Vec<ObservedRead>,
-    /// Answered look-ups by DNS.
+    /// Completed DNS lookups.
     pub lookups: Vec<ObservedLookup>,
     /// Faults.
     pub injected: Vec<InjectedFault>,
     /// Processes started.
     pub boots: Vec<Boot>,
-    /// Answers that no client of Consul would understand.
+    /// Responses that do not have Consul's shape.
     pub malformed: Vec<Malformed>,
-    /// How the catalog came to agree with the agents.
+    /// How the catalog converged after the faults.
     pub union: Option<Union>,
     /// When the run was over.
     pub end: Nanos,
@@ -53,83 +52,83 @@ pub struct CatalogWrite {
     pub at: Nanos,
     /// The server that applied it.
     pub server: HostId,
-    /// Its index.
+    /// The command's log index.
     pub index: Index,
-    /// What it was; `None` if it was no command to the catalog, or was refused.
+    /// `None` if it was not a catalog command, or was rejected.
     pub command: Option<CatalogCommand>,
 }
 
-/// An instance of a service, as its program knows it.
+/// A service instance, as its client registered it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Instance {
     /// The agent it is registered on.
     pub agent: HostId,
-    /// Its id.
+    /// The service ID.
     pub id: Arc<str>,
-    /// Its service.
+    /// The service name.
     pub service: Arc<str>,
-    /// Its check.
+    /// Its health check.
     pub probe: Probe,
 }
 
-/// An endpoint answers so from now on. Endpoints begin well.
+/// A change in how an endpoint responds. Endpoints start healthy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BehaviorChange {
-    /// When the instance changed.
+    /// When it changed.
     pub at: Nanos,
-    /// Which instance's, by its place in [`CatalogObservations::instances`].
+    /// Index into [`CatalogObservations::instances`].
     pub instance: usize,
-    /// How it answers its check from then on.
+    /// The behaviour from then on.
     pub behavior: EndpointBehavior,
 }
 
-/// News for a TTL check.
+/// An update of a TTL check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// Which instance's, by its place in [`CatalogObservations::instances`].
+    /// Index into [`CatalogObservations::instances`].
     pub instance: usize,
-    /// When it was sent.
+    /// When the request was sent.
     pub invoked: Nanos,
-    /// When its sender gave up or heard something.
+    /// When it completed or timed out.
     pub over: Nanos,
-    /// What it said.
+    /// The status that it reported.
     pub status: CheckStatus,
-    /// What came of it.
+    /// Whether the agent accepted it.
     pub outcome: Outcome,
 }
 
-/// What is asked of an agent about an instance.
+/// An operation on an instance, sent to its agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InstanceOp {
     /// Register it, with tags of this number.
     Register(u32),
     /// Deregister it.
     Deregister,
-    /// Take it out of use.
+    /// Turn maintenance mode on.
     MaintenanceOn,
-    /// Take it back into use.
+    /// Turn maintenance mode off.
     MaintenanceOff,
 }
 
-/// A deed, with all its attempts.
+/// An operation, including all its retries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InstanceRequest {
-    /// Which instance, by its place in [`CatalogObservations::instances`].
+    /// Index into [`CatalogObservations::instances`].
     pub instance: usize,
-    /// What the client asked for.
+    /// The requested operation.
     pub action: InstanceOp,
-    /// When it was first asked.
+    /// When the first attempt was sent.
     pub invoked: Nanos,
     /// When it was acknowledged; `None` if it never was.
     pub done: Option<Nanos>,
 }
 
-/// Somebody took an instance out of the catalog past its agent.
+/// A removal of an instance from the catalog that bypassed its agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wipe {
-    /// Which instance, by its place in [`CatalogObservations::instances`].
+    /// Index into [`CatalogObservations::instances`].
     pub instance: usize,
-    /// When it was asked.
+    /// When the request was sent.
     pub invoked: Nanos,
 }
 
@@ -140,78 +139,78 @@ pub struct CheckTransition {
     pub at: Nanos,
     /// The agent that runs the check.
     pub agent: HostId,
-    /// In which of its processes.
+    /// The agent's process number.
     pub process: u64,
     /// The check's id.
     pub check: Arc<str>,
-    /// How it stands; `None`: it is gone.
+    /// The new status; `None` if the check was removed.
     pub status: Option<CheckStatus>,
 }
 
 /// An answered read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedRead {
-    /// Who asked; each asks one thing after the other.
+    /// The watcher's number. Each has one request in flight at a time.
     pub watcher: u32,
-    /// The agent asked.
+    /// The agent that received the request.
     pub asked: HostId,
-    /// What was asked.
+    /// The query.
     pub subject: Subject,
-    /// Whether it may be answered from the past.
+    /// The consistency mode.
     pub staleness: Staleness,
     /// `index=`; 0 for one that does not wait.
     pub after: Index,
     /// `wait=`, in nanoseconds.
     pub wait: Nanos,
-    /// When it was asked.
+    /// When the request was sent.
     pub invoked: Nanos,
-    /// When it was answered.
+    /// When the response arrived.
     pub returned: Nanos,
     /// `X-Consul-Index`.
     pub index: Index,
-    /// What was found, as [`super::reference::Catalog::answer`] has it.
+    /// The result, in the format of [`super::reference::Catalog::answer`].
     pub lines: Vec<String>,
 }
 
-/// An answered look-up of a service by DNS.
+/// A completed DNS lookup of a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObservedLookup {
-    /// The agent asked.
+    /// The agent that received the request.
     pub asked: HostId,
     /// The service.
     pub service: Arc<str>,
-    /// When it was asked.
+    /// When the request was sent.
     pub invoked: Nanos,
-    /// When it was answered.
+    /// When the response arrived.
     pub returned: Nanos,
-    /// What was found, as [`super::reference::Catalog::named`] has it.
+    /// The result, in the format of [`super::reference::Catalog::named`].
     pub lines: Vec<String>,
 }
 
-/// How the catalog came to agree with what the agents have registered, once the faults had stopped.
+/// How the catalog converged to the agents' registrations after the last fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Union {
-    /// When the faults had stopped.
+    /// When the last fault ended.
     pub from: Nanos,
     /// When they agreed; `None` if they never did.
     pub agreed: Option<Nanos>,
-    /// Where they differ at the last look, each in a sentence.
+    /// The differences at the last comparison, one sentence each.
     pub differences: Vec<String>,
-    /// What is missing on agents although it was acknowledged, or there although it was taken off.
+    /// Acknowledged registrations that agents lost, and deregistered ones that they still have.
     pub forgotten: Vec<String>,
 }
 
-/// A node as the leader has to keep it.
+/// A node's identity in the catalog.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CatalogMember {
-    /// Its agent.
+    /// The host of its agent.
     pub agent: HostId,
-    /// Its id.
+    /// The node ID.
     pub id: NodeId,
 }
 
 impl Applied {
-    /// What the judges of the catalog need of it.
+    /// The part that the catalog's invariants need.
     pub fn to_catalog(&self) -> CatalogWrite {
         CatalogWrite { at: self.at, server: self.server, index: self.index, command: self.catalog().cloned() }
     }

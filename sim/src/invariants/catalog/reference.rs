@@ -1,4 +1,4 @@
-//! The catalog as it must be: the applied commands played once more on plain maps, apart from the product's own tables.
+//! A reference model of the catalog: replays applied commands on plain maps, independently of the product's tables.
 
 use crate::plan::catalog::{InstanceFilter, Subject};
 use muster::model::{NodeId, ServiceSpec};
@@ -8,7 +8,7 @@ use muster::state::{CatalogCommand, NodeUpdate};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A node with all that belongs to it.
+/// A node with its services and checks.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CatalogNode {
     /// The node's own row.
@@ -19,14 +19,14 @@ pub struct CatalogNode {
     pub checks: BTreeMap<String, CheckSpec>,
 }
 
-/// The catalog at one index. Nodes by name in lower case, each shared with the states before and after.
+/// The catalog at one index. Nodes are shared with the states before and after.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Catalog {
-    /// The nodes.
+    /// By lower-case name.
     pub nodes: BTreeMap<String, Arc<CatalogNode>>,
 }
 
-/// What an answer is made from, at one node.
+/// The rows of one node that a result depends on.
 #[derive(Debug, PartialEq)]
 pub struct AnswerSource<'a> {
     node: Option<&'a NodeSpec>,
@@ -35,14 +35,14 @@ pub struct AnswerSource<'a> {
 }
 
 impl AnswerSource<'_> {
-    /// Whether nothing here has anything to do with the answer.
+    /// Whether no row of this node matters to the result.
     pub fn is_empty(&self) -> bool {
         self.node.is_none() && self.services.is_empty() && self.checks.is_empty()
     }
 }
 
 impl Catalog {
-    /// Plays one command that took effect.
+    /// Applies one command that took effect.
     pub fn apply(&mut self, command: &CatalogCommand) {
         match command {
             CatalogCommand::Register { node, update, service, checks } => self.register(node, *update, service.as_ref(), checks),
@@ -81,7 +81,7 @@ impl Catalog {
             Some(held) => {
                 let id = node.id.or(held.id);
                 if held.id.is_some_and(|holder| id != Some(holder)) {
-                    // Another machine took the name; what belonged to the old one went with it.
+                    // Another host took the name, and the old node's rows went with it.
                     self.nodes.insert(key.clone(), Arc::new(fresh()));
                 }
                 self.change(&key, |catalog_node| catalog_node.node = NodeSpec { id, ..node.clone() });
@@ -93,7 +93,7 @@ impl Catalog {
         });
     }
 
-    /// A node that comes with its id under another name was renamed.
+    /// A known ID under a new name is a rename.
     fn drop_renamed(&mut self, id: Option<NodeId>) {
         if id.is_some() {
             self.nodes.retain(|_, catalog_node| catalog_node.node.id != id);
@@ -113,13 +113,13 @@ impl Catalog {
         lines
     }
 
-    /// The same of one instance, however it stands; `None` if it is not there.
+    /// `node:port` of one instance, whatever its health; `None` if it is absent.
     pub fn name_of(&self, node: &str, id: &str) -> Option<String> {
         let catalog_node = self.nodes.get(&fold(node))?;
         catalog_node.services.get(id).map(|spec| catalog_node.name_of(spec))
     }
 
-    /// What a client would be told, a line for each row, sorted.
+    /// The expected result, as one sorted line per row.
     pub fn answer(&self, subject: &Subject) -> Vec<String> {
         let mut lines: Vec<String> = match subject {
             Subject::Health { .. } | Subject::Instances { .. } | Subject::Nodes => {
@@ -167,7 +167,7 @@ impl CatalogNode {
         instance_line(self.node.name.as_str(), &spec.id, &spec.tags, spec.port)
     }
 
-    /// Its part of an answer.
+    /// This node's part of the result.
     pub fn answer(&self, subject: &Subject) -> Vec<String> {
         match subject {
             Subject::Health { service, which } => self.instances(service, which).map(|spec| self.health_line(spec)).collect(),
@@ -177,7 +177,7 @@ impl CatalogNode {
         }
     }
 
-    /// Everything here that a change of an answer could come from, whatever part of it was asked for.
+    /// The rows of this node whose change may wake the query, regardless of its filter.
     pub fn ground(&self, subject: &Subject) -> AnswerSource<'_> {
         match subject {
             Subject::Health { service, .. } | Subject::Instances { service, .. } => {

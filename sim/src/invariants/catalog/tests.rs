@@ -46,8 +46,8 @@ fn written(at: u64, index: u64, command: CatalogCommand) -> Vec<CatalogWrite> {
         .to_vec()
 }
 
-/// An HTTP instance of three servers' catalog, passing from 60 s, whose endpoint breaks at 100 s and is found out at
-/// 101 s.
+/// An HTTP instance of three servers' catalog, passing from 60 s, whose endpoint breaks at 100 s and is detected at 101
+/// s.
 fn http() -> CatalogObservations {
     let probe = Probe::Http { interval: Duration::from_secs(1), timeout: Duration::from_millis(500) };
     CatalogObservations {

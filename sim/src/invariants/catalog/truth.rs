@@ -1,4 +1,4 @@
-//! How an instance really was: what its endpoint answered, what it said of itself, and what was ordered.
+//! The true health of an instance, from its endpoint's behaviour, its heartbeats and the requests about it.
 
 use super::observed::{CatalogObservations, Heartbeat, Instance, InstanceOp, InstanceRequest};
 use crate::checker::Nanos;
@@ -6,7 +6,7 @@ use crate::plan::catalog::{EndpointBehavior, Probe};
 use crate::record::Outcome;
 use muster::model::CheckStatus;
 
-/// Clocks of hosts may be a tenth fast or slow at most; checks run by them.
+/// The hosts' clocks, which time the checks, are off by at most one part in this many.
 pub const DRIFT: Nanos = 10;
 
 /// A span on a slow clock.
@@ -19,35 +19,35 @@ pub fn at_least(span: Nanos) -> Nanos {
     span - span / DRIFT
 }
 
-/// One instance, with what concerns it.
+/// One instance with its observations.
 pub struct GroundTruth<'a> {
-    /// Its place in [`CatalogObservations::instances`].
+    /// Index into [`CatalogObservations::instances`].
     pub number: usize,
     /// The instance.
     pub instance: &'a Instance,
     seen: &'a CatalogObservations,
 }
 
-/// A time in which an instance was not to be used, whatever anybody saw of it.
+/// A period in which an instance was truly unhealthy or deregistered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnhealthySpan {
     /// When it began.
     pub from: Nanos,
-    /// When at the latest it is known to everyone.
+    /// The deadline by which every view must reflect it.
     pub seen_by: Nanos,
     /// When it may have ended.
     pub to: Nanos,
-    /// What it was.
+    /// The cause, for messages.
     pub why: String,
-    /// The least that its check may say then.
+    /// The mildest status that its check may report then.
     pub least: CheckStatus,
 }
 
-/// What a verdict may take from the agent to every server that is well.
+/// Time allowed for a check result to get from the agent to every healthy server.
 pub const SPREAD: Nanos = 1_000_000_000;
 
 impl<'a> GroundTruth<'a> {
-    /// All of them.
+    /// One for each instance.
     pub fn all(seen: &'a CatalogObservations) -> impl Iterator<Item = GroundTruth<'a>> {
         seen.instances.iter().enumerate().map(move |(number, instance)| GroundTruth { number, instance, seen })
     }
@@ -56,19 +56,19 @@ impl<'a> GroundTruth<'a> {
         self.seen.behavior_changes.iter().filter(|turn| turn.instance == self.number).map(|turn| (turn.at, turn.behavior)).collect()
     }
 
-    /// News it sent of itself.
+    /// Its TTL updates.
     pub fn heartbeats(&self) -> impl Iterator<Item = &'a Heartbeat> {
         let number = self.number;
         self.seen.heartbeats.iter().filter(move |heartbeat| heartbeat.instance == number)
     }
 
-    /// What was ordered for it.
+    /// The requests about it.
     pub fn orders(&self) -> impl Iterator<Item = &'a InstanceRequest> {
         let number = self.number;
         self.seen.orders.iter().filter(move |order| order.instance == number)
     }
 
-    /// The times in which it must not be shown as passing, each with the bound until which it still may be.
+    /// The periods in which it must not be shown as passing, each with its deadline.
     pub fn unhealthy_spans(&self) -> Vec<UnhealthySpan> {
         let mut bad = match self.instance.probe {
             Probe::Http { .. } => self.broken(),
@@ -86,7 +86,7 @@ impl<'a> GroundTruth<'a> {
             if *behavior == EndpointBehavior::Well {
                 continue;
             }
-            // An endpoint that is busy (429) makes a warning, which some still want.
+            // 429 causes a warning, which some queries still return.
             let least = if *behavior == EndpointBehavior::Busy { CheckStatus::Warning } else { CheckStatus::Critical };
             match bad.last_mut().filter(|last| last.to == *from) {
                 Some(last) => (last.to, last.least) = (to, last.least.min(least)),
@@ -106,10 +106,9 @@ impl<'a> GroundTruth<'a> {
         }
     }
 
-    /// After each piece of news the time until the next that may have arrived. Registering it again is news: its TTL
-    /// begins anew.
+    /// The gaps between heartbeats that may have arrived. Registering again also restarts the TTL.
     fn silent(&self) -> Vec<UnhealthySpan> {
-        // One that nobody answered may still arrive until its sender gives up, and a moment later.
+        // One without a response may arrive until shortly after its sender gave up.
         let late = |beat: &Heartbeat| beat.over + if beat.outcome == Outcome::Unknown { SPREAD } else { 0 };
         let beats = self.heartbeats().filter(|beat| beat.outcome != Outcome::Failed).map(|beat| (beat.invoked, late(beat)));
         let registered = self.orders().filter(|order| matches!(order.action, InstanceOp::Register(_)));
@@ -126,7 +125,7 @@ impl<'a> GroundTruth<'a> {
         bad
     }
 
-    /// From an acknowledged order that takes it out to the next order for it.
+    /// From an acknowledged deregistration or maintenance to the next request about the instance.
     fn ordered_out(&self) -> Vec<UnhealthySpan> {
         let orders: Vec<&InstanceRequest> = self.orders().collect();
         let out = |(n, order): (usize, &&InstanceRequest)| {
@@ -143,7 +142,7 @@ impl<'a> GroundTruth<'a> {
         self.endpoint_reason(at).or_else(|| self.heartbeat_reason(at)).or_else(|| self.order_reason(at))
     }
 
-    /// A verdict may be late by its bound, so the endpoint counts as it was at any time since.
+    /// A check result may lag by its time limit, so any behaviour of the endpoint since then counts.
     fn endpoint_reason(&self, at: Nanos) -> Option<String> {
         let from = at.saturating_sub(at_most(self.instance.probe.verdict_within()) + SPREAD);
         let behavior_changes = self.behavior_changes();
@@ -187,5 +186,5 @@ impl<'a> GroundTruth<'a> {
     }
 }
 
-/// How long a request to the catalog may be under way.
+/// How long a catalog request may be in flight.
 const WIPE_WITHIN: Nanos = 20_000_000_000;

@@ -1,5 +1,5 @@
-//! C5: a TTL never expires early, nor later than one turn of its agent's driver: it turns critical its TTL after the
-//! last news, on the agent's own clock.
+//! C5: a TTL check turns critical one TTL after its last update, on the agent's clock: never earlier, and at most one
+//! iteration of the agent's driver later.
 
 use super::observed::{CatalogObservations, CheckTransition, Heartbeat, InstanceOp, InstanceRequest};
 use super::truth::{GroundTruth, at_least, at_most};
@@ -10,7 +10,7 @@ use crate::record::{Outcome, Violation};
 use muster::model::CheckStatus;
 use std::time::Duration;
 
-/// One turn: a timer that rings, the machine that looks, the view that is shown, and that somebody looks, every 20 ms.
+/// One iteration of the driver, plus the sampling interval of 20 ms.
 const TURN: Nanos = 30_000_000;
 
 const ID: &str = "C5-ttl-on-time";
@@ -35,8 +35,7 @@ pub(super) fn violations(seen: &CatalogObservations) -> Vec<Violation> {
     found
 }
 
-/// It expired although there was news within its TTL. One that was `resumed` by a process that has just started had its
-/// news before.
+/// It expired despite an update within its TTL. If a new process `resumed` it, the update came before the restart.
 fn early(
     truth: &GroundTruth<'_>,
     ttl: Duration,
@@ -51,7 +50,7 @@ fn early(
     if failed.any(|beat| beat.invoked <= after.at && beat.over + TURN >= after.at) {
         return None;
     }
-    // Between two looks it may have been taken off and registered anew, critical as it begins.
+    // Between two samples it may have been deregistered and registered again, which starts it as critical.
     let anew = |order: &InstanceRequest| order.action == InstanceOp::Deregister && order.invoked <= after.at;
     if truth.orders().any(|order| anew(order) && order.done.is_none_or(|done| done >= before.at)) {
         return None;
@@ -72,7 +71,7 @@ fn early(
     })
 }
 
-/// It did not expire although there was no news for longer than its TTL and a turn.
+/// It did not expire although it had no update for its TTL plus one iteration.
 fn late(
     seen: &CatalogObservations,
     truth: &GroundTruth<'_>,
@@ -104,7 +103,7 @@ fn late(
     })
 }
 
-/// Its machine stood still, died, or could not write.
+/// Whether its host was frozen, dead or unable to write.
 fn disturbed(seen: &CatalogObservations, truth: &GroundTruth<'_>, from: Nanos, to: Nanos) -> bool {
     let stops = |injected: &InjectedFault| {
         let stands_still = matches!(injected.fault, Fault::Freeze(_) | Fault::Suspend(_) | Fault::SlowCpu(..));

@@ -1,12 +1,11 @@
-//! C3: once the faults have stopped, the catalog is the union of what the agents have registered, and they have what
-//! was acknowledged to them.
+//! C3: after the last fault, the catalog converges to the union of the agents' registrations, and the agents keep every
+//! acknowledged one.
 
 use super::observed::CatalogObservations;
 use crate::checker::Nanos;
 use crate::record::Violation;
 
-/// An agent that could not sync tries again, and compares everything once in a while; a member that was buried is found
-/// within half a minute.
+/// Covers the retries and the periodic full sync of anti-entropy, and half a minute to redial a dead member.
 pub const AGREED_WITHIN: Nanos = 130_000_000_000;
 
 pub(super) fn violations(seen: &CatalogObservations) -> Vec<Violation> {

@@ -1,5 +1,5 @@
-//! C6: a blocking query shows one state, never misses a change to what it asked, and is never woken by nothing: what
-//! woke it is a change that its answer could have come from, and no change wakes it twice.
+//! C6: a blocking query returns one consistent state, never misses a change, and never wakes spuriously: a row that its
+//! result depends on has changed, and no change wakes it twice.
 
 use super::exemptions::{Exemptions, Strictness};
 use super::history::History;
@@ -9,7 +9,7 @@ use crate::checker::Nanos;
 use crate::record::Violation;
 use muster::model::Index;
 
-/// What scheduling, forwarding and replication to the answering server may take.
+/// Allowance for scheduling, forwarding and replication.
 const SLACK: Nanos = 1_000_000_000;
 
 pub(super) fn violations(seen: &CatalogObservations, history: &History, exemptions: &Exemptions<'_>) -> Vec<Violation> {
@@ -38,7 +38,7 @@ fn mixed(observed_read: &ObservedRead, history: &History) -> Option<Violation> {
     })
 }
 
-/// It slept while the answer was another than the one that its client knew, and had been for a while.
+/// It kept blocking although the result had differed from the client's for a while.
 fn missed(seen: &CatalogObservations, observed_read: &ObservedRead, history: &History, exemptions: &Exemptions<'_>) -> Option<Violation> {
     let applied = |index| {
         let anywhere = || history.first_applied(index).unwrap_or(Nanos::MAX);
@@ -57,7 +57,7 @@ fn missed(seen: &CatalogObservations, observed_read: &ObservedRead, history: &Hi
     })
 }
 
-/// An answer before the wait is over has news, and the news has a ground. As the index rises with each, no change wakes
+/// An early response has a newer index, explained by a relevant change. Since the index rises, no change wakes it
 /// twice.
 fn woken(observed_read: &ObservedRead, history: &History) -> Option<Violation> {
     if observed_read.returned >= observed_read.invoked + at_least(observed_read.wait) {

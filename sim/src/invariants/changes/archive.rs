@@ -1,5 +1,5 @@
-//! S1: an archive is the state at its index, byte for byte what the servers had then and, of keys and sessions, what
-//! the log makes; and it holds everything that had been applied when it was asked for.
+//! S1: a snapshot archive is the state at its index. It equals the servers' state byte for byte, matches the model in
+//! keys and sessions, and includes everything applied before it was requested.
 
 use super::observed::{Freshness, Saved};
 use crate::invariants::state_model;

@@ -6,7 +6,7 @@ use crate::checker::Nanos;
 use crate::record::Violation;
 use std::collections::BTreeMap;
 
-/// An election, everybody finding the new leader, a follower coming back, and reading anew after a gap.
+/// Time for an election, finding the new leader, a reconnect, and a reread after a gap.
 const WITHIN: Nanos = 15_000_000_000;
 
 pub(super) fn violations(seen: &ChangeObservations, past: &ChangeHistory) -> Vec<Violation> {

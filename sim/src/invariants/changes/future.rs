@@ -1,5 +1,5 @@
-//! W5: a follower that names an index which nobody has reached is refused by whoever has to be current; one that names
-//! an index which was reached never is, by anybody: a server that may lag asks the leader before it refuses.
+//! W5: resuming at a future index is rejected unless the read is stale. Resuming at an index that was reached is never
+//! rejected: a server that may lag asks the leader first.
 
 use super::observed::{Freshness, ResumeRequest, ResumeResult};
 use crate::checker::Nanos;
@@ -8,7 +8,7 @@ use crate::record::Violation;
 use crate::record::observation::Applied;
 use muster::model::Index;
 
-/// When each index was reached at the latest, and at the earliest: entries that change nothing may count or not.
+/// The earliest and latest time at which each index was reached, since no-op entries may or may not count.
 pub(super) struct Reached {
     surely: Vec<(Index, Nanos)>,
     perhaps: Vec<(Index, Nanos)>,
@@ -26,7 +26,7 @@ impl Reached {
         Reached { surely, perhaps }
     }
 
-    /// Whether somebody had certainly come to `index` before then.
+    /// Whether some server had certainly reached `index` before `before`.
     pub(super) fn surely(&self, index: Index, before: Nanos) -> bool {
         within(&self.surely, index, before)
     }

@@ -1,4 +1,4 @@
-//! What must hold of followed changes, archives and restores in every run, one promise a file.
+//! Invariants of change streams, archives and restores, one per file.
 
 mod archive;
 mod arrival;
@@ -19,7 +19,7 @@ use crate::record::Violation;
 use future::Reached;
 use observed::ChangeObservations;
 
-/// Judges everything that was seen of changes and snapshots; broken promises by the time they showed.
+/// Checks all observations of changes and snapshots. Returns violations in order of time.
 pub fn check(seen: &ChangeObservations) -> Vec<Violation> {
     let past = ChangeHistory::of(&seen.applied);
     let mut violations = stream::violations(&seen.streams, &past);

@@ -1,4 +1,4 @@
-//! What can be seen of changes and snapshots from outside, and what the servers' logs say of them.
+//! Client observations of change streams and snapshots, with the servers' logs to compare them to.
 
 use crate::checker::Nanos;
 use crate::invariants::FinalState;
@@ -8,14 +8,14 @@ use crate::record::{HostId, Outcome};
 use muster::model::{Index, SessionId};
 use std::collections::BTreeMap;
 
-/// Everything that was seen of changes and snapshots in a run.
+/// All observations of the `changes` scenario.
 #[derive(Debug, Clone, Default)]
 pub struct ChangeObservations {
     /// Streams that were followed, each follower's in their order.
     pub streams: Vec<FollowedStream>,
-    /// Indexes that followers named to go on behind.
+    /// Attempts to resume at an index.
     pub named: Vec<ResumeRequest>,
-    /// What was read anew after a gap.
+    /// Full reads after a gap.
     pub reread: Vec<Reread>,
     /// Transactions that read several keys.
     pub txn_reads: Vec<TxnRead>,
@@ -23,95 +23,95 @@ pub struct ChangeObservations {
     pub saved: Vec<Saved>,
     /// Archives that were sent to be restored.
     pub restored: Vec<Restored>,
-    /// What each server had at the end.
+    /// The final state of each server.
     pub ends: Vec<FinalState>,
-    /// What the servers applied.
+    /// The entries that the servers applied.
     pub applied: Vec<Applied>,
-    /// Answers that make no sense.
+    /// Malformed responses.
     pub malformed: Vec<Malformed>,
-    /// From when on nothing is broken any more.
+    /// When the last fault ended.
     pub recovery_from: Nanos,
     /// When the run ended.
     pub end: Nanos,
 }
 
-/// What one follower heard over one connection.
+/// The events that one follower received on one connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FollowedStream {
-    /// Its number.
+    /// The follower's number.
     pub follower: u64,
-    /// Whom it asked.
+    /// The agent that served the stream.
     pub asked: HostId,
-    /// Text that the keys begin with.
+    /// The key prefix.
     pub prefix: String,
-    /// Where it stood: the index it named, or the one it was told.
+    /// The starting position: the requested index, or the one that the server chose.
     pub from: Index,
-    /// What it heard, and when.
+    /// The events with their arrival times.
     pub events: Vec<(Nanos, FeedEvent)>,
-    /// Since when nothing was said any more, if it stopped listening because of that.
+    /// When the stream went idle, if the follower gave up because of that.
     pub silent: Option<Nanos>,
     /// When it stopped listening.
     pub until: Nanos,
 }
 
-/// An index that a follower named, and whether it was taken.
+/// An attempt to resume a stream at an index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ResumeRequest {
-    /// The index.
+    /// The requested index.
     pub index: Index,
-    /// Whether whoever answers has to be current.
+    /// The consistency mode.
     pub freshness: Freshness,
-    /// When it was sent.
+    /// When the request was sent.
     pub invoked: Nanos,
-    /// When it was answered.
+    /// When the response arrived.
     pub returned: Nanos,
-    /// What the answer was.
+    /// Whether the server accepted the index.
     pub answer: ResumeResult,
 }
 
-/// What became of an index that a follower named.
+/// The server's response to a resume index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResumeResult {
-    /// It hears what comes behind it.
+    /// The stream continues after the index.
     Taken,
-    /// Nobody has reached it.
+    /// The index is in the future.
     Refused,
 }
 
-/// A piece of a stream.
+/// An event of a change stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FeedEvent {
     /// What one command changed.
     Change {
         /// The event's id.
         id: Index,
-        /// The index it says.
+        /// The index in its body.
         index: Index,
-        /// Keys, with what they hold since.
+        /// The changed keys with their new entries; `None` if deleted.
         rows: BTreeMap<String, Option<KeyRow>>,
     },
-    /// A sign of life: everything up to there was told.
+    /// A keep-alive: all changes up to its index were sent.
     Alive {
-        /// Up to where.
+        /// That index.
         id: Index,
     },
-    /// What comes next is not remembered any more.
+    /// The next changes have been evicted from the history.
     Gap {
         /// The event's id.
         id: Index,
-        /// From where on everything is remembered.
+        /// The start of the retained history.
         oldest: Index,
-        /// Where to go on.
+        /// The index to resume at.
         resume: Index,
     },
 }
 
-/// A key as answers show it.
+/// A KV entry as responses show it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyRow {
-    /// Its value.
+    /// The stored value.
     pub value: String,
-    /// The client's own bits.
+    /// `Flags`, opaque to the server.
     pub flags: u64,
     /// `CreateIndex`.
     pub create: Index,
@@ -119,57 +119,57 @@ pub struct KeyRow {
     pub modify: Index,
     /// `LockIndex`.
     pub locks: u64,
-    /// Who has locked it.
+    /// The session that holds its lock.
     pub session: Option<SessionId>,
 }
 
-/// All keys of a follower, read because it was told of a gap.
+/// A follower's full read after a gap.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reread {
-    /// Text that the keys begin with.
+    /// The key prefix.
     pub prefix: String,
-    /// Where the follower goes on.
+    /// The index at which the follower resumes.
     pub resume: Index,
-    /// What there was.
+    /// The entries that it read.
     pub rows: BTreeMap<String, KeyRow>,
-    /// When it was answered.
+    /// When the response arrived.
     pub returned: Nanos,
 }
 
 /// Several keys as one transaction read them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TxnRead {
-    /// When it was sent.
+    /// When the request was sent.
     pub invoked: Nanos,
-    /// When it was answered.
+    /// When the response arrived.
     pub returned: Nanos,
     /// The keys, each with its value and version; `None`: no such key.
     pub rows: Vec<(String, Option<(String, Index)>)>,
 }
 
-/// Whether an archive had to be fresh.
+/// The consistency mode of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Freshness {
-    /// It holds everything acknowledged before.
+    /// Includes every write acknowledged before.
     Current,
-    /// It holds what a server happened to have.
+    /// Any server's local state.
     Stale,
 }
 
-/// An archive that was fetched whole.
+/// A completely downloaded archive.
 #[derive(Debug, Clone)]
 pub struct Saved {
-    /// When it was asked for.
+    /// When the request was sent.
     pub invoked: Nanos,
-    /// When it was there.
+    /// When the download finished.
     pub returned: Nanos,
-    /// What was asked for.
+    /// The consistency mode.
     pub freshness: Freshness,
-    /// The index it says it is of.
+    /// The index in its metadata.
     pub index: Index,
     /// Digest of the state in it.
     pub state: u128,
-    /// What is in it of keys and sessions.
+    /// Its keys and sessions.
     pub model: StateModel,
 }
 
@@ -178,10 +178,10 @@ pub struct Saved {
 pub struct Restored {
     /// Digest of the state in it; `None` if the archive was damaged on purpose.
     pub state: Option<u128>,
-    /// When it was sent.
+    /// When the request was sent.
     pub invoked: Nanos,
-    /// When it was answered, or given up.
+    /// When it completed or timed out.
     pub over: Nanos,
-    /// What the answer was.
+    /// Whether the restore took effect.
     pub outcome: Outcome,
 }

@@ -1,4 +1,4 @@
-//! What followers had to hear: every change by the log, in order, and where another state was put in place.
+//! The expected content of change streams: every change in log order, and the restores.
 
 use super::observed::KeyRow;
 use crate::checker::Nanos;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 pub struct ChangeStep {
     /// When it was first applied.
     pub at: Nanos,
-    /// Keys, with what they hold since.
+    /// The changed keys with their new entries.
     pub rows: BTreeMap<String, Option<KeyRow>>,
 }
 
@@ -20,12 +20,12 @@ pub struct ChangeStep {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ChangeHistory {
     steps: BTreeMap<Index, ChangeStep>,
-    /// Where another state was put in place.
+    /// The indexes of restores.
     replaced: Vec<Index>,
 }
 
 impl ChangeHistory {
-    /// By what the servers applied.
+    /// Replays the applied entries.
     pub fn of(applied: &[Applied]) -> ChangeHistory {
         let mut past = ChangeHistory::default();
         state_model::replay_log(applied, |entry, model, _| {
@@ -38,7 +38,7 @@ impl ChangeHistory {
         past
     }
 
-    /// The first change of a key that begins with `prefix`, after `index`: its index and all keys of its that begin so.
+    /// The first change below `prefix` after `index`: its index and its keys with that prefix.
     pub fn next(&self, prefix: &str, index: Index) -> Option<(Index, BTreeMap<String, Option<KeyRow>>)> {
         let below = |step: &ChangeStep| -> BTreeMap<String, Option<KeyRow>> {
             step.rows.iter().filter(|(key, _)| key.starts_with(prefix)).map(|(key, row)| (key.clone(), row.clone())).collect()
@@ -53,23 +53,23 @@ impl ChangeHistory {
         self.steps.iter().rev().find(|(_, step)| is(step)).map(|(index, _)| *index)
     }
 
-    /// The first index after `from`, and not after `to`, at which another state was put in place.
+    /// The first restore in `from + 1..=to`.
     pub fn replaced_within(&self, from: Index, to: Index) -> Option<Index> {
         self.replaced.iter().copied().find(|index| from < *index && *index <= to)
     }
 
-    /// Where another state was put in place, in order.
+    /// The indexes of restores, in order.
     pub fn replacements(&self) -> &[Index] {
         &self.replaced
     }
 }
 
-/// Workloads write text; anything else is shown as near to it as can be.
+/// Lossy, but workloads write only UTF-8.
 pub fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// A key as answers show it.
+/// Converts a row of the model to the form of responses.
 pub fn shown(row: &Row) -> KeyRow {
     KeyRow { value: text(&row.value), flags: row.flags, create: row.created, modify: row.modified, locks: row.locks, session: row.holder }
 }

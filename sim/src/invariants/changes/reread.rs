@@ -1,4 +1,4 @@
-//! W3: who was told of a gap and reads anew reads a state that holds everything up to where he goes on.
+//! W3: a reread after a gap returns a state that includes everything up to the resume index.
 
 use super::observed::{KeyRow, Reread};
 use super::past::{shown, text};
@@ -11,7 +11,7 @@ pub(super) fn violations(reread: &[Reread], applied: &[Applied]) -> Vec<Violatio
     let mut open: Vec<&Reread> = reread.iter().collect();
     state_model::replay_log(applied, |entry, model, _| {
         let index = model.index_of(entry.index);
-        // A state that was put in place since is one of them as well.
+        // A state that was restored since also qualifies.
         open.retain(|reread| index < reread.resume || entry.at > reread.returned || below(model, &reread.prefix) != reread.rows);
     });
     let wrong = |reread: &&Reread| Violation {

@@ -1,5 +1,5 @@
-//! S2: what is put in place is what an archive held that somebody sent, whole, while he waited or after he gave up; and
-//! once for each.
+//! S2: every restored state is the complete content of an archive that a client sent earlier, and each request restores
+//! at most once.
 
 use super::observed::Restored;
 use crate::checker::Nanos;
@@ -16,7 +16,7 @@ pub(super) fn violations(restored: &[Restored], applied: &[Applied]) -> Vec<Viol
     let mut unclaimed: Vec<&Restored> = restored.iter().collect();
     for (at, state) in placed {
         let fits = |one: &&Restored| one.state == Some(state) && one.invoked <= at && (one.outcome != Outcome::Ok(()) || at <= one.over);
-        // Whoever was told that it is done has the first claim.
+        // Acknowledged requests are matched first.
         let claim =
             unclaimed.iter().position(|one| fits(one) && one.outcome == Outcome::Ok(())).or_else(|| unclaimed.iter().position(fits));
         match claim {

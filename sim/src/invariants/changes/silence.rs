@@ -1,4 +1,4 @@
-//! W6: once the faults have stopped, no stream falls silent: one that has nothing to tell shows that somebody is there.
+//! W6: after the last fault no stream goes silent: an idle one sends keep-alives.
 
 use super::observed::ChangeObservations;
 use crate::record::Violation;

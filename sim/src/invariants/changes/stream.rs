@@ -1,7 +1,7 @@
-//! W1: a follower hears every change by the log once, in order, all of a command together, from where it stood on;
-//! never an older one, and never across a place where another state was put in place.
+//! W1: a follower receives every change after its position exactly once, in log order, with the keys of a command in
+//! one event, and never across a restore.
 //!
-//! Since each follower names where it stands, what holds of every connection holds of them together.
+//! Each connection names its starting position, so checking connections separately covers reconnects too.
 
 use super::observed::{FeedEvent, FollowedStream};
 use super::past::ChangeHistory;
@@ -25,7 +25,7 @@ fn broken(followed: &FollowedStream, past: &ChangeHistory) -> Option<Violation> 
                 let missed = past.next(&followed.prefix, position).filter(|(index, _)| index <= id);
                 missed.map(|(missed, rows)| format!("a keep-alive at {id} after {position}, but not the change at {missed}: {rows:?}"))
             }
-            // What is told of the gap has a judge of its own.
+            // Gaps are checked by W2.
             FeedEvent::Gap { .. } => return None,
         };
         let (FeedEvent::Change { id, .. } | FeedEvent::Alive { id } | FeedEvent::Gap { id, .. }) = feed_event;

@@ -24,7 +24,7 @@ fn delete(key: &str) -> KvCommand {
     KvCommand::Delete { key: key.into(), condition: Condition::Always }
 }
 
-/// What the servers do, and with it the state that the product makes of it.
+/// A log, with the states that the product derives from it.
 #[derive(Default)]
 struct Log {
     applied: Vec<Applied>,
@@ -91,7 +91,7 @@ fn ids(seen: &ChangeObservations) -> Vec<&'static str> {
     check(seen).into_iter().map(|violation| violation.id).collect()
 }
 
-/// What is found wrong with streams over the story.
+/// The violations of these streams against `story`.
 fn streams(streams: Vec<FollowedStream>) -> Vec<&'static str> {
     ids(&ChangeObservations { streams, applied: story().applied, end: 10 * SECOND, ..ChangeObservations::default() })
 }
@@ -234,7 +234,7 @@ fn an_archive_that_is_another_state_than_its_index_says_or_an_old_one_is_found()
     assert_eq!(checked(Saved { freshness: Freshness::Current, ..old }), ["S1-archive-is-its-index"]);
 }
 
-/// The story, and the state as of 6 put in its place at 11, and a write after that at 12.
+/// `story`, then a restore of the state of index 6 at 11, and a write at 12.
 fn restored(log: &mut Log) -> Restored {
     let bytes = bytes(&log.states[&6]);
     let (restore, state) = (7, digest(&bytes));

@@ -1,8 +1,6 @@
-//! K6: what one transaction reads of several keys is one state, and one that holds everything that had been applied
-//! when it was sent.
+//! K6: a transaction reads one consistent state, which includes everything applied before it was sent.
 //!
-//! The order of the log is the one order that there can be, so that this is strict serializability of reads among
-//! writes of any keys.
+//! The log is the only possible order, so this is strict serializability of reads against writes of any keys.
 
 use super::observed::TxnRead;
 use super::past::text;
@@ -13,7 +11,7 @@ use muster::model::Index;
 
 pub(super) fn violations(txn_reads: &[TxnRead], applied: &[Applied]) -> Vec<Violation> {
     let first = state_model::first_applied(applied);
-    // Applied in the order of the log, up to what each server's clock of the world can tell apart.
+    // Entries are applied in log order, as far as virtual time can tell them apart.
     let floor = |look: &TxnRead| first.iter().rev().find(|(_, at)| **at < look.invoked).map_or(0, |(index, _)| *index);
     let mut open: Vec<(Index, &TxnRead)> = txn_reads.iter().map(|look| (floor(look), look)).collect();
     state_model::replay_log(applied, |entry, model, _| {

@@ -1,4 +1,5 @@
-//! X3: failover never returns an instance that was critical all the while, in the datacenter that the answer names.
+//! X3: failover never returns an instance that was critical throughout the request, in the datacenter that the response
+//! names.
 
 use super::{Breach, WanCall, WanHistory, WanOp};
 use muster::model::CatalogStatus;

@@ -1,10 +1,10 @@
-//! X1: no fault of a link or of another datacenter changes what a datacenter does for its own clients.
+//! X1: faults of WAN links or of other datacenters do not affect a datacenter's local requests.
 
 use super::{Breach, WanHistory, WanOp};
 
-/// This promise.
+/// The ID of this invariant.
 pub const ID: &str = "X1-local-promises";
-/// Less than it takes to find that another datacenter is away.
+/// Less than it takes to detect that another datacenter is unreachable.
 const MAX_MILLIS: u64 = 500;
 
 pub(super) fn breach(history: &WanHistory) -> Option<Breach> {

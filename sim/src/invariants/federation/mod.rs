@@ -1,4 +1,4 @@
-//! What datacenters promise each other, one file each, and the history that they are judged by.
+//! Invariants of federation, one per file, and the history that they check.
 
 mod acl_copy;
 mod failover;
@@ -16,13 +16,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 const MILLISECOND: u64 = 1_000_000;
-/// How long a datacenter whose own servers were struck may take to serve again.
+/// How long a datacenter may take to serve again after a fault of its own servers.
 const RECOVERY: u64 = 10_000 * MILLISECOND;
 
-/// A promise's ID, and how it was broken.
+/// The ID of a violated invariant, and a message.
 pub type Breach = (&'static str, String);
 
-/// What a user asked for.
+/// The kind of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WanOp {
     /// Any write in its own datacenter.
@@ -41,31 +41,31 @@ pub enum WanOp {
     Acl,
 }
 
-/// One request and its answer.
+/// One request and its response.
 #[derive(Debug, Clone)]
 pub struct WanCall {
-    /// What was asked.
+    /// The kind of request.
     pub op: WanOp,
-    /// The datacenter of the agent that was asked.
+    /// The datacenter of the agent that received it.
     pub from: u8,
-    /// The datacenter that it is about.
+    /// The target datacenter.
     pub to: u8,
-    /// From asking to the answer.
+    /// From invocation to response.
     pub time: Range<u64>,
-    /// 0 without an answer.
+    /// The HTTP status; 0 without a response.
     pub status: u16,
     /// `X-Consul-Index`.
     pub index: u64,
-    /// The answer.
+    /// The response body.
     pub body: String,
 }
 
-/// What was wrong for a time.
+/// A fault, at the level of datacenters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WanTrouble {
-    /// Nothing gets from one datacenter to the other.
+    /// Nothing gets from the first datacenter to the second.
     Cut(u8, u8),
-    /// No server of it runs.
+    /// All its servers are down.
     Away(u8),
     /// One server of it is frozen.
     OneFrozen(u8),
@@ -73,12 +73,12 @@ pub enum WanTrouble {
     Election(u8),
 }
 
-/// All that happened in a run.
+/// The requests, faults and states of a run.
 #[derive(Debug, Default)]
 pub struct WanHistory {
-    /// In the order of their ends.
+    /// In order of completion.
     pub calls: Vec<WanCall>,
-    /// Each with its time.
+    /// Faults with their time spans.
     pub troubles: Vec<(WanTrouble, Range<u64>)>,
     /// Tells the users to stop.
     pub is_over: bool,
@@ -87,14 +87,14 @@ pub struct WanHistory {
 }
 
 impl WanHistory {
-    /// Takes in what servers applied: who, when, at which index.
+    /// Adds applied states, each with its server, time and index.
     pub fn take_states(&mut self, applied: Vec<(HostId, u64, u64, State)>) {
         for (host, at, index, state) in applied {
             self.states.entry(datacenter_of(host)).or_default().entry(index).or_insert((at, state));
         }
     }
 
-    /// Whether a trouble began long ago and is far from over.
+    /// Whether a fault began long ago and is far from over.
     pub fn is_deep_in_trouble(&self, now: u64) -> bool {
         self.troubles.iter().any(|(_, time)| time.start + RECOVERY / 2 < now && now + RECOVERY / 2 < time.end)
     }
@@ -109,7 +109,7 @@ impl WanHistory {
         at_start.into_iter().chain(self.states_of(datacenter).filter(move |(at, _)| time.contains(at))).map(|(_, state)| state)
     }
 
-    /// Whether servers of this datacenter were struck during `time`, or shortly before.
+    /// Whether servers of this datacenter had a fault during `time`, or shortly before.
     fn had_fault(&self, datacenter: u8, time: &Range<u64>) -> bool {
         let mut near = self.troubles.iter().filter(|(_, of)| of.start <= time.end && time.start <= of.end + RECOVERY);
         near.any(|(trouble, _)| matches!(*trouble, WanTrouble::Away(it) | WanTrouble::OneFrozen(it) | WanTrouble::Election(it) if it == datacenter))
@@ -122,13 +122,13 @@ impl WanCall {
     }
 }
 
-/// The first breach of each promise.
+/// The first violation of each invariant.
 pub fn check(history: &WanHistory) -> impl Iterator<Item = Breach> {
     let checks = [local_promises::breach, remote_answers::breach, failover::breach, acl_copy::breach, quick_answers::breach];
     checks.into_iter().filter_map(|breach| breach(history))
 }
 
-/// What is not yet as it has to be once all is quiet.
+/// Checks convergence after the faults, given each server's WAN members and state.
 pub fn unsettled(pools: &[(HostId, Vec<Member>)], states: &[(HostId, State)]) -> Option<Breach> {
     pool_converges::breach(pools).or_else(|| acl_copy::lag(states))
 }

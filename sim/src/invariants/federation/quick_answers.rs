@@ -1,18 +1,18 @@
-//! X6: nobody waits for a datacenter that is away, or long for one frozen server; and a link that is back is used.
+//! X6: no request waits for an unreachable datacenter, or long for one frozen server; and a healed link is used again.
 
 use super::{Breach, MILLISECOND, WanCall, WanHistory, WanOp, WanTrouble};
 use std::collections::BTreeMap;
 
-/// The first request to find a datacenter away. It cannot be much less, since packets that are held for 2 s fail no
-/// write.
+/// Limit for the first request that finds a datacenter unreachable. It cannot be much lower, since a delay of 2 s must
+/// not fail a write.
 const FIRST_MILLIS: u64 = 3_000;
-/// Later ones: the ways from the user to a server and back.
+/// Limit for later requests: a local round trip.
 const LATER_MILLIS: u64 = 25;
 /// The longest round trip, and what one frozen server may add.
 const HEDGED_MILLIS: u64 = 200 + 250 + LATER_MILLIS;
 /// A dial that began before the heal, the next ping, and a lost segment.
 const BACK_WITHIN: u64 = 5_000 * MILLISECOND;
-/// After a longer cut gossip may have forgotten the other side, which is then searched for once a minute.
+/// After a longer partition gossip may have reaped the other side, which is then redialled once a minute.
 const SHORT_CUT: u64 = 50_000 * MILLISECOND;
 
 pub(super) fn breach(history: &WanHistory) -> Option<Breach> {
@@ -30,7 +30,7 @@ pub(super) fn breach(history: &WanHistory) -> Option<Breach> {
             if call.millis() > longest {
                 return Some(("X6-quick-answers", format!("more than {longest} ms during {trouble:?}: {call:?}")));
             }
-            // What was on its way when the trouble began may still arrive, and count as a sign of life.
+            // Packets in flight when the fault began may still arrive, and count as contact.
             if call.body.contains("has not answered since") && call.time.start > time.start + 1_000 * MILLISECOND {
                 known_away.entry((call.from, call.to, time.start)).or_insert(call.time.end);
             }

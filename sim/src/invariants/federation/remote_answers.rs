@@ -1,5 +1,5 @@
-//! X2: an answer is one that the named datacenter's store gave at the index that it names, and unless it is stale,
-//! while it was asked for. A write takes effect there once at most, and surely if it was acknowledged.
+//! X2: a response matches the target datacenter's state at the index that it reports, and, unless stale, at some time
+//! during the request. A write is applied at most once, and exactly once if acknowledged.
 
 use super::{Breach, WanCall, WanHistory, WanOp};
 use muster::state::State;

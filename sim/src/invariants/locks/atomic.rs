@@ -1,4 +1,4 @@
-//! L5: what one transaction writes is seen together or not at all.
+//! L5: the writes of a transaction are visible atomically.
 
 use super::observed::{LockObservations, Tuple};
 use crate::record::Violation;
@@ -9,7 +9,7 @@ pub(super) fn violations(seen: &LockObservations) -> Vec<Violation> {
         .collect()
 }
 
-/// All the keys are of one write, or none of them is there.
+/// Whether all keys are from the same write, or all are absent.
 fn is_whole(tuple: &Tuple) -> bool {
     let alike = tuple.rows.windows(2).all(|two| two[0] == two[1]);
     alike && (tuple.rows.is_empty() || tuple.rows.len() == tuple.asked)

@@ -1,5 +1,5 @@
-//! L11: when a session ends while it holds a lock, nobody gets the lock for the session's lock-delay, in true time and
-//! whoever leads meanwhile.
+//! L11: when a session ends while it holds a lock, the lock is not granted during the session's lock-delay, in real
+//! time and across leader changes.
 
 use super::Replay;
 use super::observed::LockObservations;

@@ -1,4 +1,4 @@
-//! L13: a session that has ended stays so: it cannot be renewed, and its ID is not given again.
+//! L13: an ended session cannot be renewed, and its ID is not reused.
 
 use super::Replay;
 use super::observed::LockObservations;

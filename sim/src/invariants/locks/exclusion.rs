@@ -1,8 +1,7 @@
-//! L2: nobody's fenced write takes effect once somebody else was told that the lock is his. Judged by what clients were
-//! told alone.
+//! L2: no fenced write takes effect after another client was granted the lock. Checked from client observations alone.
 //!
-//! A holder without a fence may overlap with the next one, since it may learn late that it lost the lock; a fenced
-//! write may not.
+//! An unfenced holder may overlap with the next one, since it may learn late that it lost the lock; a fenced write may
+//! not.
 
 use super::observed::LockObservations;
 use crate::record::{Outcome, Violation};

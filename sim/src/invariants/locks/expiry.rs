@@ -1,5 +1,5 @@
-//! L4: a session never expires before twice its TTL has passed since it was last renewed, and not much later once the
-//! servers are left alone.
+//! L4: a session never expires earlier than twice its TTL after its last renewal, and not much later while the servers
+//! are healthy.
 
 use super::Replay;
 use super::observed::{Created, LockObservations};
@@ -9,7 +9,7 @@ use crate::invariants::catalog::truth::{at_least, at_most};
 use crate::record::{Outcome, Violation};
 
 const SECOND: Nanos = 1_000_000_000;
-/// How much later than its deadline a session may expire: the promise, and a round of the log.
+/// How late a session may expire: the guaranteed margin, and one commit.
 const LATE: Nanos = SECOND / 4 + SECOND / 2;
 /// After the last fault: an election, and everyone finding the new leader.
 const ELECTION: Nanos = 12 * SECOND;
@@ -24,13 +24,12 @@ pub(super) fn violations(seen: &LockObservations, replay: &Replay) -> Vec<Violat
     found
 }
 
-/// Twice the TTL, which is how long a session is promised to live at least.
+/// The guaranteed lifetime of a session: twice its TTL.
 fn life(created: &Created) -> Nanos {
     2 * created.ttl.as_nanos() as Nanos
 }
 
-/// The last sign of life before `at` that was acknowledged counts from when it was sent: it reached the leader after
-/// that.
+/// Counts from when the last acknowledged renewal was sent, since it reached the leader after that.
 fn early(seen: &LockObservations, created: &Created, ended: &Ended) -> Option<Violation> {
     if ended.cause != Cause::Expired {
         return None;
@@ -45,7 +44,7 @@ fn early(seen: &LockObservations, created: &Created, ended: &Ended) -> Option<Vi
     })
 }
 
-/// After the last sign of life that may have arrived, the last election and the last fault.
+/// Counts from the latest of: a renewal that may have arrived, an election, a fault.
 fn late(seen: &LockObservations, created: &Created, ended: Option<&Ended>) -> Option<Violation> {
     let signs = seen.renewals.iter().filter(|renewal| renewal.session == created.session).map(|renewal| renewal.over);
     let at = ended.map_or(seen.end, |ended| ended.at);
@@ -57,8 +56,7 @@ fn late(seen: &LockObservations, created: &Created, ended: Option<&Ended>) -> Op
     })
 }
 
-/// Since when, looking back from `at`, one leader has had the time of everything: no election, and no fault that could
-/// bring one about.
+/// The start of the period before `at` with one stable leader: no election, and no fault that could cause one.
 pub(super) fn undisturbed_from(seen: &LockObservations, at: Nanos) -> Nanos {
     let elected = seen.roles.iter().map(|role| role.at).filter(|elected| *elected <= at).max().unwrap_or(0);
     let injected = seen.injected.iter().filter(|injected| injected.from <= at);

@@ -1,5 +1,5 @@
-//! L7: a key with a TTL is there for all of it, counted from the last sign of life that was acknowledged, and is gone a
-//! second later if one leader had the time of it; and whoever has its time begin anew is told whether it was there.
+//! L7: a key with a TTL lives for all of it, counted from its last acknowledged refresh, and is gone a second later
+//! under a stable leader. A refresh reports correctly whether the key existed.
 
 use super::expiry::undisturbed_from;
 use super::observed::{KeyRefresh, LockObservations};
@@ -9,7 +9,7 @@ use crate::invariants::catalog::truth::{at_least, at_most};
 use crate::record::{Outcome, Violation};
 
 const SECOND: Nanos = 1_000_000_000;
-/// How much later than its TTL a key may go: the promise, and a round of the log.
+/// How late a key may expire: the guaranteed margin, and one commit.
 const LATE: Nanos = SECOND + SECOND / 2;
 
 pub(super) fn violations(seen: &LockObservations, replay: &Replay) -> Vec<Violation> {
@@ -18,7 +18,8 @@ pub(super) fn violations(seen: &LockObservations, replay: &Replay) -> Vec<Violat
         let written = seen.signs.iter().find(|sign| sign.key == life.key && sign.value.as_ref() == Some(&life.value));
         let Some(written) = written else { continue };
         let refreshed: Vec<&KeyRefresh> = refreshes(seen, life).filter(|sign| sign.invoked >= written.invoked).collect();
-        // A write without an answer may bring the key back while a refresh waits, which is then that life's.
+        // A write with an unknown outcome may recreate the key while a refresh is in flight, which then applies to the
+        // new key.
         let next = replay.lives.iter().find(|next| next.key == life.key && next.since > life.since).map_or(Nanos::MAX, |next| next.at);
         let own: Vec<&KeyRefresh> = refreshed.iter().copied().filter(|sign| sign.over < next).collect();
         found.extend(early(life, written, &own));
@@ -28,12 +29,12 @@ pub(super) fn violations(seen: &LockObservations, replay: &Replay) -> Vec<Violat
     found
 }
 
-/// What had the time of a key begin anew, whichever of its lives that was.
+/// All refreshes of the key, in any of its lifetimes.
 fn refreshes<'a>(seen: &'a LockObservations, life: &'a Life) -> impl Iterator<Item = &'a KeyRefresh> {
     seen.signs.iter().filter(|sign| sign.key == life.key && sign.value.is_none())
 }
 
-/// It began when it was applied, and anew some time after each refresh was sent.
+/// The TTL starts when the write is applied, and restarts some time after each refresh was sent.
 fn early(life: &Life, written: &KeyRefresh, refreshed: &[&KeyRefresh]) -> Option<Violation> {
     let Some((at, LifeEnd::Expired)) = life.ended else { return None };
     let acknowledged = refreshed.iter().filter(|sign| sign.outcome == Outcome::Ok(()) && sign.invoked < at).map(|sign| sign.invoked);
@@ -59,8 +60,8 @@ fn late(seen: &LockObservations, life: &Life, written: &KeyRefresh, refreshed: &
     })
 }
 
-/// A key was there at some time between question and answer, or was not. What is applied may have been true since it
-/// was committed, a moment that nobody sees, so that the later end of a life is open by the answer alone.
+/// The result of a refresh must have been true at some time during the request. A commit precedes its apply by an
+/// unobservable time, so only the response bounds the end of a lifetime.
 fn mistold(sign: &KeyRefresh, replay: &Replay) -> Option<Violation> {
     if sign.value.is_some() || sign.outcome == Outcome::Unknown {
         return None;

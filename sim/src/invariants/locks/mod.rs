@@ -1,4 +1,4 @@
-//! What must hold of sessions, locks and transactions in every run, one promise a file.
+//! Invariants of sessions, locks and transactions, one per file.
 
 mod atomic;
 mod delay;
@@ -17,7 +17,7 @@ use super::final_state;
 use crate::record::Violation;
 use observed::LockObservations;
 
-/// Judges everything that was seen of coordination; broken promises by the time they showed.
+/// Checks all observations of sessions and locks. Returns violations in order of time.
 pub fn check(seen: &LockObservations) -> Vec<Violation> {
     let replay = Replay::of(&seen.applied);
     let mut violations = replies::violations(&replay);

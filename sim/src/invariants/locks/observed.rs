@@ -1,4 +1,4 @@
-//! What can be seen of locks and sessions from outside, and what the servers' logs say of them.
+//! Client observations of locks and sessions, with the servers' logs to compare them to.
 
 use crate::checker::Nanos;
 use crate::invariants::FinalState;
@@ -8,32 +8,32 @@ use crate::record::observation::{Applied, Malformed, RoleChange};
 use muster::model::{Index, Key, LockToken, SessionId};
 use std::time::Duration;
 
-/// Everything that was seen of coordination in a run.
+/// All observations of the `locks` scenario.
 #[derive(Debug, Clone, Default)]
 pub struct LockObservations {
     /// Sessions that were created and acknowledged.
     pub sessions: Vec<Created>,
-    /// Signs of life, each as its session's program sent it.
+    /// Session renewals.
     pub renewals: Vec<Renewal>,
-    /// Locks that were taken and seen held.
+    /// Locks that were acquired and confirmed.
     pub taken: Vec<Taken>,
     /// Writes that carried a token.
     pub fenced: Vec<Fenced>,
-    /// Questions whether a token still holds that were answered.
+    /// Completed `lock/verify` requests.
     pub verified: Vec<Verified>,
     /// Reads of keys that are only ever written together.
     pub tuples: Vec<Tuple>,
-    /// Signs of life of keys with a TTL.
+    /// Writes and refreshes of keys with a TTL.
     pub signs: Vec<KeyRefresh>,
-    /// What the servers applied.
+    /// The entries that the servers applied.
     pub applied: Vec<Applied>,
-    /// What each server had at the end.
+    /// The final state of each server.
     pub ends: Vec<FinalState>,
-    /// Who led when.
+    /// Leader changes.
     pub roles: Vec<RoleChange>,
-    /// What went wrong on purpose.
+    /// The injected faults.
     pub injected: Vec<InjectedFault>,
-    /// Answers that make no sense.
+    /// Malformed responses.
     pub malformed: Vec<Malformed>,
     /// When the run ended.
     pub end: Nanos,
@@ -44,85 +44,84 @@ pub struct LockObservations {
 pub struct Created {
     /// The session that was created.
     pub session: SessionId,
-    /// Its TTL.
+    /// The requested TTL.
     pub ttl: Duration,
-    /// When it was asked for.
+    /// When the request was sent.
     pub invoked: Nanos,
 }
 
-/// A sign of life.
+/// An attempt to renew a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Renewal {
     /// The session that was renewed.
     pub session: SessionId,
-    /// When it was sent.
+    /// When the request was sent.
     pub invoked: Nanos,
-    /// When it was answered, or given up.
+    /// When it completed or timed out.
     pub over: Nanos,
-    /// What the answer was.
+    /// [`Outcome::Failed`] if the session is gone.
     pub outcome: Outcome,
 }
 
-/// A lock that was taken.
+/// An acquired lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Taken {
     /// The lock's token.
     pub token: LockToken,
-    /// When its holder had the answer that says so.
+    /// When its holder received the confirmation.
     pub returned: Nanos,
 }
 
 /// A write that carried a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fenced {
-    /// The token.
+    /// The fencing token.
     pub token: LockToken,
-    /// What was written; never written otherwise.
+    /// The value, unique in the run.
     pub value: String,
-    /// When it was sent.
+    /// When the request was sent.
     pub invoked: Nanos,
-    /// What the answer was.
+    /// [`Outcome::Failed`] if the lock was lost.
     pub outcome: Outcome,
 }
 
-/// An answered question whether a token holds.
+/// A completed `lock/verify` request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verified {
-    /// The token.
+    /// The fencing token.
     pub token: LockToken,
-    /// When it was asked.
+    /// When the request was sent.
     pub invoked: Nanos,
-    /// When it was answered.
+    /// When the response arrived.
     pub returned: Nanos,
-    /// Whether it holds.
+    /// Whether the lock was reported as held.
     pub holds: bool,
 }
 
 /// Keys that are only ever written together, as one transaction read them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tuple {
-    /// When it was answered.
+    /// When the response arrived.
     pub at: Nanos,
     /// How many keys were asked for.
     pub asked: usize,
-    /// The value and version of each; `None`: no such key. Without keys that are not there if all below a prefix were
-    /// asked for.
+    /// The value and version of each key; `None` if absent. A prefix read omits absent keys.
     pub rows: Vec<Option<(String, Index)>>,
 }
 
-/// A sign that a key with a TTL is to live on.
+/// A write or refresh of a key with a TTL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyRefresh {
-    /// Which key. It has but one program that writes it.
+    /// Only one client writes this key.
     pub key: Key,
-    /// Its TTL.
+    /// The requested TTL.
     pub ttl: Duration,
-    /// What was written, which is never written again; `None`: its time was to begin anew, no more.
+    /// The value, unique in the run; `None` for a refresh.
     pub value: Option<String>,
-    /// When it was sent.
+    /// When the request was sent.
     pub invoked: Nanos,
-    /// When it was answered, or given up.
+    /// When it completed or timed out.
     pub over: Nanos,
-    /// What the answer was; [`Outcome::Failed`]: there is no such key, or it has no TTL.
+    /// [`Outcome::Failed`] if the key is absent or has no TTL.
     pub outcome: Outcome,
 }

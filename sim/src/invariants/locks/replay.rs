@@ -1,5 +1,4 @@
-//! Sessions and locks as they must be: the applied commands played once more on plain maps, apart from the product's
-//! own tables.
+//! The history of sessions and locks, from replaying the applied commands on the model.
 
 use crate::checker::Nanos;
 use crate::invariants::state_model::{self, Expected, Lapsed, StateModel};
@@ -13,7 +12,7 @@ use std::collections::BTreeMap;
 pub enum Cause {
     /// Nobody renewed it.
     Expired,
-    /// It was destroyed, or its node or a check went.
+    /// It was destroyed, or invalidated by its node or a check.
     Otherwise,
 }
 
@@ -22,7 +21,7 @@ pub enum Cause {
 pub struct Ended {
     /// The session that ended.
     pub session: SessionId,
-    /// By which entry.
+    /// The entry that ended it.
     pub index: Index,
     /// When that was first applied.
     pub at: Nanos,
@@ -30,7 +29,7 @@ pub struct Ended {
     pub cause: Cause,
 }
 
-/// How a key's time ended.
+/// How a key's lifetime ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LifeEnd {
     /// The TTL ran out.
@@ -39,12 +38,12 @@ pub enum LifeEnd {
     Otherwise,
 }
 
-/// The time of a key that was written with a TTL.
+/// One lifetime of a key with a TTL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Life {
     /// The key that has the TTL.
     pub key: Key,
-    /// What it holds.
+    /// Its value in this lifetime.
     pub value: String,
     /// The change that began it.
     pub since: Index,
@@ -54,25 +53,25 @@ pub struct Life {
     pub ended: Option<(Nanos, LifeEnd)>,
 }
 
-/// What the log makes of sessions and locks.
+/// The lifetimes of sessions, locks and keys according to the log.
 #[derive(Debug, Default)]
 pub struct Replay {
     /// The sessions that ended, in that order.
     pub ended: Vec<Ended>,
-    /// The lives of keys with a TTL, in the order in which they began.
+    /// The lifetimes of keys with a TTL, in order of their start.
     pub lives: Vec<Life>,
-    /// Where a server answered otherwise, and when.
+    /// Replies of servers that differ from the model, with their times.
     pub disagreements: Vec<(Nanos, String)>,
     /// Locks whose session ended while it held them: by which entry, and when.
     pub orphaned: Vec<(LockToken, Index, Nanos)>,
-    /// Keys that a server said it had locked: by which entry, and when.
+    /// Locks that a server granted, with the entry and its time.
     pub given: Vec<(Key, Index, Nanos)>,
     /// From when to when each lock was held, by its token.
     spans: BTreeMap<LockToken, (Nanos, Nanos)>,
 }
 
 impl Replay {
-    /// Plays what the servers applied.
+    /// Replays what the servers applied.
     pub fn of(applied: &[Applied]) -> Replay {
         let mut replay = Replay::default();
         let mut before = StateModel::default();
@@ -109,7 +108,7 @@ impl Replay {
         }
     }
 
-    /// Keys that got a time, and those whose time is over.
+    /// Records the TTLs that a command started or ended.
     fn put_for(&mut self, entry: &Applied, command: &Command, before: &StateModel, after: &StateModel) {
         for Lapsed { key, since } in before.lapsing(command) {
             let life = self.lives.iter_mut().find(|life| life.key == key && life.since == since);

@@ -1,4 +1,4 @@
-//! L1: whether a lock was given, and whether a token still counted, was decided as the log before it says.
+//! L1: every grant of a lock and every check of a fencing token agrees with the log before it.
 
 use super::Replay;
 use crate::record::Violation;

@@ -1,4 +1,4 @@
-//! L3: `lock/verify` is linearizable: its answer was true at some moment between question and answer.
+//! L3: `lock/verify` is linearizable: its result was true at some moment during the request.
 
 use super::Replay;
 use super::observed::LockObservations;
@@ -8,8 +8,7 @@ pub(super) fn violations(seen: &LockObservations, replay: &Replay) -> Vec<Violat
     let mut found = Vec::new();
     for asked in &seen.verified {
         let span = replay.span(&asked.token);
-        // What is applied may have been true since it was committed, a moment that nobody sees, so the later end is
-        // open by the answer alone.
+        // A commit precedes its apply by an unobservable time, so only the response bounds the later end.
         let possible = match (asked.holds, span) {
             (true, None) => false,
             (true, Some((from, to))) => from <= asked.returned && to >= asked.invoked,

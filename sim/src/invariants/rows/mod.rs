@@ -1,4 +1,4 @@
-//! What must hold between the rows of the state at every index. A server's seat judges it as the server applies.
+//! Referential integrity of the state at every index. The server's observer checks it after each entry.
 
 mod holders;
 mod identity;
@@ -9,7 +9,7 @@ use muster::model::{Index, NodeId, SessionId};
 use muster::state::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The rows that refer to one another, apart from the product's own tables.
+/// The rows that refer to one another, copied out of the product's tables.
 #[derive(Debug, Clone, Default)]
 pub struct Rows {
     /// Nodes by name.
@@ -25,7 +25,7 @@ pub struct Rows {
 }
 
 impl Rows {
-    /// Those of a state.
+    /// Copies the rows of a state.
     pub fn of(state: &State) -> Rows {
         let (services, checks, all) = (state.services().iter(), state.checks().iter(), "".into());
         let locked = state.kv().below(&all).filter_map(|entry| Some((entry.session()?, entry)));
@@ -38,7 +38,8 @@ impl Rows {
         }
     }
 
-    /// The promises that these rows break, each with a sentence. `agent` made them out of `before`, if an agent did.
+    /// The violated invariants, each with a message. `agent` is the author of the change from `before`, if it was an
+    /// agent.
     pub fn violations(&self, before: &Rows, agent: Option<(NodeId, &str)>) -> impl Iterator<Item = (&'static str, String)> {
         let own_rows = agent.and_then(|agent| own_rows::violation(before, self, agent));
         [references::violation(self), identity::violation(self), holders::violation(self), own_rows].into_iter().flatten()

@@ -1,11 +1,10 @@
-//! What commands make of keys.
+//! The model of KV commands.
 
 use super::{Expected, Row, StateModel};
 use muster::model::{Index, Key, SessionId};
 use muster::state::timers::Timer;
 use muster::state::{Condition, KvCommand};
 
-/// What is written.
 struct Write<'a> {
     key: &'a Key,
     value: &'a [u8],
@@ -63,7 +62,7 @@ impl StateModel {
         }
     }
 
-    /// The same again changes nothing, unless it ends the time that the key had.
+    /// Writing the same content is a no-op, unless it removes the key's TTL.
     fn write(&mut self, index: Index, write: &Write<'_>) {
         let same = self.rows.get(write.key).is_some_and(|row| row.value == write.value && row.flags == write.flags);
         if !same || self.lives_since(write.key).is_some() {

@@ -1,5 +1,5 @@
-//! The replicated state as it must be, of keys, sessions and what ends by itself: applied commands played once more on
-//! plain maps, apart from the product's own tables.
+//! A reference model of keys, sessions and timers: replays applied commands on plain maps, independently of the
+//! product's tables.
 
 mod kv;
 mod restore;
@@ -15,12 +15,12 @@ use muster::state::{Command, Reply};
 use restore::Restores;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a key holds.
+/// A KV entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Row {
-    /// Its value.
+    /// The stored value.
     pub value: Vec<u8>,
-    /// The client's own bits.
+    /// `Flags`, opaque to the server.
     pub flags: u64,
     /// `CreateIndex`.
     pub created: Index,
@@ -28,49 +28,49 @@ pub struct Row {
     pub modified: Index,
     /// `LockIndex`.
     pub locks: u64,
-    /// Who has locked it.
+    /// The session that holds its lock.
     pub holder: Option<SessionId>,
 }
 
-/// Keys, sessions, and what keeps keys from being locked.
+/// Keys, sessions, lock-delays and timers.
 #[derive(Debug, Clone, Default)]
 pub struct StateModel {
     rows: BTreeMap<Key, Row>,
     sessions: BTreeMap<SessionId, SessionSpec>,
     delayed: BTreeMap<SessionId, BTreeSet<Key>>,
-    /// Since when each timer runs, but for a restore.
+    /// The index at which each timer started, ignoring restores.
     timers: BTreeMap<Timer, Index>,
     restores: Restores,
     /// What the last command changed.
     touched: BTreeSet<Key>,
-    /// The index at which the last command put another state in place, and that state's digest.
+    /// The index and the state digest of the last command, if it was a restore.
     replaced: Option<(Index, u128)>,
 }
 
-/// What a client had to be told.
+/// The reply that a command must produce.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Expected {
     /// It took effect, or not.
     Took(bool),
-    /// The lock that was to vouch for it is lost.
+    /// Its fencing token is no longer valid.
     LockLost,
     /// It is refused: there is no such session, or no such restore.
     Refused,
-    /// A transaction was done, and shows these keys; `None`: nothing of it was done.
+    /// The keys that a transaction returns; `None` if it was rolled back.
     Txn(Option<Vec<(Key, Row)>>),
 }
 
-/// A key whose time was over.
+/// A key whose TTL expired.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lapsed {
-    /// The key that ran out.
+    /// The expired key.
     pub key: Key,
-    /// The change that its time was counted from.
+    /// The index at which its TTL started.
     pub since: Index,
 }
 
 impl Expected {
-    /// Whether a server that answered `reply` said so.
+    /// Whether `reply` matches.
     pub fn is(&self, reply: &Reply) -> bool {
         match self {
             Expected::Took(true) => matches!(reply, Reply::Took(true) | Reply::Locked(_)),
@@ -82,8 +82,7 @@ impl Expected {
     }
 }
 
-/// Every entry of the log once, by its index: of several accounts of one the earliest ([`crate::invariants`] compares
-/// them).
+/// The earliest record of each log entry, by index. [`crate::invariants`] compares the others.
 pub fn entries(applied: &[Applied]) -> BTreeMap<Index, &Applied> {
     let mut entries: BTreeMap<Index, &Applied> = BTreeMap::new();
     for entry in applied {
@@ -95,8 +94,8 @@ pub fn entries(applied: &[Applied]) -> BTreeMap<Index, &Applied> {
     entries
 }
 
-/// Plays all that was applied; `look` sees each entry, with the state after it and what its client had to be told.
-/// Entries that say what this judge cannot know of are not played if they were refused.
+/// Replays the log. `look` receives each entry, the model after it and the expected reply. A rejected command is
+/// skipped unless the model can predict the rejection.
 pub fn replay_log(applied: &[Applied], mut look: impl FnMut(&Applied, &StateModel, Option<Expected>)) {
     let mut model = StateModel::default();
     for entry in entries(applied).into_values() {
@@ -109,7 +108,7 @@ pub fn replay_log(applied: &[Applied], mut look: impl FnMut(&Applied, &StateMode
     }
 }
 
-/// Whether this judge knows when such a command is refused.
+/// Whether the model can predict if such a command is rejected.
 fn is_known(command: &Command) -> bool {
     match command {
         Command::Kv(_) | Command::Fenced { .. } | Command::Restore(_) => true,
@@ -126,33 +125,32 @@ fn is_known(command: &Command) -> bool {
 }
 
 impl StateModel {
-    /// Everybody who lives.
+    /// The live sessions.
     pub fn sessions(&self) -> BTreeSet<SessionId> {
         self.sessions.keys().copied().collect()
     }
 
-    /// The keys that begin so, and what they hold.
+    /// The entries with this prefix.
     pub fn below<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a Key, &'a Row)> {
         self.rows.iter().filter(move |(key, _)| key.starts_with(prefix.as_bytes()))
     }
 
-    /// What a key holds.
+    /// `None` if the key is absent.
     pub fn row(&self, key: &Key) -> Option<&Row> {
         self.rows.get(key)
     }
 
-    /// The keys that the last command changed. Of one that put another state in place it is none: see
-    /// [`StateModel::replaced`].
+    /// The keys that the last command changed. Empty after a restore: see [`StateModel::replaced`].
     pub fn touched(&self) -> &BTreeSet<Key> {
         &self.touched
     }
 
-    /// The index at which the last command put another state in place, if it did.
+    /// The index of the last command, if it was a restore.
     pub fn replaced(&self) -> Option<Index> {
         self.replaced.map(|(index, _)| index)
     }
 
-    /// Digest of the state that the last command put in place, if it did.
+    /// The digest of the restored state, if the last command was a restore.
     pub fn placed(&self) -> Option<u128> {
         self.replaced.map(|(_, state)| state)
     }
@@ -162,7 +160,7 @@ impl StateModel {
         log + self.restores.ahead()
     }
 
-    /// Since when a key's time runs, if it has one.
+    /// The index at which a key's TTL started, if it has one.
     pub fn lives_since(&self, key: &Key) -> Option<Index> {
         self.timers.get(&Timer::Key(key.clone())).copied()
     }
@@ -190,7 +188,7 @@ impl StateModel {
         (self.timers != other.timers).then(|| format!("the timers are {:?} in place of {:?}", other.timers, self.timers))
     }
 
-    /// Plays the command at that place of the log; returns what its client has to be told, where this judge knows.
+    /// Applies the command at a log index. Returns the expected reply, if the model knows it.
     fn apply(&mut self, log: Index, command: &Command) -> Option<Expected> {
         self.rest();
         let index = self.index_of(log);
@@ -234,7 +232,7 @@ impl StateModel {
         None
     }
 
-    /// What ends by the expiries of `command`, of keys.
+    /// The keys that `command` expires.
     pub fn lapsing(&self, command: &Command) -> Vec<Lapsed> {
         let Command::Expire(expired) = command else { return Vec::new() };
         let lapsed = expired.iter().filter(|expiry| self.stands(expiry));
@@ -245,7 +243,7 @@ impl StateModel {
         keys.collect()
     }
 
-    /// Whether what was measured is what runs.
+    /// Whether the expiry refers to the timer's current run.
     fn stands(&self, expiry: &Expiry) -> bool {
         self.timers.get(&expiry.timer).is_some_and(|since| self.restores.counts_from(*since) == expiry.since)
     }

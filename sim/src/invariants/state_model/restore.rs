@@ -1,4 +1,4 @@
-//! Another state put in place of this one, in steps.
+//! The model of a restore, which takes several log entries.
 
 use super::{Expected, Row, StateModel};
 use crate::record::trace::digest;
@@ -7,25 +7,24 @@ use muster::state::kv::Entry;
 use muster::state::timers::Timer;
 use muster::state::{RestoreCommand, State};
 
-/// What is known of restores.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Restores {
-    /// The number of the one under way, how many bytes it will have, and those that came.
+    /// The ID, the total size and the received bytes of the restore in progress.
     under_way: Option<(u128, u64, Vec<u8>)>,
-    /// The number of the last one that was put in place.
+    /// The ID of the last completed restore.
     last: u128,
     ahead: Index,
-    /// The index at which that was.
+    /// The index at which it completed.
     at: Index,
 }
 
 impl Restores {
-    /// What the index of a change is ahead of its entry's.
+    /// The offset from log index to state index.
     pub(super) fn ahead(&self) -> Index {
         self.ahead
     }
 
-    /// What a timer counts from that runs since `since`: the last restore set anew what it brought back.
+    /// The effective start of a timer: a restore restarts all timers.
     pub(super) fn counts_from(&self, since: Index) -> Index {
         since.max(self.at)
     }
@@ -47,7 +46,7 @@ impl StateModel {
             }
             RestoreCommand::Piece { restore, offset, bytes } => match restores.under_way.take() {
                 Some((number, length, mut came)) if number == *restore => {
-                    // One that came before is one whose sender did not hear so.
+                    // An earlier offset is a retry of a piece whose acknowledgement was lost.
                     if *offset == came.len() as u64 {
                         came.extend_from_slice(bytes);
                     }
@@ -81,7 +80,7 @@ impl StateModel {
         Expected::Took(true)
     }
 
-    /// The board of a state, such as an archive holds.
+    /// The model of a product state, such as an archive's.
     pub fn of(state: &State) -> StateModel {
         let (mut model, everything) = (StateModel::default(), Key::default());
         for entry in state.kv().below(&everything) {
@@ -94,7 +93,6 @@ impl StateModel {
     }
 }
 
-/// What an entry of the product's holds.
 pub(super) fn row_of(entry: &Entry) -> Row {
     Row {
         value: entry.value.to_vec(),

@@ -1,4 +1,4 @@
-//! What commands make of sessions, and how these end.
+//! The model of sessions.
 
 use super::StateModel;
 use muster::model::{CatalogStatus, CheckStatus, Index, Key, SessionId};
@@ -36,7 +36,7 @@ impl StateModel {
         }
     }
 
-    /// The time of a key that has one begins anew, as with every change.
+    /// Like every change, a release restarts the key's TTL.
     fn release(&mut self, index: Index, key: &Key) {
         if let Some(row) = self.rows.get_mut(key) {
             (row.holder, row.modified) = (None, index);
@@ -59,7 +59,7 @@ impl StateModel {
         }
     }
 
-    /// Sessions end with their node, and with a check that turns critical or goes.
+    /// Sessions are invalidated when their node is removed, or a check turns critical or is removed.
     pub(super) fn catalog(&mut self, index: Index, command: &CatalogCommand) {
         let gone = match command {
             CatalogCommand::Register { node, checks, .. } => {
@@ -73,7 +73,7 @@ impl StateModel {
         gone.into_iter().for_each(|id| self.end(index, id));
     }
 
-    /// The sessions of a node, or those that stand on one of its checks.
+    /// The sessions of a node, or those bound to one of its checks.
     fn standing_on(&self, node: &str, check: Option<&str>) -> Vec<SessionId> {
         let stands = |spec: &SessionSpec| {
             let same = spec.node.as_str().eq_ignore_ascii_case(node);

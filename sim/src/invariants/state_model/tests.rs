@@ -1,4 +1,4 @@
-//! The board and the product's own tables, given the same random commands.
+//! Differential test of the model against the product's tables, with random commands.
 
 use super::{StateModel, replay_log};
 use crate::record::HostId;
@@ -26,7 +26,7 @@ fn register() -> Command {
     Command::Catalog(CatalogCommand::Register { node, update: NodeUpdate::Apply, service: None, checks: Vec::new() })
 }
 
-/// Commands drawn on a state, so that many of them hit something.
+/// Generates commands from the current state, so that many of them have an effect.
 struct Commands {
     rng: Prng,
     restores: u128,
@@ -101,7 +101,7 @@ impl Commands {
         Command::Session(SessionCommand::Create { id: self.session(), spec })
     }
 
-    /// The expiry of something that runs, or of what ran once.
+    /// The expiry of a current or a former timer.
     fn expire(&mut self, state: &State) -> Command {
         let running: Vec<Expiry> = state
             .timers()
@@ -132,7 +132,7 @@ impl Commands {
         }
     }
 
-    /// The state itself, put in its own place; now and then in pieces of which one is sent again, or given up.
+    /// Restores the state onto itself, sometimes with a repeated piece or an abort.
     fn restore(&mut self, state: &State) -> Vec<Command> {
         self.restores += 1;
         let (restore, bytes) = (self.restores, state.archived().collect::<Vec<_>>().concat());
@@ -198,7 +198,7 @@ fn what_the_board_says_was_touched_is_what_the_product_remembers_as_changed() {
         replay_log(&applied, |entry, model, _| {
             let (state, index) = (&states[entry.index as usize - 1], model.index_of(entry.index));
             let (changes, _) = state.kv().history().after(&Key::default(), index - 1, usize::MAX);
-            // A key that one command made and took away again is told as gone: nobody who has all of it minds.
+            // A key that one command created and deleted is reported as deleted, which is harmless.
             let changed = changes.iter().filter(|change| change.before.is_some() || change.after.is_some());
             let changed: Vec<&Key> = changed.map(|change| &change.key).collect();
             let touched: Vec<&Key> = model.touched().iter().filter(|key| state.kv().get(key).is_some() || changed.contains(key)).collect();

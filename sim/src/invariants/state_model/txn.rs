@@ -1,11 +1,11 @@
-//! Transactions: all of it, or nothing.
+//! The model of transactions.
 
 use super::{Expected, Row, StateModel};
 use muster::model::{Index, Key};
 use muster::state::txn::{TxnOp, TxnRead, TxnReply, TxnRow};
 use muster::state::{KvCommand, Reply};
 
-/// What an operation comes to; `None` if this judge does not know.
+/// The result of an operation; `None` if the model does not cover it.
 type Done = Option<Result<Vec<(Key, Row)>, ()>>;
 
 impl StateModel {
@@ -42,7 +42,7 @@ impl StateModel {
         }
     }
 
-    /// Whoever wrote a key is shown it, but for the value.
+    /// A write returns its entry without the value.
     fn written(&self, command: &KvCommand) -> Vec<(Key, Row)> {
         match command {
             KvCommand::Put { key, .. } | KvCommand::PutFor { key, .. } | KvCommand::Lock { key, .. } | KvCommand::Unlock { key, .. } => {
@@ -75,7 +75,7 @@ impl StateModel {
     }
 }
 
-/// Whether a server's answer is what it has to be.
+/// Whether a server's reply matches.
 pub(super) fn is(expected: Option<&[(Key, Row)]>, reply: &Reply) -> bool {
     match (expected, reply) {
         (None, Reply::Txn(TxnReply::Failed(errors))) => !errors.is_empty(),

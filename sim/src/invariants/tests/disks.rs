@@ -1,4 +1,4 @@
-//! Histories made by hand, among them those of bugs that would lie inside openraft and cannot be planted.
+//! Constructed histories, including those of bugs inside openraft, which cannot be planted.
 
 use super::checked;
 use crate::record::fault::{Fault, InjectedFault};

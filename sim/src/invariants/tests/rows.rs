@@ -1,7 +1,7 @@
 use crate::invariants::rows::Rows;
 use muster::model::{NodeId, SessionId};
 
-/// What is wrong when the agent n1 changes rows in this way.
+/// The violations when agent n1 changes rows in this way.
 fn checked(change: fn(&mut Rows)) -> Vec<&'static str> {
     let session = SessionId::from_u128(1);
     let before = Rows {

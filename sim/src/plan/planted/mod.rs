@@ -1,4 +1,4 @@
-//! Faults planted on purpose, and what must notice them: a checker that never fires is worth nothing.
+//! Planted faults: deliberate bugs that prove that the invariants can fail.
 
 mod table;
 
@@ -9,23 +9,22 @@ use crate::plan::fault_kind::FaultKind;
 use crate::plan::overrides::ScenarioOverrides;
 use crate::record::Violation;
 
-/// A planted fault.
+/// A deliberate bug, and how it must be detected.
 #[derive(Debug, Clone, Copy)]
 pub struct Planted {
     /// What `--plant` calls it.
     pub name: &'static str,
-    /// What the code calls it: its name, unless it is another one in a second scenario.
+    /// The name in the product's code. Differs from `name` if one bug is listed for a second scenario.
     pub switch: &'static str,
-    /// What is wrong then.
+    /// A one-line description of the bug.
     pub about: &'static str,
-    /// The scenario that gives it an occasion.
+    /// The scenario that triggers it.
     pub scenario: &'static str,
-    /// What makes such occasions more likely.
+    /// Overrides that make it trigger more often.
     pub overrides: Option<ScenarioOverrides>,
-    /// Promises of which at least one is seen broken in a run that is caught.
+    /// The invariants of which at least one must be violated.
     pub caught_by: &'static [&'static str],
-    /// Within so many seeds, from 0, a run has to notice it. Zero: drawn plans give it an occasion too seldom, and only
-    /// its plan in `sim/regressions/` does.
+    /// It must be detected within this many seeds from 0. Zero if only its plan in `sim/regressions/` triggers it.
     pub seeds: u64,
 }
 
@@ -59,7 +58,7 @@ impl Planted {
             .ok_or_else(|| format!("there is no fault {name:?} to plant; there are {}", names()))
     }
 
-    /// The first violation of a run by one of the promises that must notice this fault.
+    /// The first violation of an invariant in `caught_by`.
     pub fn catch<'a>(&self, violations: &'a [Violation]) -> Option<&'a Violation> {
         violations.iter().find(|violation| self.caught_by.contains(&violation.id))
     }

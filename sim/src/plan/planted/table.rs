@@ -6,7 +6,7 @@ use crate::plan::fault_kind::FaultKind::{
 };
 use crate::plan::overrides::{Logs, ScenarioOverrides};
 
-/// All of them: name, scenario, the invariants that must notice, and within how many seeds.
+/// Each with its name, its scenario, the invariants that must detect it, and the seed limit.
 pub const ALL: &[Planted] = &[
     planted("unproven-reads", "chaos", &["K2-real-time-order", "K1-linearizable"], 100)
         .about("default reads skip the leadership check, so a deposed leader serves stale reads"),
@@ -165,7 +165,7 @@ pub const ALL: &[Planted] = &[
         .about("an error is logged when the sender of a bootstrap request has given up"),
 ];
 
-/// Faults that can be planted, as older plan files do, and break no promise: this one costs at most 250 ms of the 3 s
-/// that `X6-quick-answers` allows.
+/// Faults that older plan files may plant, and that violate no invariant: this one costs at most 250 ms of the 3 s that
+/// `X6-quick-answers` allows.
 pub const HARMLESS: &[Planted] = &[planted("late-failure-news", "federation", &["X6-quick-answers"], 0)
     .about("an RPC to another datacenter learns of its server's failure only once it counts as slow")];

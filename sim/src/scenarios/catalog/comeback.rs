@@ -1,9 +1,9 @@
-//! The case in which a leader must not believe its own pool.
+//! A new leader must not trust its own gossip view.
 //!
-//! A server is cut off for so long that it has found everybody dead. First it reaches the leader again, and catches up;
-//! at that moment the leader dies and it reaches the third server, so that in about every other round it is the one
-//! that is elected, while its pool still says that everybody failed. Client agents it reaches later still, but through
-//! others it could know of them. Nobody but the dead leader may be hidden.
+//! A server is partitioned until it has declared everyone dead. It first reaches the leader again and catches up. Then
+//! the leader dies, and it reaches the third server. In about half of the rounds it is elected while its view still
+//! says that everyone failed. It reaches the client agents later still, but could learn of them through others. Only
+//! the dead leader may be marked as failed.
 
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
@@ -24,21 +24,19 @@ use muster::state::checks::SERF_HEALTH;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How often the case is brought about in a run.
 const ROUNDS: usize = 3;
-/// How long anything is waited for.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// How long the new leader is watched: longer than it waits with a death it knows of.
+/// How long the new leader is observed: longer than it delays a death that it knows of.
 const WATCHED: Duration = Duration::from_secs(12);
 /// How long the pool has to heal between rounds.
 const HEALING: Duration = Duration::from_secs(40);
 
-/// Brings the case about a few times. Rounds in which something does not come about in time are not played.
+/// Runs the case several times. A round whose setup times out is skipped.
 pub async fn comeback() -> Findings {
     let plan = plan(&[HostId(1), HostId(2), HostId(3)], &[HostId(11), HostId(12), HostId(13)], &[]);
     let cluster = Cluster::<RealAgent>::start(&plan);
     let mut elected = 0;
-    // From when to when, and whose death is real.
+    // The observed periods, each with the host that really died.
     let mut watched: Vec<(u64, u64, HostId)> = Vec::new();
     for _ in 0..ROUNDS {
         if !until(TIMEOUT, || everyone_alive(&cluster, &plan)).await {
@@ -78,7 +76,7 @@ fn everyone_alive(cluster: &Cluster<RealAgent>, plan: &Plan) -> bool {
     agents.len() == all && agents.values().all(|agent| alive(agent) == all) && cluster.leader().is_some()
 }
 
-/// Whether it has found everybody else dead.
+/// Whether it has declared everyone else dead.
 fn sees_nobody(cluster: &Cluster<RealAgent>, plan: &Plan, lost: HostId) -> bool {
     let Some(agent) = cluster.agent(lost) else { return false };
     let view = agent.view();
@@ -101,7 +99,7 @@ fn hidden(history: &History, watched: &[(u64, u64, HostId)]) -> Vec<Violation> {
         let Some((_, _, dead)) = watched.iter().find(|(from, to, _)| (*from..*to).contains(&at)) else { continue };
         for (name, catalog_node) in catalog.nodes.iter().filter(|(name, _)| **name != dead.to_string()) {
             let was = earlier.and_then(|catalog| status(catalog.nodes.get(name)?));
-            // One that was found dead while it was cut off itself is not hidden now.
+            // A member that was declared dead during its own partition does not count.
             if status(catalog_node).is_some_and(|now| now == CheckStatus::Critical) && was.is_some_and(|was| was.is_passing()) {
                 found.push(Violation { id: "C2-living-stays", message: format!("{name} lives and is hidden at index {index}"), at });
             }

@@ -1,5 +1,5 @@
-//! Programs that register, take out of use and deregister instances on their agents, each order again and again until
-//! it is acknowledged; and one that writes to the catalog past the agents.
+//! Clients that register and deregister instances and toggle maintenance, retrying each request until it is
+//! acknowledged; and one that writes to the catalog directly.
 
 use super::plan::{CatalogPlan, Meddling, SERVICES};
 use super::recorder::CatalogRecorder;
@@ -15,21 +15,20 @@ use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an answer is waited for: a registration waits for a leader for 7 s.
+/// A registration waits up to 7 s for a leader.
 const TIMEOUT: Duration = Duration::from_secs(12);
-/// Pause before an order is given again.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// How long after the end of work an order is still tried.
+/// How long after the end of the workload a request is still retried.
 const OVERTIME: Duration = Duration::from_secs(20);
 
-/// Sleeps until the run has lasted so long.
+/// Sleeps until `at` after the start of the run.
 pub async fn until(recorder: &CatalogRecorder, at: Duration) {
     while let Some(left) = at.checked_sub(recorder.passed()).filter(|left| !left.is_zero()) {
         sleep::<Sim>(left).await;
     }
 }
 
-/// Gives all orders of one instance.
+/// Sends all requests of one instance.
 pub async fn deploy(number: usize, plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
     let instance = &plan.instances[number];
     let mut connection = Connection::new(instance.agent);
@@ -44,7 +43,7 @@ pub async fn deploy(number: usize, plan: Arc<CatalogPlan>, recorder: CatalogReco
             if let Ok(reply) = connection.ask(Method::PUT, &path, body.clone(), TIMEOUT).await {
                 match reply.status {
                     200 => break,
-                    // An attempt that was not answered had its effect.
+                    // An earlier attempt without a response took effect.
                     404 if order.what == InstanceOp::Deregister => break,
                     400 | 405 => return recorder.malformed(refusal(instance, order.what, &reply.body)),
                     _ => {}
@@ -90,7 +89,7 @@ pub fn registration(number: usize, instance: &Instance, tags: u32) -> Bytes {
     body.to_string().into()
 }
 
-/// Writes to the catalog past the agents; what came of it shows in the log.
+/// Writes to the catalog directly. The outcome is read from the log.
 pub async fn meddle(plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
     for meddling in &plan.meddlings {
         until(&recorder, meddling.at).await;

@@ -1,5 +1,4 @@
-//! What a seed decides about a run of the catalog: who registers what where, when endpoints and services misbehave, and
-//! who looks on.
+//! Generates the workload of `catalog`: registrations, failures of endpoints and services, and watchers.
 
 use super::plan::SERVICES;
 use crate::plan::catalog::{EndpointBehavior, InstanceFilter, Probe, Staleness, Subject};
@@ -12,8 +11,7 @@ use crate::record::prng::Prng;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What its plans are like. Work goes on for long: promises about time are only held once everybody has had time to
-/// find the others again.
+/// The workload continues long after the faults, because time limits apply only once all agents have rejoined.
 pub const PROFILE: FaultProfile = FaultProfile {
     lasts: Duration::from_secs(45),
     afterwards: Duration::from_secs(65),
@@ -24,9 +22,9 @@ pub const PROFILE: FaultProfile = FaultProfile {
     prefix: "",
     finish: generate_programs,
 };
-/// In the runs that are about it, all servers are gone for so long.
+/// How long all servers are down in runs with an outage.
 const OUTAGE: Duration = Duration::from_secs(600);
-/// One run in so many is about an outage.
+/// One run in this many has an outage.
 const OUTAGES: u64 = 16;
 
 fn generate_programs(plan: &mut Plan, overrides: &ScenarioOverrides) {
@@ -71,7 +69,7 @@ fn generate_instances(plan: &mut Plan, agent: HostId, until: Duration) {
     }
 }
 
-/// Good and bad times take turns.
+/// Alternating healthy and unhealthy periods.
 fn generate_failures(rng: &mut Prng, until: Duration, pace: u32) -> Vec<(Duration, Op)> {
     let (mut all, mut at) = (Vec::new(), rng.millis(6_000..20_000));
     while at < until {

@@ -1,4 +1,4 @@
-//! Looking into the agents: how their checks stand, as they themselves see it.
+//! Samples the status of checks inside the agents.
 
 use super::recorder::{CatalogRecorder, now};
 use crate::harness::cluster::Cluster;
@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time between looks.
+/// Time between samples.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Looks into all agents for as long as the world lasts.
+/// Samples all agents until the run ends.
 pub async fn follow(cluster: Arc<Cluster<RealAgent>>, recorder: CatalogRecorder) {
     let mut last: BTreeMap<(HostId, u64), Arc<LocalView>> = BTreeMap::new();
     loop {

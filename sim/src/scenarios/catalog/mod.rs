@@ -1,6 +1,5 @@
-//! The scenario of the catalog: programs register instances on their agents, checks flap, faults strike, watchers look
-//! on; then the faults stop, the catalog has to be the union of what the agents have, and everything that was seen is
-//! judged.
+//! The `catalog` scenario: clients register instances, checks flap and watchers read while faults are injected. After
+//! the faults the catalog must converge to the union of the agents' registrations.
 
 mod comeback;
 mod deploy;
@@ -37,7 +36,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Plays a plan.
+/// Runs a plan.
 pub async fn catalog(plan: Arc<Plan>) -> Findings {
     let plan = Arc::new(CatalogPlan::of(&plan));
     let recorder = CatalogRecorder::new(&plan);
@@ -68,7 +67,7 @@ pub async fn catalog(plan: Arc<Plan>) -> Findings {
     Findings { violations, counts: counts(&seen, record.roles.len()) }
 }
 
-/// Everybody who uses the cluster, each on a machine without faults.
+/// Starts all clients, each on a host without faults.
 fn start(cluster: &Cluster<RealAgent>, plan: &Arc<CatalogPlan>, recorder: &CatalogRecorder) -> Vec<JoinHandle<()>> {
     let users = &plan.base.users;
     let mut programs = Vec::new();
@@ -85,7 +84,7 @@ fn start(cluster: &Cluster<RealAgent>, plan: &Arc<CatalogPlan>, recorder: &Catal
     programs
 }
 
-/// Lets endpoints turn bad and good again.
+/// Changes the behaviour of the endpoints on schedule.
 async fn change_behaviors(plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
     for turn in &plan.behavior_changes {
         KernelWait::after(turn.at.saturating_sub(recorder.passed())).await;

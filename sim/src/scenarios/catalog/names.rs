@@ -1,4 +1,4 @@
-//! Programs that find instances by DNS.
+//! Clients that find instances by DNS.
 
 use super::plan::{CatalogPlan, SERVICES};
 use super::recorder::{CatalogRecorder, now};
@@ -12,13 +12,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an answer is waited for: as resolvers do.
+/// The usual timeout of resolvers.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const NOERROR: u8 = 0;
 const SERVFAIL: u8 = 2;
 const NXDOMAIN: u8 = 3;
 
-/// The life of resolver `number`, which always asks the agent `asked`.
+/// Runs resolver `number`, which always queries the agent `asked`.
 pub async fn resolve(number: u32, asked: HostId, plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
     let mut rng = Prng::new(plan.base.seed, "resolver", u64::from(number));
     sleep::<Sim>(Duration::from_millis(rng.within(100..4_000))).await;
@@ -45,7 +45,7 @@ async fn observed_read(asked: HostId, service: &str, over: DnsTransport, rng: &m
     }
 }
 
-/// `node:port` of each record; `None` if the agent could not tell.
+/// `node:port` of each record; `None` if the agent could not resolve the name.
 fn targets(named: &SrvResponse) -> Result<Option<Vec<String>>, String> {
     match (named.rcode, named.truncated, named.targets.is_empty()) {
         (SERVFAIL, false, true) => Ok(None),
@@ -56,7 +56,7 @@ fn targets(named: &SrvResponse) -> Result<Option<Vec<String>>, String> {
                 None => Err(format!("target {target} is no node")),
             };
             let mut lines = named.targets.iter().map(line).collect::<Result<Vec<_>, _>>()?;
-            // `n1:` comes behind `n11:`, `n1.` before.
+            // `n1:` sorts after `n11:`, but `n1.` before `n11.`.
             lines.sort();
             Ok(Some(lines))
         }

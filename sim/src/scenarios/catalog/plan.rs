@@ -1,4 +1,4 @@
-//! A plan, sorted as the programs of the catalog need it.
+//! A plan, regrouped for the clients of the `catalog` scenario.
 
 use crate::invariants::catalog::observed::{Instance, InstanceOp};
 use crate::plan::catalog::{EndpointBehavior, Probe, Staleness, Subject};
@@ -9,82 +9,82 @@ use std::time::Duration;
 
 /// The services of a run.
 pub const SERVICES: [&str; 3] = ["web", "db", "cache"];
-/// First port of the endpoints that HTTP checks ask.
+/// First port of the endpoints of HTTP checks.
 pub const FIRST_PORT: u16 = 9_000;
 
-/// Something that happens at a time, counted from the start of the storm.
+/// An action with its time.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Timed<T> {
-    /// The time since the start of the storm.
+    /// The time since the start of the fault phase.
     pub at: Duration,
     /// What is done then.
     pub what: T,
 }
 
-/// A service says nothing of itself for a while.
+/// A period in which a service sends no heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct SilentSpan {
-    /// When it falls silent.
+    /// When the heartbeats stop.
     pub from: Duration,
-    /// When it speaks again.
+    /// When they resume.
     pub to: Duration,
 }
 
-/// A program that looks at the catalog.
+/// A client that reads the catalog.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Watcher {
-    /// The number of its program.
+    /// The number of its client.
     pub number: u32,
-    /// Its machine.
+    /// The host that it runs on.
     pub machine: HostId,
-    /// The agent it asks, always.
+    /// The agent that it always queries.
     pub asked: HostId,
-    /// What it asks.
+    /// Its query.
     pub subject: Subject,
-    /// How old the answers may be that it asks for.
+    /// Its consistency mode.
     pub staleness: Staleness,
-    /// How long each of its blocking queries waits; `None`: it looks again and again instead.
+    /// The wait of its blocking queries; `None` if it polls.
     pub wait: Option<Duration>,
 }
 
-/// What somebody does to the catalog past the agents.
+/// A direct write to the catalog, bypassing the agents.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Meddling {
-    /// Takes an agent's instance out.
+    /// Removes an agent's instance.
     Wipe(usize),
     /// Writes an external node of that number, with an instance and a check that passes or not.
     External(u8, bool),
-    /// Takes an external node out.
+    /// Removes an external node.
     Gone(u8),
 }
 
-/// A run, decided.
+/// The workload of a plan, grouped by role.
 #[derive(Debug, Clone)]
 pub struct CatalogPlan {
     /// The cluster and its faults.
     pub base: Arc<Plan>,
     /// All instances that are ever registered on agents.
     pub instances: Vec<Instance>,
-    /// Where the program runs that gives the orders, by instance.
+    /// The host of each instance's client.
     pub machines: Vec<HostId>,
-    /// How their endpoints answer from when on, by instance.
+    /// Behaviour changes of endpoints, each with its instance.
     pub behavior_changes: Vec<Timed<(usize, EndpointBehavior)>>,
-    /// When services with a TTL are silent, by instance.
+    /// The pauses in heartbeats, by instance.
     pub silences: Vec<Vec<SilentSpan>>,
-    /// What is ordered, by instance, each list in the order of time.
+    /// The operations by instance, each list in order of time.
     pub orders: Vec<Vec<Timed<InstanceOp>>>,
-    /// What is done past the agents, and through which one.
+    /// Direct writes, each with the agent that forwards it.
     pub meddlings: Vec<Timed<(HostId, Meddling)>>,
-    /// Who looks on.
+    /// The clients that read the catalog.
     pub watchers: Vec<Watcher>,
-    /// Who finds instances by DNS: a program, its machine, and the agent it asks, always.
+    /// DNS clients: number, host, and the agent that it queries.
     pub resolvers: Vec<(u32, HostId, HostId)>,
-    /// When work ends.
+    /// When the workload ends.
     pub until: Duration,
 }
 
 impl CatalogPlan {
-    /// Sorts the programs of `base`.
+    /// Regroups the clients of `base`.
     pub fn of(base: &Arc<Plan>) -> CatalogPlan {
         let (instances, machines, behavior_changes, silences, orders, meddlings, watchers, resolvers) = Default::default();
         let until = base.storm + super::PROFILE.afterwards;

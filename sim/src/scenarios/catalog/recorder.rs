@@ -1,4 +1,4 @@
-//! What the programs of a run write down, and what they share.
+//! Records the observations of the `catalog` scenario.
 
 use super::plan::CatalogPlan;
 use crate::checker::Nanos;
@@ -14,19 +14,19 @@ use muster::model::CheckStatus;
 
 pub use crate::world::now;
 
-/// The book of a run of the catalog.
+/// A shared handle to the recording.
 pub type CatalogRecorder = recorder::Recorder<CatalogRecording>;
 
-/// What is in it.
+/// The observations, and the current behaviour of the endpoints.
 #[derive(Debug)]
 pub struct CatalogRecording {
     seen: CatalogObservations,
-    /// How each instance's endpoint answers now.
+    /// By instance.
     behaviors: Vec<EndpointBehavior>,
 }
 
 impl CatalogRecorder {
-    /// A book for the run of `plan`, which starts now.
+    /// Starts recording a run of `plan`.
     pub fn new(plan: &CatalogPlan) -> CatalogRecorder {
         let seen = CatalogObservations {
             servers: plan.base.servers.iter().copied().collect(),
@@ -36,43 +36,43 @@ impl CatalogRecorder {
         CatalogRecorder::begin(CatalogRecording { seen, behaviors: vec![EndpointBehavior::Well; plan.instances.len()] })
     }
 
-    /// Everything so far.
+    /// Takes everything recorded so far.
     pub fn take(&self) -> CatalogObservations {
         std::mem::take(&mut self.lock().seen)
     }
 
-    /// Looks at everything so far.
+    /// Reads the observations so far.
     pub fn with<T>(&self, f: impl FnOnce(&CatalogObservations) -> T) -> T {
         f(&self.lock().seen)
     }
 
-    /// How an instance's endpoint answers now.
+    /// The current behaviour of an instance's endpoint.
     pub fn behavior(&self, instance: usize) -> EndpointBehavior {
         self.lock().behaviors[instance]
     }
 
-    /// Lets an endpoint answer otherwise from now on.
+    /// Changes the behaviour of an endpoint from now on.
     pub fn turn(&self, instance: usize, behavior: EndpointBehavior) {
         let mut recording = self.lock();
         recording.behaviors[instance] = behavior;
         recording.seen.behavior_changes.push(BehaviorChange { at: now(), instance, behavior });
     }
 
-    /// News is sent; its sender gives up at `over`. Says where it is written.
+    /// Records a heartbeat that times out at `over`. Returns its index.
     pub fn heartbeat(&self, instance: usize, status: CheckStatus, over: Nanos) -> usize {
         let mut recording = self.lock();
         recording.seen.heartbeats.push(Heartbeat { instance, invoked: now(), over, status, outcome: Outcome::Unknown });
         recording.seen.heartbeats.len() - 1
     }
 
-    /// News was answered.
+    /// Records the outcome of a heartbeat.
     pub fn heartbeat_finished(&self, number: usize, outcome: Outcome) {
         let mut recording = self.lock();
         let heartbeat = &mut recording.seen.heartbeats[number];
         (heartbeat.outcome, heartbeat.over) = (outcome, if outcome == Outcome::Unknown { heartbeat.over } else { now() });
     }
 
-    /// Something is ordered. Says where it is written.
+    /// Records the start of a request. Returns its index.
     pub fn order(&self, instance: usize, action: InstanceOp) -> usize {
         let mut recording = self.lock();
         trace_line(format_args!("order {action:?} of {:?}", recording.seen.instances[instance]));
@@ -80,7 +80,7 @@ impl CatalogRecorder {
         recording.seen.orders.len() - 1
     }
 
-    /// An order was acknowledged.
+    /// Records that a request was acknowledged.
     pub fn order_done(&self, number: usize) {
         let mut recording = self.lock();
         recording.seen.orders[number].done = Some(now());
@@ -88,7 +88,7 @@ impl CatalogRecorder {
         trace_line(format_args!("done {action:?} of {:?}", recording.seen.instances[instance]));
     }
 
-    /// An instance is taken out of the catalog.
+    /// Records a direct removal from the catalog.
     pub fn wipe(&self, instance: usize) {
         let mut recording = self.lock();
         trace_line(format_args!("wipe {:?}", recording.seen.instances[instance]));
@@ -107,13 +107,13 @@ impl CatalogRecorder {
         self.lock().seen.reads.push(observed_read);
     }
 
-    /// A look-up by DNS was answered.
+    /// A lookup by DNS was answered.
     pub fn lookup(&self, lookup: ObservedLookup) {
         trace_line(format_args!("{lookup:?}"));
         self.lock().seen.lookups.push(lookup);
     }
 
-    /// An answer makes no sense.
+    /// Records a malformed response.
     pub fn malformed(&self, message: String) {
         self.lock().seen.malformed.push(Malformed { at: now(), message });
     }

@@ -1,4 +1,4 @@
-//! What an answer about the catalog says, read as a client of Consul reads it.
+//! Parses catalog responses as a Consul client does.
 
 use crate::harness::workload::Reply;
 use crate::invariants::catalog::reference::{health_line, instance_line, services_line};
@@ -50,8 +50,7 @@ struct InstanceJson {
     service_port: i64,
 }
 
-/// The index and the lines of an answer; `None` if the agent could not answer now, an error if the answer makes no
-/// sense.
+/// The index and rows of a response. `None` if the agent was unavailable, an error if the response is malformed.
 pub fn read(reply: &Reply, subject: &Subject) -> Result<Option<(u64, Vec<String>)>, String> {
     match reply.status {
         200 => {}

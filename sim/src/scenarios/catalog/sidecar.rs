@@ -1,5 +1,4 @@
-//! What runs beside an agent: the endpoints that its HTTP checks ask, and the services that have to say that they are
-//! well.
+//! The services next to an agent: endpoints for its HTTP checks, and senders of TTL heartbeats.
 
 use super::plan::{CatalogPlan, FIRST_PORT, SilentSpan};
 use super::recorder::{CatalogRecorder, now};
@@ -16,12 +15,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// How long a service waits for its agent's answer.
+/// Timeout of a heartbeat.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest request an endpoint reads.
 const MAX_REQUEST_BYTES: usize = 4_096;
 
-/// Everything beside the agent of `host`, until its machine dies.
+/// Runs all services of a host until it dies.
 pub async fn sidecar(host: HostId, plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
     for (number, instance) in plan.instances.iter().enumerate().filter(|(_, instance)| instance.agent == host) {
         match instance.probe {
@@ -44,7 +43,7 @@ async fn endpoint(number: usize, recorder: CatalogRecorder) {
     }
 }
 
-/// One connection. Each request is answered in the manner of the moment it came.
+/// Serves one connection. Each request gets the behaviour that is current when it arrives.
 async fn answer(mut stream: tcp::Stream, number: usize, recorder: CatalogRecorder) {
     let mut read = Vec::new();
     loop {
@@ -63,7 +62,7 @@ async fn answer(mut stream: tcp::Stream, number: usize, recorder: CatalogRecorde
             EndpointBehavior::Well => ("200 OK", "well"),
             EndpointBehavior::Busy => ("429 Too Many Requests", "busy"),
             EndpointBehavior::Broken => ("500 Internal Server Error", "broken"),
-            // It says nothing until whoever asked has gone.
+            // Never responds, and waits for the client to leave.
             EndpointBehavior::Mute => {
                 while stream.read(&mut [0; 64]).await.is_ok_and(|n| n > 0) {}
                 return;
@@ -76,7 +75,7 @@ async fn answer(mut stream: tcp::Stream, number: usize, recorder: CatalogRecorde
     }
 }
 
-/// A service that says that it is well, about four times in its TTL, but for its silences.
+/// Sends about four heartbeats per TTL, except in the planned pauses.
 async fn send_heartbeats(host: HostId, number: usize, ttl: Duration, plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
     let path = format!("/v1/agent/check/pass/service:{}", plan.instances[number].id);
     let mut connection = Connection::new(host);

@@ -20,7 +20,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time between comparisons.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Waits until the catalog agrees with the agents.
@@ -97,7 +96,7 @@ fn whole(state: &State, node: &str) -> Option<WholeNode> {
     found
 }
 
-/// What an agent no longer has although it was acknowledged, or still has although it was taken off.
+/// Acknowledged registrations that an agent lost, and deregistered ones that it still has.
 fn forgotten(cluster: &Cluster<RealAgent>, plan: &CatalogPlan, recorder: &CatalogRecorder) -> Vec<String> {
     let mut found = Vec::new();
     for (number, instance) in plan.instances.iter().enumerate() {

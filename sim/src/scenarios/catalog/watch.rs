@@ -1,4 +1,4 @@
-//! Programs that look at the catalog: by blocking queries, one after the other, or again and again.
+//! Clients that read the catalog by blocking queries or by polling.
 
 use super::plan::{CatalogPlan, Watcher};
 use super::recorder::{CatalogRecorder, now};
@@ -14,12 +14,11 @@ use muster::runtime::sleep;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an answer is waited for beyond the wait that was asked for: without a leader the answer takes 7 s.
+/// Added to a query's wait. Without a leader the response takes 7 s.
 const TIMEOUT: Duration = Duration::from_secs(9);
-/// Pause after a bad answer.
 const RETRY_DELAY: Duration = Duration::from_millis(400);
 
-/// The life of the watcher at `place` in the plan.
+/// Runs the watcher with index `place` in the plan.
 pub async fn watch(place: usize, plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
     let watcher = &plan.watchers[place];
     let number = watcher.number;
@@ -44,7 +43,7 @@ async fn observed_read(number: u32, watcher: &Watcher, connection: &mut Connecti
     let invoked = now();
     let reply = connection.ask(Method::GET, &path, Bytes::new(), TIMEOUT + wait + wait / 16).await.ok()?;
     match read(&reply, &watcher.subject) {
-        // It says that it is not the catalog's at its index. The scenario `outage` judges such answers.
+        // The response is marked as differing from the catalog at its index. The `outage` scenario checks those.
         Ok(Some((index, _))) if watcher.staleness != Staleness::Fresh && reply.headers.contains_key("x-muster-own-checks") => Some(index),
         Ok(Some((index, lines))) => {
             let (asked, subject, staleness) = (watcher.asked, watcher.subject.clone(), watcher.staleness);

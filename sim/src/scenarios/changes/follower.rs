@@ -1,5 +1,5 @@
-//! A program that follows the changes of keys through everything: it comes back to any agent where it stood, reads anew
-//! after a gap, reads slowly now and then, and at times names an index that is still to come.
+//! A client that follows a change stream. It resumes at any agent, rereads after a gap, sometimes reads slowly, and
+//! sometimes asks for a future index.
 
 use super::plan::RARE;
 use super::recorder::{ChangesRecorder, now};
@@ -19,10 +19,10 @@ use muster::runtime::sleep;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the head of an answer is waited for: a read waits for a leader for 7 s.
+/// Timeout for the response headers. A read waits up to 7 s for a leader.
 const TIMEOUT: Duration = Duration::from_secs(9);
-/// A stream that says nothing for longer has lost its agent, for one that is there shows it every 15 s. Nobody tells a
-/// follower that an agent's machine lost power: it sends nothing that could be refused.
+/// Idle timeout. A live agent sends a keep-alive every 15 s. The follower sends nothing, so it would not otherwise
+/// notice that the agent's host lost power.
 const SILENCE: Duration = Duration::from_secs(20);
 
 struct Follower {
@@ -31,13 +31,13 @@ struct Follower {
     rng: Prng,
     plan: Arc<Plan>,
     observations: ChangesRecorder,
-    /// Up to where it has heard everything; `None` before the first stream.
+    /// The index up to which it has every change; `None` before the first stream.
     position: Option<Index>,
-    /// Where to go on once everything was read anew.
+    /// The index to resume at after a pending reread.
     missed: Option<Index>,
 }
 
-/// The life of a follower.
+/// Runs a follower.
 pub async fn follow(schedule: Schedule, prefix: Arc<str>, observations: ChangesRecorder) {
     let (number, rng, plan) = (schedule.program().number.into(), schedule.rng(), schedule.plan);
     let mut follower = Follower { number, prefix, rng, plan, observations, position: None, missed: None };
@@ -56,13 +56,13 @@ impl Follower {
         super::plan::end(&self.plan).saturating_sub(self.observations.passed())
     }
 
-    /// Whether the last write was made: from now on it does nothing but listen.
+    /// Whether the writes have ended, after which it only listens.
     fn is_late(&self) -> bool {
         self.observations.passed() >= super::plan::until(&self.plan)
     }
 
-    /// The longest that it listens to one stream, in milliseconds: to one that says little longer than it takes to show
-    /// that it is alive.
+    /// The longest that it stays on one stream, in milliseconds. On a quiet prefix this exceeds the keep-alive
+    /// interval.
     fn longest(&self) -> u64 {
         if *self.prefix == *RARE { 40_000 } else { 15_000 }
     }
@@ -71,7 +71,7 @@ impl Follower {
         *self.rng.pick(&self.plan.agents())
     }
 
-    /// The index to name: where it stands, or now and then one that nobody has reached.
+    /// The index to resume at: its position, or occasionally a future one.
     fn named(&mut self) -> Option<Index> {
         let position = self.position?;
         let ahead = if !self.is_late() && self.rng.chance(100_000) { self.rng.within(1..60) } else { 0 };
@@ -84,7 +84,7 @@ impl Follower {
         let mut path = format!("/v1/kv/{}?stream{mode}", self.prefix);
         let mut headers = Vec::new();
         match named {
-            // As a browser does that comes back: the address it began with names an older one.
+            // Like a reconnecting browser, whose URL still has an older index.
             Some(named) if self.rng.chance(500_000) => {
                 path.push_str(&format!("&index={}", self.rng.below(named + 1)));
                 headers.push(("last-event-id", named.to_string()));
@@ -99,7 +99,7 @@ impl Follower {
         let from = match (feed.status, named.or(feed_event)) {
             (200, Some(from)) => from,
             (500, _) => return,
-            // It stands where nobody else does, since it once named such a place: it begins anew.
+            // Its position never existed, because it once asked for a future index. Start over.
             (400, Some(from)) if self.position == Some(from) => return self.position = None,
             (400, Some(_)) => return,
             (status, from) => return self.observations.malformed(format!("a stream was answered {status} {from:?}")),
@@ -130,7 +130,7 @@ impl Follower {
         named.into_iter().for_each(|named| self.observations.named(named));
     }
 
-    /// Listens until it has enough, or there is no more.
+    /// Reads events until its time is up or the stream ends.
     async fn read_stream(&mut self, mut feed: ResponseStream, followed: &mut FollowedStream) {
         let enough =
             if self.is_late() { super::plan::end(&self.plan) } else { Duration::from_millis(self.rng.within(200..self.longest())) };

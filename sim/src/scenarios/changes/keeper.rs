@@ -1,5 +1,4 @@
-//! Programs that fetch archives all the time; one of them at times restores one, or tries to restore one that is
-//! damaged.
+//! Clients that download archives continuously. One of them sometimes restores one, or tries a corrupted one.
 
 use super::plan::{BRIEF, PREFIX};
 use super::recorder::{Archive, ChangesRecorder, now};
@@ -19,9 +18,9 @@ use muster::state::archive::ArchiveReader;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an archive, or the end of a restore, is waited for.
+/// Timeout of a download or a restore.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The first keeper's number among the clients: no writer has it.
+/// A client number that no writer has.
 const CLIENT: u32 = 0;
 /// Bytes of a state read at once.
 const PIECE: usize = 64 * 1024;
@@ -29,13 +28,13 @@ const PIECE: usize = 64 * 1024;
 struct Keeper {
     rng: Prng,
     agent: HostId,
-    /// Those of all writers.
+    /// The keys of all writers.
     keys: Vec<Arc<str>>,
     observations: ChangesRecorder,
     recorder: HistoryRecorder,
 }
 
-/// The life of a keeper.
+/// Runs a keeper.
 pub async fn keep(mut schedule: Schedule, keys: Vec<Arc<str>>, observations: ChangesRecorder, recorder: HistoryRecorder) {
     while let Some((step, rng)) = schedule.next().await {
         let mut keeper =
@@ -80,7 +79,7 @@ impl Keeper {
         let archive = self.rng.pick(&archives).clone();
         let (invoked, outcome) = (now(), self.send(archive.file.clone()).await);
         self.observations.restored(Restored { state: Some(archive.state), invoked, over: now(), outcome });
-        // For each key it is a write of what the archive holds.
+        // In each key's history, a restore is a write of the archive's value.
         let completion = match outcome {
             Outcome::Ok(()) => Completion::Wrote { at: now(), took: true },
             Outcome::Failed => Completion::Failed,
@@ -94,7 +93,7 @@ impl Keeper {
         }
     }
 
-    /// One that was cut off, or of which a bit is not as it was, must change nothing.
+    /// A truncated or corrupted archive must change nothing.
     async fn restore_damaged(&mut self) {
         let archives = self.observations.archives();
         let Some(archive) = archives.last() else { return };
@@ -105,7 +104,7 @@ impl Keeper {
         } else {
             file[place] ^= 1 << self.rng.below(8);
         }
-        // A bit that gzip does not look at does no harm: what is read is what was written.
+        // A bit that gzip ignores is harmless: the content is unchanged.
         if open(&file).is_ok() {
             return;
         }
@@ -121,7 +120,7 @@ impl Keeper {
         match answered.as_ref().map(|reply| reply.status) {
             Ok(200) => Outcome::Ok(()),
             Ok(400..500) | Err(NoReply::NotSent) => Outcome::Failed,
-            // What went through the log before it failed may go on.
+            // Entries that were committed before the failure may still complete the restore.
             Ok(_) | Err(NoReply::Unknown) => Outcome::Unknown,
         }
     }

@@ -1,6 +1,5 @@
-//! The scenario of changes: programs that write keys in every way there is, others that follow what changes, and one
-//! that fetches archives and restores them. Faults strike; then they stop, everything has to reach everybody, and
-//! everything that was seen is judged.
+//! The `changes` scenario: writers, followers of change streams, and clients that save and restore archives run under
+//! faults. After the faults every change must reach every follower.
 
 mod follower;
 mod keeper;
@@ -28,7 +27,7 @@ use recorder::ChangesRecorder;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Plays a plan.
+/// Runs a plan.
 pub async fn changes(plan: Arc<Plan>) -> Findings {
     let (observations, recorder) = (ChangesRecorder::default(), HistoryRecorder::new());
     world::with(|w| w.archives = Archives::Checked);
@@ -53,7 +52,7 @@ pub async fn changes(plan: Arc<Plan>) -> Findings {
         message: format!("{host} does not run at the end"),
         at: seen.end,
     }));
-    // A restore brings back what older indexes were given to, so that the order of the indexes is none.
+    // A restore brings back older indexes, so they no longer imply an order.
     let writes = match plan.steps().all(|step| step.op != Op::Restore) {
         true => checker::check(&history, None, Budget::default()),
         false => checker::check_apart_from_indexes(&history, Budget::default()),

@@ -1,4 +1,4 @@
-//! What a seed decides about a run of changes.
+//! Generates the workload of `changes`.
 
 use crate::plan::fault_kind::FaultKind;
 use crate::plan::overrides::ScenarioOverrides;
@@ -7,18 +7,18 @@ use crate::record::prng::Prng;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Under what all keys of a run begin.
+/// The prefix of all keys.
 pub const PREFIX: &str = "s/";
-/// Under what the keys begin that have a TTL: nobody but time deletes them, so no client's account of them is complete.
+/// The prefix of keys with a TTL. No client sees them expire, so their histories are incomplete.
 pub const BRIEF: &str = "s/brief/";
 
-/// Under what the keys begin that are seldom written: who follows them is told mostly that somebody is there.
+/// The prefix of rarely written keys, whose followers mostly get keep-alives.
 pub const RARE: &str = "s/rare/";
 
-/// How long followers listen after the last write: all has reached them by then, and keys with a TTL are gone.
+/// How long followers listen after the last write: enough for delivery, and for all TTLs to expire.
 const LISTENING: Duration = Duration::from_secs(20);
 
-/// What its plans are like.
+/// The parameters of its generated plans.
 pub const PROFILE: FaultProfile = FaultProfile {
     lasts: Duration::from_secs(45),
     afterwards: Duration::from_secs(8),
@@ -30,7 +30,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
     finish: generate_programs,
 };
 
-/// When work ends.
+/// When the workload ends.
 pub fn until(plan: &Plan) -> Duration {
     plan.storm + PROFILE.afterwards
 }

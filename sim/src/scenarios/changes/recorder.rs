@@ -1,4 +1,4 @@
-//! What the programs of a run write down, and the archives that they share.
+//! Records the observations of the `changes` scenario, and holds its archives.
 
 use crate::harness::recorder;
 use crate::invariants::changes::observed::{ChangeObservations, FollowedStream, Reread, Restored, ResumeRequest, Saved, TxnRead};
@@ -8,21 +8,21 @@ use bytes::Bytes;
 
 pub use crate::world::now;
 
-/// The book of a run of changes.
+/// A shared handle to the recording.
 pub type ChangesRecorder = recorder::Recorder<ChangesRecording>;
 
 /// An archive that can be restored.
 #[derive(Debug, Clone)]
 pub struct Archive {
-    /// The file.
+    /// The archive's bytes.
     pub file: Bytes,
     /// Digest of the state in it.
     pub state: u128,
-    /// The keys that clients' accounts are kept of, and what they hold.
+    /// Its values of the keys that have a history.
     pub rows: Vec<(String, String)>,
 }
 
-/// What is in it.
+/// The observations and the downloaded archives.
 #[derive(Debug, Default)]
 pub struct ChangesRecording {
     seen: ChangeObservations,
@@ -30,7 +30,7 @@ pub struct ChangesRecording {
 }
 
 impl ChangesRecorder {
-    /// Everything so far.
+    /// Takes everything recorded so far.
     pub fn take(&self) -> ChangeObservations {
         std::mem::take(&mut self.lock().seen)
     }
@@ -41,13 +41,13 @@ impl ChangesRecorder {
         self.lock().seen.streams.push(followed);
     }
 
-    /// A follower named an index, and was answered.
+    /// Records an attempt to resume.
     pub fn named(&self, named: ResumeRequest) {
         trace_line(format_args!("{named:?}"));
         self.lock().seen.named.push(named);
     }
 
-    /// A follower read anew.
+    /// Records a reread.
     pub fn reread(&self, reread: Reread) {
         trace_line(format_args!("{reread:?}"));
         self.lock().seen.reread.push(reread);
@@ -66,18 +66,18 @@ impl ChangesRecorder {
         recording.archives.push(archive);
     }
 
-    /// The archives that there are.
+    /// The archives downloaded so far.
     pub fn archives(&self) -> Vec<Archive> {
         self.lock().archives.clone()
     }
 
-    /// An archive was sent, and answered or given up.
+    /// Records an attempt to restore.
     pub fn restored(&self, restored: Restored) {
         trace_line(format_args!("{restored:?}"));
         self.lock().seen.restored.push(restored);
     }
 
-    /// An answer makes no sense.
+    /// Records a malformed response.
     pub fn malformed(&self, message: String) {
         self.lock().seen.malformed.push(Malformed { at: now(), message });
     }

@@ -1,4 +1,4 @@
-//! Server-sent events (WHATWG HTML, section 9.2), read as they come, and the events of a stream of changes.
+//! An incremental parser of server-sent events (WHATWG HTML, section 9.2) for change streams.
 
 use crate::invariants::changes::observed::{FeedEvent, KeyRow};
 use base64::Engine;
@@ -7,10 +7,10 @@ use muster::model::{Index, SessionId};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// Reads a stream that comes in pieces.
+/// Parses a stream that arrives in chunks.
 #[derive(Debug, Default)]
 pub struct SseReader {
-    /// What has come of the block whose end is still to come.
+    /// The incomplete block at the end of the input.
     rest: Vec<u8>,
 }
 
@@ -51,10 +51,10 @@ struct GapJson {
 }
 
 impl SseReader {
-    /// Takes in what came, and returns what is whole now.
+    /// Consumes a chunk and returns the complete events.
     ///
     /// # Errors
-    /// What makes no sense.
+    /// If an event is malformed.
     pub fn take(&mut self, bytes: &[u8]) -> Result<Vec<FeedEvent>, String> {
         self.rest.extend_from_slice(bytes);
         let mut feed_event = Vec::new();
@@ -67,7 +67,7 @@ impl SseReader {
     }
 }
 
-/// One block. `None`: it says nothing but that somebody is there.
+/// Parses one block. `None` if it carries no event.
 fn read(block: &str) -> Result<Option<FeedEvent>, String> {
     let (mut kind, mut id, mut content) = ("", None, "");
     for line in block.lines().filter(|line| !line.is_empty() && !line.starts_with(':')) {
@@ -109,10 +109,10 @@ fn shown(key: &str, entry: EntryJson) -> Result<KeyRow, String> {
     if key == named { Ok(KeyRow { value, flags, create, modify, locks, session }) } else { Err("an entry of another key".to_owned()) }
 }
 
-/// The rows of an answer to `?recurse`.
+/// The rows of a response to `?recurse`.
 ///
 /// # Errors
-/// What makes no sense.
+/// If the body is malformed.
 pub fn rows(body: &[u8]) -> Result<BTreeMap<String, KeyRow>, String> {
     let entries: Vec<EntryJson> = serde_json::from_slice(body).map_err(|e| e.to_string())?;
     let row = |entry: EntryJson| {

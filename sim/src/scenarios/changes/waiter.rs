@@ -1,4 +1,4 @@
-//! A program that waits for a key that nobody writes: only a restore has news for it.
+//! A client that blocks on a key that is never written, so that only a restore wakes it.
 
 use super::plan::until;
 use crate::harness::workload::Connection;
@@ -11,7 +11,7 @@ use hyper::Method;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The life of a waiter at `agent`.
+/// Runs a waiter at `agent`.
 pub async fn wait(agent: HostId, plan: Arc<Plan>) {
     let (mut connection, mut index) = (Connection::new(agent), "0".to_owned());
     while Duration::from_nanos(now()) < until(&plan) {

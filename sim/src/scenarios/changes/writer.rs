@@ -1,5 +1,4 @@
-//! A program that changes keys in every way there is: alone, under a condition, several in a transaction, all at once,
-//! and for a time.
+//! A client that uses every kind of write: put, CAS, transaction, recursive delete, and TTL.
 
 use super::plan::{BRIEF, PREFIX, RARE};
 use super::recorder::{ChangesRecorder, now};
@@ -19,12 +18,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an answer is waited for: a write waits for a leader for 7 s.
+/// A write waits up to 7 s for a leader.
 const TIMEOUT: Duration = Duration::from_secs(9);
 
 struct Writer {
     rng: Prng,
-    /// Those of all writers.
+    /// The keys of all writers.
     keys: Vec<Arc<str>>,
     observations: ChangesRecorder,
     kv_client: KvClient,
@@ -33,7 +32,7 @@ struct Writer {
     written: u64,
 }
 
-/// The life of a writer.
+/// Runs a writer.
 pub async fn write(mut schedule: Schedule, keys: Vec<Arc<str>>, observations: ChangesRecorder, recorder: HistoryRecorder) {
     let connection = Connection::new(schedule.plan.servers[0]);
     let kv_client = KvClient { client: schedule.program().number, connection, recorder, timeout: TIMEOUT };
@@ -61,7 +60,7 @@ impl Writer {
         }
     }
 
-    /// Never written before and never again.
+    /// A value that is unique in the run.
     fn next_value(&mut self) -> Arc<str> {
         self.written += 1;
         format!("{}-{}", self.kv_client.client, self.written).into()
@@ -131,7 +130,7 @@ impl Writer {
         self.check_shape(&response);
     }
 
-    /// Whether there was an answer; one that makes no sense is written down.
+    /// Records a malformed response.
     fn check_shape(&mut self, response: &TxnResponse) {
         if let Err(message) = response {
             self.garbled(message.clone());
@@ -149,7 +148,7 @@ impl Writer {
         }
     }
 
-    /// Writes a key that no account is kept of.
+    /// Writes a key that has no history.
     async fn unrecorded(&mut self, to: String) {
         let (value, path) = (self.next_value(), format!("/v1/kv/{to}"));
         drop(self.kv_client.connection.ask(Method::PUT, &path, Bytes::copy_from_slice(value.as_bytes()), TIMEOUT).await);

@@ -1,5 +1,4 @@
-//! A Docker engine, as far as an agent asks it: it is slow, loses events, tells others twice, cuts its streams, and is
-//! exchanged for others that speak other versions.
+//! A fake Docker engine. It is slow, loses and repeats events, drops its streams, and restarts with other API versions.
 
 use crate::record::HostId;
 use crate::record::prng::Prng;
@@ -15,10 +14,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 /// Where it listens.
 pub const SOCKET: &str = "/run/docker.sock";
 
-/// The versions of real engines: the newest and the oldest that they speak.
+/// The newest and oldest API versions of real engines.
 const VERSIONS: [(u16, u16); 4] = [(41, 12), (43, 12), (47, 24), (52, 44)];
 
-/// An engine. Clones are the same.
+/// A shared handle to the engine.
 #[derive(Clone)]
 pub struct Engine(Arc<Mutex<EngineState>>);
 
@@ -29,7 +28,7 @@ struct EngineState {
     containers: BTreeMap<String, Value>,
     streams: Vec<tokio::sync::mpsc::UnboundedSender<String>>,
     version: (u16, u16),
-    /// Which of its lives this is: what an earlier one began is not answered.
+    /// Counts restarts. Requests to an earlier incarnation get no response.
     life: u64,
     is_calm: bool,
 }
@@ -46,7 +45,7 @@ impl Engine {
         self.0.lock().expect("no panic while held")
     }
 
-    /// Starts it, in any of its versions.
+    /// Starts it with a random version.
     pub fn start(&self) {
         let (host, life) = {
             let mut state = self.state();
@@ -65,12 +64,12 @@ impl Engine {
         }));
     }
 
-    /// Ends it. Its containers live on, as they may.
+    /// Stops it. Its containers keep running.
     pub fn stop(&self) {
         let mut state = self.state();
         state.life += 1;
         state.streams.clear();
-        // Nobody accepts any more.
+        // Closes the socket.
         drop(unix::listen(state.host, Path::new(SOCKET)));
     }
 
@@ -79,17 +78,17 @@ impl Engine {
         self.state().streams.clear();
     }
 
-    /// From now on it answers at once and tells everything.
+    /// From now on it responds at once and loses no event.
     pub fn stop_faults(&self) {
         self.state().is_calm = true;
     }
 
-    /// What there is, by ID.
+    /// The current containers by ID.
     pub fn containers(&self) -> BTreeMap<String, Value> {
         self.state().containers.clone()
     }
 
-    /// Changes a container, or removes it, and tells of it: once, twice or not at all.
+    /// Changes or removes a container, and sends the event once, twice or not at all.
     pub fn change(&self, id: &str, container: Option<Value>) {
         let mut state = self.state();
         match container {
@@ -126,14 +125,14 @@ impl Engine {
         if status == 200 && target.contains("/events") {
             return self.note(stream).await;
         }
-        // What was true then may not be any more when it is heard.
+        // The response may be stale when it arrives.
         KernelWait::after(after).await;
         let head = format!("HTTP/1.1 {status} Said\r\nContent-Length: {}\r\n\r\n", body.len());
-        // Whoever asked may be gone.
+        // The client may be gone.
         let _ = stream.write_all(format!("{head}{body}").as_bytes()).await;
     }
 
-    /// How long an answer takes before and after it is made.
+    /// The delays before and after a response is built.
     fn slowness(&self) -> (Duration, Duration) {
         let mut state = self.state();
         let longest = match state.rng.below(100) {

@@ -1,5 +1,5 @@
-//! Containers that register themselves with a whole agent, while agent and engine come to harm. Once all is quiet,
-//! what is registered has to be the services of the containers that run, and nothing else.
+//! Containers are registered with a real agent while agent and engine suffer faults. Afterwards the registrations must
+//! be exactly the services of the running containers.
 
 mod engine;
 
@@ -26,12 +26,12 @@ use std::time::Duration;
 const AGENT: HostId = HostId(1);
 /// Containers at most.
 const CONTAINERS: u64 = 8;
-/// How long things happen.
+/// The length of the fault phase.
 const STORM: Duration = Duration::from_secs(90);
-/// How long after that it may take: an answer that never comes is waited for 30 s, and a comparison is due every 60 s.
+/// Time to converge: a lost response times out after 30 s, and a full comparison runs every 60 s.
 const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// What is registered: by ID the fingerprint of the registration, and how the check stands that says what Docker says.
+/// By service ID: the fingerprint of the registration, and the status of its Docker check.
 type Registrations = BTreeMap<String, (String, Option<String>)>;
 
 /// Lets containers, engine and agent come and go, then compares.
@@ -153,7 +153,7 @@ fn expected(engine: &Engine, agent: &RealAgent) -> Registrations {
     shown.collect()
 }
 
-/// What the agent says is registered; `None` if it does not.
+/// The agent's registrations; `None` if it does not respond.
 async fn ask(connection: &mut Connection) -> Option<Registrations> {
     let services = json_of(connection, "/v1/agent/services").await?;
     let checks = json_of(connection, "/v1/agent/checks").await?;

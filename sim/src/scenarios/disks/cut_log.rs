@@ -1,5 +1,5 @@
-//! A segment of a lone server's log is cut short or damaged while the server is down. What stood there was
-//! acknowledged, and no other server has it: the server must not start as if it had never been.
+//! A log segment of a single server is truncated or corrupted while it is down. The lost entries were acknowledged and
+//! have no other copy, so the server must refuse to start.
 
 use super::{ask, now, plan, until};
 use crate::harness::cluster::Cluster;
@@ -16,9 +16,8 @@ use std::time::Duration;
 
 const SERVER: HostId = HostId(1);
 const DIRECTORY: &str = "data/raft/wal";
-/// How long anything is waited for.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a server has to start, if it does: its supervisor tries every second.
+/// How long to wait for a start. The supervisor retries every second.
 const STARTS_WITHIN: Duration = Duration::from_secs(5);
 /// Keys written.
 const KEYS: u64 = 60;
@@ -28,7 +27,7 @@ pub async fn cut_log() -> Findings {
     harm_log("F2-cut-log-is-refused", cut_somewhere).await
 }
 
-/// A bit of it flips, a sector is lost, or a sector turns up in another one's place.
+/// A bit flips, a sector is lost, or a sector is misdirected.
 pub async fn rotten_log() -> Findings {
     harm_log("F9-damage-is-refused", rot_somewhere).await
 }
@@ -71,7 +70,7 @@ fn cut_somewhere(host: &mut world::Host, rng: &mut Prng) -> (&'static str, u64) 
     ("cut short", cut)
 }
 
-/// Not in the last records: damage there cannot be told from a write that a power loss tore.
+/// Avoids the last records, where corruption cannot be told from a torn write.
 fn rot_somewhere(host: &mut world::Host, rng: &mut Prng) -> (&'static str, u64) {
     const SECTOR: usize = 512;
     let (path, content, written) = first_segment(host);

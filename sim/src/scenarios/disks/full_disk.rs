@@ -1,6 +1,6 @@
-//! One or three servers on small disks, and somebody who writes large values over a few keys. Ten times as much is
-//! written as a disk holds of log, so a server has to give its log up again and again, while it is killed and its
-//! machine loses power. What was acknowledged must be there, and writes must come back by themselves.
+//! One or three servers on small disks, and a client that writes large values to a few keys. It writes ten times what a
+//! disk can hold, so servers must compact repeatedly, under crashes and power losses. No acknowledged write may be
+//! lost, and writes must recover unaided.
 
 use super::{USER, ask, now, plan, until};
 use crate::harness::cluster::Cluster;
@@ -22,9 +22,8 @@ const VALUE: usize = 400_000;
 const KEYS: u64 = 3;
 /// Writes that have to be acknowledged.
 const WRITES: u64 = 220;
-/// How long a user waits for an answer.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// How long writes may be refused at a stretch, with a crash in it.
+/// The longest allowed write outage, including a crash.
 const COMES_BACK_WITHIN: Duration = Duration::from_secs(45);
 
 /// Numbers of the writes of one key.
@@ -34,7 +33,7 @@ struct KeyWrites {
     tried: u64,
 }
 
-/// Plays the run of this world's seed.
+/// Runs the scenario.
 pub async fn full_disk() -> Findings {
     let mut rng = Prng::new(world::with(|w| w.seed), "full-disk", 0);
     let servers = *rng.pick(&[1, 3]);

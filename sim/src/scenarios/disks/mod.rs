@@ -1,5 +1,4 @@
-//! What happens to a server's log on its disk: it fills the disk, it is cut short, a snapshot replaces it just before a
-//! power loss.
+//! Scenarios about the log on disk: a full disk, truncation, and a snapshot that replaces it just before a power loss.
 
 mod cut_log;
 mod full_disk;
@@ -20,14 +19,14 @@ use bytes::Bytes;
 use hyper::Method;
 use std::time::Duration;
 
-/// Where users are.
+/// The client's host.
 const USER: HostId = HostId(101);
 
 fn plan(servers: u8) -> Plan {
     crate::harness::script::plan(&(1..=servers).map(HostId).collect::<Vec<_>>(), &[], &[USER])
 }
 
-/// A user asks an agent; `None` without an answer in time.
+/// Sends a request from the client's host; `None` on timeout.
 async fn ask(cluster: &Cluster<RealAgent>, to: HostId, method: Method, path: &str, body: Bytes, timeout: Duration) -> Option<Reply> {
     let path = path.to_owned();
     let request = cluster.nodes.spawn(USER, async move { Connection::new(to).ask(method, &path, body, timeout).await.ok() });

@@ -1,7 +1,6 @@
-//! A leader is cut off with entries that nobody else will ever have. The others go on without it, and give their log up
-//! for a snapshot. When it is back, the snapshot is installed over those entries, and at that very moment its machine
-//! loses power: the snapshot may be on its disk, the news that the entries are gone may not. It must start again, with
-//! the state of the others.
+//! A leader is partitioned with entries that are never committed. The others move on and compact their logs. When it
+//! returns, a snapshot is installed over those entries, and at that moment its host loses power: the snapshot may be
+//! durable while the truncation is not. It must start again, with the others' state.
 
 use super::{ask, now, plan, until};
 use crate::harness::cluster::Cluster;
@@ -18,20 +17,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const DIRECTORY: &str = "data/raft/snapshots";
-/// How often the case is brought about in a run.
 const ROUNDS: u64 = 4;
-/// How long anything is waited for.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Entries that only the old leader has: more than the others write without it.
 const LOST: u64 = 90;
 /// Entries the others write: enough for a snapshot.
 const KEPT: u64 = 30;
-/// How long the others have for their snapshot.
+/// Time for the others to take their snapshot.
 const SNAPSHOT_WITHIN: Duration = Duration::from_millis(1_500);
-/// A disk takes longer to sync.
+/// Shorter than a sync.
 const POLL_INTERVAL: Duration = Duration::from_micros(200);
 
-/// Plays the run of this world's seed.
+/// Runs the scenario.
 pub async fn replaced_log() -> Findings {
     let mut rng = Prng::new(world::with(|w| w.seed), "replaced-log", 0);
     let plan = plan(3);
@@ -72,8 +69,7 @@ pub async fn replaced_log() -> Findings {
     Findings { violations, counts: BTreeMap::from([("snapshots-installed", installed)]) }
 }
 
-/// Many at once write to a leader that has just been cut off: it still takes entries for a moment, and none is ever
-/// committed.
+/// Sends many concurrent writes to a leader that was just partitioned. It still appends them, but never commits them.
 async fn write_in_vain(cluster: &Cluster<RealAgent>, old: HostId, round: u64) {
     let write = |key: u64| {
         let writes = cluster.agent(old).map(|agent| agent.0);

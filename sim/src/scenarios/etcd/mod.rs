@@ -1,5 +1,5 @@
-//! etcd's published record of broken promises, bug by bug, and what stands against each here: a scenario with the
-//! faults that brought it out, and the promises that would show it. What cannot happen here says why.
+//! etcd's published correctness bugs, each with its counterpart here: a scenario with the faults that exposed it and
+//! the invariants that would detect it, or the reason why it cannot happen.
 
 mod record;
 
@@ -9,18 +9,18 @@ use crate::plan::fault_kind::FaultKind;
 use crate::plan::overrides::{Logs, ScenarioOverrides};
 use crate::scenarios::Scenario;
 
-/// One bug.
+/// A published bug of etcd.
 #[derive(Debug, Clone, Copy)]
 pub struct Bug {
     /// Its number among etcd's issues.
     pub number: u32,
     /// What went wrong.
     pub what: &'static str,
-    /// What stands against it here.
+    /// How Muster is tested against it.
     pub counterpart: Counterpart,
 }
 
-/// What stands against a bug.
+/// How Muster is tested against a bug.
 #[derive(Debug, Clone, Copy)]
 pub enum Counterpart {
     /// Runs that would show it here.
@@ -29,26 +29,26 @@ pub enum Counterpart {
     None(&'static str),
 }
 
-/// Runs in which the same thing would go wrong.
+/// A scenario that would expose the same kind of bug.
 #[derive(Debug, Clone, Copy)]
 pub struct Runs {
     /// What `--scenario` calls them.
     pub name: &'static str,
-    /// The scenario that they are played in.
+    /// The base scenario.
     pub scenario: &'static str,
-    /// With which faults, on what.
+    /// The faults and log settings to use.
     pub overrides: ScenarioOverrides,
-    /// The promises that would be seen broken.
+    /// The invariants that would be violated.
     pub checked_by: &'static [&'static str],
-    /// What it is here that could go wrong likewise.
+    /// The equivalent situation in Muster.
     pub about: &'static str,
 }
 
 impl Runs {
-    /// The scenario that plays them.
+    /// The scenario with these overrides.
     ///
     /// # Panics
-    /// If they name one that is missing.
+    /// If the base scenario does not exist.
     pub fn scenario(&self) -> Scenario {
         let base = Scenario::named(self.scenario).expect("the record names existing scenarios");
         base.under(self.name, self.about, self.overrides)
@@ -73,7 +73,7 @@ pub fn runs() -> impl Iterator<Item = &'static Runs> {
     })
 }
 
-/// As many servers as drawn, these faults, and logs as drawn.
+/// These faults, with random servers and log settings.
 const fn under(kinds: &'static [FaultKind]) -> ScenarioOverrides {
     ScenarioOverrides::only(kinds)
 }

@@ -1,5 +1,4 @@
-//! The record: the bugs of etcd 3 that broke a promise to clients, as its own reports tell them, and two complaints
-//! about its leases.
+//! The correctness bugs of etcd 3, from its own reports, and two complaints about its leases.
 
 use super::{Bug, Counterpart, Runs, on_short_logs, under};
 use crate::plan::fault_kind::FaultKind::{Clock, Delay, DiskFull, Freeze, Loss, OneWay, Partition, PowerLoss, ProcessCrash};

@@ -1,4 +1,4 @@
-//! What happens to the links and to whole datacenters.
+//! Faults of WAN links and of whole datacenters.
 
 use super::{DATACENTERS, SPARES, servers_of, ways};
 use crate::harness::cluster::{Agent, Cluster};
@@ -16,7 +16,7 @@ use std::time::Duration;
 /// One run's fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WanFault {
-    /// A datacenter is cut off from both others.
+    /// A datacenter is partitioned from both others.
     FullCut,
     /// What one datacenter sends to another is lost.
     OneWayCut,
@@ -26,11 +26,11 @@ pub enum WanFault {
     Flapping,
     /// The leader of a datacenter is frozen, later all its servers.
     Frozen,
-    /// The primary is cut off for so many minutes, until gossip has forgotten it.
+    /// The primary is partitioned for this many minutes, until gossip has reaped it.
     PrimaryGone(u64),
     /// All servers of dc2 start again at other addresses.
     Moved,
-    /// Leaders on both sides die while ACLs are copied.
+    /// Leaders on both sides die during ACL replication.
     NewLeaders,
 }
 

@@ -1,5 +1,5 @@
 //! Three datacenters of three servers and a client agent each, with round trips of 20 to 200 ms, jitter and loss
-//! between them. Users work in their own datacenter and across the links while one of [`WanFault`] strikes.
+//! between them. Users work in their own datacenter and across the links while one of [`WanFault`] is injected.
 
 mod faults;
 mod users;
@@ -25,7 +25,7 @@ use std::time::Duration;
 pub const DATACENTERS: [u8; 3] = [1, 2, 3];
 /// Where the servers of dc2 move to.
 const SPARES: [HostId; 3] = [HostId(25), HostId(26), HostId(27)];
-/// Missing servers are searched for once a minute, and the WAN pool compares its tables as often.
+/// Missing servers are redialled once a minute, and the WAN pool's push/pull has the same interval.
 const HEALS_WITHIN: Duration = Duration::from_secs(150);
 
 fn servers_of(datacenter: u8) -> [HostId; 3] {
@@ -40,7 +40,7 @@ fn hosts_of(datacenter: u8) -> impl Iterator<Item = HostId> + Clone {
     (1..=7).map(move |number| HostId(datacenter * 10 + number))
 }
 
-/// Plays one run: with `fault`, or with the one that the seed picks.
+/// Runs one run: with `fault`, or with the one that the seed picks.
 pub async fn federation(fault: Option<WanFault>) -> Findings {
     let servers: Vec<HostId> = DATACENTERS.into_iter().flat_map(servers_of).chain(SPARES).collect();
     let plan = Plan { latency: NetworkConfig::healthy().latency, ..plan(&servers, &DATACENTERS.map(client_of), &[users::USER]) };
@@ -98,7 +98,7 @@ fn set_up(plan: &Plan, fault: WanFault, rng: &mut Prng) {
         configure(host, "primary_datacenter", json!("dc1"));
         configure(host, "node_name", json!(HostId(host.0 - if is_spare { 4 } else { 0 }).to_string()));
         configure(host, "retry_join", neighbours.iter().map(|server| server.ip().to_string()).collect());
-        // What 72 hours are to a cut of a week.
+        // Scaled down, as 72 hours are to a partition of a week.
         configure(host, "reconnect_timeout_wan", json!("20s"));
         if plan.servers.contains(&host) {
             configure(host, "bootstrap_expect", json!(3));

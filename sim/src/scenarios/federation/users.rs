@@ -1,4 +1,4 @@
-//! The programs of a federation. Each asks the client agent of its own datacenter.
+//! The clients of a federation. Each uses the client agent of its own datacenter.
 
 use super::{DATACENTERS, client_of};
 use crate::harness::script::insist;
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// It is near to all agents.
+/// The clients' host, with LAN latency to all agents.
 pub(super) const USER: HostId = HostId(101);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -27,7 +27,7 @@ pub(super) async fn prepare() -> Result<(), String> {
     insist(client_of(1), Method::POST, "/v1/query", &query).await.map(drop)
 }
 
-/// Runs one program from each datacenter to each, and one more in each that manages ACLs.
+/// Runs one client from each datacenter to each, and one more in each that manages ACLs.
 pub(super) async fn work(seed: u64, history: Arc<Mutex<WanHistory>>) {
     let pairs = DATACENTERS.into_iter().flat_map(|from| [Some(1), Some(2), Some(3), None].map(|to| (from, to)));
     let history = &*history;

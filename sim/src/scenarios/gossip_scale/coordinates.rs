@@ -1,4 +1,4 @@
-//! Coordinates tell round trips: members lie on a plane, each with a way of its own to the network.
+//! Network coordinates must predict round trips. Members lie on a plane, each with its own access latency.
 
 use super::report::{GossipSample, GossipScenario, Verdict, percentile};
 use super::world::GossipWorld;
@@ -8,9 +8,9 @@ use std::time::Duration;
 
 const MEMBERS: usize = 40;
 const TIME: Duration = Duration::from_secs(15 * 60);
-/// The plane's side, one way.
+/// The side of the plane, as one-way latency.
 const SIDE: Duration = Duration::from_millis(40);
-/// The longest own way of a member.
+/// The largest access latency.
 const OWN: Duration = Duration::from_millis(3);
 
 /// A quarter of an hour of probes.

@@ -1,5 +1,4 @@
-//! Invariants of user events: each member hears each at most once, none is missing, and none comes before another that
-//! its origin had heard when it fired it.
+//! Invariants of user events: each member receives each exactly once, and in causal order.
 
 use super::world::Fired;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,44 +6,43 @@ use std::collections::{BTreeMap, BTreeSet};
 /// An event that was fired.
 #[derive(Debug, Clone)]
 pub struct SentEvent {
-    /// By which member.
+    /// The member that fired it.
     pub origin: usize,
-    /// Its id.
+    /// The event's ID.
     pub id: u128,
-    /// Which events its origin had heard, its own too.
+    /// Its causal past: the events that its origin had received, including its own.
     pub known: BTreeSet<u128>,
 }
 
 impl SentEvent {
-    /// One that `origin` fires now, after what was heard so far.
+    /// An event that `origin` fires now, after the deliveries so far.
     pub fn after(heard: &[Fired], origin: usize, id: u128) -> SentEvent {
         let known = heard.iter().filter(|fired| fired.by == origin).map(|fired| fired.event.id).collect();
         SentEvent { origin, id, known }
     }
 }
 
-/// How many pairs of a member and an event there are of which the member heard nothing.
+/// The number of missing deliveries.
 pub fn missed(heard: &[Fired], sent_events: &[SentEvent], members: usize) -> usize {
     let pairs: BTreeSet<(usize, u128)> = heard.iter().map(|fired| (fired.by, fired.event.id)).collect();
     let lacks = |sent_event: &SentEvent| (0..members).filter(|member| !pairs.contains(&(*member, sent_event.id))).count();
     sent_events.iter().map(lacks).sum()
 }
 
-/// How often a member heard an event again.
+/// The number of duplicate deliveries.
 pub fn twice(heard: &[Fired]) -> usize {
     let pairs: BTreeSet<(usize, u128)> = heard.iter().map(|fired| (fired.by, fired.event.id)).collect();
     heard.len() - pairs.len()
 }
 
-/// How often an event bears no later time than one that its origin had heard.
+/// How often an event's Lamport time is not above that of one in its causal past.
 pub fn time_breaks(heard: &[Fired], sent_events: &[SentEvent]) -> usize {
     let times: BTreeMap<u128, u64> = heard.iter().map(|fired| (fired.event.id, fired.event.at)).collect();
     let breaks = |sent_event: &SentEvent| sent_event.known.iter().filter(|known| times.get(known) >= times.get(&sent_event.id)).count();
     sent_events.iter().map(breaks).sum()
 }
 
-/// How often a member heard an event before another that its origin had heard when it fired it; and how often the two
-/// were of one origin.
+/// The number of deliveries out of causal order, and how many of those concern events of one origin.
 pub fn disorder(heard: &[Fired], sent_events: &[SentEvent]) -> (usize, usize) {
     let shot_of: BTreeMap<u128, &SentEvent> = sent_events.iter().map(|sent_event| (sent_event.id, sent_event)).collect();
     let mut so_far: BTreeMap<usize, Vec<u128>> = BTreeMap::new();

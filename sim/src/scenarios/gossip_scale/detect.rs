@@ -1,4 +1,4 @@
-//! How soon everybody knows of a death.
+//! Failure detection time: how soon every member knows of a death.
 
 use super::report::{GossipSample, GossipScenario, Verdict, percentile};
 use super::world::GossipWorld;
@@ -24,12 +24,12 @@ pub const LARGE: GossipScenario = GossipScenario {
     ..SMALL
 };
 
-/// Longer than any detection that could still count as one.
+/// A detection that takes longer counts as never.
 const GIVE_UP: Duration = Duration::from_secs(120);
 
 fn simulate(seed: u64, members: usize) -> GossipSample {
     let mut world = GossipWorld::formed(seed, members);
-    // Let the rounds fall out of step before the death, at a random point of them.
+    // Let the probe rounds drift apart, and kill at a random point in them.
     let lead = Duration::from_millis(world.rng().random_range(3_000..6_000));
     world.run_for(lead);
     let victim = world.rng().random_range(0..members);

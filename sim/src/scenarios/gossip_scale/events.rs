@@ -1,5 +1,5 @@
-//! User events reach everybody, once, soon; through loss, duplicates and a cut; and nobody who comes later hears what
-//! was before.
+//! User events reach every member once and quickly, despite loss, duplicates and a partition. A member that joins later
+//! gets no old ones.
 
 use super::deliveries::{self, SentEvent};
 use super::report::{GossipSample, GossipScenario, Verdict, percentile};
@@ -12,12 +12,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 const MEMBERS: usize = 80;
-/// Events fired in the storm, a third of them while the pool is cut in two.
+/// Events fired under faults, a third of them during a partition.
 const STORM: u128 = 48;
-/// The goal for the last member of a quiet pool: Serf's best, measured.
+/// The target for the last member of a quiet pool: Serf's best measured time.
 const LAST: Duration = Duration::from_millis(650);
 
-/// Eighty members: one event in peace, many in trouble, one newcomer, one that comes back.
+/// Eighty members: one event without faults, many under faults, one new member, and one that restarts.
 pub const EVENTS: GossipScenario = GossipScenario {
     name: "events-80",
     goal: "a user event reaches all of 80 members within 0.65 s; under 5 % loss, 5 % duplicates and a partition of a minute each is delivered \
@@ -71,7 +71,7 @@ fn peace(world: &mut GossipWorld) -> f64 {
     if heard.len() == MEMBERS { last.since(began).as_secs_f64() * 1000.0 } else { f64::INFINITY }
 }
 
-/// Fires events all over the pool while it is in trouble.
+/// Fires events all over the pool under faults.
 fn storm(world: &mut GossipWorld) -> Vec<SentEvent> {
     let mut sent_events = Vec::new();
     (world.link.loss, world.link.duplicates) = (0.05, 0.05);
@@ -95,15 +95,15 @@ fn storm(world: &mut GossipWorld) -> Vec<SentEvent> {
     sent_events
 }
 
-/// How many old events a member hears that has just been started, and knows nothing.
+/// How many old events a new member receives.
 fn newcomer(world: &mut GossipWorld) -> usize {
     let newcomer = MEMBERS - 1;
     world.restart(newcomer);
     heard_after_joining(world, newcomer).len()
 }
 
-/// Of a member that was away while two events were fired, and remembers up to when it was told: how many of those it
-/// was told of it hears again, and how many of the two it does not hear.
+/// Restarts a member that missed two events and kept its event clock. Returns the numbers of events that it receives
+/// again, and that it still misses.
 fn returner(world: &mut GossipWorld) -> (usize, usize) {
     let returner = MEMBERS - 2;
     let told = world.fired.iter().filter(|fired| fired.by == returner).map(|fired| fired.event.at).max().unwrap_or(0);
@@ -119,7 +119,7 @@ fn returner(world: &mut GossipWorld) -> (usize, usize) {
     (heard.len() + missed - meanwhile.len(), missed)
 }
 
-/// What a member hears that joins now, within two minutes.
+/// The events that a member which joins now receives within two minutes.
 fn heard_after_joining(world: &mut GossipWorld, member: usize) -> Vec<u128> {
     let before = world.fired.len();
     world.input(member, GossipInput::Join { ticket: 1, addrs: vec![addr_of(0), addr_of(3)] });
@@ -145,7 +145,7 @@ fn check(samples: &[GossipSample]) -> Verdict {
         sum(8),
         sum(9)
     );
-    // Told early is told before one that did not come in time: without that, nothing is out of order.
+    // Events are out of order only if one was delivered early, ahead of one that did not arrive in time.
     let sound = [1, 2, 3, 4, 5, 8, 9].into_iter().all(|column| sum(column) == 0.0);
     Verdict { summary, reached: last <= LAST.as_secs_f64() * 1000.0 && sound }
 }

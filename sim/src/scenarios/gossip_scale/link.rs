@@ -1,14 +1,14 @@
-//! What lies between members: latency, loss, and who is cut off from whom.
+//! The network between members: latency, loss and partitions.
 
 use muster::model::Instant;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
 
-/// Which way a message goes lost or is late.
+/// Latency and faults of the pool's network.
 #[derive(Debug, Clone)]
 pub struct PoolNetwork {
-    /// Shortest and longest time on the way.
+    /// The range of one-way latency.
     pub latency: (Duration, Duration),
     /// Share of datagrams lost; a stream's segment is retransmitted instead.
     pub loss: f64,
@@ -16,7 +16,7 @@ pub struct PoolNetwork {
     pub duplicates: f64,
     /// Members of different groups do not reach one another.
     pub groups: Vec<u32>,
-    /// Where members lie: two coordinates on a plane and an own way, in seconds one way. Empty if all are equally near.
+    /// Each member's two coordinates and access latency, in seconds one way. Empty if all are equally near.
     pub places: Vec<[f64; 3]>,
 }
 
@@ -35,17 +35,17 @@ impl PoolNetwork {
         self.groups[a] == self.groups[b]
     }
 
-    /// What a message between two takes beside the latency of all, one way.
+    /// The one-way latency between two members, on top of the common one.
     pub fn way(&self, a: usize, b: usize) -> Duration {
         let (Some([ax, ay, own]), Some([bx, by, its])) = (self.places.get(a), self.places.get(b)) else { return Duration::ZERO };
         Duration::from_secs_f64((ax - bx).hypot(ay - by) + own + its)
     }
 
-    /// When a datagram sent now arrives, if it does, and when it does again.
+    /// The arrival times of a datagram sent now: none, one, or two if it is duplicated.
     pub fn datagram(&self, rng: &mut ChaCha8Rng, now: Instant, (from, to): (usize, usize)) -> impl Iterator<Item = Instant> {
         let way = self.way(from, to);
         let first = (!rng.random_bool(self.loss)).then(|| now + self.delay(rng) + way);
-        // Without duplicates no chance is drawn, so that runs without them are what they always were.
+        // Consume no randomness without duplicates, so that those runs stay the same.
         let again = (self.duplicates > 0.0 && rng.random_bool(self.duplicates)).then(|| now + self.delay(rng) + way);
         first.into_iter().chain(again)
     }

@@ -1,5 +1,5 @@
-//! Many gossip machines on one event heap: no sockets, no tasks, so a thousand members cost what their packets cost.
-//! Each scenario is a goal with a judge; `run` plays it for a range of seeds.
+//! Many gossip state machines on one event queue. There are no sockets or tasks, so a thousand members cost only their
+//! packets. Each scenario has a target that [`run`] checks over a range of seeds.
 
 mod coordinates;
 mod deliveries;
@@ -22,7 +22,7 @@ pub use rumors::rumors;
 
 use std::ops::Range;
 
-/// Every scenario, in the order of the goals they check.
+/// All gossip scenarios.
 pub fn scenarios() -> &'static [GossipScenario] {
     const {
         &[
@@ -40,7 +40,7 @@ pub fn scenarios() -> &'static [GossipScenario] {
     }
 }
 
-/// Plays the scenario called `name` once for each seed; `None` if there is none of that name.
+/// Runs the scenario called `name` once for each seed; `None` if there is none of that name.
 pub fn run(name: &str, seeds: Range<u64>) -> Option<GossipReport> {
     let scenario = scenarios().iter().find(|scenario| scenario.name == name)?;
     Some(GossipReport::of(scenario, seeds))

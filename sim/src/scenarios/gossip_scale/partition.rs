@@ -1,4 +1,4 @@
-//! A pool that was cut apart grows together by itself.
+//! A partitioned pool heals by itself.
 
 use super::report::{GossipSample, GossipScenario, Verdict, percentile};
 use super::world::GossipWorld;
@@ -30,7 +30,7 @@ fn simulate(seed: u64) -> GossipSample {
     let healed = world.now();
     let mut next = healed;
     world.run_until(healed + GIVE_UP, |world| {
-        // Asking everybody after every event would cost more than the run.
+        // Checking every member after every event would cost more than the run.
         if world.now() < next {
             return false;
         }

@@ -1,4 +1,4 @@
-//! Nobody dies, so nobody may be called dead.
+//! Without faults there must be no false positives.
 
 use super::report::{GossipSample, GossipScenario, Verdict};
 use super::world::GossipWorld;

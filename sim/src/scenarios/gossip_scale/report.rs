@@ -1,20 +1,20 @@
-//! What a scenario is, and what came of it.
+//! Gossip scenarios and their results.
 
 use std::fmt;
 use std::ops::Range;
 
-/// A goal and how it is checked.
+/// A target, and how it is measured and checked.
 #[derive(Debug, Clone, Copy)]
 pub struct GossipScenario {
-    /// What it is called on the command line.
+    /// The name on the command line.
     pub name: &'static str,
-    /// The goal, in words.
+    /// The target, as text.
     pub goal: &'static str,
     /// What each run measures.
     pub columns: &'static [&'static str],
     /// One run.
     pub simulate: fn(seed: u64) -> GossipSample,
-    /// All runs together, against the goal.
+    /// Checks all samples against the target.
     pub check: fn(&[GossipSample]) -> Verdict,
 }
 
@@ -27,28 +27,28 @@ pub struct GossipSample {
     pub values: Vec<f64>,
 }
 
-/// Whether the goal was reached.
+/// Whether the target was met.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Verdict {
-    /// The figures the goal speaks of, in words.
+    /// The relevant statistics, as text.
     pub summary: String,
-    /// Whether they are good enough.
+    /// Whether they meet the target.
     pub reached: bool,
 }
 
-/// A scenario played for many seeds.
+/// A scenario run for many seeds.
 #[derive(Debug, Clone)]
 pub struct GossipReport {
-    /// What was played.
+    /// What was run.
     pub scenario: GossipScenario,
-    /// One a seed.
+    /// One per seed.
     pub samples: Vec<GossipSample>,
-    /// The judgement.
+    /// The result over all samples.
     pub verdict: Verdict,
 }
 
 impl GossipReport {
-    /// Plays `scenario` for every seed.
+    /// Runs `scenario` for every seed.
     pub fn of(scenario: &GossipScenario, seeds: Range<u64>) -> GossipReport {
         let samples: Vec<GossipSample> = seeds.map(scenario.simulate).collect();
         let verdict = (scenario.check)(&samples);
@@ -56,7 +56,7 @@ impl GossipReport {
     }
 }
 
-/// The share `p` of `values` (sorted here) is at or below the result.
+/// The `p`-quantile of `values`.
 pub(super) fn percentile(values: impl Iterator<Item = f64>, p: f64) -> f64 {
     let mut sorted: Vec<f64> = values.collect();
     sorted.sort_by(f64::total_cmp);
@@ -64,7 +64,7 @@ pub(super) fn percentile(values: impl Iterator<Item = f64>, p: f64) -> f64 {
     sorted.get(rank.saturating_sub(1)).copied().unwrap_or(f64::NAN)
 }
 
-/// A table: one line a seed, the judgement last.
+/// A table with one line per seed, then the verdict.
 impl fmt::Display for GossipReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}: {}", self.scenario.name, self.scenario.goal)?;

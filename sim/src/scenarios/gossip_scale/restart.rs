@@ -1,4 +1,4 @@
-//! Many joins at once: a pool that forms, and one of which half starts anew.
+//! Many joins at once: a new pool forms, or half of one restarts.
 
 use super::report::{GossipSample, GossipScenario, Verdict, percentile};
 use super::world::{GossipWorld, addr_of};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 const GIVE_UP: Duration = Duration::from_secs(300);
 
-/// Strangers that know one address.
+/// New members that all know one address.
 pub const FORM: GossipScenario = GossipScenario {
     name: "form",
     goal: "200 new members join one of them at once: membership converges within 30 s",

@@ -1,4 +1,4 @@
-//! A bad network and members that keep standing still: nobody alive may stay called dead for long.
+//! A lossy network and members that keep pausing: no live member may stay marked as failed for long.
 
 use super::report::{GossipSample, GossipScenario, Verdict, percentile};
 use super::world::GossipWorld;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 const MEMBERS: usize = 60;
 const TIME: Duration = Duration::from_secs(10 * 60);
-/// After the last pause everybody is back by then, or counts as stuck.
+/// A member that is not back this long after the last pause counts as stuck.
 const AFTERMATH: Duration = Duration::from_secs(60);
 
 /// Loss and pauses.
@@ -39,7 +39,7 @@ fn simulate(seed: u64) -> GossipSample {
     GossipSample { seed, values: vec![episodes as f64, longest.as_secs_f64()] }
 }
 
-/// How often, and for how long at most, one member called another one failed. Everybody is alive.
+/// The number and the longest duration of false positives.
 fn failed_episodes(world: &GossipWorld) -> (usize, Duration) {
     let mut since: BTreeMap<(usize, String), Instant> = BTreeMap::new();
     let (mut episodes, mut longest) = (0, Duration::ZERO);

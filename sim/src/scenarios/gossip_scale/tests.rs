@@ -1,4 +1,4 @@
-//! The goals with a few seeds each; `run` with fifty is for an optimised build.
+//! The targets with a few seeds each. Fifty seeds need an optimised build.
 
 use super::world::{GossipWorld, name_of};
 use super::{run, scenarios};

@@ -1,4 +1,4 @@
-//! What a quiet pool costs, small and large.
+//! The traffic of a quiet pool, small and large.
 
 use super::report::{GossipSample, GossipScenario, Verdict, percentile};
 use super::world::GossipWorld;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 const TIME: Duration = Duration::from_secs(360);
 
-/// The same bytes a second a member, whatever the pool's size.
+/// Bytes per second and member must not depend on the pool's size.
 pub const TRAFFIC: GossipScenario = GossipScenario {
     name: "traffic",
     goal: "bytes per second and member at 1,000 members are within 20 % of those at 30",
@@ -20,7 +20,7 @@ fn simulate(seed: u64) -> GossipSample {
     GossipSample { seed, values: vec![small, large, large / small] }
 }
 
-/// Payload sent a second a member, datagrams and streams together.
+/// Payload sent per second and member, over datagrams and streams.
 pub(super) fn bytes_per_second(seed: u64, members: usize) -> f64 {
     let mut world = GossipWorld::formed(seed, members);
     world.run_for(TIME);

@@ -1,4 +1,4 @@
-//! The heap: every datagram, segment and timer is an event; members are machines that nobody else drives.
+//! The event queue that drives the members' state machines. Every datagram, segment and timer is an event.
 
 use super::link::PoolNetwork;
 use bytes::Bytes;
@@ -20,16 +20,16 @@ const PORT: u16 = 8301;
 /// A stopped process still has a socket buffer: this many datagrams wait in it, the rest is lost.
 const SOCKET_BUFFER: usize = 512;
 
-/// What happens to a member.
+/// An event for a member.
 #[derive(Debug)]
 enum PoolEvent {
-    /// Its timer rings, unless it was set anew.
+    /// Its timer fires, unless it was reset.
     Wake,
     Datagram {
         from: usize,
         bytes: Bytes,
     },
-    /// Somebody connects.
+    /// An incoming connection.
     Syn {
         from: usize,
         id: StreamId,
@@ -38,7 +38,7 @@ enum PoolEvent {
         id: StreamId,
         event: StreamEvent,
     },
-    /// The driver's patience with a stream is over.
+    /// A stream times out.
     Expire {
         id: StreamId,
     },
@@ -93,14 +93,14 @@ struct PoolMember {
     accepted: u64,
 }
 
-/// What a member noticed.
+/// A membership event that a member emitted.
 #[derive(Debug, Clone)]
 pub struct Noticed {
     /// When the member noticed.
     pub at: Instant,
-    /// Which member.
+    /// The observing member.
     pub by: usize,
-    /// What it noticed.
+    /// The change.
     pub event: MemberEvent,
 }
 
@@ -109,23 +109,23 @@ pub struct Noticed {
 pub struct Fired {
     /// When the event arrived.
     pub at: Instant,
-    /// Which member.
+    /// The receiving member.
     pub by: usize,
     /// The event.
     pub event: Arc<UserEvent>,
 }
 
-/// Members, what is between them, and what is going to happen.
+/// The members, their network and the event queue.
 pub struct GossipWorld {
-    /// What lies between the members.
+    /// The network between the members.
     pub link: PoolNetwork,
-    /// What members noticed since it was last emptied.
+    /// Membership events since it was last cleared.
     pub noticed: Vec<Noticed>,
-    /// Events that members heard since it was last emptied.
+    /// User events delivered since it was last cleared.
     pub fired: Vec<Fired>,
-    /// What members said to questions, and the ends of questions.
+    /// Responses to queries, and the ends of queries.
     pub replies: Vec<GossipOutput>,
-    /// The datagrams that were sent, with their senders, while somebody keeps them.
+    /// If set, captures the datagrams that are sent, with their senders.
     pub overheard: Option<Vec<(usize, Bytes)>>,
     /// A member that gets everything this much later.
     pub slow: Option<(usize, Duration)>,
@@ -138,7 +138,7 @@ pub struct GossipWorld {
 }
 
 impl GossipWorld {
-    /// `members` strangers on a quiet LAN.
+    /// `members` that do not know each other yet, on a quiet LAN.
     pub fn strangers(seed: u64, members: usize) -> GossipWorld {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let tuning = GossipTuning::lan();
@@ -159,7 +159,7 @@ impl GossipWorld {
         world
     }
 
-    /// `members` that have long known one another.
+    /// `members` in a converged pool.
     pub fn formed(seed: u64, members: usize) -> GossipWorld {
         let mut world = GossipWorld::strangers(seed, members);
         let profiles: Vec<Arc<Profile>> = world.nodes.iter().map(|node| node.machine.local().profile).collect();
@@ -170,17 +170,17 @@ impl GossipWorld {
         world
     }
 
-    /// The time.
+    /// The virtual time.
     pub fn now(&self) -> Instant {
         self.now
     }
 
-    /// The run's chance.
+    /// The run's random generator.
     pub fn rng(&mut self) -> &mut ChaCha8Rng {
         &mut self.rng
     }
 
-    /// One member's machine.
+    /// One member's state machine.
     pub fn machine(&self, member: usize) -> &Gossip {
         &self.nodes[member].machine
     }
@@ -190,17 +190,17 @@ impl GossipWorld {
         (0..self.nodes.len()).filter(|n| self.nodes[*n].condition != MemberCondition::Dead)
     }
 
-    /// It vanishes, host and all.
+    /// Kills a member together with its host.
     pub fn kill(&mut self, member: usize) {
         self.nodes[member].condition = MemberCondition::Dead;
     }
 
-    /// It starts again with nothing remembered and no news of its own.
+    /// Restarts a member without any state.
     pub fn restart(&mut self, member: usize) {
         self.begin_anew(member, Clocks::default(), RejoinKind::New);
     }
 
-    /// It starts again and remembers what the driver keeps on disk of events: up to when it was told of them.
+    /// Restarts a member with the event clock that the driver keeps on disk.
     pub fn come_back(&mut self, member: usize, events: u64) {
         self.begin_anew(member, Clocks { events, questions: 0 }, RejoinKind::Back);
     }
@@ -216,7 +216,7 @@ impl GossipWorld {
         self.arm(member);
     }
 
-    /// It stands still for a while; what arrives waits, up to a bound.
+    /// Pauses a member. Incoming messages are queued, up to a limit.
     pub fn pause(&mut self, member: usize, pause: Duration) {
         if self.nodes[member].condition == MemberCondition::Running {
             self.nodes[member].condition = MemberCondition::Paused;
@@ -239,13 +239,13 @@ impl GossipWorld {
         })
     }
 
-    /// Lets things happen for `time`.
+    /// Runs events for `time`.
     pub fn run_for(&mut self, time: Duration) {
         let until = self.now + time;
         self.run_until(until, |_| false);
     }
 
-    /// Lets things happen until `until`, or until `done` says so after something did.
+    /// Runs events until `until`, or until `done` returns true after one.
     pub fn run_until(&mut self, until: Instant, mut done: impl FnMut(&GossipWorld) -> bool) {
         while let Some(Reverse(next)) = self.heap.peek() {
             if next.at > until {
@@ -281,7 +281,7 @@ impl GossipWorld {
         }
     }
 
-    /// What was on its way to a dead member: only a dialer ever learns of it, by its own patience.
+    /// Handles an event for a dead member. Only a dialer notices, by its timeout.
     fn unheard(&mut self, member: usize, what: PoolEvent) {
         if let PoolEvent::Syn { from, id } = what {
             self.time_out(from, id, member);
@@ -384,7 +384,7 @@ impl GossipWorld {
         self.arm(member);
     }
 
-    /// Sends on a stream, in order; what cannot get through leaves both ends to their patience.
+    /// Sends on a stream, in order. If it cannot get through, both ends time out.
     fn segment(&mut self, member: usize, id: StreamId, event: StreamEvent) {
         let Some((peer, theirs, last)) = self.nodes[member].streams.get(&id).copied() else { return };
         if !self.link.connected(member, peer) {

@@ -1,4 +1,4 @@
-//! The first cluster, as docker-consul and others start it: some servers expect a number, the others only join, in any
+//! Bootstrap, as docker-consul and others do it: some servers set `bootstrap_expect`, the others only join, in any
 //! order.
 
 use super::is_one_cluster;
@@ -16,17 +16,17 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How many servers are expected. Of at most five no two sets of three are apart.
+/// The value of `bootstrap_expect`. Among at most five servers, any two sets of three overlap.
 const EXPECTED: u64 = 3;
 /// The last server starts within this time.
 const STARTS: Duration = Duration::from_secs(8);
 /// How long some servers do not reach the others, from the first start.
 const CUT: Duration = Duration::from_secs(12);
-/// How long after that the cluster may take: a join is tried every second, a dead way is noticed and forgiven, a new
-/// server proves itself for 10 s.
+/// Time to form after the partition: joins are retried every second, a dead link must be noticed and retried, and a new
+/// server stabilizes for 10 s.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Starts three to five servers, of which at least one expects three, while one or two of them are cut off from the
+/// Starts three to five servers, of which at least one expects three, while one or two of them are partitioned from the
 /// rest.
 pub async fn founding() -> Findings {
     let seed = world::with(|w| w.seed);
@@ -39,7 +39,7 @@ pub async fn founding() -> Findings {
         configure(*host, "bootstrap_expect", json!(if *expects { EXPECTED } else { 0 }));
     }
     let cluster = Cluster::<RealAgent>::start(&plan(&servers, &[], &[]));
-    // Nothing has run yet: each machine starts its agent when its time comes.
+    // Nothing has run yet: each host starts its agent at its own time.
     servers.iter().for_each(|host| cluster.nodes.crash(*host, Crash::Process));
     let apart: Vec<HostId> = servers.iter().copied().filter(|_| rng.chance(350_000)).take(2).collect();
     let rest: Vec<HostId> = servers.iter().copied().filter(|other| !apart.contains(other)).collect();

@@ -1,4 +1,4 @@
-//! How servers and nodes come together: the first cluster, and nodes that come back anew.
+//! Scenarios about joining: bootstrap, replaced nodes and moved disks.
 
 mod founding;
 mod moves;

@@ -1,5 +1,5 @@
-//! J5: a node is who its disk says. It keeps its place when the disk moves to another address; a copy of the disk under
-//! another name does not take it; and an agent of another datacenter gets none.
+//! J5: a node's identity is on its disk. It stays the same node when the disk moves to another address, a copy of the
+//! disk under another name does not replace it, and an agent of another datacenter is rejected.
 
 use super::is_one_cluster;
 use crate::harness::cluster::Cluster;
@@ -18,7 +18,7 @@ use std::time::Duration;
 
 const SERVERS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
 const CLIENT: HostId = HostId(11);
-/// Where a server and the client agent move to, where the copy runs, and the stranger.
+/// The new hosts of a server and the client agent, the host of the copy, and that of the foreign agent.
 const NEW_SERVER: HostId = HostId(4);
 const NEW_CLIENT: HostId = HostId(12);
 const TWIN: HostId = HostId(13);
@@ -54,7 +54,7 @@ async fn simulate() -> Result<u64, String> {
     }
     start_with_disk_of(&cluster, NEW_CLIENT, TWIN);
     cluster.nodes.restart(STRANGER);
-    // That they are refused is an error for them.
+    // They log their rejection as an error, which is expected.
     world::with(|w| [TWIN, STRANGER].map(|host| w.host(host).has_met_failure = true));
     if until(WATCHED, || listed(&cluster).is_some_and(|nodes| nodes != wanted(&places))).await {
         return Err(format!("beside a copied disk and a stranger the catalog has {:?}", listed(&cluster)));

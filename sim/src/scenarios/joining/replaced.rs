@@ -1,4 +1,4 @@
-//! Nodes that come back anew, and others that claim a living one's name.
+//! Nodes that are replaced, and nodes that claim the name of a live one.
 
 use super::is_one_cluster;
 use crate::harness::cluster::Cluster;
@@ -19,33 +19,33 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The agents at first, and the machines on which others take their places: a server's, then those of client agents.
+/// The original agents, and the hosts of their replacements: a server's, then those of client agents.
 const SERVERS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
 const CLIENTS: [HostId; 2] = [HostId(11), HostId(12)];
 const NEW_SERVER: HostId = HostId(4);
 const NEW_CLIENTS: [HostId; 3] = [HostId(21), HostId(22), HostId(23)];
 
-/// How long the whole may take to come together.
+/// Time for the cluster to converge.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// A node whose predecessor is known to be dead serves within this time.
 const SERVES_WITHIN: Duration = Duration::from_secs(10);
-/// How long a member is cut off while its name is claimed: it counts as failed for most of that, but nobody knows that
-/// it is dead.
+/// How long a member is partitioned while its name is claimed: it counts as failed for most of that, but nobody knows
+/// that it is dead.
 const CUT: Duration = Duration::from_secs(25);
 
-/// Whoever plays a part in the run.
+/// The state of the scenario.
 struct Stage {
     cluster: Cluster<RealAgent>,
     violations: Vec<Violation>,
 }
 
-/// Kills and replaces client agents and a server, and has the name of a member claimed that is only cut off.
+/// Kills and replaces client agents and a server, and has the name of a member claimed that is only partitioned.
 pub async fn replaced() -> Findings {
     let mut rng = Prng::new(world::with(|w| w.seed), "replaced", 0);
     let servers = [&SERVERS[..], &[NEW_SERVER]].concat();
     servers.iter().for_each(|host| configure(*host, "bootstrap_expect", json!(SERVERS.len())));
     let cluster = Cluster::<RealAgent>::start(&plan(&servers, &[&CLIENTS[..], &NEW_CLIENTS].concat(), &[]));
-    // Nothing has run yet: the new machines start when their time comes.
+    // Nothing has run yet: the new hosts start later.
     [NEW_SERVER].iter().chain(&NEW_CLIENTS).for_each(|host| cluster.nodes.crash(*host, Crash::Process));
     let mut stage = Stage { cluster, violations: Vec::new() };
     let up = until(TIMEOUT, || is_one_cluster(&stage.cluster, &SERVERS) && CLIENTS.iter().all(|host| stage.serves(*host, *host))).await;
@@ -95,7 +95,7 @@ impl Stage {
         }
     }
 
-    /// `living` is cut off, and another node claims its name meanwhile: it has to keep it.
+    /// `living` is partitioned, and another node claims its name meanwhile: it has to keep it.
     async fn claim_of_the_living(&mut self, living: HostId, claimant: HostId, rng: &mut Prng) {
         let others: Vec<HostId> = self.cluster.nodes.everyone().into_iter().filter(|host| *host != living).collect();
         cut(living, &others);
@@ -110,7 +110,7 @@ impl Stage {
         note(format!("{claimant} gets an empty disk and the name of {living}"));
         configure(claimant, "node_name", json!(living.to_string()));
         self.cluster.nodes.restart(claimant);
-        // At the address of a member that has just died it hears gossip, and learns of servers although it is refused.
+        // At the address of a member that just died it receives gossip, and learns of servers although it is rejected.
         for server in SERVERS.into_iter().filter(|_| follows_member) {
             KernelWait::after(Duration::from_millis(200)).await;
             drop(insist(server, Method::PUT, "/v1/agent/tags", &json!({"Set": {"zone": "b"}})).await);

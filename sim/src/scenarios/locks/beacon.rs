@@ -1,5 +1,5 @@
-//! A program that keeps a key with a TTL alive: it writes it, has its time begin anew while it likes to, stalls now and
-//! then until it must be gone, and at times writes it for good and deletes it.
+//! A client that keeps a key with a TTL alive. It writes and refreshes it, sometimes stalls until it must have expired,
+//! and sometimes makes it permanent and deletes it.
 
 use super::recorder::{LocksRecorder, now};
 use crate::harness::workload::Connection;
@@ -16,12 +16,12 @@ use muster::runtime::sleep;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an answer is waited for: a write waits for a leader for 7 s.
+/// A write waits up to 7 s for a leader.
 const TIMEOUT: Duration = Duration::from_secs(9);
 
 struct Beacon {
     key: String,
-    /// The same in all of its lives, so that a late write takes no promise back.
+    /// The same for every write, so that a late one cannot shorten a lifetime.
     ttl: Duration,
     rng: Prng,
     connection: Connection,
@@ -30,7 +30,7 @@ struct Beacon {
     written: u64,
 }
 
-/// The life of a beacon.
+/// Runs a beacon.
 pub async fn keep_alive(mut schedule: Schedule, ttl: Duration, recorder: LocksRecorder) {
     let (key, plan) = (format!("beacon/{}", schedule.program().number), schedule.plan.clone());
     let mut beacon = Beacon { key, ttl, rng: schedule.rng(), connection: Connection::new(plan.servers[0]), plan, recorder, written: 0 };
@@ -69,7 +69,7 @@ impl Beacon {
         let ttl = self.ttl.as_millis() as u64;
         for _ in 0..self.rng.within(1..15) {
             match self.rng.below(12) {
-                // Stands still for so long that the key is gone, or about to go.
+                // Stalls until the key has expired, or is about to.
                 0 => self.pause(ttl * 8 / 10, ttl * 2 + 2_000).await,
                 1 => return self.write_for_good().await,
                 _ => self.pause(ttl / 4, ttl * 7 / 10).await,
@@ -80,8 +80,7 @@ impl Beacon {
         }
     }
 
-    /// Makes the key stay, as it is or with another value; writes it on the condition that it is gone once its time
-    /// would be long over, which is refused; and deletes it.
+    /// Makes the key permanent. Well after the TTL, tries a create-only write, which must fail. Then deletes it.
     async fn write_for_good(&mut self) {
         let path = format!("/v1/kv/{}", self.key);
         let value = if self.rng.chance(500_000) { self.value() } else { "for good".to_owned() };

@@ -1,5 +1,5 @@
-//! A program that wants a lock: it makes a session, takes the lock, works under the lock's token, stalls now and then
-//! until it must have lost it, and goes on working to see that nothing of it counts.
+//! A client that contends for a lock. It creates a session, acquires the lock and writes with its fencing token.
+//! Sometimes it stalls until it must have lost the lock, and keeps writing to test the fence.
 
 use super::recorder::{LocksRecorder, now};
 use crate::harness::workload::{Connection, NoReply, Reply};
@@ -16,7 +16,7 @@ use muster::runtime::sleep;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// How long an answer is waited for: a write waits for a leader for 7 s.
+/// A write waits up to 7 s for a leader.
 const TIMEOUT: Duration = Duration::from_secs(9);
 
 struct Contender {
@@ -28,14 +28,13 @@ struct Contender {
     written: u64,
 }
 
-/// A session of ours.
 struct OwnSession {
     id: SessionId,
     ttl: Duration,
     renewed: u64,
 }
 
-/// The life of a contender.
+/// Runs a contender.
 pub async fn contend(mut schedule: Schedule, recorder: LocksRecorder) {
     let (number, until, mut written) = (schedule.program().number, super::plan::until(&schedule.plan), 0);
     while let Some((step, rng)) = schedule.next().await {
@@ -83,7 +82,7 @@ impl Contender {
         Some(OwnSession { id, ttl, renewed: now() })
     }
 
-    /// Tries to get a lock until the session is lost or the program has had enough.
+    /// Tries to acquire a lock until the session is lost or the client gives up.
     async fn live(&mut self, lock: u64, mut mine: OwnSession) {
         for _ in 0..self.rng.within(5..40) {
             if !self.works() || !self.renew_if_due(&mut mine).await {
@@ -125,7 +124,7 @@ impl Contender {
     async fn work(&mut self, lock: u64, mine: &mut OwnSession, token: &LockToken) {
         for _ in 0..self.rng.within(2..12) {
             if self.rng.chance(120_000) {
-                // Stands still for so long that the session is over, and does not look before it writes.
+                // Stalls until the session has expired, and then writes without checking.
                 let stall = mine.ttl * 2 + Duration::from_millis(self.rng.within(0..8_000));
                 sleep::<Sim>(stall).await;
             } else if !self.renew_if_due(mine).await && self.rng.chance(500_000) {
@@ -170,7 +169,7 @@ impl Contender {
         self.recorder.verified(Verified { token: token.clone(), invoked, returned: now(), holds });
     }
 
-    /// Whether the session may be there still.
+    /// Returns whether the session may still exist.
     async fn renew_if_due(&mut self, mine: &mut OwnSession) -> bool {
         let due = mine.renewed + mine.ttl.as_nanos() as u64 / 2;
         if now() < due {
@@ -194,7 +193,7 @@ impl Contender {
         outcome != Outcome::Failed
     }
 
-    /// Gives the lock back in one of the ways there are, or in none.
+    /// Releases the lock in a random way, or not at all.
     async fn unlock(&mut self, lock: u64, mine: &OwnSession) {
         match self.rng.below(4) {
             0 => {}

@@ -1,6 +1,5 @@
-//! The scenario of a machine that dies with locks: sessions that stand on the health of their node end with it,
-//! whatever other checks their programs named, and whoever waits for such a lock gets it with the first request after
-//! waking. No other session ends.
+//! A host dies while it holds locks. Sessions bound to its node's health end with it, whatever other checks they name,
+//! and a waiter gets such a lock with its first request after waking. No other session ends.
 
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
@@ -17,12 +16,12 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long an answer is waited for that does not wait for news.
+/// Timeout of requests that do not block.
 const TIMEOUT: Duration = Duration::from_secs(9);
-/// How often a program tries to get its session and its lock, and the pause between: the cluster has to form first.
+/// How often a client tries to get its session and its lock, and the pause between: the cluster has to form first.
 const ATTEMPTS: u32 = 80;
 const PAUSE: Duration = Duration::from_millis(500);
-/// How long a machine may be dead before its locks are free: its death has to be found out, and believed.
+/// How long a dead host may keep its locks: gossip must detect the death, and the leader must accept it.
 const WITHIN: Duration = Duration::from_secs(40);
 
 /// Whether a session ends when its node dies.
@@ -32,7 +31,7 @@ enum Ends {
     Never,
 }
 
-/// The ways to ask for a session's checks. `own` is a check that its program keeps passing.
+/// The ways to ask for a session's checks. `own` is a check that its client keeps passing.
 const ASKED: &[(&str, Ends)] = &[
     (r#"{"LockDelay":"1ms"}"#, Ends::WithItsNode),
     (r#"{"LockDelay":"1ms","Checks":["own"]}"#, Ends::WithItsNode),
@@ -41,7 +40,7 @@ const ASKED: &[(&str, Ends)] = &[
     (r#"{"LockDelay":"1ms","NodeChecks":["own"]}"#, Ends::Never),
 ];
 
-/// What came of waiting for a lock.
+/// The result of waiting for a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Waited {
     /// The holder kept it all the time.
@@ -50,11 +49,11 @@ enum Waited {
     Got,
     /// It became free, and the first request was refused.
     Refused,
-    /// Nobody knows: a request was not answered.
+    /// A request got no response.
     Unknown,
 }
 
-/// Plays the run of this world's seed.
+/// Runs the scenario.
 pub async fn dead_holder() -> Findings {
     let plan = crate::harness::script::generated_plan();
     let cluster = Cluster::<RealAgent>::start(&plan);
@@ -78,7 +77,7 @@ pub async fn dead_holder() -> Findings {
             }),
         }
     }
-    // Only once all are taken: how long is waited counts from here.
+    // Only after all locks are held, since the wait counts from here.
     let mut waiting = Vec::new();
     for (asked, due, held) in taken {
         let server = *rng.pick(&plan.servers);
@@ -110,10 +109,10 @@ fn check(asked: &str, due: Ends, waited: Waited, at: u64) -> Option<Violation> {
     Some(Violation { id, message: format!("the session of {asked} {message}"), at })
 }
 
-/// A lock that somebody has.
+/// A held lock.
 struct Held {
     key: String,
-    /// When it was taken.
+    /// The index at which it was acquired.
     index: u64,
 }
 
@@ -127,7 +126,7 @@ async fn hold(machine: HostId, number: usize, asked: &'static str) -> Option<Hel
             continue;
         }
         let Some(session) = create(&mut agent, asked).await else { continue };
-        // An attempt without an answer may have taken its key for good.
+        // An attempt without a response may have locked its key for good.
         let key = format!("held/{number}-{attempt}");
         if take(&mut agent, &key, &session).await == Some(true) {
             let index = index(&ask(&mut agent, Method::GET, &format!("/v1/kv/{key}"), "").await?)?;

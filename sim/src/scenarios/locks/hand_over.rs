@@ -1,6 +1,6 @@
-//! The scenario of a `muster lock` that is killed: its guard releases the lock, also while a server restarts, and a
-//! waiter has it long before TTL or lock-delay could be over. All requests are made by the product's code. The
-//! simulator has no processes, so that the command has ended by then is left to `tests/process/`.
+//! A `muster lock` is killed: its guard releases the lock, also while a server restarts, and a waiter has it long
+//! before TTL or lock-delay could expire. All requests are made by the product's code. The simulator has no processes,
+//! so `tests/process/` checks that the command has ended by then.
 
 use crate::harness::cluster::Cluster;
 use crate::harness::findings::Findings;
@@ -29,7 +29,7 @@ const TROUBLED: Duration = Duration::from_secs(40);
 /// How often a session is asked for: the cluster has to form first.
 const ATTEMPTS: u32 = 80;
 
-/// The way to the agent of a simulated machine.
+/// The product's client transport on the simulated network.
 #[derive(Clone)]
 struct SimTransport(HostId);
 
@@ -51,7 +51,7 @@ impl AgentTransport for SimTransport {
     }
 }
 
-/// Plays the run of this world's seed.
+/// Runs the scenario.
 pub async fn hand_over() -> Findings {
     let plan = crate::harness::script::generated_plan();
     let cluster = Cluster::<RealAgent>::start(&plan);

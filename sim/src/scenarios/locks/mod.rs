@@ -1,6 +1,5 @@
-//! The scenario of coordination: programs that want a lock, work under it with its token, stall, and lose it; others
-//! that write several keys at once, or keep a key with a TTL alive. Faults strike; then they stop, nobody renews any
-//! more, every session has to end, and everything that was seen is judged.
+//! The `locks` scenario: under faults, clients contend for locks, write with fencing tokens and stall, while others run
+//! transactions or refresh keys with a TTL. After the faults all renewals stop, and every session must expire.
 
 mod beacon;
 mod contender;
@@ -29,10 +28,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long sessions that nobody renews any more are watched: twice the longest TTL, and an election.
+/// How long abandoned sessions are observed: twice the longest TTL, and an election.
 const WATCHED: Duration = Duration::from_secs(40);
 
-/// Plays a plan.
+/// Runs a plan.
 pub async fn locks(plan: Arc<Plan>) -> Findings {
     let recorder = LocksRecorder::default();
     let cluster = Cluster::<RealAgent>::start(&plan);

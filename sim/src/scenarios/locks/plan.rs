@@ -1,4 +1,4 @@
-//! What a seed decides about a run of locks.
+//! Generates the workload of `locks`.
 
 use super::tuple::PREFIX;
 use crate::plan::fault_kind::FaultKind;
@@ -7,7 +7,7 @@ use crate::plan::{FaultProfile, Job, Op, Pacing, Plan, SessionEnd};
 use crate::record::prng::Prng;
 use std::time::Duration;
 
-/// What its plans are like.
+/// The parameters of its generated plans.
 pub const PROFILE: FaultProfile = FaultProfile {
     lasts: Duration::from_secs(45),
     afterwards: Duration::from_secs(20),
@@ -19,7 +19,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
     finish: generate_programs,
 };
 
-/// When work ends.
+/// When the workload ends.
 pub fn until(plan: &Plan) -> Duration {
     plan.storm + PROFILE.afterwards
 }

@@ -1,4 +1,4 @@
-//! What the programs of a run write down.
+//! Records the observations of the `locks` scenario.
 
 use crate::checker::{History, Operation};
 use crate::harness::recorder;
@@ -9,10 +9,10 @@ use crate::world::trace_line;
 
 pub use crate::world::now;
 
-/// The book of a run of locks.
+/// A shared handle to the recording.
 pub type LocksRecorder = recorder::Recorder<LocksRecording>;
 
-/// What is in it.
+/// The observations and the history of transactions.
 #[derive(Debug, Default)]
 pub struct LocksRecording {
     seen: LockObservations,
@@ -21,7 +21,7 @@ pub struct LocksRecording {
 }
 
 impl LocksRecorder {
-    /// Everything so far.
+    /// Takes everything recorded so far.
     pub fn take(&self) -> (LockObservations, History) {
         let mut recording = self.lock();
         (std::mem::take(&mut recording.seen), std::mem::take(&mut recording.history))
@@ -33,7 +33,7 @@ impl LocksRecorder {
         self.lock().seen.sessions.push(created);
     }
 
-    /// A sign of life was sent, and answered or given up.
+    /// Records an attempt to renew a session.
     pub fn renewal(&self, renewal: Renewal) {
         trace_line(format_args!("{renewal:?}"));
         self.lock().seen.renewals.push(renewal);
@@ -45,21 +45,21 @@ impl LocksRecorder {
         self.lock().seen.taken.push(taken);
     }
 
-    /// A fenced write is sent. Says where it is written.
+    /// Records the start of a fenced write. Returns its index.
     pub fn fenced(&self, fenced: Fenced) -> usize {
         let mut recording = self.lock();
         recording.seen.fenced.push(fenced);
         recording.seen.fenced.len() - 1
     }
 
-    /// A fenced write was answered.
+    /// Records the outcome of a fenced write.
     pub fn fenced_finished(&self, number: usize, outcome: Outcome) {
         let mut recording = self.lock();
         recording.seen.fenced[number].outcome = outcome;
         trace_line(format_args!("{:?}", recording.seen.fenced[number]));
     }
 
-    /// A question was answered.
+    /// Records a `lock/verify` result.
     pub fn verified(&self, verified: Verified) {
         trace_line(format_args!("{verified:?}"));
         self.lock().seen.verified.push(verified);
@@ -70,7 +70,7 @@ impl LocksRecorder {
         self.lock().seen.tuples.push(tuple);
     }
 
-    /// A sign of life of a key with a TTL was sent, and answered or given up.
+    /// Records a write or refresh of a key with a TTL.
     pub fn sign(&self, sign: KeyRefresh) {
         trace_line(format_args!("{sign:?}"));
         self.lock().seen.signs.push(sign);
@@ -81,7 +81,7 @@ impl LocksRecorder {
         self.lock().history.operations.push(operation);
     }
 
-    /// An answer makes no sense.
+    /// Records a malformed response.
     pub fn malformed(&self, message: String) {
         self.lock().seen.malformed.push(Malformed { at: now(), message });
     }

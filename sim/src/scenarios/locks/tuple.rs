@@ -1,7 +1,7 @@
-//! A program that writes some keys in one transaction, always the same value into all of them, and reads them in one.
+//! A client that writes some keys in one transaction, always the same value into all of them, and reads them in one.
 //!
 //! Since nobody writes one without the others, they are one register with one version, and the history of transactions
-//! is judged as that register's, whichever of the keys a condition names.
+//! is checked as that register's, whichever of the keys a condition names.
 
 use super::recorder::{LocksRecorder, now};
 use crate::checker::{Action, Found, Headers, Operation, Outcome as Completion};
@@ -18,7 +18,7 @@ pub const PREFIX: &str = "tuple/";
 const KEYS: [&str; 4] = ["tuple/a", "tuple/b", "tuple/c", "tuple/d"];
 const TIMEOUT: Duration = Duration::from_secs(9);
 
-/// The life of such a program.
+/// Runs the client.
 pub async fn tuple(mut schedule: Schedule, recorder: LocksRecorder) {
     let (number, mut connection) = (schedule.program().number, Connection::new(schedule.plan.servers[0]));
     let (mut version, mut written) = (0, 0);
@@ -40,7 +40,7 @@ pub async fn tuple(mut schedule: Schedule, recorder: LocksRecorder) {
     }
 }
 
-/// The transaction, with its condition on any of the keys, in any of the ways to say it.
+/// Builds the transaction, with its condition on a random key and in a random form.
 fn operations(action: &Action, rng: &mut Prng) -> Vec<Value> {
     let chosen = rng.below(KEYS.len() as u64) as usize;
     let others = || KEYS.iter().enumerate().filter(move |(place, _)| *place != chosen).map(|(_, key)| *key);

@@ -1,4 +1,4 @@
-//! N1 to N3: requests succeed in time, blocking queries hear of changes, and followers catch up.
+//! N1 to N3: requests succeed in time, blocking queries see changes, and followers catch up.
 
 use crate::checker::Nanos;
 use crate::harness::cluster::Cluster;
@@ -21,39 +21,39 @@ pub(super) const CATCHES_UP: &str = "N3-follower-catches-up";
 const SECOND: Nanos = 1_000_000_000;
 /// How long a request may take, apart from its transfer.
 const SERVED_WITHIN: Nanos = 10 * SECOND;
-/// How long agents may take to leave a server. A write that went to it until then may have an unknown outcome.
+/// How long agents may take to switch away from a server. A write sent to it until then may have an unknown outcome.
 const NOTICED_WITHIN: Nanos = 3 * SECOND;
 /// A value passes a client agent, two servers and the leader, which sends it to a follower.
 const HOPS: u64 = 4;
 /// Round trips until a connection's window holds a large value.
 const SLOW_START: u64 = 6;
 
-/// What a request was for.
+/// The class of a request, which decides its time limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// It is never sent twice.
+    /// A write, which is never retried.
     Write,
     /// A read or a renewal.
     Repeatable,
-    /// A blocking query. Its time is from the change that it waited for to its answer.
+    /// A blocking query. Its time is from the change that it waited for to its response.
     Watch,
 }
 
-/// A request that is over.
+/// A finished request.
 #[derive(Debug, Clone)]
 pub(super) struct Served {
     pub(super) agent: HostId,
     pub(super) what: String,
     pub(super) purpose: Purpose,
     pub(super) time: Range<Nanos>,
-    /// Of a large value or answer; otherwise 0.
+    /// Of a large value or response; otherwise 0.
     pub(super) bytes: u64,
     pub(super) error: Option<String>,
 }
 
-/// What the programs of a run have asked, and when faults disrupted them.
+/// The requests of a run, and the times of disruptions.
 pub(super) struct Ledger {
-    /// Of the slowest link, in bytes a second.
+    /// Of the slowest link, in bytes per second.
     bandwidth: u64,
     /// Of the longest link.
     round_trip: Nanos,
@@ -89,7 +89,7 @@ impl Ledger {
         self.entries().disruptions.push(now());
     }
 
-    /// Tells the programs to end.
+    /// Tells the clients to end.
     pub(super) fn close(&self) {
         self.entries().is_closed = true;
     }

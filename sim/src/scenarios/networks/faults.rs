@@ -1,4 +1,4 @@
-//! The faults of one round. None of them touches the core.
+//! The faults of one round. None of them affects the core.
 
 use super::check::Ledger;
 use super::{CLIENTS, FAULTS_LAST};
@@ -13,10 +13,10 @@ use crate::record::syntax::PlanSyntax;
 use crate::world::runtime::KernelWait;
 use std::time::Duration;
 
-/// The longest hold of packets that fails no write.
+/// The longest packet delay that must not fail a write.
 const MAX_HOLD: Duration = Duration::from_secs(2);
 
-/// Lets one round's faults strike and end. A fault resets the disks that it touches, so `set_disks` follows each.
+/// Injects and heals one round's faults. A fault resets the disks that it touches, so `set_disks` follows each.
 pub(super) async fn round(cluster: &Cluster<RealAgent>, plan: &Plan, ledger: &Ledger, mut rng: Prng, set_disks: &impl Fn()) {
     let inject = async |faults: Vec<Fault>, lasts: Duration| {
         let active: Vec<_> = faults.iter().map(|fault| cluster.faults.inject(fault, None)).collect();
@@ -32,7 +32,7 @@ pub(super) async fn round(cluster: &Cluster<RealAgent>, plan: &Plan, ledger: &Le
     }
     let (outside, core) = servers.split_at(servers.len() / 2);
     match rng.below(6) {
-        // These two excuse nothing.
+        // These two exempt from no time limit.
         0 => inject(vec![Fault::Stop(FaultTarget::At(outside[0]))], FAULTS_LAST).await,
         1 => {
             for _ in 0..4 {

@@ -1,6 +1,6 @@
 //! Availability while faults last, on links and disks at the supported limits.
 //!
-//! Each round picks a core, a majority of servers that reach each other, and leaves faults outside it in force. Every
+//! Each round picks a core, a quorum of servers that reach each other, and leaves faults outside it active. Every
 //! client agent reaches a server of the core, so its requests have to succeed in time. The idea is that of
 //! TigerBeetle's liveness mode.
 
@@ -35,7 +35,7 @@ const ROUNDS: u64 = 3;
 const FAULTS_LAST: Duration = Duration::from_secs(25);
 const FORMS_WITHIN: Duration = Duration::from_secs(120);
 
-/// Plays one run.
+/// Runs the scenario.
 pub async fn networks() -> Findings {
     let (plan, fsync) = generate();
     let cluster = Cluster::<RealAgent>::start(&plan);
@@ -74,7 +74,7 @@ pub async fn networks() -> Findings {
     Findings { violations: illegal.into_iter().chain(ledger.violations()).collect(), counts: ledger.counts() }
 }
 
-/// Machines, links and settings, and how long an `fsync` takes at most.
+/// Hosts, links and settings, and how long an `fsync` takes at most.
 fn generate() -> (Plan, Duration) {
     let mut plan = plan(&[], &CLIENTS, &USERS);
     let mut rng = Prng::new(plan.seed, "networks", 0);

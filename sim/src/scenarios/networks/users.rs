@@ -1,4 +1,4 @@
-//! The programs: small writes now and then, reads, renewals, large values, long answers and old blocking queries.
+//! The clients: small writes now and then, reads, renewals, large values, long responses and old blocking queries.
 
 use super::check::{Ledger, Purpose, Served};
 use super::{CLIENTS, USERS};
@@ -19,12 +19,12 @@ use std::time::Duration;
 
 pub(super) const WATCHED: &str = "/v1/kv/watched";
 const LARGE_BYTES: usize = 400_000;
-/// Large values under one prefix: together they are a long answer.
+/// Large values under one prefix: together they are a long response.
 const LARGE_KEYS: u64 = 3;
-/// The judge has the bounds. A program only must not wait for ever.
+/// The checks enforce the real limits. This only keeps a client from waiting forever.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Starts the programs of both client agents. They end when the ledger is closed.
+/// Starts the clients of both client agents. They end when the ledger is closed.
 pub(super) fn start(nodes: &Nodes, seed: u64, ledger: &Arc<Ledger>, recorder: &HistoryRecorder) -> Vec<JoinHandle<()>> {
     let mut programs = Vec::new();
     let mut number = 0;
@@ -55,7 +55,7 @@ struct NetworkUser {
 }
 
 impl NetworkUser {
-    /// Pauses, and says whether the run goes on.
+    /// Sleeps, and returns whether the run continues.
     async fn pause(&mut self, millis: Range<u64>) -> bool {
         KernelWait::after(self.rng.millis(millis)).await;
         !self.ledger.is_closed()

@@ -1,5 +1,5 @@
-//! G11: an agent is told of each event once, also if it is killed in between; and what it fires after its restart is
-//! later, in logical time, than all that it had heard.
+//! G11: an agent receives each event once, even across a crash; and an event that it fires after a restart has a later
+//! Lamport time than all that it had received.
 
 use super::{rng, wait};
 use crate::harness::cluster::Cluster;
@@ -31,7 +31,7 @@ async fn simulate() -> Result<u64, String> {
             insist(agent, Method::PUT, &format!("/v1/event/fire/{}", fired[number]), &Value::Null).await?;
         }
         wait(3).await;
-        // The list is in memory: it has what this process was told.
+        // The list is in memory, so it has only the events that this process received.
         let list = insist(victim, Method::GET, "/v1/event/list", &Value::Null).await?;
         let events = list.as_array().map_or(&[][..], Vec::as_slice);
         let mut heard: Vec<&str> = events.iter().filter_map(|event| event["Name"].as_str()).collect();

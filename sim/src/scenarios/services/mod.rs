@@ -1,4 +1,4 @@
-//! Scripts about what an agent does for programs beside the catalog: checks, DNS and events.
+//! Scripted scenarios about an agent's checks, DNS and user events.
 
 mod events;
 mod recursors;

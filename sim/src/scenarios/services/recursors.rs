@@ -1,5 +1,4 @@
-//! D4: whatever its first recursor does, an agent passes on nothing but the answer to the question, which its second
-//! recursor knows.
+//! D4: whatever its first recursor does, an agent returns only the correct response, which its second recursor has.
 
 use super::{rng, wait};
 use crate::harness::cluster::Cluster;
@@ -18,7 +17,7 @@ const FAULTY: HostId = HostId(101);
 const SOUND: HostId = HostId(102);
 /// What the faulty recursor does, by the first label of the name that is asked for.
 const FAULTS: [&str; 5] = ["silent", "wrong-id", "stale", "truncated", "garbled"];
-/// The port in a true answer, and in a false one.
+/// The port in a true response, and in a false one.
 const TRUE_PORT: u16 = 80;
 const FALSE_PORT: u16 = 666;
 
@@ -43,7 +42,7 @@ async fn simulate() -> Result<u64, String> {
     if asked >= FAULTS.len() { Ok(asked as u64) } else { Err(format!("the first recursor was asked {asked} times only")) }
 }
 
-/// An empty answer that says it is cut short is true as well: the client asks again over TCP.
+/// An empty truncated response is correct as well: the client retries over TCP.
 fn is_true(named: &SrvResponse) -> bool {
     named.rcode == 0 && named.targets.iter().map(|(_, port)| *port).eq((!named.truncated).then_some(TRUE_PORT))
 }
@@ -62,7 +61,7 @@ async fn serve(host: HostId) -> std::io::Result<()> {
         match fault {
             Some("silent") => continue,
             Some("wrong-id") => reply[0] ^= 1,
-            // The answer to an earlier question, whose ID has come round again.
+            // The response to an earlier query whose ID was reused.
             Some("stale") => reply[13] = b'x',
             Some("truncated") => {
                 (reply[2], reply[7]) = (0x83, 0);

@@ -1,4 +1,4 @@
-//! D3: with `max_stale`, a server that is cut off names no instance that has been critical for longer than that.
+//! D3: with `max_stale`, a partitioned server returns no instance that has been critical for longer than that.
 
 use super::{rng, wait};
 use crate::harness::cluster::Cluster;

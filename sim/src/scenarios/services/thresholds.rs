@@ -20,7 +20,7 @@ const AGENT: HostId = HostId(1);
 const DEREGISTER_AFTER: Duration = Duration::from_secs(60);
 const RUNS: u64 = 20;
 
-/// Answers a check's runs well and badly, and in the end badly for good.
+/// Makes a check pass and fail at random, and finally fail for good.
 pub async fn thresholds() -> Findings {
     let cluster = Cluster::<RealAgent>::start(&plan(&[AGENT], &[], &[]));
     let passes = || Some(cluster.agent(AGENT)?.0.local().checks.get("service:web")?.status.as_str() == "passing");

@@ -1,5 +1,5 @@
-//! Ten thousand instances on fifty agents, and all servers restarted at once: how the catalog comes to agree again, and
-//! what that costs the leader.
+//! A benchmark with 10,000 instances on 50 agents: restarts all servers at once, and measures how the catalog converges
+//! and what that costs the leader.
 
 mod stats;
 
@@ -20,7 +20,7 @@ use serde_json::json;
 use stats::Meter;
 use std::time::Duration;
 
-/// How large it is.
+/// The size of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Size {
     /// Client agents.
@@ -36,17 +36,15 @@ pub const FULL: Size = Size { agents: 50, services: 100, each: 200 };
 
 /// How long the servers are gone.
 const GONE: Duration = Duration::from_secs(60);
-/// One check in so many changes while they are.
+/// One check in this many changes during the outage.
 const CHANGED: u32 = 20;
 /// How long a phase may take.
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// Time between looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long an agent's answer is waited for.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const USER: HostId = HostId(201);
 
-/// Plays it under this world's seed; an error says what did not come about.
+/// Runs the benchmark. An error names the phase that timed out.
 pub async fn mass_restart(size: Size) -> Result<RestartStats, String> {
     meter::switch_on();
     let plan = plan(size);
@@ -124,7 +122,7 @@ async fn register(host: HostId, size: Size) -> Result<(), String> {
     Ok(())
 }
 
-/// Tells an agent that some of its instances are not well.
+/// Marks some of an agent's instances as unhealthy.
 async fn change(host: HostId, size: Size) -> Result<(), String> {
     let mut connection = Connection::new(host);
     for n in (0..size.each).filter(|n| n % CHANGED == 0) {

@@ -1,4 +1,4 @@
-//! What a phase of the storm cost.
+//! The cost of each phase of a mass restart.
 
 use super::Size;
 use crate::harness::cluster::Cluster;
@@ -11,36 +11,36 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A phase: from an occasion until everything agreed.
+/// A phase: from a trigger until convergence.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Phase {
-    /// What it is called.
+    /// Its name in the output.
     pub name: &'static str,
-    /// How long it took, in the world's time.
+    /// How long it took, in virtual time.
     pub took: Duration,
     /// Entries added to the log.
     pub entries: u64,
-    /// What it cost whoever led at its end.
+    /// The cost to the leader at its end.
     pub leader: Cost,
     /// What it cost the client agents together.
     pub clients: Cost,
-    /// Processor time of everybody together, in seconds.
+    /// CPU time of all agents, in seconds.
     pub cpu: f64,
-    /// Polls of everybody together.
+    /// Task polls of all agents.
     pub polls: u64,
 }
 
 impl Phase {
-    /// About how much processor time the leader took, in seconds, if a poll costs it as much as any other agent.
+    /// About how much CPU time the leader took, in seconds, if a poll costs it as much as any other agent.
     pub fn leader_seconds(&self) -> f64 {
         self.cpu * self.leader.polls as f64 / self.polls.max(1) as f64
     }
 }
 
-/// What came of a storm.
+/// The results of a mass restart.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RestartStats {
-    /// How large it was.
+    /// The size of the cluster.
     pub size: Size,
     /// Instances in the catalog at the end, those of the servers too.
     pub instances: usize,
@@ -50,7 +50,7 @@ pub struct RestartStats {
     pub phases: Vec<Phase>,
 }
 
-/// Everything at the beginning of a phase.
+/// The counters at the start of a phase.
 pub(super) struct Meter {
     began: u64,
     applied: u64,
@@ -90,8 +90,7 @@ impl Meter {
     }
 }
 
-/// What a restart may cost beside what has really changed: entries for elections, membership and the leader's own
-/// duties, for each agent.
+/// Log entries allowed per agent beyond the real changes: elections, membership and the leader's own duties.
 const ENTRIES_FOR_EACH: u64 = 3;
 /// How long agreement may take after the servers are back.
 const AGREED_WITHIN: Duration = Duration::from_secs(45);
@@ -99,7 +98,7 @@ const AGREED_WITHIN: Duration = Duration::from_secs(45);
 const BYTES_FOR_EACH: u64 = 1_000;
 
 impl RestartStats {
-    /// What is too much, each in a sentence: a restart writes what has changed and little else.
+    /// The exceeded limits, one sentence each. A restart should write little more than what changed.
     pub fn excesses(&self) -> Vec<String> {
         let mut found = Vec::new();
         let agents = u64::from(self.size.agents) + 3;
@@ -122,7 +121,7 @@ impl RestartStats {
         found
     }
 
-    /// The figures as a table for people.
+    /// The statistics as a table.
     pub fn text(&self) -> String {
         let Size { agents, services, each } = self.size;
         let mut text = format!(
@@ -145,7 +144,7 @@ impl RestartStats {
         text
     }
 
-    /// The figures as JSON for programs.
+    /// The statistics as JSON.
     pub fn json(&self) -> serde_json::Value {
         let phase = |phase: &Phase| {
             json!({

@@ -1,4 +1,4 @@
-//! The time line of a story, told in zones and carried out as the simulator's faults.
+//! Translates the faults of a scenario file, which name zones, into the simulator's faults.
 
 use super::file::Story;
 use crate::harness::cluster::Cluster;
@@ -12,16 +12,16 @@ use crate::world::{self, NetworkConfig, now};
 use std::ops::Range;
 use std::time::Duration;
 
-/// The words for several agents that are not zones.
+/// Target names that are not zones.
 pub const GROUPS: [&str; 4] = ["leader", "servers", "clients", "all"];
 const VERBS: &str = "cut, unlink, crash, power-loss, restart, freeze, slow-disk, slow-cpu, loss or delay";
 
-/// Whom a fault strikes.
+/// The target of a fault.
 #[derive(Debug, Clone, PartialEq)]
 enum StoryTarget {
-    /// Whoever leads at that moment.
+    /// The leader at that moment.
     Leader,
-    /// These machines. A zone has that of its programs among them.
+    /// These hosts. A zone includes the host of its clients.
     Machines(Vec<HostId>),
 }
 
@@ -97,7 +97,7 @@ impl StoryEvent {
             StoryFault::Freeze => each(&Fault::Freeze),
             StoryFault::SlowDisk(longest) => each(&|target| Fault::SlowDisk(target, *longest)),
             StoryFault::SlowCpu(times) => each(&|target| Fault::SlowCpu(target, *times)),
-            // These only put it on record: `lay_links` gives each link its own climate.
+            // These only record the fault: `lay_links` configures each link.
             StoryFault::Loss(share) => vec![Fault::Loss(*share)],
             StoryFault::Delay(more) => vec![Fault::Slow(*more..*more)],
         }
@@ -134,10 +134,10 @@ fn read_target(line: &mut Line<'_>, story: &Story) -> Result<StoryTarget, String
     Ok(StoryTarget::Machines(machines))
 }
 
-/// An event in force, the machines that it struck, and its faults.
+/// An active event, the hosts that it hit, and its faults.
 pub struct ActiveEvent<'a>(&'a StoryEvent, Vec<HostId>, Vec<ActiveFault>);
 
-/// Gives every way between two machines its latency, and the loss and delay of the events in force.
+/// Sets the latency of every link, plus the loss and delay of the active events.
 pub fn lay_links(story: &Story, running: &[ActiveEvent<'_>]) {
     let machines = || (0..story.zones.len()).flat_map(|zone| story.machines(zone).map(move |host| (zone, host)));
     let config = |(from_zone, from): (usize, HostId), (to_zone, to): (usize, HostId)| {
@@ -158,7 +158,7 @@ pub fn lay_links(story: &Story, running: &[ActiveEvent<'_>]) {
     world::with(|w| w.network.wan_configs = ways);
 }
 
-/// Lets the events of the story begin and end. Its time line begins now.
+/// Injects and heals the story's faults, starting now.
 pub async fn inject(story: &Story, cluster: &Cluster<RealAgent>) {
     let (start, mut running, mut leader) = (now(), Vec::<ActiveEvent<'_>>::new(), None);
     let mut moments: Vec<Duration> = story.events.iter().flat_map(|event| [event.during.start, event.during.end]).collect();
@@ -166,7 +166,7 @@ pub async fn inject(story: &Story, cluster: &Cluster<RealAgent>) {
     moments.dedup();
     for moment in moments {
         KernelWait::after(moment.saturating_sub(Duration::from_nanos(now() - start))).await;
-        // While nobody leads, the last leader is meant.
+        // While there is no leader, target the last one.
         leader = cluster.leader().or(leader);
         for ActiveEvent(.., faults) in running.extract_if(.., |ActiveEvent(event, ..)| event.during.end == moment) {
             faults.into_iter().for_each(|fault| cluster.faults.heal(fault));

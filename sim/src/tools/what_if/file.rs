@@ -105,7 +105,7 @@ struct RawFault {
     what: String,
 }
 
-/// What has to hold in the runs.
+/// The expectations of a scenario file.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Expectations {
@@ -115,20 +115,20 @@ pub struct Expectations {
     pub elections: Option<u64>,
     /// The most false alarms.
     pub false_alarms: Option<u64>,
-    /// The zones that the next two are about; none: all.
+    /// The zones that the next two apply to; empty: all.
     pub zones: Vec<String>,
-    /// The longest time without an answer.
+    /// The longest time without a response.
     pub unavailable: BTreeMap<Request, InWords<Duration>>,
-    /// How far an answer may be out of date.
+    /// How far a response may be out of date.
     pub stale: BTreeMap<Request, InWords<Duration>>,
-    /// In how many of a hundred seeds each of these has to hold; all unless given.
+    /// The percentage of seeds in which each must hold. Default: 100.
     pub percent_of_seeds: Option<u8>,
 }
 
 /// One agent of a story.
 #[derive(Debug)]
 pub struct PlacedAgent {
-    /// Its machine.
+    /// The host that it runs on.
     pub host: HostId,
     /// Such as `a-server-1`.
     pub name: String,
@@ -136,16 +136,16 @@ pub struct PlacedAgent {
     pub zone: usize,
     /// Whether it takes part in Raft.
     pub is_server: bool,
-    /// What the user's files make of it.
+    /// Its configuration from the user's files.
     pub config: Arc<Config>,
 }
 
-/// A cluster, what happens to it, and what is expected of it.
+/// A parsed scenario file: a cluster, its faults and the expectations.
 #[derive(Debug)]
 pub struct Story {
     /// The question that it answers.
     pub about: String,
-    /// How many seeds are played.
+    /// How many seeds are run.
     pub seeds: u64,
     /// How long a run lasts, from when the cluster serves.
     pub duration: Duration,
@@ -157,11 +157,11 @@ pub struct Story {
     pub within_zone: Range<Duration>,
     /// One-way latency from one zone to another.
     pub links: BTreeMap<(usize, usize), Range<Duration>>,
-    /// What the programs of each zone ask.
+    /// The requests that each zone's clients send.
     pub requests: Vec<Request>,
-    /// How often they ask it.
+    /// The interval between requests.
     pub every: Duration,
-    /// How long they wait for an answer.
+    /// Timeout per request.
     pub timeout: Duration,
     /// The faults.
     pub events: Vec<StoryEvent>,
@@ -224,7 +224,7 @@ impl Story {
         story.check().map(|()| story)
     }
 
-    /// The machine of a zone's programs.
+    /// The host of a zone's clients.
     pub fn programs_of(zone: usize) -> HostId {
         HostId((MAX_AGENTS + 1 + zone) as u8)
     }
@@ -234,7 +234,7 @@ impl Story {
         self.zones.iter().position(|zone| zone == name).ok_or_else(|| format!("{name:?} must be a zone: {}", self.zones.join(", ")))
     }
 
-    /// The machines of a zone, with that of its programs.
+    /// The hosts of a zone, including that of its clients.
     pub fn machines(&self, zone: usize) -> impl Iterator<Item = HostId> {
         self.agents.iter().filter(move |agent| agent.zone == zone).map(|agent| agent.host).chain([Story::programs_of(zone)])
     }

@@ -1,4 +1,4 @@
-//! The figures of one run, from what its programs were told and what was really so.
+//! Computes the statistics of one run from client observations and the true state.
 
 use super::file::Story;
 use super::probes::{ProbeResult, Request, Sample, ZoneClient};
@@ -8,15 +8,15 @@ use crate::record::{HostId, Violation};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// For so long after an agent was away, it is no false alarm if the catalog calls it failed.
+/// For this long after an agent was unreachable, marking it as failed is no false alarm.
 const AFTERMATH: Nanos = 30_000_000_000;
 
-/// How one kind of request fared in one zone.
+/// The availability of one kind of request in one zone.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ServiceStats {
     /// How many were sent.
     pub requests: u64,
-    /// How many of them got no answer.
+    /// How many of them got no response.
     pub failed: u64,
     /// The longest time from a request until this or a later one was answered.
     pub unavailable: Nanos,
@@ -26,18 +26,18 @@ pub struct ServiceStats {
     pub stale: Nanos,
 }
 
-/// The figures of one run.
+/// The statistics of one run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Measured {
     /// The longest time without a leader.
     pub new_leader: Nanos,
-    /// How often a leader began, the first one not counted.
+    /// Elections, excluding the first.
     pub elections: u64,
     /// How often an agent that was not away disappeared from the healthy ones, in the zone that saw it most often.
     pub false_alarms: u64,
     /// By zone and kind of request.
     pub services: BTreeMap<(usize, Request), ServiceStats>,
-    /// Promises of Muster that were broken.
+    /// Violated invariants.
     pub violations: Vec<Violation>,
 }
 
@@ -83,7 +83,7 @@ fn service(probe: &ZoneClient, probes: &[ZoneClient], injected: &[InjectedFault]
     service
 }
 
-/// When a later value than this was first acknowledged. A write without an answer may land at any time, so its value
+/// When a later value than this was first acknowledged. A write without a response may land at any time, so its value
 /// is never known to be old.
 fn overwritten_at(writes: &[Sample], value: Option<usize>) -> Option<Nanos> {
     let later = match value {
@@ -93,7 +93,7 @@ fn overwritten_at(writes: &[Sample], value: Option<usize>) -> Option<Nanos> {
     later.iter().find(|write| write.shown.is_some()).map(|write| write.to)
 }
 
-/// Whether a fault takes an agent away from the programs on a machine, or from anybody.
+/// Whether a fault makes an agent unreachable from one host, or from any.
 fn is_away(injected: &InjectedFault, agent: HostId, from: Option<HostId>) -> bool {
     match injected.fault {
         Fault::Crash(..) | Fault::Stop(_) | Fault::Leave(_) | Fault::Freeze(_) => injected.hosts.contains(&agent),

@@ -1,6 +1,6 @@
-//! `play`: what happens to a cluster like the user's when something goes wrong, measured as its programs feel it.
+//! `play`: measures how a cluster like the user's behaves under faults, as its clients see it.
 //!
-//! A [`Story`] is read from a file. Each seed plays it once; [`StoryStats`] sums the runs up.
+//! A [`Story`] is read from a file. Each seed runs it once, and [`StoryStats`] aggregates the runs.
 
 mod faults;
 mod file;
@@ -34,7 +34,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The scenarios that come with the program, by name.
+/// The built-in scenario files, by name.
 pub const SHIPPED: [(&str, &str); 7] = [
     ("zone-cut", include_str!("../../../scenarios/zone-cut.toml")),
     ("leader-crash", include_str!("../../../scenarios/leader-crash.toml")),
@@ -45,11 +45,11 @@ pub const SHIPPED: [(&str, &str); 7] = [
     ("three-regions", include_str!("../../../scenarios/three-regions.toml")),
 ];
 
-/// How often the leader is looked for.
+/// How often the leader is sampled.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const FORMS_WITHIN: Duration = Duration::from_secs(120);
 
-/// Plays one seed. An error says why nothing could be measured.
+/// Runs one seed. An error says why nothing could be measured.
 pub fn simulate(story: &Arc<Story>, seed: u64, is_drawn: bool) -> (Result<Measured, String>, Option<Page>) {
     let shared = story.clone();
     let simulated = simulate_with(seed, ViewOptions { timeline: is_drawn, ..ViewOptions::default() }, move || run(shared, seed));
@@ -117,7 +117,7 @@ async fn register(story: Arc<Story>) -> Result<(), String> {
     Err(format!("not every agent was healthy within {FORMS_WITHIN:?}, before any fault"))
 }
 
-/// Every change of who leads, until `end`. A server that is frozen, or cut off from the majority, leads nobody.
+/// Every change of leader until `end`. A server that is frozen, or partitioned from the quorum, does not count.
 async fn follow_leaders(cluster: &Cluster<RealAgent>, servers: &[HostId], end: Nanos) -> Vec<(Nanos, Option<HostId>)> {
     let mut changes: Vec<(Nanos, Option<HostId>)> = Vec::new();
     while now() < end {

@@ -1,4 +1,4 @@
-//! The programs of each zone: one for each kind of request, which asks an agent of its zone again and again.
+//! The clients of each zone: one per kind of request, which polls an agent of its zone.
 
 use super::file::Story;
 use crate::checker::{Action, Mode, Nanos};
@@ -50,7 +50,7 @@ impl Request {
     }
 }
 
-/// What an answer showed.
+/// The content of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProbeResult {
     /// The key of this zone has, or has got, the value of its writer's nth request; `None`: it has none.
@@ -62,31 +62,31 @@ pub enum ProbeResult {
 /// One request.
 #[derive(Debug, Clone)]
 pub struct Sample {
-    /// When it was sent.
+    /// When the request was sent.
     pub from: Nanos,
-    /// When it was answered or given up.
+    /// When it completed or timed out.
     pub to: Nanos,
-    /// Its answer.
+    /// Its response.
     pub shown: Option<ProbeResult>,
 }
 
-/// All requests of one program.
+/// All requests of one client.
 #[derive(Debug, Clone)]
 pub struct ZoneClient {
     /// Its zone's number.
     pub zone: usize,
-    /// What it asks.
+    /// The kind of its requests.
     pub request: Request,
     /// Its requests in their order.
     pub samples: Vec<Sample>,
 }
 
-/// The port of an agent's instance, by which answers are read.
+/// The port of an agent's instance, which identifies it in responses.
 pub fn port_of(agent: HostId) -> u16 {
     FIRST_PORT + u16::from(agent.0)
 }
 
-/// Starts all programs. They ask until `end`.
+/// Starts all clients. They ask until `end`.
 pub fn start(story: &Arc<Story>, nodes: &Nodes, recorder: &HistoryRecorder, end: Nanos) -> Vec<JoinHandle<ZoneClient>> {
     let all = (0..story.zones.len())
         .flat_map(|zone| story.requests.iter().map(move |request| ZoneClient { zone, request: *request, samples: Vec::new() }));
@@ -97,7 +97,7 @@ pub fn start(story: &Arc<Story>, nodes: &Nodes, recorder: &HistoryRecorder, end:
 }
 
 async fn ask_until(mut probe: ZoneClient, client: u32, story: Arc<Story>, recorder: HistoryRecorder, end: Nanos) -> ZoneClient {
-    // Programs run beside a client agent, if their zone has one.
+    // Clients run beside a client agent, if their zone has one.
     let agent = story.agents.iter().filter(|it| it.zone == probe.zone).min_by_key(|it| it.is_server).expect("a zone has an agent").host;
     let mut kv_client = KvClient { client, connection: Connection::new(agent), recorder, timeout: story.timeout };
     let mut rng = Prng::new(world::with(|w| w.seed), "probe", client.into());

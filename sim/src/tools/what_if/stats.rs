@@ -1,4 +1,4 @@
-//! The runs of a story together: distributions, and whether they are as expected.
+//! Aggregates the runs of a story into distributions, and checks the expectations.
 
 use super::file::{InWords, Story};
 use super::measure::{Measured, ServiceStats};
@@ -12,15 +12,14 @@ use std::time::Duration;
 pub struct StoryStats<'a> {
     story: &'a Story,
     runs: Vec<(u64, Measured)>,
-    /// Runs that broke a promise or could not be measured, in words.
+    /// Runs that violated an invariant or could not be measured, as text.
     problems: Vec<String>,
 }
 
-/// One figure of every run, ascending, each with its seed.
+/// One statistic of every run, ascending, each with its seed.
 struct Distribution(Vec<(u64, u64)>);
 
 impl Distribution {
-    /// What so many of a hundred runs do not exceed.
     fn percentile(&self, percent: usize) -> u64 {
         self.0.get((self.0.len() * percent).div_ceil(100).saturating_sub(1)).map_or(0, |(value, _)| *value)
     }
@@ -45,14 +44,14 @@ fn number(count: u64) -> String {
     count.to_string()
 }
 
-/// One expectation, and what became of it.
+/// One expectation and its result.
 struct Finding {
     is_met: bool,
     text: String,
 }
 
 impl<'a> StoryStats<'a> {
-    /// No run yet.
+    /// Starts without any run.
     pub fn new(story: &'a Story) -> StoryStats<'a> {
         StoryStats { story, runs: Vec::new(), problems: Vec::new() }
     }
@@ -64,7 +63,7 @@ impl<'a> StoryStats<'a> {
         self.runs.extend(run.map(|run| (seed, run)));
     }
 
-    /// Whether every run was right, and every expectation is met.
+    /// Whether every run passed, and every expectation is met.
     pub fn is_as_expected(&self) -> bool {
         self.problems.is_empty() && self.findings().iter().all(|finding| finding.is_met)
     }
@@ -75,7 +74,7 @@ impl<'a> StoryStats<'a> {
         Distribution(values)
     }
 
-    /// The worst figure of these zones in each run.
+    /// The worst value among these zones in each run.
     fn of_service(&self, zones: &[usize], request: Request, figure: fn(&ServiceStats) -> u64) -> Distribution {
         self.spread(|run| zones.iter().filter_map(|zone| run.services.get(&(*zone, request))).map(figure).max().unwrap_or(0))
     }
@@ -122,7 +121,7 @@ impl<'a> StoryStats<'a> {
         all
     }
 
-    /// For people.
+    /// The results as a table.
     pub fn table(&self) -> String {
         let mut out = format!("{}\n{} seeds of {} each\n\n", self.story.about, self.runs.len(), self.story.duration.words());
         let width = self.story.zones.iter().map(String::len).max().unwrap_or(0).max(4) + 2;
@@ -151,7 +150,7 @@ impl<'a> StoryStats<'a> {
         format!("{out}\n{}", lines.join("\n")).trim().to_owned()
     }
 
-    /// For programs. Times are in seconds.
+    /// The results as JSON. Times are in seconds.
     pub fn json(&self) -> Value {
         let row = |(zone, request): (usize, Request)| {
             let spread = |figure, unit| self.of_service(&[zone], request, figure).json(unit);

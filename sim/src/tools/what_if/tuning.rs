@@ -1,4 +1,4 @@
-//! The user's own configuration files on simulated machines: their timing counts, their addresses and secrets do not.
+//! Loads the user's configuration files for simulated hosts. Their timing applies; their addresses and secrets do not.
 
 use super::file::read_text;
 use crate::plan::agent_config::host_of;
@@ -7,7 +7,7 @@ use muster::config::{self, Config, ConfigSource, SourceFormat, Sources};
 use serde_json::json;
 use std::path::Path;
 
-/// A file, or the files of a folder in the order of their names, as `-config-dir` takes them.
+/// A file, or the files of a directory in the order of their names, as `-config-dir` takes them.
 pub fn sources(path: &Path) -> Result<Vec<ConfigSource>, String> {
     let source = |path: &Path| {
         let name = path.display().to_string();
@@ -21,7 +21,7 @@ pub fn sources(path: &Path) -> Result<Vec<ConfigSource>, String> {
     files.iter().map(|file| source(file)).collect()
 }
 
-/// Reads files as an agent would, on a machine that has none of their addresses.
+/// Reads files as an agent would, on a host that has none of their addresses.
 pub fn load(mut files: Vec<ConfigSource>, is_server: bool) -> Result<Config, String> {
     let ip = HostId(1).ip();
     let own = json!({

@@ -1,5 +1,5 @@
-//! TLS that repeats under a seed. ring draws keys and nonces from the machine, not from us; here a node's own draws
-//! stand in for both. Whatever else a handshake does is the same as in production.
+//! Deterministic TLS. ring takes keys and nonces from the operating system; here both come from the node's random
+//! stream. The rest of the handshake is as in production.
 
 use super::Sim;
 use muster::runtime::Runtime;
@@ -7,7 +7,7 @@ use rustls::crypto::{ActiveKeyExchange, CryptoProvider, GetRandomFailed, SecureR
 use rustls::{Error, NamedGroup, PeerMisbehaved};
 use x25519_dalek::{PublicKey, StaticSecret};
 
-/// ring's provider with what is random taken from the node's draws.
+/// ring's provider with the node's random stream as its entropy.
 pub fn provider() -> CryptoProvider {
     CryptoProvider { secure_random: &NodeDraws, kx_groups: vec![&DrawnX25519], ..ring::default_provider() }
 }
@@ -28,7 +28,7 @@ impl SecureRandom for NodeDraws {
     }
 }
 
-/// X25519 with a drawn secret.
+/// X25519 with a secret from the node's random stream.
 #[derive(Debug)]
 struct DrawnX25519;
 

@@ -1,4 +1,4 @@
-//! Waiting for hardware: on the world's time, not on a node's clock.
+//! Waits in virtual time, independently of any node's clock.
 
 use crate::world::{self, Event, EventKey};
 use std::future::Future;
@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// Completes after a span of the world's time, whatever the node's clock shows.
+/// Completes after a span of virtual time, whatever the node's clock shows.
 #[derive(Debug)]
 pub struct KernelWait {
     until: u64,

@@ -1,8 +1,7 @@
-//! What each machine costs: bytes it sent and received, and how often its tasks were polled. Off unless a scenario asks
-//! for it.
+//! Per-host cost: bytes sent and received, and task polls. Off unless a scenario enables it.
 //!
-//! Real time cannot be told apart by machines: whoever reads a clock here is told the world's time. Polls stand for
-//! work; the processor time of all machines together is the process's own.
+//! CPU time cannot be attributed to hosts, because every clock here returns virtual time. Polls approximate the work,
+//! and the process's CPU time is that of all hosts together.
 
 use crate::record::HostId;
 use crate::record::trace::Entry;
@@ -12,7 +11,7 @@ use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 
-/// What a machine cost so far.
+/// What a host cost so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Cost {
     /// Times a task of it was polled.
@@ -24,7 +23,7 @@ pub struct Cost {
 }
 
 impl Cost {
-    /// What was added since `earlier`.
+    /// The increase since `earlier`.
     pub fn since(self, earlier: Cost) -> Cost {
         Cost { polls: self.polls - earlier.polls, sent: self.sent - earlier.sent, received: self.received - earlier.received }
     }
@@ -40,13 +39,13 @@ pub fn switch_on() {
     ON.set(true);
 }
 
-/// What a machine cost so far.
+/// What a host cost so far.
 pub fn cost(host_id: HostId) -> Cost {
     COSTS.with_borrow(|costs| costs.get(&host_id).copied().unwrap_or_default())
 }
 
 /// A task whose polls are measured. It comes in a box because madsim would copy a future of many kilobytes several
-/// times, and be compiled anew for each type.
+/// times, and be compiled again for each type.
 pub(super) async fn metered<T>(mut task: Pin<Box<dyn Future<Output = T> + Send>>) -> T {
     poll_fn(|cx| {
         if ON.get() {
@@ -57,7 +56,7 @@ pub(super) async fn metered<T>(mut task: Pin<Box<dyn Future<Output = T> + Send>>
     .await
 }
 
-/// An event of a machine's sockets.
+/// Counts a socket event.
 pub(crate) fn note(host_id: HostId, entry: &Entry) {
     if !ON.get() {
         return;
@@ -75,7 +74,7 @@ pub(crate) fn note(host_id: HostId, entry: &Entry) {
     });
 }
 
-/// Processor time of this process in seconds, from `/proc/self/stat` (fields 14 and 15, in ticks of 10 ms).
+/// CPU time of this process in seconds, from `/proc/self/stat` (fields 14 and 15, in ticks of 10 ms).
 pub fn cpu_seconds() -> Result<f64, String> {
     let stat = std::fs::read_to_string("/proc/self/stat").map_err(|e| format!("/proc/self/stat: {e}"))?;
     let fields: Vec<&str> = stat.rsplit_once(')').map(|(_, rest)| rest.split_whitespace().collect()).unwrap_or_default();

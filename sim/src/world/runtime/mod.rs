@@ -1,9 +1,9 @@
-//! The simulator's side of [`muster::runtime::Runtime`]: madsim's tasks and virtual time, and a kernel of our own.
+//! The simulator's side of [`muster::runtime::Runtime`]: madsim's tasks and virtual time, and a simulated kernel.
 //!
 //! Clock, sleep, UDP, TCP and disk are built here on the world's event queue rather than on madsim's, because the
-//! faults that matter live in what a kernel does: a SYN that is sent again, an end of file that cannot get through a
-//! partition, a reset from a machine that has forgotten us, a half-closed stream, a full buffer, a write that is
-//! visible and not durable.
+//! faults that matter live in what a kernel does: a retransmitted SYN, an end of file that cannot get through a
+//! partition, a reset from a rebooted host, a half-closed stream, a full buffer, a write that is visible and not
+//! durable.
 
 mod crypto;
 pub mod disk;
@@ -40,7 +40,7 @@ pub(crate) use crate::world::{collide, takes};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Sim;
 
-/// Looks at the world and the number of the node whose task is running.
+/// Calls `f` with the world and the host of the running task.
 fn here<T>(f: impl FnOnce(&mut World, world::HostId) -> T) -> T {
     let id = madsim::plugin::node();
     world::with(|w| {

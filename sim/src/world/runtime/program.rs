@@ -1,4 +1,4 @@
-//! Programs a scenario has put on a host, in place of real child processes.
+//! Fake child processes that a scenario installs on a host.
 
 use super::KernelWait;
 use crate::world;
@@ -6,7 +6,7 @@ use muster::runtime::{OutputTail, ProgramEnd, ProgramOutcome, ProgramSpec};
 use std::io;
 use std::time::Duration;
 
-/// What a program does whenever it is run.
+/// The behaviour of a fake child process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FakeProgram {
     /// How long it takes.
@@ -17,7 +17,7 @@ pub struct FakeProgram {
     pub output: Vec<u8>,
 }
 
-/// Runs what the running task's host has under exactly these arguments; `NotFound` if it has nothing.
+/// Runs the host's fake program with exactly these arguments; `NotFound` if there is none.
 pub async fn run(command: ProgramSpec) -> io::Result<ProgramOutcome> {
     let host_id = world::me();
     let found = world::with(|w| w.host(host_id).programs.get(&command.args).cloned());

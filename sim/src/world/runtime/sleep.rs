@@ -7,7 +7,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// Completes when the node's monotonic clock shows the deadline. It holds one event of the world's queue, taken back
+/// Completes when the node's monotonic clock shows the deadline. It holds one event of the world's queue, cancelled
 /// when it is dropped.
 #[derive(Debug)]
 pub struct Sleep {
@@ -16,7 +16,7 @@ pub struct Sleep {
 }
 
 impl Sleep {
-    /// A sleep until `deadline` on the clock of whoever polls it.
+    /// A sleep until `deadline` on the clock of the host that polls it.
     pub fn until(deadline: Instant) -> Sleep {
         Sleep { deadline, waiting: None }
     }

@@ -1,4 +1,4 @@
-//! UDP: a datagram may be lost, doubled, late or overtaken, and nobody tells.
+//! UDP: a datagram may silently be lost, duplicated, delayed or reordered.
 
 use crate::record::HostId;
 use crate::record::trace::{Entry, digest};
@@ -18,7 +18,7 @@ const MAX_DATAGRAM_BYTES: usize = 65_507;
 /// Bytes a socket holds unread, as Linux's `net.core.rmem_default`. Beyond, datagrams are dropped.
 const MAILBOX_BYTES: usize = 212_992;
 
-/// What a datagram costs of that beyond its content.
+/// The buffer space that a datagram takes beyond its payload.
 const OVERHEAD: usize = 512;
 
 /// Where agents gossip.
@@ -32,9 +32,9 @@ pub struct Mailbox {
     process: u64,
     unread: VecDeque<(Bytes, SocketAddr)>,
     held: usize,
-    /// Whom alone it hears, if it is connected.
+    /// The only peer that it receives from, if it is connected.
     peer: Option<SocketAddr>,
-    /// Whether its peer's host has said that nobody listens there.
+    /// Whether a port-unreachable has arrived from its peer.
     is_refused: bool,
     reader: Option<Waker>,
 }
@@ -149,7 +149,7 @@ impl Socket {
             return;
         }
         let mut content = bytes.to_vec();
-        // DNS has no checksum of its own: nobody could be blamed for a wrong answer.
+        // DNS has no checksum of its own, so a corrupted response would be no bug.
         if GOSSIP_PORTS.contains(&addr.port()) {
             w.network_now().corrupt(self.host_id, to, &mut content);
         }
@@ -174,7 +174,7 @@ impl Drop for Socket {
     }
 }
 
-/// A datagram comes to a host: into the mailbox bound there, if there is one with room.
+/// Delivers a datagram to the socket bound at `addr`, if there is one with space.
 pub(crate) fn arrive(w: &mut World, to: HostId, addr: SocketAddr, from: SocketAddr, content: Bytes) {
     let entry = Entry { kind: "udp.arrive", numbers: [u64::from(addr.port()), 0], len: content.len(), digest: digest(&content) };
     let refused = Entry { kind: "udp.refused", ..entry };
@@ -197,7 +197,7 @@ pub(crate) fn arrive(w: &mut World, to: HostId, addr: SocketAddr, from: SocketAd
     w.wake_any(reader);
 }
 
-/// Host `by` tells `from` that nobody listens at `addr`. Only a socket connected to there is told, as by Linux.
+/// Sends a port-unreachable from host `by`. As on Linux, only a connected socket gets the error.
 fn refuse(w: &mut World, by: HostId, addr: SocketAddr, from: SocketAddr) {
     let Some(to) = HostId::behind(from.ip(), by) else { return };
     let is_heard = w.hosts.get_mut(&to).is_some_and(|host| connected(host, from, addr).is_some());
@@ -210,7 +210,7 @@ fn refuse(w: &mut World, by: HostId, addr: SocketAddr, from: SocketAddr) {
     }
 }
 
-/// A host learns that nobody listens at `peer`, to which `addr` has sent.
+/// Delivers a port-unreachable for what `addr` sent to `peer`.
 pub(crate) fn refusal(w: &mut World, to: HostId, addr: SocketAddr, peer: SocketAddr) {
     let Some(mailbox) = w.hosts.get_mut(&to).and_then(|host| connected(host, addr, peer)) else { return };
     mailbox.is_refused = true;

@@ -13,10 +13,10 @@ pub type UnixStream = DuplexStream;
 /// Bytes on their way.
 const BUFFER: usize = 64 * 1024;
 
-/// What comes in at a Unix socket.
+/// The accept queue of a Unix socket.
 pub type Incoming = mpsc::UnboundedReceiver<UnixStream>;
 
-/// Listens at a path of a host from now on, in place of whoever did before. Dropping it closes the socket.
+/// Listens at a path, replacing any earlier listener. Dropping the result closes the socket.
 pub fn listen(host_id: HostId, path: &Path) -> Incoming {
     let (accepted, incoming) = mpsc::unbounded_channel();
     world::with(|w| w.host(host_id).unix_sockets.insert(PathBuf::from(path), accepted));

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const CLIENT: HostId = HostId(11);
 
-/// Strikes three servers and a client agent for three seconds. What `look` finds has to change by it.
+/// Injects a fault into three servers and a client agent for three seconds. The result of `look` must change.
 fn changes<T: PartialEq + 'static>(fault: &'static str, look: fn(&Cluster<RealAgent>) -> Option<T>) {
     let simulated = simulate(1, None, move || async move {
         world::with(|w| (w.journals_requests, w.in_tls) = (true, fault.starts_with("reload")));
@@ -31,7 +31,7 @@ fn changes<T: PartialEq + 'static>(fault: &'static str, look: fn(&Cluster<RealAg
     assert_eq!((simulated.value, simulated.footprint.failures), (Ok(true), vec![]), "{fault}");
 }
 
-/// Whether the journal has so many lines with this text.
+/// Whether the journal has this text `times` times.
 fn told(text: &str, times: usize) -> Option<bool> {
     Some(world::with(|w| w.journal.iter().filter(|happening| happening.text.contains(text)).count()) >= times)
 }

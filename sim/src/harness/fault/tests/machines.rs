@@ -6,7 +6,7 @@ use crate::world::{self, now};
 use muster::runtime::{Disk, DiskFile, Runtime, timeout};
 use std::time::Duration;
 
-/// What comes of a write and ten syncs on n1.
+/// The result of a write and ten syncs on n1.
 async fn write(nodes: &Nodes) -> String {
     let writing = nodes.spawn(HostId(1), async {
         let (began, file) = (now(), Sim::disk("/data".as_ref())?.create(&now().to_string())?);

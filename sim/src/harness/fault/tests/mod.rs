@@ -94,7 +94,7 @@ fn a_node_that_crashes_in_two_faults_is_brought_back_by_the_last_and_frozen_node
     });
 }
 
-/// What `probe` finds on three idle machines before, under and after a fault.
+/// The results of `probe` on three idle hosts before, during and after a fault.
 fn around<T: Send + 'static>(fault: &'static str, probe: impl AsyncFn(&Nodes) -> T + Send + 'static) -> [T; 3] {
     let simulated = simulate(1, None, move || async move {
         let nodes = Arc::new(Nodes::default());

@@ -77,7 +77,7 @@ fn firewalls_and_a_lack_of_descriptors_keep_connections_from_being_made() {
 
 #[test]
 fn each_fault_of_open_connections_shows() {
-    // What n1 reads when the fault has struck, what n2 reads of a byte sent then, and both again after the fault.
+    // What n1 reads after the injection, what n2 reads of a byte sent then, and both again after the fault.
     let cases = [
         ("block n2 syn", ["nothing", "byte", "nothing", "nothing"]),
         ("block n2 port 8300", ["nothing", "nothing", "nothing", "byte"]),

@@ -1,4 +1,4 @@
-//! G4: a member that lives and reaches others is not declared dead on the word of one that was cut off.
+//! G4: a live, reachable member is not declared dead on the report of one that was partitioned.
 
 use super::{ABSENT, SECOND, SUBJECT, deliver, is_failed, overhear, wait, with_missed_return};
 use crate::scenarios::gossip_scale::world::{GossipWorld, name_of};
@@ -25,7 +25,7 @@ pub(super) fn missed_return(seed: u64) -> Result<(), String> {
 pub(super) fn word_of_a_suspect(seed: u64) -> Result<(), String> {
     let mut world = GossipWorld::formed(seed, 6);
     world.link.groups[ABSENT] = 1;
-    // The hearer stands still from the moment when it suspects the one that is cut off.
+    // The receiver is paused from the moment when it suspects the partitioned member.
     wait(&mut world, "the suspicion", |world| is_suspected(world, 2, ABSENT))?;
     world.pause(2, 3_600 * SECOND);
     let mut said = overhear(&mut world, |world| {

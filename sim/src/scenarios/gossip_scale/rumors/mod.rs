@@ -1,4 +1,4 @@
-//! News that comes late, twice or from the wrong member. Each case is about one promise, and has a pool of its own.
+//! Gossip messages that arrive late, twice or from the wrong member. Each case tests one invariant in its own pool.
 
 mod comeback;
 mod queries;
@@ -15,7 +15,7 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The promise, what happens, and how it is played, which ends with what went wrong.
+/// The invariant, a description, and the function that runs the case.
 type Case = (&'static str, &'static str, fn(u64) -> Result<(), String>);
 
 const CASES: [Case; 6] = [
@@ -27,7 +27,7 @@ const CASES: [Case; 6] = [
     ("G12-answers-count-once", "members answer a query twice, and too late", queries::simulate),
 ];
 
-/// Plays all cases.
+/// Runs all cases.
 pub async fn rumors() -> Findings {
     let seed = crate::world::with(|w| w.seed);
     let check = |(id, story, case): Case| {
@@ -47,13 +47,13 @@ fn is_failed(world: &GossipWorld, options: usize, member: usize) -> bool {
     world.machine(options).member(&name_of(member)).is_some_and(|member| member.status == MemberStatus::Failed)
 }
 
-/// Runs until it is so. If that takes minutes the case has not come about, which is wrong too.
+/// Runs until `condition` holds. If that takes minutes, the case's setup has failed, which is a violation too.
 fn wait(world: &mut GossipWorld, what: &str, condition: impl Fn(&GossipWorld) -> bool) -> Result<(), String> {
     world.run_until(world.now() + 300 * SECOND, &condition);
     if condition(world) { Ok(()) } else { Err(format!("{what} has not happened in five minutes")) }
 }
 
-/// The datagrams that are sent while `play` runs.
+/// The datagrams that are sent while `simulate` runs.
 fn overhear(world: &mut GossipWorld, simulate: impl FnOnce(&mut GossipWorld) -> Result<(), String>) -> Result<Vec<(usize, Bytes)>, String> {
     world.overheard = Some(Vec::new());
     simulate(world).map(|()| world.overheard.take().unwrap_or_default())
@@ -65,12 +65,12 @@ fn deliver(world: &mut GossipWorld, to: usize, datagrams: &[(usize, Bytes)]) {
     }
 }
 
-/// The member that the cases are about, and the one that misses news of it.
+/// The member that the cases are about, and the one that misses updates of it.
 const SUBJECT: usize = 0;
 const ABSENT: usize = 1;
 
-/// Six members of which [`SUBJECT`] has died and come back. [`ABSENT`] knows of the death alone: since then it is cut
-/// off and stands still. Also the datagrams that told of the return.
+/// Six members, of which [`SUBJECT`] has died and returned. [`ABSENT`] has been partitioned and paused since the death.
+/// Also returns the datagrams that announced the return.
 fn with_missed_return(seed: u64) -> Result<(GossipWorld, Vec<(usize, Bytes)>), String> {
     let mut world = GossipWorld::formed(seed, 6);
     world.kill(SUBJECT);
@@ -82,7 +82,7 @@ fn with_missed_return(seed: u64) -> Result<(GossipWorld, Vec<(usize, Bytes)>), S
         world.input(SUBJECT, GossipInput::Join { ticket: 1, addrs: vec![addr_of(2)] });
         wait(world, "the return", |world| (2..6).all(|options| !is_failed(world, options, SUBJECT)))
     })?;
-    // Until nobody speaks of it any more.
+    // Until the broadcasts have ended.
     world.run_for(60 * SECOND);
     Ok((world, told))
 }

@@ -1,4 +1,4 @@
-//! G12: a question to all members brings one answer of each at most, and none after its end.
+//! G12: a query gets at most one response per member, and none after its deadline.
 
 use super::{SECOND, SUBJECT};
 use crate::scenarios::gossip_scale::world::GossipWorld;

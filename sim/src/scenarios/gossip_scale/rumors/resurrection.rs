@@ -1,4 +1,4 @@
-//! G6: news from before a member's death does not bring it back, and the incarnation known of it never goes down.
+//! G6: a message from before a member's death does not revive it, and its known incarnation never decreases.
 
 use super::{ABSENT, SECOND, SUBJECT, deliver, is_failed, overhear, wait, with_missed_return};
 use crate::scenarios::gossip_scale::world::{GossipWorld, name_of};

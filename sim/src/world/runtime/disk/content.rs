@@ -1,4 +1,4 @@
-//! Bytes with holes: what was never written reads as zeros and takes no memory.
+//! A sparse byte array: unwritten ranges read as zeros and take no memory.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,21 +1,21 @@
-//! A file without its name: what a read sees, and what a power loss would leave.
+//! An inode: what a read sees, and what a power loss would leave.
 
 use super::content::Content;
 use crate::record::prng::Prng;
 use std::collections::VecDeque;
 
-/// Number of a file's content.
+/// An inode number.
 pub type InodeId = u64;
 
-/// What a disk writes whole or not at all.
+/// The unit of atomic writes.
 const SECTOR: u64 = 512;
 
-/// Whether a sync does what it says.
+/// Whether `fsync` really persists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FsyncMode {
-    /// What was synced is on the disk.
+    /// Synced writes are durable.
     Honest,
-    /// It says so and does nothing: a control that a checker must catch.
+    /// It returns without persisting: a planted fault that an invariant must detect.
     Lying,
 }
 
@@ -98,7 +98,7 @@ impl Inode {
         self.unsynced.drain(..n as usize).collect()
     }
 
-    /// Power is lost: each unsynced change is kept, dropped or torn, as `rng` has it. True if one was torn.
+    /// Simulates a power loss: each unsynced change is kept, dropped or torn at random. Returns whether one was torn.
     pub fn lose_power(&mut self, rng: &mut Prng) -> bool {
         let changes = self.take_first(u64::MAX);
         let mode = rng.below(4);
@@ -129,7 +129,7 @@ fn apply(content: &mut Content, change: FileChange) {
     }
 }
 
-/// Some sectors of a write get through, in any order; the length may be there before the content. True if anything was
+/// Keeps a random subset of a write's sectors. The length may persist without the content. Returns whether anything was
 /// lost.
 fn tear(content: &mut Content, change: FileChange, rng: &mut Prng) -> bool {
     let FileChange::Write(offset, bytes) = change else { return true };

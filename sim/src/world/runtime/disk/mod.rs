@@ -27,7 +27,7 @@ const IO_ERROR: i32 = 5;
 /// Read-only file system: EROFS.
 const READ_ONLY: i32 = 30;
 
-/// A folder on the disk of one host, held by one process: a later process must mount its own.
+/// A directory on the disk of one host, held by one process: a later process must mount its own.
 #[derive(Debug, Clone)]
 pub struct SimDisk {
     host_id: HostId,
@@ -35,7 +35,7 @@ pub struct SimDisk {
     root: Arc<Root>,
 }
 
-/// The folder's path without slashes around it; the last clone to go gives the folder's lock back.
+/// The directory's path without surrounding slashes. Dropping the last clone releases its lock.
 #[derive(Debug)]
 struct Root {
     host_id: HostId,
@@ -59,7 +59,7 @@ pub struct SimFile {
     is_log: bool,
 }
 
-/// The platter of `host_id`, if `process` is still alive.
+/// The host's disk, if `process` is still alive.
 fn disk_state(w: &mut World, host_id: HostId, process: u64) -> io::Result<&mut DiskState> {
     let (now, host) = (w.now(), w.host(host_id));
     host.disk_state.rng.at(now);
@@ -71,7 +71,7 @@ fn failure(w: &mut World, host_id: HostId, code: i32) -> io::Error {
     io::Error::from_raw_os_error(code)
 }
 
-/// [`disk_state`], unless this change of it fails.
+/// Like [`disk_state`], but may fail with an injected write error.
 fn writable(w: &mut World, host_id: HostId, process: u64) -> io::Result<&mut DiskState> {
     let disk = disk_state(w, host_id, process)?;
     match (disk.hardware.is_read_only, disk.fails_write()) {
@@ -90,7 +90,7 @@ async fn syncing(host_id: HostId, time: Duration) {
 }
 
 impl SimDisk {
-    /// The folder `root` of the running task's host, created if it is missing; its own name is durable at once.
+    /// The directory `root` of the running task's host, created if it is missing; its own name is durable at once.
     pub fn mount(root: &Path) -> io::Result<SimDisk> {
         let host_id = world::me();
         let path = root.to_str().ok_or(io::ErrorKind::InvalidInput)?.trim_matches('/').to_owned();
@@ -111,7 +111,7 @@ impl SimDisk {
         }
     }
 
-    /// Works on the platter and puts the operation into the trace.
+    /// Runs an operation on the disk and traces it.
     fn operate<T>(&self, kind: &'static str, name: &str, f: impl FnOnce(&mut DiskState) -> io::Result<T>) -> io::Result<T> {
         world::with(|w| {
             w.record(self.host_id, Entry::with(kind, 0, 0, name.as_bytes()));
@@ -138,7 +138,7 @@ impl Disk for SimDisk {
 
     fn create(&self, name: &str) -> io::Result<SimFile> {
         let path = self.path(name);
-        // As in production, where a lack of descriptors is reported as a lack of room.
+        // As in production, where a lack of descriptors is reported as a lack of space.
         world::with(|w| w.host(self.host_id).take_descriptor()).map_err(|_| io::ErrorKind::StorageFull)?;
         self.operate("disk.create", name, |disk_state| disk_state.create(&path)).map(|inode| self.file(&path, inode))
     }

@@ -1,4 +1,4 @@
-//! The names of files and folders: changed at once, durable when their folder is synced.
+//! Directory entries: changes are visible at once, and durable when their directory is synced.
 
 use super::inode::InodeId;
 use crate::record::prng::Prng;
@@ -10,7 +10,7 @@ use std::io;
 pub enum DirEntry {
     /// A file.
     File(InodeId),
-    /// A folder.
+    /// A directory.
     Directory,
 }
 
@@ -31,7 +31,7 @@ pub struct Names {
     changes: u64,
 }
 
-/// The folder a path is in.
+/// The directory a path is in.
 fn directory_of(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(directory, _)| directory)
 }
@@ -59,7 +59,7 @@ impl NameChange {
 }
 
 impl Names {
-    /// Makes sure of a folder and its parents, durably: a mount point.
+    /// Creates a mount point and its parents, durably.
     pub fn found(&mut self, path: &str) {
         let ends = path.match_indices('/').map(|(at, _)| at).chain([path.len()]);
         for end in ends {
@@ -77,7 +77,7 @@ impl Names {
         }
     }
 
-    /// The files in a folder, sorted, without their path.
+    /// The files in a directory, sorted, without their path.
     pub fn files_in(&self, directory: &str) -> Vec<String> {
         let inside = format!("{directory}/");
         let start = if directory.is_empty() { "" } else { inside.as_str() };
@@ -93,7 +93,7 @@ impl Names {
         Ok(())
     }
 
-    /// Creates a folder and its parents.
+    /// Creates a directory and its parents.
     pub fn create_dir(&mut self, path: &str) -> io::Result<()> {
         let ends: Vec<usize> = path.match_indices('/').map(|(at, _)| at).chain([path.len()]).collect();
         for end in ends {
@@ -137,7 +137,7 @@ impl Names {
         }
     }
 
-    /// Power is lost: of the unsynced changes of each folder the first few are kept, as with a journal.
+    /// Simulates a power loss: each directory keeps a prefix of its unsynced changes, as with a journal.
     pub fn lose_power(&mut self, rng: &mut Prng) {
         let mut ended: BTreeSet<String> = BTreeSet::new();
         for change in std::mem::take(&mut self.unsynced).into_values() {
@@ -151,8 +151,7 @@ impl Names {
                 change.apply(&mut self.durable);
             }
         }
-        // What is in a folder whose name is lost is lost with it. Paths are in order, so a folder comes before its
-        // content.
+        // A lost directory takes its content with it. Paths are sorted, so a directory comes before its content.
         let mut kept: BTreeMap<String, DirEntry> = BTreeMap::new();
         for (path, named) in std::mem::take(&mut self.durable) {
             let directory = directory_of(&path);

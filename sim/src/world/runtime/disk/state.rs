@@ -1,4 +1,4 @@
-//! One machine's disk: its files, its capacity, its faults.
+//! One host's disk: its files, its capacity, its faults.
 
 use super::inode::{FsyncMode, Inode, InodeId};
 use super::names::Names;
@@ -8,7 +8,7 @@ use std::io;
 use std::ops::Range;
 use std::time::Duration;
 
-/// How the disk behaves. Chances are in parts per million of the operations.
+/// The disk's properties and faults. Rates are in parts per million of the operations.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DiskConfig {
     /// Bytes it holds.
@@ -23,7 +23,7 @@ pub struct DiskConfig {
     pub is_read_only: bool,
     /// Whether syncs hang.
     pub is_stalled: bool,
-    /// Whether a sync does what it says.
+    /// Whether `fsync` really persists.
     pub fsync_mode: FsyncMode,
 }
 
@@ -41,17 +41,17 @@ impl Default for DiskConfig {
     }
 }
 
-/// A disk.
+/// The contents of a disk, durable and unsynced.
 #[derive(Clone)]
 pub struct DiskState {
-    /// How it behaves now.
+    /// Its current properties and faults.
     pub hardware: DiskConfig,
     /// Names of files.
     pub(super) names: Names,
     inodes: BTreeMap<InodeId, Inode>,
     next_inode: InodeId,
     mounts: u64,
-    /// Locked folders and the mount that has each.
+    /// Locked directories and the mount that has each.
     locks: BTreeMap<String, u64>,
     pub(super) rng: Prng,
 }
@@ -71,7 +71,7 @@ impl DiskState {
     }
 
     /// Bytes in use. A file without name or handle takes none, as on ext4 and XFS, although a power loss may bring it
-    /// back until its folder is synced.
+    /// back until its directory is synced.
     pub fn used_bytes(&self) -> u64 {
         let named = self.names.named();
         self.inodes.iter().filter(|(id, inode)| inode.handles > 0 || named.contains(id)).map(|(_, inode)| inode.space()).sum()
@@ -82,14 +82,14 @@ impl DiskState {
         self.hardware.capacity.saturating_sub(self.used_bytes())
     }
 
-    /// The process is gone: its handles and locks with it.
+    /// Releases the handles and locks of a dead process.
     pub fn owner_ends(&mut self) {
         self.locks.clear();
         self.inodes.values_mut().for_each(|inode| inode.handles = 0);
         self.sweep();
     }
 
-    /// Power is lost: of what was not synced, anything may be left. The number of files in which a write was torn.
+    /// Simulates a power loss. Returns the number of files with a torn write.
     pub fn lose_power(&mut self) -> u64 {
         let mut torn = 0;
         for inode in self.inodes.values_mut() {
@@ -113,7 +113,7 @@ impl DiskState {
         Ok(bytes)
     }
 
-    /// Somebody cuts a file short behind its owner's back, for good.
+    /// Truncates a file durably, behind its owner's back.
     pub fn cut_short(&mut self, path: &str, size: u64) -> io::Result<()> {
         let id = self.names.file(path)?;
         let inode = self.inode_mut(id)?;
@@ -122,7 +122,7 @@ impl DiskState {
         Ok(())
     }
 
-    /// Bytes of a file change behind its owner's back, for good.
+    /// Overwrites bytes of a file durably, behind its owner's back.
     pub fn damage(&mut self, path: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let inode = self.inode_mut(self.names.file(path)?)?;
         inode.write(offset, bytes);
@@ -192,7 +192,7 @@ impl DiskState {
         self.inodes.retain(|id, inode| inode.handles > 0 || names.hold(*id));
     }
 
-    /// Makes room for a file of `size` bytes; `StorageFull` if there is none.
+    /// Reserves space for a file of `size` bytes, or fails with `StorageFull`.
     pub(super) fn claim(&mut self, id: InodeId, size: u64) -> io::Result<()> {
         let grows_by = size.saturating_sub(self.inode(id)?.space());
         if grows_by > 0 && grows_by > self.free_bytes() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }

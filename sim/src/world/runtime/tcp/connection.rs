@@ -1,4 +1,4 @@
-//! What the two kernels know of a connection.
+//! The kernels' state of a TCP connection.
 
 use crate::record::HostId;
 use crate::world::Congestion;
@@ -34,48 +34,48 @@ impl SideOf {
     }
 }
 
-/// What the network carries for a connection.
+/// A TCP segment.
 #[derive(Debug, Clone)]
 pub enum Segment {
     /// Content and its digest.
     Content(Bytes, u128),
-    /// The sender writes no more.
+    /// FIN.
     End,
-    /// The sender's kernel knows no such connection.
+    /// RST: the sender's kernel knows no such connection.
     Reset,
 }
 
-/// Who holds a side.
+/// The owner of a side.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Holder {
     /// A process has it open.
     Process,
     /// It was closed; the kernel still sends what is left.
     Kernel,
-    /// The machine lost power: nobody knows of it.
+    /// The host lost power, so its kernel has forgotten it.
     Nobody,
 }
 
 /// One side of a connection.
 #[derive(Debug)]
 pub struct Side {
-    /// Its host.
+    /// The host of this side.
     pub host_id: HostId,
-    /// Its address.
+    /// Its local address.
     pub addr: SocketAddr,
-    /// Who holds it.
+    /// Its owner.
     pub holder: Holder,
     /// What arrived and was not read.
     pub inbox: VecDeque<Bytes>,
-    /// The other side's end arrived.
+    /// The peer's FIN has arrived.
     pub ended: bool,
-    /// The connection is broken: what reads and writes are told after the inbox.
+    /// The error that reads and writes return once the inbox is drained.
     pub broken: Option<io::ErrorKind>,
     /// The reading task.
     pub reader: Option<Waker>,
     /// The writing task, waiting for room.
     pub writer: Option<Waker>,
-    /// This side has sent its end.
+    /// This side has sent its FIN.
     pub finished: bool,
     /// Bytes sent that the other side has not read, as far as this side knows.
     pub outstanding: usize,
@@ -113,7 +113,7 @@ impl Side {
     }
 }
 
-/// A connection.
+/// Both sides of a TCP connection.
 #[derive(Debug)]
 pub struct TcpConnection {
     dialer: Side,
@@ -129,7 +129,7 @@ impl TcpConnection {
         }
     }
 
-    /// Hosts from one side to the other.
+    /// The sending and the receiving host.
     pub fn way(&mut self, from: SideOf) -> (HostId, HostId) {
         (self.side(from).host_id, self.side(from.other()).host_id)
     }
@@ -180,7 +180,7 @@ impl Connections {
         held
     }
 
-    /// Connections there are.
+    /// The number of connections.
     pub fn count(&self) -> usize {
         self.all.len()
     }

@@ -1,4 +1,4 @@
-//! Connecting: a SYN, sent again while the network is silent.
+//! Connecting: a SYN, retransmitted while there is no response.
 
 use super::Stream;
 use super::connection::{ConnectionId, SideOf};
@@ -12,16 +12,15 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// First wait for an answer to a SYN; it doubles each time (RFC 6298 section 2).
+/// First wait for a response to a SYN; it doubles each time (RFC 6298 section 2).
 const FIRST_WAIT: Duration = Duration::from_secs(1);
 
 /// Longest wait: with it seven SYNs take 127 s, as Linux's tcp_syn_retries of 6.
 const LAST_WAIT: Duration = Duration::from_secs(64);
 
-/// How long an address nobody has is asked for (ARP) before the dialer is told.
+/// How long ARP tries an unknown address before the dial fails.
 const NEIGHBOUR_WAIT: Duration = Duration::from_secs(3);
 
-/// What a SYN met.
 enum SynResult {
     Connection(ConnectionId),
     Refusal,
@@ -69,7 +68,7 @@ pub async fn connect(addr: SocketAddr) -> io::Result<Stream> {
     }
 }
 
-/// A SYN is at its host. The handshake counts as done when the answer can get back.
+/// Handles a SYN at its destination. The handshake counts as complete if the response can get back.
 fn knock(w: &mut World, dialer: (HostId, SocketAddr), acceptor: (HostId, SocketAddr)) -> SynResult {
     let (to, addr) = acceptor;
     let is_blocked = [Traffic::Syn, Traffic::Port(addr.port())].iter().any(|traffic| w.network.blocks(dialer.0, to, *traffic));

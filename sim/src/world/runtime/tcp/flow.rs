@@ -1,4 +1,4 @@
-//! How content gets from one side to the other, and what stops it.
+//! TCP data transfer: sending, retransmission, acknowledgement and reset.
 
 use super::connection::{ConnectionId, Holder, Segment, SideOf, TcpConnection};
 use crate::record::HostId;
@@ -71,7 +71,7 @@ fn stall(w: &mut World, id: ConnectionId, from: SideOf, segment: Segment) {
     }
 }
 
-/// A side tries again: everything that stalled goes out if the way is open by now, and acknowledgements with it.
+/// Retransmits stalled segments and acknowledgements, if the link is open by now.
 pub(crate) fn retransmit(w: &mut World, id: ConnectionId, from: SideOf) {
     let Some(connection) = w.connections.find(id) else { return };
     let (me, peer) = connection.way(from);
@@ -97,7 +97,7 @@ pub(crate) fn retransmit(w: &mut World, id: ConnectionId, from: SideOf) {
     }
 }
 
-/// The reading side has taken `bytes`; the other may send as many more, if it hears of it.
+/// The reader has consumed `bytes`, which opens the sender's window once the ACK gets through.
 pub(super) fn acknowledge(w: &mut World, id: ConnectionId, reader: SideOf, bytes: usize) {
     let sender = reader.other();
     let Some((me, peer)) = w.connections.find(id).map(|c| c.way(reader)) else { return };
@@ -162,7 +162,7 @@ fn take(w: &mut World, id: ConnectionId, side: SideOf, segment: Segment) {
     w.wake_any(reader);
 }
 
-/// Nobody here takes `segment`: the sender is told, or sends it again until it is.
+/// No socket accepts `segment`: the sender gets a reset, or retransmits until it does.
 fn refuse(w: &mut World, id: ConnectionId, side: SideOf, segment: Segment) {
     let Some((me, peer)) = w.connections.find(id).map(|c| c.way(side)) else { return };
     if gets_through(w, id, me, peer) {
@@ -172,8 +172,7 @@ fn refuse(w: &mut World, id: ConnectionId, side: SideOf, segment: Segment) {
     }
 }
 
-/// A process closes its side: what it has not read resets the connection (RFC 2525 section 2.17), otherwise the end is
-/// sent.
+/// A process closes its side: unread bytes reset the connection (RFC 2525 section 2.17), otherwise a FIN is sent.
 pub(super) fn close(w: &mut World, id: ConnectionId, side: SideOf) {
     let Some(connection) = w.connections.find(id) else { return };
     let this = connection.side(side);
@@ -201,7 +200,7 @@ fn forget_if_abandoned(w: &mut World, id: ConnectionId) {
     }
 }
 
-/// Resets the connections between `host_id` and others. Unless `both_ends` are told, the other learns of it when it sends.
+/// Resets a host's connections. Unless `both_ends` is set, the peer finds out when it sends.
 pub(crate) fn reset_all(w: &mut World, host_id: HostId, both_ends: bool) {
     for (id, side) in w.connections.held_by(host_id) {
         if w.connections.find(id).is_some_and(|connection| connection.way(side) != (host_id, host_id)) {
@@ -221,7 +220,7 @@ pub(crate) fn kill_process(w: &mut World, host_id: HostId) {
     }
 }
 
-/// `host_id` has lost power: its kernel has forgotten everything, and nobody hears of it.
+/// The host has lost power: its kernel forgets all connections without notifying peers.
 pub(crate) fn lose_power(w: &mut World, host_id: HostId) {
     let _ = forget_sockets(w.host(host_id));
     for (id, side) in w.connections.held_by(host_id) {
@@ -238,7 +237,7 @@ pub(crate) fn lose_power(w: &mut World, host_id: HostId) {
     }
 }
 
-/// Unbinds everything of a host. The wakers are those of a process that is no more.
+/// Unbinds all sockets of a host. Their wakers belong to a dead process.
 fn forget_sockets(host: &mut Host) -> impl Sized {
     (std::mem::take(&mut host.mailboxes), std::mem::take(&mut host.listeners))
 }

@@ -12,14 +12,14 @@ use std::io;
 use std::net::SocketAddr;
 use std::task::{Poll, Waker};
 
-/// Connections that wait to be accepted. When as many wait, further SYNs are ignored, so the dialer sends them again.
+/// Limit of connections waiting to be accepted. Further SYNs are dropped, so the dialer retransmits them.
 pub const BACKLOG: usize = 1024;
 
 /// What the kernel keeps of a listening socket.
 pub struct Listening {
     /// The process it belongs to.
     process: u64,
-    /// Made and not accepted.
+    /// Established, but not yet accepted.
     pub backlog: VecDeque<ConnectionId>,
     /// The accepting task.
     pub waiting: Option<Waker>,

@@ -1,4 +1,4 @@
-//! A process's hold on one side of a connection.
+//! A process's handle to one side of a connection.
 
 use super::connection::{ConnectionId, Segment, Side, SideOf, WINDOW};
 use super::flow;
@@ -31,7 +31,7 @@ pub struct Stream {
     spoke: bool,
 }
 
-/// Where servers hear other agents.
+/// The RPC port.
 const AGENTS_PORT: u16 = 8300;
 
 /// The type of a record of TLS and the first byte of its version (RFC 8446, section 5.1).
@@ -40,7 +40,7 @@ fn begins_record(bytes: &[u8]) -> bool {
 }
 
 impl Stream {
-    /// The hold on `side` of connection `id`.
+    /// Opens `side` of connection `id`.
     pub(super) fn new(w: &mut World, id: ConnectionId, side: SideOf) -> Option<Stream> {
         let connection = w.connections.find(id)?;
         let (host_id, local) = (connection.side(side).host_id, connection.side(side).addr);
@@ -114,7 +114,7 @@ impl Stream {
         })
     }
 
-    /// A cluster whose agents verify certificates says nothing in clear.
+    /// With TLS enabled, agents must send no plaintext.
     fn check_first_words(&mut self, w: &mut World, bytes: &[u8]) {
         let between_agents = [self.local.port(), self.peer.port()].contains(&AGENTS_PORT);
         if w.in_tls && between_agents && !self.spoke && !begins_record(bytes) {
