@@ -45,7 +45,7 @@ fn every_command_has_help_with_an_example_and_stands_in_the_manual() {
 }
 
 #[test]
-fn a_wrong_run_leaves_a_plan_that_plays_the_same() {
+fn a_wrong_run_leaves_a_plan_that_runs_the_same() {
     let run = json("run --plant damage-as-tail --seed 1 --out left", 1);
     let file = run["plan"].as_str().unwrap();
     assert_eq!(json(&format!("replay {file}"), 1)["trace_hash"], run["trace_hash"]);
@@ -79,14 +79,14 @@ fn a_replay_shows_one_nodes_log_until_a_time() {
 }
 
 #[test]
-fn a_kept_plan_is_played_with_and_without_its_repair() {
+fn a_kept_plan_is_run_with_and_without_its_fix() {
     write_example("kept/one.plan", "");
     let played = json("regressions --from kept", 0);
     assert!(played["verdict"] == "right" && played["fails_without_repair"] == true, "{played}");
 }
 
 #[test]
-fn bad_input_is_told_what_is_wrong() {
+fn bad_input_is_reported_what_is_wrong() {
     std::fs::write(format!("{DIRECTORY}/bad.plan"), "scenario chaos\n\nstorm soon\n").unwrap();
     assert!(sim("replay bad.plan", 2).starts_with("bad.plan:3: \"soon\" must be a time"));
     assert!(sim("explain missing.plan", 2).starts_with("missing.plan: No such file"));
@@ -114,7 +114,7 @@ fn runs_repeat_from_their_plan_files_and_in_another_process() {
 }
 
 #[test]
-fn a_history_is_judged_by_either_command_and_its_exit_code_is_the_verdict() {
+fn a_history_is_checked_by_either_command_and_its_exit_code_is_the_verdict() {
     let log = "INFO  jepsen.util - 0\t:invoke\t:write\t1\nINFO  jepsen.util - 0\t:ok\t:write\t1\n\
                INFO  jepsen.util - 1\t:invoke\t:read\tnil\nINFO  jepsen.util - 1\t:ok\t:read\t";
     for (name, end) in [("right.log", "1"), ("wrong.log", "nil"), ("broken.log", "[")] {
@@ -131,7 +131,7 @@ fn a_history_is_judged_by_either_command_and_its_exit_code_is_the_verdict() {
 }
 
 #[test]
-fn a_replay_is_drawn_with_roles_messages_and_its_violation_and_plays_the_same() {
+fn a_replay_is_drawn_with_roles_messages_and_its_violation_and_runs_the_same() {
     write_example("drawn.plan", "");
     assert_eq!(json("replay drawn.plan --html drawn.html", 1)["trace_hash"], json("replay drawn.plan", 1)["trace_hash"]);
     let page = std::fs::read_to_string(format!("{DIRECTORY}/drawn.html")).unwrap();
@@ -141,7 +141,7 @@ fn a_replay_is_drawn_with_roles_messages_and_its_violation_and_plays_the_same() 
 }
 
 #[test]
-fn a_scenario_is_played_with_the_users_configuration_and_held_against_its_expectations() {
+fn a_scenario_is_run_with_the_users_configuration_and_held_against_its_expectations() {
     let story = "duration = \"6s\"\nseeds = 1\n[config]\nservers = [\"slow.hcl\"]\n[workload]\nrequests = [\"write\", \"dns\"]\n\
                  [[zone]]\nname = \"a\"\nservers = 3\nclients = 1\n[[fault]]\nat = \"1s\"\nfor = \"5s\"\nwhat = \"freeze leader\"\n";
     std::fs::write(format!("{DIRECTORY}/story.toml"), format!("{story}[expect]\nnew_leader = \"1.2s\"")).unwrap();

@@ -207,7 +207,7 @@ proptest! {
 }
 
 #[test]
-fn an_early_mistake_in_a_long_history_with_many_unknown_outcomes_is_found_and_told_briefly() {
+fn an_early_mistake_in_a_long_history_with_many_unknown_outcomes_is_found_and_reported_briefly() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();
     let runs = asks(transaction(1, false), 3_000).prop_filter("a long one", |asks| asks.len() > 2_000);
     let mut history = run_of_transactions(&proptest::strategy::ValueTree::current(&runs.new_tree(&mut runner).unwrap()));

@@ -42,7 +42,7 @@ fn openrafts_own_suite_passes() {
 }
 
 #[test]
-fn a_large_datagram_in_clear_and_a_socket_that_outlives_its_agent_are_noticed() {
+fn a_large_datagram_in_plaintext_and_a_socket_that_outlives_its_agent_are_noticed() {
     assert!(packet_size::violation(1_400).is_none());
     let simulated = simulate(1, None, || async {
         world::with(|w| w.encrypted = true);

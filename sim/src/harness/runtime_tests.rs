@@ -184,7 +184,7 @@ fn a_syn_into_a_partition_times_out_after_127_seconds_and_gets_through_at_its_ne
 }
 
 #[test]
-fn a_syn_to_a_machine_without_power_is_silent_and_to_one_without_a_process_is_refused() {
+fn a_syn_to_a_host_without_power_is_silent_and_to_one_without_a_process_is_refused() {
     on_two(|nodes| async move {
         nodes.crash(B, Crash::Power);
         assert_eq!(world::with(|w| w.host(B).power), Power::Off);
@@ -243,7 +243,7 @@ fn a_killed_process_ends_its_streams_at_once_but_not_through_a_partition() {
 }
 
 #[test]
-fn a_machine_that_lost_power_is_silent_until_it_is_back_and_then_resets_what_it_has_forgotten() {
+fn a_host_that_lost_power_is_silent_until_it_is_back_and_then_resets_what_it_has_forgotten() {
     on_two(|nodes| async move {
         let reading = a_reads_from_b(&nodes).await;
         nodes.crash(B, Crash::Power);

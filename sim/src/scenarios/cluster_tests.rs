@@ -71,7 +71,7 @@ fn a_killed_agent_is_gone_until_its_restart_and_one_that_stopped_comes_back_by_i
 }
 
 #[test]
-fn a_storm_leaves_everyone_running_every_way_open_and_the_climate_as_it_was() {
+fn a_fault_phase_leaves_everyone_running_every_way_open_and_the_network_config_as_it_was() {
     for seed in 0..5 {
         let simulated = simulate(seed, None, move || async move {
             let plan = plan(seed);

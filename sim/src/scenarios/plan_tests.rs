@@ -74,7 +74,7 @@ fn a_plan_with_a_wiped_server_takes_no_other_vote() {
 }
 
 #[test]
-fn an_overdue_operation_is_left_out_and_the_plan_without_it_plays_the_same() {
+fn an_overdue_operation_is_left_out_and_the_plan_without_it_runs_the_same() {
     let first = simulate(Plan::parse(SMALL, lookup).unwrap(), ViewOptions::default());
     assert_eq!(first.violations, []);
     assert_eq!(first.plan.steps().map(|step| step.op.word()).collect::<Vec<_>>(), ["put", "get", "get"]);
@@ -85,7 +85,7 @@ fn an_overdue_operation_is_left_out_and_the_plan_without_it_plays_the_same() {
 }
 
 #[test]
-fn a_mistake_is_told_with_its_line_and_its_rule() {
+fn a_mistake_is_reported_with_its_line_and_its_rule() {
     let cases = [
         ("scenario chaos", "", 3, "must begin with `scenario NAME`"),
         ("scenario chaos", "scenario promise", 4, "has a script"),

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn it_ends_when_told_to() {
+    fn it_ends_when_reported_to() {
         let mut seen = 0;
         each(
             0..1_000_000_000,

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_suspended_machines_monotonic_clock_stands_still_and_the_others_go_on() {
+    fn a_suspended_hosts_monotonic_clock_stands_still_and_the_others_go_on() {
         let mut clock = NodeClock::new(0, 5 * SECOND);
         clock.set_drift(0, 10_000);
         let wall = clock.wall(10 * SECOND);

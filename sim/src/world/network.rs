@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_way_cut_twice_opens_when_both_cuts_are_mended_and_only_that_way() {
+    fn a_way_cut_twice_opens_when_both_cuts_are_healed_and_only_that_way() {
         let mut network = network(|_| ());
         network.cut(HostId(1), HostId(2));
         network.cut(HostId(1), HostId(2));

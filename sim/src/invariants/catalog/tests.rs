@@ -117,7 +117,7 @@ fn a_critical_instance_that_stays_for_longer_than_its_bound_is_found() {
 }
 
 #[test]
-fn a_server_that_is_behind_on_its_own_is_found_and_one_that_was_struck_is_not() {
+fn a_server_that_is_behind_on_its_own_is_found_and_one_that_was_injected_is_not() {
     let behind = |seen: &mut CatalogObservations| seen.applied.retain(|written| written.server != HostId(3) || written.index != 11);
     assert_eq!(checked(http(), behind), ["C1-critical-leaves"]);
     let fault = injected(Fault::Freeze(FaultTarget::At(HostId(3))), 80 * SECOND, 130 * SECOND);
@@ -131,7 +131,7 @@ fn a_server_that_is_behind_on_its_own_is_found_and_one_that_was_struck_is_not() 
 }
 
 #[test]
-fn a_bound_is_not_held_while_its_agent_or_the_majority_is_struck_or_an_election_is_near() {
+fn a_bound_is_not_held_while_its_agent_or_the_majority_is_injected_or_an_election_is_near() {
     let late = |fault: InjectedFault| {
         checked(http(), |seen| {
             delay(seen, 10 * SECOND);

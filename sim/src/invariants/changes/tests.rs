@@ -105,7 +105,7 @@ fn streams_that_tell_all_once_in_order_are_not_blamed_wherever_they_are_cut() {
 }
 
 #[test]
-fn a_change_left_out_told_twice_out_of_order_in_parts_or_wrongly_is_found() {
+fn a_change_left_out_reported_twice_out_of_order_in_parts_or_wrongly_is_found() {
     let found = ["W1-stream-by-the-log"];
     assert_eq!(streams(vec![followed(1, vec![first(), third()])]), found, "left out");
     assert_eq!(streams(vec![followed(1, vec![first(), (7 * SECOND, FeedEvent::Alive { id: 7 })])]), found, "left out in silence");
@@ -120,7 +120,7 @@ fn a_change_left_out_told_twice_out_of_order_in_parts_or_wrongly_is_found() {
 }
 
 #[test]
-fn old_changes_told_to_whom_stands_further_on_are_found() {
+fn old_changes_reported_to_whom_stands_further_on_are_found() {
     assert_eq!(streams(vec![followed(40, vec![third()])]), ["W1-stream-by-the-log"]);
     assert_eq!(streams(vec![followed(40, vec![(9 * SECOND, FeedEvent::Alive { id: 8 })])]), ["W1-stream-by-the-log"]);
 }
@@ -153,7 +153,7 @@ fn a_gap_is_for_whom_the_memory_does_not_reach_back_to_and_ends_the_stream() {
 }
 
 #[test]
-fn what_is_read_anew_holds_everything_up_to_where_it_goes_on() {
+fn what_is_read_again_holds_everything_up_to_where_it_goes_on() {
     let reread = |resume, rows: &[(&str, Option<KeyRow>)]| {
         let rows = rows.iter().filter_map(|(key, row)| Some(((*key).to_owned(), row.clone()?))).collect();
         let reread = Reread { prefix: "s/".to_owned(), resume, rows, returned: 9 * SECOND };
@@ -182,7 +182,7 @@ fn a_stream_that_falls_silent_is_blamed_only_when_nothing_is_broken_any_more() {
 }
 
 #[test]
-fn a_follower_that_is_never_told_of_the_last_change_is_found_once_there_was_time() {
+fn a_follower_that_is_never_reported_of_the_last_change_is_found_once_there_was_time() {
     let mut seen = ChangeObservations {
         streams: vec![followed(1, vec![first()])],
         applied: story().applied,

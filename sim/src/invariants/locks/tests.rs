@@ -122,7 +122,7 @@ fn a_lock_that_two_have_is_seen_in_the_log() {
 }
 
 #[test]
-fn a_fenced_write_after_the_next_holder_was_told_is_seen_without_the_log() {
+fn a_fenced_write_after_the_next_holder_was_reported_is_seen_without_the_log() {
     let mut seen = seen(story());
     seen.taken = vec![Taken { token: token(2, 2), returned: 15 * SECOND }];
     seen.fenced = vec![Fenced { token: token(1, 1), value: "v".to_owned(), invoked: 16 * SECOND, outcome: Outcome::Ok(()) }];
@@ -223,7 +223,7 @@ fn a_key_that_stays_after_its_time_is_seen_unless_there_was_an_election() {
 }
 
 #[test]
-fn whoever_has_a_keys_time_begin_anew_is_told_the_truth() {
+fn whoever_has_a_keys_time_begin_again_is_reported_the_truth() {
     let checked =
         |sign| ids(&LockObservations { signs: vec![sign], applied: lapsing(14), end: 20 * SECOND, ..LockObservations::default() });
     assert_eq!(checked(brief(9, None, Outcome::Ok(()))), ["L7-key-refresh"]);

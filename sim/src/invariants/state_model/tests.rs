@@ -172,7 +172,7 @@ fn story(seed: u64) -> (Vec<Applied>, Vec<State>) {
 }
 
 #[test]
-fn the_board_and_the_tables_agree_after_every_command_and_on_every_answer() {
+fn the_model_and_the_tables_agree_after_every_command_and_on_every_answer() {
     let (mut checked, mut replaced) = (0, 0);
     for seed in 0..60 {
         let (applied, states) = story(seed);
@@ -192,7 +192,7 @@ fn the_board_and_the_tables_agree_after_every_command_and_on_every_answer() {
 }
 
 #[test]
-fn what_the_board_says_was_touched_is_what_the_product_remembers_as_changed() {
+fn what_the_model_says_was_touched_is_what_the_product_remembers_as_changed() {
     for seed in 0..60 {
         let (applied, states) = story(seed);
         replay_log(&applied, |entry, model, _| {

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn every_run_can_be_played_by_its_name_which_no_other_scenario_has() {
+    fn every_run_can_be_run_by_its_name_which_no_other_scenario_has() {
         for runs in runs() {
             assert_eq!(named(runs.name).unwrap().overrides, runs.overrides);
             assert_eq!(find(runs.name).unwrap().name, runs.name);

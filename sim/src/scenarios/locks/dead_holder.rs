@@ -175,7 +175,7 @@ mod tests {
     use super::{Ends, Waited, check};
 
     #[test]
-    fn a_dead_machine_that_keeps_a_lock_is_blamed_and_so_is_a_refusal_after_waking() {
+    fn a_dead_host_that_keeps_a_lock_is_blamed_and_so_is_a_refusal_after_waking() {
         let of = |due, waited| check("{}", due, waited, 0).map(|violation| violation.id);
         assert_eq!([of(Ends::WithItsNode, Waited::Got), of(Ends::Never, Waited::InVain), of(Ends::Never, Waited::Unknown)], [None; 3]);
         assert_eq!(of(Ends::WithItsNode, Waited::InVain), Some("L8-dead-node-lets-go"));

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_that_writes_what_did_not_change_takes_long_or_talks_too_much_is_a_storm() {
+    fn a_restart_that_writes_what_did_not_change_takes_long_or_talks_too_much_is_a_fault_phase() {
         assert_eq!(figures(17, 30, 1_000).excesses(), [""; 0]);
         assert!(figures(18, 30, 1_000).excesses()[0].contains("18 entries for 2 changes"));
         assert!(figures(10, 46, 1_000).excesses()[0].contains("agreement took"));

@@ -50,7 +50,7 @@ fn shipped_scenarios_are_read_and_stand_in_the_manual() {
 }
 
 #[test]
-fn a_mistake_is_told_with_its_line_and_rule() {
+fn a_mistake_is_reported_with_its_line_and_rule() {
     let begin = "duration = \"10s\"\n[[zone]]\nname = \"a\"\nservers = 1\n";
     let fault = |what: &str| format!("[[fault]]\nat = \"1s\"\nfor = \"2s\"\nwhat = \"{what}\"");
     for (rest, expected) in [

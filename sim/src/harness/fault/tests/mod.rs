@@ -55,7 +55,7 @@ fn a_deaf_leader_still_speaks() {
 }
 
 #[test]
-fn faults_of_the_climate_add_up_and_leave_it_as_it_was() {
+fn faults_of_the_network_config_add_up_and_leave_it_as_it_was() {
     on_three(|faults, _| {
         let (a, b) = (faults.inject(&Fault::Loss(10), None), faults.inject(&Fault::Loss(30), None));
         assert_eq!(world::with(|w| w.network.config.loss), 30);
@@ -67,7 +67,7 @@ fn faults_of_the_climate_add_up_and_leave_it_as_it_was() {
 }
 
 #[test]
-fn a_suspended_machine_is_out_of_reach_until_it_wakes_and_can_lose_power_meanwhile() {
+fn a_suspended_host_is_out_of_reach_until_it_wakes_and_can_lose_power_meanwhile() {
     on_three(|faults, nodes| {
         let suspended = faults.inject(&Fault::Suspend(FaultTarget::AtLeaderOr(HostId(1))), Some(HostId(2)));
         assert!(nodes.condition(HostId(2)) == Condition::Suspended && !open(1, 2) && !open(2, 3) && open(1, 3));

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rename_without_a_folder_sync_is_kept_in_some_power_losses_and_lost_in_others() {
+    fn a_rename_without_a_directory_sync_is_kept_in_some_power_losses_and_lost_in_others() {
         let (mut old, mut new) = (0, 0);
         for seed in 0..100 {
             let mut names = with_file("data/a.tmp");
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_synced_file_in_a_folder_whose_own_name_was_not_synced_may_be_lost() {
+    fn a_synced_file_in_a_directory_whose_own_name_was_not_synced_may_be_lost() {
         let lost = (0..100).filter(|seed| {
             let mut names = Names::default();
             names.found("data");
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_sync_covers_only_changes_made_before_it() {
+    fn a_directory_sync_covers_only_changes_made_before_it() {
         let mut names = with_file("data/a");
         let covered = names.changes();
         names.create("data/b", 2).unwrap();
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn listing_shows_files_of_one_folder_only() {
+    fn listing_shows_files_of_one_directory_only() {
         let mut names = with_file("data/a");
         names.create_dir("data/sub").unwrap();
         names.create("data/sub/b", 2).unwrap();
