@@ -99,7 +99,6 @@ pub fn is_judged(operation: &Operation) -> bool {
     }
 }
 
-/// A key or a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Subject<'a> {
     Key(&'a Arc<str>),
@@ -317,7 +316,6 @@ impl<'a> Compiler<'a> {
     }
 }
 
-/// Whether a transaction's reads returned results.
 fn has_results(operation: &Operation) -> bool {
     matches!(operation.outcome, Outcome::Wrote { took: true, .. })
 }

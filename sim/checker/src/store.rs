@@ -83,7 +83,6 @@ pub fn is_named(value: u32) -> bool {
     value > NAMELESS && value != ANY
 }
 
-/// Whether a condition holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fit {
     No,

@@ -1,6 +1,6 @@
 //! Flags: `--name value`, `--name=value` or `--name`, with one dash or two.
 
-use crate::record::syntax::PlanSyntax;
+use crate::record::PlanSyntax;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::str::FromStr;

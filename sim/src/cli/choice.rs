@@ -3,9 +3,8 @@
 use super::Failure;
 use super::args::Args;
 use crate::harness::report::DEFAULT_SCENARIO;
-use crate::plan::Plan;
-use crate::plan::fault_kind::FaultKind;
 use crate::plan::planted::Planted;
+use crate::plan::{FaultKind, Plan};
 use crate::scenarios::{self, Scenario, lookup};
 use std::path::{Path, PathBuf};
 

@@ -1,7 +1,8 @@
 //! `cargo sim determinism`: checks that runs are reproducible.
 
 use super::{Args, Exit, Failure, in_turn, scenarios_of, terminal};
-use crate::harness::report::{DEFAULT_SCENARIO, Report};
+use crate::harness::Report;
+use crate::harness::report::DEFAULT_SCENARIO;
 use crate::harness::run::ViewOptions;
 use crate::plan::Plan;
 use crate::scenarios::{Scenario, lookup, simulate};
@@ -34,7 +35,6 @@ pub fn footprints(args: &Args) -> Result<Exit, Failure> {
     Ok(Exit::Success)
 }
 
-/// Default scenarios.
 const WHOLE: [&str; 4] = [DEFAULT_SCENARIO, "catalog", "locks", "changes"];
 
 /// Runs every seed twice in this process and once in another one, and compares.

@@ -3,7 +3,7 @@
 use super::choice::out_of;
 use super::run::keep_if_failed;
 use super::{Args, Exit, Failure, jobs_of, json_of, terminal};
-use crate::harness::report::Report;
+use crate::harness::Report;
 use crate::scenarios::etcd::{Bug, Counterpart, RECORD, Runs};
 use crate::tools::parallel;
 use serde_json::json;

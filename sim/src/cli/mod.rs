@@ -21,7 +21,7 @@ mod terminal;
 mod what_if;
 
 use crate::harness::report::invocation;
-use crate::plan::fault_kind::FaultKind;
+use crate::plan::FaultKind;
 use crate::plan::planted::{ALL, Planted};
 use crate::scenarios;
 use args::Args;

@@ -4,9 +4,9 @@ use super::args::Args;
 use super::choice::{jobs_of, json_of, out_of, planted_of};
 use super::run::keep_if_failed;
 use super::{Exit, Failure, terminal};
-use crate::harness::report::Report;
+use crate::harness::Report;
 use crate::plan::planted::{ALL, Planted};
-use crate::record::syntax::PlanSyntax;
+use crate::record::PlanSyntax;
 use crate::scenarios::Scenario;
 use crate::tools::parallel;
 use serde_json::json;
@@ -24,7 +24,6 @@ Where a scenario lists kinds of faults, its runs inject only those.
 |---|---|---|---|---|
 ";
 
-/// The runs with one fault.
 #[derive(Default)]
 struct FaultTrial {
     /// The seeds that detected it.

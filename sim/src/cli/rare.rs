@@ -4,7 +4,7 @@ use super::args::Args;
 use super::choice::{in_turn, jobs_of, json_of, out_of};
 use super::run::keep_if_failed;
 use super::{Exit, Failure, terminal};
-use crate::harness::report::Report;
+use crate::harness::Report;
 use crate::plan::rare::{PLACES, RUNS, TURNS};
 use crate::scenarios::Scenario;
 use crate::tools::parallel;

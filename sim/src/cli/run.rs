@@ -4,7 +4,7 @@ use super::args::Args;
 use super::choice::{in_turn, jobs_of, out_of, scenarios_of};
 use super::tally::{Tally, junit_case};
 use super::{Exit, Failure, terminal};
-use crate::harness::report::Report;
+use crate::harness::Report;
 use crate::harness::run::ViewOptions;
 use crate::scenarios::simulate;
 use crate::tools::parallel;

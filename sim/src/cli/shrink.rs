@@ -3,7 +3,7 @@
 use super::args::Args;
 use super::choice::{jobs_of, json_of, out_of, plan_of};
 use super::{Exit, Failure, terminal};
-use crate::harness::report::Report;
+use crate::harness::Report;
 use crate::harness::run::ViewOptions;
 use crate::plan::Plan;
 use crate::scenarios::simulate;

@@ -1,6 +1,6 @@
 //! Totals over runs, as text and as JUnit XML.
 
-use crate::harness::report::Report;
+use crate::harness::Report;
 use crate::plan::rare::{PLACES, TURNS};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,12 +1,11 @@
 //! The agents of a run: starts them, restarts them when they exit, and gives access to them.
 
+use crate::harness::Nodes;
 use crate::harness::fault::Faults;
-use crate::harness::nodes::Nodes;
 use crate::harness::run::current_plan;
 use crate::invariants::leftovers;
 use crate::plan::Plan;
-use crate::record::HostId;
-use crate::record::syntax::PlanSyntax;
+use crate::record::{HostId, PlanSyntax};
 use crate::world::runtime::{KernelWait, Sim};
 use crate::world::{self, NetworkConfig, Topic};
 use muster::agent::ShutdownMode;
@@ -190,7 +189,6 @@ async fn start_again(nodes: Arc<Nodes>, mut exited: mpsc::UnboundedReceiver<(Hos
     }
 }
 
-/// The process of an agent.
 async fn live<A: Agent>(member: Member, running: RunningAgents<A>, signal: oneshot::Receiver<ShutdownMode>) {
     let host = member.host;
     let agent = match A::start(member.clone()).await {

@@ -1,13 +1,11 @@
 //! Runs the contract tests of `Runtime`, and openraft's on its adapter, in the simulator.
 
-use crate::harness::nodes::Nodes;
+use crate::harness::Nodes;
 use crate::harness::run::simulate;
 use crate::invariants::leftovers;
-use crate::record::HostId;
-use crate::record::SUPERVISOR;
+use crate::record::{HostId, SUPERVISOR};
 use crate::world;
-use crate::world::runtime::packet_size;
-use crate::world::runtime::{FakeProgram, Sim};
+use crate::world::runtime::{FakeProgram, Sim, packet_size};
 use muster::raft::RaftRuntime;
 use muster::runtime::Runtime;
 use muster::runtime::suite::{self, Place};

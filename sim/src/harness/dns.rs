@@ -1,6 +1,6 @@
 //! A DNS client for SRV queries over UDP or TCP. It has its own parser, so that bugs in the agent's encoder show.
 
-use crate::record::prng::Prng;
+use crate::record::Prng;
 use crate::world;
 use crate::world::runtime::Sim;
 use muster::runtime::{self, Runtime, UdpSocket};

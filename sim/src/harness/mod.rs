@@ -17,3 +17,10 @@ pub mod run;
 mod runtime_tests;
 pub mod script;
 pub mod workload;
+
+pub use cluster::{Agent, Cluster};
+pub use findings::Findings;
+pub use nodes::Nodes;
+pub use real_agent::RealAgent;
+pub use recovery::Inspected;
+pub use report::Report;

@@ -2,9 +2,7 @@
 
 use crate::harness::fault::{DEATHS, is_under};
 use crate::harness::run::current_plan;
-use crate::record::HostId;
-use crate::record::fault::{Crash, Fault};
-use crate::record::trace::Entry;
+use crate::record::{Crash, Entry, Fault, HostId};
 use crate::world::runtime::{JoinHandle, KernelWait, tcp};
 use crate::world::{self, Power, Topic};
 use madsim::runtime::Handle;

@@ -1,13 +1,11 @@
 //! The real agent on a simulated host.
 
-use crate::harness::certificates;
-use crate::harness::cluster::Cluster;
-use crate::harness::cluster::{Agent, Member, Role};
-use crate::harness::recovery::{Inspected, RaftStatus};
+use crate::harness::cluster::{Member, Role};
+use crate::harness::recovery::RaftStatus;
 use crate::harness::run::current_plan;
-use crate::invariants::FinalState;
-use crate::invariants::ServerObserver;
+use crate::harness::{Agent, Cluster, Inspected, certificates};
 use crate::invariants::state_model::StateModel;
+use crate::invariants::{FinalState, ServerObserver};
 use crate::plan::agent_config::load;
 use crate::record::HostId;
 use crate::record::observation::Liveness;
@@ -93,7 +91,6 @@ impl Agent for RealAgent {
     }
 }
 
-/// The key of encrypted runs.
 const GOSSIP_KEY: &str = "c2ltdWxhdGVkIGdvc3NpcA==";
 
 /// The configuration that an operator would write for this agent.

@@ -1,6 +1,6 @@
 //! The recovery phase: after the last fault the cluster must converge and serve requests.
 
-use crate::harness::cluster::{Agent, Cluster};
+use crate::harness::{Agent, Cluster};
 use crate::plan::Plan;
 use crate::record::HostId;
 use crate::record::observation::{Liveness, Recovery, Trial};

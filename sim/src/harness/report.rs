@@ -1,6 +1,6 @@
 //! The report of a run, as text and as JSON.
 
-use crate::harness::findings::Findings;
+use crate::harness::Findings;
 use crate::harness::run::{FinishedRun, Footprint};
 use crate::plan::Plan;
 use crate::plan::planted::Planted;

@@ -1,9 +1,8 @@
 //! Runs one simulation in a fresh thread with a fresh world.
 
 use crate::plan::Plan;
-use crate::record::Violation;
-use crate::record::fault::InjectedFault;
 use crate::record::trace::Trace;
+use crate::record::{InjectedFault, Violation};
 use crate::world::log::Capture;
 use crate::world::timeline::Timeline;
 use crate::world::{self, JournalEntry, World};
@@ -208,7 +207,7 @@ fn footprint(world: &World) -> Footprint {
 #[cfg(test)]
 mod tests {
     use super::simulate;
-    use crate::harness::nodes::Nodes;
+    use crate::harness::Nodes;
     use crate::record::HostId;
     use crate::world;
     use std::sync::Arc;

@@ -1,9 +1,8 @@
 //! Tests that each simulated network and disk behaviour takes effect.
 
-use crate::harness::nodes::Nodes;
+use crate::harness::Nodes;
 use crate::harness::run::simulate;
-use crate::record::HostId;
-use crate::record::fault::Crash;
+use crate::record::{Crash, HostId};
 use crate::world::runtime::{KernelWait, Sim};
 use crate::world::{self, NetworkConfig, Power};
 use muster::runtime::{Disk, DiskFile, Runtime, TcpListener, UdpSocket, sleep, timeout};

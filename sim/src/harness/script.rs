@@ -3,8 +3,7 @@
 use crate::harness::run::current_plan;
 use crate::harness::workload::Connection;
 use crate::plan::Plan;
-use crate::record::HostId;
-use crate::record::syntax::PlanSyntax;
+use crate::record::{HostId, PlanSyntax};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, Topic, now};
 use hyper::Method;

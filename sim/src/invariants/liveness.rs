@@ -8,7 +8,6 @@ use crate::record::observation::Recovery;
 const SECOND: Nanos = 1_000_000_000;
 /// Deadline for equal states on all servers.
 const EQUAL_WITHIN: Nanos = 30 * SECOND;
-/// How long one trial may take.
 const TRIAL_WITHIN: Nanos = 10 * SECOND;
 
 pub(super) fn violations(recovery: &Recovery) -> Vec<Violation> {

@@ -1,8 +1,7 @@
 //! R14: a healthy leader stays. A follower that receives nothing and keeps campaigning does not depose it.
 
 use super::catalog::exemptions::ELECTION;
-use crate::record::fault::{Fault, InjectedFault};
-use crate::record::{Record, Violation};
+use crate::record::{Fault, InjectedFault, Record, Violation};
 use std::collections::BTreeSet;
 
 pub(super) fn violations(record: &Record) -> Option<Violation> {

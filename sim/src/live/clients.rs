@@ -2,7 +2,7 @@
 
 use super::{Api, LiveRun};
 use crate::checker::{Action, Clause, Found, Mode, Operation, Outcome, SessionRules, Verb};
-use crate::record::prng::Prng;
+use crate::record::Prng;
 use crate::record::syntax::words;
 use std::collections::BTreeMap;
 use std::sync::Arc;

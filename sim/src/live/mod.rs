@@ -47,7 +47,6 @@ impl Api {
     }
 }
 
-/// A successful response.
 enum LiveResponse {
     /// Whether a write or a transaction took effect.
     Took(bool),
@@ -55,7 +54,6 @@ enum LiveResponse {
     Found(Option<crate::checker::Found>, crate::checker::Headers),
 }
 
-/// Why a request has no result.
 #[derive(Debug)]
 struct RequestError {
     /// Whether it may have had an effect all the same.
@@ -215,7 +213,6 @@ impl LiveRun<'_> {
         operation
     }
 
-    /// Writes down that a fault begins.
     fn begin_fault(&self, fault: String) {
         self.remark(&format!("{:>7.1} s  {fault}", self.began.elapsed().as_secs_f64()));
         self.recording.borrow_mut().faults.push(FaultSpan { fault, from: self.now(), to: None });

@@ -2,7 +2,7 @@
 
 use super::servers::Servers;
 use super::{Api, LiveRun, consul, etcd};
-use crate::record::prng::Prng;
+use crate::record::Prng;
 use crate::record::syntax::words;
 use futures_util::future::join_all;
 use rustix::fd::OwnedFd;

@@ -1,10 +1,9 @@
 //! Kinds of faults, and how each is generated from a seed.
 
 use crate::plan::{Plan, ScheduledFault};
-use crate::record::HostId;
-use crate::record::fault::{Crash, Crowd, Fault, FaultTarget, Traffic};
-use crate::record::prng::Prng;
+use crate::record::fault::{Crowd, Traffic};
 use crate::record::syntax::words;
+use crate::record::{Crash, Fault, FaultTarget, HostId, Prng};
 use std::ops::Range;
 use std::time::Duration;
 

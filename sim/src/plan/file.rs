@@ -3,7 +3,8 @@
 use super::{FaultProfile, Plan, Program, ScheduledFault, Step, agent_config, rules};
 use crate::plan::planted::Planted;
 use crate::plan::rare;
-use crate::record::syntax::{Line, PlanSyntax};
+use crate::record::PlanSyntax;
+use crate::record::syntax::Line;
 use std::fmt;
 use std::io::Read;
 use std::path::Path;

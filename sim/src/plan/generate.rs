@@ -1,12 +1,8 @@
 //! Generates a plan from a seed.
 
 use super::{Job, Op, Plan, Program, Protection, ScheduledFault, Step};
-use crate::plan::fault_kind::FaultKind;
-use crate::plan::overrides::{Logs, ScenarioOverrides};
-use crate::plan::rare;
-use crate::record::HostId;
-use crate::record::fault::Fault;
-use crate::record::prng::Prng;
+use crate::plan::{FaultKind, Logs, ScenarioOverrides, rare};
+use crate::record::{Fault, HostId, Prng};
 use crate::world::LinkConfig;
 use serde_json::json;
 use std::ops::Range;

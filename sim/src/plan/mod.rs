@@ -15,14 +15,15 @@ pub mod rare;
 mod rules;
 mod schedule;
 
+pub use fault_kind::FaultKind;
 pub use file::FindScenario;
 pub use generate::{FaultProfile, Pacing};
+pub use overrides::{Logs, ScenarioOverrides};
 pub use program::{Job, Op, Program, SessionEnd, Step};
 pub use schedule::Schedule;
 
-use crate::record::HostId;
-use crate::record::fault::Fault;
 use crate::record::syntax::words;
+use crate::record::{Fault, HostId};
 use crate::world::{LinkConfig, NetworkConfig};
 use std::collections::BTreeMap;
 use std::ops::Range;

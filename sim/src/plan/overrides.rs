@@ -1,6 +1,6 @@
 //! Constraints that a scenario puts on its generated plans.
 
-use crate::plan::fault_kind::FaultKind;
+use crate::plan::FaultKind;
 
 /// Overrides that apply to all seeds of a scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

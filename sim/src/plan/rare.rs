@@ -1,6 +1,6 @@
 //! Rare code paths of the product, and the buggify points that force them, like FoundationDB's BUGGIFY.
 
-use crate::record::prng::Prng;
+use crate::record::Prng;
 use std::ops::Range;
 
 /// Buggify points, most of which lower a limit: the name, and the path that it makes likely.

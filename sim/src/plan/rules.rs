@@ -2,9 +2,7 @@
 
 use super::{FaultProfile, Job, Op, Plan, Program, ScheduledFault, Step};
 use crate::plan::catalog::Probe;
-use crate::record::HostId;
-use crate::record::fault::Fault;
-use crate::record::syntax::PlanSyntax;
+use crate::record::{Fault, HostId, PlanSyntax};
 use crate::world::LinkConfig;
 use std::ops::RangeInclusive;
 use std::time::Duration;

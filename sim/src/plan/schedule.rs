@@ -1,7 +1,7 @@
 //! Iterates over a client's operations in virtual time.
 
 use super::{Plan, Program, Step};
-use crate::record::prng::Prng;
+use crate::record::Prng;
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use std::sync::Arc;

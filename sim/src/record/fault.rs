@@ -1,7 +1,7 @@
 //! The faults that can be injected, and the record of one that was.
 
-use crate::record::HostId;
-use crate::record::syntax::{Line, PlanSyntax, words};
+use crate::record::syntax::{Line, words};
+use crate::record::{HostId, PlanSyntax};
 use std::ops::Range;
 use std::time::Duration;
 

@@ -9,7 +9,11 @@ pub mod syntax;
 pub mod trace;
 mod violation;
 
+pub use fault::{Crash, Fault, FaultTarget, InjectedFault};
 pub use host_id::{HostId, SUPERVISOR};
 pub use observation::{Record, Records};
 pub use outcome::Outcome;
+pub use prng::Prng;
+pub use syntax::PlanSyntax;
+pub use trace::Entry;
 pub use violation::Violation;

@@ -1,8 +1,7 @@
 //! Observations of a run by clients and by the servers' observers. Times are virtual nanoseconds.
 
 use crate::checker::{Found, Headers, Nanos};
-use crate::record::HostId;
-use crate::record::fault::InjectedFault;
+use crate::record::{HostId, InjectedFault};
 use muster::model::{Index, NodeId};
 use muster::state::{CatalogCommand, Command, Reply, State};
 use std::collections::{BTreeMap, BTreeSet};

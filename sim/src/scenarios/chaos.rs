@@ -1,19 +1,14 @@
 //! The default scenario: a KV workload under random faults, then a recovery phase, then all checks.
 
 use crate::checker::{Action, Mode, Operation, Outcome, Verdict};
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::nodes::Nodes;
-use crate::harness::real_agent::RealAgent;
 use crate::harness::recovery::settle;
 use crate::harness::script::until;
 use crate::harness::workload::{self, HistoryRecorder};
+use crate::harness::{Cluster, Findings, Nodes, RealAgent};
 use crate::invariants::{self, CheckResult};
-use crate::plan::fault_kind::FaultKind;
-use crate::plan::{FaultProfile, Plan};
-use crate::record::Violation;
+use crate::plan::{FaultKind, FaultProfile, Plan};
 use crate::record::observation::Trial;
-use crate::record::prng::Prng;
+use crate::record::{Prng, Violation};
 use crate::scenarios::joining::is_one_cluster;
 use crate::world;
 use crate::world::runtime::disk::FsyncMode;

@@ -1,13 +1,11 @@
 //! The harness's cluster with stub agents, under the fault profile of `chaos`.
 
-use crate::harness::cluster::{Agent, Cluster, Member};
+use crate::harness::cluster::Member;
 use crate::harness::nodes::Condition;
 use crate::harness::run::simulate;
-use crate::plan::Plan;
-use crate::plan::fault_kind::FaultKind;
-use crate::plan::overrides::ScenarioOverrides;
-use crate::record::HostId;
-use crate::record::fault::Crash;
+use crate::harness::{Agent, Cluster};
+use crate::plan::{FaultKind, Plan, ScenarioOverrides};
+use crate::record::{Crash, HostId};
 use crate::world;
 use crate::world::runtime::{KernelWait, Sim, tcp};
 use muster::runtime::{Runtime, sleep};

@@ -1,8 +1,7 @@
 //! A minimal agent that answers every HTTP request with its number. It tests the determinism of the `Runtime` alone.
 
-use crate::harness::nodes::Nodes;
-use crate::record::HostId;
-use crate::record::fault::Crash;
+use crate::harness::Nodes;
+use crate::record::{Crash, HostId};
 use crate::world;
 use crate::world::runtime::{Sim, tcp};
 use bytes::Bytes;

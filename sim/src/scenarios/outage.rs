@@ -2,15 +2,11 @@
 //! fails again: DNS, HTTP and a stream of that agent must follow. When the servers are back, the instance must not
 //! reappear, and a watch must see a new value at once.
 
-use crate::harness::cluster::Cluster;
 use crate::harness::dns::{self, DNS, DnsTransport};
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::RealAgent;
 use crate::harness::script::{configure, plan};
 use crate::harness::workload::{Connection, NextChunk, ResponseStream};
-use crate::record::fault::Crash;
-use crate::record::prng::Prng;
-use crate::record::{HostId, Violation};
+use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world::now;
 use crate::world::runtime::KernelWait;
 use hyper::Method;

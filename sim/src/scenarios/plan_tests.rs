@@ -1,9 +1,6 @@
 use crate::harness::run::ViewOptions;
-use crate::plan::fault_kind::FaultKind;
-use crate::plan::overrides::ScenarioOverrides;
-use crate::plan::{Job, Op, Plan};
-use crate::record::fault::Fault;
-use crate::record::syntax::PlanSyntax;
+use crate::plan::{FaultKind, Job, Op, Plan, ScenarioOverrides};
+use crate::record::{Fault, PlanSyntax};
 use crate::scenarios::{self, Scenario, lookup, simulate};
 use proptest::prelude::{any, proptest};
 use std::collections::BTreeSet;

@@ -7,12 +7,11 @@
 //! overestimates the promise.
 
 use crate::checker::{Action, History, Mode, Nanos};
-use crate::harness::cluster::{Agent, Cluster};
 use crate::harness::script::{configure, cut, heal};
 use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult};
+use crate::harness::{Agent, Cluster};
 use crate::plan::Plan;
-use crate::record::HostId;
-use crate::record::fault::Crash;
+use crate::record::{Crash, HostId};
 use crate::world::now;
 use crate::world::runtime::{KernelWait, Sim};
 use muster::runtime::sleep;

@@ -3,12 +3,9 @@
 //! P1: while one instance passes, no connection fails or reaches one that has been critical for longer than its limit,
 //! and every byte comes back in order. While the proxy's agent has no server, the last known instances go on serving.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::RealAgent;
 use crate::harness::script::{configure, cut, heal, insist, plan};
-use crate::record::HostId;
-use crate::record::prng::Prng;
+use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::{HostId, Prng};
 use crate::world::now;
 use crate::world::runtime::{KernelWait, Sim};
 use hyper::Method;

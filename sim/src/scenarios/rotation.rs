@@ -4,16 +4,11 @@
 //! has taken the last. Meanwhile one agent dies and another is partitioned for a while. Afterwards every agent must see
 //! all others as alive, and have only the new key.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::RealAgent;
-use crate::harness::recovery::Inspected;
 use crate::harness::script::{cut, heal, plan, until};
+use crate::harness::{Cluster, Findings, Inspected, RealAgent};
 use crate::plan::Plan;
-use crate::record::fault::Crash;
 use crate::record::observation::Liveness;
-use crate::record::prng::Prng;
-use crate::record::{HostId, Violation};
+use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use muster::agent::http::Backend;

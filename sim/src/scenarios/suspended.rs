@@ -6,11 +6,9 @@
 
 use super::promise::{READER, WRITER, on_three, read, settled_leader, write};
 use crate::checker::History;
-use crate::harness::cluster::{Agent, Cluster};
 use crate::harness::workload::HistoryRecorder;
-use crate::record::HostId;
-use crate::record::fault::{Fault, FaultTarget};
-use crate::record::prng::Prng;
+use crate::harness::{Agent, Cluster};
+use crate::record::{Fault, FaultTarget, HostId, Prng};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use std::time::Duration;

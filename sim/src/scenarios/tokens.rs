@@ -1,17 +1,12 @@
 //! ACLs under faults: several operators bootstrap at once, the winner creates and revokes tokens, and other clients try
 //! those tokens, an invented one and none at every agent.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::RealAgent;
 use crate::harness::script::{configure, cut, heal};
 use crate::harness::workload::{Connection, Reply};
+use crate::harness::{Cluster, Findings, RealAgent};
 use crate::invariants::snapshot_equality;
-use crate::plan::fault_kind::FaultKind;
-use crate::plan::overrides::ScenarioOverrides;
-use crate::plan::{FaultProfile, Plan};
-use crate::record::prng::Prng;
-use crate::record::{HostId, Violation};
+use crate::plan::{FaultKind, FaultProfile, Plan, ScenarioOverrides};
+use crate::record::{HostId, Prng, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use hyper::Method;

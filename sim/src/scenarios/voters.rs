@@ -5,14 +5,10 @@
 //! the first has lost its vote by then, only two of four are left.
 
 use crate::checker::Action;
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::RealAgent;
-use crate::harness::recovery::Inspected;
 use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult};
-use crate::record::fault::Crash;
+use crate::harness::{Cluster, Findings, Inspected, RealAgent};
 use crate::record::observation::Liveness;
-use crate::record::{HostId, Violation};
+use crate::record::{Crash, HostId, Violation};
 use crate::world::runtime::{KernelWait, Sim};
 use crate::world::{self, now};
 use muster::model::NodeId;
@@ -30,7 +26,6 @@ const FAST_POLL_INTERVAL: Duration = Duration::from_micros(50);
 const UNTIL_THE_NEXT: Duration = Duration::from_secs(30);
 /// How long writes may stall after a death.
 const FAILOVER: Duration = Duration::from_secs(20);
-/// The host whose client writes.
 const WRITER: HostId = HostId(101);
 
 /// A leader dies between the two steps of a change of voters and comes back; then a server dies that the old and the

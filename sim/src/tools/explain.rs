@@ -1,10 +1,9 @@
 //! The first violation of a run and the events before it, on one screen.
 
-use crate::harness::report::Report;
+use crate::harness::Report;
 use crate::plan::Plan;
 use crate::plan::planted::Planted;
-use crate::record::Violation;
-use crate::record::syntax::PlanSyntax;
+use crate::record::{PlanSyntax, Violation};
 use crate::world::Topic;
 use std::path::Path;
 use std::time::Duration;

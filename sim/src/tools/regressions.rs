@@ -1,6 +1,6 @@
 //! Regression plans. Each must pass, and must still fail with its bug planted.
 
-use crate::harness::report::Report;
+use crate::harness::Report;
 use crate::harness::run::ViewOptions;
 use crate::plan::Plan;
 use crate::scenarios::{lookup, simulate};

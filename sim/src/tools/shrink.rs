@@ -4,9 +4,7 @@
 //! for as long as one of them gains something, and then under other seeds.
 
 use crate::plan::{Plan, Step};
-use crate::record::HostId;
-use crate::record::fault::Fault;
-use crate::record::syntax::PlanSyntax;
+use crate::record::{Fault, HostId, PlanSyntax};
 use crate::scenarios::{Scenario, lookup};
 use crate::tools::parallel;
 use std::ops::Range;
@@ -213,10 +211,8 @@ fn advance(plan: &mut Plan, from: Duration, by: Duration) {
 #[cfg(test)]
 mod tests {
     use super::{Failing, SECOND, Shrinker};
-    use crate::plan::fault_kind::FaultKind;
-    use crate::plan::overrides::ScenarioOverrides;
-    use crate::plan::{Op, Plan};
-    use crate::record::fault::Fault;
+    use crate::plan::{FaultKind, Op, Plan, ScenarioOverrides};
+    use crate::record::Fault;
 
     /// A bug that needs a put, a freeze and a get, in this order.
     fn fails(plan: Plan) -> Option<Failing> {

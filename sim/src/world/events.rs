@@ -4,8 +4,7 @@
 //! because madsim's `Sleep::reset` accepts any time.
 
 use super::{NetworkConfig, World, with};
-use crate::record::HostId;
-use crate::record::trace::Entry;
+use crate::record::{Entry, HostId};
 use crate::world::runtime::tcp::{self, ConnectionId, Segment, SideOf};
 use crate::world::runtime::udp;
 use bytes::Bytes;

@@ -1,8 +1,7 @@
 //! A simulated host: its clock, disk, sockets and power.
 
 use super::NodeClock;
-use crate::record::HostId;
-use crate::record::prng::Prng;
+use crate::record::{HostId, Prng};
 use crate::world::runtime::disk::DiskState;
 use crate::world::runtime::tcp::Listening;
 use crate::world::runtime::udp::Mailbox;

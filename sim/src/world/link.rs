@@ -1,6 +1,7 @@
 //! A link between two hosts that keeps its round trip and bandwidth for a whole run, and TCP's slow start on it.
 
-use crate::record::syntax::{Line, PlanSyntax};
+use crate::record::PlanSyntax;
+use crate::record::syntax::Line;
 use std::time::Duration;
 
 /// Linux's initial congestion window: ten segments.
@@ -39,8 +40,8 @@ impl PlanSyntax for LinkConfig {
     }
 }
 
-/// The congestion window of one side of a connection over a [`LinkConfig`] (RFC 5681, section 3.1). Nothing is lost at the
-/// link's queue, so the window only grows, and restarts after a pause (section 4.1).
+/// The congestion window of one side of a connection over a [`LinkConfig`] (RFC 5681, section 3.1). Nothing is lost at
+/// the link's queue, so the window only grows, and restarts after a pause (section 4.1).
 #[derive(Debug)]
 pub struct Congestion {
     window: usize,

@@ -23,10 +23,8 @@ pub use link::{Congestion, LinkConfig};
 pub use network::{FIRST_RETRANSMISSION, Network, NetworkConfig};
 
 use crate::checker::Nanos;
-use crate::record::fault::InjectedFault;
-use crate::record::prng::Prng;
-use crate::record::trace::{Entry, Trace};
-use crate::record::{HostId, Records, SUPERVISOR, Violation};
+use crate::record::trace::Trace;
+use crate::record::{Entry, HostId, InjectedFault, Prng, Records, SUPERVISOR, Violation};
 use crate::world::runtime::disk::DiskState;
 use crate::world::runtime::meter;
 use crate::world::runtime::tcp::Connections;

@@ -1,9 +1,8 @@
 //! The simulated network: partitions, latency, loss, duplication and reordering.
 
 use super::LinkConfig;
-use crate::record::HostId;
 use crate::record::fault::Traffic;
-use crate::record::prng::Prng;
+use crate::record::{HostId, Prng};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
@@ -42,13 +41,11 @@ impl NetworkConfig {
     }
 }
 
-/// Latency within one host.
 const LOOPBACK: Range<Duration> = Duration::from_micros(5)..Duration::from_micros(30);
 
 /// The extra delay of a reordered datagram.
 const STRAGGLE: Range<Duration> = Duration::from_millis(1)..Duration::from_millis(200);
 
-/// How much later an echo comes.
 const ECHO: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
 /// A narrow link drops a datagram that would wait longer, in nanoseconds.
 const MAX_QUEUE: u64 = 200_000_000;

@@ -2,9 +2,7 @@
 
 use crate::checker::page::{Bar, Lane, Message, Page, Shade};
 use crate::checker::{self, FaultSpan, History, Nanos};
-use crate::record::fault::InjectedFault;
-use crate::record::syntax::PlanSyntax;
-use crate::record::{HostId, Violation};
+use crate::record::{HostId, InjectedFault, PlanSyntax, Violation};
 use crate::world::{self, World};
 use muster::raft::RaftRole;
 use std::collections::BTreeMap;

@@ -25,7 +25,6 @@ const TYPES: [&str; 4] = [":invoke", ":ok", ":fail", ":info"];
 /// The key of a history that names none.
 const REGISTER: &str = "register";
 
-/// One entry of a history.
 struct Entry<'a> {
     line: usize,
     /// A map with Jepsen's keywords.

@@ -163,7 +163,6 @@ impl Page {
         }
     }
 
-    /// The number of each lane.
     fn lanes(&self) -> BTreeMap<&Lane, usize> {
         let of_bars = self.bars.iter().flat_map(|bar| [Some(&bar.lane), bar.asked.as_ref()]).flatten();
         let all: BTreeSet<&Lane> = of_bars.chain(self.messages.iter().flat_map(|it| [&it.from.0, &it.to.0])).collect();

@@ -132,7 +132,6 @@ fn broken(history: &History, operation: usize, law: Law, says: String) -> Broken
     Broken { law, says, operation, at: history.operations[operation].invoked }
 }
 
-/// The operation in a few words.
 fn told(operation: &Operation) -> String {
     format!("client {}'s {}", operation.client, super::lanes::label(operation))
 }

@@ -3,9 +3,8 @@
 use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::real_agent::{HTTP, TOKEN};
 use crate::harness::workload::Connection;
-use crate::record::HostId;
 use crate::record::fault::Crowd;
-use crate::record::prng::Prng;
+use crate::record::{HostId, Prng};
 use crate::world::runtime::{KernelWait, Sim};
 use hyper::Method;
 use muster::runtime::Runtime;

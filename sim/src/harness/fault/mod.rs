@@ -5,12 +5,9 @@ mod operator;
 #[cfg(test)]
 mod tests;
 
-use crate::harness::nodes::Nodes;
+use crate::harness::Nodes;
 use crate::harness::run::current_plan;
-use crate::record::HostId;
-use crate::record::fault::{Crash, Fault, InjectedFault};
-use crate::record::syntax::PlanSyntax;
-use crate::record::trace::Entry;
+use crate::record::{Crash, Entry, Fault, HostId, InjectedFault, PlanSyntax};
 use crate::world::runtime::disk::DiskConfig;
 use crate::world::runtime::{JoinHandle, KernelWait, tcp};
 use crate::world::{self, NetworkConfig, Topic, now};

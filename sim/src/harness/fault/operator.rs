@@ -1,9 +1,7 @@
 //! Operator actions as faults. Each request is sent once, and its response is ignored.
 
 use crate::harness::workload::Connection;
-use crate::record::HostId;
-use crate::record::fault::Fault;
-use crate::record::syntax::PlanSyntax;
+use crate::record::{Fault, HostId, PlanSyntax};
 use crate::world;
 use crate::world::runtime::JoinHandle;
 use hyper::Method;

@@ -1,8 +1,7 @@
 //! The simulator's HTTP client: one keep-alive connection to an agent.
 
 use crate::harness::real_agent::user_request;
-use crate::record::HostId;
-use crate::record::trace::Entry;
+use crate::record::{Entry, HostId};
 use crate::world::runtime::Sim;
 use crate::world::{self, Topic, now};
 use bytes::Bytes;

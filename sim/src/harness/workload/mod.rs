@@ -19,7 +19,7 @@ pub use recording::{HistoryRecorder, HistoryRecording};
 pub use trial::trials;
 pub use user::action;
 
-use crate::harness::nodes::Nodes;
+use crate::harness::Nodes;
 use crate::plan::{Plan, Schedule};
 use crate::world::runtime::JoinHandle;
 use std::sync::Arc;

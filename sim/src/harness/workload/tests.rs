@@ -1,6 +1,6 @@
 use super::{HistoryRecorder, HistoryRecording, start, trials};
 use crate::checker::Verdict;
-use crate::harness::nodes::Nodes;
+use crate::harness::Nodes;
 use crate::harness::run::simulate;
 use crate::invariants::{CheckResult, check};
 use crate::plan::{Job, Plan};
@@ -21,7 +21,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// A bug of the test store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Flaw {
     None,

@@ -16,7 +16,6 @@ use std::time::Duration;
 const EACH: usize = 10;
 /// Deadline of one trial with all its attempts; slightly above the invariant's limit.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(11);
-/// Pause between attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 /// A client number that no user has.
 const CLIENT: u32 = 0;

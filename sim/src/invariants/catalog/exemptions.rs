@@ -6,8 +6,7 @@
 
 use super::observed::CatalogObservations;
 use crate::checker::Nanos;
-use crate::record::HostId;
-use crate::record::fault::InjectedFault;
+use crate::record::{HostId, InjectedFault};
 use std::collections::BTreeSet;
 
 const SECOND: Nanos = 1_000_000_000;

@@ -14,7 +14,6 @@ use std::sync::Arc;
 /// A node before and after a change; `None`: it is not there.
 type Pair = (Option<Arc<CatalogNode>>, Option<Arc<CatalogNode>>);
 
-/// One change of the catalog.
 struct CatalogStep {
     index: Index,
     /// The catalog after it.

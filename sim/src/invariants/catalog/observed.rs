@@ -2,10 +2,9 @@
 
 use crate::checker::Nanos;
 use crate::plan::catalog::{EndpointBehavior, Probe, Staleness, Subject};
-use crate::record::fault::InjectedFault;
 use crate::record::observation::{Applied, Boot, Malformed};
-use crate::record::{HostId, Outcome};
-use muster::model::{CheckStatus, Index, NodeId};
+use crate::record::{HostId, InjectedFault, Outcome};
+use muster::model::{CheckStatus, Index};
 use muster::state::CatalogCommand;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -198,15 +197,6 @@ pub struct Union {
     pub differences: Vec<String>,
     /// Acknowledged registrations that agents lost, and deregistered ones that they still have.
     pub forgotten: Vec<String>,
-}
-
-/// A node's identity in the catalog.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct CatalogMember {
-    /// The host of its agent.
-    pub agent: HostId,
-    /// The node ID.
-    pub id: NodeId,
 }
 
 impl Applied {

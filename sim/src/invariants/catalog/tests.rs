@@ -4,9 +4,8 @@ use super::observed::{
     ObservedRead, Union, Wipe,
 };
 use crate::plan::catalog::{EndpointBehavior, InstanceFilter, Probe, Staleness, Subject};
-use crate::record::fault::{Fault, FaultTarget, InjectedFault};
 use crate::record::observation::Boot;
-use crate::record::{HostId, Outcome};
+use crate::record::{Fault, FaultTarget, HostId, InjectedFault, Outcome};
 use muster::model::{CheckStatus, NodeId, NodeName, ServiceSpec};
 use muster::state::checks::CheckSpec;
 use muster::state::nodes::NodeSpec;

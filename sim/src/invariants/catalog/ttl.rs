@@ -5,8 +5,7 @@ use super::observed::{CatalogObservations, CheckTransition, Heartbeat, InstanceO
 use super::truth::{GroundTruth, at_least, at_most};
 use crate::checker::Nanos;
 use crate::plan::catalog::Probe;
-use crate::record::fault::{Fault, InjectedFault};
-use crate::record::{Outcome, Violation};
+use crate::record::{Fault, InjectedFault, Outcome, Violation};
 use muster::model::CheckStatus;
 use std::time::Duration;
 

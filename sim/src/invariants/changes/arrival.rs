@@ -12,7 +12,7 @@ const WITHIN: Nanos = 15_000_000_000;
 pub(super) fn violations(seen: &ChangeObservations, past: &ChangeHistory) -> Vec<Violation> {
     let mut stand: BTreeMap<u64, (&str, u64)> = BTreeMap::new();
     for followed in &seen.streams {
-        let last = followed.events.last().map_or(followed.from, |(_, feed_event)| match feed_event {
+        let last = followed.events.last().map_or(followed.from, |(_, event)| match event {
             FeedEvent::Change { id, .. } | FeedEvent::Alive { id } => *id,
             FeedEvent::Gap { resume, .. } => *resume,
         });

@@ -15,8 +15,8 @@ pub(super) fn violations(streams: &[FollowedStream], reached: &Reached) -> Vec<V
 
 fn dishonest(followed: &FollowedStream, reached: &Reached) -> Option<Violation> {
     let mut position = followed.from;
-    for (number, (at, feed_event)) in followed.events.iter().enumerate() {
-        match feed_event {
+    for (number, (at, event)) in followed.events.iter().enumerate() {
+        match event {
             FeedEvent::Change { id, .. } | FeedEvent::Alive { id } => position = *id,
             FeedEvent::Gap { id, oldest, resume } => {
                 let last = number + 1 == followed.events.len();

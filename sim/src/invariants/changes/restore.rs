@@ -24,8 +24,8 @@ pub(super) fn violations(restored: &[Restored], applied: &[Applied]) -> Vec<Viol
             None => found.push(Violation { id: ID, message: "a state was put in place that nobody sent, or twice".to_owned(), at }),
         }
     }
-    for feed_event in unclaimed.iter().filter(|one| one.outcome == Outcome::Ok(())) {
-        found.push(Violation { id: ID, message: "an archive was said to be in place, and is not".to_owned(), at: feed_event.over });
+    for acknowledged in unclaimed.iter().filter(|one| one.outcome == Outcome::Ok(())) {
+        found.push(Violation { id: ID, message: "an archive was said to be in place, and is not".to_owned(), at: acknowledged.over });
     }
     found
 }

@@ -13,8 +13,8 @@ pub(super) fn violations(streams: &[FollowedStream], past: &ChangeHistory) -> Ve
 
 fn broken(followed: &FollowedStream, past: &ChangeHistory) -> Option<Violation> {
     let mut position = followed.from;
-    for (at, feed_event) in &followed.events {
-        let wrong = match feed_event {
+    for (at, event) in &followed.events {
+        let wrong = match event {
             FeedEvent::Change { id, .. } | FeedEvent::Alive { id } if *id < position => Some(format!("index {id} after {position}")),
             FeedEvent::Change { id, index, rows } => {
                 let next = past.next(&followed.prefix, position);
@@ -28,7 +28,7 @@ fn broken(followed: &FollowedStream, past: &ChangeHistory) -> Option<Violation> 
             // Gaps are checked by W2.
             FeedEvent::Gap { .. } => return None,
         };
-        let (FeedEvent::Change { id, .. } | FeedEvent::Alive { id } | FeedEvent::Gap { id, .. }) = feed_event;
+        let (FeedEvent::Change { id, .. } | FeedEvent::Alive { id } | FeedEvent::Gap { id, .. }) = event;
         let skipped =
             past.replaced_within(position, *id).map(|index| format!("{id} after {position}, though another state came at {index}"));
         if let Some(wrong) = wrong.or(skipped) {

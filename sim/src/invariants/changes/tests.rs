@@ -280,9 +280,9 @@ fn a_server_that_has_anything_else_than_the_log_makes_is_found_and_the_restored_
 fn a_stream_that_goes_on_over_a_restore_as_if_nothing_had_been_is_found() {
     let mut log = story();
     let restored = restored(&mut log);
-    let checked = |feed_event| {
+    let checked = |events| {
         ids(&ChangeObservations {
-            streams: vec![followed(8, feed_event)],
+            streams: vec![followed(8, events)],
             restored: vec![restored.clone()],
             applied: log.applied.clone(),
             ..ChangeObservations::default()

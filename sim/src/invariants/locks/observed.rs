@@ -2,9 +2,8 @@
 
 use crate::checker::Nanos;
 use crate::invariants::FinalState;
-use crate::record::Outcome;
-use crate::record::fault::InjectedFault;
 use crate::record::observation::{Applied, Malformed, RoleChange};
+use crate::record::{InjectedFault, Outcome};
 use muster::model::{Index, Key, LockToken, SessionId};
 use std::time::Duration;
 

@@ -130,7 +130,6 @@ impl Replay {
     }
 }
 
-/// Whether it is about a lock.
 fn is_of_locks(command: &Command) -> bool {
     match command {
         Command::Fenced { .. } | Command::Kv(KvCommand::Lock { .. } | KvCommand::Unlock { .. }) => true,

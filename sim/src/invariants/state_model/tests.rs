@@ -1,9 +1,8 @@
 //! Differential test of the model against the product's tables, with random commands.
 
 use super::{StateModel, replay_log};
-use crate::record::HostId;
 use crate::record::observation::Applied;
-use crate::record::prng::Prng;
+use crate::record::{HostId, Prng};
 use muster::model::{Index, Key, NodeName, SessionId, Timestamp};
 use muster::state::nodes::NodeSpec;
 use muster::state::sessions::{Behavior, SessionCommand, SessionSpec, SessionTtl};

@@ -1,10 +1,8 @@
 //! Constructed histories, including those of bugs inside openraft, which cannot be planted.
 
 use super::checked;
-use crate::record::fault::{Fault, InjectedFault};
 use crate::record::observation::{DiskEvent, Granted, OnDisk, RoleChange};
-use crate::record::syntax::PlanSyntax;
-use crate::record::{HostId, Record};
+use crate::record::{Fault, HostId, InjectedFault, PlanSyntax, Record};
 use muster::model::NodeId;
 use std::collections::BTreeSet;
 

@@ -5,8 +5,7 @@ mod table;
 pub use table::ALL;
 use table::HARMLESS;
 
-use crate::plan::fault_kind::FaultKind;
-use crate::plan::overrides::ScenarioOverrides;
+use crate::plan::{FaultKind, ScenarioOverrides};
 use crate::record::Violation;
 
 /// A deliberate bug, and how it must be detected.

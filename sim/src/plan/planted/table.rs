@@ -4,7 +4,7 @@ use super::{Planted, planted};
 use crate::plan::fault_kind::FaultKind::{
     Clock, Clog, DiskErrors, DiskFull, Freeze, PowerLoss, ProcessCrash, Protocol, Rename, Reset, Transfer,
 };
-use crate::plan::overrides::{Logs, ScenarioOverrides};
+use crate::plan::{Logs, ScenarioOverrides};
 
 /// Each with its name, its scenario, the invariants that must detect it, and the seed limit.
 pub const ALL: &[Planted] = &[

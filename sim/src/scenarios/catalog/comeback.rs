@@ -5,18 +5,14 @@
 //! says that everyone failed. It reaches the client agents later still, but could learn of them through others. Only
 //! the dead leader may be marked as failed.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::RealAgent;
-use crate::harness::recovery::Inspected;
 use crate::harness::script::{cut, heal, plan, until};
+use crate::harness::{Cluster, Findings, Inspected, RealAgent};
 use crate::invariants::catalog::history::History;
 use crate::invariants::catalog::observed::CatalogWrite;
 use crate::invariants::catalog::reference::{Catalog, CatalogNode};
 use crate::plan::Plan;
-use crate::record::fault::Crash;
 use crate::record::observation::Liveness;
-use crate::record::{HostId, Violation};
+use crate::record::{Crash, HostId, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use muster::model::CheckStatus;

@@ -2,12 +2,8 @@
 
 use super::plan::SERVICES;
 use crate::plan::catalog::{EndpointBehavior, InstanceFilter, Probe, Staleness, Subject};
-use crate::plan::fault_kind::FaultKind;
-use crate::plan::overrides::ScenarioOverrides;
-use crate::plan::{FaultProfile, Job, Op, Pacing, Plan, ScheduledFault, Step};
-use crate::record::HostId;
-use crate::record::fault::Fault;
-use crate::record::prng::Prng;
+use crate::plan::{FaultKind, FaultProfile, Job, Op, Pacing, Plan, ScenarioOverrides, ScheduledFault, Step};
+use crate::record::{Fault, HostId, Prng};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
 //! Samples the status of checks inside the agents.
 
 use super::recorder::{CatalogRecorder, now};
-use crate::harness::cluster::Cluster;
-use crate::harness::real_agent::RealAgent;
+use crate::harness::{Cluster, RealAgent};
 use crate::invariants::catalog::observed::CheckTransition;
 use crate::record::HostId;
 use crate::world;

@@ -19,13 +19,11 @@ pub use plan::CatalogPlan;
 pub use union::differences;
 
 use crate::checker::History;
-use crate::harness::cluster::{Cluster, Sidecar};
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::RealAgent;
+use crate::harness::cluster::Sidecar;
+use crate::harness::{Cluster, Findings, RealAgent};
 use crate::invariants::catalog::observed::CatalogObservations;
 use crate::plan::Plan;
-use crate::record::Violation;
-use crate::record::trace::Entry;
+use crate::record::{Entry, Violation};
 use crate::world::runtime::disk::FsyncMode;
 use crate::world::runtime::{JoinHandle, KernelWait, Sim};
 use crate::{invariants, world};

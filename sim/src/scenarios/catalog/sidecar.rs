@@ -15,9 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Timeout of a heartbeat.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Longest request an endpoint reads.
 const MAX_REQUEST_BYTES: usize = 4_096;
 
 /// Runs all services of a host until it dies.

@@ -3,8 +3,8 @@
 use super::TIMEOUT;
 use super::plan::CatalogPlan;
 use super::recorder::{CatalogRecorder, now};
-use crate::harness::cluster::Cluster;
-use crate::harness::real_agent::{RealAgent, leader_state};
+use crate::harness::real_agent::leader_state;
+use crate::harness::{Cluster, RealAgent};
 use crate::invariants::catalog::observed::{InstanceOp, InstanceRequest, Union};
 use crate::plan::Plan;
 use crate::record::HostId;

@@ -6,7 +6,7 @@ use super::response::read;
 use crate::harness::workload::Connection;
 use crate::invariants::catalog::observed::ObservedRead;
 use crate::plan::catalog::{InstanceFilter, Staleness, Subject};
-use crate::record::prng::Prng;
+use crate::record::Prng;
 use crate::world::runtime::Sim;
 use bytes::Bytes;
 use hyper::Method;

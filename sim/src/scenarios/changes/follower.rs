@@ -8,8 +8,7 @@ use crate::checker::Nanos;
 use crate::harness::workload::{Connection, NextChunk, ResponseStream};
 use crate::invariants::changes::observed::{FeedEvent, FollowedStream, Freshness, Reread, ResumeRequest, ResumeResult};
 use crate::plan::{Plan, Schedule};
-use crate::record::HostId;
-use crate::record::prng::Prng;
+use crate::record::{HostId, Prng};
 use crate::world::runtime::Sim;
 use bytes::Bytes;
 use hyper::Method;
@@ -94,9 +93,9 @@ impl Follower {
         }
         let invoked = now();
         let Ok(feed) = Connection::follow(asked, &path, &headers, TIMEOUT.min(self.left())).await else { return };
-        let feed_event = feed.headers.get("x-consul-index").and_then(|text| text.to_str().ok()?.parse().ok());
+        let start = feed.headers.get("x-consul-index").and_then(|text| text.to_str().ok()?.parse().ok());
         self.note_answer(named, mode, invoked, feed.status);
-        let from = match (feed.status, named.or(feed_event)) {
+        let from = match (feed.status, named.or(start)) {
             (200, Some(from)) => from,
             (500, _) => return,
             // Its position never existed, because it once asked for a future index. Start over.
@@ -151,13 +150,13 @@ impl Follower {
                 NextChunk::Nothing | NextChunk::Over => return,
             };
             spoke = now();
-            let feed_event = match reader.take(&bytes) {
-                Ok(feed_event) => feed_event,
+            let events = match reader.take(&bytes) {
+                Ok(events) => events,
                 Err(why) => return self.observations.malformed(format!("{} sent a follower {why}", followed.asked)),
             };
-            for feed_event in feed_event {
-                self.note(&feed_event);
-                followed.events.push((now(), feed_event));
+            for event in events {
+                self.note(&event);
+                followed.events.push((now(), event));
             }
             if slow {
                 sleep::<Sim>(Duration::from_millis(self.rng.within(50..1_500)).min(self.left())).await;
@@ -165,8 +164,8 @@ impl Follower {
         }
     }
 
-    fn note(&mut self, feed_event: &FeedEvent) {
-        match feed_event {
+    fn note(&mut self, event: &FeedEvent) {
+        match event {
             FeedEvent::Change { id, .. } | FeedEvent::Alive { id } => self.position = Some(*id),
             FeedEvent::Gap { resume, .. } => {
                 self.position = Some(*resume);

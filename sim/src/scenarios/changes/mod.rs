@@ -13,10 +13,9 @@ pub use plan::PROFILE;
 
 use crate::checker::rounds::Budget;
 use crate::checker::{self, Verdict};
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::{RealAgent, final_states};
+use crate::harness::real_agent::final_states;
 use crate::harness::workload::HistoryRecorder;
+use crate::harness::{Cluster, Findings, RealAgent};
 use crate::invariants;
 use crate::invariants::changes::observed::{ChangeObservations, FeedEvent, ResumeResult};
 use crate::plan::{Job, Op, Plan, Schedule};
@@ -87,18 +86,18 @@ fn start(
 }
 
 fn counts(seen: &ChangeObservations) -> BTreeMap<&'static str, u64> {
-    let feed_event = |wanted: fn(&FeedEvent) -> bool| {
-        seen.streams.iter().flat_map(|followed| &followed.events).filter(|(_, feed_event)| wanted(feed_event)).count() as u64
+    let count_events = |wanted: fn(&FeedEvent) -> bool| {
+        seen.streams.iter().flat_map(|followed| &followed.events).filter(|(_, event)| wanted(event)).count() as u64
     };
     let restored = |outcome: Outcome| seen.restored.iter().filter(|one| one.state.is_some() && one.outcome == outcome).count() as u64;
     BTreeMap::from([
         ("streams", seen.streams.len() as u64),
         ("fell-silent", seen.streams.iter().filter(|followed| followed.silent.is_some()).count() as u64),
-        ("changes-heard", feed_event(|feed_event| matches!(feed_event, FeedEvent::Change { .. }))),
-        ("of-many-keys", feed_event(|feed_event| matches!(feed_event, FeedEvent::Change { rows, .. } if rows.len() > 1))),
-        ("alive", feed_event(|feed_event| matches!(feed_event, FeedEvent::Alive { .. }))),
+        ("changes-heard", count_events(|event| matches!(event, FeedEvent::Change { .. }))),
+        ("of-many-keys", count_events(|event| matches!(event, FeedEvent::Change { rows, .. } if rows.len() > 1))),
+        ("alive", count_events(|event| matches!(event, FeedEvent::Alive { .. }))),
         ("refused-future", seen.named.iter().filter(|named| named.answer == ResumeResult::Refused).count() as u64),
-        ("gaps", feed_event(|feed_event| matches!(feed_event, FeedEvent::Gap { .. }))),
+        ("gaps", count_events(|event| matches!(event, FeedEvent::Gap { .. }))),
         ("read-anew", seen.reread.len() as u64),
         ("looks", seen.txn_reads.len() as u64),
         ("archives", seen.saved.len() as u64),

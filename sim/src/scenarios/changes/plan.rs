@@ -1,9 +1,7 @@
 //! Generates the workload of `changes`.
 
-use crate::plan::fault_kind::FaultKind;
-use crate::plan::overrides::ScenarioOverrides;
-use crate::plan::{FaultProfile, Job, Op, Pacing, Plan};
-use crate::record::prng::Prng;
+use crate::plan::{FaultKind, FaultProfile, Job, Op, Pacing, Plan, ScenarioOverrides};
+use crate::record::Prng;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -57,13 +57,13 @@ impl SseReader {
     /// If an event is malformed.
     pub fn take(&mut self, bytes: &[u8]) -> Result<Vec<FeedEvent>, String> {
         self.rest.extend_from_slice(bytes);
-        let mut feed_event = Vec::new();
+        let mut events = Vec::new();
         while let Some(end) = self.rest.windows(2).position(|two| two == b"\n\n") {
             let block: Vec<u8> = self.rest.drain(..end + 2).collect();
             let block = std::str::from_utf8(&block).map_err(|_| format!("no text: {}", block.escape_ascii()))?;
-            feed_event.extend(read(block).map_err(|why| format!("{why}: {block:?}"))?);
+            events.extend(read(block).map_err(|why| format!("{why}: {block:?}"))?);
         }
-        Ok(feed_event)
+        Ok(events)
     }
 }
 
@@ -134,9 +134,9 @@ mod tests {
         for cut in 0..text.len() {
             let (one, other) = text.as_bytes().split_at(cut);
             let mut reader = SseReader::default();
-            let feed_event = [reader.take(one).unwrap(), reader.take(other).unwrap()].concat();
+            let events = [reader.take(one).unwrap(), reader.take(other).unwrap()].concat();
             let change = FeedEvent::Change { id: 5, index: 5, rows: BTreeMap::from([("a".to_owned(), None)]) };
-            assert_eq!(feed_event, [FeedEvent::Alive { id: 3 }, change, FeedEvent::Gap { id: 9, oldest: 8, resume: 9 }]);
+            assert_eq!(events, [FeedEvent::Alive { id: 3 }, change, FeedEvent::Gap { id: 9, oldest: 8, resume: 9 }]);
         }
     }
 

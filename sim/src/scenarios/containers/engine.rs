@@ -1,7 +1,6 @@
 //! A fake Docker engine. It is slow, loses and repeats events, drops its streams, and restarts with other API versions.
 
-use crate::record::HostId;
-use crate::record::prng::Prng;
+use crate::record::{HostId, Prng};
 use crate::world::runtime::{KernelWait, Sim, UnixStream, unix};
 use muster::runtime::Runtime;
 use serde_json::{Value, json};

@@ -3,15 +3,11 @@
 
 mod engine;
 
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
 use crate::harness::nodes::Condition;
-use crate::harness::real_agent::RealAgent;
 use crate::harness::script::{configure, note, plan};
 use crate::harness::workload::Connection;
-use crate::record::fault::Crash;
-use crate::record::prng::Prng;
-use crate::record::{HostId, Violation};
+use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use bytes::Bytes;
@@ -24,7 +20,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const AGENT: HostId = HostId(1);
-/// Containers at most.
 const CONTAINERS: u64 = 8;
 /// The length of the fault phase.
 const STORM: Duration = Duration::from_secs(90);
@@ -111,7 +106,6 @@ fn crash_or_restart(cluster: &Cluster<RealAgent>, rng: &mut Prng) {
     }
 }
 
-/// A container starts, changes or ends.
 fn change(engine: &Engine, rng: &mut Prng) {
     let id = format!("{:064x}", rng.below(CONTAINERS));
     let state = match rng.below(7) {

@@ -2,12 +2,8 @@
 //! have no other copy, so the server must refuse to start.
 
 use super::{ask, now, plan, until};
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::RealAgent;
-use crate::record::fault::Crash;
-use crate::record::prng::Prng;
-use crate::record::{HostId, Violation};
+use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world;
 use crate::world::runtime::KernelWait;
 use hyper::Method;
@@ -19,7 +15,6 @@ const DIRECTORY: &str = "data/raft/wal";
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait for a start. The supervisor retries every second.
 const STARTS_WITHIN: Duration = Duration::from_secs(5);
-/// Keys written.
 const KEYS: u64 = 60;
 
 /// The segment is cut short.

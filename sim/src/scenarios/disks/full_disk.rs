@@ -3,12 +3,8 @@
 //! lost, and writes must recover unaided.
 
 use super::{USER, ask, now, plan, until};
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::RealAgent;
-use crate::record::fault::Crash;
-use crate::record::prng::Prng;
-use crate::record::{HostId, Violation};
+use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world;
 use crate::world::runtime::KernelWait;
 use bytes::Bytes;

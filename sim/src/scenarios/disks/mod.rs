@@ -8,10 +8,9 @@ pub use cut_log::{cut_log, rotten_log};
 pub use full_disk::full_disk;
 pub use replaced_log::replaced_log;
 
-use crate::harness::cluster::Cluster;
-use crate::harness::real_agent::RealAgent;
 use crate::harness::script::until;
 use crate::harness::workload::{Connection, Reply};
+use crate::harness::{Cluster, RealAgent};
 use crate::plan::Plan;
 use crate::record::HostId;
 use crate::world::now;
@@ -19,7 +18,6 @@ use bytes::Bytes;
 use hyper::Method;
 use std::time::Duration;
 
-/// The client's host.
 const USER: HostId = HostId(101);
 
 fn plan(servers: u8) -> Plan {

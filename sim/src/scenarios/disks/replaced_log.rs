@@ -3,13 +3,8 @@
 //! durable while the truncation is not. It must start again, with the others' state.
 
 use super::{ask, now, plan, until};
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::RealAgent;
-use crate::harness::recovery::Inspected;
-use crate::record::fault::{Crash, Fault, FaultTarget};
-use crate::record::prng::Prng;
-use crate::record::{HostId, Violation};
+use crate::harness::{Cluster, Findings, Inspected, RealAgent};
+use crate::record::{Crash, Fault, FaultTarget, HostId, Prng, Violation};
 use crate::world;
 use crate::world::runtime::KernelWait;
 use hyper::Method;

@@ -5,8 +5,7 @@ mod record;
 
 pub use record::RECORD;
 
-use crate::plan::fault_kind::FaultKind;
-use crate::plan::overrides::{Logs, ScenarioOverrides};
+use crate::plan::{FaultKind, Logs, ScenarioOverrides};
 use crate::scenarios::Scenario;
 
 /// A published bug of etcd.
@@ -78,7 +77,6 @@ const fn under(kinds: &'static [FaultKind]) -> ScenarioOverrides {
     ScenarioOverrides::only(kinds)
 }
 
-/// The same on short logs.
 const fn on_short_logs(kinds: &'static [FaultKind]) -> ScenarioOverrides {
     ScenarioOverrides { logs: Logs::Short, ..ScenarioOverrides::only(kinds) }
 }

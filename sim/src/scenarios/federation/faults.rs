@@ -1,13 +1,10 @@
 //! Faults of WAN links and of whole datacenters.
 
 use super::{DATACENTERS, SPARES, servers_of, ways};
-use crate::harness::cluster::{Agent, Cluster};
-use crate::harness::real_agent::RealAgent;
 use crate::harness::script::note;
+use crate::harness::{Agent, Cluster, RealAgent};
 use crate::invariants::federation::{WanHistory, WanTrouble};
-use crate::record::HostId;
-use crate::record::fault::Crash;
-use crate::record::prng::Prng;
+use crate::record::{Crash, HostId, Prng};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use std::sync::Mutex;

@@ -6,15 +6,12 @@ mod users;
 
 pub use faults::WanFault;
 
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::{RealAgent, TOKEN};
+use crate::harness::real_agent::TOKEN;
 use crate::harness::script::{configure, plan, until};
+use crate::harness::{Cluster, Findings, RealAgent};
 use crate::invariants::federation::{self as invariants, WanHistory, datacenter_of};
 use crate::plan::Plan;
-use crate::record::fault::Crash;
-use crate::record::prng::Prng;
-use crate::record::{HostId, Violation};
+use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, NetworkConfig, now};
 use serde_json::json;
@@ -40,7 +37,7 @@ fn hosts_of(datacenter: u8) -> impl Iterator<Item = HostId> + Clone {
     (1..=7).map(move |number| HostId(datacenter * 10 + number))
 }
 
-/// Runs one run: with `fault`, or with the one that the seed picks.
+/// Runs the scenario: with `fault`, or with the one that the seed picks.
 pub async fn federation(fault: Option<WanFault>) -> Findings {
     let servers: Vec<HostId> = DATACENTERS.into_iter().flat_map(servers_of).chain(SPARES).collect();
     let plan = Plan { latency: NetworkConfig::healthy().latency, ..plan(&servers, &DATACENTERS.map(client_of), &[users::USER]) };

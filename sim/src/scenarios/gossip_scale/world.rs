@@ -20,7 +20,6 @@ const PORT: u16 = 8301;
 /// A stopped process still has a socket buffer: this many datagrams wait in it, the rest is lost.
 const SOCKET_BUFFER: usize = 512;
 
-/// An event for a member.
 #[derive(Debug)]
 enum PoolEvent {
     /// Its timer fires, unless it was reset.
@@ -81,7 +80,6 @@ enum MemberCondition {
     Dead,
 }
 
-/// One member and its driver.
 #[derive(Debug)]
 struct PoolMember {
     machine: Gossip,

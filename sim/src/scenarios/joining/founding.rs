@@ -2,14 +2,10 @@
 //! order.
 
 use super::is_one_cluster;
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::RealAgent;
 use crate::harness::script::{configure, cut, heal, plan, until};
+use crate::harness::{Cluster, Findings, RealAgent};
 use crate::invariants::check;
-use crate::record::fault::Crash;
-use crate::record::prng::Prng;
-use crate::record::{HostId, Violation};
+use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use serde_json::json;

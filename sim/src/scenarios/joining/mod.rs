@@ -8,8 +8,7 @@ pub use founding::founding;
 pub use moves::moves;
 pub use replaced::replaced;
 
-use crate::harness::cluster::Cluster;
-use crate::harness::real_agent::RealAgent;
+use crate::harness::{Cluster, RealAgent};
 use crate::record::HostId;
 use std::collections::BTreeSet;
 

@@ -2,14 +2,10 @@
 //! disk under another name does not replace it, and an agent of another datacenter is rejected.
 
 use super::is_one_cluster;
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::{RealAgent, leader_state};
-use crate::harness::recovery::Inspected;
+use crate::harness::real_agent::leader_state;
 use crate::harness::script::{configure, note, plan, until};
-use crate::record::HostId;
-use crate::record::fault::Crash;
-use crate::record::prng::Prng;
+use crate::harness::{Cluster, Findings, Inspected, RealAgent};
+use crate::record::{Crash, HostId, Prng};
 use crate::world;
 use crate::world::runtime::KernelWait;
 use serde_json::json;

@@ -1,15 +1,10 @@
 //! Nodes that are replaced, and nodes that claim the name of a live one.
 
 use super::is_one_cluster;
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::RealAgent;
-use crate::harness::recovery::Inspected;
 use crate::harness::script::{configure, cut, heal, insist, note, plan, until};
-use crate::record::fault::Crash;
+use crate::harness::{Cluster, Findings, Inspected, RealAgent};
 use crate::record::observation::Liveness;
-use crate::record::prng::Prng;
-use crate::record::{HostId, Violation};
+use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use hyper::Method;
@@ -33,7 +28,6 @@ const SERVES_WITHIN: Duration = Duration::from_secs(10);
 /// that it is dead.
 const CUT: Duration = Duration::from_secs(25);
 
-/// The state of the scenario.
 struct Stage {
     cluster: Cluster<RealAgent>,
     violations: Vec<Violation>,

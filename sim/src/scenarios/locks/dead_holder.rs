@@ -1,13 +1,9 @@
 //! A host dies while it holds locks. Sessions bound to its node's health end with it, whatever other checks they name,
 //! and a waiter gets such a lock with its first request after waking. No other session ends.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::RealAgent;
 use crate::harness::workload::{Connection, Reply};
-use crate::record::fault::Crash;
-use crate::record::prng::Prng;
-use crate::record::{HostId, Violation};
+use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world::now;
 use crate::world::runtime::{KernelWait, Sim};
 use hyper::Method;
@@ -109,7 +105,6 @@ fn check(asked: &str, due: Ends, waited: Waited, at: u64) -> Option<Violation> {
     Some(Violation { id, message: format!("the session of {asked} {message}"), at })
 }
 
-/// A held lock.
 struct Held {
     key: String,
     /// The index at which it was acquired.

@@ -2,14 +2,10 @@
 //! before TTL or lock-delay could expire. All requests are made by the product's code. The simulator has no processes,
 //! so `tests/process/` checks that the command has ended by then.
 
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::RealAgent;
 use crate::harness::workload::Connection;
+use crate::harness::{Cluster, Findings, RealAgent};
 use crate::plan::Plan;
-use crate::record::fault::Crash;
-use crate::record::prng::Prng;
-use crate::record::{HostId, Violation};
+use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world::now;
 use crate::world::runtime::{KernelWait, Sim};
 use muster::cli::{AgentTransport, HttpRequest, HttpResponse, LockContender};

@@ -15,9 +15,8 @@ pub use plan::PROFILE;
 
 use crate::checker::rounds::Budget;
 use crate::checker::{self, History, Verdict};
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::{RealAgent, final_states};
+use crate::harness::real_agent::final_states;
+use crate::harness::{Cluster, Findings, RealAgent};
 use crate::invariants::locks::observed::LockObservations;
 use crate::plan::{Job, Plan, Schedule};
 use crate::record::{Outcome, Violation};

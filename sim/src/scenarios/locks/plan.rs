@@ -1,10 +1,8 @@
 //! Generates the workload of `locks`.
 
 use super::tuple::PREFIX;
-use crate::plan::fault_kind::FaultKind;
-use crate::plan::overrides::ScenarioOverrides;
-use crate::plan::{FaultProfile, Job, Op, Pacing, Plan, SessionEnd};
-use crate::record::prng::Prng;
+use crate::plan::{FaultKind, FaultProfile, Job, Op, Pacing, Plan, ScenarioOverrides, SessionEnd};
+use crate::record::Prng;
 use std::time::Duration;
 
 /// The parameters of its generated plans.

@@ -9,8 +9,7 @@ use crate::harness::workload::txn::{self, TxnResponse};
 use crate::harness::workload::{Connection, action};
 use crate::invariants::locks::observed::Tuple;
 use crate::plan::Schedule;
-use crate::record::Outcome;
-use crate::record::prng::Prng;
+use crate::record::{Outcome, Prng};
 use serde_json::Value;
 use std::time::Duration;
 

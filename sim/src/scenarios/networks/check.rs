@@ -1,10 +1,8 @@
 //! N1 to N3: requests succeed in time, blocking queries see changes, and followers catch up.
 
 use crate::checker::Nanos;
-use crate::harness::cluster::Cluster;
-use crate::harness::real_agent::RealAgent;
-use crate::harness::recovery::Inspected;
 use crate::harness::script::until;
+use crate::harness::{Cluster, Inspected, RealAgent};
 use crate::plan::Plan;
 use crate::record::{HostId, Violation};
 use crate::scenarios::joining::is_one_cluster;
@@ -39,7 +37,6 @@ pub(super) enum Purpose {
     Watch,
 }
 
-/// A finished request.
 #[derive(Debug, Clone)]
 pub(super) struct Served {
     pub(super) agent: HostId,

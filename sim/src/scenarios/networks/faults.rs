@@ -2,14 +2,10 @@
 
 use super::check::Ledger;
 use super::{CLIENTS, FAULTS_LAST};
-use crate::harness::cluster::Cluster;
-use crate::harness::real_agent::RealAgent;
 use crate::harness::script::note;
+use crate::harness::{Cluster, RealAgent};
 use crate::plan::Plan;
-use crate::record::HostId;
-use crate::record::fault::{Crash, Fault, FaultTarget};
-use crate::record::prng::Prng;
-use crate::record::syntax::PlanSyntax;
+use crate::record::{Crash, Fault, FaultTarget, HostId, PlanSyntax, Prng};
 use crate::world::runtime::KernelWait;
 use std::time::Duration;
 

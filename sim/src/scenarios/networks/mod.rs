@@ -10,14 +10,11 @@ mod users;
 
 use crate::checker::rounds::Budget;
 use crate::checker::{self, Verdict};
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::RealAgent;
 use crate::harness::script::{insist, note, plan, until};
 use crate::harness::workload::HistoryRecorder;
+use crate::harness::{Cluster, Findings, RealAgent};
 use crate::plan::Plan;
-use crate::record::prng::Prng;
-use crate::record::{HostId, Violation};
+use crate::record::{HostId, Prng, Violation};
 use crate::scenarios::joining::is_one_cluster;
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};

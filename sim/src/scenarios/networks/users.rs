@@ -3,11 +3,10 @@
 use super::check::{Ledger, Purpose, Served};
 use super::{CLIENTS, USERS};
 use crate::checker::{Action, Mode};
-use crate::harness::nodes::Nodes;
+use crate::harness::Nodes;
 use crate::harness::script::insist;
 use crate::harness::workload::{Connection, HistoryRecorder, KvClient, Reply, RequestResult};
-use crate::record::HostId;
-use crate::record::prng::Prng;
+use crate::record::{HostId, Prng};
 use crate::world::now;
 use crate::world::runtime::{JoinHandle, KernelWait};
 use bytes::Bytes;

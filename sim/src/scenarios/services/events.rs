@@ -2,12 +2,9 @@
 //! Lamport time than all that it had received.
 
 use super::{rng, wait};
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::RealAgent;
 use crate::harness::script::{insist, plan};
-use crate::record::HostId;
-use crate::record::fault::Crash;
+use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::{Crash, HostId};
 use hyper::Method;
 use serde_json::Value;
 

@@ -10,7 +10,7 @@ pub use recursors::recursors;
 pub use stale_dns::stale_dns;
 pub use thresholds::thresholds;
 
-use crate::record::prng::Prng;
+use crate::record::Prng;
 use crate::world::runtime::KernelWait;
 use std::time::Duration;
 

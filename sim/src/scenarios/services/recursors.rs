@@ -1,11 +1,9 @@
 //! D4: whatever its first recursor does, an agent returns only the correct response, which its second recursor has.
 
 use super::{rng, wait};
-use crate::harness::cluster::Cluster;
 use crate::harness::dns::{self, DNS, DnsTransport, SrvResponse};
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::RealAgent;
 use crate::harness::script::{configure, plan};
+use crate::harness::{Cluster, Findings, RealAgent};
 use crate::record::HostId;
 use crate::world::runtime::Sim;
 use muster::runtime::{Runtime, UdpSocket};

@@ -1,11 +1,9 @@
 //! D3: with `max_stale`, a partitioned server returns no instance that has been critical for longer than that.
 
 use super::{rng, wait};
-use crate::harness::cluster::Cluster;
 use crate::harness::dns::{self, DNS, DnsTransport};
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::RealAgent;
 use crate::harness::script::{configure, cut, insist, note, plan};
+use crate::harness::{Cluster, Findings, RealAgent};
 use crate::record::HostId;
 use hyper::Method;
 use serde_json::json;

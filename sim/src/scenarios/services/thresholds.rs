@@ -2,10 +2,8 @@
 //! stays critical is deregistered when its time is over, and at most 30 s later.
 
 use super::{rng, wait};
-use crate::harness::cluster::Cluster;
-use crate::harness::findings::Findings;
-use crate::harness::real_agent::RealAgent;
 use crate::harness::script::{insist, plan, until};
+use crate::harness::{Cluster, Findings, RealAgent};
 use crate::record::{HostId, SUPERVISOR};
 use crate::world::now;
 use crate::world::runtime::{KernelWait, Sim};

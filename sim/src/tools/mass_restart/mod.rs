@@ -5,12 +5,11 @@ mod stats;
 
 pub use stats::{Phase, RestartStats};
 
-use crate::harness::cluster::{Agent, Cluster};
-use crate::harness::real_agent::{RealAgent, leader_state};
+use crate::harness::real_agent::leader_state;
 use crate::harness::workload::Connection;
+use crate::harness::{Agent, Cluster, RealAgent};
 use crate::plan::Plan;
-use crate::record::HostId;
-use crate::record::fault::Crash;
+use crate::record::{Crash, HostId};
 use crate::scenarios::catalog::differences;
 use crate::world;
 use crate::world::runtime::{JoinHandle, KernelWait, meter};
@@ -34,11 +33,9 @@ pub struct Size {
 /// 10,000 instances of 100 services on 50 agents.
 pub const FULL: Size = Size { agents: 50, services: 100, each: 200 };
 
-/// How long the servers are gone.
 const GONE: Duration = Duration::from_secs(60);
 /// One check in this many changes during the outage.
 const CHANGED: u32 = 20;
-/// How long a phase may take.
 const TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);

@@ -1,8 +1,7 @@
 //! The cost of each phase of a mass restart.
 
 use super::Size;
-use crate::harness::cluster::Cluster;
-use crate::harness::real_agent::RealAgent;
+use crate::harness::{Cluster, RealAgent};
 use crate::plan::Plan;
 use crate::record::HostId;
 use crate::world;

@@ -1,12 +1,10 @@
 //! Translates the faults of a scenario file, which name zones, into the simulator's faults.
 
 use super::file::Story;
-use crate::harness::cluster::Cluster;
 use crate::harness::fault::ActiveFault;
-use crate::harness::real_agent::RealAgent;
-use crate::record::HostId;
-use crate::record::fault::{Crash, Fault, FaultTarget};
+use crate::harness::{Cluster, RealAgent};
 use crate::record::syntax::Line;
+use crate::record::{Crash, Fault, FaultTarget, HostId};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, NetworkConfig, now};
 use std::ops::Range;
@@ -16,7 +14,6 @@ use std::time::Duration;
 pub const GROUPS: [&str; 4] = ["leader", "servers", "clients", "all"];
 const VERBS: &str = "cut, unlink, crash, power-loss, restart, freeze, slow-disk, slow-cpu, loss or delay";
 
-/// The target of a fault.
 #[derive(Debug, Clone, PartialEq)]
 enum StoryTarget {
     /// The leader at that moment.

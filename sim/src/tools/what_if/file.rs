@@ -3,8 +3,7 @@
 use super::faults::StoryEvent;
 use super::probes::Request;
 use super::tuning;
-use crate::record::HostId;
-use crate::record::syntax::PlanSyntax;
+use crate::record::{HostId, PlanSyntax};
 use muster::config::{Config, ConfigSource, SourceFormat};
 use serde::{Deserialize, Deserializer};
 use std::collections::BTreeMap;

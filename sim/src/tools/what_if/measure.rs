@@ -3,8 +3,7 @@
 use super::file::Story;
 use super::probes::{ProbeResult, Request, Sample, ZoneClient};
 use crate::checker::Nanos;
-use crate::record::fault::{Fault, InjectedFault};
-use crate::record::{HostId, Violation};
+use crate::record::{Fault, HostId, InjectedFault, Violation};
 use std::collections::BTreeMap;
 use std::ops::Range;
 

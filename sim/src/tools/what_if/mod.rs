@@ -17,12 +17,11 @@ pub use stats::StoryStats;
 use crate::checker::page::Page;
 use crate::checker::rounds::Budget;
 use crate::checker::{self, Nanos, Verdict};
-use crate::harness::cluster::Cluster;
 use crate::harness::fault::is_under;
-use crate::harness::real_agent::RealAgent;
 use crate::harness::run::{ViewOptions, set_plan, simulate_with};
 use crate::harness::script::{configure, insist};
 use crate::harness::workload::HistoryRecorder;
+use crate::harness::{Cluster, RealAgent};
 use crate::plan::Plan;
 use crate::record::{HostId, Violation};
 use crate::scenarios::joining;
@@ -45,7 +44,6 @@ pub const SHIPPED: [(&str, &str); 7] = [
     ("three-regions", include_str!("../../../scenarios/three-regions.toml")),
 ];
 
-/// How often the leader is sampled.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const FORMS_WITHIN: Duration = Duration::from_secs(120);
 

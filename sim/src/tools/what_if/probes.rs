@@ -2,11 +2,10 @@
 
 use super::file::Story;
 use crate::checker::{Action, Mode, Nanos};
+use crate::harness::Nodes;
 use crate::harness::dns::{self, DNS, DnsTransport};
-use crate::harness::nodes::Nodes;
 use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult};
-use crate::record::HostId;
-use crate::record::prng::Prng;
+use crate::record::{HostId, Prng};
 use crate::world::runtime::{JoinHandle, KernelWait};
 use crate::world::{self, now};
 use hyper::Method;

@@ -3,7 +3,7 @@
 use super::file::{InWords, Story};
 use super::measure::{Measured, ServiceStats};
 use super::probes::Request;
-use crate::record::syntax::PlanSyntax;
+use crate::record::PlanSyntax;
 use serde_json::{Value, json};
 use std::fmt::Write;
 use std::time::Duration;
@@ -44,7 +44,6 @@ fn number(count: u64) -> String {
     count.to_string()
 }
 
-/// One expectation and its result.
 struct Finding {
     is_met: bool,
     text: String,

@@ -1,8 +1,7 @@
 use super::measure::{ServiceStats, measure};
 use super::probes::{ProbeResult, Request, Sample, ZoneClient};
 use super::{SHIPPED, Story};
-use crate::record::HostId;
-use crate::record::fault::{Crash, Fault, FaultTarget, InjectedFault};
+use crate::record::{Crash, Fault, FaultTarget, HostId, InjectedFault};
 use std::path::Path;
 
 fn probe(request: Request, samples: &[(u64, Option<ProbeResult>)]) -> ZoneClient {

@@ -3,8 +3,7 @@
 //! CPU time cannot be attributed to hosts, because every clock here returns virtual time. Polls approximate the work,
 //! and the process's CPU time is that of all hosts together.
 
-use crate::record::HostId;
-use crate::record::trace::Entry;
+use crate::record::{Entry, HostId};
 use crate::world;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! UDP: a datagram may silently be lost, duplicated, delayed or reordered.
 
-use crate::record::HostId;
-use crate::record::trace::{Entry, digest};
+use crate::record::trace::digest;
+use crate::record::{Entry, HostId};
 use crate::world::runtime::packet_size;
 use crate::world::{self, Event, Host, World};
 use bytes::Bytes;
@@ -21,7 +21,6 @@ const MAILBOX_BYTES: usize = 212_992;
 /// The buffer space that a datagram takes beyond its payload.
 const OVERHEAD: usize = 512;
 
-/// Where agents gossip.
 const GOSSIP_PORTS: [u16; 2] = [8301, 8302];
 
 /// EMSGSIZE.

@@ -10,7 +10,6 @@ use tokio::sync::mpsc;
 /// A stream to a Unix socket. It ends with either process.
 pub type UnixStream = DuplexStream;
 
-/// Bytes on their way.
 const BUFFER: usize = 64 * 1024;
 
 /// The accept queue of a Unix socket.

@@ -1,13 +1,10 @@
 use super::wait;
-use crate::harness::cluster::Cluster;
-use crate::harness::real_agent::{RealAgent, leader_state};
-use crate::harness::recovery::Inspected;
+use crate::harness::real_agent::leader_state;
 use crate::harness::run::simulate;
 use crate::harness::script::{plan, until};
-use crate::record::fault::Fault;
+use crate::harness::{Cluster, Inspected, RealAgent};
 use crate::record::observation::Liveness;
-use crate::record::syntax::PlanSyntax;
-use crate::record::{HostId, SUPERVISOR};
+use crate::record::{Fault, HostId, PlanSyntax, SUPERVISOR};
 use crate::world;
 use crate::world::runtime::tcp::SideOf;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 use super::{around, wait};
-use crate::harness::nodes::Nodes;
+use crate::harness::Nodes;
 use crate::record::HostId;
 use crate::world::runtime::Sim;
 use crate::world::{self, now};

@@ -5,14 +5,11 @@ mod machines;
 mod network;
 
 use super::Faults;
-use crate::harness::nodes::{Condition, Nodes};
+use crate::harness::Nodes;
+use crate::harness::nodes::Condition;
 use crate::harness::run::simulate;
-use crate::plan::Plan;
-use crate::plan::fault_kind::FaultKind;
-use crate::record::HostId;
-use crate::record::fault::{Crash, Fault, FaultTarget};
-use crate::record::prng::Prng;
-use crate::record::syntax::PlanSyntax;
+use crate::plan::{FaultKind, Plan};
+use crate::record::{Crash, Fault, FaultTarget, HostId, PlanSyntax, Prng};
 use crate::world::{self, NetworkConfig};
 use std::sync::Arc;
 

@@ -1,10 +1,8 @@
 use super::{around, wait};
+use crate::harness::Nodes;
 use crate::harness::fault::Faults;
-use crate::harness::nodes::Nodes;
 use crate::harness::run::simulate;
-use crate::record::HostId;
-use crate::record::fault::Fault;
-use crate::record::syntax::PlanSyntax;
+use crate::record::{Fault, HostId, PlanSyntax};
 use crate::world::runtime::{Sim, tcp};
 use crate::world::{NetworkConfig, now};
 use muster::runtime::{Runtime, TcpListener, UdpSocket, timeout};

@@ -6,7 +6,7 @@ mod resurrection;
 mod slow_member;
 
 use super::world::{GossipWorld, addr_of, name_of};
-use crate::harness::findings::Findings;
+use crate::harness::Findings;
 use crate::harness::script::note;
 use crate::record::Violation;
 use bytes::Bytes;

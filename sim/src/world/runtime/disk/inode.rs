@@ -1,7 +1,7 @@
 //! An inode: what a read sees, and what a power loss would leave.
 
 use super::content::Content;
-use crate::record::prng::Prng;
+use crate::record::Prng;
 use std::collections::VecDeque;
 
 /// An inode number.

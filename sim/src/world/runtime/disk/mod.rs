@@ -10,9 +10,9 @@ pub use inode::FsyncMode;
 pub use state::{DiskConfig, DiskState};
 
 use super::KernelWait;
-use crate::record::HostId;
 use crate::record::observation::{DiskEvent, OnDisk};
-use crate::record::trace::{Entry, digest};
+use crate::record::trace::digest;
+use crate::record::{Entry, HostId};
 use crate::world::{self, World};
 use inode::{Inode, InodeId};
 use muster::runtime::{Disk, DiskFile};
@@ -22,9 +22,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Input/output error: EIO.
 const IO_ERROR: i32 = 5;
-/// Read-only file system: EROFS.
 const READ_ONLY: i32 = 30;
 
 /// A directory on the disk of one host, held by one process: a later process must mount its own.

@@ -1,7 +1,7 @@
 //! Directory entries: changes are visible at once, and durable when their directory is synced.
 
 use super::inode::InodeId;
-use crate::record::prng::Prng;
+use crate::record::Prng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
@@ -31,7 +31,6 @@ pub struct Names {
     changes: u64,
 }
 
-/// The directory a path is in.
 fn directory_of(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(directory, _)| directory)
 }

@@ -2,7 +2,7 @@
 
 use super::inode::{FsyncMode, Inode, InodeId};
 use super::names::Names;
-use crate::record::prng::Prng;
+use crate::record::Prng;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;

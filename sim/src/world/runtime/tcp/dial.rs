@@ -3,9 +3,8 @@
 use super::Stream;
 use super::connection::{ConnectionId, SideOf};
 use super::listener::BACKLOG;
-use crate::record::HostId;
 use crate::record::fault::Traffic;
-use crate::record::trace::Entry;
+use crate::record::{Entry, HostId};
 use crate::world::runtime::kernel_wait::KernelWait;
 use crate::world::{self, Power, World};
 use std::io;

@@ -1,9 +1,8 @@
 //! TCP data transfer: sending, retransmission, acknowledgement and reset.
 
 use super::connection::{ConnectionId, Holder, Segment, SideOf, TcpConnection};
-use crate::record::HostId;
 use crate::record::fault::Traffic;
-use crate::record::trace::Entry;
+use crate::record::{Entry, HostId};
 use crate::world::{Event, FIRST_RETRANSMISSION, Host, Power, World};
 use std::collections::VecDeque;
 use std::io;

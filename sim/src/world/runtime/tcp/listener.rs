@@ -2,8 +2,7 @@
 
 use super::connection::{ConnectionId, SideOf};
 use super::{Stream, flow};
-use crate::record::HostId;
-use crate::record::trace::Entry;
+use crate::record::{Entry, HostId};
 use crate::world;
 use crate::world::runtime::udp::free_address;
 use muster::runtime::TcpListener;

@@ -2,8 +2,8 @@
 
 use super::connection::{ConnectionId, Segment, Side, SideOf, WINDOW};
 use super::flow;
-use crate::record::HostId;
-use crate::record::trace::{Entry, digest};
+use crate::record::trace::digest;
+use crate::record::{Entry, HostId};
 use crate::world::{self, World};
 use bytes::{Buf, Bytes};
 use muster::runtime::TcpStream;
@@ -13,7 +13,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Longest content of one segment event.
 const MAX_SEGMENT_BYTES: usize = 64 * 1024;
 /// The same over a link, where connections take turns.
 const LINK_SEGMENT: usize = 8 * 1024;
@@ -31,7 +30,6 @@ pub struct Stream {
     spoke: bool,
 }
 
-/// The RPC port.
 const AGENTS_PORT: u16 = 8300;
 
 /// The type of a record of TLS and the first byte of its version (RFC 8446, section 5.1).
@@ -40,7 +38,6 @@ fn begins_record(bytes: &[u8]) -> bool {
 }
 
 impl Stream {
-    /// Opens `side` of connection `id`.
     pub(super) fn new(w: &mut World, id: ConnectionId, side: SideOf) -> Option<Stream> {
         let connection = w.connections.find(id)?;
         let (host_id, local) = (connection.side(side).host_id, connection.side(side).addr);
