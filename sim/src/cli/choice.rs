@@ -59,7 +59,7 @@ pub fn plan_of(args: &Args) -> Result<(Plan, Option<PathBuf>), Failure> {
 
 /// The fault of `--plant`.
 pub fn planted_of(args: &Args) -> Result<Option<&'static Planted>, String> {
-    args.text("plant").filter(|name| *name != "none").map(Planted::find).transpose()
+    args.text("plant").filter(|name| *name != "none").map_or(Ok(None), Planted::find_unless_retired)
 }
 
 /// The directory for plan files.

@@ -133,8 +133,9 @@ fn agent(mut rest: &[String], muster: fn(&[String]) -> ExitCode) -> ExitCode {
     if let [flag, name, others @ ..] = rest
         && flag == "--plant"
     {
-        match Planted::find(name) {
-            Ok(planted) => muster::model::simulation::plant_everywhere(planted.switch),
+        match Planted::find_unless_retired(name) {
+            Ok(None) => {}
+            Ok(Some(planted)) => muster::model::simulation::plant_everywhere(planted.switch),
             Err(rule) => {
                 terminal::complain(format!("agent: {rule}"));
                 return Exit::Usage.into();

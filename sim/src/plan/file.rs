@@ -96,7 +96,7 @@ impl Plan {
         let line = &mut Line::new(without_comment(rest));
         match word {
             "seed" => self.seed = line.read()?,
-            "plant" => self.planted = Some(Planted::find(line.word("a fault to plant")?)?.name),
+            "plant" => self.planted = Planted::find_unless_retired(line.word("a fault to plant")?)?.map(|planted| planted.name),
             "breaks" => self.breaks = Some(line.word("an invariant")?.to_owned()),
             "latency" => self.latency = line.read()?,
             "protection" => self.protection = line.read()?,

@@ -3,7 +3,6 @@
 use crate::record::HostId;
 use crate::world;
 use madsim::runtime::Handle;
-use muster::model::simulation::is_planted;
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 use tracing::field::{Field, Visit};
@@ -27,14 +26,9 @@ impl Capture {
     }
 
     fn level(&self) -> Level {
-        let least = if WARNINGS.iter().any(|(planted, _)| is_planted(planted)) { Level::WARN } else { Level::ERROR };
-        self.0.values().copied().fold(least, Level::max)
+        self.0.values().copied().fold(Level::ERROR, Level::max)
     }
 }
-
-/// Planted faults that turn a warning into an error, and how the warning begins.
-const WARNINGS: [(&str, &str); 2] =
-    [("torn-state-is-error", "how a check stood cannot be read"), ("unwritten-state-is-error", "how checks stand could not be written")];
 
 impl Subscriber for Capture {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
@@ -47,8 +41,7 @@ impl Subscriber for Capture {
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
-        // Other threads ask this too, so it cannot depend on what is planted here.
-        Some(LevelFilter::from_level(self.0.values().copied().fold(Level::WARN, Level::max)))
+        Some(LevelFilter::from_level(self.level()))
     }
 
     fn event(&self, event: &Event<'_>) {
@@ -65,11 +58,10 @@ impl Subscriber for Capture {
             if *metadata.level() <= *self.0.get(&Some(host_id)).or(self.0.get(&None)).unwrap_or(&Level::ERROR) {
                 w.trace.print(now, host_id.0, format_args!("log {}", text.0));
             }
-            let is_raised = WARNINGS.iter().any(|(planted, begin)| is_planted(planted) && text.0.contains(begin));
             let host = w.host(host_id);
             // An agent's log leaves echoed errors out.
             let is_excused = host.has_met_failure || metadata.target().starts_with(muster::agent::ECHOED_ERRORS);
-            if (*metadata.level() == Level::ERROR || is_raised) && !is_excused {
+            if *metadata.level() == Level::ERROR && !is_excused {
                 w.fail("M2-no-errors", format!("{host_id} logged {}", text.0));
             }
         });

@@ -3,7 +3,7 @@
 mod table;
 
 pub use table::ALL;
-use table::HARMLESS;
+use table::{HARMLESS, RETIRED};
 
 use crate::plan::{FaultKind, ScenarioOverrides};
 use crate::record::Violation;
@@ -57,6 +57,15 @@ impl Planted {
             .ok_or_else(|| format!("there is no fault {name:?} to plant; there are {}", names()))
     }
 
+    /// [`Planted::find`] for a name from a user. A retired name gives `None` and a notice on stderr.
+    pub fn find_unless_retired(name: &str) -> Result<Option<&'static Planted>, String> {
+        if !RETIRED.contains(&name) {
+            return Planted::find(name).map(Some);
+        }
+        eprintln!("note: the planted fault {name} is retired; running without it");
+        Ok(None)
+    }
+
     /// The first violation of an invariant in `caught_by`.
     pub fn catch<'a>(&self, violations: &'a [Violation]) -> Option<&'a Violation> {
         violations.iter().find(|violation| self.caught_by.contains(&violation.id))
@@ -65,7 +74,7 @@ impl Planted {
 
 #[cfg(test)]
 mod tests {
-    use super::{ALL, HARMLESS};
+    use super::{ALL, HARMLESS, Planted};
     use crate::plan::rare::{PLACES, TURNS};
     use std::collections::BTreeSet;
     use std::path::Path;
@@ -78,13 +87,21 @@ mod tests {
     }
 
     #[test]
+    fn a_retired_name_is_accepted_and_plants_nothing() {
+        let find = |name| Planted::find_unless_retired(name).map(|found| found.map(|planted| planted.name));
+        assert_eq!([find("stop-is-error"), find("own-lease")], [Ok(None), Ok(Some("own-lease"))]);
+        assert!(find("no-such-fault").is_err());
+    }
+
+    #[test]
     fn the_tables_have_every_name_that_the_product_asks_for() {
         let product = sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../src"));
         let names = |calls: &[&str]| -> BTreeSet<&str> {
             let asked = calls.iter().flat_map(|call| product.split(&format!("{call}(\"")).skip(1).collect::<Vec<_>>());
             asked.filter_map(|rest| rest.split('"').next()).collect()
         };
-        let unlisted = &names(&["is_planted", "is_planted_every"]) - &ALL.iter().chain(HARMLESS).map(|planted| planted.switch).collect();
+        let unlisted = &names(&["if_planted!", "is_planted", "is_planted_every"])
+            - &ALL.iter().chain(HARMLESS).map(|planted| planted.switch).collect();
         assert_eq!(unlisted, BTreeSet::new());
         assert_eq!(names(&[" bound", "is_at_bound", "takes_rare_turn"]), TURNS.iter().map(|(name, _)| *name).collect());
         assert_eq!(

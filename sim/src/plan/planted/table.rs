@@ -120,12 +120,6 @@ pub const ALL: &[Planted] = &[
         .about("a container's service that reappears without its check is not repaired"),
     planted("unnoticed-port", "containers", &["D1-what-runs"], 100)
         .about("the registrar does not compare a container's ports with the engine's list"),
-    planted("torn-state-is-error", "catalog", &["M2-no-errors"], 50)
-        .only(&[PowerLoss])
-        .about("a check's state that a power loss tore is logged as an error"),
-    planted("unwritten-state-is-error", "catalog", &["M2-no-errors"], 300)
-        .only(&[DiskFull])
-        .about("a check's state that a full disk refuses is logged as an error"),
     planted("no-fast-failure", "federation", &["X6-quick-answers"], 48)
         .about("every request retries a datacenter whose servers have all failed"),
     planted("no-second-server", "federation", &["X6-quick-answers"], 48)
@@ -148,7 +142,6 @@ pub const ALL: &[Planted] = &[
         .about("a leader that has removed itself keeps changing the membership"),
     planted("recounted-stall", "turnover", &["R12-liveness"], 0)
         .about("gossip counts a freeze once per queued datagram, and delays a leave by the sum"),
-    planted("stop-is-error", "chaos", &["M2-no-errors"], 0).about("a server that is stopped right after its start logs an error"),
     planted("stranded-client", "turnover", &["J4-everyone-comes-back"], 0)
         .about("a client agent whose servers have all left does not repeat retry_join"),
     planted("unsynced-snapshot-name", "chaos", &["R8-monotonic"], 0)
@@ -157,15 +150,15 @@ pub const ALL: &[Planted] = &[
         .about("plaintext gossip has no checksum, so a flipped bit changes a member's address"),
     planted("unsought-members", "federation", &["X1-local-promises"], 0)
         .about("servers that return at new addresses redial known client agents only at random"),
-    planted("unwritten-claim-is-error", "chaos", &["M2-no-errors"], 0)
-        .about("a full disk is logged as an error while the first cluster is formed"),
     planted("forgotten-server-answer", "catalog", &["C7-index-rises"], 0)
         .about("a client agent forgets a response that bypassed its cache, and later returns a lower index"),
-    planted("abandoned-look-is-error", "catalog", &["M2-no-errors"], 0)
-        .about("an error is logged when the sender of a bootstrap request has given up"),
 ];
 
 /// Faults that older plan files may plant, and that violate no invariant: this one costs at most 250 ms of the 3 s that
 /// `X6-quick-answers` allows.
 pub const HARMLESS: &[Planted] = &[planted("late-failure-news", "federation", &["X6-quick-answers"], 0)
     .about("an RPC to another datacenter learns of its server's failure only once it counts as slow")];
+
+/// Faults that only changed a log level. Their names are accepted with a notice, and plant nothing.
+pub const RETIRED: [&str; 5] =
+    ["abandoned-look-is-error", "stop-is-error", "torn-state-is-error", "unwritten-claim-is-error", "unwritten-state-is-error"];
