@@ -13,7 +13,7 @@ const LOOK_AHEAD: usize = 32;
 
 /// Events kept. At the bound one that was sent most often, and of those the oldest, is dropped: syncs carry it while it
 /// is recent.
-const MAX_SHOUTS: usize = 512;
+const MAX_EVENT_BROADCASTS: usize = 512;
 
 /// How often it was sent, then its turn among those.
 type Rank = (u32, u64);
@@ -60,7 +60,7 @@ impl Broadcasts {
 
     /// For events, in the order in which they came.
     pub fn of_events() -> Broadcasts {
-        Broadcasts::new(SendOrder::OldestFirst, MAX_SHOUTS)
+        Broadcasts::new(SendOrder::OldestFirst, MAX_EVENT_BROADCASTS)
     }
 
     pub fn len(&self) -> usize {
@@ -162,7 +162,7 @@ pub(super) fn retransmit_limit(mult: u32, members: usize) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::{Broadcasts, MAX_BROADCASTS, MAX_SHOUTS, PacketBuilder, Queued, retransmit_limit};
+    use super::{Broadcasts, MAX_BROADCASTS, MAX_EVENT_BROADCASTS, PacketBuilder, Queued, retransmit_limit};
 
     fn rumor(byte: u8, length: usize) -> std::sync::Arc<[u8]> {
         vec![byte; length].into()
@@ -241,7 +241,7 @@ mod tests {
         events.push(1, rumor(1, 600));
         events.push(2, rumor(2, 600));
         assert_eq!(fill(&mut events, 700, 9), 1);
-        for about in 3..=MAX_SHOUTS as u64 {
+        for about in 3..=MAX_EVENT_BROADCASTS as u64 {
             assert_eq!(events.push(about, rumor(3, 10)), Queued::Fits);
         }
         assert_eq!(events.push(u64::MAX, rumor(4, 10)), Queued::DroppedAnother);

@@ -29,7 +29,7 @@ const ASK_AGAIN_PROBES: u32 = 5;
 
 /// What is known of the holder since its name was claimed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum HolderFate {
+enum HolderStatus {
     /// Nothing: it was not asked yet, or there was no answer at all.
     Unknown,
     /// Its machine said at that time that nobody listens at its address.
@@ -45,7 +45,7 @@ struct Claimant {
     alive: Alive,
     heard: Instant,
     holder: SocketAddr,
-    fate: HolderFate,
+    holder_status: HolderStatus,
     asked: Option<Instant>,
     /// When its claim is looked at again.
     due: Option<Instant>,
@@ -62,7 +62,7 @@ impl Claimants {
     }
 
     /// The holder of `name` was found dead, or more is known of it: all claims to it are looked at again.
-    pub fn look_again(&mut self, now: Instant, name: &NodeName) {
+    pub fn recheck(&mut self, now: Instant, name: &NodeName) {
         self.of(name).for_each(|claimant| claimant.due = Some(now));
     }
 
@@ -74,7 +74,7 @@ impl Claimants {
     /// Whether the machine at `holder` has said, after `since`, that the member of this name is gone.
     pub fn outlived(&self, claimant: &Profile, holder: SocketAddr, since: Instant) -> bool {
         let claimant = self.0.get(&(claimant.name.clone(), claimant.addr)).filter(|claimant| claimant.holder == holder);
-        claimant.is_some_and(|claimant| matches!(claimant.fate, HolderFate::Gone(at) if at >= since))
+        claimant.is_some_and(|claimant| matches!(claimant.holder_status, HolderStatus::Gone(at) if at >= since))
     }
 
     /// Drops the claims of those who have the name now, and of those who were not heard of for long.
@@ -98,10 +98,10 @@ impl Gossip {
         if self.claimants.0.len() >= MAX_CLAIMANTS && !self.claimants.0.contains_key(&key) {
             return;
         }
-        let fresh = Claimant { alive: alive.clone(), heard: now, holder, fate: HolderFate::Unknown, asked: None, due: None };
+        let fresh = Claimant { alive: alive.clone(), heard: now, holder, holder_status: HolderStatus::Unknown, asked: None, due: None };
         let claimant = self.claimants.0.entry(key).or_insert(fresh);
         if claimant.holder != holder {
-            (claimant.holder, claimant.fate, claimant.asked) = (holder, HolderFate::Unknown, None);
+            (claimant.holder, claimant.holder_status, claimant.asked) = (holder, HolderStatus::Unknown, None);
         }
         (claimant.alive, claimant.heard) = (alive, now);
         let next = claimant.asked.map_or(now, |at| (at + pause).max(now));
@@ -118,11 +118,11 @@ impl Gossip {
         let due = self.claimants.0.iter().filter(|(_, claimant)| claimant.due.is_some_and(|at| at <= now));
         let due: Vec<(NodeName, SocketAddr)> = due.map(|(key, _)| key.clone()).collect();
         for key in due {
-            self.look_at_claim(now, &key);
+            self.check_claim(now, &key);
         }
     }
 
-    fn look_at_claim(&mut self, now: Instant, key: &(NodeName, SocketAddr)) {
+    fn check_claim(&mut self, now: Instant, key: &(NodeName, SocketAddr)) {
         let Some(claimant) = self.claimants.0.get_mut(key) else { return };
         let alive = claimant.alive.clone();
         let pause = self.setup.tuning.probe_interval * ASK_AGAIN_PROBES;
@@ -155,16 +155,17 @@ impl Gossip {
     pub(super) fn holder_is_gone(&mut self, now: Instant, name: &NodeName, addr: SocketAddr) {
         let Some(id) = self.table.find(name).filter(|id| self.table[*id].profile.addr == addr) else { return };
         let mut claimed = false;
-        for claimant in self.claimants.of(name).filter(|claimant| claimant.holder == addr && claimant.fate != HolderFate::Lives) {
-            claimant.fate = HolderFate::Gone(now);
+        for claimant in self.claimants.of(name).filter(|claimant| claimant.holder == addr && claimant.holder_status != HolderStatus::Lives)
+        {
+            claimant.holder_status = HolderStatus::Gone(now);
             claimed = true;
         }
         match self.table[id].life {
-            Liveness::Dead if claimed => self.claimants.look_again(now, name),
+            Liveness::Dead if claimed => self.claimants.recheck(now, name),
             Liveness::Alive | Liveness::Suspect if claimed => {
                 // Others may reach it where we do not. It has the shortest suspicion's time to let us know.
                 let (incarnation, by) = (self.table[id].incarnation, self.setup.name.clone());
-                self.hear_about(now, id, ClaimKind::Suspect, incarnation, &by);
+                self.apply_claim(now, id, ClaimKind::Suspect, incarnation, &by);
                 self.hasten_suspicion(now, id);
             }
             Liveness::Dead | Liveness::Alive | Liveness::Suspect => {}
@@ -178,10 +179,10 @@ impl Gossip {
         let holder = Rumor::Alive(Alive { profile: self.table[id].profile.clone(), incarnation: self.table[id].incarnation });
         let mut claims = Vec::new();
         for claimant in self.claimants.of(name).filter(|claimant| claimant.holder == addr) {
-            claimant.fate = HolderFate::Lives;
+            claimant.holder_status = HolderStatus::Lives;
             claims.push(claimant.alive.clone());
         }
-        for alive in claims.into_iter().filter(|_| self.courtesy.allows(now)).collect::<Vec<_>>() {
+        for alive in claims.into_iter().filter(|_| self.reply_limit.allows(now)).collect::<Vec<_>>() {
             let claimant = alive.profile.addr;
             self.transmit(addr, None, Some(&Rumor::Alive(alive)));
             self.transmit(claimant, None, Some(&holder));

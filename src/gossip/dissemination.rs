@@ -14,13 +14,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Room in a datagram that encryption may need (version, nonce and tag of AES-GCM).
-const SEAL_ROOM: usize = 32;
+const ENCRYPTION_OVERHEAD: usize = 32;
 
 /// One of those that failed a short time ago is asked about every so many probe intervals.
 const ASK_THE_DEAD_PROBES: u32 = 5;
 
 /// Unasked-for answers a second: whoever repeats stale news must not make us repeat ours without end.
-const COURTESIES_PER_SECOND: u32 = 64;
+const MAX_REPLIES_PER_SECOND: u32 = 64;
 
 /// A budget of unasked-for answers.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ impl ReplyLimit {
             *self = ReplyLimit { second, used: 0 };
         }
         self.used += 1;
-        self.used <= COURTESIES_PER_SECOND
+        self.used <= MAX_REPLIES_PER_SECOND
     }
 }
 
@@ -62,16 +62,16 @@ impl Gossip {
     }
 
     /// Whether anything waits to be told.
-    pub(super) fn has_news(&self) -> bool {
-        !self.broadcasts.is_empty() || !self.shouts.is_empty()
+    pub(super) fn has_broadcasts(&self) -> bool {
+        !self.broadcasts.is_empty() || !self.event_broadcasts.is_empty()
     }
 
     /// One round of telling.
     pub(super) fn spread(&mut self, now: Instant) {
         let interval = self.setup.tuning.gossip_interval;
         self.recent.retain(|(until, _)| *until > now);
-        for target in self.random_told(self.setup.tuning.gossip_nodes) {
-            if !self.has_news() {
+        for target in self.gossip_targets(self.setup.tuning.gossip_nodes) {
+            if !self.has_broadcasts() {
                 break;
             }
             let addr = self.table[target].profile.addr;
@@ -80,10 +80,10 @@ impl Gossip {
         if self.table.live().is_empty() && self.recent.is_empty() {
             // Nobody to tell: whoever comes learns it by a sync.
             self.broadcasts.clear();
-            self.shouts.clear();
+            self.event_broadcasts.clear();
         }
         self.timers.spread_again = now + interval;
-        self.timers.spread = self.has_news().then_some(now + interval);
+        self.timers.spread = self.has_broadcasts().then_some(now + interval);
     }
 
     /// Sends one datagram: the head, what this receiver should hear first, then whatever news still fits.
@@ -95,11 +95,11 @@ impl Gossip {
         }
         let limit = retransmit_limit(self.setup.tuning.retransmit_mult, self.table.alive_count());
         let told = first.and_then(Rumor::about).map(name_hash);
-        let budget = self.setup.tuning.udp_buffer.saturating_sub(SEAL_ROOM + CHECKSUM_BYTES);
+        let budget = self.setup.tuning.udp_buffer.saturating_sub(ENCRYPTION_OVERHEAD + CHECKSUM_BYTES);
         self.broadcasts.fill(&mut packet, budget, limit, told);
         // Events take what room the members leave.
-        self.shouts.fill(&mut packet, budget, limit, None);
-        if !self.has_news() {
+        self.event_broadcasts.fill(&mut packet, budget, limit, None);
+        if !self.has_broadcasts() {
             self.timers.spread = None;
         }
         if packet.is_bare() {
@@ -134,15 +134,15 @@ impl Gossip {
     }
 
     /// Up to `count` different members to tell: live, or failed a short time ago and perhaps only cut off.
-    fn random_told(&mut self, count: usize) -> Vec<SlotId> {
+    fn gossip_targets(&mut self, count: usize) -> Vec<SlotId> {
         let (live, recent) = (self.table.live(), &self.recent);
         draw(&mut self.rng, count, live.len() + recent.len(), |n| Some(live.get(n).copied().unwrap_or_else(|| recent[n - live.len()].1)))
     }
 
     /// Somebody has just died: it is told news for a while, and asked whether it really is dead.
-    pub(super) fn tell_for_a_while(&mut self, now: Instant, id: SlotId) {
+    pub(super) fn keep_gossiping_to(&mut self, now: Instant, id: SlotId) {
         self.recent.push((now + self.setup.tuning.gossip_to_the_dead, id));
-        let first = now + self.pause_before_asking();
+        let first = now + self.ask_delay();
         self.timers.ask_the_dead.get_or_insert(first);
     }
 
@@ -150,7 +150,7 @@ impl Gossip {
     /// heard its refutation, nobody else would tell it that we have not.
     pub(super) fn ask_the_dead(&mut self, now: Instant) {
         self.recent.retain(|(until, _)| *until > now);
-        let next = now + self.pause_before_asking();
+        let next = now + self.ask_delay();
         self.timers.ask_the_dead = (!self.recent.is_empty() && self.departure.takes_part()).then_some(next);
         if self.timers.ask_the_dead.is_none() {
             return;
@@ -163,13 +163,13 @@ impl Gossip {
         }
     }
 
-    fn pause_before_asking(&mut self) -> Duration {
+    fn ask_delay(&mut self) -> Duration {
         (self.setup.tuning.probe_interval * ASK_THE_DEAD_PROBES).mul_f64(self.rng.random_range(0.5..1.0))
     }
 
     /// Who speaks of `id` as failed at an incarnation that is over has missed its later word: it is told that.
     pub(super) fn correct(&mut self, now: Instant, id: SlotId, to: SocketAddr) {
-        if self.courtesy.allows(now) {
+        if self.reply_limit.allows(now) {
             let slot = &self.table[id];
             let alive = Rumor::Alive(Alive { profile: slot.profile.clone(), incarnation: slot.incarnation });
             self.transmit(to, None, Some(&alive));

@@ -12,7 +12,7 @@ const MAX_INTENTS: usize = 1024;
 
 /// What was heard of somebody unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum HeardIntent {
+pub(super) enum RecentIntent {
     /// It leaves or has left.
     Leaves,
     /// It is to be forgotten.
@@ -22,7 +22,7 @@ pub(super) enum HeardIntent {
 #[derive(Debug)]
 struct RememberedIntent {
     incarnation: u64,
-    heard: HeardIntent,
+    heard: RecentIntent,
     until: Instant,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct Intents {
 }
 
 impl Intents {
-    pub fn remember(&mut self, now: Instant, name: &NodeName, incarnation: u64, heard: HeardIntent) {
+    pub fn remember(&mut self, now: Instant, name: &NodeName, incarnation: u64, heard: RecentIntent) {
         self.by_name.retain(|_, intent| intent.until > now);
         if self.by_name.len() >= MAX_INTENTS && !self.by_name.contains_key(name) {
             let oldest = self.by_name.iter().min_by_key(|(_, intent)| intent.until).map(|(name, _)| name.clone());
@@ -46,7 +46,7 @@ impl Intents {
     }
 
     /// What was heard of this member at this incarnation or a later one.
-    pub fn recall(&self, now: Instant, name: &NodeName, incarnation: u64) -> Option<HeardIntent> {
+    pub fn recall(&self, now: Instant, name: &NodeName, incarnation: u64) -> Option<RecentIntent> {
         let intent = self.by_name.get(name)?;
         (intent.until > now && intent.incarnation >= incarnation).then_some(intent.heard)
     }
@@ -58,7 +58,7 @@ impl Intents {
 
 #[cfg(test)]
 mod tests {
-    use super::{HeardIntent, Intents, MAX_INTENTS, MEMORY};
+    use super::{Intents, MAX_INTENTS, MEMORY, RecentIntent};
     use crate::model::{Instant, NodeName};
     use std::time::Duration;
 
@@ -69,8 +69,8 @@ mod tests {
     #[test]
     fn an_intent_holds_for_its_incarnation_and_earlier_ones_until_it_is_too_old() {
         let (mut intents, now) = (Intents::default(), Instant::ZERO);
-        intents.remember(now, &name(1), 5, HeardIntent::Leaves);
-        assert_eq!(intents.recall(now, &name(1), 5), Some(HeardIntent::Leaves));
+        intents.remember(now, &name(1), 5, RecentIntent::Leaves);
+        assert_eq!(intents.recall(now, &name(1), 5), Some(RecentIntent::Leaves));
         assert_eq!(intents.recall(now, &name(1), 6), None);
         assert_eq!(intents.recall(now + MEMORY, &name(1), 5), None);
     }
@@ -78,20 +78,20 @@ mod tests {
     #[test]
     fn a_prune_is_not_taken_back_by_a_leave() {
         let (mut intents, now) = (Intents::default(), Instant::ZERO);
-        intents.remember(now, &name(1), 5, HeardIntent::Pruned);
-        intents.remember(now, &name(1), 3, HeardIntent::Leaves);
-        assert_eq!(intents.recall(now, &name(1), 5), Some(HeardIntent::Pruned));
+        intents.remember(now, &name(1), 5, RecentIntent::Pruned);
+        intents.remember(now, &name(1), 3, RecentIntent::Leaves);
+        assert_eq!(intents.recall(now, &name(1), 5), Some(RecentIntent::Pruned));
     }
 
     #[test]
     fn at_the_bound_the_oldest_is_dropped() {
         let mut intents = Intents::default();
         for n in 0..=MAX_INTENTS {
-            intents.remember(Instant::ZERO + Duration::from_millis(n as u64), &name(n), 1, HeardIntent::Leaves);
+            intents.remember(Instant::ZERO + Duration::from_millis(n as u64), &name(n), 1, RecentIntent::Leaves);
         }
         intents.check_invariants();
         let now = Instant::ZERO + Duration::from_secs(2);
         assert_eq!(intents.recall(now, &name(0), 1), None);
-        assert_eq!(intents.recall(now, &name(MAX_INTENTS), 1), Some(HeardIntent::Leaves));
+        assert_eq!(intents.recall(now, &name(MAX_INTENTS), 1), Some(RecentIntent::Leaves));
     }
 }

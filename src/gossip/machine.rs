@@ -12,14 +12,14 @@ use super::leave::LeaveProgress;
 use super::member::{Member, Profile, Versions};
 use super::order::CausalOrder;
 use super::probe::Prober;
-use super::question::OwnQuestions;
+use super::question::OwnQueries;
 use super::recent::RecentEvents;
 use super::rejoin::Rejoin;
 use super::relay::Relays;
 use super::stats::Stats;
 use super::sync::Syncs;
 use super::table::{MemberTable, Retention, SlotId};
-use super::user_event::HeardEvent;
+use super::user_event::ReceivedEvent;
 use super::vivaldi::Vivaldi;
 use super::{frame, packet};
 use crate::model::simulation::is_planted;
@@ -65,14 +65,14 @@ pub struct Gossip {
     pub(super) awareness: Awareness,
     pub(super) broadcasts: Broadcasts,
     /// Events and questions on their way through us.
-    pub(super) shouts: Broadcasts,
+    pub(super) event_broadcasts: Broadcasts,
     pub(super) event_clock: Lamport,
-    pub(super) question_clock: Lamport,
-    pub(super) events: RecentEvents<HeardEvent>,
+    pub(super) query_clock: Lamport,
+    pub(super) events: RecentEvents<ReceivedEvent>,
     pub(super) questions: RecentEvents<()>,
     /// Events that wait for their turn.
     pub(super) order: CausalOrder,
-    pub(super) asked: OwnQuestions,
+    pub(super) asked: OwnQueries,
     pub(super) vivaldi: Vivaldi,
     /// Where members lie, by name fingerprint.
     pub(super) positions: BTreeMap<u64, Coordinate>,
@@ -88,7 +88,7 @@ pub struct Gossip {
     pub(super) known_clusters: super::ClustersByServer,
     pub(super) intents: Intents,
     pub(super) departure: LeaveProgress,
-    pub(super) courtesy: ReplyLimit,
+    pub(super) reply_limit: ReplyLimit,
     pub(super) timers: GossipTimers,
     /// What of [`MemberTable::lasting`] a comparison is planned or made for.
     pub(super) compared: u64,
@@ -122,13 +122,13 @@ impl Gossip {
             table: MemberTable::new(own, setup.incarnation, now),
             awareness: Awareness::new(setup.tuning.awareness_max),
             broadcasts: Broadcasts::of_members(),
-            shouts: Broadcasts::of_events(),
+            event_broadcasts: Broadcasts::of_events(),
             event_clock: Lamport::of(setup.clocks.events),
-            question_clock: Lamport::of(setup.clocks.questions),
+            query_clock: Lamport::of(setup.clocks.questions),
             events: RecentEvents::above(told.events),
             questions: RecentEvents::above(told.questions),
             order: CausalOrder::default(),
-            asked: OwnQuestions::default(),
+            asked: OwnQueries::default(),
             vivaldi: Vivaldi::new(super::hash::mix(setup.seed)),
             positions: BTreeMap::new(),
             prober: Prober::new(rng.random()),
@@ -141,7 +141,7 @@ impl Gossip {
             known_clusters: BTreeMap::new(),
             intents: Intents::default(),
             departure: LeaveProgress::Member,
-            courtesy: ReplyLimit::default(),
+            reply_limit: ReplyLimit::default(),
             timers,
             compared: 0,
             stats: Stats::default(),
@@ -193,9 +193,9 @@ impl Gossip {
             failed,
             left: self.table.len() - alive - failed,
             broadcast_queue: self.broadcasts.len(),
-            shout_queue: self.shouts.len(),
+            shout_queue: self.event_broadcasts.len(),
             event_time: self.event_clock.last(),
-            question_time: self.question_clock.last(),
+            question_time: self.query_clock.last(),
             coordinate_resets: self.vivaldi.resets(),
             ..self.stats
         }
@@ -220,7 +220,7 @@ impl Gossip {
                 // Rumors first: a ping that carries a suspicion of us is answered by the ack and the refutation
                 // together.
                 for rumor in packet.rumors {
-                    self.hear(now, rumor, Some(from));
+                    self.handle_rumor(now, rumor, Some(from));
                 }
                 if let Some(head) = packet.head {
                     self.answer(now, from, head);
@@ -278,7 +278,7 @@ impl Gossip {
         self.relays_due(now);
         self.suspicions_due(now);
         self.claimants_due(now);
-        self.finish_questions(now);
+        self.finish_queries(now);
         self.order_due(now);
         if self.timers.spread.is_some_and(|at| at <= now) {
             self.spread(now);
@@ -329,10 +329,10 @@ impl Machine for Gossip {
             GossipInput::KnownClusters(clusters) => self.known_clusters = clusters,
             GossipInput::SetTags { tags } => self.set_tags(now, tags),
             GossipInput::Fire { event } => self.fire(now, event),
-            GossipInput::Ask { ticket, id, ask } => self.ask_everybody(now, ticket, id, ask),
+            GossipInput::Ask { ticket, id, ask } => self.start_query(now, ticket, id, ask),
             GossipInput::Say { question, word } => self.say(&question, word),
         }
-        self.finish_questions(now);
+        self.finish_queries(now);
         // What was heard may have ended the wait (nobody is left to tell): that is an effect of the input, not of
         // whatever timer comes next.
         self.departure_due(now);
@@ -380,7 +380,7 @@ impl Machine for Gossip {
         self.rejoin.check_invariants();
         self.claimants.check_invariants();
         self.intents.check_invariants();
-        self.shouts.check_invariants();
+        self.event_broadcasts.check_invariants();
         self.events.check_invariants();
         self.questions.check_invariants();
         self.asked.check_invariants();
@@ -392,6 +392,6 @@ impl Machine for Gossip {
         }
         let running = self.table.iter().filter(|slot| slot.suspicion.is_some()).count();
         assert_eq!(running, self.suspicions.len(), "a running suspicion is filed");
-        assert_eq!(self.has_news(), self.timers.spread.is_some(), "news is told by a timer");
+        assert_eq!(self.has_broadcasts(), self.timers.spread.is_some(), "queued broadcasts have a gossip timer");
     }
 }

@@ -19,7 +19,7 @@
 //! Suspicion is no part of this: it is an opinion that ends by itself, in a refutation or in a declared death.
 
 use super::frame::LastingCondition;
-use super::intents::HeardIntent;
+use super::intents::RecentIntent;
 use super::machine::{Gossip, GossipOutput};
 use super::member::{EventKind, IdentityConflict, JoinRefusal, MemberEvent, Profile, Versions};
 use super::packet::{Alive, Claim, ClaimKind, Rumor};
@@ -34,24 +34,24 @@ use std::time::Duration;
 
 impl Gossip {
     /// One rumor. `from` is whom to tell if it is stale.
-    pub(super) fn hear(&mut self, now: Instant, rumor: Rumor, from: Option<SocketAddr>) {
+    pub(super) fn handle_rumor(&mut self, now: Instant, rumor: Rumor, from: Option<SocketAddr>) {
         match rumor {
             Rumor::Alive(alive) => {
-                if let Err(refusal) = self.hear_alive(now, alive, from) {
+                if let Err(refusal) = self.handle_alive(now, alive, from) {
                     self.report(now, &refusal);
                 }
             }
-            Rumor::Claim(claim) => self.hear_claim(now, claim, from),
-            Rumor::Event(event) => self.hear_event(now, event, from),
-            Rumor::Question(question) => self.hear_question(now, question),
+            Rumor::Claim(claim) => self.handle_claim(now, claim, from),
+            Rumor::Event(event) => self.handle_event(now, event, from),
+            Rumor::Question(question) => self.handle_query(now, question),
         }
     }
 
     /// A member's own word. An error says why the member is not let in.
-    pub(super) fn hear_alive(&mut self, now: Instant, alive: Alive, from: Option<SocketAddr>) -> Result<(), JoinRefusal> {
+    pub(super) fn handle_alive(&mut self, now: Instant, alive: Alive, from: Option<SocketAddr>) -> Result<(), JoinRefusal> {
         match self.table.find(&alive.profile.name) {
             // Our own word came back, or somebody else uses our name.
-            Some(SlotId::SELF) => self.hear_own_alive(now, alive, from),
+            Some(SlotId::SELF) => self.handle_own_alive(now, alive, from),
             Some(id) => {
                 self.vet(&alive.profile)?;
                 self.renew(now, id, alive)
@@ -94,8 +94,8 @@ impl Gossip {
         // in as alive, for good.
         let mark = match self.intents.recall(now, &name, alive.incarnation) {
             None => LastingCondition::Here,
-            Some(HeardIntent::Leaves) => LastingCondition::Leaving,
-            Some(HeardIntent::Pruned) => return Ok(()),
+            Some(RecentIntent::Leaves) => LastingCondition::Leaving,
+            Some(RecentIntent::Pruned) => return Ok(()),
         };
         let Some(id) = self.place(alive.profile, alive.incarnation, mark, (now, Instant::from_nanos(u64::MAX))) else { return Ok(()) };
         self.wake_prober(now);
@@ -193,16 +193,16 @@ impl Gossip {
     /// Somebody we hold dead is said to be alive, but at an incarnation we know to be over: if it lives it must hear,
     /// to speak up again.
     pub(super) fn contradict(&mut self, now: Instant, profile: &Profile) {
-        if self.courtesy.allows(now)
+        if self.reply_limit.allows(now)
             && let Some(opinion) = self.opinion(&profile.name)
         {
             self.transmit(profile.addr, None, Some(&opinion));
         }
     }
 
-    pub(super) fn hear_claim(&mut self, now: Instant, claim: Claim, from: Option<SocketAddr>) {
+    pub(super) fn handle_claim(&mut self, now: Instant, claim: Claim, from: Option<SocketAddr>) {
         match self.table.find(&claim.about) {
-            Some(SlotId::SELF) => self.hear_of_ourselves(now, &claim, from),
+            Some(SlotId::SELF) => self.handle_own_claim(now, &claim, from),
             Some(id) => {
                 let slot = &self.table[id];
                 // "Dead" about an incarnation that was refuted meanwhile: the speaker missed the refutation, so it is
@@ -210,20 +210,20 @@ impl Gossip {
                 let outlived = claim.kind == ClaimKind::Failed && claim.incarnation < slot.incarnation && slot.life == Liveness::Alive;
                 match from {
                     Some(from) if outlived => self.correct(now, id, from),
-                    Some(_) | None => self.hear_about(now, id, claim.kind, claim.incarnation, &claim.by),
+                    Some(_) | None => self.apply_claim(now, id, claim.kind, claim.incarnation, &claim.by),
                 }
             }
             None => match claim.kind {
                 // Nothing to bury. What a stranger intends is remembered, as its own first word may still be under way.
                 ClaimKind::Suspect | ClaimKind::Failed => {}
-                ClaimKind::Leaving | ClaimKind::Left => self.intents.remember(now, &claim.about, claim.incarnation, HeardIntent::Leaves),
-                ClaimKind::Pruned => self.intents.remember(now, &claim.about, claim.incarnation, HeardIntent::Pruned),
+                ClaimKind::Leaving | ClaimKind::Left => self.intents.remember(now, &claim.about, claim.incarnation, RecentIntent::Leaves),
+                ClaimKind::Pruned => self.intents.remember(now, &claim.about, claim.incarnation, RecentIntent::Pruned),
             },
         }
     }
 
     /// A claim about a known member other than ourselves.
-    pub(super) fn hear_about(&mut self, now: Instant, id: SlotId, kind: ClaimKind, incarnation: u64, by: &NodeName) {
+    pub(super) fn apply_claim(&mut self, now: Instant, id: SlotId, kind: ClaimKind, incarnation: u64, by: &NodeName) {
         let slot = &self.table[id];
         if incarnation < slot.incarnation {
             return;
@@ -246,11 +246,11 @@ impl Gossip {
             (ClaimKind::Suspect, Liveness::Alive | Liveness::Suspect) => self.suspect(now, id, incarnation, by),
             (ClaimKind::Suspect | ClaimKind::Failed, Liveness::Dead) => {}
             (ClaimKind::Failed, Liveness::Alive | Liveness::Suspect) => {
-                self.bury(now, id, incarnation, self.table[id].intent, vec![by.clone()])
+                self.mark_dead(now, id, incarnation, self.table[id].intent, vec![by.clone()])
             }
             (ClaimKind::Leaving, _) => self.intend(now, id, incarnation, by),
             (ClaimKind::Left, Liveness::Alive | Liveness::Suspect) => {
-                self.bury(now, id, incarnation, LeaveIntent::Leave, self.witness(id, by))
+                self.mark_dead(now, id, incarnation, LeaveIntent::Leave, self.witness(id, by))
             }
             (ClaimKind::Left, Liveness::Dead) => self.intend(now, id, incarnation, by),
             (ClaimKind::Pruned, _) => {
@@ -328,7 +328,7 @@ impl Gossip {
     }
 
     /// It is dead: failed, or left if it said that it would go.
-    pub(super) fn bury(&mut self, now: Instant, id: SlotId, incarnation: u64, intent: LeaveIntent, by: Vec<NodeName>) {
+    pub(super) fn mark_dead(&mut self, now: Instant, id: SlotId, incarnation: u64, intent: LeaveIntent, by: Vec<NodeName>) {
         self.unfile(id);
         let memory = self.memory();
         self.table.change(
@@ -346,8 +346,8 @@ impl Gossip {
         self.forget_probe_of(now, id);
         // If it lives it must hear that it counts as dead, and it is on nobody's list of members to gossip with any
         // more.
-        self.tell_for_a_while(now, id);
-        self.claimants.look_again(now, &self.table[id].profile.name);
+        self.keep_gossiping_to(now, id);
+        self.claimants.recheck(now, &self.table[id].profile.name);
         let about = self.table[id].profile.name.clone();
         let (event, kind) = match intent {
             LeaveIntent::Stay => (EventKind::Failed, ClaimKind::Failed),
@@ -386,7 +386,7 @@ impl Gossip {
     fn prune(&mut self, now: Instant, id: SlotId, by: &NodeName) {
         let (about, incarnation) = (self.table[id].profile.name.clone(), self.table[id].incarnation);
         // Otherwise the next sync with a member that has not heard yet would bring the row back.
-        self.intents.remember(now, &about, incarnation, HeardIntent::Pruned);
+        self.intents.remember(now, &about, incarnation, RecentIntent::Pruned);
         self.broadcast_claim(now, Claim { kind: ClaimKind::Pruned, about, incarnation, by: by.clone() });
         if self.table[id].life == Liveness::Dead {
             self.forget(now, id, vec![by.clone()]);
@@ -411,7 +411,7 @@ impl Gossip {
             let accusers = slot.suspicion.as_ref().map_or_else(Vec::new, |suspicion| suspicion.accusers().to_vec());
             let (incarnation, intent) = (slot.incarnation, slot.intent);
             self.stats.declared_failed += 1;
-            self.bury(now, id, incarnation, intent, accusers);
+            self.mark_dead(now, id, incarnation, intent, accusers);
         }
     }
 

@@ -37,7 +37,7 @@ struct WaitingEvent {
     event: Arc<UserEvent>,
     until: Instant,
     /// Who told us of it, until asked for what it comes after.
-    teller: Option<SocketAddr>,
+    sender_addr: Option<SocketAddr>,
 }
 
 /// See the module.
@@ -94,33 +94,33 @@ impl CausalOrder {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum OverdueEvent {
     Waits,
-    IsTold,
+    Deliver,
 }
 
 impl Gossip {
     /// An event was taken: it is told in its turn.
-    pub(super) fn line_up(&mut self, now: Instant, event: Arc<UserEvent>, teller: Option<SocketAddr>) {
+    pub(super) fn enqueue_event(&mut self, now: Instant, event: Arc<UserEvent>, sender_addr: Option<SocketAddr>) {
         let until = now + self.setup.tuning.gossip_interval * TIMEOUT_INTERVALS;
-        self.order.waiting.insert(event.place(), WaitingEvent { event, until, teller });
-        self.tell_ready(now, OverdueEvent::Waits);
+        self.order.waiting.insert(event.place(), WaitingEvent { event, until, sender_addr });
+        self.deliver_ready(now, OverdueEvent::Waits);
         if self.order.waiting.len() > MAX_WAITING
             && let Some(first) = self.order.waiting.first_key_value().map(|(place, _)| *place)
         {
-            self.tell_early(first);
-            self.tell_ready(now, OverdueEvent::Waits);
+            self.deliver_early(first);
+            self.deliver_ready(now, OverdueEvent::Waits);
         }
     }
 
     /// Tells whatever waits for nothing any more, in the order of logical time, so that each finds those it comes after
     /// told.
-    pub(super) fn tell_ready(&mut self, now: Instant, overdue: OverdueEvent) {
+    pub(super) fn deliver_ready(&mut self, now: Instant, overdue: OverdueEvent) {
         let mut next = self.order.waiting.first_key_value().map(|(place, _)| *place);
         while let Some(place) = next {
             let one = &self.order.waiting[&place];
-            let over = overdue == OverdueEvent::IsTold && one.until <= now;
+            let over = overdue == OverdueEvent::Deliver && one.until <= now;
             match self.comes_too_soon(&one.event) {
-                false => self.tell(place),
-                true if over => self.tell_early(place),
+                false => self.deliver(place),
+                true if over => self.deliver_early(place),
                 true => {}
             }
             let later = (Bound::Excluded(place), Bound::Unbounded);
@@ -134,7 +134,7 @@ impl Gossip {
         if self.order.deadline().is_none_or(|at| at > now) {
             return;
         }
-        self.tell_ready(now, OverdueEvent::IsTold);
+        self.deliver_ready(now, OverdueEvent::Deliver);
         if self.order.ask_at.is_some_and(|at| at <= now) {
             self.order.ask_at = Some(now + self.setup.tuning.gossip_interval);
             self.ask_for_missing();
@@ -151,28 +151,28 @@ impl Gossip {
         brief.0 > self.events.floor() && !self.events.of_time(brief.0).any(|(_, heard)| heard.event().brief() == brief)
     }
 
-    fn tell(&mut self, place: EventTime) {
+    fn deliver(&mut self, place: EventTime) {
         if let Some(WaitingEvent { event, .. }) = self.order.waiting.remove(&place) {
             self.order.told(&event);
             self.output(GossipOutput::Fired(event));
         }
     }
 
-    fn tell_early(&mut self, place: EventTime) {
+    fn deliver_early(&mut self, place: EventTime) {
         self.stats.events_early += 1;
-        self.tell(place);
+        self.deliver(place);
     }
 
     /// Syncs with whoever told us of the first that waits, as it is likely to know what that comes after; then with
     /// others.
     fn ask_for_missing(&mut self) {
-        let teller = self.order.waiting.values_mut().next().and_then(|one| one.teller.take());
+        let sender_addr = self.order.waiting.values_mut().next().and_then(|one| one.sender_addr.take());
         if !self.departure.takes_part() {
             return;
         }
         // A datagram's source can be forged: none but members are dialled.
         let known = |addr: SocketAddr| self.table.live().iter().copied().find(|id| self.table[*id].profile.addr == addr);
-        let peer: Option<SlotId> = teller.and_then(known).or_else(|| self.random_live(1, None).first().copied());
+        let peer: Option<SlotId> = sender_addr.and_then(known).or_else(|| self.random_live(1, None).first().copied());
         if let Some(peer) = peer {
             self.stats.events_sought += 1;
             self.dial(self.table[peer].profile.addr, StreamPurpose::Sync);
@@ -184,6 +184,6 @@ impl Gossip {
         assert!(order.waiting.len() <= MAX_WAITING, "events that wait are bounded");
         assert!(order.heads.len() <= MAX_AFTER, "what an event comes after is bounded");
         assert_eq!(order.ask_at.is_some(), !order.waiting.is_empty(), "what is missing is asked for");
-        assert!(order.waiting.values().all(|one| self.comes_too_soon(&one.event)), "what could be told does not wait");
+        assert!(order.waiting.values().all(|one| self.comes_too_soon(&one.event)), "a deliverable event does not wait");
     }
 }

@@ -124,7 +124,7 @@ impl Gossip {
             ProbePhase::Direct => self.awareness.worsen(1),
         }
         let (incarnation, accuser) = (self.table[probe.target].incarnation, self.setup.name.clone());
-        self.hear_about(now, probe.target, ClaimKind::Suspect, incarnation, &accuser);
+        self.apply_claim(now, probe.target, ClaimKind::Suspect, incarnation, &accuser);
     }
 
     /// Ends the probe without a verdict.
@@ -148,22 +148,22 @@ impl Gossip {
             }
             // Our address was somebody else's: its silence is the right answer.
             ProbeMessage::Ping { .. } => self.stats.refused += 1,
-            ProbeMessage::Ack { seq } => self.hear_ack(now, seq, AckPath::Udp),
+            ProbeMessage::Ack { seq } => self.handle_ack(now, seq, AckPath::Udp),
             ProbeMessage::AckAt { seq, position } => {
                 if let Some(ActiveProbe { target, sent, .. }) = self.prober.current.as_ref().filter(|probe| probe.seq == seq) {
                     let (target, rtt) = (*target, now.since(*sent));
                     self.learn_position(target, &position, rtt);
                 }
-                self.hear_ack(now, seq, AckPath::Udp);
+                self.handle_ack(now, seq, AckPath::Udp);
             }
-            ProbeMessage::Say(saying) => self.hear_saying(saying),
-            ProbeMessage::Pass { to, saying } => self.pass_saying(&to, saying),
-            ProbeMessage::Nack { seq } => self.hear_nack(seq),
+            ProbeMessage::Say(saying) => self.handle_query_reply(saying),
+            ProbeMessage::Pass { to, saying } => self.relay_query_reply(&to, saying),
+            ProbeMessage::Nack { seq } => self.handle_nack(seq),
             ProbeMessage::AskPing { seq, to, addr } => self.relay_ping(now, from, seq, to, addr),
         }
     }
 
-    pub(super) fn hear_ack(&mut self, now: Instant, seq: u32, way: AckPath) {
+    pub(super) fn handle_ack(&mut self, now: Instant, seq: u32, way: AckPath) {
         if self.prober.current.as_ref().is_none_or(|probe| probe.seq != seq) {
             return self.relay_ack(seq);
         }
@@ -181,7 +181,7 @@ impl Gossip {
         }
     }
 
-    fn hear_nack(&mut self, seq: u32) {
+    fn handle_nack(&mut self, seq: u32) {
         if let Some(ActiveProbe { seq: ours, phase: ProbePhase::Indirect { nacks, asked, .. }, .. }) = &mut self.prober.current
             && *ours == seq
         {

@@ -116,7 +116,7 @@ pub struct QuestionResult {
 
 /// A question of ours that waits.
 #[derive(Debug)]
-struct PendingQuestion {
+struct PendingQuery {
     ticket: u64,
     ends_at: Instant,
     members: usize,
@@ -130,33 +130,33 @@ struct PendingQuestion {
 
 /// Questions of ours, by id.
 #[derive(Debug, Default)]
-pub(super) struct OwnQuestions {
-    waiting: BTreeMap<u128, PendingQuestion>,
+pub(super) struct OwnQueries {
+    waiting: BTreeMap<u128, PendingQuery>,
 }
 
-impl OwnQuestions {
+impl OwnQueries {
     pub fn deadline(&self) -> Option<Instant> {
         self.waiting.values().map(|one| one.ends_at).min()
     }
 
     pub fn check_invariants(&self) {
-        assert!(self.waiting.len() <= MAX_ASKED, "questions that wait are bounded");
+        assert!(self.waiting.len() <= MAX_ASKED, "pending queries are bounded");
     }
 }
 
 impl Gossip {
     /// Asks everybody. Answered by [`GossipOutput::Said`] for each word and [`GossipOutput::Finished`] at the end.
-    pub(super) fn ask_everybody(&mut self, now: Instant, ticket: u64, id: u128, ask: QuestionSpec) {
+    pub(super) fn start_query(&mut self, now: Instant, ticket: u64, id: u128, ask: QuestionSpec) {
         let members: BTreeSet<NodeName> = self.table.live().iter().map(|id| self.table[*id].profile.name.clone()).collect();
         let members: BTreeSet<NodeName> = members.into_iter().chain([self.setup.name.clone()]).collect();
         if self.asked.waiting.len() >= MAX_ASKED {
             let tally = QuestionResult { members: members.len(), silent: members.into_iter().collect() };
             return self.output(GossipOutput::Finished { ticket, tally });
         }
-        let patience = ask.patience.unwrap_or_else(|| self.usual_patience()).min(MAX_TIMEOUT);
+        let patience = ask.patience.unwrap_or_else(|| self.default_query_timeout()).min(MAX_TIMEOUT);
         let question = Question {
             id,
-            at: self.question_clock.tick(),
+            at: self.query_clock.tick(),
             asker: self.setup.name.clone(),
             reply_to: self.setup.addr,
             name: ask.name,
@@ -165,8 +165,8 @@ impl Gossip {
             relays: ask.relays.min(MAX_RELAYS),
             patience: u32::try_from(patience.as_millis()).unwrap_or(u32::MAX),
         };
-        assert!(question.is_fit(), "a question longer than {MAX_SAID} bytes was let in");
-        let waiting = PendingQuestion {
+        assert!(question.is_fit(), "a query longer than {MAX_SAID} bytes was let in");
+        let waiting = PendingQuery {
             ticket,
             ends_at: now + patience,
             members: members.len(),
@@ -176,24 +176,24 @@ impl Gossip {
             until: ask.until.min(100),
         };
         self.asked.waiting.insert(id, waiting);
-        self.hear_question(now, Arc::new(question));
+        self.handle_query(now, Arc::new(question));
     }
 
-    fn usual_patience(&self) -> Duration {
+    fn default_query_timeout(&self) -> Duration {
         let digits = ((self.table.alive_count() as f64 + 1.0).log10().ceil() as u32).max(1);
         self.setup.tuning.gossip_interval * (TIMEOUT_INTERVALS * digits)
     }
 
     /// A question, our own too.
-    pub(super) fn hear_question(&mut self, now: Instant, question: Arc<Question>) {
+    pub(super) fn handle_query(&mut self, now: Instant, question: Arc<Question>) {
         if !question.is_fit() {
             self.stats.refused += 1;
             return;
         }
-        self.question_clock.witness(question.at);
+        self.query_clock.witness(question.at);
         if self.questions.take((question.at, question.id), ()) {
             self.stats.questions += 1;
-            self.shout(now, question.id, &Rumor::Question(question.clone()));
+            self.broadcast_event(now, question.id, &Rumor::Question(question.clone()));
             self.output(GossipOutput::Asked(question));
         }
     }
@@ -206,7 +206,7 @@ impl Gossip {
         }
         let saying = RelayedReply { question: question.id, by: self.setup.name.clone(), word };
         if question.asker == self.setup.name {
-            return self.hear_saying(saying);
+            return self.handle_query_reply(saying);
         }
         let asker = self.table.find(&question.asker);
         for helper in self.random_live(usize::from(question.relays), asker) {
@@ -217,7 +217,7 @@ impl Gossip {
     }
 
     /// Passes a word on. Only to a member, so that nobody is made to send to strangers.
-    pub(super) fn pass_saying(&mut self, to: &NodeName, saying: RelayedReply) {
+    pub(super) fn relay_query_reply(&mut self, to: &NodeName, saying: RelayedReply) {
         match self.table.find(to) {
             Some(id) if id != super::table::SlotId::SELF => {
                 self.stats.relayed += 1;
@@ -228,7 +228,7 @@ impl Gossip {
     }
 
     /// A member's word; each is told once.
-    pub(super) fn hear_saying(&mut self, saying: RelayedReply) {
+    pub(super) fn handle_query_reply(&mut self, saying: RelayedReply) {
         let RelayedReply { question, by, word } = saying;
         if self.table.find(&by).is_none() {
             self.stats.refused += 1;
@@ -248,8 +248,8 @@ impl Gossip {
     }
 
     /// Ends the questions that were answered by enough, or whose time is over.
-    pub(super) fn finish_questions(&mut self, now: Instant) {
-        let enough = |one: &PendingQuestion| (one.members - one.silent.len()) * 100 >= one.members * usize::from(one.until);
+    pub(super) fn finish_queries(&mut self, now: Instant) {
+        let enough = |one: &PendingQuery| (one.members - one.silent.len()) * 100 >= one.members * usize::from(one.until);
         let done = self.asked.waiting.extract_if(.., |_, one| one.ends_at <= now || enough(one));
         for (_, one) in done.collect::<Vec<_>>() {
             let tally = QuestionResult { members: one.members, silent: one.silent.into_iter().collect() };

@@ -13,7 +13,7 @@ use std::sync::Arc;
 impl Gossip {
     /// A claim about ourselves. While we take part it is wrong, so we refute it;
     /// whoever made it, stale or not, hears first.
-    pub(super) fn hear_of_ourselves(&mut self, now: Instant, claim: &Claim, from: Option<SocketAddr>) {
+    pub(super) fn handle_own_claim(&mut self, now: Instant, claim: &Claim, from: Option<SocketAddr>) {
         if !self.departure.takes_part() {
             return;
         }
@@ -30,7 +30,7 @@ impl Gossip {
     }
 
     /// Somebody says our own word back to us: an echo, an earlier life of ours, or another process with our name.
-    pub(super) fn hear_own_alive(&mut self, now: Instant, alive: Alive, from: Option<SocketAddr>) -> Result<(), JoinRefusal> {
+    pub(super) fn handle_own_alive(&mut self, now: Instant, alive: Alive, from: Option<SocketAddr>) -> Result<(), JoinRefusal> {
         let slot = self.table.own();
         let (profile, own) = (slot.profile.clone(), slot.incarnation);
         if !self.departure.takes_part() {
@@ -93,7 +93,7 @@ impl Gossip {
         if kind == ClaimKind::Leaving && self.table[id].mark() == LastingCondition::Left {
             return;
         }
-        self.hear_about(now, id, kind, incarnation, &by);
+        self.apply_claim(now, id, kind, incarnation, &by);
     }
 
     /// A refusal as the joiner is to read it: seen from there, it is this member that lies in the wrong datacenter.
@@ -110,7 +110,7 @@ impl Gossip {
     pub(super) fn report(&mut self, now: Instant, refusal: &JoinRefusal) {
         self.stats.refused += 1;
         if let JoinRefusal::Conflict(conflict) = refusal
-            && self.courtesy.allows(now)
+            && self.reply_limit.allows(now)
         {
             self.output(GossipOutput::Conflict(conflict.clone()));
         }

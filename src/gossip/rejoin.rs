@@ -2,7 +2,7 @@
 //! The last two are dialled for ever, so that a pool that fell apart in whatever way grows together again by itself.
 
 use super::frame::LastingCondition;
-use super::intents::HeardIntent;
+use super::intents::RecentIntent;
 use super::machine::{Gossip, GossipOutput};
 use super::sync::StreamPurpose;
 use super::table::{MemberSlot, SlotId};
@@ -23,7 +23,7 @@ const MAX_JOINS: usize = 64;
 const MAX_REMEMBERED: usize = 1024;
 
 /// Dials an interval while nobody at all is reached.
-const LONELY_DIALS: usize = 3;
+const ISOLATED_DIALS: usize = 3;
 
 /// How many untried addresses are dialled in each probe interval.
 const FIRST_DIALS: usize = 3;
@@ -163,7 +163,7 @@ impl Gossip {
             return;
         }
         let alive = self.table.live().len();
-        let dials = if alive == 0 { LONELY_DIALS } else { 1 };
+        let dials = if alive == 0 { ISOLATED_DIALS } else { 1 };
         if self.rng.random_ratio(missing as u32, (missing + alive) as u32) {
             for _ in 0..dials {
                 let addr = self.random_missing();
@@ -199,7 +199,7 @@ impl Gossip {
 
     /// Forgets the dead whose time is over, and those who were pruned before they counted as dead.
     pub(super) fn reap(&mut self, now: Instant) {
-        let was_pruned = |slot: &MemberSlot| self.intents.recall(now, &slot.profile.name, slot.incarnation) == Some(HeardIntent::Pruned);
+        let was_pruned = |slot: &MemberSlot| self.intents.recall(now, &slot.profile.name, slot.incarnation) == Some(RecentIntent::Pruned);
         let is_over = |id: &SlotId| self.table[*id].expires <= now || was_pruned(&self.table[*id]);
         let expired: Vec<SlotId> = self.table.gone().iter().copied().filter(is_over).collect();
         for id in expired {

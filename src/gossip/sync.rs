@@ -308,7 +308,7 @@ impl Gossip {
             (SyncStage::Asked { .. }, SyncFrame::Ack) => match purpose {
                 Some(StreamPurpose::FallbackPing { seq, .. }) => {
                     self.finish(id);
-                    self.hear_ack(now, seq, AckPath::Tcp);
+                    self.handle_ack(now, seq, AckPath::Tcp);
                 }
                 Some(StreamPurpose::AskHolder { name, addr }) => {
                     self.finish(id);
@@ -322,7 +322,7 @@ impl Gossip {
                 self.syncs.advance(id, SyncStage::Waiting);
                 self.syncs.waiting.push_back((id, open));
             }
-            (SyncStage::Asked { newcomer }, SyncFrame::Told(told)) => self.hear_told(now, told, newcomer),
+            (SyncStage::Asked { newcomer }, SyncFrame::Told(told)) => self.handle_missing_events(now, told, newcomer),
             (SyncStage::Asked { .. }, SyncFrame::Same) => {
                 self.stats.syncs_same += 1;
                 self.finish(id);
@@ -335,14 +335,14 @@ impl Gossip {
                 if let Some(Err(refusal)) = rows.iter().find(|row| row.profile.name == peer).map(|row| self.vet_pool(&row.profile)) {
                     return self.abandon_stream(id, &refusal.to_string());
                 }
-                self.hear_rows(now, rows, &peer);
+                self.handle_rows(now, rows, &peer);
                 // Rows come in several frames; only the last one says what the listener wants in return.
                 if more == 0 {
-                    self.pay_rows(now, id, &wanted, spoken);
+                    self.send_wanted_rows(now, id, &wanted, spoken);
                 }
             }
             (SyncStage::Owed { peer }, SyncFrame::Rows { rows, wanted: _, more }) => {
-                self.hear_rows(now, rows, &peer);
+                self.handle_rows(now, rows, &peer);
                 if more == 0 {
                     self.finish(id);
                 }
@@ -360,11 +360,11 @@ impl Gossip {
             && let Some((id, open)) = self.syncs.waiting.pop_front()
         {
             self.syncs.advance(id, SyncStage::Accepted);
-            self.hear_open(now, id, open);
+            self.handle_open(now, id, open);
         }
     }
 
-    fn hear_open(&mut self, now: Instant, id: StreamId, open: SyncOpening) {
+    fn handle_open(&mut self, now: Instant, id: StreamId, open: SyncOpening) {
         let newcomer = self.is_newcomer();
         // `own` is there only when the dialer wants to be let in: a plain comparison has nothing that could be refused
         // but its version.
@@ -374,7 +374,7 @@ impl Gossip {
             (Some(own), _) if own.profile.name == self.setup.name && !own.profile.same_place(&self.table.own().profile) => {
                 Some(format!("node name {} is this agent's own", self.setup.name))
             }
-            (Some(own), Some(_)) => self.hear_row(now, own.clone(), &open.from).err().map(|refusal| {
+            (Some(own), Some(_)) => self.handle_row(now, own.clone(), &open.from).err().map(|refusal| {
                 self.report(now, &refusal);
                 self.reason_for_joiner(refusal)
             }),
@@ -385,7 +385,7 @@ impl Gossip {
             return self.finish(id);
         }
         // Before the tables are compared: a dialer that is told `Same` closes the stream and would miss these events.
-        self.hear_lore(now, id, &open.from, &open.lore, newcomer);
+        self.handle_event_summary(now, id, &open.from, &open.lore, newcomer);
         if open.root == self.table.root() {
             self.send_frame(id, &SyncFrame::Same);
             return self.finish(id);
@@ -399,7 +399,7 @@ impl Gossip {
         let differing = (0..BUCKETS).filter(|bucket| self.table.sums()[*bucket] != sums[*bucket]);
         let digests = |bucket: usize| self.table.bucket(bucket).map(|slot| slot.digest()).collect();
         let buckets = differing.map(|bucket| BucketDigests { bucket: bucket as u8, digests: digests(bucket) }).collect();
-        // Should this sync make us speak up under a higher incarnation, `pay_rows` sends our new row unasked.
+        // Should this sync make us speak up under a higher incarnation, `send_wanted_rows` sends our new row unasked.
         let spoken = self.table.own().incarnation;
         self.syncs.advance(id, SyncStage::Compared { peer, spoken });
         self.send_frame(id, &SyncFrame::Digests { buckets });
@@ -418,19 +418,19 @@ impl Gossip {
             let ours = self.table.bucket(usize::from(theirs.bucket)).map(|slot| slot.digest());
             difference.walk(ours, theirs.digests.iter().copied());
         }
-        self.hear_own_digest(now, buckets);
+        self.handle_own_digest(now, buckets);
         self.syncs.advance(id, SyncStage::Owed { peer });
         self.send_rows(now, id, &difference.ours, difference.wanted);
     }
 
     /// What a peer holds of ourselves may be wrong: speak up before the rows are sent, so that they already tell.
-    fn hear_own_digest(&mut self, now: Instant, buckets: &[BucketDigests]) {
+    fn handle_own_digest(&mut self, now: Instant, buckets: &[BucketDigests]) {
         let own = self.table.own().digest();
         let theirs = buckets.iter().flat_map(|b| &b.digests).find(|digest| digest.name == own.name).copied();
         if let Some(theirs) = theirs
             && theirs.incarnation >= own.incarnation
             && theirs != own
-            // Another profile is not refuted here: our row travels with the others, and `hear_own_alive` sees whether
+            // Another profile is not refuted here: our row travels with the others, and `handle_own_alive` sees whether
             // somebody else has our name.
             && theirs.profile == own.profile
             && self.departure.takes_part()
@@ -441,7 +441,7 @@ impl Gossip {
 
     /// Sends the wanted members, and ourselves if we had to be let in or have spoken up meanwhile; then the sync is
     /// done.
-    fn pay_rows(&mut self, now: Instant, id: StreamId, wanted: &[u64], spoken: u64) {
+    fn send_wanted_rows(&mut self, now: Instant, id: StreamId, wanted: &[u64], spoken: u64) {
         let own = self.table.own();
         let mut rows = wanted.to_vec();
         if own.incarnation != spoken && !rows.contains(&own.name_hash) {
@@ -478,9 +478,9 @@ impl Gossip {
         }
     }
 
-    fn hear_rows(&mut self, now: Instant, rows: Vec<MemberRow>, peer: &NodeName) {
+    fn handle_rows(&mut self, now: Instant, rows: Vec<MemberRow>, peer: &NodeName) {
         for row in rows {
-            if let Err(refusal) = self.hear_row(now, row, peer) {
+            if let Err(refusal) = self.handle_row(now, row, peer) {
                 self.report(now, &refusal);
             }
         }

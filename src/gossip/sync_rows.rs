@@ -11,7 +11,7 @@ use std::time::Duration;
 
 impl Gossip {
     /// One member as `peer` knows it.
-    pub(super) fn hear_row(&mut self, now: Instant, row: MemberRow, peer: &NodeName) -> Result<(), JoinRefusal> {
+    pub(super) fn handle_row(&mut self, now: Instant, row: MemberRow, peer: &NodeName) -> Result<(), JoinRefusal> {
         match self.table.find(&row.profile.name) {
             None => self.learn(now, row, peer),
             Some(SlotId::SELF) if self.is_predecessor(&row) => {
@@ -23,9 +23,9 @@ impl Gossip {
             }
             Some(SlotId::SELF) => {
                 let alive = Alive { profile: row.profile.clone(), incarnation: row.incarnation };
-                self.hear_own_alive(now, alive, None)?;
+                self.handle_own_alive(now, alive, None)?;
                 if let Some(claim) = claim_of(&row, peer) {
-                    self.hear_of_ourselves(now, &claim, None);
+                    self.handle_own_claim(now, &claim, None);
                 }
                 Ok(())
             }
@@ -47,12 +47,12 @@ impl Gossip {
         // Who speaks for itself under a name that is taken must hear so, however young it is.
         let own_word = row.profile.name == *peer;
         if (row.incarnation >= slot.incarnation || own_word) && !both_dead {
-            self.hear_alive(now, Alive { profile: row.profile.clone(), incarnation: row.incarnation }, None)?;
+            self.handle_alive(now, Alive { profile: row.profile.clone(), incarnation: row.incarnation }, None)?;
         }
         if let Some(claim) = claim_of(&row, peer) {
             // Of the dead, a peer's word is enough; of the living, it is a suspicion.
             let kind = if claim.kind == ClaimKind::Failed && !both_dead { ClaimKind::Suspect } else { claim.kind };
-            self.hear_about(now, id, kind, claim.incarnation, peer);
+            self.apply_claim(now, id, kind, claim.incarnation, peer);
         }
         Ok(())
     }
@@ -63,9 +63,9 @@ impl Gossip {
         let kind = match row.mark {
             LastingCondition::Here | LastingCondition::Leaving => {
                 let claim = claim_of(&row, peer);
-                self.hear_alive(now, Alive { profile: row.profile, incarnation: row.incarnation }, None)?;
+                self.handle_alive(now, Alive { profile: row.profile, incarnation: row.incarnation }, None)?;
                 if let Some(claim) = claim {
-                    self.hear_claim(now, claim, None);
+                    self.handle_claim(now, claim, None);
                 }
                 return Ok(());
             }
@@ -77,7 +77,7 @@ impl Gossip {
         let age = Duration::from_secs(u64::from(row.age));
         // Close to the end we may just have forgotten it ourselves: learning it again would have it die twice.
         let too_old = age >= memory.mul_f64(0.9);
-        if too_old || self.intents.recall(now, &name, row.incarnation) == Some(super::intents::HeardIntent::Pruned) {
+        if too_old || self.intents.recall(now, &name, row.incarnation) == Some(super::intents::RecentIntent::Pruned) {
             return Ok(());
         }
         if let Some(id) = self.place(row.profile, row.incarnation, row.mark, (now, now + (memory - age))) {

@@ -96,12 +96,12 @@ impl UserEvent {
 
 /// An event and when it was heard.
 #[derive(Debug)]
-pub(super) struct HeardEvent {
+pub(super) struct ReceivedEvent {
     event: Arc<UserEvent>,
     when: Instant,
 }
 
-impl HeardEvent {
+impl ReceivedEvent {
     pub fn event(&self) -> &UserEvent {
         &self.event
     }
@@ -122,27 +122,27 @@ impl Gossip {
         event.after = self.order.before(event.at);
         assert!(event.is_fit(), "an event longer than {MAX_SAID} bytes was let in");
         self.order.fired(event.brief());
-        self.hear_event(now, Arc::new(event), None);
+        self.handle_event(now, Arc::new(event), None);
     }
 
-    /// An event, from wherever, or from the member at the address `teller`.
-    pub(super) fn hear_event(&mut self, now: Instant, event: Arc<UserEvent>, teller: Option<SocketAddr>) {
+    /// An event, from wherever, or from the member at the address `sender_addr`.
+    pub(super) fn handle_event(&mut self, now: Instant, event: Arc<UserEvent>, sender_addr: Option<SocketAddr>) {
         if !event.is_fit() {
             self.stats.refused += 1;
             return;
         }
         self.event_clock.witness(event.at);
-        if !self.events.take(event.place(), HeardEvent { event: event.clone(), when: now }) {
+        if !self.events.take(event.place(), ReceivedEvent { event: event.clone(), when: now }) {
             return;
         }
         self.stats.events += 1;
-        self.shout(now, event.id, &Rumor::Event(event.clone()));
-        self.line_up(now, event, teller);
+        self.broadcast_event(now, event.id, &Rumor::Event(event.clone()));
+        self.enqueue_event(now, event, sender_addr);
     }
 
     /// Queues what everybody should hear behind the news of members.
-    pub(super) fn shout(&mut self, now: Instant, id: u128, rumor: &Rumor) {
-        if self.shouts.push(queue_key(id), encode_rumor(rumor)) == Queued::DroppedAnother {
+    pub(super) fn broadcast_event(&mut self, now: Instant, id: u128, rumor: &Rumor) {
+        if self.event_broadcasts.push(queue_key(id), encode_rumor(rumor)) == Queued::DroppedAnother {
             self.stats.shouts_dropped += 1;
         }
         self.timers.spread.get_or_insert(self.timers.spread_again.max(now));
@@ -161,7 +161,7 @@ impl Gossip {
     /// What we know of events, in short.
     pub(super) fn lore(&self, now: Instant) -> EventSummary {
         let held = self.offered(now).map(|event| event.brief()).collect();
-        EventSummary { events: self.event_clock.last(), questions: self.question_clock.last(), floor: self.events.floor(), held }
+        EventSummary { events: self.event_clock.last(), questions: self.query_clock.last(), floor: self.events.floor(), held }
     }
 
     fn offered(&self, now: Instant) -> impl Iterator<Item = &Arc<UserEvent>> {
@@ -169,10 +169,10 @@ impl Gossip {
     }
 
     /// A peer that opened a sync: it is told what it missed; what we missed we fetch by a sync of our own.
-    pub(super) fn hear_lore(&mut self, now: Instant, id: StreamId, from: &NodeName, lore: &EventSummary, newcomer: bool) {
-        let (clock, questions) = (self.event_clock.last(), self.question_clock.last());
+    pub(super) fn handle_event_summary(&mut self, now: Instant, id: StreamId, from: &NodeName, lore: &EventSummary, newcomer: bool) {
+        let (clock, questions) = (self.event_clock.last(), self.query_clock.last());
         self.event_clock.witness(lore.events);
-        self.question_clock.witness(lore.questions);
+        self.query_clock.witness(lore.questions);
         if newcomer {
             self.begin_at(now, lore.events);
         }
@@ -183,27 +183,27 @@ impl Gossip {
             self.send_frame(id, &SyncFrame::Told(MissingEvents { clock, questions, events }));
         }
         let lacking = lore.held.iter().any(|brief| brief.0 <= MAX_LAMPORT && self.misses(*brief));
-        if lacking && self.courtesy.allows(now) {
+        if lacking && self.reply_limit.allows(now) {
             self.fetch_from(from);
         }
     }
 
     /// The answer to our lore. Whoever was a newcomer when it asked takes the time from it, and nothing of what was
     /// before.
-    pub(super) fn hear_told(&mut self, now: Instant, told: MissingEvents, newcomer: bool) {
+    pub(super) fn handle_missing_events(&mut self, now: Instant, told: MissingEvents, newcomer: bool) {
         self.event_clock.witness(told.clock);
-        self.question_clock.witness(told.questions);
+        self.query_clock.witness(told.questions);
         if newcomer {
             return self.begin_at(now, told.clock);
         }
         for event in told.events {
-            self.hear_event(now, event, None);
+            self.handle_event(now, event, None);
         }
     }
 
     /// A newcomer has learned what time it is: nothing of what was before is told to it, or waited for.
     fn begin_at(&mut self, now: Instant, time: u64) {
         self.events.raise_floor(time);
-        self.tell_ready(now, OverdueEvent::Waits);
+        self.deliver_ready(now, OverdueEvent::Waits);
     }
 }

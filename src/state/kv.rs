@@ -35,7 +35,7 @@ pub struct Kv {
     pub(super) tombstones: OrdMap<Key, Index>,
     /// The tombstones by age: every command that deleted something, with its time and keys. A key deleted again since
     /// has a later tombstone.
-    pub(super) burials: OrdMap<Index, TombstoneBatch>,
+    pub(super) tombstone_batches: OrdMap<Index, TombstoneBatch>,
     /// The last change of anything.
     pub(super) index: Index,
     /// The highest index among the tombstones forgotten.
@@ -115,9 +115,10 @@ impl Kv {
 
     /// The same, where only some of the deleted keys count.
     pub fn marks_among(&self, prefix: &Key, latest: Index, counts: impl Fn(&Key) -> bool) -> IndexMarks {
-        let buried = self.tombstones.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(prefix)).filter(|(key, _)| counts(key));
+        let tombstoned =
+            self.tombstones.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(prefix)).filter(|(key, _)| counts(key));
         let unlisted = self.last_unlisted_delete(|tree| tree.starts_with(prefix) || prefix.starts_with(tree));
-        let changed = buried.map(|(_, index)| *index).fold(latest.max(unlisted), Index::max);
+        let changed = tombstoned.map(|(_, index)| *index).fold(latest.max(unlisted), Index::max);
         match changed {
             0 => IndexMarks { index: self.index, changed },
             changed => IndexMarks::at(changed),
@@ -215,7 +216,7 @@ impl Kv {
                 bonds.timers.clear(&Timer::Key(key.clone()), touched);
             }
         }
-        self.bury(at, keys, touched);
+        self.tombstone_keys(at, keys, touched);
     }
 }
 

@@ -162,7 +162,7 @@ impl State {
         let at = self.index_of(log).max(last + 1);
         state.lineage = Lineage { ahead: at - log, restored_at: at, last: restore };
         state.kv.history.begin_at(at);
-        state.timers.begin_anew_at(at);
+        state.timers.reset_at(at);
         // It says what this cluster's servers read, whatever is restored.
         state.format = self.format;
         state.cluster = self.cluster;

@@ -43,7 +43,7 @@ const ROW_BYTES: usize = 64;
 #[derive(Serialize, Deserialize)]
 enum SnapshotSection {
     Entries(Vec<Arc<Entry>>),
-    Burials(Vec<(Index, Timestamp, Vec<Key>)>),
+    TombstoneBatches(Vec<(Index, Timestamp, Vec<Key>)>),
     Autopilot(AutopilotRow),
     Catalog(CatalogSection),
     Marks {
@@ -79,7 +79,7 @@ impl SnapshotSection {
     const fn needs(&self) -> FormatLevel {
         match self {
             SnapshotSection::Entries(_)
-            | SnapshotSection::Burials(_)
+            | SnapshotSection::TombstoneBatches(_)
             | SnapshotSection::Autopilot(_)
             | SnapshotSection::Catalog(_)
             | SnapshotSection::Marks { .. }
@@ -139,8 +139,9 @@ impl State {
 
     fn tables(&self) -> impl Iterator<Item = SnapshotSection> + '_ {
         let entries = batches(self.kv.entries.values().cloned(), |entry| entry.key.len() + entry.value.len()).map(SnapshotSection::Entries);
-        let burials = self.kv.burials.iter().map(|(index, burial)| (*index, burial.at, burial.keys.to_vec()));
-        let burials = batches(burials, |(_, _, keys)| keys.iter().map(|key| key.len() + ROW_BYTES).sum()).map(SnapshotSection::Burials);
+        let tombstone_batches = self.kv.tombstone_batches.iter().map(|(index, burial)| (*index, burial.at, burial.keys.to_vec()));
+        let tombstone_batches = batches(tombstone_batches, |(_, _, keys)| keys.iter().map(|key| key.len() + ROW_BYTES).sum())
+            .map(SnapshotSection::TombstoneBatches);
         let autopilot = self.autopilot.row.clone().map(SnapshotSection::Autopilot);
         let catalog = catalog::sections(self).map(SnapshotSection::Catalog);
         let coordinates = batches(self.coordinates.rows.values().cloned(), |row| row.node.as_str().len() + size_of::<Located>());
@@ -149,7 +150,15 @@ impl State {
         let sessions = sessions::sections(self).map(SnapshotSection::Sessions);
         let queries = queries::sections(&self.queries).map(SnapshotSection::Queries);
         let acl = self.acl.sections().map(SnapshotSection::Acl);
-        entries.chain(burials).chain(autopilot).chain(catalog).chain(sessions).chain(queries).chain(acl).chain(coordinates).chain([marks])
+        entries
+            .chain(tombstone_batches)
+            .chain(autopilot)
+            .chain(catalog)
+            .chain(sessions)
+            .chain(queries)
+            .chain(acl)
+            .chain(coordinates)
+            .chain([marks])
     }
 
     /// Reads what [`State::encode`] wrote.
@@ -169,7 +178,9 @@ impl State {
                 self.kv.entries.insert(entry);
                 in_order(ascends)
             }),
-            SnapshotSection::Burials(burials) => burials.into_iter().try_for_each(|(index, at, keys)| self.add_burial(index, at, keys)),
+            SnapshotSection::TombstoneBatches(tombstone_batches) => {
+                tombstone_batches.into_iter().try_for_each(|(index, at, keys)| self.add_tombstone_batch(index, at, keys))
+            }
             SnapshotSection::TreeTombstones(trees) => {
                 let is_first = std::mem::replace(&mut self.kv.tree_tombstones, trees.clone()).is_empty();
                 in_order(is_first && trees.is_sorted_by_key(|tree| tree.index))
@@ -192,7 +203,7 @@ impl State {
                 Ok(())
             }
             SnapshotSection::Lineage(lineage) => {
-                self.timers.begin_anew_at(lineage.restored_at);
+                self.timers.reset_at(lineage.restored_at);
                 self.lineage = lineage;
                 Ok(())
             }
@@ -224,8 +235,8 @@ impl State {
         catalog::is_whole(self) && sessions::is_whole(self) && queries::is_whole(self) && self.acl.is_whole()
     }
 
-    fn add_burial(&mut self, index: Index, at: Timestamp, keys: Vec<Key>) -> Result<(), CodecError> {
-        let ascends = self.kv.burials.get_max().is_none_or(|(last, _)| *last < index);
+    fn add_tombstone_batch(&mut self, index: Index, at: Timestamp, keys: Vec<Key>) -> Result<(), CodecError> {
+        let ascends = self.kv.tombstone_batches.get_max().is_none_or(|(last, _)| *last < index);
         self.kv.add_tombstones(index, at, keys);
         in_order(ascends)
     }

@@ -69,7 +69,7 @@ impl Timers {
 
     /// All tables were restored by the command at `index`: whatever was decided about a timer before does not concern
     /// the one that was restored.
-    pub(super) fn begin_anew_at(&mut self, index: Index) {
+    pub(super) fn reset_at(&mut self, index: Index) {
         self.restored_at = index;
     }
 

@@ -12,7 +12,7 @@ fn rumors_in(outputs: &[GossipOutput]) -> Vec<Rumor> {
 }
 
 /// What the machine tells in its next round.
-fn told_next(machine: &mut Gossip) -> Vec<Rumor> {
+fn next_gossip(machine: &mut Gossip) -> Vec<Rumor> {
     let due = machine.poll_timeout().expect("news is told");
     assert_eq!(due.reason, "spread");
     machine.handle_timeout(due.at);
@@ -26,7 +26,7 @@ fn a_claim_about_oneself_is_refuted_above_its_incarnation() {
         tell(&mut machine, start(), 2, vec![claim(kind, 1, 4, 3)]);
         assert_eq!(machine.local().incarnation, 5, "{kind:?}");
         let alive = Rumor::Alive(Alive { profile: profile(1), incarnation: 5 });
-        assert!(told_next(&mut machine).contains(&alive), "{kind:?}");
+        assert!(next_gossip(&mut machine).contains(&alive), "{kind:?}");
     }
 }
 
@@ -114,7 +114,7 @@ fn who_missed_that_somebody_came_back_does_not_bury_it_again() {
         tell(&mut machine, start(), 3, vec![claim(ClaimKind::Failed, 2, 0, 3)]);
         tell(&mut machine, start(), 3, claims);
         let says_dead = |rumor: &Rumor| matches!(rumor, Rumor::Claim(claim) if claim.kind == ClaimKind::Failed && claim.incarnation > 0);
-        let said = told_next(&mut machine);
+        let said = next_gossip(&mut machine);
         assert!(!said.iter().any(says_dead), "{said:?}");
         tell(&mut machine, start() + Duration::from_secs(1), 2, vec![alive(2, 1)]);
         assert_eq!(status(&machine, 2), MemberStatus::Alive, "its word at that incarnation is still to come, and counts");
@@ -145,7 +145,7 @@ fn new_tags_are_told_under_a_new_incarnation() {
     machine.handle(start(), GossipInput::SetTags { tags: new.clone() });
     assert_eq!(events(&drain(&mut machine))[0].kind, EventKind::Updated);
     assert_eq!(machine.local().incarnation, 1);
-    let told = told_next(&mut machine);
+    let told = next_gossip(&mut machine);
     assert!(matches!(&told[0], Rumor::Alive(alive) if alive.profile.tags == new && alive.incarnation == 1));
     let mut other = machine_among(2, &[1]);
     assert_eq!(events(&tell(&mut other, start(), 1, told))[0].kind, EventKind::Updated);

@@ -135,7 +135,7 @@ impl Autopilot {
 
     /// Judges every server as of `now`, and says what to do next, if anything.
     pub fn look(&mut self, now: Instant, snapshot: &ClusterSnapshot, settings: &AutopilotSettings) -> Option<ConfigurationStep> {
-        self.judge(now, snapshot, settings);
+        self.evaluate(now, snapshot, settings);
         if snapshot.voter_sets.is_joint() {
             // Nothing else can be decided while two sets of voters count.
             return Some(ConfigurationStep::Finish);
@@ -154,7 +154,7 @@ impl Autopilot {
         step
     }
 
-    fn judge(&mut self, now: Instant, snapshot: &ClusterSnapshot, settings: &AutopilotSettings) {
+    fn evaluate(&mut self, now: Instant, snapshot: &ClusterSnapshot, settings: &AutopilotSettings) {
         self.began.get_or_insert(now);
         self.health.retain(|id, _| snapshot.servers.contains_key(id));
         self.missing.retain(|id, _| snapshot.servers.contains_key(id));

@@ -169,7 +169,7 @@ impl ExpiryTimers {
     pub fn renew(&mut self, now: Instant, snapshot: TimerSnapshot, timer: &Timer) -> Renewal {
         self.tick(now);
         self.see(snapshot);
-        self.begin_anew(timer)
+        self.restart_timer(timer)
     }
 
     /// Looks at the timers of a view: how long one of them runs on at least. `None` if there is no such timer.
@@ -196,7 +196,7 @@ impl ExpiryTimers {
         }
     }
 
-    fn begin_anew(&mut self, timer: &Timer) -> Renewal {
+    fn restart_timer(&mut self, timer: &Timer) -> Renewal {
         if self.doomed.contains(timer) {
             return Renewal::Undecided;
         }
@@ -365,7 +365,7 @@ impl Machine for ExpiryTimers {
         self.tick(now);
         match input {
             ExpiryInput::Timers(snapshot) => self.see(snapshot),
-            ExpiryInput::Renew(timer) => drop(self.begin_anew(&timer)),
+            ExpiryInput::Renew(timer) => drop(self.restart_timer(&timer)),
             ExpiryInput::Proof(proof) => self.proven(now, proof),
             ExpiryInput::Proposed(fate) => self.decided(now, fate),
         }
@@ -401,7 +401,7 @@ impl Machine for ExpiryTimers {
         assert_eq!(self.queue.len(), self.running.len(), "everything that runs is queued once");
         for (timer, running) in &self.running {
             assert!(self.queue.contains(&(running.queued, timer.clone())), "{timer:?} is queued where it says");
-            assert!(running.queued <= running.due, "{timer:?} is looked at in time");
+            assert!(running.queued <= running.due, "{timer:?} is polled in time");
             assert_eq!(self.snapshot.rows.get(timer), Some(&running.span), "{timer:?} is one of the state's");
             assert!(!self.doomed.contains(timer), "{timer:?} runs or is doomed");
         }

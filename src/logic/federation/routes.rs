@@ -119,7 +119,7 @@ impl DatacenterRoutes {
         for (name, missing_since) in known {
             let mut datacenter = before.remove(name.as_str()).unwrap_or_default();
             datacenter.learn(members.iter().filter(|member| member.datacenter == *name));
-            datacenter.judge(missing_since.unwrap_or(wall), None);
+            datacenter.update_health(missing_since.unwrap_or(wall), None);
             self.0.insert(name.to_string(), datacenter);
         }
     }
@@ -155,12 +155,12 @@ impl DatacenterRoutes {
     /// A server could not be reached, or fell silent. Says whether that is news; then all are pinged.
     pub fn failed(&mut self, (now, wall): (Instant, Timestamp), datacenter: &str, addr: SocketAddr, why: &str) -> bool {
         let Some(found) = self.0.get_mut(datacenter) else { return false };
-        let is_news = found.calls_of(addr).is_some_and(|calls| !std::mem::replace(&mut calls.has_failed, true));
-        if is_news {
+        let is_change = found.calls_of(addr).is_some_and(|calls| !std::mem::replace(&mut calls.has_failed, true));
+        if is_change {
             found.servers.iter_mut().for_each(|server| server.calls.next_ping = now);
         }
-        found.judge(wall, Some(format!("{addr}: {why}")));
-        is_news
+        found.update_health(wall, Some(format!("{addr}: {why}")));
+        is_change
     }
 
     /// Whether calls that are under way to this server should be given up.
@@ -282,7 +282,7 @@ impl RemoteDatacenter {
         }
     }
 
-    fn judge(&mut self, wall: Timestamp, why: Option<String>) {
+    fn update_health(&mut self, wall: Timestamp, why: Option<String>) {
         let (since, before) =
             self.down.take().unwrap_or_else(|| (wall, "none of its servers is in the WAN pool; serf/remote.servers names them".to_owned()));
         self.down = self.servers.iter().all(|server| server.calls.has_failed).then(|| (since, why.unwrap_or(before)));

@@ -10,7 +10,7 @@ use crate::state::nodes::Node;
 use crate::state::services::{Service, TaggedAddress};
 use serde_json::Value as Json;
 
-type Judge<'j> = &'j mut dyn FnMut(FieldValue<'_>) -> bool;
+type Predicate<'j> = &'j mut dyn FnMut(FieldValue<'_>) -> bool;
 
 /// A node of a datacenter, which its row does not say.
 pub(super) struct NodeRecord<'a> {
@@ -19,10 +19,10 @@ pub(super) struct NodeRecord<'a> {
 }
 
 impl Filterable for NodeRecord<'_> {
-    fn field(&self, name: &str, judge: Judge<'_>) -> bool {
+    fn field(&self, name: &str, predicate: Predicate<'_>) -> bool {
         let spec = &self.node.spec;
-        judge(match name {
-            "ID" => return judge_id(spec.id, judge),
+        predicate(match name {
+            "ID" => return test_id(spec.id, predicate),
             "Node" => FieldValue::Text(spec.name.as_str()),
             "Address" => FieldValue::Text(&spec.address),
             "Datacenter" => FieldValue::Text(self.datacenter),
@@ -33,30 +33,30 @@ impl Filterable for NodeRecord<'_> {
     }
 }
 
-fn judge_id(id: Option<NodeId>, judge: Judge<'_>) -> bool {
+fn test_id(id: Option<NodeId>, predicate: Predicate<'_>) -> bool {
     let mut buffer = uuid::Uuid::encode_buffer();
-    judge(FieldValue::Text(match id {
+    predicate(FieldValue::Text(match id {
         Some(id) => uuid::Uuid::from_u128(id.as_u128()).hyphenated().encode_lower(&mut buffer),
         None => "",
     }))
 }
 
 impl Filterable for Service {
-    fn field(&self, name: &str, judge: Judge<'_>) -> bool {
-        judge(match name {
+    fn field(&self, name: &str, predicate: Predicate<'_>) -> bool {
+        predicate(match name {
             "Kind" => FieldValue::Text(self.mesh().map_or("", |mesh| &mesh.kind)),
             "ID" => FieldValue::Text(self.id()),
             "Service" => FieldValue::Text(self.name()),
             "Tags" => FieldValue::Texts(TextList::Shared(self.tags())),
             "Address" => FieldValue::Text(self.address()),
-            "TaggedAddresses" => return judge(FieldValue::RecordMap(&Tagged(self.tagged_addresses()))),
+            "TaggedAddresses" => return predicate(FieldValue::RecordMap(&Tagged(self.tagged_addresses()))),
             "Meta" => FieldValue::TextMap(self.meta()),
             "Port" => FieldValue::Integer(self.port()),
             "SocketPath" => FieldValue::Text(self.socket_path()),
-            "Weights" => return judge(FieldValue::Record(&self.weights())),
+            "Weights" => return predicate(FieldValue::Record(&self.weights())),
             "EnableTagOverride" => FieldValue::Boolean(self.tag_authority() == TagAuthority::Catalog),
-            "Proxy" => return judge_proxy(self.mesh(), judge),
-            "Connect" => return judge(FieldValue::Record(&Connect(self.mesh()))),
+            "Proxy" => return test_proxy(self.mesh(), predicate),
+            "Connect" => return predicate(FieldValue::Record(&Connect(self.mesh()))),
             _ => FieldValue::Nothing,
         })
     }
@@ -64,9 +64,9 @@ impl Filterable for Service {
 
 /// A registration of an agent.
 impl Filterable for ServiceSpec {
-    fn field(&self, name: &str, judge: Judge<'_>) -> bool {
+    fn field(&self, name: &str, predicate: Predicate<'_>) -> bool {
         let mesh = self.mesh.as_deref();
-        judge(match name {
+        predicate(match name {
             "Kind" => FieldValue::Text(mesh.map_or("", |mesh| &mesh.kind)),
             "ID" => FieldValue::Text(&self.id),
             "Service" => FieldValue::Text(&self.name),
@@ -78,16 +78,16 @@ impl Filterable for ServiceSpec {
             "SocketPath" => FieldValue::Text(&self.socket_path),
             "Weights" => FieldValue::Record(&self.weights),
             "EnableTagOverride" => FieldValue::Boolean(self.tag_authority == TagAuthority::Catalog),
-            "Proxy" => return judge_proxy(mesh, judge),
-            "Connect" => return judge(FieldValue::Record(&Connect(mesh))),
+            "Proxy" => return test_proxy(mesh, predicate),
+            "Connect" => return predicate(FieldValue::Record(&Connect(mesh))),
             _ => FieldValue::Nothing,
         })
     }
 }
 
 impl Filterable for ServiceAddress {
-    fn field(&self, name: &str, judge: Judge<'_>) -> bool {
-        judge(match name {
+    fn field(&self, name: &str, predicate: Predicate<'_>) -> bool {
+        predicate(match name {
             "Address" => FieldValue::Text(&self.address),
             "Port" => FieldValue::Integer(self.port),
             _ => FieldValue::Nothing,
@@ -96,8 +96,8 @@ impl Filterable for ServiceAddress {
 }
 
 impl Filterable for TaggedAddress {
-    fn field(&self, name: &str, judge: Judge<'_>) -> bool {
-        judge(match name {
+    fn field(&self, name: &str, predicate: Predicate<'_>) -> bool {
+        predicate(match name {
             "Address" => FieldValue::Text(&self.address),
             "Port" => FieldValue::Integer(self.port),
             _ => FieldValue::Nothing,
@@ -118,8 +118,8 @@ impl RecordMap for Tagged<'_> {
 }
 
 impl Filterable for Weights {
-    fn field(&self, name: &str, judge: Judge<'_>) -> bool {
-        judge(match name {
+    fn field(&self, name: &str, predicate: Predicate<'_>) -> bool {
+        predicate(match name {
             "Passing" => FieldValue::Integer(self.passing),
             "Warning" => FieldValue::Integer(self.warning),
             _ => FieldValue::Nothing,
@@ -130,17 +130,17 @@ impl Filterable for Weights {
 struct Connect<'a>(Option<&'a Mesh>);
 
 impl Filterable for Connect<'_> {
-    fn field(&self, name: &str, judge: Judge<'_>) -> bool {
-        judge(match name {
+    fn field(&self, name: &str, predicate: Predicate<'_>) -> bool {
+        predicate(match name {
             "Native" => FieldValue::Boolean(self.0.is_some_and(|mesh| mesh.native)),
             _ => FieldValue::Nothing,
         })
     }
 }
 
-fn judge_proxy(mesh: Option<&Mesh>, judge: Judge<'_>) -> bool {
+fn test_proxy(mesh: Option<&Mesh>, predicate: Predicate<'_>) -> bool {
     let json = mesh.and_then(|mesh| serde_json::from_str::<Json>(&mesh.proxy).ok());
-    judge(FieldValue::Record(&JsonRecord { fields: PROXY, json: json.as_ref() }))
+    predicate(FieldValue::Record(&JsonRecord { fields: PROXY, json: json.as_ref() }))
 }
 
 /// A JSON object read by a list of fields. What it does not have is empty, zero or false, as in Go.
@@ -150,27 +150,27 @@ struct JsonRecord<'a> {
 }
 
 impl Filterable for JsonRecord<'_> {
-    fn field(&self, name: &str, judge: Judge<'_>) -> bool {
-        let Some(field) = self.fields.iter().find(|field| field.name == name) else { return judge(FieldValue::Nothing) };
+    fn field(&self, name: &str, predicate: Predicate<'_>) -> bool {
+        let Some(field) = self.fields.iter().find(|field| field.name == name) else { return predicate(FieldValue::Nothing) };
         let json = self.json.and_then(|json| json.get(name));
         match field.kind {
-            FieldType::Text => judge(FieldValue::Text(json.and_then(Json::as_str).unwrap_or_default())),
-            FieldType::Integer => judge(FieldValue::Integer(json.and_then(Json::as_i64).unwrap_or_default())),
-            FieldType::Boolean => judge(FieldValue::Boolean(json.and_then(Json::as_bool).unwrap_or_default())),
-            FieldType::Record(fields) => judge(FieldValue::Record(&JsonRecord { fields, json })),
+            FieldType::Text => predicate(FieldValue::Text(json.and_then(Json::as_str).unwrap_or_default())),
+            FieldType::Integer => predicate(FieldValue::Integer(json.and_then(Json::as_i64).unwrap_or_default())),
+            FieldType::Boolean => predicate(FieldValue::Boolean(json.and_then(Json::as_bool).unwrap_or_default())),
+            FieldType::Record(fields) => predicate(FieldValue::Record(&JsonRecord { fields, json })),
             FieldType::Records(fields) => {
                 let items = json.and_then(Json::as_array).map_or(&[][..], Vec::as_slice);
                 let records: Vec<JsonRecord<'_>> = items.iter().map(|item| JsonRecord { fields, json: Some(item) }).collect();
-                judge(FieldValue::Records(&records))
+                predicate(FieldValue::Records(&records))
             }
             // No JSON object of ours has such fields.
-            FieldType::Texts | FieldType::TextMap | FieldType::RecordMap(_) => judge(FieldValue::Nothing),
+            FieldType::Texts | FieldType::TextMap | FieldType::RecordMap(_) => predicate(FieldValue::Nothing),
         }
     }
 }
 
 impl Filterable for Check {
-    fn field(&self, name: &str, judge: Judge<'_>) -> bool {
+    fn field(&self, name: &str, predicate: Predicate<'_>) -> bool {
         let tags = TextList::Shared(self.service_tags());
         let record = CheckRecord {
             node: self.node().as_str(),
@@ -186,7 +186,7 @@ impl Filterable for Check {
             interval: self.interval(),
             timeout: self.timeout(),
         };
-        record.field(name, judge)
+        record.field(name, predicate)
     }
 }
 
@@ -220,8 +220,8 @@ pub struct CheckRecord<'a> {
 }
 
 impl Filterable for CheckRecord<'_> {
-    fn field(&self, name: &str, judge: Judge<'_>) -> bool {
-        judge(match name {
+    fn field(&self, name: &str, predicate: Predicate<'_>) -> bool {
+        predicate(match name {
             "Node" => FieldValue::Text(self.node),
             "CheckID" => FieldValue::Text(self.id),
             "Name" => FieldValue::Text(self.name),
@@ -247,9 +247,9 @@ pub(super) struct HealthRecord<'a> {
 }
 
 impl Filterable for HealthRecord<'_> {
-    fn field(&self, name: &str, judge: Judge<'_>) -> bool {
-        judge(match name {
-            "Node" => return judge(FieldValue::Record(&NodeRecord { node: &self.instance.node, datacenter: self.datacenter })),
+    fn field(&self, name: &str, predicate: Predicate<'_>) -> bool {
+        predicate(match name {
+            "Node" => return predicate(FieldValue::Record(&NodeRecord { node: &self.instance.node, datacenter: self.datacenter })),
             "Service" => FieldValue::Record(&*self.instance.service),
             "Checks" => FieldValue::Records(&self.instance.checks),
             _ => FieldValue::Nothing,
@@ -265,13 +265,13 @@ pub(super) struct FlatRecord<'a> {
 }
 
 impl Filterable for FlatRecord<'_> {
-    fn field(&self, name: &str, judge: Judge<'_>) -> bool {
+    fn field(&self, name: &str, predicate: Predicate<'_>) -> bool {
         match name {
-            "ServiceName" => judge(FieldValue::Text(self.service.name())),
-            "NodeMeta" => judge(FieldValue::TextMap(&self.node.spec.meta)),
+            "ServiceName" => predicate(FieldValue::Text(self.service.name())),
+            "NodeMeta" => predicate(FieldValue::TextMap(&self.node.spec.meta)),
             name => match name.strip_prefix("Service") {
-                Some(of_service) => self.service.field(of_service, judge),
-                None => NodeRecord { node: self.node, datacenter: self.datacenter }.field(name, judge),
+                Some(of_service) => self.service.field(of_service, predicate),
+                None => NodeRecord { node: self.node, datacenter: self.datacenter }.field(name, predicate),
             },
         }
     }

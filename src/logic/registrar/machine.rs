@@ -449,11 +449,11 @@ impl Machine for Registrar {
         assert!(self.known.len() <= MAX_CONTAINERS, "no more containers than there may be");
         assert!(
             self.is_connected || self.known.values().all(|container| container.look.is_none()),
-            "without an engine nothing is looked at"
+            "nothing is inspected without an engine"
         );
         assert!(self.is_connected || self.next_comparison.is_none(), "without an engine nothing is compared");
         for (id, container) in &self.known {
-            assert!(container.look.is_none_or(|look| look <= self.next_number), "{id}: a look that was never begun");
+            assert!(container.look.is_none_or(|look| look <= self.next_number), "{id}: an inspection that was never started");
             assert!(container.facts.is_some() || container.services.is_empty(), "{id}: services of what is not known");
         }
     }

@@ -143,7 +143,7 @@ impl PlanBasis<'_> {
                 changes.push(RegistrationChange::Register(Box::new(service.definition.clone())));
             }
             let told = own.get(id).and_then(|has| has.docker_says.as_ref());
-            if let Some(says) = service.docker_says.as_ref().filter(|says| is_news(told, says)) {
+            if let Some(says) = service.docker_says.as_ref().filter(|says| is_change(told, says)) {
                 changes.push(RegistrationChange::Report { service: id.clone(), says: says.clone() });
             }
         }
@@ -201,7 +201,7 @@ impl PlanBasis<'_> {
 }
 
 /// The output of a check that passes is not told again: it changes with each probe.
-fn is_news(told: Option<&CheckResult>, says: &CheckResult) -> bool {
+fn is_change(told: Option<&CheckResult>, says: &CheckResult) -> bool {
     told.is_none_or(|told| told.status != says.status || (says.status != CheckStatus::Passing && told.output != says.output))
 }
 

@@ -50,7 +50,7 @@ impl ViewReader {
         } else {
             return answer_for(view, state, rights, access).ok().inspect(|answer| self.rows_visited += answer.rows.count() as u64);
         };
-        debug_assert_eq!(Some(&answer), answer_for(view, state, rights, access).ok().as_ref(), "it is as if made anew");
+        debug_assert_eq!(Some(&answer), answer_for(view, state, rights, access).ok().as_ref(), "a cached result equals a fresh one");
         self.rows_visited += visited as u64;
         Some(answer)
     }

@@ -347,7 +347,7 @@ impl SubscribedViews {
         match self.link {
             SubscriptionLink::Asking { id: Some(_) } | SubscriptionLink::Resting { id: Some(_), .. } => {
                 self.contact.at = now;
-                self.begin_anew(now);
+                self.reset(now);
             }
             SubscriptionLink::Asking { id: None } | SubscriptionLink::Resting { id: None, .. } | SubscriptionLink::Idle => {}
         }
@@ -357,13 +357,13 @@ impl SubscribedViews {
     /// may have come before, too.
     fn wake(&mut self, now: Instant) {
         match self.link {
-            SubscriptionLink::Asking { .. } | SubscriptionLink::Resting { id: Some(_), .. } => self.begin_anew(now),
+            SubscriptionLink::Asking { .. } | SubscriptionLink::Resting { id: Some(_), .. } => self.reset(now),
             SubscriptionLink::Resting { id: None, .. } | SubscriptionLink::Idle => {}
         }
     }
 
     /// Gives the subscription up for another.
-    fn begin_anew(&mut self, now: Instant) {
+    fn reset(&mut self, now: Instant) {
         self.outputs.push_back(SubscriberOutput::HangUp);
         self.changing = false;
         self.ask_when_due(now, None);
@@ -441,7 +441,7 @@ impl Machine for SubscribedViews {
         for (query, view) in &self.views {
             assert_eq!(self.queries.get(&view.number), Some(query), "a number leads back to its view");
         }
-        assert!(self.unknown.iter().all(|number| self.queries.contains_key(number)), "only views that are there are told of");
+        assert!(self.unknown.iter().all(|number| self.queries.contains_key(number)), "only existing views are reported");
         assert_eq!(self.sweep.is_some(), !self.views.is_empty(), "views are dropped in time, and nothing else is waited for");
         assert!(self.link != SubscriptionLink::Idle || self.views.is_empty(), "somebody is asked as long as anything is wanted");
     }

@@ -228,10 +228,10 @@ fn what_an_agent_held_while_its_machine_slept_is_as_old_as_the_last_word_of_a_se
     assert!(matches!(&asked[..], [SubscriberOutput::Ask(SubscriptionRequest { subscription: Some(7), .. })]), "{asked:?}");
     let hour = Duration::from_secs(3_600);
     assert_eq!(feed(start + hour, SubscriberInput::Seen(3)).1, Duration::ZERO, "a server would have told");
-    let (anew, age) = feed(start + hour, SubscriberInput::Woke);
+    let (fresh, age) = feed(start + hour, SubscriberInput::Woke);
     assert!(
-        matches!(&anew[..], [SubscriberOutput::HangUp, SubscriberOutput::Ask(SubscriptionRequest { subscription: None, .. })]),
-        "{anew:?}"
+        matches!(&fresh[..], [SubscriberOutput::HangUp, SubscriberOutput::Ask(SubscriptionRequest { subscription: None, .. })]),
+        "{fresh:?}"
     );
     assert_eq!(age, hour, "nobody listened");
 }
@@ -245,7 +245,7 @@ fn happening() -> impl Strategy<Value = Happening> {
         2 => (1..4_000u64).prop_map(Happening::Pass),
         1 => (0..3usize).prop_map(Happening::Lose),
         1 => (0..3usize).prop_map(Happening::MoveTo),
-        1 => proptest::strategy::LazyJust::new(|| Happening::BeginAnew),
+        1 => proptest::strategy::LazyJust::new(|| Happening::Rebuild),
         1 => proptest::strategy::LazyJust::new(|| Happening::LongSilence),
     ]
 }

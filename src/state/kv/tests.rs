@@ -144,7 +144,7 @@ fn tombstones_are_reaped_in_steps_when_their_time_is_over() {
     store.seconds += REAP_STEP.as_secs();
     assert!(store.state.reaping_is_due(now(&store)));
     store.apply(KvCommand::ReapTombstones);
-    assert!(store.state.kv().tombstones.is_empty() && store.state.kv().burials.is_empty());
+    assert!(store.state.kv().tombstones.is_empty() && store.state.kv().tombstone_batches.is_empty());
     assert!(!store.state.reaping_is_due(now(&store)));
 }
 
@@ -209,12 +209,12 @@ impl Naive {
             KvCommand::Delete { key, condition } => match self.rows.get(&**key) {
                 Some(row) if !condition.holds(Some(row.3)) => Reply::Took(false),
                 _ => {
-                    self.bury(index, now, |name| name == &**key);
+                    self.remove_matching(index, now, |name| name == &**key);
                     Reply::Took(true)
                 }
             },
             KvCommand::DeleteTree { prefix } => {
-                self.bury(index, now, |name| name.starts_with(prefix));
+                self.remove_matching(index, now, |name| name.starts_with(prefix));
                 Reply::Took(true)
             }
             KvCommand::PutFor { .. } | KvCommand::Lock { .. } | KvCommand::Unlock { .. } => {
@@ -231,7 +231,7 @@ impl Naive {
         }
     }
 
-    fn bury(&mut self, index: Index, now: Duration, dies: impl Fn(&[u8]) -> bool) {
+    fn remove_matching(&mut self, index: Index, now: Duration, dies: impl Fn(&[u8]) -> bool) {
         let before = self.deaths.len();
         self.deaths.extend(self.rows.keys().filter(|key| dies(key)).map(|key| (key.clone(), index, now)));
         self.rows.retain(|key, _| !dies(key));

@@ -44,7 +44,7 @@ pub(in crate::state) struct TreeTombstone {
 
 impl Kv {
     /// Deletes keys that are there, and whose locks and timers are gone already.
-    pub(in crate::state) fn bury(&mut self, at: AppliedAt, mut keys: Vec<Key>, touched: &mut Touched) {
+    pub(in crate::state) fn tombstone_keys(&mut self, at: AppliedAt, mut keys: Vec<Key>, touched: &mut Touched) {
         if keys.is_empty() {
             return;
         }
@@ -53,7 +53,7 @@ impl Kv {
             self.history.note(at.index, key, before, None);
             touched.add(Topic::Key(key.clone()));
         }
-        if !self.burials.contains_key(&at.index) && is_planted_every("unordered-apply", 2) {
+        if !self.tombstone_batches.contains_key(&at.index) && is_planted_every("unordered-apply", 2) {
             keys.reverse();
         }
         self.add_tombstones(at.index, at.at, keys);
@@ -66,13 +66,13 @@ impl Kv {
             self.tombstone_bytes += TOMBSTONE_BYTES + key.len();
         }
         // One command may delete several times.
-        match self.burials.get_mut(&index) {
+        match self.tombstone_batches.get_mut(&index) {
             Some(earlier) => Arc::make_mut(&mut earlier.keys).extend(keys),
-            None => drop(self.burials.insert(index, TombstoneBatch { at, keys: Arc::new(keys) })),
+            None => drop(self.tombstone_batches.insert(index, TombstoneBatch { at, keys: Arc::new(keys) })),
         }
     }
 
-    pub(super) fn bury_tree(&mut self, at: AppliedAt, prefix: &Key) {
+    pub(super) fn tombstone_tree(&mut self, at: AppliedAt, prefix: &Key) {
         let trees = Arc::make_mut(&mut self.tree_tombstones);
         trees.retain(|tree| !tree.prefix.starts_with(prefix));
         trees.push(TreeTombstone { prefix: prefix.clone(), index: at.index, at: at.at });
@@ -93,7 +93,7 @@ impl Kv {
 
     fn due_batch(&self, now: Timestamp, format: FormatLevel) -> Option<&(Index, TombstoneBatch)> {
         let is_full = format >= FormatLevel::SLICED_DELETES && self.tombstone_bytes > MAX_BYTES;
-        self.burials.get_min().filter(|(_, batch)| is_full || is_due(batch.at, now))
+        self.tombstone_batches.get_min().filter(|(_, batch)| is_full || is_due(batch.at, now))
     }
 
     fn has_due_tree(&self, now: Timestamp) -> bool {
@@ -111,7 +111,7 @@ impl Kv {
                 }
             }
             left = left.saturating_sub(batch.keys.len());
-            self.burials.remove(&index);
+            self.tombstone_batches.remove(&index);
             self.reaped = self.reaped.max(index);
         }
         while self.has_due_tree(at.at) {

@@ -29,7 +29,7 @@ impl PartialEq for DetachedRows {
 
 impl Kv {
     pub(super) fn delete_tree(&mut self, at: AppliedAt, prefix: &Key, bonds: &mut LinkedTables<'_>, touched: &mut Touched) {
-        let deleted = self.burials.get(&at.index).map_or(0, |batch| batch.keys.len());
+        let deleted = self.tombstone_batches.get(&at.index).map_or(0, |batch| batch.keys.len());
         let budget = bound("large-delete", MAX_ONE_BY_ONE, 1).saturating_sub(deleted);
         if !reached("large-delete", at.format >= FormatLevel::SLICED_DELETES && self.below(prefix).nth(budget).is_some()) {
             let keys = self.below(prefix).map(|entry| entry.key.clone()).collect();
@@ -38,7 +38,7 @@ impl Kv {
         let rows = self.entries.take_below(prefix);
         self.detached.0.extend(rows.shards().cloned());
         self.history.note_tree(at.index, prefix, rows);
-        self.bury_tree(at, prefix);
+        self.tombstone_tree(at, prefix);
         touched.add(Topic::KeyPrefix(prefix.clone()));
     }
 

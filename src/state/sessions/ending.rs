@@ -22,7 +22,7 @@ pub(in crate::state) fn end(state: &mut State, at: AppliedAt, id: SessionId, tou
             for key in &keys {
                 state.timers.clear(&Timer::Key(key.clone()), touched);
             }
-            state.kv.bury(at, keys.clone(), touched);
+            state.kv.tombstone_keys(at, keys.clone(), touched);
         }
     }
     let length = session.spec.lock_delay.min(MAX_LOCK_DELAY);

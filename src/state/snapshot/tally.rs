@@ -44,7 +44,9 @@ impl Tally {
                     entries.iter().map(Arc::as_ref).for_each(&mut *each);
                     ("KVS", entries.len())
                 }
-                SnapshotSection::Burials(burials) => ("Tombstone", burials.iter().map(|(_, _, keys)| keys.len()).sum()),
+                SnapshotSection::TombstoneBatches(tombstone_batches) => {
+                    ("Tombstone", tombstone_batches.iter().map(|(_, _, keys)| keys.len()).sum())
+                }
                 SnapshotSection::Autopilot(_) => ("Autopilot", 1),
                 SnapshotSection::Catalog(section) => of_catalog(section),
                 SnapshotSection::Sessions(section) => of_sessions(section),

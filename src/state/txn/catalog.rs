@@ -32,7 +32,7 @@ impl RowName<'_> {
     }
 
     /// Refuses to `act` on a row that was last changed at `existing`.
-    fn judge(&self, act: &str, condition: Condition, existing: Option<Index>) -> Result<(), String> {
+    fn check_condition(&self, act: &str, condition: Condition, existing: Option<Index>) -> Result<(), String> {
         if condition.holds(existing) { Ok(()) } else { Err(format!("failed to {act} {self}, index is stale")) }
     }
 }
@@ -62,8 +62,8 @@ pub(super) fn check(state: &State, node: &NodeName, id: &str) -> Result<Arc<Chec
 }
 
 /// Deleting what is not there is done, whatever the condition.
-fn judge_deletion(named: &RowName<'_>, condition: Condition, existing: Option<Index>) -> Result<(), String> {
-    existing.map_or(Ok(()), |index| named.judge("delete", condition, Some(index)))
+fn check_deletion(named: &RowName<'_>, condition: Condition, existing: Option<Index>) -> Result<(), String> {
+    existing.map_or(Ok(()), |index| named.check_condition("delete", condition, Some(index)))
 }
 
 pub(super) fn change(
@@ -76,35 +76,35 @@ pub(super) fn change(
     match op {
         CatalogOp::PutNode { node: spec, condition } => {
             let named = NodeRef { id: spec.id, name: spec.name.as_str().to_owned() };
-            RowName::Node(&named.name).judge("set", *condition, find(state, &named).map(|row| row.modify_index))?;
+            RowName::Node(&named.name).check_condition("set", *condition, find(state, &named).map(|row| row.modify_index))?;
             CatalogEdit::new(state, at, touched).put_node(spec)?;
             rows.push(TxnRow::Node(node(state, &NodeRef { id: None, ..named })?));
         }
         CatalogOp::DeleteNode { node, condition } => {
             let Some(row) = find(state, node).cloned() else { return Ok(()) };
-            judge_deletion(&RowName::Node(row.spec.name.as_str()), *condition, Some(row.modify_index))?;
+            check_deletion(&RowName::Node(row.spec.name.as_str()), *condition, Some(row.modify_index))?;
             CatalogEdit::new(state, at, touched).deregister_node(&row.spec.name, None);
         }
         CatalogOp::PutService { node, service: spec, condition } => {
             let existing = state.services.at(&fold(node.as_str()), &spec.id).map(|row| row.modify_index());
-            RowName::Service(&spec.id, node).judge("set", *condition, existing)?;
+            RowName::Service(&spec.id, node).check_condition("set", *condition, existing)?;
             CatalogEdit::new(state, at, touched).put_service_on(node, spec)?;
             rows.push(TxnRow::Service(service(state, node, &spec.id)?));
         }
         CatalogOp::DeleteService { node, service, condition } => {
             let existing = state.services.at(&fold(node.as_str()), service).map(|row| row.modify_index());
-            judge_deletion(&RowName::Service(service, node), *condition, existing)?;
+            check_deletion(&RowName::Service(service, node), *condition, existing)?;
             CatalogEdit::new(state, at, touched).deregister_service(node, service);
         }
         CatalogOp::PutCheck { node, check: spec, condition } => {
             let existing = state.checks.get(node.as_str(), &spec.id).map(|row| row.modify_index());
-            RowName::Check(&spec.id, node).judge("set", *condition, existing)?;
+            RowName::Check(&spec.id, node).check_condition("set", *condition, existing)?;
             CatalogEdit::new(state, at, touched).put_check_on(node, spec)?;
             rows.push(TxnRow::Check(check(state, node, &spec.id)?));
         }
         CatalogOp::DeleteCheck { node, check, condition } => {
             let existing = state.checks.get(node.as_str(), check).map(|row| row.modify_index());
-            judge_deletion(&RowName::Check(check, node), *condition, existing)?;
+            check_deletion(&RowName::Check(check, node), *condition, existing)?;
             CatalogEdit::new(state, at, touched).deregister_check(node, check);
         }
     }

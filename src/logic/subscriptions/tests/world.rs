@@ -131,7 +131,7 @@ pub(super) enum Happening {
     /// The agent is to keep to another server.
     MoveTo(usize),
     /// The cluster is set up anew, without its past.
-    BeginAnew,
+    Rebuild,
     /// Views go out of use.
     LongSilence,
 }
@@ -198,7 +198,7 @@ impl World {
                 self.preferred = server;
                 self.feed(SubscriberInput::Move);
             }
-            Happening::BeginAnew => self.begin_anew(),
+            Happening::Rebuild => self.reset(),
             Happening::LongSilence => {
                 self.wanted.clear();
                 self.pass(Duration::from_secs(73 * 3_600));
@@ -214,7 +214,7 @@ impl World {
         }
     }
 
-    fn begin_anew(&mut self) {
+    fn reset(&mut self) {
         // Whether an agent can tell depends on how far the new one has come.
         self.shown.clear();
         self.log.clear();
